@@ -94,28 +94,28 @@ func (b *Breaker) Admit(claims int) Pass {
 		return Pass{}
 	}
 	b.mu.Lock()
-	e, after := b.mu.machine.admit(b.now(), b.cfg.Rand())
+	a, after := b.mu.machine.admit(b.now(), b.cfg.Rand())
 	b.mu.Unlock()
-	if e == refused {
+	if a == refused {
 		b.refused.Add(int64(claims))
 	}
-	return Pass{Refused: e == refused, After: after, Probe: e == probes}
+	return Pass{Refused: a == refused, After: after, Probe: a == probeFull}
 }
 
 // Begin starts a trip for the given number of claims, unless [Trip.Refused] is true.
 // While the breaker is open, it allows one trip for each admitted probe.
-func (b *Breaker) Begin(claims int) Trip {
+func (b *Breaker) Begin(claims int) RoundTrip {
 	b.mu.Lock()
-	e := b.mu.machine.begin()
+	a := b.mu.machine.begin()
 	b.mu.Unlock()
-	if e == refused {
+	if a == refused {
 		b.refused.Add(int64(claims))
 	}
-	return Trip{b, e, b.now()}
+	return RoundTrip{b, a, b.now()}
 }
 
 // Always starts a trip regardless of the breaker's state.
-func (b *Breaker) Always() Trip { return Trip{b, asks, b.now()} }
+func (b *Breaker) Always() RoundTrip { return RoundTrip{b, allowed, b.now()} }
 
 // Away reports whether the breaker is open or half open.
 func (b *Breaker) Away() bool { return b.open.Load() }

@@ -53,15 +53,15 @@ func TestStates(t *testing.T) {
 func TestEnds(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		end           func(Trip)
+		end           func(RoundTrip)
 		opens, closes bool
 	}{
-		"answered": {Trip.Answered, false, true},
-		"silent":   {Trip.Silent, true, false},
-		"left":     {Trip.Left, false, false},
+		"answered": {RoundTrip.Answered, false, true},
+		"silent":   {RoundTrip.Silent, true, false},
+		"left":     {RoundTrip.Left, false, false},
 	} {
-		for kind, begin := range map[string]func(*Breaker) Trip{
-			"claims": func(b *Breaker) Trip { b.Admit(1); return b.Begin(1) },
+		for kind, begin := range map[string]func(*Breaker) RoundTrip{
+			"claims": func(b *Breaker) RoundTrip { b.Admit(1); return b.Begin(1) },
 			"always": (*Breaker).Always,
 		} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestEnds(t *testing.T) {
 						t.Errorf("it is %v, opened %d times", b.State(), b.Opened())
 					}
 					silence(b)
-					time.Sleep(probeLast)
+					time.Sleep(probeIntervalMax)
 					trip := begin(b)
 					if trip.Refused() {
 						t.Fatal("it is refused")
@@ -110,7 +110,7 @@ func TestGates(t *testing.T) {
 		if !b.Begin(4).Refused() || b.Refused() != 7 {
 			t.Errorf("what was queued is sent; %d claims were refused", b.Refused())
 		}
-		time.Sleep(probeLast)
+		time.Sleep(probeIntervalMax)
 		if p := b.Admit(1); p.Refused || !p.Probe || b.State() != HalfOpen {
 			t.Errorf("when a probe is due: %+v, %v", p, b.State())
 		}
@@ -118,7 +118,7 @@ func TestGates(t *testing.T) {
 		if first.Refused() || first.Limit() != 0 || !b.Begin(1).Refused() {
 			t.Error("there is not one trip for the probe, as long as it takes")
 		}
-		time.Sleep(probeLast)
+		time.Sleep(probeIntervalMax)
 		b.Admit(1)
 		second := b.Begin(1)
 		if second.Refused() || second.Limit() != probeTimeout {
@@ -146,7 +146,7 @@ func TestRacingClaims(t *testing.T) {
 			for range 1000 {
 				racing.Go(func() {
 					p := b.Admit(1)
-					if p.Refused && p.After > 0 && p.After <= 3*probeLast/2 {
+					if p.Refused && p.After > 0 && p.After <= 3*probeIntervalMax/2 {
 						told.Add(1)
 					}
 					if p.Refused {
@@ -174,23 +174,23 @@ func TestRacingClaims(t *testing.T) {
 // A caller that sends one claim at a time must not spend the whole outage in probes.
 func TestSequentialCallerIsRefusedBetweenSlowProbes(t *testing.T) {
 	t.Parallel()
-	for _, timeout := range []time.Duration{probeLast, 5 * time.Second, time.Minute} {
+	for _, timeout := range []time.Duration{probeIntervalMax, 5 * time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			b := setup(t)
 			silence(b)
-			time.Sleep(probeLast)
+			time.Sleep(probeIntervalMax)
 			for i := range 10 {
 				if !b.Admit(1).Probe {
-					t.Fatalf("timeout %v: probe %d is not admitted within %v", timeout, i, probeLast)
+					t.Fatalf("timeout %v: probe %d is not admitted within %v", timeout, i, probeIntervalMax)
 				}
 				probe := b.Begin(1)
 				time.Sleep(timeout)
 				probe.Silent()
-				time.Sleep(probeFirst - 1)
+				time.Sleep(probeIntervalMin - 1)
 				if !b.Admit(1).Refused {
 					t.Fatalf("timeout %v: the claim after probe %d is another probe", timeout, i)
 				}
-				time.Sleep(probeLast - probeFirst + 1)
+				time.Sleep(probeIntervalMax - probeIntervalMin + 1)
 			}
 		})
 	}
@@ -205,8 +205,8 @@ func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 			t.Fatal(err)
 		}
 		silence(b)
-		time.Sleep(probeLast)
-		probeAfter := func(failure string) Trip {
+		time.Sleep(probeIntervalMax)
+		probeAfter := func(failure string) RoundTrip {
 			t.Helper()
 			if !b.Admit(1).Probe {
 				t.Fatalf("%s postponed the probe", failure)
@@ -215,13 +215,13 @@ func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 		}
 		b.Always().Silent()
 		fast := probeAfter("a failed completion")
-		time.Sleep(probeFirst - 1) // the next probe is due after probeFirst
+		time.Sleep(probeIntervalMin - 1) // the next probe is due after probeFirst
 		fast.Silent()
 		time.Sleep(time.Nanosecond)
 		older := probeAfter("a failure within the interval")
-		time.Sleep(probeLast)
+		time.Sleep(probeIntervalMax)
 		probeAfter("a hanging probe").Silent()
-		time.Sleep(probeLast)
+		time.Sleep(probeIntervalMax)
 		older.Silent()
 		probeAfter("the failure of an older probe")
 	})

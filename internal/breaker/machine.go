@@ -8,21 +8,21 @@ const (
 	// enough because silenceMin asks for more than a number: one trip alone may
 	// be one slow key.
 	failuresMin = 2
-	// silenceMin is for how long next to nothing must have been answered. A
+	// outageMin is for how long next to nothing must have been answered. A
 	// failover that drops all connections at once, and takes new ones soon,
 	// opens nothing.
-	silenceMin = time.Second
-	// answeredShare is the part of a run's trips (one in answeredShare) that may
+	outageMin = time.Second
+	// successOneIn is the part of a run's trips (one in answeredShare) that may
 	// be answered without ending the run.
-	answeredShare = 10
-	// forgetAfter ends a run when nobody asked for so long: two failures hours
+	successOneIn = 10
+	// streakTimeout ends a run when nobody asked for so long: two failures hours
 	// apart are no outage.
-	forgetAfter = 10 * time.Second
-	// probeFirst and probeLast bound the time from one probe to the next, which
+	streakTimeout = 10 * time.Second
+	// probeIntervalMin and probeLast bound the time from one probe to the next, which
 	// doubles from the one to the other; half of it is jitter. Who is back is
 	// met within probeLast.
-	probeFirst = 250 * time.Millisecond
-	probeLast  = 1500 * time.Millisecond
+	probeIntervalMin = 250 * time.Millisecond
+	probeIntervalMax = 1500 * time.Millisecond
 	// probeTimeout is how long a probe may take while another one is under way.
 	// That one may take as long as any trip, so that who is slow is found to
 	// answer; these must be over when the next is due, so that probes whose
@@ -34,21 +34,21 @@ const (
 // when. It holds no clock, no lock and no randomness: where it needs a draw,
 // jitter is one from [0, 1). Times are since any instant.
 type machine struct {
-	open     bool
-	heard    time.Duration // when the other side answered last
-	closedAt time.Duration // when the last outage ended
+	open        bool
+	lastSuccess time.Duration // when the other side answered last
+	closedAt    time.Duration // when the last outage ended
 
 	// The run of trips without an answer, while closed.
-	failed, answered int
-	since            time.Duration // the first of them began, but not before heard
-	last             time.Duration // the last of them ended
+	failed, succeeded int
+	streakStart       time.Duration // the first of them began, but not before heard
+	lastFailure       time.Duration // the last of them ended
 
 	// Probes, while open.
-	interval time.Duration // between the last one and the next
-	admitted time.Duration // when the last one was admitted
-	next     time.Duration // when the next one is due
-	owed     bool          // one was let in and its trip has not begun
-	out      int           // their trips that are under way
+	interval       time.Duration // between the last one and the next
+	admitted       time.Duration // when the last one was admitted
+	next           time.Duration // when the next one is due
+	probePending   bool          // one was let in and its trip has not begun
+	probesInFlight int           // their trips that are under way
 }
 
 // state is what the machine shows of itself.
@@ -56,36 +56,36 @@ func (m *machine) state() State {
 	switch {
 	case !m.open:
 		return Closed
-	case m.owed || m.out > 0:
+	case m.probePending || m.probesInFlight > 0:
 		return HalfOpen
 	}
 	return Open
 }
 
-// entry is what becomes of claims that want to ask.
-type entry uint8
+// admission is what becomes of claims that want to ask.
+type admission uint8
 
 const (
-	refused entry = iota // not asked
-	asks                 // as long as it takes
-	probes               // asks, and shows whether the other side is back
-	hastens              // as probes, but for no longer than probeTimeout
+	refused    admission = iota // not asked
+	allowed                     // as long as it takes
+	probeFull                   // asks, and shows whether the other side is back
+	probeShort                  // as probes, but for no longer than probeTimeout
 )
 
-func (e entry) isProbe() bool { return e == probes || e == hastens }
+func (a admission) isProbe() bool { return a == probeFull || a == probeShort }
 
 // admit decides about a call with claims. One that is refused is told when to
 // come back: when the next probe is due, and up to half an interval later.
-func (m *machine) admit(now time.Duration, jitter float64) (entry, time.Duration) {
+func (m *machine) admit(now time.Duration, jitter float64) (admission, time.Duration) {
 	switch {
 	case !m.open:
-		return asks, 0
+		return allowed, 0
 	case now < m.next:
 		return refused, m.next - now + time.Duration(jitter*float64(m.interval)/2)
 	}
-	m.owed, m.admitted = true, now
-	m.schedule(now, min(2*m.interval, probeLast), jitter)
-	return probes, 0
+	m.probePending, m.admitted = true, now
+	m.schedule(now, min(2*m.interval, probeIntervalMax), jitter)
+	return probeFull, 0
 }
 
 func (m *machine) schedule(now, interval time.Duration, jitter float64) {
@@ -96,25 +96,25 @@ func (m *machine) schedule(now, interval time.Duration, jitter float64) {
 // begin decides about a trip of claims. While the machine is open there is one
 // for each probe that was let in: what was queued before it opened must not wait
 // either.
-func (m *machine) begin() entry {
+func (m *machine) begin() admission {
 	switch {
 	case !m.open:
-		return asks
-	case !m.owed:
+		return allowed
+	case !m.probePending:
 		return refused
 	}
-	m.owed = false
-	m.out++
-	if m.out > 1 {
-		return hastens
+	m.probePending = false
+	m.probesInFlight++
+	if m.probesInFlight > 1 {
+		return probeShort
 	}
-	return probes
+	return probeFull
 }
 
-// ended takes note that a trip that was begun as e is over.
-func (m *machine) ended(e entry) {
-	if e.isProbe() {
-		m.out--
+// end takes note that a trip that was begun as e is over.
+func (m *machine) end(a admission) {
+	if a.isProbe() {
+		m.probesInFlight--
 	}
 }
 
@@ -126,20 +126,20 @@ func (m *machine) probeFailed(began, now time.Duration, jitter float64) {
 	}
 }
 
-// answer takes note of a trip that was answered. One is enough to close:
+// succeed takes note of a trip that was answered. One is enough to close:
 // whoever is let in wrongly loses a wait, as before it opened, and whoever is
 // kept out wrongly runs unprotected.
-func (m *machine) answer(now time.Duration) {
-	m.heard = now
+func (m *machine) succeed(now time.Duration) {
+	m.lastSuccess = now
 	if m.open {
-		*m = machine{heard: now, closedAt: now, out: m.out}
+		*m = machine{lastSuccess: now, closedAt: now, probesInFlight: m.probesInFlight}
 		return
 	}
 	if m.failed > 0 {
-		m.answered++
+		m.succeeded++
 	}
-	if m.answered*answeredShare > m.failed+m.answered {
-		m.failed, m.answered = 0, 0
+	if m.succeeded*successOneIn > m.failed+m.succeeded {
+		m.failed, m.succeeded = 0, 0
 	}
 }
 
@@ -150,15 +150,15 @@ func (m *machine) fail(began, now time.Duration, jitter float64) bool {
 	if m.open || began < m.closedAt {
 		return false
 	}
-	if m.failed == 0 || began-m.last > forgetAfter {
-		m.failed, m.answered, m.since = 0, 0, max(began, m.heard)
+	if m.failed == 0 || began-m.lastFailure > streakTimeout {
+		m.failed, m.succeeded, m.streakStart = 0, 0, max(began, m.lastSuccess)
 	}
 	m.failed++
-	m.last = now
-	if m.failed < failuresMin || now-m.since < silenceMin {
+	m.lastFailure = now
+	if m.failed < failuresMin || now-m.streakStart < outageMin {
 		return false
 	}
-	m.open, m.owed = true, false
-	m.schedule(now, probeFirst, jitter)
+	m.open, m.probePending = true, false
+	m.schedule(now, probeIntervalMin, jitter)
 	return true
 }

@@ -23,7 +23,7 @@ func fails(took time.Duration) func(*machine, time.Duration) {
 	return func(m *machine, at time.Duration) { m.fail(at-took, at, 0) }
 }
 
-func answers(m *machine, at time.Duration) { m.answer(at) }
+func answers(m *machine, at time.Duration) { m.succeed(at) }
 
 // claims is a claim that comes in and goes as far as it is let.
 func claims(m *machine, at time.Duration) {
@@ -70,8 +70,8 @@ func TestMachine(t *testing.T) {
 			{60 * s, fails(60 * s), Closed}, {120 * s, fails(60 * s), Open},
 		},
 		"a probe is let in when it is due, and half open while it is out": {
-			{2 * s, many(2, fails(2*s)), Open}, {2*s + probeFirst/2 - 1, claims, Open}, {2*s + probeFirst/2, claims, HalfOpen},
-			{2*s + probeFirst/2, func(m *machine, _ time.Duration) { m.ended(probes) }, Open},
+			{2 * s, many(2, fails(2*s)), Open}, {2*s + probeIntervalMin/2 - 1, claims, Open}, {2*s + probeIntervalMin/2, claims, HalfOpen},
+			{2*s + probeIntervalMin/2, func(m *machine, _ time.Duration) { m.end(probeFull) }, Open},
 		},
 		"one answer closes": {
 			{2 * s, many(2, fails(2*s)), Open}, {3 * s, claims, HalfOpen}, {3 * s, answers, Closed}, {3 * s, fails(2 * s), Closed},
@@ -112,16 +112,16 @@ func TestProbes(t *testing.T) {
 			if e != refused || after < 1 || after > 1+between/2 {
 				t.Errorf("jitter %v: just before %v: %v, after %v", jitter, due, e, after)
 			}
-			if e, _ := m.admit(due, jitter); e != probes {
+			if e, _ := m.admit(due, jitter); e != probeFull {
 				t.Errorf("jitter %v: at %v: no probe is let in", jitter, due)
 			}
 			last = due
 		}
 	}
-	if probeLast > 2*time.Second-probeTimeout {
+	if probeIntervalMax > 2*time.Second-probeTimeout {
 		t.Error("who is back may be met later than 2 s after")
 	}
-	if probeTimeout > probeLast/2 {
+	if probeTimeout > probeIntervalMax/2 {
 		t.Error("a probe may not be over when the next is due")
 	}
 }
@@ -131,13 +131,13 @@ func TestProbes(t *testing.T) {
 func TestTripsOfProbes(t *testing.T) {
 	t.Parallel()
 	m := &machine{}
-	must := func(what string, got, want entry) {
+	must := func(what string, got, want admission) {
 		t.Helper()
 		if got != want {
 			t.Errorf("%s: %v, want %v", what, got, want)
 		}
 	}
-	must("closed", m.begin(), asks)
+	must("closed", m.begin(), allowed)
 	m.fail(0, 2*time.Second, 0)
 	m.fail(0, 2*time.Second, 0)
 	must("open", m.begin(), refused)
@@ -145,29 +145,29 @@ func TestTripsOfProbes(t *testing.T) {
 	probe := func() {
 		t.Helper()
 		e, _ := m.admit(now, 0)
-		must("a probe is due", e, probes)
+		must("a probe is due", e, probeFull)
 		now += 2 * time.Second
 	}
 	probe()
-	must("the first", m.begin(), probes)
+	must("the first", m.begin(), probeFull)
 	must("none is owed", m.begin(), refused)
 	probe()
-	must("the second", m.begin(), hastens)
-	m.ended(asks) // a completion
+	must("the second", m.begin(), probeShort)
+	m.end(allowed) // a completion
 	probe()
-	must("the third", m.begin(), hastens)
-	m.ended(probes)
-	m.ended(hastens)
-	m.ended(hastens)
+	must("the third", m.begin(), probeShort)
+	m.end(probeFull)
+	m.end(probeShort)
+	m.end(probeShort)
 	probe()
-	must("alone again", m.begin(), probes)
-	m.answer(now)
-	must("closed again", m.begin(), asks)
+	must("alone again", m.begin(), probeFull)
+	m.succeed(now)
+	must("closed again", m.begin(), allowed)
 	m.fail(now, now+2*time.Second, 0)
 	m.fail(now, now+2*time.Second, 0)
 	now += 10 * time.Second
 	probe()
-	must("one of the last time is still out", m.begin(), hastens)
+	must("one of the last time is still out", m.begin(), probeShort)
 }
 
 // TestMachineHistories: whatever happens in which order, an answer closes, the
@@ -184,25 +184,25 @@ func TestMachineHistories(t *testing.T) {
 			was := m.open
 			switch n := r.IntN(20); {
 			case n == 0:
-				if m.answer(now); m.open {
+				if m.succeed(now); m.open {
 					t.Fatal("open after an answer")
 				}
 			case n < 8:
 				m.fail(max(0, now-time.Duration(r.Int64N(int64(5*time.Second)))), now, r.Float64())
 			default:
 				m.admit(now, r.Float64())
-				if e := m.begin(); e == probes || e == hastens {
+				if e := m.begin(); e == probeFull || e == probeShort {
 					trips++
-					m.ended(e)
+					m.end(e)
 				}
 			}
 			if m.open && !was {
 				opened, trips = now, 0
 			}
-			if m.open && m.next-now > probeLast {
+			if m.open && m.next-now > probeIntervalMax {
 				t.Fatalf("the next probe is in %v", m.next-now)
 			}
-			if most := 4 + int((now-opened)/(probeLast/2)); m.open && trips > most {
+			if most := 4 + int((now-opened)/(probeIntervalMax/2)); m.open && trips > most {
 				t.Fatalf("%d trips within %v", trips, now-opened)
 			}
 		}

@@ -2,37 +2,37 @@ package breaker
 
 import "time"
 
-// Trip is one round trip to the remote side. Unless it is refused, the caller must
+// RoundTrip is one round trip to the remote side. Unless it is refused, the caller must
 // end it with exactly one call to Answered, Silent or Left.
-type Trip struct {
-	b     *Breaker
-	e     entry
-	began time.Duration
+type RoundTrip struct {
+	b         *Breaker
+	admission admission
+	began     time.Duration
 }
 
 // Refused reports whether the trip must not be sent. A refused trip does not need to be ended.
-func (t Trip) Refused() bool { return t.e == refused }
+func (t RoundTrip) Refused() bool { return t.admission == refused }
 
 // Limit returns the timeout after which the caller must end the trip with Silent, or
 // 0 for no limit. Only a probe that starts while another is in flight has a limit.
-func (t Trip) Limit() time.Duration {
-	if t.e == hastens {
+func (t RoundTrip) Limit() time.Duration {
+	if t.admission == probeShort {
 		return probeTimeout
 	}
 	return 0
 }
 
 // Answered records that the remote side responded.
-func (t Trip) Answered() {
-	t.end(func(m *machine, now time.Duration) { m.answer(now) })
+func (t RoundTrip) Answered() {
+	t.end(func(m *machine, now time.Duration) { m.succeed(now) })
 }
 
 // Silent records that there was no response because of a connection failure, a lost
 // response or a timeout.
-func (t Trip) Silent() {
+func (t RoundTrip) Silent() {
 	jitter := t.b.cfg.Rand()
 	t.end(func(m *machine, now time.Duration) {
-		if t.e.isProbe() {
+		if t.admission.isProbe() {
 			m.probeFailed(t.began, now, jitter)
 		}
 		if m.fail(t.began, now, jitter) {
@@ -43,14 +43,14 @@ func (t Trip) Silent() {
 
 // Left records that the caller stopped waiting, for example because its context was
 // canceled. The trip counts as neither a success nor a failure.
-func (t Trip) Left() { t.end(func(*machine, time.Duration) {}) }
+func (t RoundTrip) Left() { t.end(func(*machine, time.Duration) {}) }
 
-func (t Trip) end(became func(*machine, time.Duration)) {
+func (t RoundTrip) end(update func(*machine, time.Duration)) {
 	now := t.b.now()
 	t.b.mu.Lock()
 	defer t.b.mu.Unlock()
 	m := &t.b.mu.machine
-	m.ended(t.e)
-	became(m, now)
+	m.end(t.admission)
+	update(m, now)
 	t.b.open.Store(m.open)
 }

@@ -21,11 +21,11 @@ const (
 	// batchBytesMax bounds what one request carries: the contract's 1 MiB, less
 	// what the estimates may be off.
 	batchBytesMax = 1<<20 - 32<<10
-	// itemBytes is what a message costs beyond its texts and bodies.
-	itemBytes = 128
-	// gatherTurns bounds how often a sender lets others run before it takes what
+	// itemOverheadBytes is what a message costs beyond its texts and bodies.
+	itemOverheadBytes = 128
+	// gatherYieldsMax bounds how often a sender lets others run before it takes what
 	// is queued.
-	gatherTurns = 8
+	gatherYieldsMax = 8
 	// holdMax bounds how long a short queue waits for a request in flight while a sender is free.
 	holdMax = 20 * time.Millisecond
 )
@@ -33,10 +33,10 @@ const (
 // call is one item on its way: filled by its caller, sent by a sender, and
 // woken once, with a reply or an error.
 type call[I, R any] struct {
-	item  I
-	bytes int               // on the wire, estimated from above
-	last  bool              // there will be no further try
-	span  trace.SpanContext // of its caller; set and read only where tracing is on
+	item    I
+	bytes   int               // on the wire, estimated from above
+	lastTry bool              // there will be no further try
+	span    trace.SpanContext // of its caller; set and read only where tracing is on
 
 	state atomic.Int32
 	done  chan struct{} // one signal for each time the call is queued
@@ -51,8 +51,8 @@ type call[I, R any] struct {
 const (
 	callQueued int32 = iota
 	callSent
-	callAnswered
-	callLeft
+	callDone
+	callAbandoned
 )
 
 // batcher lets calls that are made at the same time travel together. A lone call
@@ -66,12 +66,12 @@ type batcher[I, R any] struct {
 	senders  int
 	// send makes one RPC; it returns one reply for each call, in order.
 	send func(context.Context, []*call[I, R]) ([]R, error)
-	// failure is the error of one reply; nil when it has none.
-	failure func(R) *Error
+	// errorOf is the error of one reply; nil when it has none.
+	errorOf func(R) *Error
 	// onResults reports each request to the retry budget before its callers wake.
 	onResults func(succeeded int, failed []*Error)
 	// orphan, if set, gets the calls that were answered after their callers left.
-	orphan func(*call[I, R])
+	onOrphan func(*call[I, R])
 
 	pool sync.Pool
 
@@ -90,7 +90,7 @@ func newBatcher[I any, R interface{ GetError() *warifuv1.ItemError }](
 ) *batcher[I, R] {
 	b := &batcher[I, R]{
 		op: op, client: c, itemsMax: cfg.batching.ItemsMax, senders: cfg.batching.Senders,
-		send: send, failure: failedReply[R](op), onResults: c.budget.settle,
+		send: send, errorOf: replyError[R](op), onResults: c.budget.record,
 	}
 	b.pool.New = func() any { return &call[I, R]{done: make(chan struct{}, 1)} }
 	return b
@@ -106,18 +106,18 @@ func (b *batcher[I, R]) put(c *call[I, R]) {
 	b.pool.Put(c)
 }
 
-// once queues the call and waits for its turn. A caller whose context ends
+// submit queues the call and waits for its turn. A caller whose context ends
 // leaves at once; its error says whether a sender had the call already.
-func (b *batcher[I, R]) once(ctx context.Context, c *call[I, R]) *Error {
+func (b *batcher[I, R]) submit(ctx context.Context, c *call[I, R]) *Error {
 	if ctx.Err() != nil {
-		return ended(ctx, b.op, false)
+		return contextError(ctx, b.op, false)
 	}
 	if b.op == opClaim {
-		if err := b.client.admit(); err != nil {
+		if err := b.client.checkBreaker(); err != nil {
 			return err
 		}
 	}
-	if b.client.open.alone() && uninterrupted(ctx, b.client.timeout) && b.sendInline(c) {
+	if b.client.gate.singleCaller() && uninterrupted(ctx, b.client.timeout) && b.sendInline(c) {
 		return c.err
 	}
 	c.state.Store(callQueued)
@@ -134,10 +134,10 @@ func (b *batcher[I, R]) once(ctx context.Context, c *call[I, R]) *Error {
 	case <-ctx.Done():
 	}
 	switch {
-	case c.state.CompareAndSwap(callQueued, callLeft):
-		return ended(ctx, b.op, false)
-	case c.state.CompareAndSwap(callSent, callLeft):
-		return ended(ctx, b.op, true)
+	case c.state.CompareAndSwap(callQueued, callAbandoned):
+		return contextError(ctx, b.op, false)
+	case c.state.CompareAndSwap(callSent, callAbandoned):
+		return contextError(ctx, b.op, true)
 	}
 	<-c.done // the answer was there first
 	return c.err
@@ -157,7 +157,7 @@ func (b *batcher[I, R]) sendInline(c *call[I, R]) bool {
 	}
 	defer b.handOver()
 	c.state.Store(callSent)
-	b.exchange([]*call[I, R]{c})
+	b.sendBatch([]*call[I, R]{c})
 	<-c.done
 	return true
 }
@@ -167,7 +167,7 @@ func (b *batcher[I, R]) handOver() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.mu.queue) > 0 {
-		b.client.senders.Go(b.run)
+		b.client.background.Go(b.run)
 		return
 	}
 	b.mu.active--
@@ -182,7 +182,7 @@ func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
 	b.mu.queue = append(b.mu.queue, c)
 	if b.mu.active < b.senders && b.worthSending() {
 		b.mu.active++
-		b.client.senders.Go(b.run)
+		b.client.background.Go(b.run)
 	}
 	b.mu.Unlock()
 	return true
@@ -209,7 +209,7 @@ func (b *batcher[I, R]) expireHold() {
 	b.mu.holding, b.mu.overdue = false, len(b.mu.queue) > 0
 	if b.mu.overdue && b.mu.active < b.senders {
 		b.mu.active++
-		b.client.senders.Go(b.run)
+		b.client.background.Go(b.run)
 	}
 }
 
@@ -217,19 +217,19 @@ func (b *batcher[I, R]) expireHold() {
 func (b *batcher[I, R]) run() {
 	var batch []*call[I, R]
 	for {
-		gather(b.itemsMax, b.yielded)
+		gather(b.itemsMax, b.yield)
 		if batch = b.take(batch); len(batch) == 0 {
 			return
 		}
-		b.exchange(batch)
+		b.sendBatch(batch)
 		b.mu.Lock()
 		b.mu.sent -= len(batch)
 		b.mu.Unlock()
 	}
 }
 
-// yielded lets others run and returns how many calls wait then.
-func (b *batcher[I, R]) yielded() int {
+// yield lets others run and returns how many calls wait then.
+func (b *batcher[I, R]) yield() int {
 	runtime.Gosched()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -241,10 +241,10 @@ func (b *batcher[I, R]) yielded() int {
 // most, and until enough wait. Once is not enough, since the scheduler comes back
 // to who yields before all that it woke have run. Nobody is held back when there
 // is nobody to come.
-func gather(enough int, yielded func() (waiting int)) {
+func gather(enough int, yield func() (waiting int)) {
 	last := 0
-	for range gatherTurns {
-		n := yielded()
+	for range gatherYieldsMax {
+		n := yield()
 		if n <= last || n >= enough {
 			return
 		}
@@ -286,59 +286,59 @@ func (b *batcher[I, R]) fill(batch []*call[I, R]) []*call[I, R] {
 	return batch
 }
 
-// exchange sends one batch and wakes its callers. It does not depend on the
+// sendBatch sends one batch and wakes its callers. It does not depend on the
 // context of any of them.
-func (b *batcher[I, R]) exchange(batch []*call[I, R]) {
-	trip := b.client.tripOf(b.op, len(batch))
-	if trip.Refused() { // it was queued before
+func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
+	rt := b.client.beginRoundTrip(b.op, len(batch))
+	if rt.Refused() { // it was queued before
 		for _, c := range batch {
-			c.err = away(awayRetryAfter)
+			c.err = breakerOpenError(breakerRetryAfter)
 			b.wake(c)
 		}
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), limited(b.client.timeout, trip))
+	ctx, cancel := context.WithTimeout(context.Background(), roundTripTimeout(b.client.timeout, rt))
 	defer cancel()
-	ctx, span := b.begin(ctx, batch)
+	ctx, span := b.startSpan(ctx, batch)
 	sentAt := time.Now()
 	replies, err := b.send(ctx, batch)
 	if err == nil && len(replies) != len(batch) {
 		err = fmt.Errorf("the response has %d results for %d items", len(replies), len(batch))
 	}
-	var whole *Error
+	var requestErr *Error
 	if err != nil {
-		whole = failedCall(b.op, err)
+		requestErr = fromRPCError(b.op, err)
 	}
-	span.ended(whole)
+	span.endCall(requestErr)
 	var failed []*Error
-	silent := whole // or an item's, where all say that the store is silent
+	breakerErr := requestErr // or an item's, where all say that the store is silent
 	for i, c := range batch {
 		switch {
-		case whole != nil:
-			own := *whole
-			c.err = &own
+		case requestErr != nil:
+			clone := *requestErr
+			c.err = &clone
 		default:
-			c.err, c.reply, c.sentAt = b.failure(replies[i]), replies[i], sentAt
+			c.err, c.reply, c.sentAt = b.errorOf(replies[i]), replies[i], sentAt
 		}
 		if c.err != nil {
-			c.err.again = c.err.again && !c.last
+			c.err.retryable = c.err.retryable && !c.lastTry
 			failed = append(failed, c.err)
 		}
 	}
-	if whole == nil && len(failed) == len(batch) && !slices.ContainsFunc(failed, answeredItem) {
-		silent = failed[0]
+	if requestErr == nil && len(failed) == len(batch) && !slices.ContainsFunc(failed, notOutage) {
+		breakerErr = failed[0]
 	}
-	b.client.tripEnded(context.Background(), trip, silent)
+	b.client.endRoundTrip(context.Background(), rt, breakerErr)
 	b.onResults(len(batch)-len(failed), failed)
 	for _, c := range batch {
 		b.wake(c)
 	}
 }
 
-// answeredItem reports whether an item's error is the word of somebody who was asked.
-func answeredItem(e *Error) bool { return !unasked(e) }
+// notOutage reports whether an item's error is the word of somebody who was asked.
+func notOutage(e *Error) bool { return !isOutage(e) }
 
-func (b *batcher[I, R]) begin(ctx context.Context, batch []*call[I, R]) (context.Context, span) {
+func (b *batcher[I, R]) startSpan(ctx context.Context, batch []*call[I, R]) (context.Context, span) {
 	if b.client.tracer == nil {
 		return ctx, span{}
 	}
@@ -346,14 +346,14 @@ func (b *batcher[I, R]) begin(ctx context.Context, batch []*call[I, R]) (context
 	for i, c := range batch {
 		items[i] = c.span
 	}
-	return b.client.beginRequest(ctx, b.op, items)
+	return b.client.startRequestSpan(ctx, b.op, items)
 }
 
 // wake hands a call back to its caller.
 func (b *batcher[I, R]) wake(c *call[I, R]) {
-	if c.state.CompareAndSwap(callSent, callAnswered) {
+	if c.state.CompareAndSwap(callSent, callDone) {
 		c.done <- struct{}{}
-	} else if b.orphan != nil {
-		b.orphan(c)
+	} else if b.onOrphan != nil {
+		b.onOrphan(c)
 	}
 }

@@ -14,7 +14,7 @@ func TestGather(t *testing.T) {
 		"another sender took them":    {[]int{61, 3, 80}, 2},
 		"enough at once":              {[]int{500}, 1},
 		"enough in the end":           {[]int{400, 499, 600}, 3},
-		"more and more, one by one":   {[]int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, gatherTurns},
+		"more and more, one by one":   {[]int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, gatherYieldsMax},
 		"none at first is not waited": {[]int{0, 5}, 1},
 	} {
 		turns := 0

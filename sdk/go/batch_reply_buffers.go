@@ -10,10 +10,10 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// replyRoom is room for the answer to one claim with everything that it points
+// claimBuffer is room for the answer to one claim with everything that it points
 // to. It belongs to the call, which is used again, so that an answer costs no
 // allocation.
-type replyRoom struct {
+type claimBuffer struct {
 	result    warifuv1.BatchClaimResult
 	claim     warifuv1.BatchClaimResult_Claim
 	response  warifuv1.ClaimResponse
@@ -24,10 +24,10 @@ type replyRoom struct {
 	completed timestamppb.Timestamp
 }
 
-// ready empties the room and hangs its parts together: generated code takes what
+// prepare empties the room and hangs its parts together: generated code takes what
 // is there before it allocates.
-func (r *replyRoom) ready() *warifuv1.BatchClaimResult {
-	*r = replyRoom{}
+func (r *claimBuffer) prepare() *warifuv1.BatchClaimResult {
+	*r = claimBuffer{}
 	r.grant.LeaseRemaining, r.stored.CompletedAt = &r.lease, &r.completed
 	r.response.Grant, r.response.Result, r.response.ExpiresAt = &r.grant, &r.stored, &r.expires
 	r.claim.Claim = &r.response
@@ -35,87 +35,87 @@ func (r *replyRoom) ready() *warifuv1.BatchClaimResult {
 	return &r.result
 }
 
-// settle takes back the times that were not said: no time is not the time zero.
+// clearUnset takes back the times that were not said: no time is not the time zero.
 // Of all other parts an empty one says what a missing one says.
-func (r *replyRoom) settle() {
-	r.response.ExpiresAt = said(&r.expires)
-	r.stored.CompletedAt = said(&r.completed)
+func (r *claimBuffer) clearUnset() {
+	r.response.ExpiresAt = nilIfZero(&r.expires)
+	r.stored.CompletedAt = nilIfZero(&r.completed)
 }
 
-func said(t *timestamppb.Timestamp) *timestamppb.Timestamp {
+func nilIfZero(t *timestamppb.Timestamp) *timestamppb.Timestamp {
 	if t.GetSeconds() == 0 && t.GetNanos() == 0 {
 		return nil
 	}
 	return t
 }
 
-// completeRoom is the same for the answer to one completion.
-type completeRoom struct {
+// completeBuffer is the same for the answer to one completion.
+type completeBuffer struct {
 	result   warifuv1.BatchCompleteResult
 	complete warifuv1.BatchCompleteResult_Complete
 	response warifuv1.CompleteResponse
 	expires  timestamppb.Timestamp
 }
 
-func (r *completeRoom) ready() *warifuv1.BatchCompleteResult {
-	*r = completeRoom{}
+func (r *completeBuffer) prepare() *warifuv1.BatchCompleteResult {
+	*r = completeBuffer{}
 	r.response.ExpiresAt = &r.expires
 	r.complete.Complete = &r.response
 	r.result.Result = &r.complete
 	return &r.result
 }
 
-func (r *completeRoom) settle() { r.response.ExpiresAt = said(&r.expires) }
+func (r *completeBuffer) clearUnset() { r.response.ExpiresAt = nilIfZero(&r.expires) }
 
-// rooms are the calls of a batch, in order, into whose rooms its reply goes.
-type rooms interface {
+// replyBuffers are the calls of a batch, in order, into whose rooms its reply goes.
+type replyBuffers interface {
 	// read decodes the reply; false: it is not just as many answers, or not theirs.
-	read(data []byte, into generated) bool
+	read(data []byte, into vtMessage) bool
 }
 
-type roomsKey struct{}
+type replyBuffersKey struct{}
 
-// withRooms returns a context that tells the codec where the reply goes.
-func withRooms(ctx context.Context, r rooms) context.Context {
-	return context.WithValue(ctx, roomsKey{}, r)
+// withReplyBuffers returns a context that tells the codec where the reply goes.
+func withReplyBuffers(ctx context.Context, r replyBuffers) context.Context {
+	return context.WithValue(ctx, replyBuffersKey{}, r)
 }
 
-func roomsOf(ctx context.Context) rooms {
-	r, _ := ctx.Value(roomsKey{}).(rooms)
+func replyBuffersFrom(ctx context.Context) replyBuffers {
+	r, _ := ctx.Value(replyBuffersKey{}).(replyBuffers)
 	return r
 }
 
-// claimRooms are those of claims.
-type claimRooms []*call[claimItem, *warifuv1.BatchClaimResult]
+// claimBuffers are those of claims.
+type claimBuffers []*call[claimItem, *warifuv1.BatchClaimResult]
 
-func (rooms claimRooms) read(data []byte, into generated) (ok bool) {
+func (buffers claimBuffers) read(data []byte, into vtMessage) (ok bool) {
 	reply, ok := into.(*warifuv1.BatchClaimResponse)
 	if ok {
-		reply.Results, ok = readInto(data, len(rooms), func(i int) room[*warifuv1.BatchClaimResult] { return &rooms[i].item.room })
+		reply.Results, ok = readInto(data, len(buffers), func(i int) replyBuffer[*warifuv1.BatchClaimResult] { return &buffers[i].item.buffer })
 	}
 	return ok
 }
 
-// completeRooms are those of completions.
-type completeRooms []*call[completeItem, *warifuv1.BatchCompleteResult]
+// completeBuffers are those of completions.
+type completeBuffers []*call[completeItem, *warifuv1.BatchCompleteResult]
 
-func (rooms completeRooms) read(data []byte, into generated) (ok bool) {
+func (buffers completeBuffers) read(data []byte, into vtMessage) (ok bool) {
 	reply, ok := into.(*warifuv1.BatchCompleteResponse)
 	if ok {
-		reply.Results, ok = readInto(data, len(rooms), func(i int) room[*warifuv1.BatchCompleteResult] { return &rooms[i].item.room })
+		reply.Results, ok = readInto(data, len(buffers), func(i int) replyBuffer[*warifuv1.BatchCompleteResult] { return &buffers[i].item.buffer })
 	}
 	return ok
 }
 
-// room is room for one answer.
-type room[R any] interface {
-	ready() R
-	settle()
+// replyBuffer is room for one answer.
+type replyBuffer[R any] interface {
+	prepare() R
+	clearUnset()
 }
 
 // readInto decodes the answers of a batch's reply into n rooms; false: it has not
 // just as many, or something else.
-func readInto[R interface{ UnmarshalVTUnsafe([]byte) error }](data []byte, n int, at func(i int) room[R]) ([]R, bool) {
+func readInto[R interface{ UnmarshalVTUnsafe([]byte) error }](data []byte, n int, at func(i int) replyBuffer[R]) ([]R, bool) {
 	results := make([]R, n)
 	for i := range results {
 		number, kind, tag := protowire.ConsumeTag(data)
@@ -126,11 +126,11 @@ func readInto[R interface{ UnmarshalVTUnsafe([]byte) error }](data []byte, n int
 		if size < 0 {
 			return nil, false
 		}
-		room := at(i)
-		if results[i] = room.ready(); results[i].UnmarshalVTUnsafe(one) != nil {
+		buffer := at(i)
+		if results[i] = buffer.prepare(); results[i].UnmarshalVTUnsafe(one) != nil {
 			return nil, false
 		}
-		room.settle()
+		buffer.clearUnset()
 		data = data[tag+size:]
 	}
 	return results, len(data) == 0

@@ -40,7 +40,7 @@ func mixedReply() *warifuv1.BatchClaimResponse {
 	return m
 }
 
-func roomsFor(m *warifuv1.BatchClaimResponse) (rooms claimRooms) {
+func roomsFor(m *warifuv1.BatchClaimResponse) (rooms claimBuffers) {
 	for range m.GetResults() {
 		rooms = append(rooms, &call[claimItem, *warifuv1.BatchClaimResult]{})
 	}
@@ -66,7 +66,7 @@ func TestRoomsSayWhatPlainMessagesSay(t *testing.T) {
 		m := &warifuv1.BatchClaimResponse{Results: append(full.GetResults()[n:len(full.GetResults()):len(full.GetResults())], full.GetResults()[:n]...)}
 		data := encoded(t, m)
 		var got, want warifuv1.BatchClaimResponse
-		if err := newCodec().UnmarshalRead(withRooms(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
+		if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
 			t.Fatal(err)
 		}
 		if err := proto.Unmarshal(data, &want); err != nil {
@@ -74,7 +74,7 @@ func TestRoomsSayWhatPlainMessagesSay(t *testing.T) {
 		}
 		clear(data) // the transport uses it again
 		for i, r := range got.GetResults() {
-			if r != &rooms[i].item.room.result {
+			if r != &rooms[i].item.buffer.result {
 				t.Fatalf("turn %d: answer %d is not in its room", n, i)
 			}
 			sameAnswer(t, r.GetClaim(), want.GetResults()[i].GetClaim())
@@ -130,7 +130,7 @@ func TestRepliesWithoutRooms(t *testing.T) {
 		var got, want warifuv1.BatchClaimResponse
 		rooms := roomsFor(mixedReply())
 		rooms = append(rooms, rooms[0])[:c.rooms]
-		gotErr := newCodec().UnmarshalRead(withRooms(t.Context(), rooms), bytes.NewBuffer(bytes.Clone(c.data)), &got)
+		gotErr := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), rooms), bytes.NewBuffer(bytes.Clone(c.data)), &got)
 		wantErr := proto.Unmarshal(c.data, &want)
 		if (gotErr == nil) != (wantErr == nil) || gotErr != nil && gotErr.Error() != wantErr.Error() {
 			t.Errorf("%s: %v, want %v", name, gotErr, wantErr)
@@ -160,7 +160,7 @@ func TestRepliesInRoomsCostNothing(t *testing.T) {
 	for range 64 {
 		m.Results = append(m.Results, &warifuv1.BatchClaimResult{Result: &warifuv1.BatchClaimResult_Claim{Claim: grantFor("1")}})
 	}
-	data, ctx, codec := encoded(t, m), withRooms(t.Context(), roomsFor(m)), newCodec()
+	data, ctx, codec := encoded(t, m), withReplyBuffers(t.Context(), roomsFor(m)), newCodec()
 	var into warifuv1.BatchClaimResponse
 	buffer := bytes.NewBuffer(data)
 	n := testing.AllocsPerRun(20, func() {
@@ -189,7 +189,7 @@ func completeReplies() *warifuv1.BatchCompleteResponse {
 	return m
 }
 
-func completeRoomsFor(n int) (rooms completeRooms) {
+func completeRoomsFor(n int) (rooms completeBuffers) {
 	for range n {
 		rooms = append(rooms, &call[completeItem, *warifuv1.BatchCompleteResult]{})
 	}
@@ -206,7 +206,7 @@ func TestCompletionsAreAnsweredInRooms(t *testing.T) {
 		want := &warifuv1.BatchCompleteResponse{Results: append(full[n:len(full):len(full)], full[:n]...)}
 		data := encoded(t, want)
 		var got warifuv1.BatchCompleteResponse
-		if err := newCodec().UnmarshalRead(withRooms(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
+		if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
 			t.Fatal(err)
 		}
 		clear(data) // the transport uses it again
@@ -214,7 +214,7 @@ func TestCompletionsAreAnsweredInRooms(t *testing.T) {
 			t.Errorf("turn %d: %v, want %v", n, &got, want)
 		}
 		for i, r := range got.GetResults() {
-			if r != &rooms[i].item.room.result {
+			if r != &rooms[i].item.buffer.result {
 				t.Errorf("turn %d: answer %d is not in its room", n, i)
 			}
 		}
@@ -230,19 +230,19 @@ func TestCompletionsWithoutRooms(t *testing.T) {
 	failed.Results[1].Result = &warifuv1.BatchCompleteResult_Error{Error: &warifuv1.ItemError{Code: "code"}}
 	for name, c := range map[string]struct {
 		reply *warifuv1.BatchCompleteResponse
-		rooms rooms
+		rooms replyBuffers
 	}{
 		"an error among them": {failed, completeRoomsFor(3)}, "too few rooms": {whole, completeRoomsFor(2)},
-		"too many rooms": {whole, completeRoomsFor(4)}, "rooms of claims": {whole, make(claimRooms, 3)},
+		"too many rooms": {whole, completeRoomsFor(4)}, "rooms of claims": {whole, make(claimBuffers, 3)},
 	} {
 		var got warifuv1.BatchCompleteResponse
-		if err := newCodec().UnmarshalRead(withRooms(t.Context(), c.rooms), bytes.NewBuffer(encoded(t, c.reply)), &got); err != nil || !proto.Equal(&got, c.reply) {
+		if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), c.rooms), bytes.NewBuffer(encoded(t, c.reply)), &got); err != nil || !proto.Equal(&got, c.reply) {
 			t.Errorf("%s: %v, %v", name, &got, err)
 		}
 	}
 	broken := encoded(t, whole)
 	broken = bytes.Replace(broken, []byte("inventory"), []byte("inv\xffntory"), 1)
-	if err := newCodec().UnmarshalRead(withRooms(t.Context(), completeRoomsFor(3)), bytes.NewBuffer(broken), &warifuv1.BatchCompleteResponse{}); err == nil {
+	if err := newCodec().UnmarshalRead(withReplyBuffers(t.Context(), completeRoomsFor(3)), bytes.NewBuffer(broken), &warifuv1.BatchCompleteResponse{}); err == nil {
 		t.Error("a text that is not UTF-8 passed")
 	}
 }
@@ -263,15 +263,15 @@ func TestCompletionsLeaveNothingBehind(t *testing.T) {
 		{Completion{Body: make([]byte, resultBytesMax+1)}, false, TooLarge},
 		{Completion{Body: []byte("last")}, false, NotOmitted},
 	} {
-		item.fill(&Grant{Consumer: "inventory", EventID: "1"}, &draft{Completion: c.done}, c.omit)
+		item.fill(&Grant{Consumer: "inventory", EventID: "1"}, &preparedCompletion{Completion: c.done}, c.omit)
 		sent := item.request.GetCompletion()
 		if want := c.done.message(c.omit); !proto.Equal(sent, want) {
 			t.Errorf("sent %v, want %v", sent, want)
 		}
-		left, want := c.done.leaves(c.omitted), storedOf(sent)
+		left, want := c.done.storedOmitting(c.omitted), storedOf(sent)
 		if left.Outcome != want.Outcome || left.Omitted != want.Omitted || !bytes.Equal(left.Body, want.Body) || left.ContentType != want.ContentType {
 			t.Errorf("left %+v, want %+v", left, want)
 		}
-		item.forget()
+		item.reset()
 	}
 }

@@ -11,7 +11,7 @@ func (c *Client) sendClaims(ctx context.Context, batch []*call[claimItem, *warif
 	for i, call := range batch {
 		items[i] = &call.item.request
 	}
-	reply, err := c.rpc.BatchClaim(withRooms(ctx, claimRooms(batch)), &warifuv1.BatchClaimRequest{Items: items})
+	reply, err := c.rpc.BatchClaim(withReplyBuffers(ctx, claimBuffers(batch)), &warifuv1.BatchClaimRequest{Items: items})
 	return reply.GetResults(), err
 }
 
@@ -20,7 +20,7 @@ func (c *Client) sendCompletes(ctx context.Context, batch []*call[completeItem, 
 	for i, call := range batch {
 		items[i] = &call.item.request
 	}
-	reply, err := c.rpc.BatchComplete(withRooms(ctx, completeRooms(batch)), &warifuv1.BatchCompleteRequest{Items: items})
+	reply, err := c.rpc.BatchComplete(withReplyBuffers(ctx, completeBuffers(batch)), &warifuv1.BatchCompleteRequest{Items: items})
 	return reply.GetResults(), err
 }
 
@@ -36,11 +36,11 @@ func (c *Client) sendExtends(ctx context.Context, batch []*call[extendItem, *war
 	return reply.GetResults(), err
 }
 
-// failedReply is the error of one reply of a batch; nil when it has none.
-func failedReply[R interface{ GetError() *warifuv1.ItemError }](op string) func(R) *Error {
+// replyError is the error of one reply of a batch; nil when it has none.
+func replyError[R interface{ GetError() *warifuv1.ItemError }](op string) func(R) *Error {
 	return func(r R) *Error {
 		if item := r.GetError(); item != nil {
-			return failedItem(op, item)
+			return fromItemError(op, item)
 		}
 		return nil
 	}

@@ -132,10 +132,10 @@ func TestMessagesAreFilledAnew(t *testing.T) {
 	var used, fresh claimItem
 	full := digested("first", "content")
 	full.Time = time.Unix(1, 0)
-	s := settings([]ClaimOption{WithLease(time.Hour), WithWait(time.Second)})
+	s := newClaimSettings([]ClaimOption{WithLease(time.Hour), WithWait(time.Second)})
 	used.fill(&full, &s, (&Completion{}).message(false))
-	used.forget()
-	plain, bare := event("second"), settings(nil)
+	used.reset()
+	plain, bare := event("second"), newClaimSettings(nil)
 	used.fill(&plain, &bare, nil)
 	fresh.fill(&plain, &bare, nil)
 	if !proto.Equal(&used.request, &fresh.request) {
@@ -152,12 +152,12 @@ func TestRecycledCompletionKeepsNothingOfTheLast(t *testing.T) {
 	}{"shorter": {body: "b"}, "empty": {}, "omitted": {body: "b", omit: true}} {
 		var used, fresh completeItem
 		first := []byte("first result")
-		used.fill(g, &draft{Completion: Completion{Body: first, ContentType: "text/plain"}}, false)
+		used.fill(g, &preparedCompletion{Completion: Completion{Body: first, ContentType: "text/plain"}}, false)
 		if &used.completion.GetResult()[0] == &first[0] {
 			t.Errorf("%s: the buffer to be recycled is the handler's memory", name)
 		}
-		used.forget()
-		next := &draft{Completion: Completion{Body: []byte(c.body)}}
+		used.reset()
+		next := &preparedCompletion{Completion: Completion{Body: []byte(c.body)}}
 		used.fill(g, next, c.omit)
 		fresh.fill(g, next, c.omit)
 		if !proto.Equal(&used.request, &fresh.request) {
@@ -259,7 +259,7 @@ func TestEstimatesAreNeverBelowTheEncodedSize(t *testing.T) {
 		e.Digests[i] = Digest{Scheme: strings.Repeat("s", 64), Value: make([]byte, 64)}
 	}
 	done := Completion{Body: make([]byte, 1000), ContentType: strings.Repeat("t", 255), Metadata: map[string]string{"a": "b", "c": ""}}
-	s := settings([]ClaimOption{WithLease(time.Hour + 1), WithWait(time.Second + 1)})
+	s := newClaimSettings([]ClaimOption{WithLease(time.Hour + 1), WithWait(time.Second + 1)})
 	s.worker, s.traceID = strings.Repeat("w", 128), strings.Repeat("1", 32)
 	item.fill(&Event{}, &s, nil)
 	if got, est := proto.Size(&item.request)+8, sizeOfClaim(&Event{}, &s, nil); got > est {

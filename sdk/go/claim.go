@@ -25,13 +25,13 @@ import (
 // recovers. Until then, it decides claims for those events from the journal, whatever
 // the failure policy is by then.
 func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim, error) {
-	if !c.open.enter() {
-		return Claim{}, closed(opClaim)
+	if !c.gate.enter() {
+		return Claim{}, closedError(opClaim)
 	}
-	defer c.open.exit()
-	var answer Claim
-	err := c.claim(ctx, &e, settings(opts), nil, &answer)
-	return answer, err.std()
+	defer c.gate.exit()
+	var result Claim
+	err := c.claim(ctx, &e, newClaimSettings(opts), nil, &result)
+	return result, err.orNil()
 }
 
 // Record claims an event and, if the claim is granted, completes it in the same
@@ -44,53 +44,53 @@ func (c *Client) Claim(ctx context.Context, e Event, opts ...ClaimOption) (Claim
 // happened. Reconciliation never treats such a run as a completion. To have the
 // completion stored after an outage, use Claim and Complete instead.
 func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...ClaimOption) (Claim, error) {
-	if !c.open.enter() {
-		return Claim{}, closed(opClaim)
+	if !c.gate.enter() {
+		return Claim{}, closedError(opClaim)
 	}
-	defer c.open.exit()
-	s := settings(opts)
-	var answer Claim
-	err := c.claim(ctx, &e, s, done.message(false), &answer)
+	defer c.gate.exit()
+	s := newClaimSettings(opts)
+	var result Claim
+	err := c.claim(ctx, &e, s, done.message(false), &result)
 	if tooLarge(err, &done) {
-		err = c.claim(ctx, &e, s, done.message(true), &answer)
+		err = c.claim(ctx, &e, s, done.message(true), &result)
 	}
-	return answer, err.std()
+	return result, err.orNil()
 }
 
 // claim fills answer, which stays empty after an error. Returning a Claim through every
 // layer would copy it onto stacks that have left the CPU's cache during the request.
-func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
+func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	if err := checkClaim(e, &s, record); err != nil {
 		return err
 	}
-	ctx, span := c.begin(ctx, opClaim, e.Consumer)
+	ctx, span := c.startSpan(ctx, opClaim, e.Consumer)
 	// The trace ID travels in the claim, because a batch has one traceparent header.
 	if s.worker = c.worker; s.traceID == "" {
 		s.traceID = traceText(trace.SpanContextFromContext(ctx).TraceID())
 	}
 	var err *Error
 	if abandoned := c.abandoned.find(e); abandoned != nil {
-		err = c.reclaim(ctx, e, s, record, abandoned, answer)
+		err = c.claimWithAbandoned(ctx, e, s, record, abandoned, result)
 	} else {
-		err = c.claimWithPending(ctx, e, s, record, answer)
+		err = c.claimWithPending(ctx, e, s, record, result)
 	}
 	// After an error of another operation, the attempt may carry a pending completion.
-	if err != nil && err.Op == opClaim && !err.NotApplied && s.ours && record == nil {
+	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
 		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
 	}
-	span.claimed(answer, err)
+	span.endClaim(result, err)
 	return err
 }
 
-// reclaim claims an event that has abandoned attempts. It releases them only after the
+// claimWithAbandoned claims an event that has abandoned attempts. It releases them only after the
 // server has reported the event as held, so an outage sees no additional requests.
-func (c *Client) reclaim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, answer *Claim) *Error {
+func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, result *Claim) *Error {
 	first := s
 	first.wait = 0 // an abandoned attempt never finishes
-	if err := c.claimWithPending(ctx, e, first, record, answer); err != nil || answer.Local {
+	if err := c.claimWithPending(ctx, e, first, record, result); err != nil || result.Local {
 		return err
 	}
-	decision := answer.Decision
+	decision := result.Decision
 	if decision == Granted || decision == Duplicate {
 		c.abandoned.remove(e, abandoned...)
 	}
@@ -104,27 +104,27 @@ func (c *Client) reclaim(ctx context.Context, e *Event, s claimSettings, record 
 		}
 		c.abandoned.remove(e, g)
 	}
-	s.known, *answer = true, Claim{}
-	return c.claimWithPending(ctx, e, s, record, answer)
+	s.alreadyRan, *result = true, Claim{}
+	return c.claimWithPending(ctx, e, s, record, result)
 }
 
 // claimWithPending decides a claim without granting an event whose completion is pending.
-func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) *Error {
+func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	p := c.pending.find(e)
 	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {
-		err := c.decide(ctx, e, s, record, answer)
-		if err != nil || answer.Decision != Granted || answer.Grant.Recorded {
+		err := c.decide(ctx, e, s, record, result)
+		if err != nil || result.Decision != Granted || result.Grant.Recorded {
 			return err
 		}
-		if p = c.pending.find(e); p == nil || answer.Grant.Takeover == NoTakeover && answer.Grant.Fence != p.grant.Fence {
+		if p = c.pending.find(e); p == nil || result.Grant.Takeover == NoTakeover && result.Grant.Fence != p.grant.Fence {
 			return nil
 		}
 		// The lease expired while the claim was in flight. Only the new grant can
 		// record the finished work now.
-		p.grant, *answer = answer.Grant, Claim{}
-		c.pending.keep(p)
+		p.grant, *result = result.Grant, Claim{}
+		c.pending.enqueue(p)
 	}
-	err := c.admit()
+	err := c.checkBreaker()
 	if err == nil {
 		err = c.pending.deliver(ctx, p)
 	}
@@ -134,6 +134,6 @@ func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings
 		}
 		return err
 	}
-	s.known = true
-	return c.decide(ctx, e, s, record, answer)
+	s.alreadyRan = true
+	return c.decide(ctx, e, s, record, result)
 }

@@ -15,12 +15,12 @@ import (
 // the server. It succeeds only once per grant. If the journal cannot be written,
 // Complete returns [ErrUnavailable] and the run counts as one that may have happened.
 func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
-	if !c.open.enter() {
-		return closed(opComplete)
+	if !c.gate.enter() {
+		return closedError(opComplete)
 	}
-	defer c.open.exit()
-	_, err := c.complete(ctx, &g, &draft{Completion: done})
-	return err.std()
+	defer c.gate.exit()
+	_, err := c.complete(ctx, &g, &preparedCompletion{Completion: done})
+	return err.orNil()
 }
 
 // Extend renews an unexpired lease for the given duration from now, or for the
@@ -30,35 +30,35 @@ func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
 // Extend returns [ErrStale] if the lease has expired or another attempt owns the
 // event. An unprotected grant has no lease and is returned unchanged.
 func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Grant, error) {
-	if !c.open.enter() {
-		return g, closed(opExtend)
+	if !c.gate.enter() {
+		return g, closedError(opExtend)
 	}
-	defer c.open.exit()
+	defer c.gate.exit()
 	if g.Unprotected {
 		return g, nil
 	}
 	err := c.extend(ctx, &g, lease)
-	return g, err.std()
+	return g, err.orNil()
 }
 
 // Release gives up a grant without an outcome, so the next claim is granted
 // immediately. Call it only if you know that the attempt had no side effects. For an
 // unprotected grant, Release journals that nothing happened and does not call the server.
 func (c *Client) Release(ctx context.Context, g Grant) error {
-	if !c.open.enter() {
-		return closed(opRelease)
+	if !c.gate.enter() {
+		return closedError(opRelease)
 	}
-	defer c.open.exit()
-	return c.release(ctx, &g).std()
+	defer c.gate.exit()
+	return c.release(ctx, &g).orNil()
 }
 
 // Lookup returns an event's record without changing it. If there is no record, its
 // State is StateAbsent.
 func (c *Client) Lookup(ctx context.Context, consumer, eventID string) (Record, error) {
-	if !c.open.enter() {
-		return Record{}, closed(opLookup)
+	if !c.gate.enter() {
+		return Record{}, closedError(opLookup)
 	}
-	defer c.open.exit()
+	defer c.gate.exit()
 	record, err := c.lookup(ctx, consumer, eventID)
-	return record, err.std()
+	return record, err.orNil()
 }

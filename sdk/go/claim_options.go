@@ -11,14 +11,14 @@ import (
 type ClaimOption interface{ applyClaim(*claimSettings) }
 
 type claimSettings struct {
-	attemptID string
-	worker    string
-	traceID   string
-	ours      bool // nobody else knows the attempt ID
-	lease     time.Duration
-	wait      time.Duration
-	closed    bool // this client is stricter than the consumer's policy, or has to be
-	known     bool // this client has run the event, so the claim must not fail open
+	attemptID   string
+	worker      string
+	traceID     string
+	generatedID bool // nobody else knows the attempt ID
+	lease       time.Duration
+	wait        time.Duration
+	failClosed  bool // this client is stricter than the consumer's policy, or has to be
+	alreadyRan  bool // this client has run the event, so the claim must not fail open
 }
 
 type claimOptionFunc func(*claimSettings)
@@ -61,19 +61,19 @@ func traceText(id trace.TraceID) string {
 	return id.String()
 }
 
-func settings(opts []ClaimOption) claimSettings {
+func newClaimSettings(opts []ClaimOption) claimSettings {
 	var s claimSettings
 	if len(opts) > 0 {
-		s = applied(opts)
+		s = applyClaimOptions(opts)
 	}
 	if s.attemptID == "" {
-		s.attemptID, s.ours = uuid.NewString(), true
+		s.attemptID, s.generatedID = uuid.NewString(), true
 	}
 	return s
 }
 
-// applied is apart from settings so that claims without options allocate none.
-func applied(opts []ClaimOption) claimSettings {
+// applyClaimOptions is apart from settings so that claims without options allocate none.
+func applyClaimOptions(opts []ClaimOption) claimSettings {
 	var s claimSettings
 	for _, o := range opts {
 		o.applyClaim(&s)

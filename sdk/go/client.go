@@ -47,7 +47,7 @@ type Client struct {
 	completes *batcher[completeItem, *warifuv1.BatchCompleteResult]
 	extends   *batcher[extendItem, *warifuv1.ExtendResult]
 
-	policies *policies
+	policies *policyCache
 	breaker  *breaker.Breaker
 	pending  *resender // of completions
 	releases *resender
@@ -55,24 +55,24 @@ type Client struct {
 	abandoned abandonedTable
 
 	// What only claims of FAIL_OPEN consumers use.
-	memory      *recent
-	holding     *holding.Table
+	completed   *completedCache
+	leases      *holding.Table
 	denied      *holding.Table // keys that the server recently declined to grant
-	unprotected *unprotected
+	unprotected *unprotectedRuns
 	reconciler  *reconciler
 	onResponse  func() // lets the transport notify the reconciler that the server is reachable
 
-	deadlines deadlines
-	keepers   sync.Pool // of *keeper whose timer never fired
-	budget    *budget
-	hedging   time.Duration
-	open      *gate
-	senders   sync.WaitGroup
-	idle      func() // closes idle connections; nil when they are not ours
+	deadlines  deadlines
+	renewers   sync.Pool // of *keeper whose timer never fired
+	budget     *retryBudget
+	hedgeDelay time.Duration
+	gate       *callGate
+	background sync.WaitGroup
+	closeIdle  func() // closes idle connections; nil when they are not ours
 
-	closing  sync.Once
-	patience time.Duration // of Close
-	closed   error
+	closeOnce    sync.Once
+	closeTimeout time.Duration // of Close
+	closeErr     error
 }
 
 // New returns a client for the server at url, such as "http://127.0.0.1:8080". If
@@ -87,46 +87,46 @@ func New(url string, opts ...Option) (*Client, error) {
 		return nil, fmt.Errorf("warifu: new client: %w", err)
 	}
 	c := &Client{
-		retry: cfg.retry, timeout: cfg.timeout, log: cfg.logger, tracer: cfg.tracer, budget: newBudget(cfg.retry.DelayMax),
-		hedging: cfg.hedging, patience: cfg.closing, open: newGate(), worker: cfg.worker,
+		retry: cfg.retry, timeout: cfg.timeout, log: cfg.logger, tracer: cfg.tracer, budget: newRetryBudget(cfg.retry.DelayMax),
+		hedgeDelay: cfg.hedgeDelay, closeTimeout: cfg.closeTimeout, gate: newCallGate(), worker: cfg.worker,
 	}
-	if err := c.prepare(&cfg); err != nil {
+	if err := c.initFailurePolicy(&cfg); err != nil {
 		return nil, fmt.Errorf("warifu: new client: %w", err)
 	}
-	c.rpc = warifuv1connect.NewClaimServiceClient(connect.NewClient(c.transport(&cfg), interceptors(&cfg)...))
-	c.policies = newPolicies(c, &cfg)
+	c.rpc = warifuv1connect.NewClaimServiceClient(connect.NewClient(c.newTransport(&cfg), interceptors(&cfg)...))
+	c.policies = newPolicyCache(c, &cfg)
 	c.pending, c.releases = newResender(c), newResender(c)
 	c.releases.releasing = true
 	c.claims = newBatcher(c, &cfg, opClaim, c.sendClaims)
-	c.claims.orphan = c.returnOrphan
+	c.claims.onOrphan = c.releaseOrphan
 	c.completes = newBatcher(c, &cfg, opComplete, c.sendCompletes)
 	c.extends = newBatcher(c, &cfg, opExtend, c.sendExtends)
-	if c.unprotected.unsettled.Load() > 0 {
+	if c.unprotected.unreconciled.Load() > 0 {
 		c.reconciler.wake()
 	}
 	return c, nil
 }
 
-// prepare makes what claims need when nobody can be asked.
-func (c *Client) prepare(cfg *config) (err error) {
+// initFailurePolicy makes what claims need when nobody can be asked.
+func (c *Client) initFailurePolicy(cfg *config) (err error) {
 	if c.breaker, err = breaker.New(breaker.Config{Clock: time.Now}); err != nil {
 		return err
 	}
-	if c.memory, err = newRecent(cfg.memory); err != nil {
+	if c.completed, err = newCompletedCache(cfg.cacheBytes); err != nil {
 		return err
 	}
-	if c.holding, err = holding.New(time.Now); err != nil {
+	if c.leases, err = holding.New(time.Now); err != nil {
 		return err
 	}
 	if c.denied, err = holding.New(time.Now); err != nil {
 		return err
 	}
-	c.reconciler = newReconciler(c, cfg.reconciled)
-	c.onResponse = c.reconciler.heard
-	if c.unprotected, err = newUnprotected(cfg); err != nil {
+	c.reconciler = newReconciler(c, cfg.onReconciled)
+	c.onResponse = c.reconciler.onResponse
+	if c.unprotected, err = openUnprotectedRuns(cfg); err != nil {
 		return err
 	}
-	c.recollect()
+	c.loadJournal()
 	return nil
 }
 
@@ -138,38 +138,38 @@ func (c *Client) prepare(cfg *config) (err error) {
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.
 func (c *Client) Close() error {
-	c.closing.Do(func() {
-		c.open.close()
-		unrecorded := c.pending.close(c.patience)
+	c.closeOnce.Do(func() {
+		c.gate.close()
+		unrecorded := c.pending.close(c.closeTimeout)
 		c.deadlines.close()
 		c.policies.stop()
 		c.reconciler.stop()
-		c.senders.Wait() // of callers that left early, who keeps policies, and who reconciles
+		c.background.Wait() // of callers that left early, who keeps policies, and who reconciles
 		// Releases come after the senders, which may add some. Losing one repeats no effect.
-		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.patience)); ok {
+		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.closeTimeout)); ok {
 			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
 		}
-		c.closed = c.closeUnprotected(c.patience)
+		c.closeErr = c.closeUnprotected(c.closeTimeout)
 		if unrecorded != nil {
-			c.closed = errors.Join(unrecorded, c.closed)
+			c.closeErr = errors.Join(unrecorded, c.closeErr)
 		}
-		if c.idle != nil {
-			c.idle()
+		if c.closeIdle != nil {
+			c.closeIdle()
 		}
 	})
-	return c.closed
+	return c.closeErr
 }
 
-// gate counts the calls under way and, once closed, lets no more begin.
-type gate struct {
+// callGate counts the calls under way and, once closed, lets no more begin.
+type callGate struct {
 	state atomic.Int64 // twice the calls under way, plus 1 when closed
 	once  sync.Once
 	empty chan struct{}
 }
 
-func newGate() *gate { return &gate{empty: make(chan struct{})} }
+func newCallGate() *callGate { return &callGate{empty: make(chan struct{})} }
 
-func (g *gate) enter() bool {
+func (g *callGate) enter() bool {
 	if g.state.Add(2)&1 == 0 {
 		return true
 	}
@@ -177,17 +177,17 @@ func (g *gate) enter() bool {
 	return false
 }
 
-func (g *gate) exit() {
+func (g *callGate) exit() {
 	if g.state.Add(-2) == 1 {
 		g.once.Do(func() { close(g.empty) })
 	}
 }
 
-// alone reports whether exactly one call is under way.
-func (g *gate) alone() bool { return g.state.Load()>>1 == 1 }
+// singleCaller reports whether exactly one call is under way.
+func (g *callGate) singleCaller() bool { return g.state.Load()>>1 == 1 }
 
 // close waits for the calls under way.
-func (g *gate) close() {
+func (g *callGate) close() {
 	if g.state.Or(1)&^1 == 0 {
 		g.once.Do(func() { close(g.empty) })
 	}

@@ -24,51 +24,53 @@ const resultBytesMax = 512 << 10
 // whose result was omitted for that reason.
 const invalidKey = "warifu-invalid"
 
-// draft is a completion as it will be sent.
-type draft struct {
+// preparedCompletion is a completion as it will be sent.
+type preparedCompletion struct {
 	Completion
-	omitted []byte // SHA-256 of a body that was dropped; nil if it was not
+	omittedSHA256 []byte // SHA-256 of a body that was dropped; nil if it was not
 }
 
-func (d *draft) fill(m *warifuv1.Completion, omit bool) {
+func (d *preparedCompletion) fill(m *warifuv1.Completion, omit bool) {
 	d.Completion.fill(m, omit)
-	if d.omitted != nil {
-		m.ResultSha256, m.ResultOmitted = d.omitted, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
+	if d.omittedSHA256 != nil {
+		m.ResultSha256, m.ResultOmitted = d.omittedSHA256, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
 	}
 }
 
 // dropBody keeps the digest, by which the server recognises a resend.
-func (d *draft) dropBody() {
+func (d *preparedCompletion) dropBody() {
 	if len(d.Body) > 0 {
 		sum := sha256.Sum256(d.Body)
-		d.Body, d.omitted = nil, sum[:]
+		d.Body, d.omittedSHA256 = nil, sum[:]
 	}
 }
 
 // detach stops sharing memory with the handler.
-func (d *draft) detach() { d.Body, d.Metadata = bytes.Clone(d.Body), maps.Clone(d.Metadata) }
+func (d *preparedCompletion) detach() {
+	d.Body, d.Metadata = bytes.Clone(d.Body), maps.Clone(d.Metadata)
+}
 
-// storable returns what to record for a handler's completion. The effect has
+// sanitizeCompletion returns what to record for a handler's completion. The effect has
 // happened, so an invalid completion is reduced to its outcome and reported. The
 // check is local because an unprotected run has no server to make it.
-func storable(done *Completion) (draft, *Error) {
-	field, limit := brokenLimit(done)
+func sanitizeCompletion(done *Completion) (preparedCompletion, *Error) {
+	field, limit := violatedLimit(done)
 	if field == "" {
-		return draft{Completion: *done}, nil
+		return preparedCompletion{Completion: *done}, nil
 	}
 	bare := Completion{Metadata: map[string]string{invalidKey: field}}
 	if done.Outcome == Rejected {
 		bare.Outcome = Rejected
 	}
-	err := answered(opComplete, ErrInvalid)
+	err := notAppliedError(opComplete, ErrInvalid)
 	err.Field, err.Limit = field, limit
 	err.Reason, err.Message = "RESULT_OMITTED", "the event was completed without its result"
 	sum := sha256.Sum256(nil)
-	return draft{bare, sum[:]}, err
+	return preparedCompletion{bare, sum[:]}, err
 }
 
-// brokenLimit returns the first invalid field and its rule, or empty strings.
-func brokenLimit(done *Completion) (field, limit string) {
+// violatedLimit returns the first invalid field and its rule, or empty strings.
+func violatedLimit(done *Completion) (field, limit string) {
 	if err := checkCompletion(opComplete, done.ContentType, done.Metadata); err != nil {
 		return err.Field, err.Limit
 	}
@@ -109,8 +111,8 @@ func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 	m.Result = append(m.Result[:0], c.Body...)
 }
 
-// leaves is what a completion leaves whose body was left out for that reason, if any.
-func (c *Completion) leaves(omitted Omission) Stored {
+// storedOmitting is what a completion leaves whose body was left out for that reason, if any.
+func (c *Completion) storedOmitting(omitted Omission) Stored {
 	s := c.stored()
 	if omitted != NotOmitted {
 		s.Body, s.Omitted = nil, omitted

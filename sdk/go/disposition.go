@@ -28,7 +28,7 @@ const (
 var actionNames = [...]string{"KEEP", "ACK", "NACK", "DEAD_LETTER", "PARK"}
 
 // String returns the kind's name, such as "ACK".
-func (k ActionKind) String() string { return name(actionNames[:], int(k)) }
+func (k ActionKind) String() string { return enumName(actionNames[:], int(k)) }
 
 // Action tells a consumer what to do with the message that delivered an event.
 type Action struct {
@@ -53,39 +53,39 @@ const (
 	NackDelayMax = 15 * time.Minute
 )
 
-// delay is pure; spread in [0,1) says how much of the half is added.
-func delay(asked, least time.Duration, spread float64) time.Duration {
-	d := min(max(asked, least), NackDelayMax/3*2)
-	return backoff.Jitter(d, d+d/2, spread)
+// redeliveryDelay is pure; spread in [0,1) says how much of the half is added.
+func redeliveryDelay(retryAfter, delayMin time.Duration, jitter float64) time.Duration {
+	d := min(max(retryAfter, delayMin), NackDelayMax/3*2)
+	return backoff.Jitter(d, d+d/2, jitter)
 }
 
-// rule is a row of the contract's table.
-type rule struct {
-	kind  ActionKind
-	least time.Duration
+// actionRule is a row of the contract's table.
+type actionRule struct {
+	kind     ActionKind
+	delayMin time.Duration
 }
 
-func (r rule) action(asked time.Duration, spread float64) Action {
-	if r.least == 0 {
+func (r actionRule) action(retryAfter time.Duration, jitter float64) Action {
+	if r.delayMin == 0 {
 		return Action{Kind: r.kind}
 	}
-	return Action{r.kind, delay(asked, r.least, spread)}
+	return Action{r.kind, redeliveryDelay(retryAfter, r.delayMin, jitter)}
 }
 
 var (
-	ruleAck        = rule{kind: ActionAck}
-	ruleDeadLetter = rule{kind: ActionDeadLetter}
-	rulePark       = rule{ActionPark, ParkDelay}
-	ruleNack       = rule{ActionNack, NackDelayMin}
-	ruleMend       = rule{ActionNack, NackDelayMend}
+	ruleAck           = actionRule{kind: ActionAck}
+	ruleDeadLetter    = actionRule{kind: ActionDeadLetter}
+	rulePark          = actionRule{ActionPark, ParkDelay}
+	ruleNack          = actionRule{ActionNack, NackDelayMin}
+	ruleNeedsOperator = actionRule{ActionNack, NackDelayMend}
 )
 
-// rules are the errors that are not just nacked.
-var rules = map[error]rule{
+// errorRules are the errors that are not just nacked.
+var errorRules = map[error]actionRule{
 	ErrMismatch: ruleDeadLetter, ErrTooOld: ruleDeadLetter, ErrInvalid: ruleDeadLetter,
 	ErrInDoubt:         rulePark,
-	ErrUnauthenticated: ruleMend, ErrPermissionDenied: ruleMend, ErrUnknownConsumer: ruleMend,
-	ErrReply: ruleMend, ErrInternal: ruleMend,
+	ErrUnauthenticated: ruleNeedsOperator, ErrPermissionDenied: ruleNeedsOperator, ErrUnknownConsumer: ruleNeedsOperator,
+	ErrReply: ruleNeedsOperator, ErrInternal: ruleNeedsOperator,
 }
 
 // Disposition returns the action for a message after [Client.Claim] or [Client.Record]
@@ -94,23 +94,23 @@ var rules = map[error]rule{
 // succeeds or the unprotected work has finished.
 func Disposition(c Claim, err error) Action { return disposition(&c, err, rand.Float64()) }
 
-func disposition(c *Claim, err error, spread float64) Action {
+func disposition(c *Claim, err error, jitter float64) Action {
 	if c.Accepted {
-		return ruleAck.action(0, spread)
+		return ruleAck.action(0, jitter)
 	}
 	if err != nil {
-		return ofError(err, spread)
+		return errorAction(err, jitter)
 	}
 	switch c.Decision {
 	case Granted, Unprotected:
 		return Action{Kind: ActionKeep}
 	case Duplicate:
-		return ruleAck.action(0, spread)
+		return ruleAck.action(0, jitter)
 	case InProgress, Mismatch, InDoubt, TooOld:
-		return ofError(c.refusal(), spread)
+		return errorAction(c.decisionError(), jitter)
 	case Undecided:
 	}
-	return ruleNack.action(0, spread)
+	return ruleNack.action(0, jitter)
 }
 
 // DispositionOf returns the action for a message after [Client.Do] or [DoJSON]
@@ -119,23 +119,23 @@ func disposition(c *Claim, err error, spread float64) Action {
 // an error from a call for another event. For package inbox, use inbox.Disposition.
 func DispositionOf(r Result, err error) Action { return dispositionOf(&r, err, rand.Float64()) }
 
-func dispositionOf(r *Result, err error, spread float64) Action {
+func dispositionOf(r *Result, err error, jitter float64) Action {
 	if r.Accepted {
-		return ruleAck.action(0, spread)
+		return ruleAck.action(0, jitter)
 	}
-	return ofError(err, spread)
+	return errorAction(err, jitter)
 }
 
-// ofError is the action after an error: that of a call for the event itself, not of
+// errorAction is the action after an error: that of a call for the event itself, not of
 // one that a handler made.
-func ofError(err error, spread float64) Action {
-	called, ok := verdict[*Error](err)
+func errorAction(err error, jitter float64) Action {
+	callErr, ok := findMark[*Error](err)
 	if !ok {
-		return ruleNack.action(0, spread)
+		return ruleNack.action(0, jitter)
 	}
-	r, special := rules[called.kind]
+	r, special := errorRules[callErr.kind]
 	if !special {
 		r = ruleNack
 	}
-	return r.action(called.RetryAfter, spread)
+	return r.action(callErr.RetryAfter, jitter)
 }

@@ -73,109 +73,109 @@ type Result struct {
 // or panic as a run that may have happened. If it cannot journal the completion, Do
 // returns ErrUnavailable with Applied set.
 func (c *Client) Do(ctx context.Context, e Event, handler Handler, opts ...ClaimOption) (Result, error) {
-	if !c.open.enter() {
-		return Result{}, closed(opDo)
+	if !c.gate.enter() {
+		return Result{}, closedError(opDo)
 	}
-	defer c.open.exit()
-	kinds, invalid := rejectionsAmong(opts)
+	defer c.gate.exit()
+	kinds, invalid := rejectionsIfAny(opts)
 	if invalid != nil {
 		return Result{}, invalid
 	}
-	ctx, span := c.begin(ctx, opDo, e.Consumer)
+	ctx, span := c.startSpan(ctx, opDo, e.Consumer)
 	returned := false
-	defer func() { span.finished(returned) }()
-	result, err := c.do(ctx, &e, kinds.over(handler), settings(opts))
-	span.did(&result, err)
+	defer func() { span.endDo(returned) }()
+	result, err := c.do(ctx, &e, kinds.wrap(handler), newClaimSettings(opts))
+	span.recordDo(&result, err)
 	returned = true
 	return result, kinds.replay(err)
 }
 
 func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSettings) (Result, error) {
-	var answer Claim
-	if err := c.claim(ctx, e, s, nil, &answer); err != nil {
-		return Result{}, settled(err, false)
+	var result Claim
+	if err := c.claim(ctx, e, s, nil, &result); err != nil {
+		return Result{}, scopeError(err, false)
 	}
-	switch answer.Decision {
+	switch result.Decision {
 	case Granted:
-		return c.run(ctx, &answer.Grant, &s, handler)
+		return c.runGranted(ctx, &result.Grant, &s, handler)
 	case Duplicate:
-		return Result{Stored: answer.Stored, Replayed: true, Accepted: answer.Accepted, ExpiresAt: answer.ExpiresAt}, answer.Err()
+		return Result{Stored: result.Stored, Replayed: true, Accepted: result.Accepted, ExpiresAt: result.ExpiresAt}, result.Err()
 	case Unprotected:
-		return c.runAlone(ctx, &answer.Grant, handler)
+		return c.runUnprotected(ctx, &result.Grant, handler)
 	case InProgress, Mismatch, InDoubt, TooOld, Undecided:
 	}
-	return Result{Accepted: answer.Accepted}, answer.Err()
+	return Result{Accepted: result.Accepted}, result.Err()
 }
 
-// run has the handler act under the grant and settles what it returns.
-func (c *Client) run(ctx context.Context, g *Grant, s *claimSettings, handler Handler) (Result, error) {
-	k := c.keep(ctx, g, s.lease)
-	defer k.free() // also when the handler panics: then the lease is left
-	if cause := context.Cause(k.ctx); cause != nil {
+// runGranted has the handler act under the grant and settles what it returns.
+func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, handler Handler) (Result, error) {
+	renewer := c.startRenewal(ctx, g, s.lease)
+	defer renewer.free() // also when the handler panics: then the lease is left
+	if cause := context.Cause(renewer.ctx); cause != nil {
 		// The answer came too late to begin, so nothing has happened.
-		k.stop()
-		return Result{}, settled(errors.Join(cause, c.giveBack(ctx, g, s.ours)), false)
+		renewer.stop()
+		return Result{}, scopeError(errors.Join(cause, c.releaseUnused(ctx, g, s.generatedID)), false)
 	}
-	done, err := handler(k.ctx, *g)
-	until := k.stop() // no extension may overtake what follows
-	if rejected, ok := verdict[*rejection](err); ok {
-		done, err = rejected.refused.completion(), nil
+	done, err := handler(renewer.ctx, *g)
+	until := renewer.stop() // no extension may overtake what follows
+	if rejected, ok := findMark[*rejection](err); ok {
+		done, err = rejected.rejected.completion(), nil
 	}
 	if err == nil {
-		return c.finish(ctx, g, &done, until)
+		return c.completeWithinLease(ctx, g, &done, until)
 	}
-	if _, ok := verdict[*retryableError](err); ok {
-		return Result{}, settled(errors.Join(err, c.giveBack(ctx, g, s.ours)), true)
+	if _, ok := findMark[*retryableError](err); ok {
+		return Result{}, scopeError(errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)
 	}
-	if lost := k.lost(); lost != nil {
+	if lost := renewer.lost(); lost != nil {
 		err = fmt.Errorf("%w (%w)", err, lost)
 	}
-	return Result{}, settled(err, false)
+	return Result{}, scopeError(err, false)
 }
 
-// runAlone has the handler act unprotected and journals what it returns.
-func (c *Client) runAlone(ctx context.Context, g *Grant, handler Handler) (Result, error) {
+// runUnprotected has the handler act unprotected and journals what it returns.
+func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) (Result, error) {
 	ended := false
 	defer func() {
 		if !ended { // also when the handler panics
-			c.endUnknown(g)
+			c.endRunUnknown(g)
 		}
 	}()
 	if cause := context.Cause(ctx); cause != nil { // the disk took too long, and nothing has happened
-		back := c.release(ctx, g)
-		ended = back == nil
-		return Result{}, settled(errors.Join(cause, back.std()), false)
+		releaseErr := c.release(ctx, g)
+		ended = releaseErr == nil
+		return Result{}, scopeError(errors.Join(cause, releaseErr.orNil()), false)
 	}
 	ctx, cancel := context.WithCancel(ctx) // as a handler's context is over when it has returned
 	defer cancel()
 	done, err := handler(ctx, *g)
-	if rejected, ok := verdict[*rejection](err); ok {
-		done, err = rejected.refused.completion(), nil
+	if rejected, ok := findMark[*rejection](err); ok {
+		done, err = rejected.rejected.completion(), nil
 	}
-	if _, ok := verdict[*retryableError](err); ok {
-		back := c.release(ctx, g)
-		ended = back == nil
-		return Result{Unprotected: true}, settled(errors.Join(err, back.std()), true)
+	if _, ok := findMark[*retryableError](err); ok {
+		releaseErr := c.release(ctx, g)
+		ended = releaseErr == nil
+		return Result{Unprotected: true}, scopeError(errors.Join(err, releaseErr.orNil()), true)
 	}
 	if err != nil {
-		return Result{Unprotected: true}, settled(err, false)
+		return Result{Unprotected: true}, scopeError(err, false)
 	}
-	d, invalid := c.draftOf(ctx, g, &done)
+	d, invalid := c.prepareCompletion(ctx, g, &done)
 	result := Result{Stored: d.stored(), Applied: true, Unprotected: true}
-	left, failed := c.complete(ctx, g, &d)
+	completed, failed := c.complete(ctx, g, &d)
 	if failed != nil {
 		return result, failed
 	}
 	ended = true
-	return result.accepted(left, invalid)
+	return result.accepted(completed, invalid)
 }
 
 // accepted is the result when its completion is stored, or journaled.
-func (r Result) accepted(left left, invalid *Error) (Result, error) {
-	r.Omitted, r.ExpiresAt, r.Accepted = left.omitted, left.expiresAt, true
+func (r Result) accepted(completed completeResult, invalid *Error) (Result, error) {
+	r.Omitted, r.ExpiresAt, r.Accepted = completed.omitted, completed.expiresAt, true
 	switch {
 	case r.Outcome != Rejected:
-		return r, invalid.std()
+		return r, invalid.orNil()
 	case invalid != nil:
 		return r, errors.Join(&RejectedError{Stored: r.Stored}, invalid)
 	}

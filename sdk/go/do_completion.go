@@ -12,19 +12,19 @@ import (
 const (
 	// completeTimeout bounds a completion whose lease is already over.
 	completeTimeout = 10 * time.Second
-	// completePause is the longest first pause between two rounds of a
+	// completeBackoff is the longest first pause between two rounds of a
 	// completion; each further one may be twice as long, up to completePauseMax
 	// and to half of what is left of the lease, so that its end is not missed.
-	completePause    = 2 * time.Second
-	completePauseMax = 8 * time.Second
+	completeBackoff    = 2 * time.Second
+	completeBackoffMax = 8 * time.Second
 )
 
-// finish completes, if need be until the lease is over: after the effect, a
+// completeWithinLease completes, if need be until the lease is over: after the effect, a
 // completion that is lost costs a second effect or an operator. Only an answer
 // of the server ends it, not its bug and not what a proxy makes up. Resends
 // within a round are bounded by the retry policy and its budget; rounds follow
 // each other as awaitRound has it. After that the resender takes over.
-func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
+func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
 	deadline := time.Now().Add(completeTimeout)
 	if until.After(deadline) {
 		deadline = until
@@ -32,26 +32,26 @@ func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until t
 	detached := c.deadlines.detach(ctx, deadline)
 	defer c.deadlines.release(detached)
 	ctx = detached
-	d, invalid := c.draftOf(ctx, g, done)
+	d, invalid := c.prepareCompletion(ctx, g, done)
 	result := Result{Stored: d.stored(), Applied: true}
 	p := newPendingCompletion(g, &d)
 	p.grant.LeaseUntil = until
 	c.pending.track(p)
-	left, err := c.complete(ctx, g, &d)
+	completed, err := c.complete(ctx, g, &d)
 	unknown := false
 	round := 0
-	for err != nil && err.open() {
+	for err != nil && err.indeterminate() {
 		unknown = unknown || !err.NotApplied
 		if !c.awaitRound(ctx, err, &round, until) {
 			break
 		}
 		c.log.WarnContext(ctx, "warifu: retrying a completion", "consumer", g.Consumer, "fence", g.Fence, "error", err)
-		left, err = c.complete(ctx, g, &d)
+		completed, err = c.complete(ctx, g, &d)
 	}
 	if conclusive(err) {
 		c.pending.remove(p)
 	} else {
-		c.pending.keep(p)
+		c.pending.enqueue(p)
 		unknown = true // it may still be applied
 	}
 	p.free()
@@ -61,7 +61,7 @@ func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until t
 		}
 		return result, err
 	}
-	return result.accepted(left, invalid)
+	return result.accepted(completed, invalid)
 }
 
 // awaitRound waits until a completion may be sent in another round: after a
@@ -69,32 +69,32 @@ func (c *Client) finish(ctx context.Context, g *Grant, done *Completion, until t
 // succeeded since it failed, so that the server is back, or when the lease is
 // about to end. False when there will be none.
 func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, until time.Time) bool {
-	alive := c.budget.alive()
+	successes := c.budget.successCount()
 	for {
-		pause, ok := nextRound(*round, rand.Float64(), failed.RetryAfter, time.Until(until))
-		if !ok || backoff.Sleep(ctx, pause) != nil {
+		wait, ok := nextRoundDelay(*round, rand.Float64(), failed.RetryAfter, time.Until(until))
+		if !ok || backoff.Sleep(ctx, wait) != nil {
 			return false
 		}
 		*round++
-		if time.Until(until) <= completePause/2 || c.budget.alive() != alive || c.budget.spend(failed) {
+		if time.Until(until) <= completeBackoff/2 || c.budget.successCount() != successes || c.budget.spend(failed) {
 			return true
 		}
 	}
 }
 
-// nextRound returns the pause before another round of a completion: a share of
+// nextRoundDelay returns the pause before another round of a completion: a share of
 // its bound, spread in [0,1) and at least half, and what the server asked for;
 // false when the lease would be over. It is pure.
-func nextRound(round int, spread float64, asked, left time.Duration) (time.Duration, bool) {
-	bound := min(backoff.Exponential(completePause, completePauseMax, round), left/2)
-	bound = max(bound, completePause/2)
-	pause := max(asked, backoff.Jitter(bound/2, bound, spread))
-	return pause, pause < left
+func nextRoundDelay(round int, jitter float64, retryAfter, left time.Duration) (time.Duration, bool) {
+	bound := min(backoff.Exponential(completeBackoff, completeBackoffMax, round), left/2)
+	bound = max(bound, completeBackoff/2)
+	wait := max(retryAfter, backoff.Jitter(bound/2, bound, jitter))
+	return wait, wait < left
 }
 
-// draftOf is storable with a log entry, since Do may have another error to return.
-func (c *Client) draftOf(ctx context.Context, g *Grant, done *Completion) (draft, *Error) {
-	d, invalid := storable(done)
+// prepareCompletion is storable with a log entry, since Do may have another error to return.
+func (c *Client) prepareCompletion(ctx context.Context, g *Grant, done *Completion) (preparedCompletion, *Error) {
+	d, invalid := sanitizeCompletion(done)
 	if invalid != nil {
 		c.log.WarnContext(ctx, "warifu: invalid completion; its result is omitted", "consumer", g.Consumer, "field", invalid.Field)
 	}

@@ -53,7 +53,7 @@ func TestCompletionWithoutAnAnswerIsSentAgain(t *testing.T) {
 						t.Errorf("tried for %s, beyond the lease", d)
 					}
 					// Rounds at least half a pause apart, and what the budget allows.
-					if got, most := f.rpcs("BatchComplete"), int(fakeLease/(completePause/2))+budgetTokens+1; got > most {
+					if got, most := f.rpcs("BatchComplete"), int(fakeLease/(completeBackoff/2))+budgetTokens+1; got > most {
 						t.Errorf("%d sends, want at most %d", got, most)
 					}
 				})

@@ -26,68 +26,68 @@ func Retryable(err error) error {
 // by Do, it reports whether that call's handler marked it, in which case the message
 // can be redelivered immediately. Marks from nested Do calls are ignored.
 func IsRetryable(err error) bool {
-	if _, ok := verdict[*retryableError](err); ok {
+	if _, ok := findMark[*retryableError](err); ok {
 		return true
 	}
-	s, ok := verdict[*settledError](err)
+	s, ok := findMark[*scopedError](err)
 	return ok && s.retryable
 }
 
 // rejection is the mark of Reject. A RejectedError alone is none: Do returns it
 // for other events too.
-type rejection struct{ refused *RejectedError }
+type rejection struct{ rejected *RejectedError }
 
-func (e *rejection) Error() string { return e.refused.Error() }
-func (e *rejection) Unwrap() error { return e.refused }
+func (e *rejection) Error() string { return e.rejected.Error() }
+func (e *rejection) Unwrap() error { return e.rejected }
 
 // retryableError is the mark of Retryable.
 type retryableError struct{ error }
 
 func (e *retryableError) Unwrap() error { return e.error }
 
-// settledError is a handler's error as its Do returns it: all that it was for
+// scopedError is a handler's error as its Do returns it: all that it was for
 // errors.Is and errors.As, but no verdict on the event of a handler around it, nor
 // what a call for its own event came to.
-type settledError struct {
+type scopedError struct {
 	error
 	retryable bool // the verdict it was
 }
 
-func (e *settledError) Unwrap() error { return e.error }
+func (e *scopedError) Unwrap() error { return e.error }
 
-// settled spends the marks of an error that Do is about to return, and says of a
+// scopeError spends the marks of an error that Do is about to return, and says of a
 // handler's error that holds what calls of its own came to that they were about
 // something else. What Do's own call came to has the type *Error where it is passed
 // here, a handler's error has the type error even when it is the very same. Errors
 // without any of it stay what they are.
-func settled[E error](err E, retryable bool) error {
-	_, own := any(&err).(**Error)
-	if !retryable && !IsRetryable(err) && (own || !ofCalls(err)) {
+func scopeError[E error](err E, retryable bool) error {
+	_, clone := any(&err).(**Error)
+	if !retryable && !IsRetryable(err) && (clone || !hasCallError(err)) {
 		return err
 	}
-	return &settledError{err, retryable}
+	return &scopedError{err, retryable}
 }
 
-// ofCalls reports whether the error holds what calls of a client came to.
-func ofCalls(err error) bool {
-	_, failed := verdict[*Error](err)
-	_, rejected := verdict[*RejectedError](err)
+// hasCallError reports whether the error holds what calls of a client came to.
+func hasCallError(err error) bool {
+	_, failed := findMark[*Error](err)
+	_, rejected := findMark[*RejectedError](err)
 	return failed || rejected
 }
 
-// verdict finds a mark in an error's tree as errors.As would, but does not look
+// findMark finds a mark in an error's tree as errors.As would, but does not look
 // into what another Do has settled.
-func verdict[T error](err error) (mark T, found bool) {
+func findMark[T error](err error) (mark T, found bool) {
 	if mark, found = err.(T); found { //nolint:errorlint // this is what walks the tree
 		return mark, true
 	}
 	switch e := err.(type) { //nolint:errorlint // as above
-	case *settledError:
+	case *scopedError:
 	case interface{ Unwrap() error }:
-		return verdict[T](e.Unwrap())
+		return findMark[T](e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, inner := range e.Unwrap() {
-			if mark, found = verdict[T](inner); found {
+			if mark, found = findMark[T](inner); found {
 				break
 			}
 		}

@@ -62,7 +62,7 @@ func DoJSON[T any](ctx context.Context, c *Client, e Event, fn func(context.Cont
 			return Completion{}, err
 		}
 		done := Completion{ContentType: jsonType}
-		if done.Body, unencodable = encode(value); unencodable != nil {
+		if done.Body, unencodable = encodeJSON(value); unencodable != nil {
 			done.Metadata = map[string]string{unencodableKey: "true"}
 		}
 		return done, nil
@@ -82,12 +82,12 @@ func DoJSON[T any](ctx context.Context, c *Client, e Event, fn func(context.Cont
 }
 
 func noResult(s *Stored, cause error) error {
-	return settled[error](&ResultError{*s, cause}, false)
+	return scopeError[error](&ResultError{*s, cause}, false)
 }
 
-// encode writes a value as JSON. It comes after the effect, so that a panic of a
+// encodeJSON writes a value as JSON. It comes after the effect, so that a panic of a
 // value's own method must not cost the completion.
-func encode(v any) (body []byte, err error) {
+func encodeJSON(v any) (body []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			body, err = nil, fmt.Errorf("encoding panicked: %v", p)
@@ -103,7 +103,7 @@ func (s *Stored) decode(into any) error {
 		err = json.Unmarshal(s.Body, into)
 	}
 	if err == nil && isNull(s.Body) { // which changes nothing where there is no null
-		if again, _ := encode(into); !isNull(again) {
+		if again, _ := encodeJSON(into); !isNull(again) {
 			err = errors.New("the stored value is null, but the result type is not nullable")
 		}
 	}

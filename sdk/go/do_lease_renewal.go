@@ -15,17 +15,17 @@ import (
 const (
 	// beatShare: the next extension is sent when a third of what is left has
 	// passed, give or take beatJitter of it.
-	beatShare  = 3
-	beatJitter = 0.2
-	// beatMin keeps heartbeats apart when a lease cannot be lengthened further.
-	beatMin = 100 * time.Millisecond
-	// marginShare and marginMax: a handler's context ends a tenth of its lease,
+	renewDivisor = 3
+	renewJitter  = 0.2
+	// renewIntervalMin keeps heartbeats apart when a lease cannot be lengthened further.
+	renewIntervalMin = 100 * time.Millisecond
+	// marginDivisor and marginMax: a handler's context ends a tenth of its lease,
 	// at most a second, before the lease does.
-	marginShare = 10
-	marginMax   = time.Second
+	marginDivisor = 10
+	marginMax     = time.Second
 )
 
-// keeper keeps the lease of one grant while its handler runs, and ends the
+// leaseRenewer keeps the lease of one grant while its handler runs, and ends the
 // handler's context when the lease is lost. Heartbeats follow one another, none
 // before the one ahead is answered. The end of the lease is watched by a timer,
 // so that it is noticed also when heartbeats are starved.
@@ -33,170 +33,170 @@ const (
 // Most handlers have returned before a first heartbeat is due. The timer is all
 // that they cost: it goes off for the first heartbeat too, and the goroutine that
 // it does so in is the one that beats.
-type keeper struct {
+type leaseRenewer struct {
 	client *Client
 	grant  Grant
 	lease  time.Duration
 	margin time.Duration
 
-	ctx     context.Context //nolint:containedctx // the handler's, made here and ended by lose
-	lose    context.CancelCauseFunc
-	beating sync.WaitGroup // heartbeats, once they have begun
+	ctx      context.Context //nolint:containedctx // the handler's, made here and ended by lose
+	cancel   context.CancelCauseFunc
+	renewing sync.WaitGroup // heartbeats, once they have begun
 
 	mu struct {
 		sync.Mutex
-		until   time.Time
-		timer   *time.Timer
-		beats   context.CancelFunc // ends heartbeats; nil until they begin
-		quiet   bool               // there are to be no more of them
-		stopped bool
-		fired   bool // a goroutine of the timer may still refer to the keeper
-		lost    error
+		until           time.Time
+		timer           *time.Timer
+		cancelRenewals  context.CancelFunc // ends heartbeats; nil until they begin
+		renewalsStopped bool               // there are to be no more of them
+		stopped         bool
+		fired           bool // a goroutine of the timer may still refer to the keeper
+		lost            error
 	}
 }
 
-func (c *Client) keep(ctx context.Context, g *Grant, lease time.Duration) *keeper {
-	k, _ := c.keepers.Get().(*keeper)
-	if k == nil {
-		k = &keeper{}
+func (c *Client) startRenewal(ctx context.Context, g *Grant, lease time.Duration) *leaseRenewer {
+	r, _ := c.renewers.Get().(*leaseRenewer)
+	if r == nil {
+		r = &leaseRenewer{}
 	}
-	k.client, k.grant, k.lease = c, *g, lease
-	k.ctx, k.lose = context.WithCancelCause(ctx)
+	r.client, r.grant, r.lease = c, *g, lease
+	r.ctx, r.cancel = context.WithCancelCause(ctx)
 	left := time.Until(g.LeaseUntil)
-	k.margin = min(left/marginShare, marginMax)
-	first := min(nextBeat(left), left-k.margin)
-	k.mu.Lock()
-	k.mu.until = g.LeaseUntil
-	if k.mu.timer == nil {
-		k.mu.timer = time.AfterFunc(first, k.wake)
+	r.margin = min(left/marginDivisor, marginMax)
+	first := min(nextRenewal(left), left-r.margin)
+	r.mu.Lock()
+	r.mu.until = g.LeaseUntil
+	if r.mu.timer == nil {
+		r.mu.timer = time.AfterFunc(first, r.onTimer)
 	} else {
-		k.mu.timer.Reset(first)
+		r.mu.timer.Reset(first)
 	}
-	k.mu.Unlock()
+	r.mu.Unlock()
 	if left <= 0 {
-		k.loseLease(errLocalEnd)
+		r.loseLease(errLeaseExpired)
 	}
-	return k
+	return r
 }
 
 // stop ends the heartbeats, waits for the last one, and returns the end of the
 // lease as it is known. Afterwards the handler's context is over.
-func (k *keeper) stop() time.Time {
-	k.mu.Lock()
-	if !k.mu.stopped {
-		k.mu.stopped = true
-		k.mu.fired = !k.mu.timer.Stop() || k.mu.fired
+func (r *leaseRenewer) stop() time.Time {
+	r.mu.Lock()
+	if !r.mu.stopped {
+		r.mu.stopped = true
+		r.mu.fired = !r.mu.timer.Stop() || r.mu.fired
 	}
-	k.silence()
-	until := k.mu.until
-	k.mu.Unlock()
-	k.beating.Wait()
-	k.lose(context.Canceled)
+	r.stopRenewals()
+	until := r.mu.until
+	r.mu.Unlock()
+	r.renewing.Wait()
+	r.cancel(context.Canceled)
 	return until
 }
 
 // free stops the keeper and recycles it with its timer. The handler's context is not
 // recycled, because the handler may have kept it.
-func (k *keeper) free() {
-	k.stop()
-	k.mu.Lock()
-	fired, timer := k.mu.fired, k.mu.timer
-	k.mu.Unlock()
+func (r *leaseRenewer) free() {
+	r.stop()
+	r.mu.Lock()
+	fired, timer := r.mu.fired, r.mu.timer
+	r.mu.Unlock()
 	if !fired {
-		pool := &k.client.keepers
-		*k = keeper{}
-		k.mu.timer = timer
-		pool.Put(k)
+		pool := &r.client.renewers
+		*r = leaseRenewer{}
+		r.mu.timer = timer
+		pool.Put(r)
 	}
 }
 
-// silence ends the heartbeats, also those to come. The caller holds mu.
-func (k *keeper) silence() {
-	k.mu.quiet = true
-	if k.mu.beats != nil {
-		k.mu.beats()
+// stopRenewals ends the heartbeats, also those to come. The caller holds mu.
+func (r *leaseRenewer) stopRenewals() {
+	r.mu.renewalsStopped = true
+	if r.mu.cancelRenewals != nil {
+		r.mu.cancelRenewals()
 	}
 }
 
 // lost returns why the lease was lost, or nil.
-func (k *keeper) lost() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.mu.lost
+func (r *leaseRenewer) lost() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.lost
 }
 
-var errLocalEnd = errors.New("the lease expired before it could be renewed")
+var errLeaseExpired = errors.New("the lease expired before it could be renewed")
 
-func (k *keeper) loseLease(why error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.mu.stopped || k.mu.lost != nil {
+func (r *leaseRenewer) loseLease(cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.stopped || r.mu.lost != nil {
 		return
 	}
-	k.mu.lost = fmt.Errorf("warifu: %w: %w", ErrLeaseLost, why)
-	k.lose(k.mu.lost)
-	k.silence()
-	k.client.log.WarnContext(k.ctx, "warifu: lease lost", "consumer", k.grant.Consumer, "fence", k.grant.Fence, "error", why)
+	r.mu.lost = fmt.Errorf("warifu: %w: %w", ErrLeaseLost, cause)
+	r.cancel(r.mu.lost)
+	r.stopRenewals()
+	r.client.log.WarnContext(r.ctx, "warifu: lease lost", "consumer", r.grant.Consumer, "fence", r.grant.Fence, "error", cause)
 }
 
-// wake is what the timer runs, first when a heartbeat is due, and from then on
+// onTimer is what the timer runs, first when a heartbeat is due, and from then on
 // when the lease may be over; extensions made meanwhile put that off.
-func (k *keeper) wake() {
-	beat, over := k.woken()
-	if over {
-		k.loseLease(errLocalEnd)
+func (r *leaseRenewer) onTimer() {
+	renewCtx, expired := r.rearm()
+	if expired {
+		r.loseLease(errLeaseExpired)
 	}
-	if beat != nil {
-		defer k.beating.Done()
-		k.beat(beat)
+	if renewCtx != nil {
+		defer r.renewing.Done()
+		r.renew(renewCtx)
 	}
 }
 
-// woken sets the timer anew and returns the context of the heartbeats that are to
+// rearm sets the timer anew and returns the context of the heartbeats that are to
 // begin, if any are, or that the lease is over. Who begins them is waited for by
 // stop, which cannot come between.
-func (k *keeper) woken() (beat context.Context, over bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.mu.fired = true
-	left := time.Until(k.mu.until) - k.margin
-	if k.mu.stopped || k.mu.lost != nil || left <= 0 {
+func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.fired = true
+	left := time.Until(r.mu.until) - r.margin
+	if r.mu.stopped || r.mu.lost != nil || left <= 0 {
 		return nil, left <= 0
 	}
-	k.mu.timer.Reset(left)
-	if k.mu.quiet || k.mu.beats != nil {
+	r.mu.timer.Reset(left)
+	if r.mu.renewalsStopped || r.mu.cancelRenewals != nil {
 		return nil, false
 	}
 	// A handler may finish its work after its caller went away: the lease is
 	// kept until the handler has returned.
-	beat, k.mu.beats = context.WithCancel(context.WithoutCancel(k.ctx))
-	k.beating.Add(1)
-	return beat, false
+	renewCtx, r.mu.cancelRenewals = context.WithCancel(context.WithoutCancel(r.ctx))
+	r.renewing.Add(1)
+	return renewCtx, false
 }
 
-// beat extends the lease again and again. What fails is tried again in a third
+// renew extends the lease again and again. What fails is tried again in a third
 // of what is left, except that a lease the server calls stale is lost.
-func (k *keeper) beat(ctx context.Context) {
-	g := k.grant
-	for again := true; again; again = backoff.Sleep(ctx, nextBeat(time.Until(g.LeaseUntil))) == nil {
-		err := k.client.extend(ctx, &g, k.lease)
+func (r *leaseRenewer) renew(ctx context.Context) {
+	g := r.grant
+	for again := true; again; again = backoff.Sleep(ctx, nextRenewal(time.Until(g.LeaseUntil))) == nil {
+		err := r.client.extend(ctx, &g, r.lease)
 		switch {
 		case err == nil:
-			k.mu.Lock()
-			k.mu.until = g.LeaseUntil
-			k.mu.Unlock()
+			r.mu.Lock()
+			r.mu.until = g.LeaseUntil
+			r.mu.Unlock()
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err.kind, ErrStale):
-			k.loseLease(err)
+			r.loseLease(err)
 			return
 		default:
-			k.client.log.WarnContext(ctx, "warifu: failed to renew a lease", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+			r.client.log.WarnContext(ctx, "warifu: failed to renew a lease", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 		}
 	}
 }
 
-func nextBeat(left time.Duration) time.Duration {
-	share := float64(left) / beatShare
-	return max(beatMin, time.Duration(share*(1+beatJitter*(2*rand.Float64()-1))))
+func nextRenewal(left time.Duration) time.Duration {
+	interval := float64(left) / renewDivisor
+	return max(renewIntervalMin, time.Duration(interval*(1+renewJitter*(2*rand.Float64()-1))))
 }

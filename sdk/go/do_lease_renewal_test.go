@@ -10,45 +10,45 @@ import (
 )
 
 // keeping returns a keeper of a fresh grant of event "e".
-func keeping(t *testing.T, c *Client) *keeper {
+func keeping(t *testing.T, c *Client) *leaseRenewer {
 	t.Helper()
 	answer, err := c.Claim(t.Context(), event("e"), WithLease(fakeLease))
 	if err != nil || answer.Decision != Granted {
 		t.Fatalf("%+v, %v", answer, err)
 	}
-	return c.keep(t.Context(), &answer.Grant, fakeLease)
+	return c.startRenewal(t.Context(), &answer.Grant, fakeLease)
 }
 
 // endBeat starves the heartbeats for good.
-func (k *keeper) endBeat() {
+func (k *leaseRenewer) endBeat() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.silence()
+	k.stopRenewals()
 }
 
-// beats reports whether heartbeats have begun.
-func (k *keeper) beats() bool {
+// cancelRenewals reports whether heartbeats have begun.
+func (k *leaseRenewer) cancelRenewals() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.mu.beats != nil
+	return k.mu.cancelRenewals != nil
 }
 
 // Heartbeats begin when the first is due, with the first; until then a handler
 // costs a timer and nothing that runs.
 func TestHeartbeatsBeginWhenTheFirstIsDue(t *testing.T) {
 	t.Parallel()
-	const third, jitter = fakeLease / beatShare, time.Duration(float64(fakeLease/beatShare) * beatJitter)
+	const third, jitter = fakeLease / renewDivisor, time.Duration(float64(fakeLease/renewDivisor) * renewJitter)
 	synctest.Test(t, func(t *testing.T) {
 		c, f := setup(t)
 		k := keeping(t, c)
 		time.Sleep(third - jitter - time.Nanosecond)
 		synctest.Wait()
-		if k.beats() || f.rpcs("Extend") != 0 {
+		if k.cancelRenewals() || f.rpcs("Extend") != 0 {
 			t.Error("heartbeats began early")
 		}
 		time.Sleep(2 * (jitter + time.Nanosecond))
 		synctest.Wait()
-		if !k.beats() || f.rpcs("Extend") != 1 {
+		if !k.cancelRenewals() || f.rpcs("Extend") != 1 {
 			t.Errorf("%d extensions after more than a third of the lease", f.rpcs("Extend"))
 		}
 		if until := k.stop(); time.Until(until) < fakeLease-2*jitter-2*time.Nanosecond {
@@ -63,17 +63,17 @@ func TestHeartbeatsBeginWhenTheFirstIsDue(t *testing.T) {
 // Whoever has stopped a keeper hears no more of it, however far it had come.
 func TestStoppedKeeperIsSilent(t *testing.T) {
 	t.Parallel()
-	for name, stop := range map[string]func(*testing.T, *fake, *keeper){
-		"before the first heartbeat": func(_ *testing.T, _ *fake, k *keeper) { k.stop() },
-		"as the timer goes off": func(_ *testing.T, _ *fake, k *keeper) {
+	for name, stop := range map[string]func(*testing.T, *fake, *leaseRenewer){
+		"before the first heartbeat": func(_ *testing.T, _ *fake, k *leaseRenewer) { k.stop() },
+		"as the timer goes off": func(_ *testing.T, _ *fake, k *leaseRenewer) {
 			k.stop()
-			k.wake() // it was on its way
+			k.onTimer() // it was on its way
 		},
-		"between heartbeats": func(_ *testing.T, _ *fake, k *keeper) {
+		"between heartbeats": func(_ *testing.T, _ *fake, k *leaseRenewer) {
 			time.Sleep(fakeLease)
 			k.stop()
 		},
-		"with a heartbeat that is never answered": func(t *testing.T, f *fake, k *keeper) {
+		"with a heartbeat that is never answered": func(t *testing.T, f *fake, k *leaseRenewer) {
 			t.Helper()
 			f.fail(func(ctx context.Context, _ string) error {
 				<-ctx.Done()
@@ -86,7 +86,7 @@ func TestStoppedKeeperIsSilent(t *testing.T) {
 				t.Errorf("the stop took %s", took)
 			}
 		},
-		"after the lease was lost": func(_ *testing.T, _ *fake, k *keeper) {
+		"after the lease was lost": func(_ *testing.T, _ *fake, k *leaseRenewer) {
 			k.endBeat()
 			time.Sleep(fakeLease)
 			k.stop()
@@ -121,7 +121,7 @@ func TestStopWaitsForTheHeartbeatUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := setup(t)
 		k := keeping(t, c)
-		k.beating.Add(1) // a heartbeat that takes its time
+		k.renewing.Add(1) // a heartbeat that takes its time
 		stopped := make(chan struct{})
 		go func() {
 			k.stop()
@@ -133,7 +133,7 @@ func TestStopWaitsForTheHeartbeatUnderWay(t *testing.T) {
 			t.Error("the stop did not wait")
 		default:
 		}
-		k.beating.Done()
+		k.renewing.Done()
 		<-stopped
 	})
 }
@@ -173,10 +173,10 @@ func TestShortRestOfALeaseIsWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := setup(t)
 		began := time.Now()
-		k := c.keep(t.Context(), &Grant{Consumer: "billing", EventID: "e", LeaseUntil: began.Add(beatMin)}, 0)
+		k := c.startRenewal(t.Context(), &Grant{Consumer: "billing", EventID: "e", LeaseUntil: began.Add(renewIntervalMin)}, 0)
 		<-k.ctx.Done()
-		if d := time.Since(began); d != beatMin-k.margin || !errors.Is(k.lost(), ErrLeaseLost) || f.rpcs("Extend") != 0 {
-			t.Errorf("ended after %s of %s: %v; %d extensions", d, beatMin, k.lost(), f.rpcs("Extend"))
+		if d := time.Since(began); d != renewIntervalMin-k.margin || !errors.Is(k.lost(), ErrLeaseLost) || f.rpcs("Extend") != 0 {
+			t.Errorf("ended after %s of %s: %v; %d extensions", d, renewIntervalMin, k.lost(), f.rpcs("Extend"))
 		}
 		k.stop()
 	})
@@ -214,9 +214,9 @@ func TestRecycledKeeperRenewsTheNextLease(t *testing.T) {
 // The timer's goroutine may still be about to run. It must not find another grant.
 func TestKeeperIsNotRecycledAfterItsTimerFired(t *testing.T) {
 	t.Parallel()
-	for name, fire := range map[string]func(*keeper){
-		"the timer's function has not started": func(k *keeper) { k.mu.timer.Stop() },
-		"the timer was set again":              func(*keeper) { time.Sleep(fakeLease / 2) },
+	for name, fire := range map[string]func(*leaseRenewer){
+		"the timer's function has not started": func(k *leaseRenewer) { k.mu.timer.Stop() },
+		"the timer was set again":              func(*leaseRenewer) { time.Sleep(fakeLease / 2) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -225,7 +225,7 @@ func TestKeeperIsNotRecycledAfterItsTimerFired(t *testing.T) {
 				k := keeping(t, c)
 				fire(k)
 				k.free()
-				if !k.mu.stopped || c.keepers.Get() != nil {
+				if !k.mu.stopped || c.renewers.Get() != nil {
 					t.Error("the keeper was recycled")
 				}
 			})

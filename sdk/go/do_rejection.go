@@ -42,7 +42,7 @@ func Rejection[E error](name string) RejectionKind {
 	return RejectionKind{
 		name: name, typ: reflect.TypeFor[E](),
 		find: func(err error) (error, bool) {
-			e, found := verdict[E](err)
+			e, found := findMark[E](err)
 			return e, found && !isNil(e)
 		},
 		decode: func(body []byte) (error, error) {
@@ -89,7 +89,7 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 		if k.typ == nil || k.name == "" || len(k.name) > rejectionNameMax || names[k.name] {
 			return nil, badRejections(fmt.Sprintf("Rejection values with distinct names of 1-%d bytes", rejectionNameMax))
 		}
-		if k.typ.Kind() == reflect.Interface || types[k.typ] || ownTypes[k.typ] {
+		if k.typ.Kind() == reflect.Interface || types[k.typ] || sdkErrorTypes[k.typ] {
 			return nil, badRejections("distinct concrete error types defined outside this package")
 		}
 		names[k.name], types[k.typ] = true, true
@@ -105,13 +105,13 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	return all, nil
 }
 
-// ownTypes say what became of a call, which may be another event's.
-var ownTypes = map[reflect.Type]bool{
+// sdkErrorTypes say what became of a call, which may be another event's.
+var sdkErrorTypes = map[reflect.Type]bool{
 	reflect.TypeFor[*Error](): true, reflect.TypeFor[*RejectedError](): true, reflect.TypeFor[*ResultError](): true,
 }
 
 func badRejections(limit string) *Error {
-	e := answered(opDo, ErrInvalid)
+	e := notAppliedError(opDo, ErrInvalid)
 	e.Field, e.Limit = "rejections", limit
 	return e
 }
@@ -119,17 +119,17 @@ func badRejections(limit string) *Error {
 // reject turns a handler's error into the refusal it stands for. Reject and
 // Retryable are the handler's own words, and go before.
 func (r rejections) reject(err error) error {
-	if _, ok := verdict[*rejection](err); ok {
+	if _, ok := findMark[*rejection](err); ok {
 		return err
 	}
-	if _, ok := verdict[*retryableError](err); ok {
+	if _, ok := findMark[*retryableError](err); ok {
 		return err
 	}
 	for i := range r {
 		if e, ok := r[i].find(err); ok {
 			// It is final whether or not it can be written: without a body it is
 			// given back as a plain RejectedError.
-			body, _ := encode(e)
+			body, _ := encodeJSON(e)
 			return Reject(Completion{
 				Body: body, ContentType: jsonType, Metadata: map[string]string{rejectionKey: r[i].name},
 			})
@@ -141,16 +141,16 @@ func (r rejections) reject(err error) error {
 // replay turns the rejection that Do returned into the error it was made of. A
 // handler around this one that passes it on rejects nothing.
 func (r rejections) replay(err error) error {
-	refused, ok := verdict[*RejectedError](err)
+	rejected, ok := findMark[*RejectedError](err)
 	if !ok {
 		return err
 	}
 	for i := range r {
-		if r[i].name != refused.Stored.Metadata[rejectionKey] || refused.Stored.readable() != nil {
+		if r[i].name != rejected.Stored.Metadata[rejectionKey] || rejected.Stored.readable() != nil {
 			continue
 		}
-		if e, bad := r[i].decode(refused.Stored.Body); bad == nil {
-			return &settledError{error: &typedRejectionError{refused, e}}
+		if e, bad := r[i].decode(rejected.Stored.Body); bad == nil {
+			return &scopedError{error: &typedRejectionError{rejected, e}}
 		}
 	}
 	return err
@@ -158,15 +158,15 @@ func (r rejections) replay(err error) error {
 
 // typedRejectionError is a RejectedError and the error it was stored from.
 type typedRejectionError struct {
-	refused *RejectedError
-	typed   error
+	rejected *RejectedError
+	typed    error
 }
 
-func (e *typedRejectionError) Error() string   { return e.refused.Error() + ": " + e.typed.Error() }
-func (e *typedRejectionError) Unwrap() []error { return []error{e.refused, e.typed} }
+func (e *typedRejectionError) Error() string   { return e.rejected.Error() + ": " + e.typed.Error() }
+func (e *typedRejectionError) Unwrap() []error { return []error{e.rejected, e.typed} }
 
-// rejectionsAmong is rejectionsOf for most calls, which have none and pay nothing.
-func rejectionsAmong(opts []ClaimOption) (rejections, *Error) {
+// rejectionsIfAny is rejectionsOf for most calls, which have none and pay nothing.
+func rejectionsIfAny(opts []ClaimOption) (rejections, *Error) {
 	for _, o := range opts {
 		if _, ok := o.(rejections); ok {
 			return rejectionsOf(opts)
@@ -175,8 +175,8 @@ func rejectionsAmong(opts []ClaimOption) (rejections, *Error) {
 	return nil, nil
 }
 
-// over has the handler's errors of these kinds reject its event.
-func (r rejections) over(handler Handler) Handler {
+// wrap has the handler's errors of these kinds reject its event.
+func (r rejections) wrap(handler Handler) Handler {
 	if len(r) == 0 {
 		return handler
 	}

@@ -280,7 +280,7 @@ func TestLeaseEndIsNoticedWithoutHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := setup(t)
 		began := time.Now()
-		k := c.keep(t.Context(), &Grant{Consumer: "billing", EventID: "none", LeaseUntil: began.Add(fakeLease)}, 0)
+		k := c.startRenewal(t.Context(), &Grant{Consumer: "billing", EventID: "none", LeaseUntil: began.Add(fakeLease)}, 0)
 		k.endBeat() // starved for good
 		<-k.ctx.Done()
 		if d := time.Since(began); d != fakeLease-k.margin || k.margin != time.Second {
@@ -355,7 +355,7 @@ func TestDisconnectBeforeTheHandlerGivesTheGrantBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		cancel()
-		if _, err := c.run(ctx, &answer.Grant, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
+		if _, err := c.runGranted(ctx, &answer.Grant, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
 			t.Errorf("error: %v", err)
 		}
 		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_RELEASED {

@@ -119,8 +119,8 @@ type Error struct {
 	kind  error // the sentinel; nil when the caller's context ended
 	cause error
 
-	again  bool    // may be sent again, as it is
-	spread float64 // in [0,1): where in the back-off interval; one value for a whole batch
+	retryable bool    // may be sent again, as it is
+	jitter    float64 // in [0,1): where in the back-off interval; one value for a whole batch
 }
 
 // Error describes the failure and notes whether the outcome is unknown.
@@ -177,8 +177,8 @@ func (e *Error) Unwrap() []error {
 	return errs
 }
 
-// std returns e as an error that is nil when e is.
-func (e *Error) std() error {
+// orNil returns e as an error that is nil when e is.
+func (e *Error) orNil() error {
 	if e == nil {
 		return nil
 	}
@@ -199,9 +199,9 @@ func (e *RejectedError) Error() string { return "warifu: " + ErrRejected.Error()
 // Unwrap returns ErrRejected.
 func (e *RejectedError) Unwrap() error { return ErrRejected }
 
-// ended is the error of a caller whose context ended. Only a deadline leaves
+// contextError is the error of a caller whose context ended. Only a deadline leaves
 // the question open; a caller that cancels does not want it answered.
-func ended(ctx context.Context, op string, sent bool) *Error {
+func contextError(ctx context.Context, op string, sent bool) *Error {
 	e := &Error{Op: op, cause: context.Cause(ctx), NotApplied: !sent}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		e.kind = ErrUnavailable
@@ -209,10 +209,12 @@ func ended(ctx context.Context, op string, sent bool) *Error {
 	return e
 }
 
-// answered is the error of an answer: the server was asked and changed nothing.
-func answered(op string, kind error) *Error { return &Error{Op: op, kind: kind, NotApplied: true} }
+// notAppliedError is the error of an answer: the server was asked and changed nothing.
+func notAppliedError(op string, kind error) *Error {
+	return &Error{Op: op, kind: kind, NotApplied: true}
+}
 
-// distrust refuses a reply.
-func distrust(op, why string) *Error { return &Error{Op: op, kind: ErrReply, Message: why} }
+// invalidResponse refuses a reply.
+func invalidResponse(op, cause string) *Error { return &Error{Op: op, kind: ErrReply, Message: cause} }
 
-func closed(op string) *Error { return &Error{Op: op, kind: ErrClosed, NotApplied: true} }
+func closedError(op string) *Error { return &Error{Op: op, kind: ErrClosed, NotApplied: true} }

@@ -57,7 +57,7 @@ var decisionNames = [...]string{
 }
 
 // String returns the decision's API name, such as "GRANTED".
-func (d Decision) String() string { return name(decisionNames[:], int(d)) }
+func (d Decision) String() string { return enumName(decisionNames[:], int(d)) }
 
 // State is the state of an event's record on the server.
 type State uint8
@@ -78,7 +78,7 @@ var stateNames = [...]string{
 }
 
 // String returns the state's API name, such as "COMPLETED".
-func (s State) String() string { return name(stateNames[:], int(s)) }
+func (s State) String() string { return enumName(stateNames[:], int(s)) }
 
 // Takeover is the reason an event was granted again after an earlier attempt.
 type Takeover uint8
@@ -93,7 +93,7 @@ const (
 var takeoverNames = [...]string{"NONE", "LEASE_LAPSED", "RELEASED"}
 
 // String returns the reason's API name, such as "LEASE_LAPSED".
-func (t Takeover) String() string { return name(takeoverNames[:], int(t)) }
+func (t Takeover) String() string { return enumName(takeoverNames[:], int(t)) }
 
 // Outcome is the final outcome of an event.
 type Outcome uint8
@@ -110,7 +110,7 @@ const (
 var outcomeNames = [...]string{"NONE", "SUCCEEDED", "REJECTED"}
 
 // String returns the outcome's API name, such as "SUCCEEDED".
-func (o Outcome) String() string { return name(outcomeNames[:], int(o)) }
+func (o Outcome) String() string { return enumName(outcomeNames[:], int(o)) }
 
 // Omission is the reason a completed event has no body to replay. The event is
 // still completed and must not be processed again.
@@ -140,9 +140,9 @@ const (
 var omissionNames = [...]string{"NONE", "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED"}
 
 // String returns the reason's API name, such as "TOO_LARGE".
-func (o Omission) String() string { return name(omissionNames[:], int(o)) }
+func (o Omission) String() string { return enumName(omissionNames[:], int(o)) }
 
-func name(names []string, i int) string {
+func enumName(names []string, i int) string {
 	if i < len(names) {
 		return names[i]
 	}
@@ -172,7 +172,7 @@ type Grant struct {
 	// fencing token, and only AttemptID identifies the attempt.
 	Unprotected bool
 
-	held *inHand // of a FAIL_OPEN consumer's event
+	active *activeGrant // of a FAIL_OPEN consumer's event
 }
 
 // Completion is the outcome and result of an attempt. It is replayed to duplicates.
@@ -246,20 +246,20 @@ func (c *Claim) Err() error {
 		}
 	case InProgress, Mismatch, InDoubt, TooOld, Undecided:
 	}
-	return c.refusal()
+	return c.decisionError()
 }
 
-var refusals = map[Decision]error{
+var decisionErrors = map[Decision]error{
 	InProgress: ErrInProgress, Mismatch: ErrMismatch, InDoubt: ErrInDoubt,
 	TooOld: ErrTooOld, Unprotected: ErrUnprotected,
 }
 
-func (c *Claim) refusal() *Error {
-	kind, ok := refusals[c.Decision]
+func (c *Claim) decisionError() *Error {
+	kind, ok := decisionErrors[c.Decision]
 	if !ok {
-		return distrust(opClaim, "the response has no decision")
+		return invalidResponse(opClaim, "the response has no decision")
 	}
-	e := answered(opClaim, kind)
+	e := notAppliedError(opClaim, kind)
 	e.RetryAfter = c.RetryAfter
 	return e
 }

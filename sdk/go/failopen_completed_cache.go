@@ -14,36 +14,38 @@ import (
 
 // Bounds of what is remembered.
 const (
-	// memoryBodyMax is the longest body that is remembered; of a longer one only
+	// cachedBodyMax is the longest body that is remembered; of a longer one only
 	// the fact is.
-	memoryBodyMax = 64 << 10
-	// windowUnknown stands in for the redelivery window, and holdUnknown for the
+	cachedBodyMax = 64 << 10
+	// fallbackWindow stands in for the redelivery window, and holdUnknown for the
 	// maximum hold, where the client's own policy holds because none was learned.
-	windowUnknown = 24 * time.Hour
-	holdUnknown   = 24 * time.Hour
-	// leaseUnknown stands in for the default lease likewise.
-	leaseUnknown = 30 * time.Second
+	fallbackWindow  = 24 * time.Hour
+	fallbackHoldMax = 24 * time.Hour
+	// fallbackLease stands in for the default lease likewise.
+	fallbackLease = 30 * time.Second
 )
 
-// recent remembers which events of FAIL_OPEN consumers were completed lately, and of
+// completedCache remembers which events of FAIL_OPEN consumers were completed lately, and of
 // those whose policy is not known yet.
-type recent struct{ keys *memory.Memory[*kept] }
-
-// kept is what a completed event left, a copy that is never changed.
-type kept struct {
-	stored  Stored
-	attempt string    // empty: unknown
-	at      time.Time // when it was completed, as far as this client knows
+type completedCache struct {
+	keys *memory.Cache[*cachedCompletion]
 }
 
-func newRecent(bytesMax int64) (*recent, error) {
-	keys, err := memory.New[*kept](bytesMax, time.Now)
-	return &recent{keys}, err
+// cachedCompletion is what a completed event left, a copy that is never changed.
+type cachedCompletion struct {
+	stored      Stored
+	attempt     string    // empty: unknown
+	completedAt time.Time // when it was completed, as far as this client knows
 }
 
-// recollect remembers what an earlier process left in the journal: it was completed,
+func newCompletedCache(bytesMax int64) (*completedCache, error) {
+	keys, err := memory.New[*cachedCompletion](bytesMax, time.Now)
+	return &completedCache{keys}, err
+}
+
+// loadJournal remembers what an earlier process left in the journal: it was completed,
 // and the server does not know of it.
-func (c *Client) recollect() {
+func (c *Client) loadJournal() {
 	waiting := c.unprotected.journal.Stats().Waiting
 	if waiting == 0 {
 		return
@@ -54,44 +56,44 @@ func (c *Client) recollect() {
 	}
 	for i := range entries {
 		e := &entries[i]
-		c.unprotected.waits(keyOf(e.Consumer, e.EventID))
+		c.unprotected.track(keyOf(e.Consumer, e.EventID))
 		if !e.Ran || e.Completion == nil {
 			continue
 		}
 		stored := storedOf(completionOf(e.Completion))
 		age := max(0, time.Since(e.At))
-		c.memory.put(keyOf(e.Consumer, e.EventID), digestsOfRun(e), windowUnknown, age, e.AttemptID, &stored)
+		c.completed.put(keyOf(e.Consumer, e.EventID), digestsOfRun(e), fallbackWindow, age, e.AttemptID, &stored)
 	}
 }
 
 // put remembers a completion of some age, which never changes: what is known stays.
-func (r *recent) put(k holding.Key, digests []memory.Digest, window, age time.Duration, attempt string, s *Stored) {
-	if _, found := r.keys.Get(k, digests, false); found != memory.None {
+func (r *completedCache) put(k holding.Key, digests []memory.Digest, window, age time.Duration, attempt string, s *Stored) {
+	if _, found := r.keys.Get(k, digests, false); found != memory.Miss {
 		return // what follows copies all of it
 	}
-	own := s.clone()
-	if len(own.Body) > memoryBodyMax {
-		own.Body, own.Omitted = nil, BatchBudget
+	clone := s.clone()
+	if len(clone.Body) > cachedBodyMax {
+		clone.Body, clone.Omitted = nil, BatchBudget
 	}
-	size := len(own.Body) + len(own.ContentType) + len(attempt) + keptBytes
-	for name, value := range own.Metadata {
-		size += len(name) + len(value) + metadataBytes
+	size := len(clone.Body) + len(clone.ContentType) + len(attempt) + cachedOverheadBytes
+	for name, value := range clone.Metadata {
+		size += len(name) + len(value) + metadataOverheadBytes
 	}
-	r.keys.Put(k, digests, &kept{own, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
+	r.keys.Put(k, digests, &cachedCompletion{clone, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
 }
 
 // What a kept completion and an entry of its metadata cost beyond their texts.
 const (
-	keptBytes     = 160
-	metadataBytes = 64
+	cachedOverheadBytes   = 160
+	metadataOverheadBytes = 64
 )
 
 // find returns what is known of an event that was completed. It may have been put
 // when the window was not known, or another one.
-func (r *recent) find(e *Event, p *Policy) (*kept, memory.Found) {
-	k, found := r.keys.Get(memory.Key{Consumer: e.Consumer, EventID: e.ID}, memoryDigests(e.Digests), p.AcceptNoCommonScheme)
-	if found != memory.None && time.Since(k.at) >= windowOf(p) {
-		return nil, memory.None
+func (r *completedCache) find(e *Event, p *Policy) (*cachedCompletion, memory.Found) {
+	k, found := r.keys.Get(memory.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
+	if found != memory.Miss && time.Since(k.completedAt) >= windowOf(p) {
+		return nil, memory.Miss
 	}
 	return k, found
 }
@@ -102,12 +104,12 @@ func keyOf(consumer, eventID string) holding.Key {
 
 func windowOf(p *Policy) time.Duration {
 	if p.Window <= 0 {
-		return windowUnknown
+		return fallbackWindow
 	}
 	return p.Window
 }
 
-func memoryDigests(ds []Digest) []memory.Digest {
+func cacheDigests(ds []Digest) []memory.Digest {
 	if len(ds) == 0 {
 		return nil
 	}
@@ -120,9 +122,9 @@ func memoryDigests(ds []Digest) []memory.Digest {
 
 // clone shares nothing with s.
 func (s *Stored) clone() Stored {
-	own := *s
-	own.Body, own.ContentType, own.Metadata = bytes.Clone(s.Body), strings.Clone(s.ContentType), maps.Clone(s.Metadata)
-	return own
+	clone := *s
+	clone.Body, clone.ContentType, clone.Metadata = bytes.Clone(s.Body), strings.Clone(s.ContentType), maps.Clone(s.Metadata)
+	return clone
 }
 
 // storedOf is what a completion leaves.

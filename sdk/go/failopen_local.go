@@ -18,37 +18,37 @@ const policyRetryAfter = time.Second
 // itself, at most: most end long before their lease does.
 const heldRetryAfter = 5 * time.Second
 
-// journaled decides a claim for an event with an unreconciled run, which the server
+// decideFromJournal decides a claim for an event with an unreconciled run, which the server
 // would grant again. The failure policy does not matter: it may have changed since
 // the run, or not be known yet.
-func (c *Client) journaled(e *Event, attempt string, policy *Policy, answer *Claim) bool {
-	if !c.unprotected.waiting(keyOf(e.Consumer, e.ID)) {
+func (c *Client) decideFromJournal(e *Event, attempt string, policy *Policy, result *Claim) bool {
+	if !c.unprotected.hasUnreconciled(keyOf(e.Consumer, e.ID)) {
 		return false
 	}
-	local, ok := c.recall(e, attempt, policy)
+	local, ok := c.decideLocally(e, attempt, policy)
 	if ok {
-		*answer = local
+		*result = local
 	}
 	return ok
 }
 
-// recall answers from what this client knows by itself.
-func (c *Client) recall(e *Event, attempt string, policy *Policy) (Claim, bool) {
+// decideLocally answers from what this client knows by itself.
+func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim, bool) {
 	// A run is journaled and cached before its hold ends, so the hold is read first.
-	by, left, held := c.holding.Held(keyOf(e.Consumer, e.ID), time.Now())
+	by, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
-	kept, found := c.memory.find(e, policy)
-	if finished && (run.Completion.Omitted == 0 || found != memory.Same) { // the cache may have an omitted body
+	cached, found := c.completed.find(e, policy)
+	if finished && (run.Completion.Omitted == 0 || found != memory.Match) { // the cache may have an omitted body
 		return replayRun(&run, e, attempt, policy), true
 	}
 	switch found {
-	case memory.Same:
+	case memory.Match:
 		return Claim{
-			Decision: Duplicate, Accepted: true, Local: true, Stored: kept.stored.clone(), OwnAttempt: kept.attempt == attempt,
+			Decision: Duplicate, Accepted: true, Local: true, Stored: cached.stored.clone(), OwnAttempt: cached.attempt == attempt,
 		}, true
-	case memory.Other:
+	case memory.Mismatch:
 		return Claim{Decision: Mismatch, Local: true}, true
-	case memory.None:
+	case memory.Miss:
 	}
 	if !held || by == attempt {
 		return Claim{}, false
@@ -58,7 +58,7 @@ func (c *Client) recall(e *Event, attempt string, policy *Policy) (Claim, bool) 
 
 // replayRun decides a claim from a finished run of its event.
 func replayRun(run *runs.Entry, e *Event, attempt string, policy *Policy) Claim {
-	ran, given := digestsOfRun(run), memoryDigests(e.Digests)
+	ran, given := digestsOfRun(run), cacheDigests(e.Digests)
 	switch {
 	case memory.Agree(ran, given, policy.AcceptNoCommonScheme):
 		stored := storedOf(completionOf(run.Completion))
@@ -70,37 +70,37 @@ func replayRun(run *runs.Entry, e *Event, attempt string, policy *Policy) Claim 
 	return Claim{Decision: Mismatch, Local: true}
 }
 
-// knows reports whether the event is cached as completed, or held by another attempt.
-func (c *Client) knows(e *Event, attempt string, policy *Policy) bool {
-	if _, found := c.memory.find(e, policy); found != memory.None {
+// knownLocally reports whether the event is cached as completed, or held by another attempt.
+func (c *Client) knownLocally(e *Event, attempt string, policy *Policy) bool {
+	if _, found := c.completed.find(e, policy); found != memory.Miss {
 		return true
 	}
-	by, _, ok := c.holding.Held(keyOf(e.Consumer, e.ID), time.Now())
+	by, _, ok := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	return ok && by != attempt
 }
 
-// note keeps what an answer tells of an event of a consumer that is FAIL_OPEN, or may
+// cacheDecision keeps what an answer tells of an event of a consumer that is FAIL_OPEN, or may
 // turn out to be.
-func (c *Client) note(e *Event, attempt string, record *warifuv1.Completion, policy *Policy, answer *Claim) {
-	switch answer.Decision {
+func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Completion, policy *Policy, result *Claim) {
+	switch result.Decision {
 	case Duplicate:
-		if !answer.OwnAttempt {
+		if !result.OwnAttempt {
 			attempt = "" // another's, which nobody told
 		}
-		c.memory.put(keyOf(e.Consumer, e.ID), memoryDigests(e.Digests), windowOf(policy), 0, attempt, &answer.Stored)
+		c.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &result.Stored)
 	case Granted:
 		c.denied.Drop(keyOf(e.Consumer, e.ID), "")
-		if answer.Grant.Recorded {
+		if result.Grant.Recorded {
 			stored := storedOf(record)
-			c.memory.put(keyOf(e.Consumer, e.ID), memoryDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
+			c.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
 			return
 		}
-		h := newInHand(e, attempt, policy)
-		answer.Grant.held = h
-		c.holding.Add(h.key(), attempt, answer.Grant.LeaseUntil)
+		h := newActiveGrant(e, attempt, policy)
+		result.Grant.active = h
+		c.leases.Add(h.key(), attempt, result.Grant.LeaseUntil)
 	case InProgress:
 		// The reply does not include the end of the lease, so assume a whole one.
-		lease := max(answer.RetryAfter, cmp.Or(policy.LeaseDefault, leaseUnknown))
+		lease := max(result.RetryAfter, cmp.Or(policy.LeaseDefault, fallbackLease))
 		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(lease))
 	case Mismatch, InDoubt, TooOld:
 		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(windowOf(policy)))
@@ -108,43 +108,43 @@ func (c *Client) note(e *Event, attempt string, record *warifuv1.Completion, pol
 	}
 }
 
-// inHand is what is kept beside the grant of an event whose consumer is FAIL_OPEN, or
+// activeGrant is what is kept beside the grant of an event whose consumer is FAIL_OPEN, or
 // may turn out to be, to be able to remember its completion. It does not change.
-type inHand struct {
+type activeGrant struct {
 	consumer, eventID, attempt string
 	digests                    []memory.Digest
 	window, holdMax            time.Duration
 	resultMax                  int // 0: unknown
 }
 
-func newInHand(e *Event, attempt string, p *Policy) *inHand {
-	h := &inHand{
+func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
+	h := &activeGrant{
 		consumer: e.Consumer, eventID: e.ID, attempt: attempt, window: windowOf(p), holdMax: p.HoldMax, resultMax: p.ResultBytesMax,
 	}
-	setDefault(&h.holdMax, holdUnknown)
-	h.digests = memoryDigests(e.Digests)
+	setDefault(&h.holdMax, fallbackHoldMax)
+	h.digests = cacheDigests(e.Digests)
 	for i := range h.digests { // nothing of them is the caller's memory
 		h.digests[i].Value = bytes.Clone(h.digests[i].Value)
 	}
 	return h
 }
 
-func (h *inHand) key() holding.Key { return keyOf(h.consumer, h.eventID) }
+func (h *activeGrant) key() holding.Key { return keyOf(h.consumer, h.eventID) }
 
-func (h *inHand) run() runKey { return runKey{h.key(), h.attempt} }
+func (h *activeGrant) runKey() runKey { return runKey{h.key(), h.attempt} }
 
 // grant is the grant of an unprotected run.
-func (h *inHand) grant() Grant {
-	return Grant{Consumer: h.consumer, EventID: h.eventID, AttemptID: h.attempt, Unprotected: true, held: h}
+func (h *activeGrant) grant() Grant {
+	return Grant{Consumer: h.consumer, EventID: h.eventID, AttemptID: h.attempt, Unprotected: true, active: h}
 }
 
-// done remembers the completion of a held event and lets go of it, in this order:
+// endGrant remembers the completion of a held event and lets go of it, in this order:
 // there is no moment at which it looks new. Without an outcome it only lets go.
-func (c *Client) done(h *inHand, s *Stored) {
+func (c *Client) endGrant(h *activeGrant, s *Stored) {
 	if s != nil {
-		c.memory.put(h.key(), h.digests, h.window, 0, h.attempt, s)
+		c.completed.put(h.key(), h.digests, h.window, 0, h.attempt, s)
 	}
-	c.holding.Drop(h.key(), h.attempt)
+	c.leases.Drop(h.key(), h.attempt)
 }
 
 func digestsOfRun(run *runs.Entry) []memory.Digest {

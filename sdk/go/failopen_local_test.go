@@ -35,7 +35,7 @@ func TestAnotherDeliveryIsFirst(t *testing.T) {
 				f.down()
 				var came atomic.Bool
 				var err error
-				c.holding, err = holding.New(func() time.Time { // Add looks at it first
+				c.leases, err = holding.New(func() time.Time { // Add looks at it first
 					if came.Swap(true) {
 						return time.Now()
 					}
@@ -197,7 +197,7 @@ func TestOnlyWhatWaitsIsAnsweredLocally(t *testing.T) {
 		if a, err := c.Claim(t.Context(), event("alone")); err != nil || a.Local || a.Decision != Duplicate {
 			t.Errorf("reconciled: %+v, %v", a, err)
 		}
-		if len(c.unprotected.mu.keys) != 0 || c.unprotected.unsettled.Load() != 0 {
+		if len(c.unprotected.mu.keys) != 0 || c.unprotected.unreconciled.Load() != 0 {
 			t.Errorf("%v still wait", c.unprotected.mu.keys)
 		}
 	})
@@ -215,7 +215,7 @@ func TestTooLateToRunUnprotected(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if r, err := c.runAlone(ctx, &a.Grant, mustNotRun(t)); !errors.Is(err, context.Canceled) || r.Accepted || r.Unprotected {
+		if r, err := c.runUnprotected(ctx, &a.Grant, mustNotRun(t)); !errors.Is(err, context.Canceled) || r.Accepted || r.Unprotected {
 			t.Errorf("%+v, %v", r, err)
 		}
 		if s := c.Unprotected(); s.Open != 0 || s.Waiting != 0 {

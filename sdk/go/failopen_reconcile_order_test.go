@@ -54,7 +54,7 @@ func TestOneRunHoldsUpNoOther(t *testing.T) {
 					return nil
 				}
 				f.up()
-				time.Sleep(tt.after + reconcileAgainMax)
+				time.Sleep(tt.after + reconcileBackoffMax)
 				if s := c.Unprotected(); s.Waiting != tt.stuck {
 					t.Errorf("%s later: %+v", tt.after, s)
 				}
@@ -140,7 +140,7 @@ func TestReconcilingComesBackInReason(t *testing.T) {
 		})
 		time.Sleep(10 * time.Second)
 		f.up()
-		time.Sleep(reconcileAskedMax)
+		time.Sleep(reconcileRetryAfterMax)
 		if s := c.Unprotected(); s.Waiting != 0 {
 			t.Errorf("%+v", s)
 		}
@@ -161,7 +161,7 @@ func TestCloseInTheMiddleOfAPass(t *testing.T) {
 		c.reconciler.stop()
 		synctest.Wait()
 		f.up()
-		if did, err := c.reconciler.round(t.Context()); err != nil || !did.settled {
+		if did, err := c.reconciler.round(t.Context()); err != nil || !did.progressed {
 			t.Fatalf("%+v, %v", did, err)
 		}
 		if err := c.Complete(t.Context(), early.Grant, Completion{}); err != nil {

@@ -79,7 +79,7 @@ func TestReconciledIsTold(t *testing.T) {
 		f.mu.records["2"] = &fakeRecord{state: warifuv1.State_STATE_IN_PROGRESS, attempt: "another"}
 		f.mu.Unlock()
 		asked := f.rpcs("Reconcile")
-		if most := int(10*time.Minute/(reconcileAgainMax/2)) + 20; asked > most || asked < 100 {
+		if most := int(10*time.Minute/(reconcileBackoffMax/2)) + 20; asked > most || asked < 100 {
 			t.Errorf("asked %d times in 10 min", asked)
 		}
 		settleAll(t, c, f)

@@ -13,17 +13,17 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
-// unprotected are the runs that nobody protects: those that are under way here, and
+// unprotectedRuns are the runs that nobody protects: those that are under way here, and
 // the journal of all that are not reconciled yet.
-type unprotected struct {
+type unprotectedRuns struct {
 	journal *runs.Journal
 	path    string
 	// closed: the last run that was to begin found no room in the journal. Then
 	// claims say so, so that the server does not open for this client either.
-	closed atomic.Bool
-	// unsettled is how many runs were begun and neither ended without an effect nor
+	unwritable atomic.Bool
+	// unreconciled is how many runs were begun and neither ended without an effect nor
 	// were reconciled.
-	unsettled atomic.Int64
+	unreconciled atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -41,41 +41,41 @@ type runKey struct {
 
 // openRun is a run under way.
 type openRun struct {
-	*inHand
-	begun *runs.Begun
+	*activeGrant
+	handle *runs.Handle
 }
 
-func newUnprotected(cfg *config) (*unprotected, error) {
+func openUnprotectedRuns(cfg *config) (*unprotectedRuns, error) {
 	j, err := runs.Open(runs.Config{Path: cfg.journalPath, BytesMax: cfg.journalBytes, Clock: time.Now, Logger: cfg.logger})
 	if err != nil {
 		return nil, err
 	}
-	u := &unprotected{journal: j, path: cfg.journalPath}
+	u := &unprotectedRuns{journal: j, path: cfg.journalPath}
 	u.mu.open, u.mu.keys = map[runKey]*openRun{}, map[holding.Key]int{}
 	return u, nil
 }
 
-// waits notes that a run of an event is to be reconciled, or will be.
-func (u *unprotected) waits(k holding.Key) {
+// track notes that a run of an event is to be reconciled, or will be.
+func (u *unprotectedRuns) track(k holding.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.mu.keys[k]++
-	u.unsettled.Add(1)
+	u.unreconciled.Add(1)
 }
 
-// settled notes that a run of an event is not to be reconciled any more.
-func (u *unprotected) settled(k holding.Key) {
+// untrack notes that a run of an event is not to be reconciled any more.
+func (u *unprotectedRuns) untrack(k holding.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.mu.keys[k]--; u.mu.keys[k] <= 0 {
 		delete(u.mu.keys, k)
 	}
-	u.unsettled.Add(-1)
+	u.unreconciled.Add(-1)
 }
 
-// waiting reports whether the server has yet to hear of a run of an event.
-func (u *unprotected) waiting(k holding.Key) bool {
-	if u.unsettled.Load() == 0 {
+// hasUnreconciled reports whether the server has yet to hear of a run of an event.
+func (u *unprotectedRuns) hasUnreconciled(k holding.Key) bool {
+	if u.unreconciled.Load() == 0 {
 		return false
 	}
 	u.mu.Lock()
@@ -85,46 +85,46 @@ func (u *unprotected) waiting(k holding.Key) bool {
 
 // begin journals a run before anybody acts, and returns what is held for it, or for
 // the same run where somebody was faster. Its error says that nobody may act.
-func (u *unprotected) begin(ctx context.Context, h *inHand, e *Event) (*inHand, error) {
+func (u *unprotectedRuns) begin(ctx context.Context, h *activeGrant, e *Event) (*activeGrant, error) {
 	r := runs.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: h.attempt, At: time.Now()}
 	for i := range h.digests {
 		r.Digests = append(r.Digests, runs.Digest(h.digests[i]))
 	}
 	begun, err := u.journal.Begin(ctx, r)
-	u.closed.Store(errors.Is(err, runs.ErrFull) || errors.Is(err, runs.ErrBroken))
+	u.unwritable.Store(errors.Is(err, runs.ErrFull) || errors.Is(err, runs.ErrBroken))
 	if err != nil {
 		return nil, err
 	}
-	u.waits(h.key())
+	u.track(h.key())
 	if first := u.put(&openRun{h, begun}); first != nil {
-		u.settled(h.key())
-		return first.inHand, begun.Void()
+		u.untrack(h.key())
+		return first.activeGrant, begun.Void()
 	}
 	return h, nil
 }
 
 // put takes a run in, unless it is there; then it returns that.
-func (u *unprotected) put(r *openRun) (first *openRun) {
+func (u *unprotectedRuns) put(r *openRun) (first *openRun) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if first = u.mu.open[r.run()]; first == nil {
-		u.mu.open[r.run()] = r
+	if first = u.mu.open[r.runKey()]; first == nil {
+		u.mu.open[r.runKey()] = r
 	}
 	return first
 }
 
 // find returns what is held for a run under way.
-func (u *unprotected) find(k runKey) *inHand {
+func (u *unprotectedRuns) find(k runKey) *activeGrant {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if r := u.mu.open[k]; r != nil {
-		return r.inHand
+		return r.activeGrant
 	}
 	return nil
 }
 
 // take takes a run out, so that it is ended by one caller only.
-func (u *unprotected) take(g *Grant) *openRun {
+func (u *unprotectedRuns) take(g *Grant) *openRun {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	k := runKey{keyOf(g.Consumer, g.EventID), g.AttemptID}
@@ -133,8 +133,8 @@ func (u *unprotected) take(g *Grant) *openRun {
 	return r
 }
 
-// left are the grants of runs that nobody ended.
-func (u *unprotected) left() []Grant {
+// openGrants are the grants of runs that nobody ended.
+func (u *unprotectedRuns) openGrants() []Grant {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	var gs []Grant
@@ -144,35 +144,35 @@ func (u *unprotected) left() []Grant {
 	return gs
 }
 
-// end ends a run of this client as how says. Where that cannot be journaled the run
+// endRun ends a run of this client as how says. Where that cannot be journaled the run
 // stays under way, and may be ended again.
-func (c *Client) end(op string, g *Grant, how func(*openRun) error) *Error {
+func (c *Client) endRun(op string, g *Grant, write func(*openRun) error) *Error {
 	r := c.unprotected.take(g)
 	if r == nil {
-		e := answered(op, ErrStale)
+		e := notAppliedError(op, ErrStale)
 		e.Message = "the unprotected run has already ended or belongs to another client"
 		return e
 	}
-	if err := how(r); err != nil {
+	if err := write(r); err != nil {
 		c.unprotected.put(r)
 		return &Error{Op: op, kind: ErrUnavailable, cause: err}
 	}
 	return nil
 }
 
-// completeAlone notes that the effect of an unprotected run finished.
-func (c *Client) completeAlone(g *Grant, done *draft) (Omission, *Error) {
+// completeUnprotected notes that the effect of an unprotected run finished.
+func (c *Client) completeUnprotected(g *Grant, done *preparedCompletion) (Omission, *Error) {
 	m := &warifuv1.Completion{}
-	done.fill(m, g.held != nil && g.held.resultMax > 0 && len(done.Body) > g.held.resultMax)
+	done.fill(m, g.active != nil && g.active.resultMax > 0 && len(done.Body) > g.active.resultMax)
 	if err := checkCompletion(opComplete, m.GetContentType(), m.GetMetadata()); err != nil {
 		return NotOmitted, err
 	}
-	err := c.end(opComplete, g, func(r *openRun) error {
-		if err := r.begun.Ran(ranWith(m)); err != nil {
+	err := c.endRun(opComplete, g, func(r *openRun) error {
+		if err := r.handle.Ran(journalCompletion(m)); err != nil {
 			return err
 		}
 		stored := storedOf(m)
-		c.done(r.inHand, &stored)
+		c.endGrant(r.activeGrant, &stored)
 		return nil
 	})
 	if err == nil {
@@ -181,25 +181,25 @@ func (c *Client) completeAlone(g *Grant, done *draft) (Omission, *Error) {
 	return Omission(m.GetResultOmitted()), err //nolint:gosec // a small enum
 }
 
-// releaseAlone notes that an unprotected run had no effect.
-func (c *Client) releaseAlone(g *Grant) *Error {
-	return c.end(opRelease, g, func(r *openRun) error {
-		if err := r.begun.Void(); err != nil {
+// releaseUnprotected notes that an unprotected run had no effect.
+func (c *Client) releaseUnprotected(g *Grant) *Error {
+	return c.endRun(opRelease, g, func(r *openRun) error {
+		if err := r.handle.Void(); err != nil {
 			return err
 		}
-		c.unprotected.settled(r.key())
-		c.done(r.inHand, nil)
+		c.unprotected.untrack(r.key())
+		c.endGrant(r.activeGrant, nil)
 		return nil
 	})
 }
 
-// endUnknown notes that nobody knows whether a run had an effect. Where that cannot
+// endRunUnknown notes that nobody knows whether a run had an effect. Where that cannot
 // be written, the journal takes it for unknown by itself, once this client is gone.
-func (c *Client) endUnknown(g *Grant) {
-	err := c.end(opComplete, g, func(r *openRun) error {
-		err := r.begun.Unknown()
+func (c *Client) endRunUnknown(g *Grant) {
+	err := c.endRun(opComplete, g, func(r *openRun) error {
+		err := r.handle.Unknown()
 		if err == nil {
-			c.done(r.inHand, nil)
+			c.endGrant(r.activeGrant, nil)
 		}
 		return err
 	})
@@ -210,7 +210,7 @@ func (c *Client) endUnknown(g *Grant) {
 	c.reconciler.wake()
 }
 
-func ranWith(m *warifuv1.Completion) runs.Completion {
+func journalCompletion(m *warifuv1.Completion) runs.Completion {
 	return runs.Completion{
 		Outcome: int32(m.GetOutcome()), Body: m.GetResult(), ContentType: m.GetContentType(), Metadata: m.GetMetadata(),
 		Omitted: int32(m.GetResultOmitted()), SHA256: m.GetResultSha256(),
@@ -237,8 +237,8 @@ type UnprotectedStats struct {
 func (c *Client) Unprotected() UnprotectedStats {
 	s := c.unprotected.journal.Stats()
 	return UnprotectedStats{
-		Open: s.Open, Waiting: max(0, s.Waiting-c.reconciler.ahead()), Oldest: s.Oldest, Bytes: s.Bytes, BytesMax: s.BytesMax,
-		Refused: s.Refused, Broken: s.Broken, Settled: c.reconciler.settled(),
+		Open: s.Open, Waiting: max(0, s.Waiting-c.reconciler.unflushedRuns()), Oldest: s.Oldest, Bytes: s.Bytes, BytesMax: s.BytesMax,
+		Refused: s.Refused, Broken: s.Broken, Settled: c.reconciler.settlementCounts(),
 	}
 }
 
@@ -272,15 +272,15 @@ func (e *JournaledError) Unwrap() error { return e.cause }
 // close ends what is under way as unknown, has the rest reconciled within the bound,
 // and says what remains.
 func (c *Client) closeUnprotected(bound time.Duration) error {
-	for _, g := range c.unprotected.left() {
-		c.endUnknown(&g)
+	for _, g := range c.unprotected.openGrants() {
+		c.endRunUnknown(&g)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), bound)
 	defer cancel()
 	cause := c.reconciler.drain(ctx)
 	s := c.unprotected.journal.Stats()
 	// What could not even be written as unknown is still open.
-	entries := max(0, s.Waiting-c.reconciler.ahead()) + s.Open
+	entries := max(0, s.Waiting-c.reconciler.unflushedRuns()) + s.Open
 	err := c.unprotected.journal.Close()
 	if entries == 0 {
 		return err

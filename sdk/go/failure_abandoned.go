@@ -37,7 +37,7 @@ func (t *abandonedTable) add(g *Grant) {
 	if t.mu.events == nil {
 		t.mu.events = map[holding.Key][]*Grant{}
 	}
-	key, own := keyOf(g.Consumer, g.EventID), *g
+	key, clone := keyOf(g.Consumer, g.EventID), *g
 	old := t.mu.events[key]
 	if old == nil && len(t.mu.events) == abandonedEventsMax {
 		for victim := range t.mu.events {
@@ -45,7 +45,7 @@ func (t *abandonedTable) add(g *Grant) {
 			break
 		}
 	}
-	t.mu.events[key] = append(slices.Clip(old[:min(len(old), abandonedAttemptsMax-1)]), &own)
+	t.mu.events[key] = append(slices.Clip(old[:min(len(old), abandonedAttemptsMax-1)]), &clone)
 	t.size.Store(int64(len(t.mu.events)))
 }
 
@@ -76,8 +76,8 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 		return c.release(ctx, &g)
 	}
 	if decision == InProgress {
-		s.attemptID, s.wait, s.closed = g.AttemptID, 0, true
-		repeated, err := c.claimAlone(ctx, e, s, nil)
+		s.attemptID, s.wait, s.failClosed = g.AttemptID, 0, true
+		repeated, err := c.claimUnbatched(ctx, e, s, nil)
 		if err != nil {
 			return err
 		}
@@ -97,23 +97,23 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 	return c.release(ctx, &g)
 }
 
-// returnOrphan gives back a grant whose caller left before it came. Nobody acted
+// releaseOrphan gives back a grant whose caller left before it came. Nobody acted
 // under it, and nobody can ask for it again: its attempt ID was never told.
 // Left alone it would block the event for a lease, or put it in doubt.
-func (c *Client) returnOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
-	if call.err != nil || !call.item.ours {
+func (c *Client) releaseOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
+	if call.err != nil || !call.item.generatedID {
 		return
 	}
-	answer, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
-	if err == nil && answer.Decision == Granted && !answer.Grant.Recorded {
-		c.senders.Go(func() { _ = c.giveBack(context.Background(), &answer.Grant, true) }) // logged there
+	result, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
+	if err == nil && result.Decision == Granted && !result.Grant.Recorded {
+		c.background.Go(func() { _ = c.releaseUnused(context.Background(), &result.Grant, true) }) // logged there
 	}
 }
 
-// leave gives back what a lone claim that failed may have been granted without
+// withdrawIfUnknown gives back what a lone claim that failed may have been granted without
 // anybody knowing.
-func (c *Client) leave(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
-	if s.ours && record == nil && !err.NotApplied && c.budget.spend(err) {
+func (c *Client) withdrawIfUnknown(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
+	if s.generatedID && record == nil && !err.NotApplied && c.budget.spend(err) {
 		c.withdraw(e, s)
 	}
 }
@@ -125,17 +125,17 @@ func (c *Client) leave(e *Event, s claimSettings, record *warifuv1.Completion, e
 // refused. It is a resend and has to be paid for: where the budget is spent, the
 // lease is left to end by itself.
 func (c *Client) withdraw(e *Event, s claimSettings) {
-	s.wait, s.closed = 0, true // nobody will run, and a server is not to journal that one may
+	s.wait, s.failClosed = 0, true // nobody will run, and a server is not to journal that one may
 	call := c.claims.get()
 	call.item.fill(e, &s, nil)
 	call.bytes = sizeOfClaim(e, &s, nil)
-	c.senders.Go(func() {
+	c.background.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
 		if err := c.claims.do(ctx, call); err != nil {
 			c.log.WarnContext(ctx, "warifu: an abandoned claim may still be granted", "consumer", call.item.request.GetConsumer(), "error", err)
 			return
 		}
-		c.returnOrphan(call)
+		c.releaseOrphan(call)
 	})
 }

@@ -108,7 +108,7 @@ func TestFailedReleaseIsResent(t *testing.T) {
 			case "background":
 				time.Sleep(time.Minute)
 				f.up()
-				time.Sleep(2 * resendPause)
+				time.Sleep(2 * resendInterval)
 			case "redelivery":
 				f.up()
 				if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != Granted {
@@ -130,12 +130,12 @@ func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := setup(t)
-		tries := []*Error{{Op: opClaim, kind: ErrUnavailable, again: true}, away(0)}
-		err := c.persist(t.Context(), func(bool) (err *Error) {
+		tries := []*Error{{Op: opClaim, kind: ErrUnavailable, retryable: true}, breakerOpenError(0)}
+		err := c.withRetries(t.Context(), func(bool) (err *Error) {
 			err, tries = tries[0], tries[1:]
 			return err
 		})
-		if err.NotApplied || err.Message == away(0).Message {
+		if err.NotApplied || err.Message == breakerOpenError(0).Message {
 			t.Error(err)
 		}
 	})

@@ -9,26 +9,26 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-func (c *Client) complete(ctx context.Context, g *Grant, done *draft) (left, *Error) {
-	ctx, span := c.begin(ctx, opComplete, g.Consumer)
+func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletion) (completeResult, *Error) {
+	ctx, span := c.startSpan(ctx, opComplete, g.Consumer)
 	if g.Unprotected {
-		omitted, err := c.completeAlone(g, done)
-		span.ended(err)
-		return left{omitted: omitted}, err
+		omitted, err := c.completeUnprotected(g, done)
+		span.endCall(err)
+		return completeResult{omitted: omitted}, err
 	}
-	l, err := c.completeOnce(ctx, g, done, false)
+	l, err := c.requestComplete(ctx, g, done, false)
 	if tooLarge(err, &done.Completion) {
-		l, err = c.completeOnce(ctx, g, done, true)
+		l, err = c.requestComplete(ctx, g, done, true)
 	}
 	switch {
-	case g.held == nil:
+	case g.active == nil:
 	case err == nil:
-		stored := done.leaves(l.omitted)
-		c.done(g.held, &stored)
+		stored := done.storedOmitting(l.omitted)
+		c.endGrant(g.active, &stored)
 	case errors.Is(err.kind, ErrStale), errors.Is(err.kind, ErrResultConflict):
-		c.done(g.held, nil)
+		c.endGrant(g.active, nil)
 	}
-	span.ended(err)
+	span.endCall(err)
 	return l, err
 }
 
@@ -50,16 +50,16 @@ func (c *Client) extend(ctx context.Context, g *Grant, lease time.Duration) *Err
 		r.Lease = setDuration(&call.item.lease, lease)
 	}
 	call.bytes = sizeOfGrant(g)
-	ctx, span := c.begin(ctx, opExtend, g.Consumer)
+	ctx, span := c.startSpan(ctx, opExtend, g.Consumer)
 	err := c.extends.do(ctx, call)
 	if err == nil {
 		err = readExtend(g, call.reply.GetExtend(), call.sentAt)
 		c.extends.put(call)
 	}
-	if err == nil && g.held != nil {
-		c.holding.Add(g.held.key(), g.AttemptID, g.LeaseUntil)
+	if err == nil && g.active != nil {
+		c.leases.Add(g.active.key(), g.AttemptID, g.LeaseUntil)
 	}
-	span.ended(err)
+	span.endCall(err)
 	return err
 }
 
@@ -68,42 +68,42 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		return err
 	}
 	if g.Unprotected {
-		return c.releaseAlone(g)
+		return c.releaseUnprotected(g)
 	}
 	var reply *warifuv1.ReleaseResponse
 	request := &warifuv1.ReleaseRequest{Consumer: g.Consumer, EventId: g.EventID, AttemptId: g.AttemptID, Fence: g.Fence}
-	ctx, span := c.begin(ctx, opRelease, g.Consumer)
-	err := c.single(ctx, opRelease, 0, func(ctx context.Context) (err error) {
+	ctx, span := c.startSpan(ctx, opRelease, g.Consumer)
+	err := c.callUnbatched(ctx, opRelease, 0, func(ctx context.Context) (err error) {
 		reply, err = c.rpc.Release(ctx, request)
 		return err
 	})
 	if err == nil {
 		err = readRelease(g, reply)
 	}
-	if g.held != nil && err == nil {
-		c.denied.Drop(g.held.key(), "") // the lease that a redelivery saw was this one
+	if g.active != nil && err == nil {
+		c.denied.Drop(g.active.key(), "") // the lease that a redelivery saw was this one
 	}
-	if g.held != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
-		c.done(g.held, nil)
+	if g.active != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
+		c.endGrant(g.active, nil)
 	}
-	span.ended(err)
+	span.endCall(err)
 	return err
 }
 
 const releaseTimeout = 5 * time.Second
 
-// giveBack releases a grant under which nothing happened. A failed release is resent
+// releaseUnused releases a grant under which nothing happened. A failed release is resent
 // only if the attempt ID is ours: a caller may run a handler under its own ID again.
-func (c *Client) giveBack(ctx context.Context, g *Grant, ours bool) error {
+func (c *Client) releaseUnused(ctx context.Context, g *Grant, generatedID bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	err := c.release(ctx, g)
 	if err != nil {
 		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 	}
-	if ours && !conclusive(err) {
+	if generatedID && !conclusive(err) {
 		c.abandoned.add(g)
-		c.releases.keep(&pendingCompletion{grant: *g})
+		c.releases.enqueue(&pendingCompletion{grant: *g})
 	}
-	return err.std()
+	return err.orNil()
 }

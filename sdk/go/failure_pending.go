@@ -18,7 +18,7 @@ const (
 // pendingCompletion is finished work that the server has not acknowledged.
 type pendingCompletion struct {
 	grant Grant
-	done  draft
+	done  preparedCompletion
 	// Both are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int
@@ -26,7 +26,7 @@ type pendingCompletion struct {
 
 var pendingCompletions = sync.Pool{New: func() any { return new(pendingCompletion) }}
 
-func newPendingCompletion(g *Grant, done *draft) *pendingCompletion {
+func newPendingCompletion(g *Grant, done *preparedCompletion) *pendingCompletion {
 	p := pendingCompletions.Get().(*pendingCompletion)
 	p.grant, p.done = *g, *done
 	return p
@@ -68,7 +68,7 @@ func (t *pendingTable) track(p *pendingCompletion) {
 
 // retain keeps a copy of the completion for resending. It reports whether there was
 // capacity for it, and whether the caller must start the resend loop.
-func (t *pendingTable) retain(g *Grant, done draft) (ok, start bool) {
+func (t *pendingTable) retain(g *Grant, done preparedCompletion) (ok, start bool) {
 	p := &pendingCompletion{grant: *g, done: done, expires: time.Now().Add(pendingAgeMax)}
 	p.bytes = p.size()
 	t.mu.Lock()
@@ -117,24 +117,24 @@ func (t *pendingTable) find(e *Event) *pendingCompletion {
 	if p == nil {
 		return nil
 	}
-	own := *p
-	own.done.detach()
-	return &own
+	clone := *p
+	clone.done.detach()
+	return &clone
 }
 
 // sample returns up to n retained completions. Map order varies, so one that keeps
 // failing does not block the others. An empty result ends the resend loop.
-func (t *pendingTable) sample(n int) (some []*pendingCompletion) {
+func (t *pendingTable) sample(n int) (entries []*pendingCompletion) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.mu.entries {
-		if len(some) == n {
+		if len(entries) == n {
 			break
 		}
 		if p.retained() {
-			some = append(some, p)
+			entries = append(entries, p)
 		}
 	}
-	t.mu.resending = len(some) > 0
-	return some
+	t.mu.resending = len(entries) > 0
+	return entries
 }

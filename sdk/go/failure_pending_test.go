@@ -62,7 +62,7 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	t.Parallel()
 	r := newResender(nil)
 	defer r.stop()
-	done := draft{Completion: Completion{Body: make([]byte, 1<<10), Metadata: map[string]string{"k": string(make([]byte, 4000))}}}
+	done := preparedCompletion{Completion: Completion{Body: make([]byte, 1<<10), Metadata: map[string]string{"k": string(make([]byte, 4000))}}}
 	n := 0
 	for ; n < pendingBytesMax/4000; n++ {
 		if ok, _ := r.retain(&Grant{EventID: strconv.Itoa(n)}, done); !ok {
@@ -70,7 +70,7 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 		}
 	}
 	first, last := r.find(&Event{ID: "0"}), r.find(&Event{ID: strconv.Itoa(n - 1)})
-	if r.mu.bytes > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omitted == nil {
+	if r.mu.bytes > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omittedSHA256 == nil {
 		t.Errorf("%d entries in %d bytes; bodies of %d and %d bytes", n, r.mu.bytes, len(first.done.Body), len(last.done.Body))
 	}
 	for _, p := range r.sample(n) {

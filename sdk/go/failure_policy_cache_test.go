@@ -59,7 +59,7 @@ func TestDoneBeforeThePolicyIsKnown(t *testing.T) {
 					t.Fatal(err)
 				}
 				held, err := c.Claim(t.Context(), event("held"))
-				if err != nil || (held.Grant.held != nil) != tt.kept {
+				if err != nil || (held.Grant.active != nil) != tt.kept {
 					t.Fatalf("%+v, %v", held, err)
 				}
 				time.Sleep(time.Second)

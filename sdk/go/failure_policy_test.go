@@ -257,7 +257,7 @@ func TestUnprotectedGrants(t *testing.T) {
 				if err := c.Close(); err != nil {
 					t.Error(err)
 				}
-				if n := c.unprotected.unsettled.Load(); n != 0 {
+				if n := c.unprotected.unreconciled.Load(); n != 0 {
 					t.Errorf("%d are left", n)
 				}
 				runs := f.reconciled()
@@ -292,7 +292,7 @@ func TestRecordThatNobodyAnswers(t *testing.T) {
 func TestMemoryOfCompletedEvents(t *testing.T) {
 	t.Parallel()
 	done := Completion{Body: []byte("42"), ContentType: "text/plain", Metadata: map[string]string{"k": "v"}}
-	large := Completion{Body: make([]byte, memoryBodyMax+1)}
+	large := Completion{Body: make([]byte, cachedBodyMax+1)}
 	for name, tt := range map[string]struct {
 		before func(*testing.T, *Client, *fake) // what happens while all is well
 		down   func(*testing.T, *Client)        // and when it is not
@@ -624,7 +624,7 @@ func TestFullJournalFailsClosed(t *testing.T) {
 		if !said("while full") {
 			t.Error("the server is not told that this client is closed")
 		}
-		for _, g := range c.unprotected.left() {
+		for _, g := range c.unprotected.openGrants() {
 			if err := c.Release(t.Context(), g); err != nil {
 				t.Fatal(err)
 			}

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// resendPause is short because another client can take an event over as soon as
+	// resendInterval is short because another client can take an event over as soon as
 	// the server is back. Half of it is jitter.
-	resendPause = time.Second
+	resendInterval = time.Second
 	// resendBatch bounds the completions of one round. During an outage a round has one.
 	resendBatch = 256
 	// releaseBatch is smaller because each release is a request of its own.
@@ -30,7 +30,7 @@ const (
 type resender struct {
 	pendingTable
 	client *Client
-	life   context.Context //nolint:containedctx // of the background loop; ended by close
+	ctx    context.Context //nolint:containedctx // of the background loop; ended by close
 	stop   context.CancelFunc
 	loop   sync.WaitGroup
 
@@ -40,7 +40,7 @@ type resender struct {
 func newResender(c *Client) *resender {
 	r := &resender{client: c}
 	r.mu.entries = map[holding.Key]*pendingCompletion{}
-	r.life, r.stop = context.WithCancel(context.Background())
+	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
 }
 
@@ -50,29 +50,29 @@ func conclusive(err *Error) bool {
 	return err == nil || errors.Is(err.kind, ErrStale) || errors.Is(err.kind, ErrResultConflict) || errors.Is(err.kind, ErrInvalid)
 }
 
-// keep hands a completion to the background loop.
-func (r *resender) keep(p *pendingCompletion) {
+// enqueue hands a completion to the background loop.
+func (r *resender) enqueue(p *pendingCompletion) {
 	ok, start := r.retain(&p.grant, p.done)
 	if !ok {
 		r.drop(p, "too many are pending")
 	}
 	if start {
 		r.loop.Go(func() {
-			if backoff.Sleep(r.life, resendPause/2) == nil {
-				_ = r.resend(r.life, false) // close reports what remains
+			if backoff.Sleep(r.ctx, resendInterval/2) == nil {
+				_ = r.resend(r.ctx, false) // close reports what remains
 			}
 		})
 	}
 }
 
-func (r *resender) drop(p *pendingCompletion, why string) {
+func (r *resender) drop(p *pendingCompletion, cause string) {
 	r.remove(p)
 	if r.releasing {
-		r.client.log.Warn("warifu: a release was not recorded", "consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", why)
+		r.client.log.Warn("warifu: a release was not recorded", "consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", cause)
 		return
 	}
 	r.client.log.Error("warifu: a completion was not recorded; its event may run twice",
-		"consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", why)
+		"consumer", p.grant.Consumer, "fence", p.grant.Fence, "error", cause)
 }
 
 // deliver sends a completion. It returns an error if the completion is still pending.
@@ -108,23 +108,23 @@ func (r *resender) resend(ctx context.Context, closing bool) *Error {
 		n, batch = 1, releaseBatch
 	}
 	for {
-		some := r.sample(n)
-		if len(some) == 0 {
+		entries := r.sample(n)
+		if len(entries) == 0 {
 			return nil
 		}
 		n = batch
-		err := r.round(ctx, some)
+		err := r.round(ctx, entries)
 		if err == nil {
 			continue
 		}
-		if unasked(err) || errors.Is(err.kind, ErrOverloaded) {
+		if isOutage(err) || errors.Is(err.kind, ErrOverloaded) {
 			n = 1
 		}
-		pause := min(max(err.RetryAfter, resendPause/2), completePauseMax)
-		if !err.open() {
-			pause = completePauseMax
+		wait := min(max(err.RetryAfter, resendInterval/2), completeBackoffMax)
+		if !err.indeterminate() {
+			wait = completeBackoffMax
 		}
-		if closing && !err.open() || backoff.Sleep(ctx, pause+rand.N(resendPause/2)) != nil {
+		if closing && !err.indeterminate() || backoff.Sleep(ctx, wait+rand.N(resendInterval/2)) != nil {
 			return err
 		}
 	}
@@ -132,10 +132,10 @@ func (r *resender) resend(ctx context.Context, closing bool) *Error {
 
 // round delivers completions concurrently, so that they share requests. It returns
 // an error if all are still pending.
-func (r *resender) round(ctx context.Context, some []*pendingCompletion) *Error {
-	errs := make([]*Error, len(some))
+func (r *resender) round(ctx context.Context, entries []*pendingCompletion) *Error {
+	errs := make([]*Error, len(entries))
 	var wg sync.WaitGroup
-	for i, p := range some {
+	for i, p := range entries {
 		wg.Go(func() { errs[i] = r.deliver(ctx, p) })
 	}
 	wg.Wait()

@@ -86,7 +86,7 @@ func TestCallersMemoryIsItsOwnAgain(t *testing.T) {
 func TestDigestsDoNotRunIntoEachOther(t *testing.T) {
 	t.Parallel()
 	var item claimItem
-	s := settings(nil)
+	s := newClaimSettings(nil)
 	for _, values := range [][]string{{"first", "second"}, {"a", "longer than all before together", "b"}, {"last"}} {
 		e := event("e")
 		for _, v := range values {
@@ -102,6 +102,6 @@ func TestDigestsDoNotRunIntoEachOther(t *testing.T) {
 				t.Errorf("digest %d of %q: %v", n, values, ds[n])
 			}
 		}
-		item.forget()
+		item.reset()
 	}
 }

@@ -57,12 +57,12 @@ type config struct {
 	failure   FailurePolicy
 	tracer    trace.Tracer // nil: none
 
-	memory       int64 // bytes
+	cacheBytes   int64 // bytes
 	journalPath  string
 	journalBytes int64
-	reconciled   func(Reconciled) // nil: nobody is told
-	closing      time.Duration
-	hedging      time.Duration // 0: none
+	onReconciled func(Reconciled) // nil: nobody is told
+	closeTimeout time.Duration
+	hedgeDelay   time.Duration // 0: none
 }
 
 // WithAPIKey sets the API key, which also identifies the tenant. The default is the
@@ -174,7 +174,7 @@ func WithFailurePolicy(p FailurePolicy) Option {
 // Entries are kept for the consumer's redelivery window. The default is 16 MiB, and
 // 0 disables the cache.
 func WithMemory(bytes int64) Option {
-	return optionFunc(func(c *config) { c.memory = bytes })
+	return optionFunc(func(c *config) { c.cacheBytes = bytes })
 }
 
 // WithJournal stores the journal of unprotected runs in the directory at path. Only
@@ -194,31 +194,31 @@ func WithJournal(path string, bytesMax int64) Option {
 // f should return quickly and must not close the client. After a crash, f may be
 // called again for the same run.
 func WithReconciled(f func(Reconciled)) Option {
-	return optionFunc(func(c *config) { c.reconciled = f })
+	return optionFunc(func(c *config) { c.onReconciled = f })
 }
 
 // WithCloseTimeout limits how long [Client.Close] spends resending pending
 // completions and, separately, reconciling the journal. The default is 5 s for each.
 func WithCloseTimeout(d time.Duration) Option {
-	return optionFunc(func(c *config) { c.closing = d })
+	return optionFunc(func(c *config) { c.closeTimeout = d })
 }
 
 // WithHedging makes [Client.Lookup] send a second request if the first has no
 // response after d and the retry budget allows it. The first response wins. Other
 // calls are never hedged. The default is 0, which disables hedging.
 func WithHedging(d time.Duration) Option {
-	return optionFunc(func(c *config) { c.hedging = d })
+	return optionFunc(func(c *config) { c.hedgeDelay = d })
 }
 
 func newConfig(rawURL string, opts []Option) (config, error) {
-	c := config{url: rawURL, memory: memoryDefault}
+	c := config{url: rawURL, cacheBytes: memoryDefault}
 	for _, o := range opts {
 		o.apply(&c)
 	}
 	if c.transport == nil {
 		c.fromEnvironment()
 	}
-	c.defaults()
+	c.setDefaults()
 	return c, c.validate()
 }
 
@@ -233,7 +233,7 @@ func (c *config) fromEnvironment() {
 	c.apiKey = strings.TrimSpace(c.apiKey) // files end in a newline
 }
 
-func (c *config) defaults() {
+func (c *config) setDefaults() {
 	setDefault(&c.retry.Tries, triesDefault)
 	setDefault(&c.retry.DelayMin, delayMinDefault)
 	setDefault(&c.retry.DelayMax, max(delayMaxDefault, c.retry.DelayMin))
@@ -241,7 +241,7 @@ func (c *config) defaults() {
 	setDefault(&c.batching.ItemsMax, itemsMaxDefault)
 	setDefault(&c.batching.Senders, sendersDefault)
 	setDefault(&c.journalBytes, journalDefault)
-	setDefault(&c.closing, closeDefault)
+	setDefault(&c.closeTimeout, closeDefault)
 	if c.logger == nil {
 		c.logger = slog.New(slog.DiscardHandler)
 	}
@@ -256,32 +256,32 @@ func setDefault[T comparable](v *T, d T) {
 
 // validate reports all faults at once.
 func (c *config) validate() error {
-	var faults []error
-	fault := func(bad bool, format string, args ...any) {
+	var errs []error
+	check := func(bad bool, format string, args ...any) {
 		if bad {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.retry.Tries < 1 || c.retry.Tries > triesMax, "retry tries must be 1-%d", triesMax)
-	fault(c.retry.DelayMin < 0 || c.retry.DelayMax < c.retry.DelayMin, "minimum retry delay must be between 0 and the maximum delay")
-	fault(c.timeout < 0, "timeout must be positive")
-	fault(c.batching.ItemsMax < 1 || c.batching.ItemsMax > itemsMaxDefault, "batch size must be 1-%d", itemsMaxDefault)
-	fault(c.batching.Senders < 1 || c.batching.Senders > sendersMax, "batch senders must be 1-%d", sendersMax)
-	fault(c.failure > FailOpen, "unknown failure policy")
-	fault(c.memory < 0, "memory size must not be negative")
-	fault(c.journalBytes < 0, "journal size must not be negative")
-	fault(c.closing < 0, "close timeout must be positive")
-	fault(c.hedging < 0, "hedging delay must not be negative")
-	fault(strings.ContainsFunc(c.apiKey, notHeader), "API key must be printable ASCII without spaces")
-	fault(len(c.worker) > workerBytesMax || !utf8.ValidString(c.worker) || strings.ContainsRune(c.worker, 0),
+	check(c.retry.Tries < 1 || c.retry.Tries > triesMax, "retry tries must be 1-%d", triesMax)
+	check(c.retry.DelayMin < 0 || c.retry.DelayMax < c.retry.DelayMin, "minimum retry delay must be between 0 and the maximum delay")
+	check(c.timeout < 0, "timeout must be positive")
+	check(c.batching.ItemsMax < 1 || c.batching.ItemsMax > itemsMaxDefault, "batch size must be 1-%d", itemsMaxDefault)
+	check(c.batching.Senders < 1 || c.batching.Senders > sendersMax, "batch senders must be 1-%d", sendersMax)
+	check(c.failure > FailOpen, "unknown failure policy")
+	check(c.cacheBytes < 0, "memory size must not be negative")
+	check(c.journalBytes < 0, "journal size must not be negative")
+	check(c.closeTimeout < 0, "close timeout must be positive")
+	check(c.hedgeDelay < 0, "hedging delay must not be negative")
+	check(strings.ContainsFunc(c.apiKey, invalidKeyRune), "API key must be printable ASCII without spaces")
+	check(len(c.worker) > workerBytesMax || !utf8.ValidString(c.worker) || strings.ContainsRune(c.worker, 0),
 		"worker name must be at most %d bytes of UTF-8 without NUL", workerBytesMax)
 	if c.transport == nil {
 		u, err := url.Parse(c.url)
-		fault(err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"),
+		check(err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"),
 			"URL must be http(s)://host:port; pass it as an argument or set %s", envURL)
-		fault(c.apiKey == "", "API key is missing; use WithAPIKey or %s", envAPIKey)
+		check(c.apiKey == "", "API key is missing; use WithAPIKey or %s", envAPIKey)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-func notHeader(r rune) bool { return r < '!' || r > '~' }
+func invalidKeyRune(r rune) bool { return r < '!' || r > '~' }

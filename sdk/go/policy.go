@@ -23,12 +23,12 @@ const (
 var failurePolicyNames = [...]string{"AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"}
 
 // String returns the policy's API name, such as "FAIL_OPEN".
-func (p FailurePolicy) String() string { return name(failurePolicyNames[:], int(p)) }
+func (p FailurePolicy) String() string { return enumName(failurePolicyNames[:], int(p)) }
 
-// effective returns the stricter of what the client and the consumer say, where
+// effectivePolicy returns the stricter of what the client and the consumer say, where
 // AsDeclared is to have said nothing: of the consumer, that its policy was never
 // learned. A client is never looser than a policy it knows.
-func effective(client, consumer FailurePolicy) FailurePolicy {
+func effectivePolicy(client, consumer FailurePolicy) FailurePolicy {
 	switch {
 	case client == FailClosed || consumer == FailClosed:
 		return FailClosed
@@ -89,13 +89,13 @@ type Policy struct {
 // use. For further consumers, Policy calls the server every time and claims use the
 // client's fallback.
 func (c *Client) Policy(ctx context.Context, consumer string) (Policy, error) {
-	if !c.open.enter() {
-		return c.policies.unknown(consumer), closed(opPolicy)
+	if !c.gate.enter() {
+		return c.policies.fallback(consumer), closedError(opPolicy)
 	}
-	defer c.open.exit()
+	defer c.gate.exit()
 	if err := checkText(opPolicy, "consumer", consumer); err != nil {
-		return c.policies.unknown(consumer), err
+		return c.policies.fallback(consumer), err
 	}
 	p, err := c.policies.get(ctx, consumer)
-	return p, err.std()
+	return p, err.orNil()
 }

@@ -34,7 +34,7 @@ func TestEffectiveFailurePolicy(t *testing.T) {
 		{FailOpen, FailClosed, FailClosed},
 		{FailOpen, FailOpen, FailOpen},
 	} {
-		if got := effective(tt.client, tt.consumer); got != tt.want {
+		if got := effectivePolicy(tt.client, tt.consumer); got != tt.want {
 			t.Errorf("client %s, consumer %s: %s, want %s", tt.client, tt.consumer, got, tt.want)
 		}
 	}
@@ -224,7 +224,7 @@ func TestPoliciesAreBoundedAndForgotten(t *testing.T) {
 			t.Errorf("asked for %d consumers, want %d", got, consumersMax)
 		}
 		late := "c" + strconv.Itoa(consumersMax+1)
-		if got := c.policies.inForce(c.policies.use(late)).OnUnavailable; got != FailClosed {
+		if got := c.policies.current(c.policies.use(late)).OnUnavailable; got != FailClosed {
 			t.Errorf("one too many: %s", got)
 		}
 		if p, err := c.Policy(t.Context(), late); err != nil || p.OnUnavailable != FailOpen || f.rpcs("GetPolicy") != consumersMax+1 {
@@ -237,7 +237,7 @@ func TestPoliciesAreBoundedAndForgotten(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := len(*c.policies.known.Load()); got != 1 {
+		if got := len(*c.policies.entries.Load()); got != 1 {
 			t.Errorf("%d consumers are remembered, want 1", got)
 		}
 		before := f.rpcs("GetPolicy")

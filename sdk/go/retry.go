@@ -11,10 +11,10 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// ask makes the claim, with others or alone.
-func (c *Client) ask(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, answer *Claim) (err *Error) {
+// requestClaim makes the claim, with others or alone.
+func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) (err *Error) {
 	if s.wait != 0 {
-		*answer, err = c.claimAlone(ctx, e, s, record)
+		*result, err = c.claimUnbatched(ctx, e, s, record)
 		return err
 	}
 	call := c.claims.get()
@@ -23,37 +23,37 @@ func (c *Client) ask(ctx context.Context, e *Event, s claimSettings, record *war
 	if err := c.claims.do(ctx, call); err != nil {
 		return err // the call is left behind: a sender may hold it
 	}
-	*answer, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
-	call.item.forget()
+	*result, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
+	call.item.reset()
 	c.claims.put(call)
 	return err
 }
 
-// left is what a completion left beside what was given with it.
-type left struct {
+// completeResult is what a completion left beside what was given with it.
+type completeResult struct {
 	omitted   Omission  // why the body was left out
 	expiresAt time.Time // in the store's time
 }
 
-// completeOnce sends the completion, its body left out if omit says so. When it is
+// requestComplete sends the completion, its body left out if omit says so. When it is
 // not answered the call is left behind: a sender may hold it.
-func (c *Client) completeOnce(ctx context.Context, g *Grant, done *draft, omit bool) (left, *Error) {
+func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCompletion, omit bool) (completeResult, *Error) {
 	if err := checkGrant(opComplete, g); err != nil {
-		return left{}, err
+		return completeResult{}, err
 	}
 	if err := checkCompletion(opComplete, done.ContentType, done.Metadata); err != nil {
-		return left{}, err
+		return completeResult{}, err
 	}
 	call := c.completes.get()
 	call.item.fill(g, done, omit)
 	call.bytes = sizeOfGrant(g) + sizeOfCompletion(&call.item.completion)
 	if err := c.completes.do(ctx, call); err != nil {
-		return left{}, err
+		return completeResult{}, err
 	}
 	reply := call.reply.GetComplete()
-	l := left{Omission(call.item.completion.GetResultOmitted()), timeOf(reply.GetExpiresAt())} //nolint:gosec // a small enum
+	l := completeResult{Omission(call.item.completion.GetResultOmitted()), timeOf(reply.GetExpiresAt())} //nolint:gosec // a small enum
 	err := readComplete(g, reply)
-	call.item.forget()
+	call.item.reset()
 	c.completes.put(call)
 	return l, err
 }
@@ -61,24 +61,24 @@ func (c *Client) completeOnce(ctx context.Context, g *Grant, done *draft, omit b
 // do sends the call until it is answered or there is no point in going on.
 func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 	if c.bytes > batchBytesMax {
-		e := answered(b.op, ErrInvalid)
+		e := notAppliedError(b.op, ErrInvalid)
 		e.Message, e.Limit = "request is too large", "1 MiB"
 		return e
 	}
 	if b.client.tracer != nil {
 		c.span = trace.SpanContextFromContext(ctx)
 	}
-	return b.client.persist(ctx, func(last bool) *Error {
-		c.last = last
-		return b.once(ctx, c)
+	return b.client.withRetries(ctx, func(last bool) *Error {
+		c.lastTry = last
+		return b.submit(ctx, c)
 	})
 }
 
-// persist tries until there is an answer, a refusal, no more tries, or the server
+// withRetries tries until there is an answer, a refusal, no more tries, or the server
 // asks for more patience than a call has. After one send that is unknown the call
 // stays unknown until it is answered. A claim that was refused and then cannot reach
 // the server ends with the refusal, so that it does not fail open.
-func (c *Client) persist(ctx context.Context, once func(last bool) *Error) *Error {
+func (c *Client) withRetries(ctx context.Context, once func(last bool) *Error) *Error {
 	unknown := false
 	var received *Error // the server's latest reply
 	for try := 1; ; try++ {
@@ -86,15 +86,15 @@ func (c *Client) persist(ctx context.Context, once func(last bool) *Error) *Erro
 		if err == nil {
 			return nil
 		}
-		if try > 1 && err.Message == notSent {
-			err.Message = notResent
+		if try > 1 && err.Message == messageNotSent {
+			err.Message = messageNotRetried
 		}
 		unknown = unknown || !err.NotApplied
-		if err.Reason != "" || !unasked(err) {
+		if err.Reason != "" || !isOutage(err) {
 			received = err
 		}
-		if !err.again || !c.backOff(ctx, err, try) {
-			if err.Op == opClaim && received != nil && !unasked(received) && ctx.Err() == nil {
+		if !err.retryable || !c.backOff(ctx, err, try) {
+			if err.Op == opClaim && received != nil && !isOutage(received) && ctx.Err() == nil {
 				err = received
 			}
 			err.NotApplied = !unknown
@@ -107,7 +107,7 @@ func (c *Client) persist(ctx context.Context, once func(last bool) *Error) *Erro
 // caller's time would be over.
 func (c *Client) backOff(ctx context.Context, err *Error, try int) bool {
 	ceiling := backoff.Exponential(c.retry.DelayMin, c.retry.DelayMax, try-1)
-	d := err.RetryAfter + backoff.Jitter(0, ceiling, err.spread)
+	d := err.RetryAfter + backoff.Jitter(0, ceiling, err.jitter)
 	if until, ok := ctx.Deadline(); ok && time.Until(until) <= d {
 		return false
 	}

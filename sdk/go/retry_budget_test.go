@@ -20,14 +20,14 @@ import (
 func failures(n int, op, code string) []*Error {
 	es := make([]*Error, n)
 	for i := range es {
-		es[i] = &Error{Op: op, Code: code, again: true}
+		es[i] = &Error{Op: op, Code: code, retryable: true}
 	}
 	return es
 }
 
 func granted(es []*Error) (n int) {
 	for _, e := range es {
-		if e.again {
+		if e.retryable {
 			n++
 		}
 	}
@@ -54,15 +54,15 @@ func TestBudgetCountsItems(t *testing.T) {
 		{"what is not to be sent again costs nothing", 0, 0, append([]*Error{{Op: opClaim}, {Op: opClaim}}, failures(10, opClaim, plain)...), 10},
 		{"successes earn a tenth", 1000, 0, failures(500, opClaim, plain), 110},
 		{"and half of that for completions", 1000, 0, failures(500, opComplete, plain), 110 + 55},
-		{"earnings fade", 1000, budgetMemory, failures(500, opClaim, plain), 10 + 36}, // 100/e
+		{"earnings fade", 1000, budgetDecay, failures(500, opClaim, plain), 10 + 36}, // 100/e
 		{"to what everybody has", 1000, time.Hour, failures(500, opClaim, plain), 10},
 		{"a clock that steps back changes nothing", 1000, -time.Hour, failures(500, opClaim, plain), 110},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			b, now := newTokens(), time.Unix(1e9, 0)
-			b.settle(now, tt.succeeded, nil)
-			b.settle(now.Add(tt.idle), 0, tt.failed)
+			b, now := newBudgetState(), time.Unix(1e9, 0)
+			b.record(now, tt.succeeded, nil)
+			b.record(now.Add(tt.idle), 0, tt.failed)
 			if got := granted(tt.failed); got != tt.want {
 				t.Errorf("%d are sent again, want %d", got, tt.want)
 			}
@@ -73,10 +73,10 @@ func TestBudgetCountsItems(t *testing.T) {
 // Spent tokens come back with successes; those of the reserve, slowly, with time.
 func TestBudgetRefills(t *testing.T) {
 	t.Parallel()
-	b, now := newTokens(), time.Unix(1e9, 0)
+	b, now := newBudgetState(), time.Unix(1e9, 0)
 	ask := func(op string, failed, succeeded int) int {
 		es := failures(failed, op, "")
-		b.settle(now, succeeded, es)
+		b.record(now, succeeded, es)
 		return granted(es)
 	}
 	ask(opComplete, 500, 0)
@@ -84,7 +84,7 @@ func TestBudgetRefills(t *testing.T) {
 	if ask(opClaim, 1, 0) != 0 {
 		t.Error("time filled the budget")
 	}
-	if got := ask(opComplete, 20, 0); got != budgetTokens*reserveShare {
+	if got := ask(opComplete, 20, 0); got != budgetTokens*reserveFraction {
 		t.Errorf("an hour brought back %d completions of the reserve", got)
 	}
 	if got := ask(opClaim, 2, 11); got != 1 { // 11, because tenths do not add up to 1
@@ -105,12 +105,12 @@ func TestRoundsOfACompletion(t *testing.T) {
 		asked, left time.Duration
 		want        time.Duration // 0: no further round
 	}{
-		{0, 0, 0, time.Hour, completePause / 2},
-		{0, 1, 0, time.Hour, completePause},
-		{1, 1, 0, time.Hour, 2 * completePause},
-		{2, 0, 0, time.Hour, 2 * completePause},
-		{2, 1, 0, time.Hour, completePauseMax},
-		{1 << 40, 1, 0, time.Hour, completePauseMax},
+		{0, 0, 0, time.Hour, completeBackoff / 2},
+		{0, 1, 0, time.Hour, completeBackoff},
+		{1, 1, 0, time.Hour, 2 * completeBackoff},
+		{2, 0, 0, time.Hour, 2 * completeBackoff},
+		{2, 1, 0, time.Hour, completeBackoffMax},
+		{1 << 40, 1, 0, time.Hour, completeBackoffMax},
 		{9, 1, 0, 6 * time.Second, 3 * time.Second}, // the end of the lease is not slept through
 		{9, 0, 0, time.Second, 500 * time.Millisecond},
 		{9, 1, 0, time.Second, 0},
@@ -118,7 +118,7 @@ func TestRoundsOfACompletion(t *testing.T) {
 		{0, 0, time.Minute, time.Minute, 0},
 		{0, 0, 0, -time.Second, 0},
 	} {
-		got, ok := nextRound(tt.round, tt.spread, tt.asked, tt.left)
+		got, ok := nextRoundDelay(tt.round, tt.spread, tt.asked, tt.left)
 		if ok != (tt.want > 0) || ok && got != tt.want {
 			t.Errorf("round %d, spread %v, asked %s, left %s: %s, %v, want %s", tt.round, tt.spread, tt.asked, tt.left, got, ok, tt.want)
 		}

@@ -12,17 +12,17 @@ func hedge[R any](ctx context.Context, c *Client, delay time.Duration, read func
 	if delay <= 0 {
 		return read(ctx)
 	}
-	type answer struct {
+	type result struct {
 		reply R
 		err   error
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan answer, 2)
+	answers := make(chan result, 2)
 	send := func() {
-		c.senders.Go(func() {
+		c.background.Go(func() {
 			reply, err := read(ctx)
-			answers <- answer{reply, err}
+			answers <- result{reply, err}
 		})
 	}
 	send()

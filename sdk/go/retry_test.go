@@ -250,7 +250,7 @@ func TestAFailedBatchIsSentAgainTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const callers = 300
 		c, f := setup(t)
-		c.budget.settle(30*callers, nil) // as a client that is busy: one request may carry all, and fail twice
+		c.budget.record(30*callers, nil) // as a client that is busy: one request may carry all, and fail twice
 		// One failure for each sender: no item can meet as many as it has tries.
 		fail := failing(unavailable(t, false), unavailable(t, false))
 		gate := make(chan struct{})
@@ -357,7 +357,7 @@ func TestErrorsWithoutAReasonMeanTheirCode(t *testing.T) {
 		connect.CodeInternal: ErrInternal, connect.CodeDataLoss: ErrInternal,
 		connect.CodeUnknown: ErrReply, connect.CodeUnimplemented: ErrReply, connect.CodeNotFound: ErrReply, connect.CodeAlreadyExists: ErrReply,
 	} {
-		e := failedCall("claim", connect.NewError(code, "from a proxy"))
+		e := fromRPCError("claim", connect.NewError(code, "from a proxy"))
 		if !errors.Is(e, want) || !errors.Is(e, ErrOutcomeUnknown) {
 			t.Errorf("%s: %v, want %v and unknown", code, e, want)
 		}

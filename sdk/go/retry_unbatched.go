@@ -8,16 +8,16 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
-// claimAlone makes one claim by itself: those that wait would hold up others.
+// claimUnbatched makes one claim by itself: those that wait would hold up others.
 // Whoever does nothing under its attempt after an error calls leave.
-func (c *Client) claimAlone(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
+func (c *Client) claimUnbatched(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
 	var (
 		item   claimItem
 		reply  *warifuv1.ClaimResponse
 		sentAt time.Time
 	)
 	item.fill(e, &s, record)
-	err := c.single(ctx, opClaim, s.wait, func(ctx context.Context) (err error) {
+	err := c.callUnbatched(ctx, opClaim, s.wait, func(ctx context.Context) (err error) {
 		sentAt = time.Now()
 		reply, err = c.rpc.Claim(ctx, &item.request)
 		return err
@@ -33,10 +33,10 @@ func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, 
 	if err := checkText(opLookup, "consumer", consumer, "event_id", eventID); err != nil {
 		return Record{}, err
 	}
-	ctx, span := c.begin(ctx, opLookup, consumer)
+	ctx, span := c.startSpan(ctx, opLookup, consumer)
 	request := &warifuv1.LookupRequest{Consumer: consumer, EventId: eventID}
-	err := c.single(ctx, opLookup, 0, func(ctx context.Context) (err error) {
-		reply, err = hedge(ctx, c, c.hedging, func(ctx context.Context) (*warifuv1.LookupResponse, error) {
+	err := c.callUnbatched(ctx, opLookup, 0, func(ctx context.Context) (err error) {
+		reply, err = hedge(ctx, c, c.hedgeDelay, func(ctx context.Context) (*warifuv1.LookupResponse, error) {
 			return c.rpc.Lookup(ctx, request)
 		})
 		return err
@@ -45,43 +45,43 @@ func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, 
 	if err == nil {
 		record, err = readLookup(consumer, eventID, reply)
 	}
-	span.ended(err)
+	span.endCall(err)
 	return record, err
 }
 
-// single makes one call that is not batched, with tries like all others.
-func (c *Client) single(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
-	return c.persist(ctx, func(last bool) *Error {
+// callUnbatched makes one call that is not batched, with tries like all others.
+func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
+	return c.withRetries(ctx, func(last bool) *Error {
 		if op == opClaim {
-			if err := c.admit(); err != nil {
+			if err := c.checkBreaker(); err != nil {
 				return err
 			}
 		}
-		trip := c.tripOf(op, 1)
-		if trip.Refused() {
-			return away(awayRetryAfter)
+		rt := c.beginRoundTrip(op, 1)
+		if rt.Refused() {
+			return breakerOpenError(breakerRetryAfter)
 		}
-		try, cancel := context.WithTimeout(ctx, limited(c.timeout+extra, trip))
+		try, cancel := context.WithTimeout(ctx, roundTripTimeout(c.timeout+extra, rt))
 		defer cancel()
 		err := call(liveness.WithWait(try, extra))
 		var e *Error
 		if err != nil {
-			e = failedCall(op, err)
+			e = fromRPCError(op, err)
 		}
 		if op == opLookup {
-			trip.Left() // reads say nothing: a server may answer them from memory
+			rt.Left() // reads say nothing: a server may answer them from memory
 		} else {
-			c.tripEnded(ctx, trip, e)
+			c.endRoundTrip(ctx, rt, e)
 		}
 		switch {
 		case err == nil:
-			c.budget.settle(1, nil)
+			c.budget.record(1, nil)
 			return nil
 		case ctx.Err() != nil:
-			return ended(ctx, op, true)
+			return contextError(ctx, op, true)
 		}
-		e.again = e.again && !last
-		c.budget.settle(0, []*Error{e})
+		e.retryable = e.retryable && !last
+		c.budget.record(0, []*Error{e})
 		return e
 	})
 }

@@ -36,7 +36,7 @@ var settlementNames = [...]string{
 }
 
 // String returns the settlement's API name, such as "RAN_TWICE".
-func (s Settlement) String() string { return name(settlementNames[:], int(s)) }
+func (s Settlement) String() string { return enumName(settlementNames[:], int(s)) }
 
 // Reconciled describes an unprotected run that was reconciled. See [WithReconciled].
 type Reconciled struct {

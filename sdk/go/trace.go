@@ -14,8 +14,8 @@ import (
 // carry event IDs, attempt IDs, digests, results, or texts that came from a
 // handler, a server or something between: those could hold any of them.
 
-// scope names this library to tracing backends.
-const scope = "github.com/warifu/warifu/sdk/go"
+// tracerName names this library to tracing backends.
+const tracerName = "github.com/warifu/warifu/sdk/go"
 
 // linksMax bounds the links of one request, as tracing libraries do by default.
 const linksMax = 128
@@ -33,7 +33,7 @@ const linksMax = 128
 func WithTracerProvider(p trace.TracerProvider) Option {
 	return optionFunc(func(c *config) {
 		if c.tracer = nil; p != nil {
-			c.tracer = p.Tracer(scope)
+			c.tracer = p.Tracer(tracerName)
 		}
 	})
 }
@@ -41,8 +41,8 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 // span is one span, or nothing where tracing is off.
 type span struct{ trace.Span }
 
-// begin starts the span of one call.
-func (c *Client) begin(ctx context.Context, op, consumer string) (context.Context, span) {
+// startSpan starts the span of one call.
+func (c *Client) startSpan(ctx context.Context, op, consumer string) (context.Context, span) {
 	if c.tracer == nil {
 		return ctx, span{}
 	}
@@ -55,19 +55,19 @@ func (c *Client) begin(ctx context.Context, op, consumer string) (context.Contex
 	return ctx, span{s}
 }
 
-// beginRequest starts the span of a request that carries calls with these spans.
-func (c *Client) beginRequest(ctx context.Context, op string, items []trace.SpanContext) (context.Context, span) {
-	parent, links := relate(items)
+// startRequestSpan starts the span of a request that carries calls with these spans.
+func (c *Client) startRequestSpan(ctx context.Context, op string, items []trace.SpanContext) (context.Context, span) {
+	parent, links := parentAndLinks(items)
 	ctx, s := c.tracer.Start(trace.ContextWithSpanContext(ctx, parent), "warifu send "+op,
 		trace.WithSpanKind(trace.SpanKindClient), trace.WithLinks(links...),
 		trace.WithAttributes(attribute.Int("warifu.items", len(items))))
 	return ctx, span{s}
 }
 
-// relate picks the parent of a request from the spans of what it carries, and
+// parentAndLinks picks the parent of a request from the spans of what it carries, and
 // links to the others that somebody will look at. Where none is sampled, the
 // parent says so to the server. It is pure.
-func relate(items []trace.SpanContext) (parent trace.SpanContext, links []trace.Link) {
+func parentAndLinks(items []trace.SpanContext) (parent trace.SpanContext, links []trace.Link) {
 	for _, sc := range items {
 		switch {
 		case !sc.IsValid():
@@ -80,20 +80,20 @@ func relate(items []trace.SpanContext) (parent trace.SpanContext, links []trace.
 	return parent, links
 }
 
-// claimed ends the span of a claim.
-func (s span) claimed(answer *Claim, err *Error) {
+// endClaim ends the span of a claim.
+func (s span) endClaim(result *Claim, err *Error) {
 	if s.Span == nil {
 		return
 	}
 	if err == nil {
-		s.SetAttributes(attribute.String("warifu.decision", answer.Decision.String()),
-			attribute.Bool("warifu.accepted", answer.Accepted), attribute.Bool("warifu.local", answer.Local))
+		s.SetAttributes(attribute.String("warifu.decision", result.Decision.String()),
+			attribute.Bool("warifu.accepted", result.Accepted), attribute.Bool("warifu.local", result.Local))
 	}
-	s.ended(err)
+	s.endCall(err)
 }
 
-// ended ends the span of any other call or request.
-func (s span) ended(err *Error) {
+// endCall ends the span of any other call or request.
+func (s span) endCall(err *Error) {
 	if s.Span == nil {
 		return
 	}
@@ -103,16 +103,16 @@ func (s span) ended(err *Error) {
 	s.End()
 }
 
-// did notes what came of a Do; its span is ended apart, also after a panic.
-func (s span) did(r *Result, err error) {
+// recordDo notes what came of a Do; its span is ended apart, also after a panic.
+func (s span) recordDo(r *Result, err error) {
 	if s.Span == nil {
 		return
 	}
 	s.SetAttributes(attribute.Bool("warifu.applied", r.Applied), attribute.Bool("warifu.replayed", r.Replayed),
 		attribute.Bool("warifu.accepted", r.Accepted), attribute.Bool("warifu.unprotected", r.Unprotected))
-	switch e, ours := err.(*Error); { //nolint:errorlint // one inside a handler's error is about another event
+	switch e, generatedID := err.(*Error); { //nolint:errorlint // one inside a handler's error is about another event
 	case err == nil || r.Accepted:
-	case ours:
+	case generatedID:
 		s.fail(e)
 	default:
 		s.SetStatus(codes.Error, "the handler failed")
@@ -120,8 +120,8 @@ func (s span) did(r *Result, err error) {
 	}
 }
 
-// finished ends the span of a Do whose handler may have panicked.
-func (s span) finished(returned bool) {
+// endDo ends the span of a Do whose handler may have panicked.
+func (s span) endDo(returned bool) {
 	if s.Span == nil {
 		return
 	}

@@ -173,7 +173,7 @@ func TestRelate(t *testing.T) {
 		"the sampled ones are linked": {[]trace.SpanContext{off, on, none, off2, on2, on3}, on, 2},
 		"too many":                    {many, on, linksMax},
 	} {
-		parent, links := relate(tt.items)
+		parent, links := parentAndLinks(tt.items)
 		if !parent.Equal(tt.parent) || len(links) != tt.links {
 			t.Errorf("%s: parent %s, %d links", name, parent.SpanID(), len(links))
 		}
@@ -302,11 +302,11 @@ func BenchmarkTracing(b *testing.B) {
 		b.Helper()
 		b.ReportAllocs()
 		for b.Loop() {
-			ctx, s := c.begin(b.Context(), opClaim, "billing")
-			s.claimed(&Claim{Decision: Granted}, nil)
-			_, s = c.begin(ctx, opDo, "billing")
-			s.did(&Result{}, nil)
-			s.finished(true)
+			ctx, s := c.startSpan(b.Context(), opClaim, "billing")
+			s.endClaim(&Claim{Decision: Granted}, nil)
+			_, s = c.startSpan(ctx, opDo, "billing")
+			s.recordDo(&Result{}, nil)
+			s.endDo(true)
 			c.policies.use("billing")
 		}
 	}
@@ -317,7 +317,7 @@ func BenchmarkTracing(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			c.policies.known.Store(&map[string]*knownPolicy{"billing": {}})
+			c.policies.entries.Store(&map[string]*policyEntry{"billing": {}})
 			seam(b, c)
 			if err := c.Close(); err != nil {
 				b.Error(err)

@@ -23,7 +23,7 @@ const (
 	handshakeTimeout = 10 * time.Second
 )
 
-func (c *Client) transport(cfg *config) connect.Transport {
+func (c *Client) newTransport(cfg *config) connect.Transport {
 	if cfg.transport != nil {
 		return cfg.transport
 	}
@@ -33,7 +33,7 @@ func (c *Client) transport(cfg *config) connect.Transport {
 	t := newHTTPTransport()
 	h := newHTTPClient(t, cfg)
 	upgrading := streams.New(streams.Config{URL: cfg.url, Fallback: unaryTransport(h, cfg), HTTP: t, Codec: newCodec()})
-	c.idle = func() {
+	c.closeIdle = func() {
 		upgrading.Close()
 		t.CloseIdleConnections()
 	}
@@ -46,17 +46,17 @@ func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
 	t.MaxIdleConns = 0 // bounded per host, and there is one host
 	t.MaxIdleConnsPerHost = connsPerSender * cfg.batching.Senders
 	t.WriteBufferSize, t.ReadBufferSize = bufferBytes, bufferBytes
-	boundSilence(t)
+	setLivenessTimeouts(t)
 	return &http.Client{
-		Transport: wholeRequests{t},
+		Transport: singleWriteTransport{t},
 		// The API key goes where it was meant to go.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
 
-// boundSilence covers the connections on which no request times out: those that are
+// setLivenessTimeouts covers the connections on which no request times out: those that are
 // idle, carry only waiting claims, or are still in their handshake.
-func boundSilence(t *http.Transport) {
+func setLivenessTimeouts(t *http.Transport) {
 	setDefault(&t.TLSHandshakeTimeout, handshakeTimeout)
 	setDefault(&t.HTTP2, &http.HTTP2Config{})
 	setDefault(&t.HTTP2.SendPingTimeout, pingAfter)
@@ -90,13 +90,13 @@ const bufferBytes = 64 << 10
 // single calls.
 const connsPerSender = 8
 
-// wholeRequests sends a request's head and body in one write. Of a body that may
+// singleWriteTransport sends a request's head and body in one write. Of a body that may
 // not be there yet net/http sends the head by itself, which costs the client a
 // write and wakes the server twice. What is sent here was encoded before.
-type wholeRequests struct{ *http.Transport }
+type singleWriteTransport struct{ *http.Transport }
 
 // RoundTrip implements http.RoundTripper.
-func (t wholeRequests) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t singleWriteTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.ContentLength <= 0 {
 		return t.Transport.RoundTrip(r)
 	}

@@ -13,10 +13,10 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// generated is a message with generated code (protoc-gen-go-vtproto), which
+// vtMessage is a message with generated code (protoc-gen-go-vtproto), which
 // needs about half of the time of reflection. It does not look at UTF-8: what is sent
 // was checked before (checkText), what is received is checked here.
-type generated interface {
+type vtMessage interface {
 	proto.Message
 	SizeVT() int
 	MarshalToSizedBufferVT(buf []byte) (int, error)
@@ -31,7 +31,7 @@ func newCodec() connect.Codec { return &codec{connectproto.NewBinaryCodec()} }
 
 // MarshalWrite implements connect.Codec.
 func (c *codec) MarshalWrite(ctx context.Context, dst io.Writer, msg any) error {
-	fast, ok := msg.(generated)
+	fast, ok := msg.(vtMessage)
 	buffer, inMemory := dst.(*bytes.Buffer)
 	if !ok || !inMemory {
 		return c.StableCodec.MarshalWrite(ctx, dst, msg)
@@ -50,14 +50,14 @@ func (c *codec) MarshalWrite(ctx context.Context, dst io.Writer, msg any) error 
 // copy of the reply, which the reader of the reply does not hand on: callers
 // keep results for as long as they like.
 func (c *codec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) error {
-	fast, ok := msg.(generated)
+	fast, ok := msg.(vtMessage)
 	buffered, inMemory := src.(*bytes.Buffer)
 	if !ok || !inMemory {
 		return c.StableCodec.UnmarshalRead(ctx, src, msg)
 	}
 	proto.Reset(fast)
-	if rooms := roomsOf(ctx); rooms != nil {
-		if rooms.read(bytes.Clone(buffered.Bytes()), fast) && validText(fast) {
+	if buffers := replyBuffersFrom(ctx); buffers != nil {
+		if buffers.read(bytes.Clone(buffered.Bytes()), fast) && validText(fast) {
 			return nil
 		}
 		proto.Reset(fast)
@@ -69,7 +69,7 @@ func (c *codec) UnmarshalRead(ctx context.Context, src io.Reader, msg any) error
 }
 
 // validText reports whether all strings of a reply are UTF-8.
-func validText(m generated) bool {
+func validText(m vtMessage) bool {
 	switch m := m.(type) {
 	case *warifuv1.BatchClaimResponse:
 		for _, r := range m.GetResults() {

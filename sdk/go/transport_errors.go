@@ -15,17 +15,17 @@ import (
 
 var errProtocol = errors.New("unsupported protocol version")
 
-// unasked reports whether an error is an outage: the server is unreachable, or it
+// isOutage reports whether an error is an outage: the server is unreachable, or it
 // reports that its store is. Only an outage fails open or opens the circuit breaker.
 // Every other reason is a refusal, including those that a newer server adds.
-func unasked(e *Error) bool {
+func isOutage(e *Error) bool {
 	return errors.Is(e.kind, ErrUnavailable) &&
 		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
 }
 
-// failedCall turns the error of an RPC, which may have carried many items,
+// fromRPCError turns the error of an RPC, which may have carried many items,
 // into the Error of each.
-func failedCall(op string, err error) *Error {
+func fromRPCError(op string, err error) *Error {
 	e := &Error{Op: op, cause: err}
 	ce, ok := errors.AsType[*connect.Error](err)
 	if !ok {
@@ -37,9 +37,9 @@ func failedCall(op string, err error) *Error {
 	for _, d := range ce.Details() {
 		readDetail(e, info, d)
 	}
-	e.describe(info, ce.Code())
-	if errors.Is(e.kind, ErrReply) && brokenOff(err) {
-		e.kind, e.again = ErrUnavailable, true
+	e.setInfo(info, ce.Code())
+	if errors.Is(e.kind, ErrReply) && connectionLost(err) {
+		e.kind, e.retryable = ErrUnavailable, true
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		e.NotApplied = true // nothing was sent
@@ -47,9 +47,9 @@ func failedCall(op string, err error) *Error {
 	return e
 }
 
-// brokenOff reports whether the connection ended within the reply, as it does
+// connectionLost reports whether the connection ended within the reply, as it does
 // when a server dies while it answers: the reply is lost rather than wrong.
-func brokenOff(err error) bool {
+func connectionLost(err error) bool {
 	_, network := errors.AsType[net.Error](err)
 	return network || errors.Is(err, io.ErrUnexpectedEOF)
 }
@@ -70,18 +70,18 @@ func readDetail(e *Error, info *warifuv1.ErrorInfo, d *connect.ErrorDetail) {
 	}
 }
 
-// failedItem turns the error of one item of a batch into an Error.
-func failedItem(op string, item *warifuv1.ItemError) *Error {
+// fromItemError turns the error of one item of a batch into an Error.
+func fromItemError(op string, item *warifuv1.ItemError) *Error {
 	e := &Error{Op: op, Code: item.GetCode(), Message: item.GetMessage()}
 	var code connect.Code
 	if err := code.UnmarshalText([]byte(item.GetCode())); err != nil {
 		code = connect.CodeUnknown
 	}
-	e.describe(item.GetInfo(), code)
+	e.setInfo(item.GetInfo(), code)
 	return e
 }
 
-func (e *Error) describe(info *warifuv1.ErrorInfo, code connect.Code) {
+func (e *Error) setInfo(info *warifuv1.ErrorInfo, code connect.Code) {
 	if r := info.GetReason(); r != warifuv1.Reason_REASON_UNSPECIFIED {
 		e.Reason = strings.TrimPrefix(r.String(), "REASON_")
 	}
@@ -90,19 +90,19 @@ func (e *Error) describe(info *warifuv1.ErrorInfo, code connect.Code) {
 	if d := info.GetRetryAfter(); d != nil {
 		e.RetryAfter = d.AsDuration()
 	}
-	e.setKind(meaning(info.GetReason(), code))
+	e.setKind(classify(info.GetReason(), code))
 }
 
 // setKind sets what the error means. A completion comes after the effect: unless it
 // was refused, it is worth another send where any other call would be given up.
-func (e *Error) setKind(again bool, kind error) {
+func (e *Error) setKind(retryable bool, kind error) {
 	e.kind = kind
-	e.again = again || e.Op == opComplete && (errors.Is(kind, ErrInternal) || errors.Is(kind, ErrReply))
+	e.retryable = retryable || e.Op == opComplete && (errors.Is(kind, ErrInternal) || errors.Is(kind, ErrReply))
 }
 
-// open reports whether the error leaves open what became of the call: nobody
+// indeterminate reports whether the error leaves open what became of the call: nobody
 // could be asked, or nobody could say.
-func (e *Error) open() bool {
+func (e *Error) indeterminate() bool {
 	return errors.Is(e.kind, ErrUnavailable) || errors.Is(e.kind, ErrOverloaded) ||
 		errors.Is(e.kind, ErrQuotaExceeded) || errors.Is(e.kind, ErrInternal) || errors.Is(e.kind, ErrReply)
 }
@@ -110,10 +110,10 @@ func (e *Error) open() bool {
 // codeTimeout is the code of calls that nobody answered in time.
 var codeTimeout = connect.CodeDeadlineExceeded.String()
 
-// meaning is the one table from the server's reasons to sentinels; again says
+// classify is the one table from the server's reasons to sentinels; again says
 // that sending the same request soon can help. Errors without a reason come
 // from what stands between us and the server, and mean what their code says.
-func meaning(reason warifuv1.Reason, code connect.Code) (again bool, kind error) {
+func classify(reason warifuv1.Reason, code connect.Code) (retryable bool, kind error) {
 	switch reason {
 	case warifuv1.Reason_REASON_INVALID_FIELD, warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 		warifuv1.Reason_REASON_NOT_FOUND, warifuv1.Reason_REASON_ALREADY_EXISTS, warifuv1.Reason_REASON_CONFLICT:
@@ -142,10 +142,10 @@ func meaning(reason warifuv1.Reason, code connect.Code) (again bool, kind error)
 		return false, ErrInternal
 	case warifuv1.Reason_REASON_UNSPECIFIED:
 	}
-	return meaningOfCode(code)
+	return classifyCode(code)
 }
 
-func meaningOfCode(code connect.Code) (again bool, kind error) {
+func classifyCode(code connect.Code) (retryable bool, kind error) {
 	switch code {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled, connect.CodeAborted:
 		return true, ErrUnavailable

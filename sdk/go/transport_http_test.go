@@ -114,12 +114,12 @@ func TestRetryInfoOfAGateway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := failedCall("claim", connect.NewError(connect.CodeUnavailable, "").WithDetail(detail))
+	e := fromRPCError("claim", connect.NewError(connect.CodeUnavailable, "").WithDetail(detail))
 	if e.RetryAfter != 3*time.Second {
 		t.Errorf("retry after %s", e.RetryAfter)
 	}
 	broken := &connect.ErrorDetail{Type: "warifu.v1.ErrorInfo", Value: []byte{0xff}}
-	if e = failedCall("claim", connect.NewError(connect.CodeUnavailable, "").WithDetail(broken)); !errors.Is(e, ErrUnavailable) || e.NotApplied {
+	if e = fromRPCError("claim", connect.NewError(connect.CodeUnavailable, "").WithDetail(broken)); !errors.Is(e, ErrUnavailable) || e.NotApplied {
 		t.Errorf("with a broken detail: %v", e)
 	}
 }

@@ -14,25 +14,25 @@ import (
 // that a claim costs no allocation. Nothing of it is the caller's memory: the
 // caller may leave, and change that, while a sender still reads.
 type claimItem struct {
-	request warifuv1.ClaimRequest
-	ours    bool
-	time    timestamppb.Timestamp
-	lease   durationpb.Duration
-	wait    durationpb.Duration
-	digests []warifuv1.Digest
-	refs    []*warifuv1.Digest
-	values  []byte // of the digests
-	room    replyRoom
+	request     warifuv1.ClaimRequest
+	generatedID bool
+	time        timestamppb.Timestamp
+	lease       durationpb.Duration
+	wait        durationpb.Duration
+	digests     []warifuv1.Digest
+	refs        []*warifuv1.Digest
+	values      []byte // of the digests
+	buffer      claimBuffer
 }
 
 func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion) {
-	i.ours = s.ours
+	i.generatedID = s.generatedID
 	r := &i.request
 	r.Consumer, r.EventId, r.AttemptId, r.Record = e.Consumer, e.ID, s.attemptID, record
 	r.HistoryWorker, r.HistoryTraceId = s.worker, s.traceID
 	r.EventTime, r.Lease, r.Wait, r.Digests = nil, nil, nil, nil
 	r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_UNSPECIFIED
-	if s.closed {
+	if s.failClosed {
 		r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 	}
 	if !e.Time.IsZero() {
@@ -65,24 +65,24 @@ func (i *claimItem) fillDigests(ds []Digest) []*warifuv1.Digest {
 	return i.refs[:len(ds)]
 }
 
-// forget lets go of what the message points to.
-func (i *claimItem) forget() {
+// reset lets go of what the message points to.
+func (i *claimItem) reset() {
 	r := &i.request
 	r.Consumer, r.EventId, r.AttemptId, r.HistoryTraceId, r.Record, r.Digests = "", "", "", "", nil, nil
 	for n := range i.digests {
 		i.digests[n].Scheme, i.digests[n].Value = "", nil
 	}
-	i.room = replyRoom{}
+	i.buffer = claimBuffer{}
 }
 
 // completeItem is one completion's message and its parts, as claimItem.
 type completeItem struct {
 	request    warifuv1.CompleteRequest
 	completion warifuv1.Completion
-	room       completeRoom
+	buffer     completeBuffer
 }
 
-func (i *completeItem) fill(g *Grant, done *draft, omit bool) {
+func (i *completeItem) fill(g *Grant, done *preparedCompletion, omit bool) {
 	r := &i.request
 	r.Consumer, r.EventId, r.AttemptId, r.Fence, r.Completion = g.Consumer, g.EventID, g.AttemptID, g.Fence, &i.completion
 	done.fill(&i.completion, omit)
@@ -91,8 +91,8 @@ func (i *completeItem) fill(g *Grant, done *draft, omit bool) {
 // resultBufferMax is the largest result buffer that a recycled call keeps.
 const resultBufferMax = 4 << 10
 
-// forget drops what the message points to, except a small result buffer.
-func (i *completeItem) forget() {
+// reset drops what the message points to, except a small result buffer.
+func (i *completeItem) reset() {
 	buffer := i.completion.GetResult()
 	*i = completeItem{}
 	if cap(buffer) <= resultBufferMax {
@@ -112,7 +112,7 @@ func setDuration(to *durationpb.Duration, d time.Duration) *durationpb.Duration 
 
 // Limits that are checked before sending, because one message that cannot be
 // encoded would fail all that travel with it. All others are the server's.
-const notUTF8 = "valid UTF-8"
+const limitUTF8 = "valid UTF-8"
 
 func checkClaim(e *Event, s *claimSettings, record *warifuv1.Completion) *Error {
 	err := checkText(opClaim, "consumer", e.Consumer, "event_id", e.ID, "attempt_id", s.attemptID)
@@ -145,8 +145,8 @@ func checkCompletion(op, contentType string, metadata map[string]string) *Error 
 func checkText(op string, fields ...string) *Error {
 	for i := 0; i < len(fields); i += 2 {
 		if !utf8.ValidString(fields[i+1]) { //nolint:gosec // they come in pairs
-			e := answered(op, ErrInvalid)
-			e.Field, e.Limit = fields[i], notUTF8
+			e := notAppliedError(op, ErrInvalid)
+			e.Field, e.Limit = fields[i], limitUTF8
 			return e
 		}
 	}
@@ -154,24 +154,24 @@ func checkText(op string, fields ...string) *Error {
 }
 
 func sizeOfClaim(e *Event, s *claimSettings, record *warifuv1.Completion) int {
-	n := itemBytes + len(e.Consumer) + len(e.ID) + len(s.attemptID) + len(s.worker) + len(s.traceID)
+	n := itemOverheadBytes + len(e.Consumer) + len(e.ID) + len(s.attemptID) + len(s.worker) + len(s.traceID)
 	for i := range e.Digests {
-		n += itemBytes + len(e.Digests[i].Scheme) + len(e.Digests[i].Value)
+		n += itemOverheadBytes + len(e.Digests[i].Scheme) + len(e.Digests[i].Value)
 	}
 	return n + sizeOfCompletion(record)
 }
 
 func sizeOfGrant(g *Grant) int {
-	return itemBytes + len(g.Consumer) + len(g.EventID) + len(g.AttemptID)
+	return itemOverheadBytes + len(g.Consumer) + len(g.EventID) + len(g.AttemptID)
 }
 
 func sizeOfCompletion(m *warifuv1.Completion) int {
 	if m == nil {
 		return 0
 	}
-	n := itemBytes + len(m.GetResult()) + len(m.GetContentType())
+	n := itemOverheadBytes + len(m.GetResult()) + len(m.GetContentType())
 	for k, v := range m.GetMetadata() {
-		n += itemBytes + len(k) + len(v)
+		n += itemOverheadBytes + len(k) + len(v)
 	}
 	return n
 }

@@ -27,83 +27,83 @@ func checkEcho(op string, reply echo, consumer, eventID string) *Error {
 		return err
 	}
 	if reply.GetConsumer() != consumer || reply.GetEventId() != eventID {
-		return distrust(op, "the response is for a different event")
+		return invalidResponse(op, "the response is for a different event")
 	}
 	return nil
 }
 
 func checkVersion(op string, version uint32) *Error {
 	if version != protocolVersion {
-		return distrust(op, fmt.Sprintf("the response has protocol version %d, expected %d", version, protocolVersion))
+		return invalidResponse(op, fmt.Sprintf("the response has protocol version %d, expected %d", version, protocolVersion))
 	}
 	return nil
 }
 
-func readClaim(asked *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt time.Time) (Claim, *Error) {
-	if err := checkEcho(opClaim, r, asked.GetConsumer(), asked.GetEventId()); err != nil {
+func readClaim(request *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt time.Time) (Claim, *Error) {
+	if err := checkEcho(opClaim, r, request.GetConsumer(), request.GetEventId()); err != nil {
 		return Claim{}, err
 	}
 	if r.Accepted == nil {
-		return Claim{}, distrust(opClaim, "the response has no accepted field")
+		return Claim{}, invalidResponse(opClaim, "the response has no accepted field")
 	}
-	answer := Claim{
+	result := Claim{
 		Accepted: r.GetAccepted(), OwnAttempt: r.GetOwnAttempt(),
 		RetryAfter: r.GetRetryAfter().AsDuration(), ExpiresAt: timeOf(r.GetExpiresAt()),
 	}
 	switch r.GetDecision() {
 	case warifuv1.Decision_DECISION_GRANTED:
-		grant, err := readGrant(asked, r.GetGrant(), sentAt)
+		grant, err := readGrant(request, r.GetGrant(), sentAt)
 		if err != nil {
 			return Claim{}, err
 		}
-		answer.Decision, answer.Grant = Granted, grant
+		result.Decision, result.Grant = Granted, grant
 	case warifuv1.Decision_DECISION_DUPLICATE:
 		stored, err := readStored(opClaim, r.GetResult())
 		if err != nil {
 			return Claim{}, err
 		}
-		answer.Decision, answer.Stored = Duplicate, stored
+		result.Decision, result.Stored = Duplicate, stored
 	case warifuv1.Decision_DECISION_IN_PROGRESS:
-		answer.Decision = InProgress
+		result.Decision = InProgress
 	case warifuv1.Decision_DECISION_MISMATCH:
-		answer.Decision = Mismatch
+		result.Decision = Mismatch
 	case warifuv1.Decision_DECISION_IN_DOUBT:
-		answer.Decision = InDoubt
+		result.Decision = InDoubt
 	case warifuv1.Decision_DECISION_TOO_OLD:
-		answer.Decision = TooOld
+		result.Decision = TooOld
 	case warifuv1.Decision_DECISION_UNPROTECTED:
-		answer.Decision = Unprotected
+		result.Decision = Unprotected
 	case warifuv1.Decision_DECISION_UNSPECIFIED:
 		fallthrough
 	default:
-		return Claim{}, distrust(opClaim, "unknown decision "+r.GetDecision().String())
+		return Claim{}, invalidResponse(opClaim, "unknown decision "+r.GetDecision().String())
 	}
-	return answer, nil
+	return result, nil
 }
 
-func readGrant(asked *warifuv1.ClaimRequest, g *warifuv1.Grant, sentAt time.Time) (Grant, *Error) {
+func readGrant(request *warifuv1.ClaimRequest, g *warifuv1.Grant, sentAt time.Time) (Grant, *Error) {
 	switch {
 	case g.GetFence() <= 0:
-		return Grant{}, distrust(opClaim, "the grant has no fencing token")
-	case g.GetAttemptId() != asked.GetAttemptId():
-		return Grant{}, distrust(opClaim, "the grant is for a different attempt")
-	case g.GetRecorded() != (asked.GetRecord() != nil):
-		return Grant{}, distrust(opClaim, "the grant's recorded field does not match the request")
+		return Grant{}, invalidResponse(opClaim, "the grant has no fencing token")
+	case g.GetAttemptId() != request.GetAttemptId():
+		return Grant{}, invalidResponse(opClaim, "the grant is for a different attempt")
+	case g.GetRecorded() != (request.GetRecord() != nil):
+		return Grant{}, invalidResponse(opClaim, "the grant's recorded field does not match the request")
 	}
 	grant := Grant{
-		Consumer: asked.GetConsumer(), EventID: asked.GetEventId(), AttemptID: asked.GetAttemptId(),
+		Consumer: request.GetConsumer(), EventID: request.GetEventId(), AttemptID: request.GetAttemptId(),
 		Fence: g.GetFence(), Attempt: g.GetAttempt(), Takeover: Takeover(g.GetTakeover()), Recorded: g.GetRecorded(), //nolint:gosec // a small enum
 	}
 	if !grant.Recorded {
-		grant.LeaseUntil = decidedAfter(g, sentAt).Add(g.GetLeaseRemaining().AsDuration())
+		grant.LeaseUntil = earliestGrantTime(g, sentAt).Add(g.GetLeaseRemaining().AsDuration())
 	}
 	return grant, nil
 }
 
-// decidedAfter is an instant before which the grant was not decided: when it was
+// earliestGrantTime is an instant before which the grant was not decided: when it was
 // asked for, or as much later as the server waited before it decided. More than
 // has passed here is not believed.
-func decidedAfter(g *warifuv1.Grant, sentAt time.Time) time.Time {
+func earliestGrantTime(g *warifuv1.Grant, sentAt time.Time) time.Time {
 	if g.GetWaited() == nil {
 		return sentAt
 	}
@@ -112,7 +112,7 @@ func decidedAfter(g *warifuv1.Grant, sentAt time.Time) time.Time {
 
 func readStored(op string, r *warifuv1.StoredResult) (Stored, *Error) {
 	s := Stored{ // copies: the reply of a whole batch is not to live as long as one of its results
-		Body: bytes.Clone(r.GetResult()), ContentType: strings.Clone(r.GetContentType()), Metadata: ownMap(r.GetMetadata()),
+		Body: bytes.Clone(r.GetResult()), ContentType: strings.Clone(r.GetContentType()), Metadata: deepCopyMap(r.GetMetadata()),
 		Omitted:     Omission(r.GetResultOmitted()), //nolint:gosec // a small enum
 		CompletedAt: timeOf(r.GetCompletedAt()),
 	}
@@ -124,20 +124,20 @@ func readStored(op string, r *warifuv1.StoredResult) (Stored, *Error) {
 	case warifuv1.Outcome_OUTCOME_UNSPECIFIED:
 		fallthrough
 	default:
-		return Stored{}, distrust(op, "unknown outcome "+r.GetOutcome().String())
+		return Stored{}, invalidResponse(op, "unknown outcome "+r.GetOutcome().String())
 	}
 	return s, nil
 }
 
-func ownMap(m map[string]string) map[string]string {
+func deepCopyMap(m map[string]string) map[string]string {
 	if m == nil {
 		return nil
 	}
-	own := make(map[string]string, len(m))
+	clone := make(map[string]string, len(m))
 	for name, value := range m {
-		own[strings.Clone(name)] = strings.Clone(value)
+		clone[strings.Clone(name)] = strings.Clone(value)
 	}
-	return own
+	return clone
 }
 
 func readComplete(g *Grant, r *warifuv1.CompleteResponse) *Error {
@@ -145,14 +145,14 @@ func readComplete(g *Grant, r *warifuv1.CompleteResponse) *Error {
 		return err
 	}
 	if r.Accepted == nil {
-		return distrust(opComplete, "the response has no accepted field")
+		return invalidResponse(opComplete, "the response has no accepted field")
 	}
 	return readStatus(opComplete, r.GetStatus(), r.GetState())
 }
 
 func readExtend(g *Grant, r *warifuv1.ExtendAnswer, sentAt time.Time) *Error {
 	if r.GetConsumer() != g.Consumer || r.GetEventId() != g.EventID {
-		return distrust(opExtend, "the response is for a different event")
+		return invalidResponse(opExtend, "the response is for a different event")
 	}
 	if err := readStatus(opExtend, r.GetStatus(), r.GetState()); err != nil {
 		return err
@@ -176,13 +176,13 @@ func readStatus(op string, s warifuv1.Status, state warifuv1.State) *Error {
 	case warifuv1.Status_STATUS_OK:
 		return nil
 	case warifuv1.Status_STATUS_STALE:
-		e = answered(op, ErrStale)
+		e = notAppliedError(op, ErrStale)
 	case warifuv1.Status_STATUS_RESULT_CONFLICT:
-		e = answered(op, ErrResultConflict)
+		e = notAppliedError(op, ErrResultConflict)
 	case warifuv1.Status_STATUS_UNSPECIFIED:
 		fallthrough
 	default:
-		return distrust(op, "unknown status "+s.String())
+		return invalidResponse(op, "unknown status "+s.String())
 	}
 	e.State = stateOf(state)
 	return e
@@ -203,11 +203,11 @@ func readLookup(consumer, eventID string, r *warifuv1.LookupResponse) (Record, *
 	k := r.GetRecord()
 	switch {
 	case k.GetConsumer() != consumer || k.GetEventId() != eventID:
-		return Record{}, distrust(opLookup, "the response is for a different event")
+		return Record{}, invalidResponse(opLookup, "the response is for a different event")
 	case k.GetState() == warifuv1.State_STATE_UNSPECIFIED:
-		return Record{}, distrust(opLookup, "the response has no state")
+		return Record{}, invalidResponse(opLookup, "the response has no state")
 	case stateOf(k.GetState()) == StateUnknown:
-		return Record{}, distrust(opLookup, "unknown state "+k.GetState().String())
+		return Record{}, invalidResponse(opLookup, "unknown state "+k.GetState().String())
 	}
 	rec := Record{
 		State: stateOf(k.GetState()), AttemptID: k.GetAttemptId(), Attempt: k.GetAttempt(), Fence: k.GetFence(),
@@ -246,9 +246,9 @@ func readPolicy(consumer string, r *warifuv1.GetPolicyResponse) (Policy, time.Du
 	}
 	switch {
 	case r.GetConsumer() != consumer:
-		return Policy{}, 0, distrust(opPolicy, "the response is for a different consumer")
+		return Policy{}, 0, invalidResponse(opPolicy, "the response is for a different consumer")
 	case r.GetPolicy() == nil || r.GetVersion() == "":
-		return Policy{}, 0, distrust(opPolicy, "the response has no policy")
+		return Policy{}, 0, invalidResponse(opPolicy, "the response has no policy")
 	}
 	m := r.GetPolicy()
 	p := Policy{

@@ -42,7 +42,7 @@ func TestARequestIsOneWrite(t *testing.T) {
 	defer server.Close()
 	var writes atomic.Int64
 	h := newHTTPClient(newHTTPTransport(), &config{batching: Batching{Senders: 1}})
-	transport := h.Transport.(wholeRequests)
+	transport := h.Transport.(singleWriteTransport)
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		return countingConn{conn, &writes}, err
@@ -73,7 +73,7 @@ func TestWholeRequests(t *testing.T) {
 	var seen []*http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
-	transport := wholeRequests{&http.Transport{Proxy: nil}}
+	transport := singleWriteTransport{&http.Transport{Proxy: nil}}
 	defer transport.CloseIdleConnections()
 	broken := errors.New("broken")
 	for name, c := range map[string]struct {

@@ -216,13 +216,13 @@ func (b *bad) spoil(t *testing.T, c *warifu.Client, r *refusal) error {
 }
 
 // end has the event granted, and the attempt ended.
-func (b *bad) end(ctx context.Context, c *warifu.Client, how string) error {
+func (b *bad) end(ctx context.Context, c *warifu.Client, write string) error {
 	answer, err := c.Claim(ctx, b.event)
 	if err != nil {
 		return err
 	}
 	b.grant, b.opts = answer.Grant, []warifu.ClaimOption{warifu.WithAttemptID(answer.Grant.AttemptID)}
-	if how == "released" {
+	if write == "released" {
 		return c.Release(ctx, b.grant)
 	}
 	return c.Complete(ctx, b.grant, warifu.Completion{Body: []byte("another")})

@@ -10,18 +10,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// watched is a store whose writes a Breaker watches.
-type watched struct {
+// watchedStore is a store whose writes a Breaker watches.
+type watchedStore struct {
 	storage.Store
 	b *Breaker
 }
 
 // Watch returns store as claims and transitions should ask it. While the breaker
 // is open InsertOrGet answers ErrAway, except for probes.
-func (b *Breaker) Watch(store storage.Store) storage.Store { return &watched{store, b} }
+func (b *Breaker) Watch(store storage.Store) storage.Store { return &watchedStore{store, b} }
 
 // InsertOrGet implements storage.Store.
-func (w *watched) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+func (w *watchedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	t := w.b.Begin(len(reqs))
 	if t.Refused() {
 		return nil, ErrAway
@@ -36,19 +36,19 @@ func (w *watched) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]stor
 
 // Replace implements storage.Store. It is the second half of a claim, or a
 // person's decision: neither is refused.
-func (w *watched) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+func (w *watchedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return write(ctx, w.b.Always(), swaps, w.Store.Replace)
 }
 
 // Transition implements storage.Store.
-func (w *watched) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+func (w *watchedStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return write(ctx, w.b.Always(), ts, w.Store.Transition)
 }
 
 // write makes a trip and says what became of it.
-func write[Q any](ctx context.Context, t breaker.Trip, qs []Q, do func(context.Context, []Q) ([]storage.Found, error)) ([]storage.Found, error) {
+func write[Q any](ctx context.Context, t breaker.RoundTrip, qs []Q, do func(context.Context, []Q) ([]storage.Found, error)) ([]storage.Found, error) {
 	found, err := do(ctx, qs)
-	if answered(found, err) {
+	if responded(found, err) {
 		t.Answered()
 	} else {
 		t.Silent()
@@ -56,22 +56,22 @@ func write[Q any](ctx context.Context, t breaker.Trip, qs []Q, do func(context.C
 	return found, err
 }
 
-// answered reports whether the store said anything about any of the items.
-func answered(found []storage.Found, err error) bool {
+// responded reports whether the store said anything about any of the items.
+func responded(found []storage.Found, err error) bool {
 	if err != nil {
-		return !silent(err)
+		return !isOutage(err)
 	}
 	for i := range found {
-		if found[i].Err == nil || !silent(found[i].Err) {
+		if found[i].Err == nil || !isOutage(found[i].Err) {
 			return true
 		}
 	}
 	return len(found) == 0
 }
 
-// silent reports whether an error means that the store did not respond. The
+// isOutage reports whether an error means that the store did not respond. The
 // first group may also match ErrUnknown or ErrUnavailable.
-func silent(err error) bool {
+func isOutage(err error) bool {
 	is := func(sentinels ...error) bool {
 		return slices.ContainsFunc(sentinels, func(s error) bool { return errors.Is(err, s) })
 	}

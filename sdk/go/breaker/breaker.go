@@ -15,7 +15,7 @@ type Config = breaker.Config
 type Pass = breaker.Pass
 
 // Trip is one round trip to the remote side.
-type Trip = breaker.Trip
+type Trip = breaker.RoundTrip
 
 // State is the state of a [Breaker].
 type State = breaker.State

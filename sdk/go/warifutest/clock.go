@@ -13,7 +13,7 @@ import (
 // Clients do not use this clock. After you advance it past a lease, a handler notices
 // the loss at its next lease renewal.
 type Clock struct {
-	stood *storagetest.Clock // where it stood last
+	base *storagetest.Clock // where it stood last
 
 	mu struct {
 		sync.Mutex
@@ -22,14 +22,14 @@ type Clock struct {
 }
 
 func newClock(start time.Time) *Clock {
-	return &Clock{stood: storagetest.NewClock(start.Truncate(time.Microsecond))}
+	return &Clock{base: storagetest.NewClock(start.Truncate(time.Microsecond))}
 }
 
 // Now returns the server's time, with microsecond precision.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.stood.Now()
+	now := c.base.Now()
 	if !c.mu.since.IsZero() {
 		now = now.Add(time.Since(c.mu.since)).Truncate(time.Microsecond)
 	}
@@ -37,13 +37,13 @@ func (c *Clock) Now() time.Time {
 }
 
 // Advance moves the clock forward by d, or backward if d is negative.
-func (c *Clock) Advance(d time.Duration) { c.stood.Advance(d) }
+func (c *Clock) Advance(d time.Duration) { c.base.Advance(d) }
 
 // Set sets the clock to t, which may be in the past.
 func (c *Clock) Set(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stood.Set(t)
+	c.base.Set(t)
 	if !c.mu.since.IsZero() {
 		c.mu.since = time.Now()
 	}
@@ -64,7 +64,7 @@ func (c *Clock) Stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.mu.since.IsZero() {
-		c.stood.Advance(time.Since(c.mu.since))
+		c.base.Advance(time.Since(c.mu.since))
 		c.mu.since = time.Time{}
 	}
 }

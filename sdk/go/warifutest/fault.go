@@ -22,25 +22,25 @@ const (
 	callsEnd
 )
 
-// own reports whether clients make the call without being asked.
-func (c Call) own() bool { return c == CallPolicy || c == CallReconcile }
+// background reports whether clients make the call without being asked.
+func (c Call) background() bool { return c == CallPolicy || c == CallReconcile }
 
 // Fault is an injected failure. It lasts until it has affected its number of requests,
 // End is called, or the test ends. Faults end before clients are closed.
 type Fault struct {
-	calls    []Call // nil: all
-	bounded  bool
-	unheard  bool // before it is applied
-	lost     bool // after it was applied
-	delay    time.Duration
-	withdraw func() // what else ends with it
-	count    func() int64
+	calls       []Call // nil: all
+	bounded     bool
+	unreachable bool // before it is applied
+	lost        bool // after it was applied
+	delay       time.Duration
+	onEnd       func() // what else ends with it
+	count       func() int64
 
 	mu struct {
 		sync.Mutex
-		left  int
-		hits  int
-		ended bool
+		remaining int
+		hits      int
+		ended     bool
 	}
 }
 
@@ -48,8 +48,8 @@ type Fault struct {
 func (f *Fault) End() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.mu.ended && f.withdraw != nil {
-		f.withdraw()
+	if !f.mu.ended && f.onEnd != nil {
+		f.onEnd()
 	}
 	f.mu.ended = true
 }
@@ -65,17 +65,17 @@ func (f *Fault) Hits() int {
 	return f.mu.hits
 }
 
-// strikes reports whether the fault befalls a call, and takes note of it.
-func (f *Fault) strikes(c Call) bool {
-	if len(f.calls) > 0 && !slices.Contains(f.calls, c) || len(f.calls) == 0 && f.bounded && c.own() {
+// hit reports whether the fault befalls a call, and takes note of it.
+func (f *Fault) hit(c Call) bool {
+	if len(f.calls) > 0 && !slices.Contains(f.calls, c) || len(f.calls) == 0 && f.bounded && c.background() {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.mu.ended || f.bounded && f.mu.left == 0 {
+	if f.mu.ended || f.bounded && f.mu.remaining == 0 {
 		return false
 	}
-	f.mu.left--
+	f.mu.remaining--
 	f.mu.hits++
 	return true
 }
@@ -92,7 +92,7 @@ func (l *Link) LoseReplies(n int, calls ...Call) *Fault {
 // Unavailable fails the next n requests before they reach the server. See
 // [Link.LoseReplies] for n and calls.
 func (l *Link) Unavailable(n int, calls ...Call) *Fault {
-	return l.add(&Fault{unheard: true}, n, calls)
+	return l.add(&Fault{unreachable: true}, n, calls)
 }
 
 // Slow delays the responses to the next n requests by d on the client's clock, or
@@ -103,24 +103,24 @@ func (l *Link) Slow(n int, d time.Duration, calls ...Call) *Fault {
 }
 
 func (l *Link) add(f *Fault, n int, calls []Call) *Fault {
-	f.calls, f.bounded, f.mu.left = calls, n > 0, n
+	f.calls, f.bounded, f.mu.remaining = calls, n > 0, n
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// A copy: requests read the list without the lock.
-	lasting := slices.DeleteFunc(slices.Clone(l.mu.faults), (*Fault).over)
-	lasting = append(lasting, f)
-	l.mu.faults = lasting
+	active := slices.DeleteFunc(slices.Clone(l.mu.faults), (*Fault).finished)
+	active = append(active, f)
+	l.mu.faults = active
 	return f
 }
 
-func (f *Fault) over() bool {
+func (f *Fault) finished() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.ended || f.bounded && f.mu.left == 0
+	return f.mu.ended || f.bounded && f.mu.remaining == 0
 }
 
-// heal ends all faults.
-func (l *Link) heal() {
+// endFaults ends all faults.
+func (l *Link) endFaults() {
 	if l == nil {
 		return
 	}
@@ -130,7 +130,7 @@ func (l *Link) heal() {
 	for _, f := range faults {
 		f.End()
 	}
-	l.outer.heal()
+	l.outer.endFaults()
 }
 
 // StoreOutage makes the server's store unavailable until [Fault.End]. The server
@@ -143,6 +143,6 @@ func (l *Link) heal() {
 func (s *Server) StoreOutage() *Fault {
 	before := s.denied.Load()
 	s.outages.Add(1)
-	f := &Fault{withdraw: func() { s.outages.Add(-1) }, count: func() int64 { return s.denied.Load() - before }}
+	f := &Fault{onEnd: func() { s.outages.Add(-1) }, count: func() int64 { return s.denied.Load() - before }}
 	return s.add(f, 0, nil) // links do nothing of it but end it
 }

@@ -42,14 +42,14 @@ func (l *Link) Requests(calls ...Call) int {
 	return int(n)
 }
 
-// fate is what becomes of one request.
-type fate struct {
-	unheard, lost bool
-	delay         time.Duration
+// effects is what becomes of one request.
+type effects struct {
+	unreachable, lost bool
+	delay             time.Duration
 }
 
-// fate of the next request of a kind. Who is not heard meets no other fault.
-func (l *Link) fate(c Call) (f fate) {
+// nextEffects of the next request of a kind. Who is not heard meets no other fault.
+func (l *Link) nextEffects(c Call) (f effects) {
 	if l == nil {
 		return f
 	}
@@ -58,33 +58,33 @@ func (l *Link) fate(c Call) (f fate) {
 	faults := l.mu.faults
 	l.mu.Unlock()
 	for _, fault := range faults {
-		if !fault.strikes(c) {
+		if !fault.hit(c) {
 			continue
 		}
-		f.unheard, f.lost, f.delay = fault.unheard, f.lost || fault.lost, f.delay+fault.delay
-		if f.unheard {
+		f.unreachable, f.lost, f.delay = fault.unreachable, f.lost || fault.lost, f.delay+fault.delay
+		if f.unreachable {
 			return f
 		}
 	}
-	next := l.outer.fate(c)
-	return fate{next.unheard, f.lost || next.lost, f.delay + next.delay}
+	next := l.outer.nextEffects(c)
+	return effects{next.unreachable, f.lost || next.lost, f.delay + next.delay}
 }
 
-// route is a link as clients use it.
-type route struct{ link *Link }
+// linkTransport is a link as clients use it.
+type linkTransport struct{ link *Link }
 
 // NewClientStream implements connect.Transport.
-func (r route) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-	f := r.link.fate(kinds[spec.Procedure])
+func (r linkTransport) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
+	f := r.link.nextEffects(callKinds[spec.Procedure])
 	p := r.link.server.running.Load()
-	if f.unheard || p == nil {
-		return nil, unheard()
+	if f.unreachable || p == nil {
+		return nil, dialError()
 	}
 	inner, err := p.transport.NewClientStream(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
-	return &stream{ClientStream: inner, ctx: ctx, process: p, fate: f}, nil
+	return &stream{ClientStream: inner, ctx: ctx, process: p, effects: f}, nil
 }
 
 // stream is one request whose reply may not come.
@@ -92,30 +92,30 @@ type stream struct {
 	connect.ClientStream
 	ctx     context.Context //nolint:containedctx // the call's, as in the stream it wraps
 	process *process
-	fate    fate
+	effects effects
 }
 
 // Receive implements connect.ClientStream.
 func (s *stream) Receive(msg any) error {
 	err := s.ClientStream.Receive(msg)
-	if s.fate.delay > 0 && backoff.Sleep(s.ctx, s.fate.delay) != nil {
+	if s.effects.delay > 0 && backoff.Sleep(s.ctx, s.effects.delay) != nil {
 		return connect.NewError(connect.CodeDeadlineExceeded, "the response was delayed").WithCause(context.Cause(s.ctx))
 	}
-	if s.fate.lost || s.process.dead.Load() {
+	if s.effects.lost || s.process.crashed.Load() {
 		return connect.NewError(connect.CodeUnavailable, "the response was lost").WithCause(io.ErrUnexpectedEOF)
 	}
 	return err
 }
 
-var errNobody = errors.New("connection refused")
+var errRefused = errors.New("connection refused")
 
-// unheard is the error of a connection that could not be made.
-func unheard() error {
+// dialError is the error of a connection that could not be made.
+func dialError() error {
 	return connect.NewError(connect.CodeUnavailable, "the server cannot be reached").
-		WithCause(&net.OpError{Op: "dial", Net: "tcp", Err: errNobody})
+		WithCause(&net.OpError{Op: "dial", Net: "tcp", Err: errRefused})
 }
 
-var kinds = map[string]Call{
+var callKinds = map[string]Call{
 	warifuv1connect.ClaimServiceClaimProcedure:         CallClaim,
 	warifuv1connect.ClaimServiceBatchClaimProcedure:    CallClaim,
 	warifuv1connect.ClaimServiceCompleteProcedure:      CallComplete,

@@ -37,25 +37,25 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	if p == nil {
 		panic(http.ErrAbortHandler)
 	}
-	p.server.Handler().ServeHTTP(&mortal{w, p}, r)
-	if p.dead.Load() {
+	p.server.Handler().ServeHTTP(&crashWriter{w, p}, r)
+	if p.crashed.Load() {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// mortal writes as long as its process lives.
-type mortal struct {
+// crashWriter writes as long as its process lives.
+type crashWriter struct {
 	http.ResponseWriter
 	process *process
 }
 
 // Write implements http.ResponseWriter.
-func (m *mortal) Write(b []byte) (int, error) {
-	if m.process.dead.Load() {
+func (m *crashWriter) Write(b []byte) (int, error) {
+	if m.process.crashed.Load() {
 		panic(http.ErrAbortHandler)
 	}
 	return m.ResponseWriter.Write(b)
 }
 
 // Unwrap is for http.ResponseController.
-func (m *mortal) Unwrap() http.ResponseWriter { return m.ResponseWriter }
+func (m *crashWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }

@@ -20,7 +20,7 @@ type operator struct {
 func (o *operator) connect(s *Server) {
 	direct := &Link{server: s}
 	o.client = direct.Client(warifu.WithAPIKey(o.apiKey))
-	o.admin = warifuv1connect.NewClaimAdminServiceClient(connect.NewClient(route{direct}, func(next connect.ClientFunc) connect.ClientFunc {
+	o.admin = warifuv1connect.NewClaimAdminServiceClient(connect.NewClient(linkTransport{direct}, func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 			ctx, info := connect.NewClientContext(ctx)
 			info.RequestHeader().Set("Authorization", "Bearer "+o.apiKey)

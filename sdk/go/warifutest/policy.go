@@ -42,7 +42,7 @@ type Policy struct {
 	Labels []string
 }
 
-func (p *Policy) declared(name string) tenant.ConsumerConfig {
+func (p *Policy) config(name string) tenant.ConsumerConfig {
 	c := tenant.ConsumerConfig{
 		Name: name, Window: p.Window, Retention: p.Retention, LeaseDefault: p.Lease, LeaseMax: p.LeaseMax, HoldMax: p.HoldMax,
 		Hold: p.Hold, AttemptsMax: p.AttemptsMax, ResultBytesMax: p.ResultBytesMax, DigestRequired: p.DigestRequired,
@@ -67,7 +67,7 @@ func (s *Server) Consumer(name string, p Policy) {
 			others = append(others, c)
 		}
 	}
-	others = append(others, p.declared(name))
+	others = append(others, p.config(name))
 	s.mu.config.Consumers = others
 	s.dir.Swap(s.table())
 }

@@ -35,7 +35,7 @@ type process struct {
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
 	failed    chan error
-	dead      atomic.Bool // it crashed: its answers reach nobody
+	crashed   atomic.Bool // it crashed: its answers reach nobody
 }
 
 // Restart stops the server gracefully and starts a new one on the same store. Calls in
@@ -43,8 +43,8 @@ type process struct {
 // other acknowledged writes are preserved.
 func (s *Server) Restart() {
 	s.t.Helper()
-	s.changing.Lock()
-	defer s.changing.Unlock()
+	s.restartMu.Lock()
+	defer s.restartMu.Unlock()
 	s.stop(s.running.Swap(nil))
 	s.start()
 }
@@ -54,10 +54,10 @@ func (s *Server) Restart() {
 // lost, and acknowledged writes are preserved.
 func (s *Server) Crash() {
 	s.t.Helper()
-	s.changing.Lock()
-	defer s.changing.Unlock()
+	s.restartMu.Lock()
+	defer s.restartMu.Unlock()
 	p := s.running.Swap(nil)
-	p.dead.Store(true) // before the copy: what is acknowledged after it may not be on it
+	p.crashed.Store(true) // before the copy: what is acknowledged after it may not be on it
 	s.fs = s.fs.CrashClone(vfs.CrashCloneCfg{})
 	s.stop(p)
 	s.start()
@@ -87,7 +87,7 @@ func (s *Server) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.journal, err = journal.New(journal.Config{Dir: filepath.Join(s.journal, "journal"), Clock: s.Clock.Now})
+	p.journal, err = journal.New(journal.Config{Dir: filepath.Join(s.journalDir, "journal"), Clock: s.Clock.Now})
 	if err != nil {
 		return nil, errors.Join(err, p.store.Close())
 	}

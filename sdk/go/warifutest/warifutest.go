@@ -59,16 +59,16 @@ type Server struct {
 	// Link is the simulated connection that all clients share.
 	*Link
 
-	t       testing.TB
-	dir     *tenant.Directory
-	journal string // the directory of the server's journal
-	outages atomic.Int32
-	denied  atomic.Int64 // calls of the store during outages
+	t          testing.TB
+	dir        *tenant.Directory
+	journalDir string // the directory of the server's journal
+	outages    atomic.Int32
+	denied     atomic.Int64 // calls of the store during outages
 
-	operator operator
-	changing sync.Mutex // one restart at a time
-	running  atomic.Pointer[process]
-	fs       *crashdisk.Disk // with changing
+	operator  operator
+	restartMu sync.Mutex // one restart at a time
+	running   atomic.Pointer[process]
+	fs        *crashdisk.Disk // with changing
 
 	mu struct {
 		sync.Mutex
@@ -99,7 +99,7 @@ func NewServer(t testing.TB, opts ...Option) *Server {
 	for _, opt := range opts {
 		opt.apply(&o)
 	}
-	s := &Server{Clock: newClock(o.start), t: t, journal: t.TempDir(), fs: crashdisk.New()}
+	s := &Server{Clock: newClock(o.start), t: t, journalDir: t.TempDir(), fs: crashdisk.New()}
 	s.Link = &Link{server: s}
 	var key, operator tenant.Key
 	s.APIKey, key = tenant.NewKey("test")
@@ -130,8 +130,8 @@ func (s *Server) awaitReady(p *process) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), readyMax)
 	defer cancel()
-	ask := time.NewTicker(readyEvery)
-	defer ask.Stop()
+	ticker := time.NewTicker(readyEvery)
+	defer ticker.Stop()
 	for {
 		w := httptest.NewRecorder()
 		p.server.Handler().ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/readyz?verbose", nil))
@@ -139,7 +139,7 @@ func (s *Server) awaitReady(p *process) {
 			return
 		}
 		select {
-		case <-ask.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			s.t.Fatalf("warifutest: not ready after %s: %s", readyMax, w.Body)
 		}
@@ -155,13 +155,13 @@ func (s *Server) NewLink() *Link { return &Link{server: s, outer: s.Link} }
 func (l *Link) Client(opts ...warifu.Option) *warifu.Client {
 	t := l.server.t
 	t.Helper()
-	own := []warifu.Option{warifu.WithTransport(route{l}), warifu.WithAPIKey(l.server.APIKey)}
-	c, err := warifu.New("", append(own, opts...)...)
+	defaults := []warifu.Option{warifu.WithTransport(linkTransport{l}), warifu.WithAPIKey(l.server.APIKey)}
+	c, err := warifu.New("", append(defaults, opts...)...)
 	if err != nil {
 		t.Fatalf("warifutest: %v", err)
 	}
 	t.Cleanup(func() {
-		l.heal()
+		l.endFaults()
 		if err := c.Close(); err != nil {
 			t.Errorf("warifutest: close client: %v", err)
 		}

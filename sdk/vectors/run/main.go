@@ -65,33 +65,33 @@ func main() {
 	}
 }
 
-func run(folder fs.FS, more io.Reader, out io.Writer) error {
+func run(dir fs.FS, more io.Reader, out io.Writer) error {
 	var lines []line
-	for name, of := range map[string]func(json.RawMessage) (line, error){
+	for name, runCase := range map[string]func(json.RawMessage) (line, error){
 		"digest.json": documentCase, "numbers.json": numberCase, "keys.json": keyCase, "messages.json": nil,
 	} {
-		text, err := fs.ReadFile(folder, name)
+		text, err := fs.ReadFile(dir, name)
 		if err != nil {
 			return err
 		}
-		said, err := ofFile(name, text, of)
+		results, err := runFile(name, text, runCase)
 		if err != nil {
 			return err
 		}
-		lines = append(lines, said...)
+		lines = append(lines, results...)
 	}
 	text, err := io.ReadAll(more)
 	if err != nil {
 		return err
 	}
-	said, err := ofFile("more", text, documentCase)
+	results, err := runFile("more", text, documentCase)
 	if err != nil {
 		return err
 	}
-	return write(out, append(lines, said...))
+	return write(out, append(lines, results...))
 }
 
-func ofFile(name string, text []byte, of func(json.RawMessage) (line, error)) ([]line, error) {
+func runFile(name string, text []byte, runCase func(json.RawMessage) (line, error)) ([]line, error) {
 	var f file
 	if err := json.Unmarshal(text, &f); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -102,17 +102,17 @@ func ofFile(name string, text []byte, of func(json.RawMessage) (line, error)) ([
 		lines = append(lines, l)
 	}
 	for _, c := range f.Cases {
-		l, err := of(c)
+		l, err := runCase(c)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		add("cases", l)
 	}
 	for i := range f.Documents {
-		add("documents", ofDocument(&f.Documents[i]))
+		add("documents", runDocument(&f.Documents[i]))
 	}
 	for i := range f.Schemes {
-		add("schemes", ofScheme(&f.Schemes[i]))
+		add("schemes", runScheme(&f.Schemes[i]))
 	}
 	for i := range f.Raw {
 		d := digest.Raw(f.Raw[i].content())
@@ -139,39 +139,39 @@ func (s *selection) scheme(schema string, version int) (*digest.Scheme, error) {
 func documentCase(text json.RawMessage) (line, error) {
 	var d document
 	err := json.Unmarshal(text, &d)
-	return ofDocument(&d), err
+	return runDocument(&d), err
 }
 
-func ofDocument(d *document) line {
+func runDocument(d *document) line {
 	l := line{"name": d.Name}
 	s, err := d.scheme("test", 1)
 	if err != nil {
-		return l.refused(err)
+		return l.withError(err)
 	}
 	canonical, err := s.Canonical(d.content())
 	if err != nil {
-		return l.refused(err)
+		return l.withError(err)
 	}
 	sum, err := s.JSON(d.content())
 	if err != nil {
-		return l.refused(err)
+		return l.withError(err)
 	}
 	l["canonical"], l["scheme"], l["sha256"] = string(canonical), sum.Scheme, hex.EncodeToString(sum.Value)
 	return l
 }
 
-func ofScheme(c *scheme) line {
+func runScheme(c *scheme) line {
 	l := line{"name": c.Name}
 	s, err := c.scheme(c.Schema, c.Version)
 	if err != nil {
-		return l.refused(err)
+		return l.withError(err)
 	}
 	l["scheme"] = s.String()
 	return l
 }
 
-// refused adds why there is nothing.
-func (l line) refused(err error) line {
+// withError adds why there is nothing.
+func (l line) withError(err error) line {
 	l["message"] = err.Error()
 	if e, ok := errors.AsType[*digest.Error](err); ok {
 		l["error"], l["pointer"], l["offset"] = string(e.Kind), e.Pointer, e.Offset
@@ -200,7 +200,7 @@ func numberCase(text json.RawMessage) (line, error) {
 	}
 	// As texts with few digits, and with all: a double has at most 767.
 	for name, digits := range map[string]int{"few": -1, "all": 766} {
-		l[name] = ofDocument(&document{Input: strconv.FormatFloat(f, 'e', digits, 64)})
+		l[name] = runDocument(&document{Input: strconv.FormatFloat(f, 'e', digits, 64)})
 	}
 	return l, nil
 }

@@ -14,18 +14,18 @@ import (
 // What differs from call to call is left out of what is said: IDs that are made at
 // random, and when the claim was made.
 
-func ofClaim(c *warifu.Claim, err error) answer {
+func encodeClaim(c *warifu.Claim, err error) response {
 	if err != nil {
-		return ofError(err)
+		return encodeError(err)
 	}
-	a := answer{"decision": c.Decision.String(), "accepted": c.Accepted, "local": c.Local}
+	a := response{"decision": c.Decision.String(), "accepted": c.Accepted, "local": c.Local}
 	switch c.Decision {
 	case warifu.Granted:
 		g := &c.Grant
 		a["fence"], a["attempt"] = strconv.FormatInt(g.Fence, 10), g.Attempt
 		a["takeover"], a["recorded"] = g.Takeover.String(), g.Recorded
 	case warifu.Duplicate:
-		a["own_attempt"], a["stored"], a["expires_at_ms"] = c.OwnAttempt, ofStored(&c.Stored), ofTime(c.ExpiresAt)
+		a["own_attempt"], a["stored"], a["expires_at_ms"] = c.OwnAttempt, encodeStored(&c.Stored), encodeTime(c.ExpiresAt)
 	case warifu.InProgress, warifu.InDoubt:
 		a["retry_after"] = c.RetryAfter > 0
 	case warifu.Undecided, warifu.Mismatch, warifu.TooOld, warifu.Unprotected:
@@ -33,58 +33,58 @@ func ofClaim(c *warifu.Claim, err error) answer {
 	return a
 }
 
-func ofStored(s *warifu.Stored) answer {
+func encodeStored(s *warifu.Stored) response {
 	metadata := map[string]string{} // where there is none
 	maps.Copy(metadata, s.Metadata)
-	return answer{
+	return response{
 		"outcome": s.Outcome.String(), "body": base64.StdEncoding.EncodeToString(s.Body), "content_type": s.ContentType, "metadata": metadata,
-		"omitted": s.Omitted.String(), "completed_at_ms": ofTime(s.CompletedAt),
+		"omitted": s.Omitted.String(), "completed_at_ms": encodeTime(s.CompletedAt),
 	}
 }
 
-func ofRecord(r *warifu.Record) answer {
-	a := answer{
+func encodeRecord(r *warifu.Record) response {
+	a := response{
 		"state": r.State.String(), "attempt_id": r.AttemptID, "attempt": r.Attempt, "fence": strconv.FormatInt(r.Fence, 10),
 		"takeover": r.Takeover.String(), "schemes": append([]string{}, r.DigestSchemes...), "hold": r.Hold,
-		"claimed_at_ms": ofTime(r.ClaimedAt), "granted_at_ms": ofTime(r.GrantedAt), "lease_until_ms": ofTime(r.LeaseUntil),
-		"expires_at_ms": ofTime(r.ExpiresAt), "event_time_ms": ofTime(r.EventTime),
+		"claimed_at_ms": encodeTime(r.ClaimedAt), "granted_at_ms": encodeTime(r.GrantedAt), "lease_until_ms": encodeTime(r.LeaseUntil),
+		"expires_at_ms": encodeTime(r.ExpiresAt), "event_time_ms": encodeTime(r.EventTime),
 	}
 	if r.State == warifu.StateCompleted {
-		a["stored"] = ofStored(&r.Stored)
+		a["stored"] = encodeStored(&r.Stored)
 	}
 	return a
 }
 
-// ofTime says it in whole milliseconds, which is all that a date in TypeScript holds,
+// encodeTime says it in whole milliseconds, which is all that a date in TypeScript holds,
 // rounded as protobuf-es does.
-func ofTime(t time.Time) any {
+func encodeTime(t time.Time) any {
 	if t.IsZero() {
 		return nil
 	}
 	return t.Round(time.Millisecond).UnixMilli()
 }
 
-// kinds are the errors that these commands lead to, by the words of other languages,
+// errorKinds are the errors that these commands lead to, by the words of other languages,
 // which have no sentinels.
-var kinds = map[string]error{
+var errorKinds = map[string]error{
 	"STALE": warifu.ErrStale, "RESULT_CONFLICT": warifu.ErrResultConflict, "ATTEMPT_ENDED": warifu.ErrAttemptEnded,
 	"INVALID": warifu.ErrInvalid,
 }
 
-// refusals are what Do returns as errors, and other languages as a decision.
-var refusals = map[warifu.Decision]error{
+// decisionErrors are what Do returns as errors, and other languages as a decision.
+var decisionErrors = map[warifu.Decision]error{
 	warifu.InProgress: warifu.ErrInProgress, warifu.Mismatch: warifu.ErrMismatch,
 	warifu.InDoubt: warifu.ErrInDoubt, warifu.TooOld: warifu.ErrTooOld,
 }
 
-// notDone is what a Do says that did not end with something stored.
-func notDone(ran bool, err error) answer {
-	for decision, refusal := range refusals {
-		if errors.Is(err, refusal) {
-			return answer{"ran": ran, "decision": decision.String()}
+// encodeDoError is what a Do says that did not end with something stored.
+func encodeDoError(ran bool, err error) response {
+	for decision, sentinel := range decisionErrors {
+		if errors.Is(err, sentinel) {
+			return response{"ran": ran, "decision": decision.String()}
 		}
 	}
-	a := ofError(err)
+	a := encodeError(err)
 	a["ran"] = ran
 	return a
 }
@@ -92,19 +92,19 @@ func notDone(ran bool, err error) answer {
 // requestID is another one for each call.
 var requestID = regexp.MustCompile(`; request \S+$`)
 
-func ofError(err error) answer {
+func encodeError(err error) response {
 	if err == nil {
-		return answer{}
+		return response{}
 	}
-	a := answer{"error": "OTHER"}
-	for word, kind := range kinds {
+	a := response{"error": "OTHER"}
+	for name, kind := range errorKinds {
 		if errors.Is(err, kind) {
-			a["error"] = word
+			a["error"] = name
 		}
 	}
 	failed, ok := errors.AsType[*warifu.Error](err)
 	if !ok {
-		return answer{"error": err.Error()}
+		return response{"error": err.Error()}
 	}
 	a["message"] = requestID.ReplaceAllString(err.Error(), "")
 	a["code"], a["reason"], a["field"], a["limit"] = failed.Code, failed.Reason, failed.Field, failed.Limit

@@ -44,8 +44,8 @@ type command struct {
 	SoldOut string         `json:"sold_out"`
 }
 
-// answer is what became of a command.
-type answer map[string]any
+// response is what became of a command.
+type response map[string]any
 
 func main() {
 	log.SetFlags(0)
@@ -99,23 +99,23 @@ type worker struct {
 	grants  map[string]warifu.Grant
 }
 
-func (w *worker) do(ctx context.Context, c *command) answer {
+func (w *worker) do(ctx context.Context, c *command) response {
 	e, err := w.event(c)
 	if err != nil {
-		return answer{"error": err.Error()}
+		return response{"error": err.Error()}
 	}
 	switch c.Op {
 	case "claim":
 		claim, err := w.client.Claim(ctx, e)
 		w.grants[c.Grant] = claim.Grant
-		return ofClaim(&claim, err)
+		return encodeClaim(&claim, err)
 	case "record":
 		claim, err := w.client.Record(ctx, e, c.completion())
-		return ofClaim(&claim, err)
+		return encodeClaim(&claim, err)
 	case "complete":
-		return ofError(w.client.Complete(ctx, w.grants[c.Grant], c.completion()))
+		return encodeError(w.client.Complete(ctx, w.grants[c.Grant], c.completion()))
 	case "release":
-		return ofError(w.client.Release(ctx, w.grants[c.Grant]))
+		return encodeError(w.client.Release(ctx, w.grants[c.Grant]))
 	case "do":
 		return w.run(ctx, c, e)
 	case "do_json":
@@ -123,11 +123,11 @@ func (w *worker) do(ctx context.Context, c *command) answer {
 	case "lookup":
 		r, err := w.client.Lookup(ctx, e.Consumer, e.ID)
 		if err != nil {
-			return ofError(err)
+			return encodeError(err)
 		}
-		return ofRecord(&r)
+		return encodeRecord(&r)
 	}
-	return answer{"error": "no op: " + c.Op}
+	return response{"error": "no op: " + c.Op}
 }
 
 func (w *worker) event(c *command) (warifu.Event, error) {
@@ -138,11 +138,11 @@ func (w *worker) event(c *command) (warifu.Event, error) {
 	if len(c.Versions) == 0 {
 		return e, nil
 	}
-	var of []*digest.Scheme
+	var schemes []*digest.Scheme
 	for _, v := range c.Versions {
-		of = append(of, w.schemes[v])
+		schemes = append(schemes, w.schemes[v])
 	}
-	set, err := digest.NewSet(of...)
+	set, err := digest.NewSet(schemes...)
 	if err != nil {
 		return e, err
 	}
@@ -158,7 +158,7 @@ func (c *command) completion() warifu.Completion {
 	return done
 }
 
-func (w *worker) run(ctx context.Context, c *command, e warifu.Event) answer {
+func (w *worker) run(ctx context.Context, c *command, e warifu.Event) response {
 	ran := false
 	result, err := w.client.Do(ctx, e, func(context.Context, warifu.Grant) (warifu.Completion, error) {
 		ran = true
@@ -169,9 +169,9 @@ func (w *worker) run(ctx context.Context, c *command, e warifu.Event) answer {
 		return done, nil
 	})
 	if err != nil && !errors.Is(err, warifu.ErrRejected) {
-		return notDone(ran, err)
+		return encodeDoError(ran, err)
 	}
-	return answer{"ran": ran, "accepted": result.Accepted, "stored": ofStored(&result.Stored)}
+	return response{"ran": ran, "accepted": result.Accepted, "stored": encodeStored(&result.Stored)}
 }
 
 // SoldOutError is a final refusal, stored under a name that all languages share.
@@ -182,7 +182,7 @@ type SoldOutError struct {
 // Error names the item.
 func (e *SoldOutError) Error() string { return e.Item + " is sold out" }
 
-func (w *worker) runJSON(ctx context.Context, c *command, e warifu.Event) answer {
+func (w *worker) runJSON(ctx context.Context, c *command, e warifu.Event) response {
 	ran := false
 	value, result, err := warifu.DoJSON(ctx, w.client, e,
 		func(context.Context, warifu.Grant) (map[string]any, error) {
@@ -194,10 +194,10 @@ func (w *worker) runJSON(ctx context.Context, c *command, e warifu.Event) answer
 		},
 		warifu.WithRejections(warifu.Rejection[*SoldOutError]("sold-out")))
 	if soldOut, ok := errors.AsType[*SoldOutError](err); ok {
-		return answer{"ran": ran, "accepted": result.Accepted, "sold_out": soldOut.Item}
+		return response{"ran": ran, "accepted": result.Accepted, "sold_out": soldOut.Item}
 	}
 	if err != nil {
-		return notDone(ran, err)
+		return encodeDoError(ran, err)
 	}
-	return answer{"ran": ran, "accepted": result.Accepted, "value": value}
+	return response{"ran": ran, "accepted": result.Accepted, "value": value}
 }

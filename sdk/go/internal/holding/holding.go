@@ -38,18 +38,18 @@ type Table struct {
 type shard struct {
 	mu struct {
 		sync.Mutex
-		keys  map[Key]hold
+		keys  map[Key]lease
 		swept time.Time // when it was last swept because it was full
 	}
 }
 
-// hold is an attempt's, until a time; the zero time has no end.
-type hold struct {
+// lease is an attempt's, until a time; the zero time has no end.
+type lease struct {
 	attempt string
 	until   time.Time
 }
 
-func (h hold) lapsed(now time.Time) bool { return !h.until.IsZero() && !now.Before(h.until) }
+func (h lease) expired(now time.Time) bool { return !h.until.IsZero() && !now.Before(h.until) }
 
 // New returns an empty Table; clock tells the time by which holds lapse.
 func New(clock func() time.Time) (*Table, error) {
@@ -72,21 +72,21 @@ func (t *Table) Add(k Key, attempt string, until time.Time) bool {
 	defer s.mu.Unlock()
 	h, known := s.mu.keys[k]
 	switch {
-	case known && h.attempt != attempt && !h.lapsed(now):
+	case known && h.attempt != attempt && !h.expired(now):
 		return false
-	case !known && !s.room(now):
+	case !known && !s.ensureCapacity(now):
 		t.full.Add(1)
 		return false
 	}
 	if s.mu.keys == nil {
-		s.mu.keys = map[Key]hold{}
+		s.mu.keys = map[Key]lease{}
 	}
-	s.mu.keys[k] = hold{attempt, until}
+	s.mu.keys[k] = lease{attempt, until}
 	return true
 }
 
-// room makes room for one more key where it can, by dropping what lapsed.
-func (s *shard) room(now time.Time) bool {
+// ensureCapacity makes room for one more key where it can, by dropping what lapsed.
+func (s *shard) ensureCapacity(now time.Time) bool {
 	if len(s.mu.keys) < shardKeysMax {
 		return true
 	}
@@ -95,7 +95,7 @@ func (s *shard) room(now time.Time) bool {
 	}
 	s.mu.swept = now
 	for k, h := range s.mu.keys {
-		if h.lapsed(now) {
+		if h.expired(now) {
 			delete(s.mu.keys, k)
 		}
 	}
@@ -119,7 +119,7 @@ func (t *Table) Held(k Key, now time.Time) (attempt string, left time.Duration, 
 	s.mu.Lock()
 	h, known := s.mu.keys[k]
 	s.mu.Unlock()
-	if !known || h.lapsed(now) {
+	if !known || h.expired(now) {
 		return "", 0, false
 	}
 	if !h.until.IsZero() {

@@ -13,8 +13,8 @@ import (
 
 // Why a body has no answer to a pointer.
 var (
-	errNotJSON = errors.New("the body is not valid JSON")
-	errTwice   = errors.New("duplicate JSON member")
+	errNotJSON   = errors.New("the body is not valid JSON")
+	errDuplicate = errors.New("duplicate JSON member")
 )
 
 // Parse reads a JSON pointer (RFC 6901).
@@ -92,7 +92,7 @@ func member(raw json.RawMessage, name string) (json.RawMessage, error) {
 			continue
 		}
 		if value != nil {
-			return nil, fmt.Errorf("%w: %q", errTwice, name)
+			return nil, fmt.Errorf("%w: %q", errDuplicate, name)
 		}
 		value = item
 	}

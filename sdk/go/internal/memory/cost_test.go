@@ -56,7 +56,7 @@ func BenchmarkMemory(b *testing.B) {
 		keys[i] = key(i)
 	}
 	given := ds("jcs-sha256/order.v2", strings.Repeat("x", 32))
-	fill := func(b *testing.B) *Memory[string] {
+	fill := func(b *testing.B) *Cache[string] {
 		b.Helper()
 		m := setup(b, 8<<20)
 		for _, k := range keys {
@@ -82,7 +82,7 @@ func BenchmarkMemory(b *testing.B) {
 	b.Run("get", func(b *testing.B) {
 		m := fill(b)
 		for range b.N {
-			if _, f := m.Get(last, given, false); f != Same {
+			if _, f := m.Get(last, given, false); f != Match {
 				b.Fatal(f)
 			}
 		}

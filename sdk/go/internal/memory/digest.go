@@ -13,7 +13,7 @@ type digest struct{ scheme, value string }
 
 // Agree compares digests by the same rule as Get.
 func Agree(a, b []Digest, acceptNoCommonScheme bool) bool {
-	_, kept := keep(Key{}, a)
+	_, kept := copyKey(Key{}, a)
 	return agree(kept, b, acceptNoCommonScheme)
 }
 
@@ -47,9 +47,9 @@ func textBytes(k Key, digests []Digest) int64 {
 	return int64(n)
 }
 
-// keep copies a key and its digests, as parts of one text: they are small, and what
+// copyKey copies a key and its digests, as parts of one text: they are small, and what
 // they are cut from may be large.
-func keep(k Key, digests []Digest) (Key, []digest) {
+func copyKey(k Key, digests []Digest) (Key, []digest) {
 	var b strings.Builder
 	b.Grow(int(textBytes(k, digests)))
 	b.WriteString(k.Consumer)

@@ -23,19 +23,19 @@ func TestAgree(t *testing.T) {
 		want        Found
 		lenient     Found
 	}{
-		"none on either side":       {nil, nil, Same, Same},
-		"the same":                  {ds("a", "1"), ds("a", "1"), Same, Same},
-		"another":                   {ds("a", "1"), ds("a", "2"), Other, Other},
-		"a part of it":              {ds("a", "12"), ds("a", "1"), Other, Other},
-		"one of two":                {ds("a", "1", "b", "2"), ds("b", "2"), Same, Same},
-		"one of two differs":        {ds("a", "1", "b", "2"), ds("a", "1", "b", "3"), Other, Other},
-		"in another order":          {ds("a", "1", "b", "2"), ds("b", "2", "a", "1"), Same, Same},
-		"a scheme more, on each":    {ds("a", "1", "b", "2"), ds("a", "1", "c", "2"), Same, Same},
-		"none kept":                 {nil, ds("a", "1"), Other, Same},
-		"none given":                {ds("a", "1"), nil, Other, Same},
-		"no scheme in common":       {ds("a", "1"), ds("b", "1"), Other, Same},
-		"schemes have their case":   {ds("a", "1"), ds("A", "1"), Other, Same},
-		"text moved over the seams": {ds("ab", "c"), ds("a", "bc"), Other, Same},
+		"none on either side":       {nil, nil, Match, Match},
+		"the same":                  {ds("a", "1"), ds("a", "1"), Match, Match},
+		"another":                   {ds("a", "1"), ds("a", "2"), Mismatch, Mismatch},
+		"a part of it":              {ds("a", "12"), ds("a", "1"), Mismatch, Mismatch},
+		"one of two":                {ds("a", "1", "b", "2"), ds("b", "2"), Match, Match},
+		"one of two differs":        {ds("a", "1", "b", "2"), ds("a", "1", "b", "3"), Mismatch, Mismatch},
+		"in another order":          {ds("a", "1", "b", "2"), ds("b", "2", "a", "1"), Match, Match},
+		"a scheme more, on each":    {ds("a", "1", "b", "2"), ds("a", "1", "c", "2"), Match, Match},
+		"none kept":                 {nil, ds("a", "1"), Mismatch, Match},
+		"none given":                {ds("a", "1"), nil, Mismatch, Match},
+		"no scheme in common":       {ds("a", "1"), ds("b", "1"), Mismatch, Match},
+		"schemes have their case":   {ds("a", "1"), ds("A", "1"), Mismatch, Match},
+		"text moved over the seams": {ds("ab", "c"), ds("a", "bc"), Mismatch, Match},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -68,7 +68,7 @@ func TestAgreesWithServer(t *testing.T) {
 	for range 5000 {
 		kept, stored := draw()
 		given, asked := draw()
-		_, ours := keep(key(1), kept)
+		_, ours := copyKey(key(1), kept)
 		for _, accept := range []bool{false, true} {
 			a := claim.Compare(stored, asked)
 			want := a == claim.Agree || a == claim.NoCommon && accept

@@ -22,9 +22,9 @@ type Found uint8
 
 // The answers of Get.
 const (
-	None  Found = iota // nothing
-	Same               // it was completed
-	Other              // its ID was completed with other content
+	Miss     Found = iota // nothing
+	Match                 // it was completed
+	Mismatch              // its ID was completed with other content
 )
 
 // What an entry costs, in bytes, besides its own struct and what that refers to.
@@ -40,17 +40,17 @@ const (
 	sweptMax = 8
 )
 
-// Memory keeps a T for each key that was completed. It is safe for concurrent use,
+// Cache keeps a T for each key that was completed. It is safe for concurrent use,
 // and starts no goroutines.
-type Memory[T any] struct {
-	bytesMax int64
-	fixed    int64 // what every entry costs
-	clock    func() time.Time
-	start    time.Time
+type Cache[T any] struct {
+	bytesMax   int64
+	entryBytes int64 // what every entry costs
+	clock      func() time.Time
+	start      time.Time
 
 	mu struct {
 		sync.Mutex
-		known       map[Key]*entry[T]
+		entries     map[Key]*entry[T]
 		first, last *entry[T] // in the order in which they came
 		bytes       int64
 	}
@@ -68,7 +68,7 @@ type entry[T any] struct {
 
 // New returns an empty Memory of at most bytesMax bytes, where 0 remembers nothing.
 // The clock has to carry the monotonic clock.
-func New[T any](bytesMax int64, clock func() time.Time) (*Memory[T], error) {
+func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 	var errs []error
 	if bytesMax < 0 {
 		errs = append(errs, fmt.Errorf("memory: size must not be negative, got %d bytes", bytesMax))
@@ -80,23 +80,23 @@ func New[T any](bytesMax int64, clock func() time.Time) (*Memory[T], error) {
 		return nil, errors.Join(errs...)
 	}
 	own := int64(reflect.TypeFor[entry[T]]().Size()) //nolint:gosec // the size of a struct fits
-	m := &Memory[T]{bytesMax: bytesMax, fixed: own + slotBytes + roundBytes, clock: clock, start: clock()}
-	m.mu.known = map[Key]*entry[T]{}
+	m := &Cache[T]{bytesMax: bytesMax, entryBytes: own + slotBytes + roundBytes, clock: clock, start: clock()}
+	m.mu.entries = map[Key]*entry[T]{}
 	return m, nil
 }
 
 // Put remembers for ttl that k was completed with content of these digests. A key
 // that is remembered stays as it is, since a completed one never changes. Key and
 // digests are copied; what v refers to is not, and size is how many bytes that is.
-func (m *Memory[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration) {
-	bytes := m.fixed + textBytes(k, digests) + int64(len(digests))*digestBytes + int64(max(size, 0))
+func (m *Cache[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration) {
+	bytes := m.entryBytes + textBytes(k, digests) + int64(len(digests))*digestBytes + int64(max(size, 0))
 	if ttl <= 0 || bytes > m.bytesMax {
 		return
 	}
 	now := m.now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if e := m.mu.known[k]; e != nil && now < e.expires {
+	if e := m.mu.entries[k]; e != nil && now < e.expires {
 		return
 	}
 	m.sweep(now)
@@ -104,30 +104,30 @@ func (m *Memory[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duratio
 		m.pop()
 	}
 	e := &entry[T]{value: v, expires: now + ttl, bytes: bytes}
-	e.key, e.digests = keep(k, digests)
+	e.key, e.digests = copyKey(k, digests)
 	m.push(e)
 }
 
 // Get returns what is known of the event k with content of these digests: None,
 // Same or Other with its T. acceptNoCommonScheme is the consumer's
 // policy for digests that have no scheme in common with the ones remembered.
-func (m *Memory[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T, f Found) {
+func (m *Cache[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T, f Found) {
 	now := m.now()
 	m.mu.Lock()
-	e := m.mu.known[k]
+	e := m.mu.entries[k]
 	m.mu.Unlock()
 	switch {
 	case e == nil || now >= e.expires:
-		return v, None
+		return v, Miss
 	case !agree(e.digests, digests, acceptNoCommonScheme):
-		return e.value, Other
+		return e.value, Mismatch
 	}
-	return e.value, Same
+	return e.value, Match
 }
 
 // sweep takes out what is expired from the front. What is behind an entry that
 // lives longer waits for that, or for its room to be needed.
-func (m *Memory[T]) sweep(now time.Duration) {
+func (m *Cache[T]) sweep(now time.Duration) {
 	for range sweptMax {
 		if m.mu.first == nil || now < m.mu.first.expires {
 			return
@@ -138,28 +138,28 @@ func (m *Memory[T]) sweep(now time.Duration) {
 
 // push adds an entry at the end. One of the same key that is expired stays in its
 // place, and counts, until its turn comes.
-func (m *Memory[T]) push(e *entry[T]) {
+func (m *Cache[T]) push(e *entry[T]) {
 	if m.mu.last == nil {
 		m.mu.first = e
 	} else {
 		m.mu.last.next = e
 	}
 	m.mu.last = e
-	m.mu.known[e.key] = e
+	m.mu.entries[e.key] = e
 	m.mu.bytes += e.bytes
 }
 
 // pop takes out the entry at the front.
-func (m *Memory[T]) pop() {
+func (m *Cache[T]) pop() {
 	e := m.mu.first
 	if m.mu.first = e.next; m.mu.first == nil {
 		m.mu.last = nil
 	}
 	m.mu.bytes -= e.bytes
-	if m.mu.known[e.key] == e {
-		delete(m.mu.known, e.key)
+	if m.mu.entries[e.key] == e {
+		delete(m.mu.entries, e.key)
 	}
 }
 
 // now is the time since the memory was made.
-func (m *Memory[T]) now() time.Duration { return m.clock().Sub(m.start) }
+func (m *Cache[T]) now() time.Duration { return m.clock().Sub(m.start) }

@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func setup(t testing.TB, bytesMax int64) *Memory[string] {
+func setup(t testing.TB, bytesMax int64) *Cache[string] {
 	t.Helper()
 	m, err := New[string](bytesMax, time.Now)
 	if err != nil {
@@ -35,7 +35,7 @@ func ds(pairs ...string) (out []Digest) {
 	return out
 }
 
-func wants(t *testing.T, m *Memory[string], k Key, digests []Digest, want string, f Found) {
+func wants(t *testing.T, m *Cache[string], k Key, digests []Digest, want string, f Found) {
 	t.Helper()
 	if v, got := m.Get(k, digests, false); v != want || got != f {
 		t.Errorf("%v is %d, %q; want %d, %q", k, got, v, f, want)
@@ -49,7 +49,7 @@ func TestConfig(t *testing.T) {
 	}
 	m := setup(t, 0)
 	m.Put(key(1), nil, "", 0, time.Hour)
-	wants(t, m, key(1), nil, "", None)
+	wants(t, m, key(1), nil, "", Miss)
 }
 
 // TestLife: a completed key is what it was until its time is over, to the
@@ -59,24 +59,24 @@ func TestLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := setup(t, 1<<20)
 		k, seven, eight := key(7), ds("sha256", "7"), ds("sha256", "8")
-		wants(t, m, k, seven, "", None)
+		wants(t, m, k, seven, "", Miss)
 		m.Put(k, seven, "never", 0, 0)
-		wants(t, m, k, seven, "", None)
+		wants(t, m, k, seven, "", Miss)
 		m.Put(k, seven, "first", 5, time.Hour)
 		m.Put(k, eight, "second", 6, 2*time.Hour)
 		m.Put(k, seven, "third", 5, 2*time.Hour)
-		wants(t, m, k, seven, "first", Same)
-		wants(t, m, k, eight, "first", Other)
-		wants(t, m, Key{"other", k.EventID}, seven, "", None)
-		wants(t, m, Key{k.Consumer, "other"}, seven, "", None)
+		wants(t, m, k, seven, "first", Match)
+		wants(t, m, k, eight, "first", Mismatch)
+		wants(t, m, Key{"other", k.EventID}, seven, "", Miss)
+		wants(t, m, Key{k.Consumer, "other"}, seven, "", Miss)
 		time.Sleep(time.Hour - time.Nanosecond)
-		wants(t, m, k, seven, "first", Same)
+		wants(t, m, k, seven, "first", Match)
 		time.Sleep(time.Nanosecond)
-		wants(t, m, k, seven, "", None)
-		wants(t, m, k, eight, "", None)
+		wants(t, m, k, seven, "", Miss)
+		wants(t, m, k, eight, "", Miss)
 		m.Put(k, eight, "anew", 4, time.Hour)
-		wants(t, m, k, eight, "anew", Same)
-		wants(t, m, k, seven, "anew", Other)
+		wants(t, m, k, eight, "anew", Match)
+		wants(t, m, k, seven, "anew", Mismatch)
 	})
 }
 
@@ -90,8 +90,8 @@ func TestCopies(t *testing.T) {
 		m.Put(key(i), []Digest{{"sha256", value}, {"raw", value}}, "done", 0, time.Hour)
 	}
 	clear(value)
-	wants(t, m, key(0), given, "done", Same)
-	wants(t, m, key(0), ds("raw", "digest"), "done", Same)
+	wants(t, m, key(0), given, "done", Match)
+	wants(t, m, key(0), ds("raw", "digest"), "done", Match)
 
 	gone := make(chan struct{})
 	func() {
@@ -119,7 +119,7 @@ func TestCopies(t *testing.T) {
 func TestNewestStay(t *testing.T) {
 	t.Parallel()
 	m := setup(t, 0)
-	each := m.fixed + textBytes(key(0), nil)
+	each := m.entryBytes + textBytes(key(0), nil)
 	m.bytesMax = 10 * each
 	for i := range 30 {
 		m.Put(key(i), nil, "v", 0, time.Hour)
@@ -128,15 +128,15 @@ func TestNewestStay(t *testing.T) {
 		}
 	}
 	for i := range 30 {
-		wants(t, m, key(i), nil, map[bool]string{true: "v"}[i >= 20], map[bool]Found{true: Same}[i >= 20])
+		wants(t, m, key(i), nil, map[bool]string{true: "v"}[i >= 20], map[bool]Found{true: Match}[i >= 20])
 	}
 	m.Put(key(98), nil, "too large", int(10*each), time.Hour)
-	wants(t, m, key(98), nil, "", None)
-	wants(t, m, key(20), nil, "v", Same)
+	wants(t, m, key(98), nil, "", Miss)
+	wants(t, m, key(20), nil, "v", Match)
 	m.Put(key(99), nil, "large", int(7*each), time.Hour)
-	wants(t, m, key(99), nil, "large", Same)
-	wants(t, m, key(27), nil, "", None)
-	wants(t, m, key(28), nil, "v", Same)
+	wants(t, m, key(99), nil, "large", Match)
+	wants(t, m, key(27), nil, "", Miss)
+	wants(t, m, key(28), nil, "v", Match)
 }
 
 // TestSweeps: what is expired makes room as others come, and not before others.
@@ -151,10 +151,10 @@ func TestSweeps(t *testing.T) {
 		for i := range 100 {
 			m.Put(key(1000+i), nil, "v", 0, time.Minute)
 		}
-		if n := len(m.mu.known); n != 100 {
+		if n := len(m.mu.entries); n != 100 {
 			t.Errorf("%d are kept of 100 that live", n)
 		}
-		if want := 100 * (m.fixed + textBytes(key(0), nil)); m.mu.bytes != want {
+		if want := 100 * (m.entryBytes + textBytes(key(0), nil)); m.mu.bytes != want {
 			t.Errorf("they are %d bytes, want %d", m.mu.bytes, want)
 		}
 	})
@@ -180,16 +180,16 @@ func TestHistories(t *testing.T) {
 				room := m.bytesMax
 				for i := len(came) - 1; i >= 0; i-- {
 					if room -= came[i].bytes; room < 0 {
-						return "", None
+						return "", Miss
 					}
 					if came[i].k == k {
 						if !time.Now().Before(came[i].expires) {
-							return "", None
+							return "", Miss
 						}
-						return came[i].value, Same
+						return came[i].value, Match
 					}
 				}
-				return "", None
+				return "", Miss
 			}
 			for n := range 500 {
 				time.Sleep(time.Duration(r.IntN(3)) * time.Second)
@@ -197,8 +197,8 @@ func TestHistories(t *testing.T) {
 				if r.IntN(50) == 0 {
 					size = 7000
 				}
-				p := put{k, fmt.Sprint(n), time.Now().Add(ttl), m.fixed + textBytes(k, nil) + int64(size)}
-				if _, f := known(k); f == None && p.bytes <= m.bytesMax {
+				p := put{k, fmt.Sprint(n), time.Now().Add(ttl), m.entryBytes + textBytes(k, nil) + int64(size)}
+				if _, f := known(k); f == Miss && p.bytes <= m.bytesMax {
 					came = append(came, p)
 				}
 				m.Put(k, nil, p.value, size, ttl)
@@ -226,7 +226,7 @@ func TestRaces(t *testing.T) {
 			for i := range 2000 {
 				k := key((i*7 + g) % 200)
 				m.Put(k, ds("s", k.EventID), k.EventID, i%100, time.Duration(1+i%3)*time.Millisecond)
-				if v, f := m.Get(k, ds("s", k.EventID), false); f == Other || f == Same && v != k.EventID {
+				if v, f := m.Get(k, ds("s", k.EventID), false); f == Mismatch || f == Match && v != k.EventID {
 					t.Errorf("%v is %d, %q", k, f, v)
 				}
 			}

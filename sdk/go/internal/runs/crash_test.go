@@ -40,7 +40,7 @@ func history(t *testing.T) (steps []step) {
 		s.images, was = append(s.images, fsys.Image()), is
 		steps = append(steps, s)
 	}
-	var a, b, c *Begun
+	var a, b, c *Handle
 	do("begin 0", []Entry{mayHaveRun(0)}, func() { a = begin(t, j, 0) })
 	do("begin 1", []Entry{mayHaveRun(0), mayHaveRun(1)}, func() { b = begin(t, j, 1) })
 	do("ran 1", []Entry{mayHaveRun(0), ran(1, 50)}, func() { must(t, b.Ran(completion(1, 50))) })
@@ -56,7 +56,7 @@ func history(t *testing.T) (steps []step) {
 	do("begin 4, in the next file", []Entry{mayHaveRun(0), mayHaveRun(4)}, func() { b = begin(t, j, 4) })
 	do("ran 4", []Entry{mayHaveRun(0), ran(4, 40)}, func() { must(t, b.Ran(completion(4, 40))) })
 	do("move", []Entry{mayHaveRun(0), ran(4, 40)}, func() {
-		j.moveSome(j.mu.last)
+		j.compactBatch(j.mu.last)
 		must(t, j.trim())
 	})
 	do("ran 0", []Entry{ran(0, 10), ran(4, 40)}, func() { must(t, a.Ran(completion(0, 10))) })

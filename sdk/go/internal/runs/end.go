@@ -6,9 +6,9 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Begun is a run under way. It is ended once: by Ran, Void or Unknown. It is safe for
+// Handle is a run under way. It is ended once: by Ran, Void or Unknown. It is safe for
 // concurrent use.
-type Begun struct {
+type Handle struct {
 	journal *Journal
 	item    *item
 }
@@ -20,43 +20,43 @@ type Begun struct {
 // Errors: ErrBroken, ErrEnded; ErrFull when the disk has no space. After the first
 // and the last the run is under way still and may be ended again; where it is not, it
 // is found after a restart as one that may have run, or did.
-func (o *Begun) Ran(c Completion) error {
-	j, it := o.journal, o.item
-	if err := o.leave(); err != nil {
+func (h *Handle) Ran(c Completion) error {
+	j, it := h.journal, h.item
+	if err := h.markEnding(); err != nil {
 		return fmt.Errorf("journal of unprotected runs: record a finished run: %w", err)
 	}
-	kept, rec := o.place(&c)
-	ctx, cancel := timeout()
+	kept, rec := h.fitCompletion(&c)
+	ctx, cancel := diskContext()
 	defer cancel()
 	err := j.write(ctx, it, rec)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	size := filelog.Size(len(rec))
 	if err != nil {
-		o.resize(max(endRoom, size), endRoom)
+		h.resize(max(endReserveBytes, size), endReserveBytes)
 		it.state = open
 		return fmt.Errorf("journal of unprotected runs: record a finished run: %w", err)
 	}
-	o.resize(max(endRoom, size), size)
+	h.resize(max(endReserveBytes, size), size)
 	it.state = waiting
 	j.mu.finish(it, &kept)
 	return nil
 }
 
-// place makes room for what ended the run, in the place of what Begin reserved, and
+// fitCompletion makes room for what ended the run, in the place of what Begin reserved, and
 // returns what fits.
-func (o *Begun) place(c *Completion) (kept Completion, rec []byte) {
-	j := o.journal
-	for without := range forms {
+func (h *Handle) fitCompletion(c *Completion) (kept Completion, rec []byte) {
+	j := h.journal
+	for level := range truncationLevels {
 		var ok bool
-		if kept, rec, ok = c.form(o.item.id, without); !ok {
+		if kept, rec, ok = c.truncate(h.item.id, level); !ok {
 			continue
 		}
 		size := filelog.Size(len(rec))
 		j.mu.Lock()
-		ok = size <= endRoom || j.mu.bytes+size-endRoom <= j.cfg.BytesMax
+		ok = size <= endReserveBytes || j.mu.bytes+size-endReserveBytes <= j.cfg.BytesMax
 		if ok {
-			o.resize(endRoom, max(endRoom, size)) // what is not needed is free once it is written
+			h.resize(endReserveBytes, max(endReserveBytes, size)) // what is not needed is free once it is written
 		}
 		j.mu.Unlock()
 		if ok {
@@ -67,45 +67,45 @@ func (o *Begun) place(c *Completion) (kept Completion, rec []byte) {
 }
 
 // resize counts the run's end as to instead of from; mu is held.
-func (o *Begun) resize(from, to int64) {
-	o.journal.mu.bytes += to - from
-	o.item.size += to - from
+func (h *Handle) resize(from, to int64) {
+	h.journal.mu.bytes += to - from
+	h.item.size += to - from
 }
 
-// leave takes a run that is under way out of it: one caller ends it.
-func (o *Begun) leave() error {
-	o.journal.mu.Lock()
-	defer o.journal.mu.Unlock()
-	if err := o.journal.usable(); err != nil {
+// markEnding takes a run that is under way out of it: one caller ends it.
+func (h *Handle) markEnding() error {
+	h.journal.mu.Lock()
+	defer h.journal.mu.Unlock()
+	if err := h.journal.usable(); err != nil {
 		return err
 	}
-	if o.item.state != open {
+	if h.item.state != open {
 		return ErrEnded
 	}
-	o.item.state = ending
+	h.item.state = ending
 	return nil
 }
 
 // Void notes that nothing happened, so that there is nothing to reconcile. Where the
 // disk cannot have that now it has it later, and a crash before that makes it a run
 // that may have run. Errors: ErrEnded, and ErrBroken once the journal is closed.
-func (o *Begun) Void() error {
-	err := o.end(func() { o.journal.drop(o.item, true) })
+func (h *Handle) Void() error {
+	err := h.end(func() { h.journal.drop(h.item, true) })
 	if err != nil {
 		return fmt.Errorf("journal of unprotected runs: record a released run: %w", err)
 	}
-	ctx, cancel := timeout()
+	ctx, cancel := diskContext()
 	defer cancel()
-	_ = o.journal.tell(ctx) // what could not be written is written with the next
+	_ = h.journal.flushForgets(ctx) // what could not be written is written with the next
 	return nil
 }
 
 // Unknown notes that nobody knows whether the effect happened. That is what the disk
 // has already. Errors: ErrEnded, and ErrBroken once the journal is closed.
-func (o *Begun) Unknown() error {
-	err := o.end(func() {
-		o.resize(endRoom, 0)
-		o.item.state = waiting
+func (h *Handle) Unknown() error {
+	err := h.end(func() {
+		h.resize(endReserveBytes, 0)
+		h.item.state = waiting
 	})
 	if err != nil {
 		return fmt.Errorf("journal of unprotected runs: record a run with an unknown outcome: %w", err)
@@ -114,16 +114,16 @@ func (o *Begun) Unknown() error {
 }
 
 // end ends a run without asking the disk.
-func (o *Begun) end(how func()) error {
-	j := o.journal
+func (h *Handle) end(update func()) error {
+	j := h.journal
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.mu.closed {
 		return fmt.Errorf("%w: the journal is closed", ErrBroken)
 	}
-	if o.item.state != open {
+	if h.item.state != open {
 		return ErrEnded
 	}
-	how()
+	update()
 	return nil
 }

@@ -15,7 +15,7 @@ const (
 	open
 	ending  // its end waits for the disk
 	waiting // to be reconciled
-	gone    // void or settled, or Begin gave up
+	removed // void or settled, or Begin gave up
 )
 
 // item is one run that is held.
@@ -31,9 +31,9 @@ type item struct {
 
 // items are in order of their IDs, which is the order of Begin.
 type items struct {
-	list   []*item
-	gone   int // of them
-	lastID uint64
+	list    []*item
+	removed int // of them
+	lastID  uint64
 	// finished indexes the items that have a completion.
 	finished map[eventKey][]*item
 }
@@ -63,7 +63,7 @@ func (s *items) add(it *item) {
 // find returns nil for what is not held.
 func (s *items) find(id uint64) *item {
 	i, ok := slices.BinarySearchFunc(s.list, id, func(it *item, id uint64) int { return cmp.Compare(it.id, id) })
-	if !ok || s.list[i].state == gone {
+	if !ok || s.list[i].state == removed {
 		return nil
 	}
 	return s.list[i]
@@ -76,21 +76,21 @@ func (s *items) remove(it *item) {
 	} else {
 		delete(s.finished, it.key())
 	}
-	it.state, it.entry = gone, Entry{}
-	if s.gone++; s.gone > len(s.list)/2 {
-		s.list = slices.DeleteFunc(s.list, func(it *item) bool { return it.state == gone })
-		s.gone = 0
+	it.state, it.entry = removed, Entry{}
+	if s.removed++; s.removed > len(s.list)/2 {
+		s.list = slices.DeleteFunc(s.list, func(it *item) bool { return it.state == removed })
+		s.removed = 0
 	}
 }
 
 // oldest is the first place that the log has to keep, or most when that is earlier.
-func (s *items) oldest(most filelog.Cursor) filelog.Cursor {
+func (s *items) oldest(limit filelog.Cursor) filelog.Cursor {
 	for _, it := range s.list {
-		if it.state != gone {
-			most = min(most, it.at)
+		if it.state != removed {
+			limit = min(limit, it.at)
 		}
 	}
-	return most
+	return limit
 }
 
 // replay takes in a batch that the log has; batches come in order. What one run has
@@ -106,13 +106,13 @@ func (s *items) replay(body []byte, count int, first filelog.Cursor) error {
 		switch kind[0] {
 		case kindBegun:
 			id := f.Unsigned()
-			s.begun(id, readRun(f), first+filelog.Cursor(i))
+			s.replayBegun(id, readRun(f), first+filelog.Cursor(i))
 		case kindEnded:
 			id := f.Unsigned()
-			s.ended(id, readCompletion(f))
+			s.replayEnded(id, readCompletion(f))
 		case kindForget:
 			for range f.Length(forgetMax) {
-				s.forgotten(f.Unsigned())
+				s.replayForget(f.Unsigned())
 			}
 		default:
 			return ErrDamaged
@@ -125,7 +125,7 @@ func (s *items) replay(body []byte, count int, first filelog.Cursor) error {
 }
 
 // begun: an ID that is not new is a copy, and the log may forget the first one.
-func (s *items) begun(id uint64, r Run, at filelog.Cursor) {
+func (s *items) replayBegun(id uint64, r Run, at filelog.Cursor) {
 	if it := s.find(id); it != nil {
 		it.at = at
 		return
@@ -137,7 +137,7 @@ func (s *items) begun(id uint64, r Run, at filelog.Cursor) {
 }
 
 // ended: the last end of a run is the one that its caller knows of.
-func (s *items) ended(id uint64, c *Completion) {
+func (s *items) replayEnded(id uint64, c *Completion) {
 	s.lastID = max(s.lastID, id)
 	it := s.find(id)
 	if it == nil {
@@ -150,7 +150,7 @@ func (s *items) ended(id uint64, c *Completion) {
 	it.size += endSize(id, c)
 }
 
-func (s *items) forgotten(id uint64) {
+func (s *items) replayForget(id uint64) {
 	s.lastID = max(s.lastID, id)
 	if it := s.find(id); it != nil {
 		s.remove(it)

@@ -14,9 +14,9 @@ type Journal struct {
 	cfg Config
 	log *filelog.Log // nil in memory
 
-	// moving is held for writing while runs are written again behind the newest: no
+	// compacting is held for writing while runs are written again behind the newest: no
 	// end of one and no word to forget it may come between its copy and itself.
-	moving sync.RWMutex
+	compacting sync.RWMutex
 	// mu is never held while the disk works.
 	mu struct {
 		sync.Mutex
@@ -61,9 +61,9 @@ func Open(cfg Config) (*Journal, error) {
 // whole files go.
 func (j *Journal) open() (err error) {
 	j.log, err = filelog.New(filelog.Config{
-		Dir: j.cfg.Path, BytesMax: filesMax(j.cfg.BytesMax), SegmentBytes: segmentBytes(j.cfg.BytesMax),
-		QueueBytesMax: filesMax(j.cfg.BytesMax), BatchRecordsMax: batchRecordsMax, BatchBytesMax: batchBytesMax,
-		Oldest: whole, Name: "the client's journal of unprotected runs", Meanwhile: "FAIL_OPEN consumers fail closed",
+		Dir: j.cfg.Path, BytesMax: diskBytesMax(j.cfg.BytesMax), SegmentBytes: segmentBytes(j.cfg.BytesMax),
+		QueueBytesMax: diskBytesMax(j.cfg.BytesMax), BatchRecordsMax: batchRecordsMax, BatchBytesMax: batchBytesMax,
+		Oldest: checkBatch, Name: "the client's journal of unprotected runs", Meanwhile: "FAIL_OPEN consumers fail closed",
 		Logger: j.cfg.Logger, FS: j.cfg.fs,
 	})
 	if err != nil {
@@ -79,7 +79,7 @@ func (j *Journal) open() (err error) {
 		j.mu.last = found.Last()
 	}
 	for _, it := range j.mu.list {
-		if it.state != gone {
+		if it.state != removed {
 			j.mu.bytes += it.size
 		}
 	}
@@ -87,26 +87,26 @@ func (j *Journal) open() (err error) {
 	return nil
 }
 
-// whole is asked for every batch when the log is opened. Its times are not the
+// checkBatch is asked for every batch when the log is opened. Its times are not the
 // log's to know: most of what it has may be settled.
-func whole(body []byte, count int) (int64, error) {
+func checkBatch(body []byte, count int) (int64, error) {
 	var s items
 	return filelog.Never, s.replay(body, count, 1)
 }
 
-// filesMax bounds the files. What is held is within BytesMax. Above twice of that
+// diskBytesMax bounds the files. What is held is within BytesMax. Above twice of that
 // runs are moved (movingBytes), and what is being written meanwhile is within
 // BytesMax too. The rest is for headers, and for one batch that is moved.
-func filesMax(bytesMax int64) int64 { return 3*bytesMax + 4*batchBytesMax }
+func diskBytesMax(bytesMax int64) int64 { return 3*bytesMax + 4*batchBytesMax }
 
-func movingBytes(bytesMax int64) int64 { return 2 * bytesMax }
+func compactThreshold(bytesMax int64) int64 { return 2 * bytesMax }
 
 func segmentBytes(bytesMax int64) int64 { return max(filelog.SegmentBytesMin, bytesMax/16) }
 
 // Begin returns when the run is journaled, durably where there is a path: the caller
 // may run then, and ends what it is given. Errors: ErrFull and ErrBroken, ErrInvalid,
 // and ctx's. After any of them the caller must not run.
-func (j *Journal) Begin(ctx context.Context, r Run) (*Begun, error) {
+func (j *Journal) Begin(ctx context.Context, r Run) (*Handle, error) {
 	if r.At.IsZero() {
 		r.At = j.cfg.Clock()
 	}
@@ -126,12 +126,12 @@ func (j *Journal) Begin(ctx context.Context, r Run) (*Begun, error) {
 		}
 		return nil, fmt.Errorf("journal of unprotected runs: start a run: %w", err)
 	}
-	return &Begun{journal: j, item: it}, nil
+	return &Handle{journal: j, item: it}, nil
 }
 
 func (j *Journal) begin(ctx context.Context, it *item) error {
 	if j.unwritten() >= unwrittenMax {
-		_ = j.tell(ctx) // reserve says whether it helped
+		_ = j.flushForgets(ctx) // reserve says whether it helped
 	}
 	rec, err := j.reserve(it)
 	if err != nil {
@@ -157,7 +157,7 @@ func (j *Journal) reserve(it *item) ([]byte, error) {
 		return nil, err
 	}
 	rec := appendBegun(nil, j.mu.lastID+1, &it.entry.Run)
-	it.size = filelog.Size(len(rec)) + endRoom
+	it.size = filelog.Size(len(rec)) + endReserveBytes
 	if j.mu.bytes+it.size > j.cfg.BytesMax {
 		return nil, fmt.Errorf("%w: %d bytes of unprotected runs are in flight or not yet reconciled", ErrFull, j.mu.bytes)
 	}
@@ -171,8 +171,8 @@ func (j *Journal) reserve(it *item) ([]byte, error) {
 }
 
 // drop forgets an item here; told says that the log has to hear of it. mu is held.
-func (j *Journal) drop(it *item, tell bool) {
-	if tell && j.log != nil {
+func (j *Journal) drop(it *item, logForget bool) {
+	if logForget && j.log != nil {
 		j.mu.unwritten = append(j.mu.unwritten, it.id)
 	}
 	j.mu.bytes -= it.size
@@ -219,16 +219,16 @@ func (j *Journal) Close() error {
 	if closed || j.log == nil {
 		return nil
 	}
-	ctx, cancel := timeout()
+	ctx, cancel := diskContext()
 	defer cancel()
-	_ = j.tell(ctx) // otherwise settled runs are sent again, which does no harm
+	_ = j.flushForgets(ctx) // otherwise settled runs are sent again, which does no harm
 	if err := j.log.Close(); err != nil {
 		return fmt.Errorf("journal of unprotected runs: close: %w", err)
 	}
 	return nil
 }
 
-// timeout bounds what nobody gave a context for.
-func timeout() (context.Context, context.CancelFunc) {
+// diskContext bounds what nobody gave a context for.
+func diskContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), endTimeout)
 }

@@ -20,7 +20,7 @@ import (
 // known is what the model knows of a run.
 type known struct {
 	n     int
-	begun *Begun // nil once it has ended, or its process has
+	begun *Handle // nil once it has ended, or its process has
 	entry Entry
 	// Of the disk: must says that it is there after a crash; ran that its end is;
 	// mayRan that its end may be, settled that it has to be forgotten.
@@ -144,9 +144,9 @@ func (m *model) settle(t *rapid.T) {
 }
 
 func (m *model) move(*rapid.T) {
-	m.j.moving.Lock()
-	defer m.j.moving.Unlock()
-	m.j.moveSome(m.j.mu.last)
+	m.j.compacting.Lock()
+	defer m.j.compacting.Unlock()
+	m.j.compactBatch(m.j.mu.last)
 	_ = m.j.trim()
 }
 
@@ -233,7 +233,7 @@ func (m *model) check(t *rapid.T) {
 	if s.Waiting != len(got) || s.Bytes > s.BytesMax {
 		t.Fatalf("stats %+v, %d entries", s, len(got))
 	}
-	if m.fsys != nil && m.j.log.Stats().Bytes > filesMax(BytesMin) {
+	if m.fsys != nil && m.j.log.Stats().Bytes > diskBytesMax(BytesMin) {
 		t.Fatalf("files of %d bytes", m.j.log.Stats().Bytes)
 	}
 }

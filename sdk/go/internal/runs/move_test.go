@@ -40,7 +40,7 @@ func TestMove(t *testing.T) {
 		if j.mu.list[0].at > before {
 			moved++
 		}
-		if j.log.Stats().Bytes > movingBytes(BytesMin)+4096 {
+		if j.log.Stats().Bytes > compactThreshold(BytesMin)+4096 {
 			t.Fatalf("files of %d bytes", j.log.Stats().Bytes)
 		}
 		if n%100 == 0 {
@@ -87,7 +87,7 @@ func TestMoveDiskFull(t *testing.T) {
 	j := openOn(t, fsys)
 	begin(t, j, 0)
 	n := 1
-	for ; j.log.Stats().Bytes < movingBytes(BytesMin)-200; n++ {
+	for ; j.log.Stats().Bytes < compactThreshold(BytesMin)-200; n++ {
 		must(t, begin(t, j, n).Void())
 	}
 	fsys.Inject(func(op, _ string) error {

@@ -6,9 +6,9 @@ import "fmt"
 type Mark struct{ ids []uint64 }
 
 // Of returns the mark of the entries at these places among m's.
-func (m Mark) Of(places ...int) Mark {
+func (m Mark) Of(indexes ...int) Mark {
 	var of Mark
-	for _, i := range places {
+	for _, i := range indexes {
 		of.ids = append(of.ids, m.ids[i])
 	}
 	return of
@@ -30,7 +30,7 @@ func (m Mark) last() uint64 {
 // mark, and all where that is zero. Runs that are under way are not among them; those
 // that were when an earlier process died are, as may have run. It gives the same ones
 // until they are settled. The error is ErrBroken once the journal is closed.
-func (j *Journal) Pending(after Mark, most int) ([]Entry, Mark, error) {
+func (j *Journal) Pending(after Mark, limit int) ([]Entry, Mark, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.mu.closed {
@@ -39,7 +39,7 @@ func (j *Journal) Pending(after Mark, most int) ([]Entry, Mark, error) {
 	var entries []Entry
 	var m Mark
 	for _, it := range j.mu.list {
-		if len(entries) >= most {
+		if len(entries) >= limit {
 			break
 		}
 		if it.state == waiting && it.id > after.last() {
@@ -81,9 +81,9 @@ func (j *Journal) settle(ids []uint64) error {
 		}
 	}
 	j.mu.Unlock()
-	ctx, cancel := timeout()
+	ctx, cancel := diskContext()
 	defer cancel()
-	err := j.tell(ctx)
+	err := j.flushForgets(ctx)
 	if trimmed := j.trim(); err == nil { // makes room where the disk is full
 		err = trimmed
 	}

@@ -52,7 +52,7 @@ const omittedTooLarge = 1
 
 // validate: a run beyond a limit could not be read back.
 func (r *Run) validate() error {
-	within := func(s string, most int) bool { return s != "" && len(s) <= most }
+	within := func(s string, limit int) bool { return s != "" && len(s) <= limit }
 	ok := within(r.Consumer, consumerBytesMax) && within(r.EventID, eventBytesMax) &&
 		within(r.AttemptID, attemptBytesMax) && len(r.Digests) <= digestsMax
 	for _, d := range r.Digests {
@@ -74,32 +74,32 @@ func (r *Run) clone() Run {
 	return out
 }
 
-// form returns what is kept of c and its record: all of it, or without the body, or
+// truncate returns what is kept of c and its record: all of it, or without the body, or
 // no more than how the run ended. That it ended is never lost for its size. ok says
 // that it is within the limits; the last form always is, and takes less than endRoom.
-func (c *Completion) form(id uint64, without int) (kept Completion, rec []byte, ok bool) {
+func (c *Completion) truncate(id uint64, level int) (kept Completion, rec []byte, ok bool) {
 	kept = *c
-	if without > 0 {
+	if level > 0 {
 		kept.Body = nil
 		if len(c.Body) > 0 || c.Omitted == 0 {
 			sum := sha256.Sum256(c.Body)
 			kept.Omitted, kept.SHA256 = omittedTooLarge, sum[:]
 		}
 	}
-	if without > 1 {
+	if level > 1 {
 		kept.ContentType, kept.Metadata, kept.SHA256 = "", nil, kept.SHA256[:min(len(kept.SHA256), sha256.Size)]
 	}
-	if !kept.allowed() {
+	if !kept.withinLimits() {
 		return kept, nil, false
 	}
 	kept.Body, kept.SHA256, kept.Metadata = cloneOrNil(kept.Body), cloneOrNil(kept.SHA256), maps.Clone(kept.Metadata)
 	return kept, appendEnded(nil, id, &kept), true
 }
 
-// forms is how many there are.
-const forms = 3
+// truncationLevels is how many there are.
+const truncationLevels = 3
 
-func (c *Completion) allowed() bool {
+func (c *Completion) withinLimits() bool {
 	n := 0
 	for k, v := range c.Metadata {
 		n += len(k) + len(v)

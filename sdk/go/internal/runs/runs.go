@@ -71,9 +71,9 @@ const (
 	BytesDefault = 16 << 20
 	// BytesMin is the least there is for BytesMax.
 	BytesMin = 64 << 10
-	// endRoom is reserved for what ends a run: results of about this size are kept
+	// endReserveBytes is reserved for what ends a run: results of about this size are kept
 	// however full the journal is, longer ones while there is room.
-	endRoom = 1 << 10
+	endReserveBytes = 1 << 10
 	// endTimeout bounds how long the end of a run waits for the disk.
 	endTimeout = 10 * time.Second
 )

@@ -29,7 +29,7 @@ func TestLife(t *testing.T) {
 	both(t, func(t *testing.T, fsys disk.FS) {
 		t.Helper()
 		j := openOn(t, fsys)
-		var all []*Begun
+		var all []*Handle
 		for n := range 5 {
 			all = append(all, begin(t, j, n))
 		}
@@ -130,17 +130,17 @@ func TestFull(t *testing.T) {
 	both(t, func(t *testing.T, fsys disk.FS) {
 		t.Helper()
 		j := openOn(t, fsys)
-		var all []*Begun
+		var all []*Handle
 		var err error
 		for {
-			var o *Begun
+			var o *Handle
 			if o, err = j.Begin(t.Context(), run(len(all))); err != nil {
 				break
 			}
 			all = append(all, o)
 		}
 		s := j.Stats()
-		if !errors.Is(err, ErrFull) || s.Refused != 1 || s.Bytes > BytesMin || s.Bytes < BytesMin-2*endRoom || len(all) < 40 {
+		if !errors.Is(err, ErrFull) || s.Refused != 1 || s.Bytes > BytesMin || s.Bytes < BytesMin-2*endReserveBytes || len(all) < 40 {
 			t.Fatalf("after %d: %v, %+v", len(all), err, s)
 		}
 		must(t, all[0].Ran(completion(0, 2_000)))

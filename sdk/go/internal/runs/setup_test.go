@@ -79,7 +79,7 @@ func completion(n, bytes int) Completion {
 	}
 }
 
-func begin(t fatal, j *Journal, n int) *Begun {
+func begin(t fatal, j *Journal, n int) *Handle {
 	t.Helper()
 	o, err := j.Begin(background, run(n))
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// moveBytesMax bounds what is moved with one write.
-const moveBytesMax = 256 << 10
+// compactBytesMax bounds what is moved with one write.
+const compactBytesMax = 256 << 10
 
 // write appends a record of a run, behind what the log has to forget; durably, or
 // with an error. In memory it is no more than what it says.
@@ -16,11 +16,11 @@ func (j *Journal) write(ctx context.Context, it *item, rec []byte) error {
 	if j.log == nil {
 		return nil
 	}
-	if j.log.Stats().Bytes+filelog.Size(len(rec)) > movingBytes(j.cfg.BytesMax) {
-		j.move()
+	if j.log.Stats().Bytes+filelog.Size(len(rec)) > compactThreshold(j.cfg.BytesMax) {
+		j.compact()
 	}
-	j.moving.RLock()
-	defer j.moving.RUnlock()
+	j.compacting.RLock()
+	defer j.compacting.RUnlock()
 	ids := j.takeUnwritten()
 	b := filelog.Batch{Count: 1, Oldest: filelog.Never}
 	if len(ids) > 0 {
@@ -42,13 +42,13 @@ func (j *Journal) write(ctx context.Context, it *item, rec []byte) error {
 	return nil
 }
 
-// tell has the log forget what it was not told yet.
-func (j *Journal) tell(ctx context.Context) error {
+// flushForgets has the log forget what it was not told yet.
+func (j *Journal) flushForgets(ctx context.Context) error {
 	if j.log == nil {
 		return nil
 	}
-	j.moving.RLock()
-	defer j.moving.RUnlock()
+	j.compacting.RLock()
+	defer j.compacting.RUnlock()
 	for {
 		ids := j.takeUnwritten()
 		if len(ids) == 0 {
@@ -96,30 +96,30 @@ func (j *Journal) trim() error {
 	return j.log.Remove(upTo)
 }
 
-// move makes room in the files: what was held first is written again behind the
+// compact makes room in the files: what was held first is written again behind the
 // newest, some at a time, and the files before the rest are removed. It gives up
 // when the disk does; whoever wanted room hears of that from the disk, too.
-func (j *Journal) move() {
-	j.moving.Lock()
-	defer j.moving.Unlock()
+func (j *Journal) compact() {
+	j.compacting.Lock()
+	defer j.compacting.Unlock()
 	j.mu.Lock()
 	end := j.mu.last // what is behind it was moved
 	j.mu.Unlock()
 	// Half of what is not held stays: so much is written before it is moved again.
-	for j.log.Stats().Bytes > (movingBytes(j.cfg.BytesMax)+j.cfg.BytesMax)/2 {
-		if j.trim() != nil || !j.moveSome(end) {
+	for j.log.Stats().Bytes > (compactThreshold(j.cfg.BytesMax)+j.cfg.BytesMax)/2 {
+		if j.trim() != nil || !j.compactBatch(end) {
 			return
 		}
 	}
 }
 
-// moveSome moves what is held first up to end, and reports whether there was any.
-func (j *Journal) moveSome(end filelog.Cursor) bool {
-	moved, b, offsets := j.copies(end)
+// compactBatch moves what is held first up to end, and reports whether there was any.
+func (j *Journal) compactBatch(end filelog.Cursor) bool {
+	moved, b, offsets := j.copyOldest(end)
 	if len(moved) == 0 {
 		return false
 	}
-	ctx, cancel := timeout()
+	ctx, cancel := diskContext()
 	defer cancel()
 	first, err := j.log.Append(ctx, b)
 	if err != nil {
@@ -134,21 +134,21 @@ func (j *Journal) moveSome(end filelog.Cursor) bool {
 	return true
 }
 
-// copies are the records of what is held first. What a run ended with stands in the
+// copyOldest are the records of what is held first. What a run ended with stands in the
 // same batch, so that both are there or neither.
-func (j *Journal) copies(end filelog.Cursor) (moved []*item, b filelog.Batch, offsets []filelog.Cursor) {
+func (j *Journal) copyOldest(end filelog.Cursor) (moved []*item, b filelog.Batch, offsets []filelog.Cursor) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var held []*item
 	for _, it := range j.mu.list {
-		if it.state != gone && it.state != beginning && it.at <= end {
+		if it.state != removed && it.state != beginning && it.at <= end {
 			held = append(held, it)
 		}
 	}
 	slices.SortFunc(held, func(a, b *item) int { return int(a.at) - int(b.at) }) //nolint:gosec // far from overflow
 	b.Oldest = filelog.Never
 	for _, it := range held {
-		if len(b.Body) >= moveBytesMax || b.Count+2 > batchRecordsMax {
+		if len(b.Body) >= compactBytesMax || b.Count+2 > batchRecordsMax {
 			break
 		}
 		moved, offsets = append(moved, it), append(offsets, filelog.Cursor(b.Count)) //nolint:gosec // at most batchRecordsMax
