@@ -1,22 +1,20 @@
-// Package breaker is the circuit breaker shared by the Warifu server and Go client.
-// The server uses it for calls to the store, and the client for calls to the server.
+// Package breaker is the circuit breaker shared by the Warifu server and Go client. The server uses
+// it for calls to the store, and the client for calls to the server.
 //
-// During an outage, the breaker lets claims apply their failure policy immediately
-// instead of waiting for a timeout.
+// During an outage, the breaker lets claims apply their failure policy immediately instead of
+// waiting for a timeout.
 //
-// The breaker counts round trips, which this package calls trips. A batch is one
-// trip, and an abandoned trip does not count. The breaker opens when at least two
-// trips have failed and almost none has had a response for one second. While open,
-// it rejects claims without sending them, except for an occasional probe. The first
-// response closes it.
+// The breaker counts round trips, so a batch counts once. It opens when at least two have failed
+// and almost none has had a response for one second. While open, it rejects claims without sending
+// them, except for an occasional probe. The first response closes it.
 //
-// Call [Breaker.Admit] before queueing a claim, so that it does not wait behind a
-// hanging probe. Call [Breaker.Begin] just before the trip, to reject claims that
-// were queued before the breaker opened. Use [Breaker.Always] for calls that must be
-// sent in any state, such as completions. Their responses also close the breaker.
+// Call [Breaker.Admit] before queueing a claim, so that it does not wait behind a hanging probe.
+// Call [Breaker.Begin] just before sending, to reject claims that were queued before the breaker
+// opened. Use [Breaker.Always] for calls that must be sent in any state, such as completions. Their
+// responses also close the breaker.
 //
-// End every trip with [Trip.Answered], [Trip.Silent] or [Trip.Left]. Any response
-// from the remote side counts as answered, including a rejection or an overload error.
+// End every round trip with [RoundTrip.Answered], [RoundTrip.Silent] or [RoundTrip.Left]. Any
+// response counts as answered, including a rejection or an overload error.
 package breaker
 
 import (
@@ -55,7 +53,7 @@ type Config struct {
 type Breaker struct {
 	cfg     Config
 	start   time.Time
-	open    atomic.Bool // as the machine's, for who only needs to know that
+	open    atomic.Bool // mirrors machine.open for lock-free reads
 	opened  atomic.Int64
 	refused atomic.Int64
 
@@ -102,8 +100,8 @@ func (b *Breaker) Admit(claims int) Pass {
 	return Pass{Refused: a == refused, After: after, Probe: a == probeFull}
 }
 
-// Begin starts a trip for the given number of claims, unless [Trip.Refused] is true.
-// While the breaker is open, it allows one trip for each admitted probe.
+// Begin starts a round trip for the given number of claims, unless [RoundTrip.Refused] is true.
+// While the breaker is open, it allows one round trip for each admitted probe.
 func (b *Breaker) Begin(claims int) RoundTrip {
 	b.mu.Lock()
 	a := b.mu.machine.begin()
@@ -114,7 +112,7 @@ func (b *Breaker) Begin(claims int) RoundTrip {
 	return RoundTrip{b, a, b.now()}
 }
 
-// Always starts a trip regardless of the breaker's state.
+// Always starts a round trip regardless of the breaker's state.
 func (b *Breaker) Always() RoundTrip { return RoundTrip{b, allowed, b.now()} }
 
 // Away reports whether the breaker is open or half open.
@@ -133,5 +131,4 @@ func (b *Breaker) Opened() int64 { return b.opened.Load() }
 // Refused returns the number of claims the breaker has rejected.
 func (b *Breaker) Refused() int64 { return b.refused.Load() }
 
-// now is the time since the breaker was made.
 func (b *Breaker) now() time.Duration { return b.cfg.Clock().Sub(b.start) }

@@ -2,56 +2,43 @@ package breaker
 
 import "time"
 
-// Rules of the machine.
 const (
-	// failuresMin is how many trips in a row must be left unanswered. Two are
-	// enough because silenceMin asks for more than a number: one trip alone may
-	// be one slow key.
+	// The breaker opens when a failure streak has failuresMin failures and has lasted outageMin.
+	// One slow key or a quick failover therefore does not open it.
 	failuresMin = 2
-	// outageMin is for how long next to nothing must have been answered. A
-	// failover that drops all connections at once, and takes new ones soon,
-	// opens nothing.
-	outageMin = time.Second
-	// successOneIn is the part of a run's trips (one in answeredShare) that may
-	// be answered without ending the run.
+	outageMin   = time.Second
+	// A streak ends when more than one in successOneIn of its round trips has succeeded.
 	successOneIn = 10
-	// streakTimeout ends a run when nobody asked for so long: two failures hours
-	// apart are no outage.
+	// A streak also ends after streakTimeout without a failure.
 	streakTimeout = 10 * time.Second
-	// probeIntervalMin and probeLast bound the time from one probe to the next, which
-	// doubles from the one to the other; half of it is jitter. Who is back is
-	// met within probeLast.
+	// The interval between probes doubles from the minimum to the maximum. Half of it is jitter.
 	probeIntervalMin = 250 * time.Millisecond
 	probeIntervalMax = 1500 * time.Millisecond
-	// probeTimeout is how long a probe may take while another one is under way.
-	// That one may take as long as any trip, so that who is slow is found to
-	// answer; these must be over when the next is due, so that probes whose
-	// packets are lost do not keep later ones from being sent.
+	// probeTimeout limits a probe that starts while another is in flight, so that lost packets do
+	// not block later probes. The first probe has no limit, so that a slow peer can respond.
 	probeTimeout = 500 * time.Millisecond
 )
 
-// machine decides when the other side counts as away: by what became of trips, and
-// when. It holds no clock, no lock and no randomness: where it needs a draw,
-// jitter is one from [0, 1). Times are since any instant.
+// machine is the breaker's state machine. It has no clock, lock or random source. Callers pass
+// times as offsets from a fixed instant, and jitter in [0, 1).
 type machine struct {
 	open        bool
-	lastSuccess time.Duration // when the other side answered last
+	lastSuccess time.Duration
 	closedAt    time.Duration // when the last outage ended
 
-	// The run of trips without an answer, while closed.
+	// The current failure streak, while closed.
 	failed, succeeded int
-	streakStart       time.Duration // the first of them began, but not before heard
-	lastFailure       time.Duration // the last of them ended
+	streakStart       time.Duration // start of the first failed round trip, or lastSuccess if later
+	lastFailure       time.Duration // end of the latest failed round trip
 
 	// Probes, while open.
-	interval       time.Duration // between the last one and the next
-	admitted       time.Duration // when the last one was admitted
-	next           time.Duration // when the next one is due
-	probePending   bool          // one was let in and its trip has not begun
-	probesInFlight int           // their trips that are under way
+	interval       time.Duration // current interval between probes
+	admitted       time.Duration // when the last probe was admitted
+	next           time.Duration // when the next probe is due
+	probePending   bool          // a probe was admitted but has not begun
+	probesInFlight int
 }
 
-// state is what the machine shows of itself.
 func (m *machine) state() State {
 	switch {
 	case !m.open:
@@ -62,20 +49,20 @@ func (m *machine) state() State {
 	return Open
 }
 
-// admission is what becomes of claims that want to ask.
+// admission is the breaker's decision about a call.
 type admission uint8
 
 const (
-	refused    admission = iota // not asked
-	allowed                     // as long as it takes
-	probeFull                   // asks, and shows whether the other side is back
-	probeShort                  // as probes, but for no longer than probeTimeout
+	refused    admission = iota // not sent
+	allowed                     // sent normally
+	probeFull                   // sent as a probe with the caller's timeout
+	probeShort                  // sent as a probe with probeTimeout
 )
 
 func (a admission) isProbe() bool { return a == probeFull || a == probeShort }
 
-// admit decides about a call with claims. One that is refused is told when to
-// come back: when the next probe is due, and up to half an interval later.
+// admit decides whether a call may be queued. A refused call gets a retry delay: the time until the
+// next probe, plus up to half an interval.
 func (m *machine) admit(now time.Duration, jitter float64) (admission, time.Duration) {
 	switch {
 	case !m.open:
@@ -93,9 +80,8 @@ func (m *machine) schedule(now, interval time.Duration, jitter float64) {
 	m.next = now + interval/2 + time.Duration(jitter*float64(interval)/2)
 }
 
-// begin decides about a trip of claims. While the machine is open there is one
-// for each probe that was let in: what was queued before it opened must not wait
-// either.
+// begin decides whether a round trip may start. While open, it allows only an admitted probe, so
+// claims that were queued earlier also fail fast.
 func (m *machine) begin() admission {
 	switch {
 	case !m.open:
@@ -111,7 +97,6 @@ func (m *machine) begin() admission {
 	return probeFull
 }
 
-// end takes note that a trip that was begun as e is over.
 func (m *machine) end(a admission) {
 	if a.isProbe() {
 		m.probesInFlight--
@@ -126,9 +111,8 @@ func (m *machine) probeFailed(began, now time.Duration, jitter float64) {
 	}
 }
 
-// succeed takes note of a trip that was answered. One is enough to close:
-// whoever is let in wrongly loses a wait, as before it opened, and whoever is
-// kept out wrongly runs unprotected.
+// succeed records a response. One is enough to close the breaker: closing too early costs only a
+// timeout, while staying open too long lets events run unprotected.
 func (m *machine) succeed(now time.Duration) {
 	m.lastSuccess = now
 	if m.open {
@@ -143,8 +127,7 @@ func (m *machine) succeed(now time.Duration) {
 	}
 }
 
-// fail takes note of a trip that was not answered, and reports whether that opened
-// the machine.
+// fail records a round trip without a response and reports whether it opened the breaker.
 func (m *machine) fail(began, now time.Duration, jitter float64) bool {
 	// A call from the last outage can time out long after recovery.
 	if m.open || began < m.closedAt {

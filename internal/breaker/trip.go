@@ -2,19 +2,19 @@ package breaker
 
 import "time"
 
-// RoundTrip is one round trip to the remote side. Unless it is refused, the caller must
-// end it with exactly one call to Answered, Silent or Left.
+// RoundTrip is one request to the remote side. Unless it is refused, the caller must end it with
+// exactly one call to Answered, Silent or Left.
 type RoundTrip struct {
 	b         *Breaker
 	admission admission
 	began     time.Duration
 }
 
-// Refused reports whether the trip must not be sent. A refused trip does not need to be ended.
+// Refused reports whether the request must not be sent.
 func (t RoundTrip) Refused() bool { return t.admission == refused }
 
-// Limit returns the timeout after which the caller must end the trip with Silent, or
-// 0 for no limit. Only a probe that starts while another is in flight has a limit.
+// Limit returns the timeout after which the caller must give up and call Silent, or 0 for no limit.
+// Only a probe that starts while another is in flight has a limit.
 func (t RoundTrip) Limit() time.Duration {
 	if t.admission == probeShort {
 		return probeTimeout
@@ -41,8 +41,8 @@ func (t RoundTrip) Silent() {
 	})
 }
 
-// Left records that the caller stopped waiting, for example because its context was
-// canceled. The trip counts as neither a success nor a failure.
+// Left records that the caller stopped waiting, for example because its context was canceled. This
+// counts as neither a success nor a failure.
 func (t RoundTrip) Left() { t.end(func(*machine, time.Duration) {}) }
 
 func (t RoundTrip) end(update func(*machine, time.Duration)) {

@@ -14,40 +14,35 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// Bounds of the queues in front of the senders.
 const (
-	// queueMax bounds the calls of a kind that wait for a sender.
+	// queueMax bounds the queued calls of one batcher.
 	queueMax = 1 << 16
-	// batchBytesMax bounds what one request carries: the contract's 1 MiB, less
-	// what the estimates may be off.
+	// batchBytesMax is the API's 1 MiB request limit, less a margin for estimation error.
 	batchBytesMax = 1<<20 - 32<<10
-	// itemOverheadBytes is what a message costs beyond its texts and bodies.
+	// itemOverheadBytes estimates the size of a message without its strings and bodies.
 	itemOverheadBytes = 128
-	// gatherYieldsMax bounds how often a sender lets others run before it takes what
-	// is queued.
+	// gatherYieldsMax bounds how often a sender yields before it takes a batch.
 	gatherYieldsMax = 8
 	// holdMax bounds how long a short queue waits for a request in flight while a sender is free.
 	holdMax = 20 * time.Millisecond
 )
 
-// call is one item on its way: filled by its caller, sent by a sender, and
-// woken once, with a reply or an error.
+// call is one item of a batch. The caller fills in item, and a sender sets reply or err.
 type call[I, R any] struct {
 	item    I
-	bytes   int               // on the wire, estimated from above
-	lastTry bool              // there will be no further try
-	span    trace.SpanContext // of its caller; set and read only where tracing is on
+	bytes   int // upper bound of the encoded size
+	lastTry bool
+	span    trace.SpanContext // the caller's span, if tracing is on
 
 	state atomic.Int32
 	done  chan struct{} // one signal for each time the call is queued
 
 	reply  R
 	err    *Error
-	sentAt time.Time // when the try that was answered was sent
+	sentAt time.Time // when the request that produced reply was sent
 }
 
-// The states of a call, for the race between its sender and a caller that has
-// no more time.
+// Call states. They decide the race between a sender and a caller whose context is done.
 const (
 	callQueued int32 = iota
 	callSent
@@ -55,10 +50,9 @@ const (
 	callAbandoned
 )
 
-// batcher lets calls that are made at the same time travel together. A lone call
-// never waits: a sender takes all that is queued, and while its
-// request is under way the next one fills. Senders are few, so that requests
-// are full, and live as long as there is something to send.
+// batcher combines concurrent calls into requests. A sender goroutine takes all queued calls, and
+// the next batch fills while its request is in flight, so a single call never waits. There are few
+// senders, which keeps batches large. They exit when the queue is empty.
 type batcher[I, R any] struct {
 	op       string
 	client   *Client
@@ -66,11 +60,11 @@ type batcher[I, R any] struct {
 	senders  int
 	// send makes one RPC; it returns one reply for each call, in order.
 	send func(context.Context, []*call[I, R]) ([]R, error)
-	// errorOf is the error of one reply; nil when it has none.
+	// errorOf returns the error in one reply, or nil.
 	errorOf func(R) *Error
 	// onResults reports each request to the retry budget before its callers wake.
 	onResults func(succeeded int, failed []*Error)
-	// orphan, if set, gets the calls that were answered after their callers left.
+	// onOrphan, if set, receives the calls that finished after their callers stopped waiting.
 	onOrphan func(*call[I, R])
 
 	pool sync.Pool
@@ -78,7 +72,7 @@ type batcher[I, R any] struct {
 	mu struct {
 		sync.Mutex
 		queue   []*call[I, R]
-		active  int  // senders at work; at least one while anything waits
+		active  int  // running senders; at least one while calls are queued
 		sent    int  // calls in the requests that are in flight
 		holding bool // expireHold is scheduled
 		overdue bool // the queue has been held for long enough
@@ -99,15 +93,15 @@ func newBatcher[I any, R interface{ GetError() *warifuv1.ItemError }](
 // get returns an empty call.
 func (b *batcher[I, R]) get() *call[I, R] { return b.pool.Get().(*call[I, R]) }
 
-// put takes a call back that no sender knows any more.
+// put recycles a call. No sender may still refer to it.
 func (b *batcher[I, R]) put(c *call[I, R]) {
 	var none R
 	c.reply, c.err = none, nil
 	b.pool.Put(c)
 }
 
-// submit queues the call and waits for its turn. A caller whose context ends
-// leaves at once; its error says whether a sender had the call already.
+// submit queues the call for one try and waits for the result. If ctx is done first, it returns
+// immediately, and Error.NotApplied reports whether the call was still unsent.
 func (b *batcher[I, R]) submit(ctx context.Context, c *call[I, R]) *Error {
 	if ctx.Err() != nil {
 		return contextError(ctx, b.op, false)
@@ -139,12 +133,12 @@ func (b *batcher[I, R]) submit(ctx context.Context, c *call[I, R]) *Error {
 	case c.state.CompareAndSwap(callSent, callAbandoned):
 		return contextError(ctx, b.op, true)
 	}
-	<-c.done // the answer was there first
+	<-c.done // the sender finished first
 	return c.err
 }
 
-// sendInline sends the call on the caller's goroutine if no sender is at work, which
-// saves starting one. The caller cannot leave before the response or the timeout.
+// sendInline sends the call on the caller's goroutine if no sender is running, which saves starting
+// one. The caller then blocks until the response or the timeout.
 func (b *batcher[I, R]) sendInline(c *call[I, R]) bool {
 	b.mu.Lock()
 	idle := b.mu.active == 0
@@ -162,7 +156,7 @@ func (b *batcher[I, R]) sendInline(c *call[I, R]) bool {
 	return true
 }
 
-// handOver ends an inline caller's turn. A sender takes what was queued meanwhile.
+// handOver ends an inline send, and starts a sender if calls were queued meanwhile.
 func (b *batcher[I, R]) handOver() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -213,7 +207,7 @@ func (b *batcher[I, R]) expireHold() {
 	}
 }
 
-// run is one sender: it sends what waits, batch by batch, until nothing does.
+// run is a sender goroutine. It sends batches until take returns none.
 func (b *batcher[I, R]) run() {
 	var batch []*call[I, R]
 	for {
@@ -228,7 +222,7 @@ func (b *batcher[I, R]) run() {
 	}
 }
 
-// yield lets others run and returns how many calls wait then.
+// yield lets other goroutines run and then returns the queue length.
 func (b *batcher[I, R]) yield() int {
 	runtime.Gosched()
 	b.mu.Lock()
@@ -236,11 +230,9 @@ func (b *batcher[I, R]) yield() int {
 	return len(b.mu.queue)
 }
 
-// gather lets those come along who are about to call, those that were just
-// answered among them: it yields as long as that brings more, gatherTurns times at
-// most, and until enough wait. Once is not enough, since the scheduler comes back
-// to who yields before all that it woke have run. Nobody is held back when there
-// is nobody to come.
+// gather yields while the queue keeps growing, so that callers woken by the previous batch can join
+// the next. One yield is not enough, because the scheduler resumes the sender before all of them
+// have run.
 func gather(enough int, yield func() (waiting int)) {
 	last := 0
 	for range gatherYieldsMax {
@@ -252,11 +244,11 @@ func gather(enough int, yield func() (waiting int)) {
 	}
 }
 
-// take moves what waits into the next batch; an empty one ends the sender.
+// take returns the next batch, reusing last. After an empty batch, the sender must exit.
 func (b *batcher[I, R]) take(last []*call[I, R]) []*call[I, R] {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	clear(last) // it is answered; its callers own it again
+	clear(last) // these calls belong to their callers again
 	batch := last[:0]
 	if b.worthSending() {
 		batch, b.mu.overdue = b.fill(batch), false
@@ -286,11 +278,10 @@ func (b *batcher[I, R]) fill(batch []*call[I, R]) []*call[I, R] {
 	return batch
 }
 
-// sendBatch sends one batch and wakes its callers. It does not depend on the
-// context of any of them.
+// sendBatch sends one request and wakes its callers. Their contexts cannot cancel it.
 func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 	rt := b.client.beginRoundTrip(b.op, len(batch))
-	if rt.Refused() { // it was queued before
+	if rt.Refused() { // the breaker opened after these calls were queued
 		for _, c := range batch {
 			c.err = breakerOpenError(breakerRetryAfter)
 			b.wake(c)
@@ -311,7 +302,7 @@ func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 	}
 	span.endCall(requestErr)
 	var failed []*Error
-	breakerErr := requestErr // or an item's, where all say that the store is silent
+	breakerErr := requestErr // replaced below if every item reports an outage
 	for i, c := range batch {
 		switch {
 		case requestErr != nil:
@@ -335,7 +326,6 @@ func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 	}
 }
 
-// notOutage reports whether an item's error is the word of somebody who was asked.
 func notOutage(e *Error) bool { return !isOutage(e) }
 
 func (b *batcher[I, R]) startSpan(ctx context.Context, batch []*call[I, R]) (context.Context, span) {

@@ -10,9 +10,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// claimBuffer is room for the answer to one claim with everything that it points
-// to. It belongs to the call, which is used again, so that an answer costs no
-// allocation.
+// claimBuffer holds one claim response and its submessages. It is part of a pooled call, so
+// decoding into it allocates no messages.
 type claimBuffer struct {
 	result    warifuv1.BatchClaimResult
 	claim     warifuv1.BatchClaimResult_Claim
@@ -24,8 +23,7 @@ type claimBuffer struct {
 	completed timestamppb.Timestamp
 }
 
-// prepare empties the room and hangs its parts together: generated code takes what
-// is there before it allocates.
+// prepare clears the buffer and links its submessages, which the generated decoder then reuses.
 func (r *claimBuffer) prepare() *warifuv1.BatchClaimResult {
 	*r = claimBuffer{}
 	r.grant.LeaseRemaining, r.stored.CompletedAt = &r.lease, &r.completed
@@ -35,8 +33,8 @@ func (r *claimBuffer) prepare() *warifuv1.BatchClaimResult {
 	return &r.result
 }
 
-// clearUnset takes back the times that were not said: no time is not the time zero.
-// Of all other parts an empty one says what a missing one says.
+// clearUnset unlinks timestamps that the response did not set, which would otherwise read as 1970.
+// For the other submessages, empty and absent mean the same.
 func (r *claimBuffer) clearUnset() {
 	r.response.ExpiresAt = nilIfZero(&r.expires)
 	r.stored.CompletedAt = nilIfZero(&r.completed)
@@ -49,7 +47,7 @@ func nilIfZero(t *timestamppb.Timestamp) *timestamppb.Timestamp {
 	return t
 }
 
-// completeBuffer is the same for the answer to one completion.
+// completeBuffer is like claimBuffer for a completion response.
 type completeBuffer struct {
 	result   warifuv1.BatchCompleteResult
 	complete warifuv1.BatchCompleteResult_Complete
@@ -67,15 +65,15 @@ func (r *completeBuffer) prepare() *warifuv1.BatchCompleteResult {
 
 func (r *completeBuffer) clearUnset() { r.response.ExpiresAt = nilIfZero(&r.expires) }
 
-// replyBuffers are the calls of a batch, in order, into whose rooms its reply goes.
+// replyBuffers decodes a batch response into the buffers of its calls.
 type replyBuffers interface {
-	// read decodes the reply; false: it is not just as many answers, or not theirs.
+	// read returns false unless data holds exactly one result of the right type per call.
 	read(data []byte, into vtMessage) bool
 }
 
 type replyBuffersKey struct{}
 
-// withReplyBuffers returns a context that tells the codec where the reply goes.
+// withReplyBuffers passes r to the codec through the context.
 func withReplyBuffers(ctx context.Context, r replyBuffers) context.Context {
 	return context.WithValue(ctx, replyBuffersKey{}, r)
 }
@@ -85,7 +83,6 @@ func replyBuffersFrom(ctx context.Context) replyBuffers {
 	return r
 }
 
-// claimBuffers are those of claims.
 type claimBuffers []*call[claimItem, *warifuv1.BatchClaimResult]
 
 func (buffers claimBuffers) read(data []byte, into vtMessage) (ok bool) {
@@ -96,7 +93,6 @@ func (buffers claimBuffers) read(data []byte, into vtMessage) (ok bool) {
 	return ok
 }
 
-// completeBuffers are those of completions.
 type completeBuffers []*call[completeItem, *warifuv1.BatchCompleteResult]
 
 func (buffers completeBuffers) read(data []byte, into vtMessage) (ok bool) {
@@ -107,14 +103,13 @@ func (buffers completeBuffers) read(data []byte, into vtMessage) (ok bool) {
 	return ok
 }
 
-// replyBuffer is room for one answer.
 type replyBuffer[R any] interface {
 	prepare() R
 	clearUnset()
 }
 
-// readInto decodes the answers of a batch's reply into n rooms; false: it has not
-// just as many, or something else.
+// readInto decodes a batch response into n buffers. It returns false unless data consists of
+// exactly n results.
 func readInto[R interface{ UnmarshalVTUnsafe([]byte) error }](data []byte, n int, at func(i int) replyBuffer[R]) ([]R, bool) {
 	results := make([]R, n)
 	for i := range results {

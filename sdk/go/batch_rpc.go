@@ -36,7 +36,7 @@ func (c *Client) sendExtends(ctx context.Context, batch []*call[extendItem, *war
 	return reply.GetResults(), err
 }
 
-// replyError is the error of one reply of a batch; nil when it has none.
+// replyError returns a function that extracts the error, if any, from one reply of a batch.
 func replyError[R interface{ GetError() *warifuv1.ItemError }](op string) func(R) *Error {
 	return func(r R) *Error {
 		if item := r.GetError(); item != nil {

@@ -57,8 +57,8 @@ func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...C
 	return result, err.orNil()
 }
 
-// claim fills answer, which stays empty after an error. Returning a Claim through every
-// layer would copy it onto stacks that have left the CPU's cache during the request.
+// claim is the common path of Do, Claim and Record. It fills result, which stays empty after an
+// error. Returning a Claim by value through every layer would cost copies and cache misses.
 func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	if err := checkClaim(e, &s, record); err != nil {
 		return err
@@ -74,7 +74,8 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	} else {
 		err = c.claimWithPending(ctx, e, s, record, result)
 	}
-	// After an error of another operation, the attempt may carry a pending completion.
+	// Remember a claim with an unknown outcome, so that a redelivery can release it. If err is from
+	// another operation, the attempt may carry a pending completion and must stay.
 	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
 		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
 	}

@@ -14,10 +14,10 @@ type claimSettings struct {
 	attemptID   string
 	worker      string
 	traceID     string
-	generatedID bool // nobody else knows the attempt ID
+	generatedID bool // the client generated attemptID, so the caller cannot reuse it
 	lease       time.Duration
 	wait        time.Duration
-	failClosed  bool // this client is stricter than the consumer's policy, or has to be
+	failClosed  bool // asks the server to fail closed regardless of the consumer's policy
 	alreadyRan  bool // this client has run the event, so the claim must not fail open
 }
 
@@ -72,7 +72,7 @@ func newClaimSettings(opts []ClaimOption) claimSettings {
 	return s
 }
 
-// applyClaimOptions is apart from settings so that claims without options allocate none.
+// applyClaimOptions is a separate function so that a claim without options does not allocate.
 func applyClaimOptions(opts []ClaimOption) claimSettings {
 	var s claimSettings
 	for _, o := range opts {

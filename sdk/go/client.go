@@ -17,10 +17,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/holding"
 )
 
-// protocolVersion is the only one this client speaks.
 const protocolVersion = 1
 
-// The calls, as errors name them.
+// Values of Error.Op.
 const (
 	opClaim    = "claim"
 	opComplete = "complete"
@@ -40,7 +39,7 @@ type Client struct {
 	retry   RetryPolicy
 	timeout time.Duration
 	log     *slog.Logger
-	tracer  trace.Tracer // nil: none
+	tracer  trace.Tracer // nil if tracing is off
 	worker  string
 
 	claims    *batcher[claimItem, *warifuv1.BatchClaimResult]
@@ -49,12 +48,12 @@ type Client struct {
 
 	policies *policyCache
 	breaker  *breaker.Breaker
-	pending  *resender // of completions
+	pending  *resender // unacknowledged completions
 	releases *resender
 
 	abandoned abandonedTable
 
-	// What only claims of FAIL_OPEN consumers use.
+	// State for failing open.
 	completed   *completedCache
 	leases      *holding.Table
 	denied      *holding.Table // keys that the server recently declined to grant
@@ -63,15 +62,15 @@ type Client struct {
 	onResponse  func() // lets the transport notify the reconciler that the server is reachable
 
 	deadlines  deadlines
-	renewers   sync.Pool // of *keeper whose timer never fired
+	renewers   sync.Pool // *leaseRenewer values whose timer never fired
 	budget     *retryBudget
 	hedgeDelay time.Duration
 	gate       *callGate
 	background sync.WaitGroup
-	closeIdle  func() // closes idle connections; nil when they are not ours
+	closeIdle  func() // nil if the application owns the connections
 
 	closeOnce    sync.Once
-	closeTimeout time.Duration // of Close
+	closeTimeout time.Duration
 	closeErr     error
 }
 
@@ -107,7 +106,7 @@ func New(url string, opts ...Option) (*Client, error) {
 	return c, nil
 }
 
-// initFailurePolicy makes what claims need when nobody can be asked.
+// initFailurePolicy creates the circuit breaker and the state for failing open.
 func (c *Client) initFailurePolicy(cfg *config) (err error) {
 	if c.breaker, err = breaker.New(breaker.Config{Clock: time.Now}); err != nil {
 		return err
@@ -144,8 +143,8 @@ func (c *Client) Close() error {
 		c.deadlines.close()
 		c.policies.stop()
 		c.reconciler.stop()
-		c.background.Wait() // of callers that left early, who keeps policies, and who reconciles
-		// Releases come after the senders, which may add some. Losing one repeats no effect.
+		c.background.Wait() // batch senders, policy refreshers and the reconciler
+		// Releases come last, because background work may add some. Losing one repeats no effect.
 		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.closeTimeout)); ok {
 			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
 		}
@@ -160,9 +159,9 @@ func (c *Client) Close() error {
 	return c.closeErr
 }
 
-// callGate counts the calls under way and, once closed, lets no more begin.
+// callGate counts calls in flight and rejects new ones once it is closed.
 type callGate struct {
-	state atomic.Int64 // twice the calls under way, plus 1 when closed
+	state atomic.Int64 // twice the number of calls in flight, plus 1 when closed
 	once  sync.Once
 	empty chan struct{}
 }
@@ -183,10 +182,10 @@ func (g *callGate) exit() {
 	}
 }
 
-// singleCaller reports whether exactly one call is under way.
+// singleCaller reports whether exactly one call is in flight.
 func (g *callGate) singleCaller() bool { return g.state.Load()>>1 == 1 }
 
-// close waits for the calls under way.
+// close waits for the calls in flight.
 func (g *callGate) close() {
 	if g.state.Or(1)&^1 == 0 {
 		g.once.Do(func() { close(g.empty) })

@@ -17,14 +17,14 @@ const (
 	metadataBytesMax    = 4 << 10
 )
 
-// resultBytesMax is the contract's hard cap for a result.
+// resultBytesMax is the API's limit on a result, regardless of the consumer's policy.
 const resultBytesMax = 512 << 10
 
 // invalidKey is the metadata entry that names the invalid field of a completion
 // whose result was omitted for that reason.
 const invalidKey = "warifu-invalid"
 
-// preparedCompletion is a completion as it will be sent.
+// preparedCompletion is a completion that is ready to send, possibly without its body.
 type preparedCompletion struct {
 	Completion
 	omittedSHA256 []byte // SHA-256 of a body that was dropped; nil if it was not
@@ -91,16 +91,15 @@ func violatedLimit(done *Completion) (field, limit string) {
 	return "", ""
 }
 
-// message returns the completion for the wire.
+// message converts the completion to its protobuf form. See fill.
 func (c *Completion) message(omit bool) *warifuv1.Completion {
 	m := &warifuv1.Completion{}
 	c.fill(m, omit)
 	return m
 }
 
-// fill makes m, which is empty, the completion for the wire, a copy: see claimItem.
-// Bodies above every limit, and those the server found too large, are left out;
-// their digest lets a resend be recognised.
+// fill copies the completion into the empty message m. If omit is set or the body exceeds
+// resultBytesMax, the body is replaced by its SHA-256, by which the server recognizes a resend.
 func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 	m.Outcome, m.ContentType, m.Metadata = warifuv1.Outcome(c.stored().Outcome), c.ContentType, maps.Clone(c.Metadata)
 	if omit || len(c.Body) > resultBytesMax {
@@ -111,7 +110,7 @@ func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 	m.Result = append(m.Result[:0], c.Body...)
 }
 
-// storedOmitting is what a completion leaves whose body was left out for that reason, if any.
+// storedOmitting returns the completion as stored, without its body if omitted gives a reason.
 func (c *Completion) storedOmitting(omitted Omission) Stored {
 	s := c.stored()
 	if omitted != NotOmitted {

@@ -53,13 +53,13 @@ const (
 	NackDelayMax = 15 * time.Minute
 )
 
-// redeliveryDelay is pure; spread in [0,1) says how much of the half is added.
+// redeliveryDelay adds up to 50% to the longer of the two delays. jitter is in [0,1).
 func redeliveryDelay(retryAfter, delayMin time.Duration, jitter float64) time.Duration {
 	d := min(max(retryAfter, delayMin), NackDelayMax/3*2)
 	return backoff.Jitter(d, d+d/2, jitter)
 }
 
-// actionRule is a row of the contract's table.
+// actionRule is an Action before its delay is computed.
 type actionRule struct {
 	kind     ActionKind
 	delayMin time.Duration
@@ -80,7 +80,7 @@ var (
 	ruleNeedsOperator = actionRule{ActionNack, NackDelayMend}
 )
 
-// errorRules are the errors that are not just nacked.
+// errorRules lists the errors that need something other than ruleNack.
 var errorRules = map[error]actionRule{
 	ErrMismatch: ruleDeadLetter, ErrTooOld: ruleDeadLetter, ErrInvalid: ruleDeadLetter,
 	ErrInDoubt:         rulePark,
@@ -126,8 +126,7 @@ func dispositionOf(r *Result, err error, jitter float64) Action {
 	return errorAction(err, jitter)
 }
 
-// errorAction is the action after an error: that of a call for the event itself, not of
-// one that a handler made.
+// errorAction returns the action for err. It ignores errors from a handler's nested calls.
 func errorAction(err error, jitter float64) Action {
 	callErr, ok := findMark[*Error](err)
 	if !ok {

@@ -107,17 +107,18 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 	return Result{Accepted: result.Accepted}, result.Err()
 }
 
-// runGranted has the handler act under the grant and settles what it returns.
+// runGranted runs the handler while renewing the lease. It then completes the event, releases the
+// grant or lets the lease expire, as described at [Handler].
 func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, handler Handler) (Result, error) {
 	renewer := c.startRenewal(ctx, g, s.lease)
-	defer renewer.free() // also when the handler panics: then the lease is left
+	defer renewer.free() // after a panic, the lease is left to expire
 	if cause := context.Cause(renewer.ctx); cause != nil {
-		// The answer came too late to begin, so nothing has happened.
+		// The lease expired or ctx was canceled before the handler could start.
 		renewer.stop()
 		return Result{}, scopeError(errors.Join(cause, c.releaseUnused(ctx, g, s.generatedID)), false)
 	}
 	done, err := handler(renewer.ctx, *g)
-	until := renewer.stop() // no extension may overtake what follows
+	until := renewer.stop() // a renewal must not race with the completion or release
 	if rejected, ok := findMark[*rejection](err); ok {
 		done, err = rejected.rejected.completion(), nil
 	}
@@ -133,7 +134,7 @@ func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, han
 	return Result{}, scopeError(err, false)
 }
 
-// runUnprotected has the handler act unprotected and journals what it returns.
+// runUnprotected runs the handler without a lease and journals its outcome.
 func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) (Result, error) {
 	ended := false
 	defer func() {
@@ -141,12 +142,12 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 			c.endRunUnknown(g)
 		}
 	}()
-	if cause := context.Cause(ctx); cause != nil { // the disk took too long, and nothing has happened
+	if cause := context.Cause(ctx); cause != nil { // canceled during the journal write
 		releaseErr := c.release(ctx, g)
 		ended = releaseErr == nil
 		return Result{}, scopeError(errors.Join(cause, releaseErr.orNil()), false)
 	}
-	ctx, cancel := context.WithCancel(ctx) // as a handler's context is over when it has returned
+	ctx, cancel := context.WithCancel(ctx) // as in runGranted, the handler's context does not outlive Do
 	defer cancel()
 	done, err := handler(ctx, *g)
 	if rejected, ok := findMark[*rejection](err); ok {
@@ -170,7 +171,7 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 	return result.accepted(completed, invalid)
 }
 
-// accepted is the result when its completion is stored, or journaled.
+// accepted builds Do's return values once the completion is stored or journaled.
 func (r Result) accepted(completed completeResult, invalid *Error) (Result, error) {
 	r.Omitted, r.ExpiresAt, r.Accepted = completed.omitted, completed.expiresAt, true
 	switch {

@@ -8,22 +8,17 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Bounds of Do.
 const (
-	// completeTimeout bounds a completion whose lease is already over.
+	// completeTimeout is the minimum time allowed for a completion, even after lease expiry.
 	completeTimeout = 10 * time.Second
-	// completeBackoff is the longest first pause between two rounds of a
-	// completion; each further one may be twice as long, up to completePauseMax
-	// and to half of what is left of the lease, so that its end is not missed.
+	// The backoff between rounds doubles from completeBackoff to completeBackoffMax.
 	completeBackoff    = 2 * time.Second
 	completeBackoffMax = 8 * time.Second
 )
 
-// completeWithinLease completes, if need be until the lease is over: after the effect, a
-// completion that is lost costs a second effect or an operator. Only an answer
-// of the server ends it, not its bug and not what a proxy makes up. Resends
-// within a round are bounded by the retry policy and its budget; rounds follow
-// each other as awaitRound has it. After that the resender takes over.
+// completeWithinLease retries a handler's completion, as losing it would repeat the side effect
+// or put the event in doubt. A round is one call with its usual retries. Rounds continue after
+// indeterminate errors until the lease expires. The resender then takes over.
 func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
 	deadline := time.Now().Add(completeTimeout)
 	if until.After(deadline) {
@@ -56,7 +51,7 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 	}
 	p.free()
 	if err != nil {
-		if unknown && err.State == StateUnknown { // an answer would have told the state
+		if unknown && err.State == StateUnknown { // a definite response would include the state
 			err.NotApplied = false
 		}
 		return result, err
@@ -64,10 +59,8 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 	return result.accepted(completed, invalid)
 }
 
-// awaitRound waits until a completion may be sent in another round: after a
-// pause, and only when the budget pays for it, when something of this client has
-// succeeded since it failed, so that the server is back, or when the lease is
-// about to end. False when there will be none.
+// awaitRound backs off until another round is justified: the lease is about to expire, another call
+// has succeeded, or the retry budget pays for it. It returns false if time runs out.
 func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, until time.Time) bool {
 	successes := c.budget.successCount()
 	for {
@@ -82,9 +75,8 @@ func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, unti
 	}
 }
 
-// nextRoundDelay returns the pause before another round of a completion: a share of
-// its bound, spread in [0,1) and at least half, and what the server asked for;
-// false when the lease would be over. It is pure.
+// nextRoundDelay returns the delay before the next round, and false if the lease would expire
+// first. The backoff shrinks with the time left, so that a round runs just before expiry.
 func nextRoundDelay(round int, jitter float64, retryAfter, left time.Duration) (time.Duration, bool) {
 	bound := min(backoff.Exponential(completeBackoff, completeBackoffMax, round), left/2)
 	bound = max(bound, completeBackoff/2)
@@ -92,7 +84,7 @@ func nextRoundDelay(round int, jitter float64, retryAfter, left time.Duration) (
 	return wait, wait < left
 }
 
-// prepareCompletion is storable with a log entry, since Do may have another error to return.
+// prepareCompletion sanitizes done and logs a violation, since Do may return a different error.
 func (c *Client) prepareCompletion(ctx context.Context, g *Grant, done *Completion) (preparedCompletion, *Error) {
 	d, invalid := sanitizeCompletion(done)
 	if invalid != nil {

@@ -33,33 +33,29 @@ func IsRetryable(err error) bool {
 	return ok && s.retryable
 }
 
-// rejection is the mark of Reject. A RejectedError alone is none: Do returns it
-// for other events too.
+// rejection marks an error from Reject. A bare RejectedError cannot serve as the mark, because
+// nested Do calls also return it.
 type rejection struct{ rejected *RejectedError }
 
 func (e *rejection) Error() string { return e.rejected.Error() }
 func (e *rejection) Unwrap() error { return e.rejected }
 
-// retryableError is the mark of Retryable.
+// retryableError marks an error from Retryable.
 type retryableError struct{ error }
 
 func (e *retryableError) Unwrap() error { return e.error }
 
-// scopedError is a handler's error as its Do returns it: all that it was for
-// errors.Is and errors.As, but no verdict on the event of a handler around it, nor
-// what a call for its own event came to.
+// scopedError wraps an error that Do returns. errors.Is and errors.As see through it, but findMark
+// does not. Marks and call errors for one event are thus never applied to another.
 type scopedError struct {
 	error
-	retryable bool // the verdict it was
+	retryable bool // the handler used Retryable
 }
 
 func (e *scopedError) Unwrap() error { return e.error }
 
-// scopeError spends the marks of an error that Do is about to return, and says of a
-// handler's error that holds what calls of its own came to that they were about
-// something else. What Do's own call came to has the type *Error where it is passed
-// here, a handler's error has the type error even when it is the very same. Errors
-// without any of it stay what they are.
+// scopeError wraps err in a scopedError if it contains a mark or the error of a nested call. The
+// static type E gives the origin: *Error for Do's own call, and error for a handler's error.
 func scopeError[E error](err E, retryable bool) error {
 	_, clone := any(&err).(**Error)
 	if !retryable && !IsRetryable(err) && (clone || !hasCallError(err)) {
@@ -68,17 +64,16 @@ func scopeError[E error](err E, retryable bool) error {
 	return &scopedError{err, retryable}
 }
 
-// hasCallError reports whether the error holds what calls of a client came to.
+// hasCallError reports whether err contains an *Error or a *RejectedError.
 func hasCallError(err error) bool {
 	_, failed := findMark[*Error](err)
 	_, rejected := findMark[*RejectedError](err)
 	return failed || rejected
 }
 
-// findMark finds a mark in an error's tree as errors.As would, but does not look
-// into what another Do has settled.
+// findMark is like errors.AsType, but does not descend into a scopedError.
 func findMark[T error](err error) (mark T, found bool) {
-	if mark, found = err.(T); found { //nolint:errorlint // this is what walks the tree
+	if mark, found = err.(T); found { //nolint:errorlint // this function does the unwrapping
 		return mark, true
 	}
 	switch e := err.(type) { //nolint:errorlint // as above
@@ -95,7 +90,6 @@ func findMark[T error](err error) (mark T, found bool) {
 	return mark, found
 }
 
-// completion is what a refusal asks to be stored.
 func (e *RejectedError) completion() Completion {
 	s := &e.Stored
 	return Completion{Outcome: Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}

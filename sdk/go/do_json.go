@@ -9,7 +9,6 @@ import (
 	"mime"
 )
 
-// jsonType is the content type of what DoJSON stores.
 const jsonType = "application/json"
 
 // unencodableKey marks, in the metadata, a completion whose result could not be
@@ -85,8 +84,8 @@ func noResult(s *Stored, cause error) error {
 	return scopeError[error](&ResultError{*s, cause}, false)
 }
 
-// encodeJSON writes a value as JSON. It comes after the effect, so that a panic of a
-// value's own method must not cost the completion.
+// encodeJSON turns a panic in a MarshalJSON method into an error. The side effect has already
+// happened, so the event must still be completed.
 func encodeJSON(v any) (body []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -96,13 +95,13 @@ func encodeJSON(v any) (body []byte, err error) {
 	return json.Marshal(v)
 }
 
-// decode reads what was stored into a value, or returns a ResultError.
+// decode unmarshals the stored body, or returns a ResultError.
 func (s *Stored) decode(into any) error {
 	err := s.readable()
 	if err == nil {
 		err = json.Unmarshal(s.Body, into)
 	}
-	if err == nil && isNull(s.Body) { // which changes nothing where there is no null
+	if err == nil && isNull(s.Body) { // Unmarshal silently ignores null for non-nullable types
 		if again, _ := encodeJSON(into); !isNull(again) {
 			err = errors.New("the stored value is null, but the result type is not nullable")
 		}
@@ -115,7 +114,7 @@ func (s *Stored) decode(into any) error {
 
 func isNull(body []byte) bool { return string(bytes.TrimSpace(body)) == "null" }
 
-// readable returns nil when the body is there, and JSON.
+// readable returns nil if the body is present and has the JSON content type.
 func (s *Stored) readable() error {
 	kind, _, err := mime.ParseMediaType(s.ContentType)
 	switch {

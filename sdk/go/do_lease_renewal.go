@@ -11,46 +11,39 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// How a lease is kept.
 const (
-	// beatShare: the next extension is sent when a third of what is left has
-	// passed, give or take beatJitter of it.
+	// A renewal is due after a third of the remaining lease, with ±20% jitter.
 	renewDivisor = 3
 	renewJitter  = 0.2
-	// renewIntervalMin keeps heartbeats apart when a lease cannot be lengthened further.
+	// renewIntervalMin prevents a busy loop when the lease cannot be extended further.
 	renewIntervalMin = 100 * time.Millisecond
-	// marginDivisor and marginMax: a handler's context ends a tenth of its lease,
-	// at most a second, before the lease does.
+	// A handler is canceled a tenth of the lease before expiry, but at most marginMax before.
 	marginDivisor = 10
 	marginMax     = time.Second
 )
 
-// leaseRenewer keeps the lease of one grant while its handler runs, and ends the
-// handler's context when the lease is lost. Heartbeats follow one another, none
-// before the one ahead is answered. The end of the lease is watched by a timer,
-// so that it is noticed also when heartbeats are starved.
+// leaseRenewer renews a lease while its handler runs, one request at a time, and cancels the
+// handler's context if the lease is lost. A timer detects expiry even if a renewal hangs.
 //
-// Most handlers have returned before a first heartbeat is due. The timer is all
-// that they cost: it goes off for the first heartbeat too, and the goroutine that
-// it does so in is the one that beats.
+// The same timer starts the renewal loop. Most handlers return before then and need no goroutine.
 type leaseRenewer struct {
 	client *Client
 	grant  Grant
 	lease  time.Duration
 	margin time.Duration
 
-	ctx      context.Context //nolint:containedctx // the handler's, made here and ended by lose
+	ctx      context.Context //nolint:containedctx // the handler's context
 	cancel   context.CancelCauseFunc
-	renewing sync.WaitGroup // heartbeats, once they have begun
+	renewing sync.WaitGroup // tracks the renewal loop
 
 	mu struct {
 		sync.Mutex
 		until           time.Time
 		timer           *time.Timer
-		cancelRenewals  context.CancelFunc // ends heartbeats; nil until they begin
-		renewalsStopped bool               // there are to be no more of them
+		cancelRenewals  context.CancelFunc // nil until the renewal loop starts
+		renewalsStopped bool
 		stopped         bool
-		fired           bool // a goroutine of the timer may still refer to the keeper
+		fired           bool // a timer goroutine may still refer to the renewer
 		lost            error
 	}
 }
@@ -79,8 +72,8 @@ func (c *Client) startRenewal(ctx context.Context, g *Grant, lease time.Duration
 	return r
 }
 
-// stop ends the heartbeats, waits for the last one, and returns the end of the
-// lease as it is known. Afterwards the handler's context is over.
+// stop waits for the renewal loop to exit, cancels the handler's context and returns the lease's
+// last known expiry time.
 func (r *leaseRenewer) stop() time.Time {
 	r.mu.Lock()
 	if !r.mu.stopped {
@@ -95,8 +88,8 @@ func (r *leaseRenewer) stop() time.Time {
 	return until
 }
 
-// free stops the keeper and recycles it with its timer. The handler's context is not
-// recycled, because the handler may have kept it.
+// free stops the renewer and recycles it with its timer. The handler's context is not recycled,
+// because the handler may have kept it.
 func (r *leaseRenewer) free() {
 	r.stop()
 	r.mu.Lock()
@@ -110,7 +103,7 @@ func (r *leaseRenewer) free() {
 	}
 }
 
-// stopRenewals ends the heartbeats, also those to come. The caller holds mu.
+// stopRenewals cancels the renewal loop or prevents it from starting. The caller holds mu.
 func (r *leaseRenewer) stopRenewals() {
 	r.mu.renewalsStopped = true
 	if r.mu.cancelRenewals != nil {
@@ -139,8 +132,7 @@ func (r *leaseRenewer) loseLease(cause error) {
 	r.client.log.WarnContext(r.ctx, "warifu: lease lost", "consumer", r.grant.Consumer, "fence", r.grant.Fence, "error", cause)
 }
 
-// onTimer is what the timer runs, first when a heartbeat is due, and from then on
-// when the lease may be over; extensions made meanwhile put that off.
+// onTimer runs when the first renewal is due, and then whenever the lease may have expired.
 func (r *leaseRenewer) onTimer() {
 	renewCtx, expired := r.rearm()
 	if expired {
@@ -152,9 +144,8 @@ func (r *leaseRenewer) onTimer() {
 	}
 }
 
-// rearm sets the timer anew and returns the context of the heartbeats that are to
-// begin, if any are, or that the lease is over. Who begins them is waited for by
-// stop, which cannot come between.
+// rearm sets the timer to the lease's expiry. It returns a context if the caller must start the
+// renewal loop. It registers that loop while holding mu, so stop cannot miss it.
 func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -167,15 +158,14 @@ func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
 	if r.mu.renewalsStopped || r.mu.cancelRenewals != nil {
 		return nil, false
 	}
-	// A handler may finish its work after its caller went away: the lease is
-	// kept until the handler has returned.
+	// A handler may keep working after its caller cancels, so renew until it returns.
 	renewCtx, r.mu.cancelRenewals = context.WithCancel(context.WithoutCancel(r.ctx))
 	r.renewing.Add(1)
 	return renewCtx, false
 }
 
-// renew extends the lease again and again. What fails is tried again in a third
-// of what is left, except that a lease the server calls stale is lost.
+// renew extends the lease until ctx is done or the server reports it as stale. After any other
+// error it continues on the usual schedule.
 func (r *leaseRenewer) renew(ctx context.Context) {
 	g := r.grant
 	for again := true; again; again = backoff.Sleep(ctx, nextRenewal(time.Until(g.LeaseUntil))) == nil {

@@ -8,12 +8,10 @@ import (
 	"reflect"
 )
 
-// rejectionKey is the metadata under which a rejection's name is stored. Words of
-// the protocol between clients begin with "warifu-".
+// rejectionKey is the metadata key for a rejection's name. The SDKs use the prefix "warifu-".
 const rejectionKey = "warifu-rejection"
 
-// rejectionsMax bounds the kinds of one call, rejectionNameMax a kind's name, in
-// bytes.
+// Limits on the number of kinds per call, and on the bytes in a kind's name.
 const (
 	rejectionsMax    = 64
 	rejectionNameMax = 64
@@ -23,7 +21,7 @@ const (
 type RejectionKind struct {
 	name string
 	typ  reflect.Type
-	// find returns the error in what a handler returned that is no other Do's.
+	// find extracts an error of this kind from a handler's error, ignoring nested Do calls.
 	find   func(error) (error, bool)
 	decode func([]byte) (error, error)
 }
@@ -58,8 +56,7 @@ func Rejection[E error](name string) RejectionKind {
 	}
 }
 
-// isNil reports whether the error is a nil pointer: a slip of whoever made it, which
-// says nothing.
+// isNil reports whether err is a typed nil pointer.
 func isNil(err error) bool {
 	v := reflect.ValueOf(err)
 	return v.Kind() == reflect.Pointer && v.IsNil()
@@ -75,7 +72,7 @@ type rejections []RejectionKind
 
 func (rejections) applyClaim(*claimSettings) {}
 
-// rejectionsOf collects the kinds, and checks what the program says of them.
+// rejectionsOf collects and validates the kinds in opts.
 func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	var all rejections
 	for _, o := range opts {
@@ -105,7 +102,7 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	return all, nil
 }
 
-// sdkErrorTypes say what became of a call, which may be another event's.
+// sdkErrorTypes cannot be rejection kinds, because they may describe a call for another event.
 var sdkErrorTypes = map[reflect.Type]bool{
 	reflect.TypeFor[*Error](): true, reflect.TypeFor[*RejectedError](): true, reflect.TypeFor[*ResultError](): true,
 }
@@ -116,8 +113,7 @@ func badRejections(limit string) *Error {
 	return e
 }
 
-// reject turns a handler's error into the refusal it stands for. Reject and
-// Retryable are the handler's own words, and go before.
+// reject converts an error of a listed kind to [Reject]. An explicit Reject or Retryable wins.
 func (r rejections) reject(err error) error {
 	if _, ok := findMark[*rejection](err); ok {
 		return err
@@ -127,8 +123,7 @@ func (r rejections) reject(err error) error {
 	}
 	for i := range r {
 		if e, ok := r[i].find(err); ok {
-			// It is final whether or not it can be written: without a body it is
-			// given back as a plain RejectedError.
+			// If encoding fails, the event is still rejected and replays as a plain RejectedError.
 			body, _ := encodeJSON(e)
 			return Reject(Completion{
 				Body: body, ContentType: jsonType, Metadata: map[string]string{rejectionKey: r[i].name},
@@ -138,8 +133,8 @@ func (r rejections) reject(err error) error {
 	return err
 }
 
-// replay turns the rejection that Do returned into the error it was made of. A
-// handler around this one that passes it on rejects nothing.
+// replay decodes a stored rejection into its original error type. The result is scoped, so an outer
+// handler that returns it does not reject its own event.
 func (r rejections) replay(err error) error {
 	rejected, ok := findMark[*RejectedError](err)
 	if !ok {
@@ -165,7 +160,7 @@ type typedRejectionError struct {
 func (e *typedRejectionError) Error() string   { return e.rejected.Error() + ": " + e.typed.Error() }
 func (e *typedRejectionError) Unwrap() []error { return []error{e.rejected, e.typed} }
 
-// rejectionsIfAny is rejectionsOf for most calls, which have none and pay nothing.
+// rejectionsIfAny skips rejectionsOf for the common call without WithRejections.
 func rejectionsIfAny(opts []ClaimOption) (rejections, *Error) {
 	for _, o := range opts {
 		if _, ok := o.(rejections); ok {
@@ -175,7 +170,7 @@ func rejectionsIfAny(opts []ClaimOption) (rejections, *Error) {
 	return nil, nil
 }
 
-// wrap has the handler's errors of these kinds reject its event.
+// wrap returns a handler that converts errors of these kinds to [Reject].
 func (r rejections) wrap(handler Handler) Handler {
 	if len(r) == 0 {
 		return handler

@@ -60,3 +60,16 @@
 //   - digest computes fingerprints of event content.
 //   - warifutest runs a real server with a fake clock inside a test.
 package warifu
+
+// Reading map for maintainers. A call passes down through six layers, and a file's prefix names
+// its layer. Code calls only its own layer, lower layers and the shared files.
+//
+//	do*.go         Do, runGranted: run the handler, renew its lease, send its completion
+//	claim*.go      claim: validate, and resolve this client's earlier attempts at the event
+//	fail*.go       decide: apply the failure policy; journal, resend and reconcile
+//	retry*.go      requestClaim, withRetries: backoff and the retry budget
+//	batch*.go      submit, sendBatch: combine concurrent calls into one request
+//	transport*.go  connections, the circuit breaker, encoding and response validation
+//
+// client.go wires the layers together, and disposition.go interprets their results. The other
+// files hold shared types. Three callbacks lead upward: onOrphan, onResults and onResponse.

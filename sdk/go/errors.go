@@ -116,11 +116,11 @@ type Error struct {
 	// the outcome is unknown and the error matches ErrOutcomeUnknown.
 	NotApplied bool
 
-	kind  error // the sentinel; nil when the caller's context ended
+	kind  error // the sentinel; nil if the caller canceled
 	cause error
 
-	retryable bool    // may be sent again, as it is
-	jitter    float64 // in [0,1): where in the back-off interval; one value for a whole batch
+	retryable bool    // the call may be retried unchanged
+	jitter    float64 // backoff jitter in [0,1), shared by all calls of a batch
 }
 
 // Error describes the failure and notes whether the outcome is unknown.
@@ -139,7 +139,7 @@ func (e *Error) Error() string {
 	if e.State != StateUnknown {
 		fmt.Fprintf(&b, ": state is %s", e.State)
 	}
-	if e.cause != nil && e.Message == "" { // the message was made from it
+	if e.cause != nil && e.Message == "" { // a message already includes the cause
 		b.WriteString(": " + e.cause.Error())
 	}
 	if !e.NotApplied && !errors.Is(e.kind, ErrReply) {
@@ -177,7 +177,7 @@ func (e *Error) Unwrap() []error {
 	return errs
 }
 
-// orNil returns e as an error that is nil when e is.
+// orNil converts e to the error interface without creating a typed nil.
 func (e *Error) orNil() error {
 	if e == nil {
 		return nil
@@ -199,8 +199,8 @@ func (e *RejectedError) Error() string { return "warifu: " + ErrRejected.Error()
 // Unwrap returns ErrRejected.
 func (e *RejectedError) Unwrap() error { return ErrRejected }
 
-// contextError is the error of a caller whose context ended. Only a deadline leaves
-// the question open; a caller that cancels does not want it answered.
+// contextError is the error for a call whose context is done. An exceeded deadline matches
+// ErrUnavailable. A cancellation does not, because it is the caller's choice.
 func contextError(ctx context.Context, op string, sent bool) *Error {
 	e := &Error{Op: op, cause: context.Cause(ctx), NotApplied: !sent}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -209,12 +209,10 @@ func contextError(ctx context.Context, op string, sent bool) *Error {
 	return e
 }
 
-// notAppliedError is the error of an answer: the server was asked and changed nothing.
 func notAppliedError(op string, kind error) *Error {
 	return &Error{Op: op, kind: kind, NotApplied: true}
 }
 
-// invalidResponse refuses a reply.
 func invalidResponse(op, cause string) *Error { return &Error{Op: op, kind: ErrReply, Message: cause} }
 
 func closedError(op string) *Error { return &Error{Op: op, kind: ErrClosed, NotApplied: true} }

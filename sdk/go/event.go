@@ -172,7 +172,7 @@ type Grant struct {
 	// fencing token, and only AttemptID identifies the attempt.
 	Unprotected bool
 
-	active *activeGrant // of a FAIL_OPEN consumer's event
+	active *activeGrant // set if the consumer may fail open
 }
 
 // Completion is the outcome and result of an attempt. It is replayed to duplicates.

@@ -12,30 +12,26 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
-// Bounds of what is remembered.
 const (
-	// cachedBodyMax is the longest body that is remembered; of a longer one only
-	// the fact is.
+	// A completion with a body above cachedBodyMax is cached without the body.
 	cachedBodyMax = 64 << 10
-	// fallbackWindow stands in for the redelivery window, and holdUnknown for the
-	// maximum hold, where the client's own policy holds because none was learned.
+	// These values apply while the consumer's policy is unknown.
 	fallbackWindow  = 24 * time.Hour
 	fallbackHoldMax = 24 * time.Hour
-	// fallbackLease stands in for the default lease likewise.
-	fallbackLease = 30 * time.Second
+	fallbackLease   = 30 * time.Second
 )
 
-// completedCache remembers which events of FAIL_OPEN consumers were completed lately, and of
-// those whose policy is not known yet.
+// completedCache holds recent completions, to detect duplicates during an outage. It covers
+// consumers whose policy is FAIL_OPEN or not yet known.
 type completedCache struct {
 	keys *memory.Cache[*cachedCompletion]
 }
 
-// cachedCompletion is what a completed event left, a copy that is never changed.
+// cachedCompletion is immutable.
 type cachedCompletion struct {
 	stored      Stored
-	attempt     string    // empty: unknown
-	completedAt time.Time // when it was completed, as far as this client knows
+	attempt     string    // empty if unknown
+	completedAt time.Time // when this client learned of the completion
 }
 
 func newCompletedCache(bytesMax int64) (*completedCache, error) {
@@ -43,8 +39,8 @@ func newCompletedCache(bytesMax int64) (*completedCache, error) {
 	return &completedCache{keys}, err
 }
 
-// loadJournal remembers what an earlier process left in the journal: it was completed,
-// and the server does not know of it.
+// loadJournal tracks the runs that an earlier process left unreconciled, and caches their
+// completions.
 func (c *Client) loadJournal() {
 	waiting := c.unprotected.journal.Stats().Waiting
 	if waiting == 0 {
@@ -52,7 +48,7 @@ func (c *Client) loadJournal() {
 	}
 	entries, _, err := c.unprotected.journal.Pending(runs.Mark{}, waiting)
 	if err != nil {
-		return // as who reconciles will find out
+		return // the reconciler reports the same error
 	}
 	for i := range entries {
 		e := &entries[i]
@@ -66,10 +62,10 @@ func (c *Client) loadJournal() {
 	}
 }
 
-// put remembers a completion of some age, which never changes: what is known stays.
+// put caches a completion for the rest of its redelivery window. An existing entry is kept.
 func (r *completedCache) put(k holding.Key, digests []memory.Digest, window, age time.Duration, attempt string, s *Stored) {
 	if _, found := r.keys.Get(k, digests, false); found != memory.Miss {
-		return // what follows copies all of it
+		return // avoid the copy below
 	}
 	clone := s.clone()
 	if len(clone.Body) > cachedBodyMax {
@@ -82,14 +78,13 @@ func (r *completedCache) put(k holding.Key, digests []memory.Digest, window, age
 	r.keys.Put(k, digests, &cachedCompletion{clone, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
 }
 
-// What a kept completion and an entry of its metadata cost beyond their texts.
+// Estimated sizes of a cachedCompletion and a metadata entry, excluding their strings.
 const (
 	cachedOverheadBytes   = 160
 	metadataOverheadBytes = 64
 )
 
-// find returns what is known of an event that was completed. It may have been put
-// when the window was not known, or another one.
+// find looks up an event. It checks the age again, because the window may have changed since put.
 func (r *completedCache) find(e *Event, p *Policy) (*cachedCompletion, memory.Found) {
 	k, found := r.keys.Get(memory.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
 	if found != memory.Miss && time.Since(k.completedAt) >= windowOf(p) {
@@ -120,14 +115,13 @@ func cacheDigests(ds []Digest) []memory.Digest {
 	return out
 }
 
-// clone shares nothing with s.
+// clone returns a deep copy.
 func (s *Stored) clone() Stored {
 	clone := *s
 	clone.Body, clone.ContentType, clone.Metadata = bytes.Clone(s.Body), strings.Clone(s.ContentType), maps.Clone(s.Metadata)
 	return clone
 }
 
-// storedOf is what a completion leaves.
 func storedOf(m *warifuv1.Completion) Stored {
 	return Stored{
 		Outcome: Outcome(m.GetOutcome()), Body: m.GetResult(), ContentType: m.GetContentType(), Metadata: m.GetMetadata(), //nolint:gosec // a small enum

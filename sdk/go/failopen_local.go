@@ -14,8 +14,8 @@ import (
 // policyRetryAfter is when to retry a claim whose decision needs the consumer's policy.
 const policyRetryAfter = time.Second
 
-// heldRetryAfter is when to come back for an event that this client is working on
-// itself, at most: most end long before their lease does.
+// heldRetryAfter caps RetryAfter for an event that this client is processing, because most handlers
+// finish long before their lease expires.
 const heldRetryAfter = 5 * time.Second
 
 // decideFromJournal decides a claim for an event with an unreconciled run, which the server
@@ -32,13 +32,14 @@ func (c *Client) decideFromJournal(e *Event, attempt string, policy *Policy, res
 	return ok
 }
 
-// decideLocally answers from what this client knows by itself.
+// decideLocally decides a claim from the journal, the completed cache and the client's own leases.
+// It returns false if none of them knows the event.
 func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim, bool) {
-	// A run is journaled and cached before its hold ends, so the hold is read first.
+	// A run is journaled and cached before its lease is dropped, so read the lease first.
 	by, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
 	cached, found := c.completed.find(e, policy)
-	if finished && (run.Completion.Omitted == 0 || found != memory.Match) { // the cache may have an omitted body
+	if finished && (run.Completion.Omitted == 0 || found != memory.Match) { // the cache may have a body that the journal omitted
 		return replayRun(&run, e, attempt, policy), true
 	}
 	switch found {
@@ -79,13 +80,12 @@ func (c *Client) knownLocally(e *Event, attempt string, policy *Policy) bool {
 	return ok && by != attempt
 }
 
-// cacheDecision keeps what an answer tells of an event of a consumer that is FAIL_OPEN, or may
-// turn out to be.
+// cacheDecision remembers a decision of the server for use during a later outage.
 func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Completion, policy *Policy, result *Claim) {
 	switch result.Decision {
 	case Duplicate:
 		if !result.OwnAttempt {
-			attempt = "" // another's, which nobody told
+			attempt = "" // the response does not identify the other attempt
 		}
 		c.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &result.Stored)
 	case Granted:
@@ -108,13 +108,13 @@ func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Comple
 	}
 }
 
-// activeGrant is what is kept beside the grant of an event whose consumer is FAIL_OPEN, or
-// may turn out to be, to be able to remember its completion. It does not change.
+// activeGrant holds the data needed to cache a grant's completion. It is immutable, and exists only
+// for consumers that may fail open.
 type activeGrant struct {
 	consumer, eventID, attempt string
 	digests                    []memory.Digest
 	window, holdMax            time.Duration
-	resultMax                  int // 0: unknown
+	resultMax                  int // 0 if unknown
 }
 
 func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
@@ -123,7 +123,7 @@ func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
 	}
 	setDefault(&h.holdMax, fallbackHoldMax)
 	h.digests = cacheDigests(e.Digests)
-	for i := range h.digests { // nothing of them is the caller's memory
+	for i := range h.digests { // the caller may reuse its slices
 		h.digests[i].Value = bytes.Clone(h.digests[i].Value)
 	}
 	return h
@@ -138,8 +138,8 @@ func (h *activeGrant) grant() Grant {
 	return Grant{Consumer: h.consumer, EventID: h.eventID, AttemptID: h.attempt, Unprotected: true, active: h}
 }
 
-// endGrant remembers the completion of a held event and lets go of it, in this order:
-// there is no moment at which it looks new. Without an outcome it only lets go.
+// endGrant caches the completion s, if any, and then drops the local lease. In this order, a
+// concurrent claim never sees the event as new.
 func (c *Client) endGrant(h *activeGrant, s *Stored) {
 	if s != nil {
 		c.completed.put(h.key(), h.digests, h.window, 0, h.attempt, s)

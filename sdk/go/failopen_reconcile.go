@@ -11,37 +11,34 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
-// Bounds of reconciling.
 const (
 	reconcileItems       = 500
 	reconcileIntervalMin = 10 * time.Millisecond
-	// After a failure, the first pause and the longest; the longest, too, that the
-	// server may ask for.
+	// Bounds on the backoff after a failure, and on the delay that the server may request.
 	reconcileBackoffMin    = 250 * time.Millisecond
 	reconcileBackoffMax    = 5 * time.Second
 	reconcileRetryAfterMax = time.Minute
 )
 
-// reconciler settles the journal: one request at a time, for at most half of the
-// time while the server answers, and from a goroutine that lives as long as there is
-// something to settle.
+// reconciler reports journaled runs to the server. Its goroutine runs only while there are some. It
+// sends one request (a round) at a time and idles at least half of the time, to limit load.
 type reconciler struct {
 	client    *Client
-	callback  func(Reconciled) // nil: nobody is
+	callback  func(Reconciled) // may be nil
 	counts    [len(settlementNames)]atomic.Uint64
-	unflushed atomic.Int64 // settled, and not yet forgotten by the journal
+	unflushed atomic.Int64 // runs that are reconciled but still in the journal
 
-	ctx  context.Context //nolint:containedctx // the client's life, which Close ends
+	ctx  context.Context //nolint:containedctx // canceled by Client.Close
 	stop context.CancelFunc
-	// recovered has a signal when the server is back after a silence.
+	// recovered is signaled when any call gets a response while inOutage is set.
 	recovered chan struct{}
 	inOutage  atomic.Bool
 
-	// Of whoever runs rounds. They follow the order of the journal, pass by pass, so
-	// that what is not settled now keeps nothing behind it waiting.
+	// Rounds walk the whole journal in passes, so a failing run does not block later ones. Only the
+	// goroutine that calls round uses these fields.
 	cursor    runs.Mark // the last run that this pass has seen
-	passErr   *Error    // why a run of this pass has to be sent again; nil: none has
-	batchSize int       // how many runs one request may carry
+	passErr   *Error    // set if a run of this pass must be sent again
+	batchSize int       // maximum runs per request
 
 	mu struct {
 		sync.Mutex
@@ -55,18 +52,18 @@ func newReconciler(c *Client, callback func(Reconciled)) *reconciler {
 	return r
 }
 
-// wake says that something waits. It waits for nothing.
+// wake starts the goroutine if necessary. It does not block.
 func (r *reconciler) wake() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.woken = true
-	if !r.mu.running && r.ctx.Err() == nil { // Close settles by itself what comes later
+	if !r.mu.running && r.ctx.Err() == nil { // after stop, Close drains the journal itself
 		r.mu.running = true
 		r.client.background.Go(r.run)
 	}
 }
 
-// stopIfIdle ends the goroutine, unless something came meanwhile.
+// stopIfIdle marks the goroutine as stopped, unless wake was called since the last check.
 func (r *reconciler) stopIfIdle() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,7 +76,7 @@ func (r *reconciler) run() {
 	for {
 		start := time.Now()
 		result, err := r.round(r.ctx)
-		if result.progressed { // a run that stays is sent less and less often
+		if result.progressed { // without progress, the backoff keeps growing
 			failures = 0
 		}
 		switch {
@@ -99,8 +96,7 @@ func (r *reconciler) run() {
 	}
 }
 
-// backOff waits after a failure, and for no longer than a server that was silent
-// stays so; false when the client is closed.
+// backOff waits after a failure, or until an outage ends. It returns false if the client closes.
 func (r *reconciler) backOff(err *Error, failures int) bool {
 	if failures == 0 {
 		r.client.log.WarnContext(r.ctx, "warifu: failed to reconcile unprotected runs; will retry", "error", err)
@@ -123,7 +119,7 @@ func (r *reconciler) backOff(err *Error, failures int) bool {
 	return true
 }
 
-// onResponse says that the server answered something.
+// onResponse cuts short a backoff that an outage caused.
 func (r *reconciler) onResponse() {
 	if r.inOutage.Load() {
 		select {
@@ -133,8 +129,7 @@ func (r *reconciler) onResponse() {
 	}
 }
 
-// drain reconciles what is left before the client ends, until ctx is over. The
-// goroutine is gone by then.
+// drain reconciles the remaining runs until ctx is done. The goroutine must have exited.
 func (r *reconciler) drain(ctx context.Context) error {
 	var last *Error
 	for failures := 0; ; {
@@ -155,10 +150,8 @@ func (r *reconciler) drain(ctx context.Context) error {
 	}
 }
 
-// unflushedRuns is how many runs are settled that the journal has not forgotten yet.
 func (r *reconciler) unflushedRuns() int { return int(r.unflushed.Load()) }
 
-// settlementCounts counts the runs by what came of them.
 func (r *reconciler) settlementCounts() map[Settlement]uint64 {
 	counts := map[Settlement]uint64{}
 	for s := range r.counts {

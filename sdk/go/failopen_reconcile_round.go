@@ -12,23 +12,21 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
-// roundResult is what a round did.
 type roundResult struct {
 	more       bool // there may be runs left
-	progressed bool // there are fewer than before
+	progressed bool // at least one run was reconciled
 }
 
-// round settles one request's worth of the journal. What fails stays there, and is
-// sent again in the next pass: it is settled once all the same. The error is the
-// request's, or at the end of a pass that of a run that stays.
+// round reconciles the next batch of runs. Failed runs stay in the journal for the next pass, and
+// resending them is idempotent. It returns the request's error or, at the end of a pass, passErr.
 func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 	entries, mark, cause := r.client.unprotected.journal.Pending(r.cursor, r.batchSize)
 	if cause != nil {
 		return roundResult{}, journalError(cause)
 	}
 	if len(entries) == 0 {
-		// Runs that began before others may have ended after them: a pass that did
-		// not see the first run says nothing of the journal as a whole.
+		// A run before the cursor may have ended during this pass. The journal is known to be
+		// drained only if a read from its start finds nothing.
 		cached, resend := r.passErr, r.cursor.Any()
 		r.cursor, r.passErr = runs.Mark{}, nil
 		return roundResult{more: resend}, cached
@@ -47,9 +45,8 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 	return roundResult{more: true, progressed: len(settled) > 0}, r.removeFromJournal(mark.Of(settled...))
 }
 
-// bisect reports whether a pass goes on behind a request of n runs that failed. Where
-// one of them may be why, it is looked for, in fewer and fewer runs, and left behind
-// when it was sent alone.
+// bisect halves the batch size if one of the n runs may have caused err. It returns true once that
+// run is isolated, so that the pass can skip it.
 func (r *reconciler) bisect(n int, err *Error) bool {
 	if !errors.Is(err, ErrInternal) && !errors.Is(err, ErrInvalid) && !errors.Is(err, ErrReply) {
 		return false
@@ -58,15 +55,14 @@ func (r *reconciler) bisect(n int, err *Error) bool {
 	return n == 1
 }
 
-// removeFromJournal has the journal forget what is settled.
 func (r *reconciler) removeFromJournal(mark runs.Mark) *Error {
 	if !mark.Any() {
 		return nil
 	}
 	err := r.client.unprotected.journal.Settled(mark)
-	r.client.unprotected.unwritable.Store(false) // there is room again
+	r.client.unprotected.unwritable.Store(false) // the journal has free space again
 	r.unflushed.Store(0)
-	if err != nil { // they may be sent once more after a restart
+	if err != nil { // the runs may be resent after a restart
 		return journalError(err)
 	}
 	return nil
@@ -76,7 +72,7 @@ func journalError(cause error) *Error {
 	return &Error{Op: opReconcile, kind: ErrUnavailable, cause: cause, NotApplied: true}
 }
 
-// countFitting is how many entries one request carries; at least one.
+// countFitting returns how many entries fit in one request, but at least one.
 func countFitting(entries []runs.Entry) int {
 	bytes := 0
 	for i := range entries {
@@ -98,9 +94,8 @@ func countFitting(entries []runs.Entry) int {
 	return len(entries)
 }
 
-// reconcile sends runs and returns the places of those that are settled. Runs whose
-// completion is refused are sent once more, without what it left: that they ran
-// matters more.
+// reconcile sends runs and returns the indexes of the settled ones. If the server rejects a run's
+// result, the run is resent without it, because recording the run matters more.
 func (r *reconciler) reconcile(ctx context.Context, entries []runs.Entry) (settled []int, err *Error) {
 	results, err := r.send(ctx, entries)
 	if err != nil {
@@ -118,8 +113,8 @@ func (r *reconciler) reconcile(ctx context.Context, entries []runs.Entry) (settl
 	return append(settled, r.resendStripped(ctx, resend, indexes)...), nil
 }
 
-// resendStripped sends runs without what they left, and returns the places of those that are
-// settled among these.
+// resendStripped sends runs whose results were removed. indexes holds their positions in the
+// original batch, and it returns those of the settled runs.
 func (r *reconciler) resendStripped(ctx context.Context, resend []runs.Entry, indexes []int) (settled []int) {
 	if len(resend) == 0 {
 		return nil
@@ -184,8 +179,8 @@ func completionOf(c *runs.Completion) *warifuv1.Completion {
 	}
 }
 
-// stripRejectedResult returns the run without what its completion left, where it was refused for
-// that; nil otherwise.
+// stripRejectedResult returns a copy of the run with only its outcome if the server rejected its
+// completion, and otherwise nil.
 func (r *reconciler) stripRejectedResult(e *runs.Entry, result *warifuv1.ReconcileResult) *runs.Entry {
 	item := result.GetError()
 	if item == nil || e.Completion == nil || Omission(e.Completion.Omitted) == RanUnprotected { //nolint:gosec // a small enum
@@ -200,7 +195,7 @@ func (r *reconciler) stripRejectedResult(e *runs.Entry, result *warifuv1.Reconci
 	return &clone
 }
 
-// recordResult notes what became of one run; false when it has to be sent again.
+// recordResult handles the server's result for one run. It returns false if the run must be resent.
 func (r *reconciler) recordResult(e *runs.Entry, result *warifuv1.ReconcileResult) bool {
 	reconciled := Reconciled{Consumer: e.Consumer, EventID: e.EventID, AttemptID: e.AttemptID, Ran: e.Ran, At: e.At}
 	if item := result.GetError(); item != nil {
@@ -230,24 +225,22 @@ func (r *reconciler) recordResult(e *runs.Entry, result *warifuv1.ReconcileResul
 	return true
 }
 
-// notify hands a settlement to who wants to know. A panic of theirs must not end the
-// process from a goroutine that is not theirs, nor Close halfway.
+// notify calls the WithReconciled callback. It recovers from a panic, which would otherwise crash
+// the process from a background goroutine or interrupt Close.
 func (r *reconciler) notify(reconciled Reconciled) {
 	if r.callback == nil {
 		return
 	}
 	defer func() {
-		if p := recover(); p != nil { // its text may hold anything
+		if p := recover(); p != nil { // log only the type, because the value may be sensitive
 			r.client.log.Error("warifu: the WithReconciled callback panicked", "consumer", reconciled.Consumer, "panic", fmt.Sprintf("%T", p))
 		}
 	}()
 	r.callback(reconciled)
 }
 
-// permanentlyRejected reports whether sending a run again can never help: it breaks a
-// rule by itself, or its attempt is known to have ended. A time that is in the
-// server's future comes to pass; a key, a tenant and a consumer can be put right,
-// and until then the run is kept.
+// permanentlyRejected reports whether resending a run can never succeed. A ran_at in the server's
+// future becomes valid with time, and an operator can fix a key, tenant or consumer.
 func permanentlyRejected(e *Error) bool {
 	if errors.Is(e.kind, ErrInvalid) {
 		return fieldOf(e) != "ran_at"
@@ -255,8 +248,7 @@ func permanentlyRejected(e *Error) bool {
 	return errors.Is(e.kind, ErrAttemptEnded)
 }
 
-// fieldOf is the field of a run that was refused, without the run's place in the
-// request: "items[3].ran_at".
+// fieldOf returns e.Field without its batch index: "items[3].ran_at" becomes "ran_at".
 func fieldOf(e *Error) string {
 	if _, field, placed := strings.Cut(e.Field, "]."); placed && strings.HasPrefix(e.Field, "items[") {
 		return field

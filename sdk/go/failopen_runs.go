@@ -13,33 +13,30 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runs"
 )
 
-// unprotectedRuns are the runs that nobody protects: those that are under way here, and
-// the journal of all that are not reconciled yet.
+// unprotectedRuns tracks fail-open runs from their start until they are reconciled.
 type unprotectedRuns struct {
 	journal *runs.Journal
 	path    string
-	// closed: the last run that was to begin found no room in the journal. Then
-	// claims say so, so that the server does not open for this client either.
+	// unwritable is set while the journal is full or broken. Claims then ask the server to fail
+	// closed too.
 	unwritable atomic.Bool
-	// unreconciled is how many runs were begun and neither ended without an effect nor
-	// were reconciled.
+	// unreconciled counts started runs that are neither released nor reconciled.
 	unreconciled atomic.Int64
 
 	mu struct {
 		sync.Mutex
 		open map[runKey]*openRun
-		keys map[holding.Key]int // how many of the unsettled an event has
+		keys map[holding.Key]int // unreconciled runs per event
 	}
 }
 
-// runKey names a run: whose attempt IDs are not as random as they should be has it
-// run for one event what it was given for another otherwise.
+// runKey identifies a run. It includes the event, in case a caller reuses an attempt ID.
 type runKey struct {
 	event   holding.Key
 	attempt string
 }
 
-// openRun is a run under way.
+// openRun is a run in flight.
 type openRun struct {
 	*activeGrant
 	handle *runs.Handle
@@ -55,7 +52,7 @@ func openUnprotectedRuns(cfg *config) (*unprotectedRuns, error) {
 	return u, nil
 }
 
-// track notes that a run of an event is to be reconciled, or will be.
+// track counts an unreconciled run of an event.
 func (u *unprotectedRuns) track(k holding.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -63,7 +60,7 @@ func (u *unprotectedRuns) track(k holding.Key) {
 	u.unreconciled.Add(1)
 }
 
-// untrack notes that a run of an event is not to be reconciled any more.
+// untrack reverses track once the run is reconciled or released.
 func (u *unprotectedRuns) untrack(k holding.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -73,7 +70,6 @@ func (u *unprotectedRuns) untrack(k holding.Key) {
 	u.unreconciled.Add(-1)
 }
 
-// hasUnreconciled reports whether the server has yet to hear of a run of an event.
 func (u *unprotectedRuns) hasUnreconciled(k holding.Key) bool {
 	if u.unreconciled.Load() == 0 {
 		return false
@@ -83,8 +79,8 @@ func (u *unprotectedRuns) hasUnreconciled(k holding.Key) bool {
 	return u.mu.keys[k] > 0
 }
 
-// begin journals a run before anybody acts, and returns what is held for it, or for
-// the same run where somebody was faster. Its error says that nobody may act.
+// begin journals a run before it starts. It returns h, or the existing grant if a concurrent call
+// began the same run. After an error, the event must not be processed.
 func (u *unprotectedRuns) begin(ctx context.Context, h *activeGrant, e *Event) (*activeGrant, error) {
 	r := runs.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: h.attempt, At: time.Now()}
 	for i := range h.digests {
@@ -103,7 +99,7 @@ func (u *unprotectedRuns) begin(ctx context.Context, h *activeGrant, e *Event) (
 	return h, nil
 }
 
-// put takes a run in, unless it is there; then it returns that.
+// put adds r and returns nil, or returns the existing run with the same key.
 func (u *unprotectedRuns) put(r *openRun) (first *openRun) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -113,7 +109,7 @@ func (u *unprotectedRuns) put(r *openRun) (first *openRun) {
 	return first
 }
 
-// find returns what is held for a run under way.
+// find returns the grant of a run in flight, or nil.
 func (u *unprotectedRuns) find(k runKey) *activeGrant {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -123,7 +119,7 @@ func (u *unprotectedRuns) find(k runKey) *activeGrant {
 	return nil
 }
 
-// take takes a run out, so that it is ended by one caller only.
+// take removes and returns a run, so that only one caller can end it.
 func (u *unprotectedRuns) take(g *Grant) *openRun {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -133,7 +129,6 @@ func (u *unprotectedRuns) take(g *Grant) *openRun {
 	return r
 }
 
-// openGrants are the grants of runs that nobody ended.
 func (u *unprotectedRuns) openGrants() []Grant {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -144,8 +139,7 @@ func (u *unprotectedRuns) openGrants() []Grant {
 	return gs
 }
 
-// endRun ends a run of this client as how says. Where that cannot be journaled the run
-// stays under way, and may be ended again.
+// endRun ends a run by calling write to journal its outcome. If that fails, the run stays open.
 func (c *Client) endRun(op string, g *Grant, write func(*openRun) error) *Error {
 	r := c.unprotected.take(g)
 	if r == nil {
@@ -160,7 +154,7 @@ func (c *Client) endRun(op string, g *Grant, write func(*openRun) error) *Error 
 	return nil
 }
 
-// completeUnprotected notes that the effect of an unprotected run finished.
+// completeUnprotected journals that a run finished.
 func (c *Client) completeUnprotected(g *Grant, done *preparedCompletion) (Omission, *Error) {
 	m := &warifuv1.Completion{}
 	done.fill(m, g.active != nil && g.active.resultMax > 0 && len(done.Body) > g.active.resultMax)
@@ -181,7 +175,7 @@ func (c *Client) completeUnprotected(g *Grant, done *preparedCompletion) (Omissi
 	return Omission(m.GetResultOmitted()), err //nolint:gosec // a small enum
 }
 
-// releaseUnprotected notes that an unprotected run had no effect.
+// releaseUnprotected journals that a run had no side effects.
 func (c *Client) releaseUnprotected(g *Grant) *Error {
 	return c.endRun(opRelease, g, func(r *openRun) error {
 		if err := r.handle.Void(); err != nil {
@@ -193,8 +187,8 @@ func (c *Client) releaseUnprotected(g *Grant) *Error {
 	})
 }
 
-// endRunUnknown notes that nobody knows whether a run had an effect. Where that cannot
-// be written, the journal takes it for unknown by itself, once this client is gone.
+// endRunUnknown marks a run's outcome as unknown. A failure is only logged, because the next client
+// to open the journal treats every open run as unknown.
 func (c *Client) endRunUnknown(g *Grant) {
 	err := c.endRun(opComplete, g, func(r *openRun) error {
 		err := r.handle.Unknown()
@@ -269,8 +263,7 @@ func (e *JournaledError) Error() string {
 // Unwrap returns the error that prevented reconciliation, if known.
 func (e *JournaledError) Unwrap() error { return e.cause }
 
-// close ends what is under way as unknown, has the rest reconciled within the bound,
-// and says what remains.
+// closeUnprotected ends open runs as unknown, reconciles for at most bound and closes the journal.
 func (c *Client) closeUnprotected(bound time.Duration) error {
 	for _, g := range c.unprotected.openGrants() {
 		c.endRunUnknown(&g)
@@ -279,7 +272,7 @@ func (c *Client) closeUnprotected(bound time.Duration) error {
 	defer cancel()
 	cause := c.reconciler.drain(ctx)
 	s := c.unprotected.journal.Stats()
-	// What could not even be written as unknown is still open.
+	// Runs for which endRunUnknown failed are still open.
 	entries := max(0, s.Waiting-c.reconciler.unflushedRuns()) + s.Open
 	err := c.unprotected.journal.Close()
 	if entries == 0 {

@@ -12,8 +12,8 @@ import (
 
 const (
 	abandonedEventsMax   = 10_000
-	abandonedAttemptsMax = 8    // of one event
-	abandonedKeyBytesMax = 1024 // the server grants no longer key
+	abandonedAttemptsMax = 8    // per event
+	abandonedKeyBytesMax = 1024 // the server rejects longer keys
 )
 
 // abandonedTable remembers attempts that had no effect but may hold a lease: claims
@@ -97,35 +97,31 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 	return c.release(ctx, &g)
 }
 
-// releaseOrphan gives back a grant whose caller left before it came. Nobody acted
-// under it, and nobody can ask for it again: its attempt ID was never told.
-// Left alone it would block the event for a lease, or put it in doubt.
+// releaseOrphan releases a grant that arrived after its caller stopped waiting. No caller knows its
+// attempt ID, so it would block the event for a whole lease or put it in doubt.
 func (c *Client) releaseOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
 	if call.err != nil || !call.item.generatedID {
 		return
 	}
 	result, err := readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	if err == nil && result.Decision == Granted && !result.Grant.Recorded {
-		c.background.Go(func() { _ = c.releaseUnused(context.Background(), &result.Grant, true) }) // logged there
+		c.background.Go(func() { _ = c.releaseUnused(context.Background(), &result.Grant, true) }) // releaseUnused logs the error
 	}
 }
 
-// withdrawIfUnknown gives back what a lone claim that failed may have been granted without
-// anybody knowing.
+// withdrawIfUnknown withdraws a failed unbatched claim that the server may have granted. This
+// counts as a retry. If the retry budget is empty, the lease is left to expire.
 func (c *Client) withdrawIfUnknown(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
 	if s.generatedID && record == nil && !err.NotApplied && c.budget.spend(err) {
 		c.withdraw(e, s)
 	}
 }
 
-// withdraw finds out, behind the back of the caller, what became of a claim
-// without an answer, and gives back what was granted. Sending it again finds
-// out for certain, where a look-up could come too early: what it is granted
-// anew ends with the release, and the earlier send, should it still arrive, is
-// refused. It is a resend and has to be paid for: where the budget is spent, the
-// lease is left to end by itself.
+// withdraw repeats a claim in the background and releases any resulting grant. A Lookup would not
+// be enough, because it could overtake the original request. After the release, the server rejects
+// the original request if it still arrives.
 func (c *Client) withdraw(e *Event, s claimSettings) {
-	s.wait, s.failClosed = 0, true // nobody will run, and a server is not to journal that one may
+	s.wait, s.failClosed = 0, true // no handler will run, so the server must not journal a run
 	call := c.claims.get()
 	call.item.fill(e, &s, nil)
 	call.bytes = sizeOfClaim(e, &s, nil)

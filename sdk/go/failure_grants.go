@@ -9,6 +9,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// complete sends a completion to the server, or to the journal for an unprotected grant. Like
+// extend and release, it also updates the local state that decides claims during an outage.
 func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletion) (completeResult, *Error) {
 	ctx, span := c.startSpan(ctx, opComplete, g.Consumer)
 	if g.Unprotected {
@@ -32,8 +34,7 @@ func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletio
 	return l, err
 }
 
-// tooLarge recognises the server's refusal of a body above the consumer's
-// limit, which only the server knows.
+// tooLarge reports whether the server rejected the body for exceeding the consumer's limit.
 func tooLarge(e *Error, done *Completion) bool {
 	return e != nil && errors.Is(e.kind, ErrInvalid) && len(done.Body) > 0 &&
 		(e.Field == "result" || strings.HasSuffix(e.Field, ".result"))
@@ -81,7 +82,7 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		err = readRelease(g, reply)
 	}
 	if g.active != nil && err == nil {
-		c.denied.Drop(g.active.key(), "") // the lease that a redelivery saw was this one
+		c.denied.Drop(g.active.key(), "") // any cached InProgress referred to this lease
 	}
 	if g.active != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
 		c.endGrant(g.active, nil)
@@ -92,8 +93,8 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 
 const releaseTimeout = 5 * time.Second
 
-// releaseUnused releases a grant under which nothing happened. A failed release is resent
-// only if the attempt ID is ours: a caller may run a handler under its own ID again.
+// releaseUnused releases a grant that had no side effects. A failed release is resent only if the
+// client generated the attempt ID, because a caller may reuse an ID that it chose.
 func (c *Client) releaseUnused(ctx context.Context, g *Grant, generatedID bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

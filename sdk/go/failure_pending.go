@@ -51,7 +51,7 @@ type pendingTable struct {
 	mu struct {
 		sync.Mutex
 		entries   map[holding.Key]*pendingCompletion
-		bytes     int // of retained entries
+		bytes     int // total size of the retained entries
 		resending bool
 	}
 }

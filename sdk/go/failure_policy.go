@@ -8,11 +8,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// What becomes of a claim. The server answers it; where nobody can be asked and the
-// failure policy in force is FAIL_OPEN, this client does: from what it remembers,
-// from what it holds itself, or with a run that is journaled and nobody protects.
-
-// decide asks the server, or answers in its place.
+// decide gets the decision for a claim: from the journal if the event has an unreconciled run,
+// otherwise from the server, and from the failure policy if the server cannot decide.
 func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	entry := c.policies.use(e.Consumer)
 	policy := c.policies.current(entry)
@@ -21,7 +18,7 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		return nil
 	}
 	if policy.OnUnavailable == FailOpen {
-		// Where there will be no run, the server is not to journal one either.
+		// If the client would not run the event, the server must not journal a run either.
 		s.failClosed = s.failClosed || c.knownLocally(e, s.attemptID, policy) || c.mustFailClosed(e, &s) || c.unprotected.unwritable.Load()
 	}
 	err := c.requestClaim(ctx, e, s, record, result)
@@ -32,13 +29,13 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		*result, err = c.applyFailurePolicy(ctx, e, &s, record, c.policies.currentAfterFetch(ctx, entry), err)
 		return err
 	}
-	// The policy may have come with the answer, as with a consumer's first claim.
+	// The policy may have arrived while the claim was in flight.
 	policy = c.policies.current(entry)
 	// Another delivery may have failed open while this claim was in flight.
 	if result.Decision == Granted && c.unprotected.unreconciled.Load() > 0 {
 		if unused := result.Grant; c.decideFromJournal(e, s.attemptID, policy, result) {
 			if !unused.Recorded {
-				_ = c.releaseUnused(ctx, &unused, s.generatedID) // logged there
+				_ = c.releaseUnused(ctx, &unused, s.generatedID) // releaseUnused logs the error
 			}
 			return nil
 		}
@@ -49,16 +46,15 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	return nil
 }
 
-// applyFailurePolicy is what becomes of a claim that has no answer, for a reason, or which
-// the server answered with UNPROTECTED.
+// applyFailurePolicy handles a claim that failed with cause. A nil cause means that the server
+// returned UNPROTECTED.
 func (c *Client) applyFailurePolicy(
 	ctx context.Context, e *Event, s *claimSettings, record *warifuv1.Completion, policy *Policy, cause *Error,
 ) (Claim, *Error) {
 	closed := policy.OnUnavailable == FailClosed
 	switch {
 	case cause == nil && closed && (c.policies.clientPolicy == FailClosed || policy.Version != ""):
-		// A server that does not know on_unavailable, or goes by another policy than
-		// the one it told: a client is never looser than that.
+		// The server ignored on_unavailable or has a different policy. The stricter one wins.
 		cause = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
 	case cause == nil:
 		cause = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}
@@ -69,20 +65,20 @@ func (c *Client) applyFailurePolicy(
 	return c.failClosed(e, *s, record, policy, cause)
 }
 
-// failOpen answers a claim that nobody else could answer; why is how that was
-// found, and the error where there is no room to journal the run.
+// failOpen decides a claim locally during an outage. It journals and grants an unprotected run,
+// unless the client already knows the event. If it cannot, it fails closed with cause.
 //
-// The attempt may have been granted without anybody knowing. It runs under the same
-// attempt ID: to reconcile the record's own attempt completes it.
+// The run keeps the claim's attempt ID. If the server did grant the claim and the response was
+// lost, reconciliation therefore completes that grant.
 func (c *Client) failOpen(
 	ctx context.Context, e *Event, s *claimSettings, record *warifuv1.Completion, policy *Policy, cause *Error,
 ) (Claim, *Error) {
 	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {
 		return result, nil
 	}
-	if active := c.unprotected.find(runKey{keyOf(e.Consumer, e.ID), s.attemptID}); active != nil { // asked again
+	if active := c.unprotected.find(runKey{keyOf(e.Consumer, e.ID), s.attemptID}); active != nil { // a repeated claim
 		if record != nil {
-			return Claim{Decision: Unprotected}, nil // whoever runs says what becomes of it
+			return Claim{Decision: Unprotected}, nil // the first caller ends the run
 		}
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
 	}
@@ -91,8 +87,8 @@ func (c *Client) failOpen(
 		return c.failClosed(e, *s, record, policy, cause)
 	}
 	active := newActiveGrant(e, s.attemptID, policy)
-	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // where it is full, the key is not tracked
-	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {          // another delivery was first, or just done
+	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // a full table does not track the key
+	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {          // a concurrent delivery won the race
 		c.leases.Drop(active.key(), s.attemptID)
 		return result, nil
 	}
@@ -106,14 +102,13 @@ func (c *Client) failOpen(
 	if record == nil {
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
 	}
-	// Whether the effect comes before or after a Record is known to its caller
-	// alone, who has said all there is to say: it may have run.
+	// Record does not reveal whether the side effect happens, so the outcome is unknown.
 	g := active.grant()
 	c.endRunUnknown(&g)
 	return Claim{Decision: Unprotected}, nil
 }
 
-// failClosed says what holds beside an error.
+// failClosed returns err, annotated with the failure policy that applied.
 func (c *Client) failClosed(e *Event, s claimSettings, record *warifuv1.Completion, policy *Policy, err *Error) (Claim, *Error) {
 	if errors.Is(err.kind, ErrUnavailable) && err.OnUnavailable == AsDeclared {
 		err.OnUnavailable = FailClosed
@@ -127,17 +122,17 @@ func (c *Client) failClosed(e *Event, s claimSettings, record *warifuv1.Completi
 	return Claim{}, err
 }
 
-// mustFailClosed reports whether the client knows that the event must not run unprotected.
+// mustFailClosed reports whether the client has run the event or recently saw it denied.
 func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
 	_, _, denied := c.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
 	return denied || s.alreadyRan || c.pending.find(e) != nil
 }
 
-// fetchOmittedResult asks alone for a duplicate whose body did not fit into a common reply.
-// When it cannot be had, the answer stands without it. When the record has
-// expired or was forgotten in between, the event is this attempt's to act on.
+// fetchOmittedResult repeats a duplicate's claim unbatched, because its body did not fit in the
+// batch response. It returns partial if that fails, and a grant if the record has expired or been
+// forgotten meanwhile.
 func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, partial Claim) Claim {
-	s.failClosed = true // it is done: no server is to say UNPROTECTED
+	s.failClosed = true // the event is completed, so it must not fail open
 	full, err := c.claimUnbatched(ctx, e, s, record)
 	if err != nil {
 		c.withdrawIfUnknown(e, s, record, err)

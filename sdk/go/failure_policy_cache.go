@@ -15,48 +15,43 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Bounds of what is kept of policies.
 const (
 	// consumersMax is how many consumers' policies are kept and refreshed.
 	consumersMax = 256
-	// policyIdle is how long one is kept without a claim for its consumer: long
-	// enough that one who is seldom claimed for has a policy when it is needed.
+	// policyIdle is how long an unused policy stays cached. It is long, so that a rarely used
+	// consumer still has its policy during an outage.
 	policyIdle = time.Hour
-	// refreshJitter: a policy is asked for again when all of its time but this
-	// share or half of it has passed. The rest is for the answer to come in.
+	// refreshJitter is the largest fraction of its interval by which a refresh starts early.
 	refreshJitter = 0.25
-	// policyBackoffMin is the first pause after a failure; each one is twice the one
-	// before, up to the time that a policy may be used.
+	// policyBackoffMin is the first delay after a failed fetch. It doubles up to refreshDefault.
 	policyBackoffMin = time.Second
 )
 
-// policyCache keeps the policies of the consumers that are claimed for. Each has a
-// goroutine of its own that asks and asks again, so there is one question at a
-// time for each, and one slow answer holds up no other.
+// policyCache holds the policies of the consumers in use. One goroutine per consumer refreshes its
+// policy, so a slow fetch does not delay the others.
 type policyCache struct {
 	rpc          warifuv1connect.ClaimServiceClient
 	clientPolicy FailurePolicy
-	uncached     Policy // of a consumer of whom nothing is kept
+	uncached     Policy // applies to consumers beyond consumersMax
 	timeout      time.Duration
 	log          *slog.Logger
 	running      *sync.WaitGroup
 
-	ctx  context.Context //nolint:containedctx // the client's life, which Close ends
+	ctx  context.Context //nolint:containedctx // canceled by Client.Close
 	stop context.CancelFunc
 
 	writeMu sync.Mutex
-	entries atomic.Pointer[map[string]*policyEntry] // replaced, never changed
+	entries atomic.Pointer[map[string]*policyEntry] // copy-on-write
 }
 
-// policyEntry is what is known of one consumer's policy.
 type policyEntry struct {
-	used       atomic.Bool // since it was last looked at
+	used       atomic.Bool // set by claims, cleared at each refresh
 	last       atomic.Pointer[fetchedPolicy]
-	firstFetch chan struct{} // closed when the first question was answered or failed
-	failures   int           // in a row; of the goroutine that asks
+	firstFetch chan struct{} // closed when the first fetch succeeds or fails
+	failures   int           // consecutive failed fetches; owned by refreshLoop
 }
 
-// fetchedPolicy is the last policy that came, or the client's own and why it holds.
+// fetchedPolicy is the server's policy or, if err is set, the client's fallback.
 type fetchedPolicy struct {
 	policy Policy
 	err    *Error
@@ -70,14 +65,14 @@ func newPolicyCache(c *Client, cfg *config) *policyCache {
 	return p
 }
 
-// use notes that a consumer is claimed for. It waits for nothing, and costs a
-// look-up when the consumer is known. It returns nil when there are too many.
+// use returns a consumer's entry, creating it if needed, and marks it as used. It does not wait for
+// a fetch. It returns nil if the cache is full.
 func (p *policyCache) use(consumer string) *policyEntry {
 	entry, ok := (*p.entries.Load())[consumer]
 	if !ok {
 		return p.add(consumer)
 	}
-	if !entry.used.Load() { // most often it is, and then no cache line is fought for
+	if !entry.used.Load() { // skipping the store avoids cache-line contention
 		entry.used.Store(true)
 	}
 	return entry
@@ -93,7 +88,7 @@ func (p *policyCache) add(consumer string) *policyEntry {
 	if entry := old[consumer]; entry != nil || len(old) >= consumersMax {
 		return entry
 	}
-	consumer = strings.Clone(consumer) // it may be a part of something large
+	consumer = strings.Clone(consumer) // do not keep a larger backing string alive
 	entry := &policyEntry{firstFetch: make(chan struct{})}
 	entry.last.Store(&fetchedPolicy{p.fallback(consumer), nil})
 	entry.used.Store(true)
@@ -104,7 +99,7 @@ func (p *policyCache) add(consumer string) *policyEntry {
 	return entry
 }
 
-// evict drops a policy, unless its consumer was claimed for in this moment.
+// evict removes an entry, unless a claim has just used it.
 func (p *policyCache) evict(consumer string, entry *policyEntry) bool {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
@@ -117,7 +112,7 @@ func (p *policyCache) evict(consumer string, entry *policyEntry) bool {
 	return true
 }
 
-// refreshLoop asks for one consumer's policy as long as the consumer is claimed for.
+// refreshLoop refreshes one policy until it is evicted or the client closes.
 func (p *policyCache) refreshLoop(consumer string, entry *policyEntry) {
 	wait := p.refresh(consumer, entry)
 	close(entry.firstFetch)
@@ -133,8 +128,8 @@ func (p *policyCache) refreshLoop(consumer string, entry *policyEntry) {
 	}
 }
 
-// refresh asks once and returns when to ask again. The last known policy holds
-// while nobody can be asked; who is told no knows nothing any more.
+// refresh fetches the policy and returns the delay before the next fetch. A transient error keeps
+// the last known policy. A denial replaces it with the fallback.
 func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration {
 	policy, after, err := p.fetch(p.ctx, consumer)
 	if err == nil {
@@ -147,7 +142,7 @@ func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration
 	}
 	last := entry.last.Load()
 	if !err.indeterminate() || last.policy.Version == "" {
-		// Who was told to be closed, and is told nothing any more, stays closed.
+		// A consumer last known as FAIL_CLOSED keeps failing closed.
 		policy.OnUnavailable = effectivePolicy(policy.OnUnavailable, last.policy.OnUnavailable)
 		entry.last.Store(&fetchedPolicy{policy, err})
 	}
@@ -156,13 +151,12 @@ func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration
 	return refreshDelay(wait, rand.Float64())
 }
 
-// refreshDelay returns d less a share of it, for a spread in [0,1): never more than
-// d, and never all of it, because the answer takes time as well.
+// refreshDelay shortens d by 12.5-25%, so that the response arrives within d.
 func refreshDelay(d time.Duration, jitter float64) time.Duration {
 	return d - time.Duration(float64(d)*refreshJitter*(1+jitter)/2)
 }
 
-// fetch makes one try. With an error the policy is the client's own.
+// fetch requests the policy and its refresh interval once. On error it returns the fallback.
 func (p *policyCache) fetch(ctx context.Context, consumer string) (Policy, time.Duration, *Error) {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
@@ -178,15 +172,14 @@ func (p *policyCache) fetch(ctx context.Context, consumer string) (Policy, time.
 		policy, after, callErr = readPolicy(consumer, r)
 	}
 	if callErr != nil {
-		callErr.NotApplied = true // there was nothing to apply
+		callErr.NotApplied = true // a read changes nothing
 		return p.fallback(consumer), 0, callErr
 	}
 	policy.OnUnavailable = effectivePolicy(p.clientPolicy, policy.OnUnavailable)
 	return policy, after, nil
 }
 
-// get waits for the first answer, unless it is there: then it is also had by a
-// caller whose context has ended.
+// get waits for the first fetch. Once that has finished, get ignores ctx.
 func (p *policyCache) get(ctx context.Context, consumer string) (Policy, *Error) {
 	entry := p.use(consumer)
 	if entry == nil {
@@ -206,8 +199,8 @@ func (p *policyCache) get(ctx context.Context, consumer string) (Policy, *Error)
 	return last.policy, last.err
 }
 
-// awaitingPolicy reports whether a consumer may turn out to be FAIL_OPEN: nothing is known
-// of its policy yet. Who was refused it is not told later either.
+// awaitingPolicy reports whether the policy is still unknown and may turn out to be FAIL_OPEN. It
+// is false after the server has denied the fetch.
 func (p *policyCache) awaitingPolicy(entry *policyEntry) bool {
 	if entry == nil || p.clientPolicy == FailClosed {
 		return false
@@ -216,10 +209,8 @@ func (p *policyCache) awaitingPolicy(entry *policyEntry) bool {
 	return last.policy.Version == "" && (last.err == nil || last.err.indeterminate())
 }
 
-// currentAfterFetch is inForce for who found that nobody can be asked. A client that is open by
-// itself first has the answer to its question, or knows that there is none: the two
-// were asked side by side, and one that is about to learn that a consumer is closed
-// could still have been told.
+// currentAfterFetch is like current, but a FailOpen client first waits for the initial fetch. That
+// fetch runs concurrently with the first claim and may still return FAIL_CLOSED.
 func (p *policyCache) currentAfterFetch(ctx context.Context, entry *policyEntry) *Policy {
 	if entry != nil && p.clientPolicy == FailOpen {
 		select {
@@ -230,8 +221,7 @@ func (p *policyCache) currentAfterFetch(ctx context.Context, entry *policyEntry)
 	return p.current(entry)
 }
 
-// current returns the policy in force as far as it is known now, for what use
-// returned. It is not to be changed.
+// current returns the policy in effect for an entry, which may be nil. Do not modify it.
 func (p *policyCache) current(entry *policyEntry) *Policy {
 	if entry == nil {
 		return &p.uncached
@@ -239,7 +229,7 @@ func (p *policyCache) current(entry *policyEntry) *Policy {
 	return &entry.last.Load().policy
 }
 
-// fallback is the policy of a consumer of whom nothing was learned.
+// fallback returns the policy to assume until the server's is known.
 func (p *policyCache) fallback(consumer string) Policy {
 	return Policy{Consumer: consumer, OnUnavailable: effectivePolicy(p.clientPolicy, AsDeclared), Hold: true}
 }

@@ -20,7 +20,7 @@ const (
 	resendInterval = time.Second
 	// resendBatch bounds the completions of one round. During an outage a round has one.
 	resendBatch = 256
-	// releaseBatch is smaller because each release is a request of its own.
+	// releaseBatch is smaller because releases are not batched into one request.
 	releaseBatch = 16
 )
 
@@ -30,7 +30,7 @@ const (
 type resender struct {
 	pendingTable
 	client *Client
-	ctx    context.Context //nolint:containedctx // of the background loop; ended by close
+	ctx    context.Context //nolint:containedctx // the background loop's context, canceled by close
 	stop   context.CancelFunc
 	loop   sync.WaitGroup
 

@@ -15,7 +15,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// The environment that New reads where its arguments are silent.
+// Environment variables that supply defaults for New.
 const (
 	envURL    = "WARIFU_URL"
 	envAPIKey = "WARIFU_API_KEY" //nolint:gosec // the name of the variable, not a key
@@ -30,7 +30,7 @@ const (
 	delayMaxDefault = 2 * time.Second
 	sendersDefault  = 2
 	sendersMax      = 64
-	itemsMaxDefault = 500 // the contract's bound for one batch
+	itemsMaxDefault = 500 // the API's limit for one batch
 	memoryDefault   = 16 << 20
 	journalDefault  = 16 << 20
 	closeDefault    = 5 * time.Second
@@ -55,14 +55,14 @@ type config struct {
 	logger    *slog.Logger
 	batching  Batching
 	failure   FailurePolicy
-	tracer    trace.Tracer // nil: none
+	tracer    trace.Tracer // nil if tracing is off
 
-	cacheBytes   int64 // bytes
+	cacheBytes   int64
 	journalPath  string
 	journalBytes int64
-	onReconciled func(Reconciled) // nil: nobody is told
+	onReconciled func(Reconciled) // may be nil
 	closeTimeout time.Duration
-	hedgeDelay   time.Duration // 0: none
+	hedgeDelay   time.Duration // 0 disables hedging
 }
 
 // WithAPIKey sets the API key, which also identifies the tenant. The default is the
@@ -222,7 +222,6 @@ func newConfig(rawURL string, opts []Option) (config, error) {
 	return c, c.validate()
 }
 
-// fromEnvironment is the documented exception to "only commands read it".
 func (c *config) fromEnvironment() {
 	if c.url == "" {
 		c.url = os.Getenv(envURL)
@@ -230,7 +229,7 @@ func (c *config) fromEnvironment() {
 	if c.apiKey == "" {
 		c.apiKey = os.Getenv(envAPIKey)
 	}
-	c.apiKey = strings.TrimSpace(c.apiKey) // files end in a newline
+	c.apiKey = strings.TrimSpace(c.apiKey) // a key read from a file may end in a newline
 }
 
 func (c *config) setDefaults() {
@@ -254,7 +253,7 @@ func setDefault[T comparable](v *T, d T) {
 	}
 }
 
-// validate reports all faults at once.
+// validate reports all invalid settings at once.
 func (c *config) validate() error {
 	var errs []error
 	check := func(bad bool, format string, args ...any) {

@@ -25,9 +25,7 @@ var failurePolicyNames = [...]string{"AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"}
 // String returns the policy's API name, such as "FAIL_OPEN".
 func (p FailurePolicy) String() string { return enumName(failurePolicyNames[:], int(p)) }
 
-// effectivePolicy returns the stricter of what the client and the consumer say, where
-// AsDeclared is to have said nothing: of the consumer, that its policy was never
-// learned. A client is never looser than a policy it knows.
+// effectivePolicy returns the stricter of two policies. AsDeclared means unset or unknown.
 func effectivePolicy(client, consumer FailurePolicy) FailurePolicy {
 	switch {
 	case client == FailClosed || consumer == FailClosed:

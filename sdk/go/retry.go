@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// requestClaim makes the claim, with others or alone.
+// requestClaim sends a claim to the server, with retries. It is batched unless it waits.
 func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) (err *Error) {
 	if s.wait != 0 {
 		*result, err = c.claimUnbatched(ctx, e, s, record)
@@ -21,7 +21,7 @@ func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, re
 	call.item.fill(e, &s, record)
 	call.bytes = sizeOfClaim(e, &s, record)
 	if err := c.claims.do(ctx, call); err != nil {
-		return err // the call is left behind: a sender may hold it
+		return err // a sender may still hold the call, so it is not recycled
 	}
 	*result, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	call.item.reset()
@@ -29,14 +29,14 @@ func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, re
 	return err
 }
 
-// completeResult is what a completion left beside what was given with it.
+// completeResult describes how a completion was stored.
 type completeResult struct {
 	omitted   Omission  // why the body was left out
-	expiresAt time.Time // in the store's time
+	expiresAt time.Time // on the store's clock
 }
 
-// requestComplete sends the completion, its body left out if omit says so. When it is
-// not answered the call is left behind: a sender may hold it.
+// requestComplete sends a completion with retries, without its body if omit is set. A failed call
+// is not recycled, because a sender may still hold it.
 func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCompletion, omit bool) (completeResult, *Error) {
 	if err := checkGrant(opComplete, g); err != nil {
 		return completeResult{}, err
@@ -58,7 +58,7 @@ func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCo
 	return l, err
 }
 
-// do sends the call until it is answered or there is no point in going on.
+// do submits a call to the batcher, with retries.
 func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 	if c.bytes > batchBytesMax {
 		e := notAppliedError(b.op, ErrInvalid)
@@ -74,10 +74,9 @@ func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 	})
 }
 
-// withRetries tries until there is an answer, a refusal, no more tries, or the server
-// asks for more patience than a call has. After one send that is unknown the call
-// stays unknown until it is answered. A claim that was refused and then cannot reach
-// the server ends with the refusal, so that it does not fail open.
+// withRetries calls once until it succeeds or may not be retried. If any try had an unknown
+// outcome, so does the returned error. A claim that the server rejected, and whose retry then meets
+// an outage, returns the rejection so that it does not fail open.
 func (c *Client) withRetries(ctx context.Context, once func(last bool) *Error) *Error {
 	unknown := false
 	var received *Error // the server's latest reply
@@ -103,8 +102,7 @@ func (c *Client) withRetries(ctx context.Context, once func(last bool) *Error) *
 	}
 }
 
-// backOff waits before the next try; false when there will be none, because the
-// caller's time would be over.
+// backOff waits before the next try. It returns false if ctx would be done before then.
 func (c *Client) backOff(ctx context.Context, err *Error, try int) bool {
 	ceiling := backoff.Exponential(c.retry.DelayMin, c.retry.DelayMax, try-1)
 	d := err.RetryAfter + backoff.Jitter(0, ceiling, err.jitter)

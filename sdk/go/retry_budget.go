@@ -7,42 +7,35 @@ import (
 	"time"
 )
 
-// The budget of resends, in items: one token for each call that is sent again,
-// however many travel together. First sends are free, so a budget that ran dry
-// fills again as soon as anything succeeds.
+// The retry budget counts calls, not batched requests. First tries are free, so an empty budget
+// refills as soon as calls succeed.
 const (
-	// budgetTokens is what a client has that has done nothing lately.
+	// budgetTokens is the initial balance, to which a larger one decays.
 	budgetTokens = 10
-	// budgetRatio is what one success earns.
+	// budgetRatio is the number of tokens that one success earns.
 	budgetRatio = 0.1
-	// budgetDecay is how long earnings beyond budgetTokens last: under steady
-	// traffic the budget comes to budgetRatio of that time's calls. So a request
-	// of many calls whose reply was lost can be sent again by a busy client,
-	// while an outage longer than budgetMemory is never made much worse.
+	// budgetDecay is the time constant of that decay. A busy client can therefore retry a large
+	// lost batch, but adds little load during a long outage.
 	budgetDecay = 10 * time.Second
-	// reserveShare: completions may use half as much again when the rest is
-	// spent. A claim that is not sent again is redelivered; a completion that is
-	// lost costs a second effect.
+	// reserveFraction is the relative size of the extra bucket for completions. A lost claim is
+	// redelivered, but a lost completion repeats a side effect.
 	reserveFraction = 0.5
-	// reserveRefillRate is what comes back to the reserve each second by itself:
-	// where all workers wait to complete, nothing else would find out that the
-	// server is back.
+	// reserveRefillRate is in tokens per second. Without it, a client whose workers are all waiting
+	// to complete would not discover that the server has recovered.
 	reserveRefillRate = 0.1
-	// What a resend costs. Who did not answer in time is busy: another send
-	// adds to what it is busy with.
+	// A retry costs more after a timeout, because the server is probably overloaded.
 	costPlain   = 1
 	costTimeout = 2
 )
 
-// tokenBucket holds tokens. It is pure: time comes in with each call.
 type tokenBucket struct {
-	fraction   float64 // of all that a whole budget has and earns
-	refillRate float64 // per second
+	fraction   float64 // scales budgetTokens and budgetRatio
+	refillRate float64 // tokens per second
 	tokens     float64
 	updatedAt  time.Time
 }
 
-// advance forgets what was earned long ago, and adds what trickles in.
+// advance decays a balance above the initial one, and refills a balance below it.
 func (p *tokenBucket) advance(now time.Time) {
 	floor, passed := p.fraction*budgetTokens, max(0, now.Sub(p.updatedAt))
 	if over := p.tokens - floor; over > 0 {
@@ -63,7 +56,7 @@ func (p *tokenBucket) spend(cost float64) bool {
 	return true
 }
 
-// budgetState is the pure part of a budget.
+// budgetState is the retry budget without its lock and clock.
 type budgetState struct{ shared, reserve tokenBucket }
 
 func newBudgetState() budgetState {
@@ -73,8 +66,8 @@ func newBudgetState() budgetState {
 	}
 }
 
-// record accounts for one request: for the calls it carried that succeeded, and
-// for those that failed, in order, whether they may be sent again.
+// record credits a request's successful calls and charges for retrying its failed ones, in order.
+// It clears Error.retryable on calls that the budget cannot pay for.
 func (t *budgetState) record(now time.Time, succeeded int, failed []*Error) {
 	t.advance(now)
 	t.shared.earn(succeeded)
@@ -89,7 +82,7 @@ func (t *budgetState) advance(now time.Time) {
 	t.reserve.advance(now)
 }
 
-// spend pays for sending the failed call again.
+// spend pays for one retry and reports whether there were enough tokens.
 func (t *budgetState) spend(now time.Time, e *Error) bool {
 	t.advance(now)
 	return t.shared.spend(retryCost(e)) || e.Op == opComplete && t.reserve.spend(retryCost(e))
@@ -102,17 +95,15 @@ func retryCost(e *Error) float64 {
 	return costPlain
 }
 
-// retryBudget is shared by all calls of a client.
+// retryBudget limits the retries of all calls of a client. See [RetryPolicy].
 type retryBudget struct {
-	// retryAfterMax is the longest that a call waits because the server asks for it.
-	// Who is told to come back later than that is not sent again, and must not
-	// spend what others could be sent again for.
+	// A call with a RetryAfter above retryAfterMax is not retried and spends no tokens.
 	retryAfterMax time.Duration
 
 	mu struct {
 		sync.Mutex
 		tokens       budgetState
-		successCount int64 // requests with a success in them
+		successCount int64 // requests in which at least one call succeeded
 	}
 }
 
@@ -122,8 +113,8 @@ func newRetryBudget(retryAfterMax time.Duration) *retryBudget {
 	return b
 }
 
-// record is as of tokens. Those that failed together also come back at the same
-// point of their back-off, so that they meet in one request again.
+// record accounts for one request; see budgetState.record. The failed calls get the same jitter, so
+// that their retries share a batch again.
 func (b *retryBudget) record(succeeded int, failed []*Error) {
 	for _, e := range failed {
 		e.retryable = e.retryable && e.RetryAfter <= b.retryAfterMax
@@ -146,7 +137,6 @@ func (b *retryBudget) spend(e *Error) bool {
 	return b.mu.tokens.spend(time.Now(), e)
 }
 
-// successCount changes whenever anything succeeds.
 func (b *retryBudget) successCount() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

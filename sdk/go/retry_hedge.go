@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// hedge makes a read, and makes it once more when it has not been answered after
-// delay and the budget of resends pays for it. The first answer counts; the other
-// request is ended, and waited for when the client is closed.
+// hedge calls read, and calls it again concurrently if it takes longer than delay and the retry
+// budget allows. The first success wins and cancels the other call. Close waits for both.
 func hedge[R any](ctx context.Context, c *Client, delay time.Duration, read func(context.Context) (R, error)) (R, error) {
 	if delay <= 0 {
 		return read(ctx)

@@ -8,8 +8,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
-// claimUnbatched makes one claim by itself: those that wait would hold up others.
-// Whoever does nothing under its attempt after an error calls leave.
+// claimUnbatched sends one claim in a separate request, so that a server-side wait does not delay a
+// batch. A caller that abandons the attempt after an error calls withdrawIfUnknown.
 func (c *Client) claimUnbatched(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
 	var (
 		item   claimItem
@@ -49,7 +49,8 @@ func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, 
 	return record, err
 }
 
-// callUnbatched makes one call that is not batched, with tries like all others.
+// callUnbatched runs one RPC with retries. extra is the time that the server may wait before it
+// responds, and is added to the timeout of each try.
 func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
 	return c.withRetries(ctx, func(last bool) *Error {
 		if op == opClaim {
@@ -69,7 +70,7 @@ func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Durati
 			e = fromRPCError(op, err)
 		}
 		if op == opLookup {
-			rt.Left() // reads say nothing: a server may answer them from memory
+			rt.Left() // a read proves nothing, because the server may serve it from memory
 		} else {
 			c.endRoundTrip(ctx, rt, e)
 		}

@@ -10,11 +10,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Spans say what was asked for which consumer and how it ended. They never
-// carry event IDs, attempt IDs, digests, results, or texts that came from a
-// handler, a server or something between: those could hold any of them.
+// Spans record the operation, consumer and outcome. They never include event IDs, attempt IDs,
+// digests or results, nor error text from a handler, server or proxy, which could contain those.
 
-// tracerName names this library to tracing backends.
 const tracerName = "github.com/warifu/warifu/sdk/go"
 
 // linksMax bounds the links of one request, as tracing libraries do by default.
@@ -38,10 +36,9 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 	})
 }
 
-// span is one span, or nothing where tracing is off.
+// span wraps a trace.Span, which is nil if tracing is off.
 type span struct{ trace.Span }
 
-// startSpan starts the span of one call.
 func (c *Client) startSpan(ctx context.Context, op, consumer string) (context.Context, span) {
 	if c.tracer == nil {
 		return ctx, span{}
@@ -55,7 +52,7 @@ func (c *Client) startSpan(ctx context.Context, op, consumer string) (context.Co
 	return ctx, span{s}
 }
 
-// startRequestSpan starts the span of a request that carries calls with these spans.
+// startRequestSpan starts the span of a batched request. items are the spans of its calls.
 func (c *Client) startRequestSpan(ctx context.Context, op string, items []trace.SpanContext) (context.Context, span) {
 	parent, links := parentAndLinks(items)
 	ctx, s := c.tracer.Start(trace.ContextWithSpanContext(ctx, parent), "warifu send "+op,
@@ -64,9 +61,8 @@ func (c *Client) startRequestSpan(ctx context.Context, op string, items []trace.
 	return ctx, span{s}
 }
 
-// parentAndLinks picks the parent of a request from the spans of what it carries, and
-// links to the others that somebody will look at. Where none is sampled, the
-// parent says so to the server. It is pure.
+// parentAndLinks picks the first sampled span as the parent and links the other sampled ones. If
+// none is sampled, an unsampled parent passes that decision on to the server.
 func parentAndLinks(items []trace.SpanContext) (parent trace.SpanContext, links []trace.Link) {
 	for _, sc := range items {
 		switch {
@@ -80,7 +76,6 @@ func parentAndLinks(items []trace.SpanContext) (parent trace.SpanContext, links 
 	return parent, links
 }
 
-// endClaim ends the span of a claim.
 func (s span) endClaim(result *Claim, err *Error) {
 	if s.Span == nil {
 		return
@@ -92,7 +87,7 @@ func (s span) endClaim(result *Claim, err *Error) {
 	s.endCall(err)
 }
 
-// endCall ends the span of any other call or request.
+// endCall ends the span of a call or request.
 func (s span) endCall(err *Error) {
 	if s.Span == nil {
 		return
@@ -103,14 +98,14 @@ func (s span) endCall(err *Error) {
 	s.End()
 }
 
-// recordDo notes what came of a Do; its span is ended apart, also after a panic.
+// recordDo records the result of Do. endDo ends the span, because it also runs after a panic.
 func (s span) recordDo(r *Result, err error) {
 	if s.Span == nil {
 		return
 	}
 	s.SetAttributes(attribute.Bool("warifu.applied", r.Applied), attribute.Bool("warifu.replayed", r.Replayed),
 		attribute.Bool("warifu.accepted", r.Accepted), attribute.Bool("warifu.unprotected", r.Unprotected))
-	switch e, generatedID := err.(*Error); { //nolint:errorlint // one inside a handler's error is about another event
+	switch e, generatedID := err.(*Error); { //nolint:errorlint // an *Error wrapped by the handler concerns another event
 	case err == nil || r.Accepted:
 	case generatedID:
 		s.fail(e)
@@ -129,12 +124,11 @@ func (s span) endDo(returned bool) {
 		s.SetStatus(codes.Error, "the handler panicked")
 		s.SetAttributes(attribute.String("error.type", "panic"))
 	}
-	// Called by what is deferred and not deferred itself: then it does not see the
-	// panic, whose text it would keep.
+	// End must not be deferred directly, or OpenTelemetry would record the panic's text.
 	s.End()
 }
 
-// fail says what kind of error it was, in words of this package alone.
+// fail marks the span as failed, using only fixed strings and enum names.
 func (s span) fail(e *Error) {
 	text := e.kindText()
 	if text == "" {
@@ -143,7 +137,7 @@ func (s span) fail(e *Error) {
 	kind, code := e.Reason, connect.Code(0)
 	switch {
 	case kind != "":
-	case code.UnmarshalText([]byte(e.Code)) == nil: // a code that is none is somebody's text
+	case code.UnmarshalText([]byte(e.Code)) == nil: // an unknown code could be arbitrary text
 		kind = e.Code
 	default:
 		kind = "other"
@@ -152,7 +146,7 @@ func (s span) fail(e *Error) {
 	s.SetAttributes(attribute.String("error.type", kind), attribute.Bool("warifu.not_applied", e.NotApplied))
 }
 
-// propagate tells the server which span its work is for.
+// propagate adds W3C Trace Context headers to each request.
 func propagate(next connect.ClientFunc) connect.ClientFunc {
 	return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 		ctx, header := requestHeader(ctx)

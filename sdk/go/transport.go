@@ -49,7 +49,7 @@ func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
 	setLivenessTimeouts(t)
 	return &http.Client{
 		Transport: singleWriteTransport{t},
-		// The API key goes where it was meant to go.
+		// A redirect could send the API key elsewhere.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
@@ -69,9 +69,8 @@ func unaryTransport(h *http.Client, cfg *config) connect.Transport {
 	return connecthttp.NewTransport(h, cfg.url, connecthttp.WithCompressors(), connecthttp.WithCodecs(newCodec()))
 }
 
-// newHTTPTransport copies http.DefaultTransport, with what the program has set
-// there. Where something else was put in its place, most often a tracer around
-// it, there is nothing to copy, and it is made anew with the same settings.
+// newHTTPTransport clones http.DefaultTransport to inherit the program's settings. If the program
+// has replaced it with a wrapper, it uses net/http's default settings.
 func newHTTPTransport() *http.Transport {
 	if t, ok := http.DefaultTransport.(*http.Transport); ok {
 		return t.Clone()
@@ -83,16 +82,14 @@ func newHTTPTransport() *http.Transport {
 	}
 }
 
-// bufferBytes has room for a request or a reply of some 300 claims.
+// bufferBytes fits a request or response of about 300 claims.
 const bufferBytes = 64 << 10
 
-// connsPerSender keeps a connection for each sender of each kind, and some for
-// single calls.
+// connsPerSender allows one idle connection per batcher, plus some for unbatched calls.
 const connsPerSender = 8
 
-// singleWriteTransport sends a request's head and body in one write. Of a body that may
-// not be there yet net/http sends the head by itself, which costs the client a
-// write and wakes the server twice. What is sent here was encoded before.
+// singleWriteTransport sends a request's headers and body in one write. Unless net/http knows that
+// the body is in memory, it flushes the headers first, which wakes the server twice.
 type singleWriteTransport struct{ *http.Transport }
 
 // RoundTrip implements http.RoundTripper.

@@ -7,11 +7,7 @@ import (
 	"github.com/warifu/warifu/internal/breaker"
 )
 
-// While next to nothing is answered, claims are not sent, but for probes: each would
-// wait out its time only to learn what is known. Everything else always asks.
-
-// breakerRetryAfter is when to come back for what was queued when it was found that
-// nobody answers.
+// breakerRetryAfter is the retry delay for claims that were queued when the breaker opened.
 const breakerRetryAfter = time.Second
 
 const (
@@ -19,7 +15,7 @@ const (
 	messageNotRetried = "the claim failed and was not retried because the circuit breaker is open"
 )
 
-// checkBreaker refuses a claim while nobody answers.
+// checkBreaker rejects a claim while the circuit breaker is open, unless it is due as a probe.
 func (c *Client) checkBreaker() *Error {
 	if pass := c.breaker.Admit(1); pass.Refused {
 		return breakerOpenError(pass.After)
@@ -34,7 +30,7 @@ func breakerOpenError(after time.Duration) *Error {
 	}
 }
 
-// beginRoundTrip begins one request.
+// beginRoundTrip registers a request with the breaker. Only claims can be refused.
 func (c *Client) beginRoundTrip(op string, items int) breaker.RoundTrip {
 	if op == opClaim {
 		return c.breaker.Begin(items)
@@ -42,7 +38,7 @@ func (c *Client) beginRoundTrip(op string, items int) breaker.RoundTrip {
 	return c.breaker.Always()
 }
 
-// roundTripTimeout is how long a request may take.
+// roundTripTimeout shortens timeout to the breaker's limit for a probe, if there is one.
 func roundTripTimeout(timeout time.Duration, rt breaker.RoundTrip) time.Duration {
 	if limit := rt.Limit(); limit > 0 {
 		return min(limit, timeout)
@@ -50,9 +46,8 @@ func roundTripTimeout(timeout time.Duration, rt breaker.RoundTrip) time.Duration
 	return timeout
 }
 
-// endRoundTrip says what became of a request: its own error, or that of its items when
-// all of them say that nobody could be asked. Where the caller left, whose context
-// ctx is, it says nothing.
+// endRoundTrip reports a request's result to the breaker. An outage error does not count if the
+// caller's ctx is done, because the caller may have caused it.
 func (c *Client) endRoundTrip(ctx context.Context, rt breaker.RoundTrip, err *Error) {
 	switch {
 	case err != nil && isOutage(err) && ctx.Err() == nil:

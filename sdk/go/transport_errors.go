@@ -23,13 +23,12 @@ func isOutage(e *Error) bool {
 		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
 }
 
-// fromRPCError turns the error of an RPC, which may have carried many items,
-// into the Error of each.
+// fromRPCError converts the error of a whole RPC to an Error.
 func fromRPCError(op string, err error) *Error {
 	e := &Error{Op: op, cause: err}
 	ce, ok := errors.AsType[*connect.Error](err)
 	if !ok {
-		e.setKind(false, ErrReply) // connect codes every failure it knows
+		e.setKind(false, ErrReply) // connect wraps every transport failure, so the response was invalid
 		return e
 	}
 	e.Code, e.Message, e.cause = ce.Code().String(), ce.Message(), ce.Unwrap()
@@ -47,15 +46,14 @@ func fromRPCError(op string, err error) *Error {
 	return e
 }
 
-// connectionLost reports whether the connection ended within the reply, as it does
-// when a server dies while it answers: the reply is lost rather than wrong.
+// connectionLost reports whether the connection broke mid-response, as in a server crash. The
+// response is then lost rather than invalid.
 func connectionLost(err error) bool {
 	_, network := errors.AsType[net.Error](err)
 	return network || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// readDetail takes what is known of one detail; details of others, or damaged
-// ones, say nothing.
+// readDetail decodes one error detail into e or info. It ignores unknown and corrupt details.
 func readDetail(e *Error, info *warifuv1.ErrorInfo, d *connect.ErrorDetail) {
 	switch d.Type[strings.LastIndexByte(d.Type, '/')+1:] {
 	case "warifu.v1.ErrorInfo":
@@ -93,33 +91,31 @@ func (e *Error) setInfo(info *warifuv1.ErrorInfo, code connect.Code) {
 	e.setKind(classify(info.GetReason(), code))
 }
 
-// setKind sets what the error means. A completion comes after the effect: unless it
-// was refused, it is worth another send where any other call would be given up.
+// setKind sets the sentinel and whether to retry. Completions are also retried after internal
+// errors and invalid responses, because their side effect has already happened.
 func (e *Error) setKind(retryable bool, kind error) {
 	e.kind = kind
 	e.retryable = retryable || e.Op == opComplete && (errors.Is(kind, ErrInternal) || errors.Is(kind, ErrReply))
 }
 
-// indeterminate reports whether the error leaves open what became of the call: nobody
-// could be asked, or nobody could say.
+// indeterminate reports whether the call failed without a final decision from the server, so that
+// it may succeed later.
 func (e *Error) indeterminate() bool {
 	return errors.Is(e.kind, ErrUnavailable) || errors.Is(e.kind, ErrOverloaded) ||
 		errors.Is(e.kind, ErrQuotaExceeded) || errors.Is(e.kind, ErrInternal) || errors.Is(e.kind, ErrReply)
 }
 
-// codeTimeout is the code of calls that nobody answered in time.
 var codeTimeout = connect.CodeDeadlineExceeded.String()
 
-// classify is the one table from the server's reasons to sentinels; again says
-// that sending the same request soon can help. Errors without a reason come
-// from what stands between us and the server, and mean what their code says.
+// classify maps the server's reason to a sentinel, and reports whether a prompt retry can help.
+// Errors without a reason come from the network or a proxy and are classified by code.
 func classify(reason warifuv1.Reason, code connect.Code) (retryable bool, kind error) {
 	switch reason {
 	case warifuv1.Reason_REASON_INVALID_FIELD, warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 		warifuv1.Reason_REASON_NOT_FOUND, warifuv1.Reason_REASON_ALREADY_EXISTS, warifuv1.Reason_REASON_CONFLICT:
-		return false, ErrInvalid // the last three are answers to administrators
+		return false, ErrInvalid // only the admin API returns the last three
 	case warifuv1.Reason_REASON_QUOTA_EXCEEDED:
-		return false, ErrQuotaExceeded // a burst is over soon, a level is not: RetryAfter says
+		return false, ErrQuotaExceeded // may last long; the caller has RetryAfter
 	case warifuv1.Reason_REASON_UNAUTHENTICATED:
 		return false, ErrUnauthenticated
 	case warifuv1.Reason_REASON_PERMISSION_DENIED, warifuv1.Reason_REASON_TENANT_SUSPENDED,
@@ -135,7 +131,7 @@ func classify(reason warifuv1.Reason, code connect.Code) (retryable bool, kind e
 		return true, ErrUnavailable
 	case warifuv1.Reason_REASON_CLOCK_SUSPECT, warifuv1.Reason_REASON_RESTORED,
 		warifuv1.Reason_REASON_STORE_FULL:
-		return false, ErrUnavailable // lasts longer than a call
+		return false, ErrUnavailable // these conditions outlast a call's retries
 	case warifuv1.Reason_REASON_OVERLOADED:
 		return true, ErrOverloaded
 	case warifuv1.Reason_REASON_INTERNAL:

@@ -10,9 +10,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// claimItem is one claim's message and the parts it points to, kept together so
-// that a claim costs no allocation. Nothing of it is the caller's memory: the
-// caller may leave, and change that, while a sender still reads.
+// claimItem holds a claim request and its submessages in one pooled value, to avoid allocations. It
+// copies the caller's slices, because a canceled caller may modify them during the send.
 type claimItem struct {
 	request     warifuv1.ClaimRequest
 	generatedID bool
@@ -21,7 +20,7 @@ type claimItem struct {
 	wait        durationpb.Duration
 	digests     []warifuv1.Digest
 	refs        []*warifuv1.Digest
-	values      []byte // of the digests
+	values      []byte // backing array of the digest values
 	buffer      claimBuffer
 }
 
@@ -65,7 +64,7 @@ func (i *claimItem) fillDigests(ds []Digest) []*warifuv1.Digest {
 	return i.refs[:len(ds)]
 }
 
-// reset lets go of what the message points to.
+// reset drops references, so that a pooled item does not keep them alive.
 func (i *claimItem) reset() {
 	r := &i.request
 	r.Consumer, r.EventId, r.AttemptId, r.HistoryTraceId, r.Record, r.Digests = "", "", "", "", nil, nil
@@ -75,7 +74,7 @@ func (i *claimItem) reset() {
 	i.buffer = claimBuffer{}
 }
 
-// completeItem is one completion's message and its parts, as claimItem.
+// completeItem is like claimItem for a completion.
 type completeItem struct {
 	request    warifuv1.CompleteRequest
 	completion warifuv1.Completion
@@ -91,7 +90,7 @@ func (i *completeItem) fill(g *Grant, done *preparedCompletion, omit bool) {
 // resultBufferMax is the largest result buffer that a recycled call keeps.
 const resultBufferMax = 4 << 10
 
-// reset drops what the message points to, except a small result buffer.
+// reset drops all references, except a small result buffer for reuse.
 func (i *completeItem) reset() {
 	buffer := i.completion.GetResult()
 	*i = completeItem{}
@@ -110,8 +109,8 @@ func setDuration(to *durationpb.Duration, d time.Duration) *durationpb.Duration 
 	return to
 }
 
-// Limits that are checked before sending, because one message that cannot be
-// encoded would fail all that travel with it. All others are the server's.
+// The client checks UTF-8 before sending, because one invalid string would fail its whole batch.
+// The server checks all other limits.
 const limitUTF8 = "valid UTF-8"
 
 func checkClaim(e *Event, s *claimSettings, record *warifuv1.Completion) *Error {
@@ -141,7 +140,7 @@ func checkCompletion(op, contentType string, metadata map[string]string) *Error 
 	return err
 }
 
-// checkText takes fields and their texts by turns.
+// checkText checks for valid UTF-8. fields alternates between names and values.
 func checkText(op string, fields ...string) *Error {
 	for i := 0; i < len(fields); i += 2 {
 		if !utf8.ValidString(fields[i+1]) { //nolint:gosec // they come in pairs

@@ -11,11 +11,10 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// Replies are believed only when they name the event that was asked about, in
-// this protocol, and say everything that their kind must say. What a newer
-// server may add is never taken for a grant.
+// The functions in this file validate and convert responses. A response must match the request's
+// event and protocol version and have all required fields. An unknown value never becomes a grant.
 
-// echo is what every reply about one event repeats.
+// echo has the fields that tie a response to its request.
 type echo interface {
 	GetConsumer() string
 	GetEventId() string
@@ -100,9 +99,8 @@ func readGrant(request *warifuv1.ClaimRequest, g *warifuv1.Grant, sentAt time.Ti
 	return grant, nil
 }
 
-// earliestGrantTime is an instant before which the grant was not decided: when it was
-// asked for, or as much later as the server waited before it decided. More than
-// has passed here is not believed.
+// earliestGrantTime returns a lower bound for the start of the lease: sentAt plus the wait that the
+// server reports, but no later than now.
 func earliestGrantTime(g *warifuv1.Grant, sentAt time.Time) time.Time {
 	if g.GetWaited() == nil {
 		return sentAt
@@ -111,7 +109,7 @@ func earliestGrantTime(g *warifuv1.Grant, sentAt time.Time) time.Time {
 }
 
 func readStored(op string, r *warifuv1.StoredResult) (Stored, *Error) {
-	s := Stored{ // copies: the reply of a whole batch is not to live as long as one of its results
+	s := Stored{ // clone, so that one result does not keep the whole batch response alive
 		Body: bytes.Clone(r.GetResult()), ContentType: strings.Clone(r.GetContentType()), Metadata: deepCopyMap(r.GetMetadata()),
 		Omitted:     Omission(r.GetResultOmitted()), //nolint:gosec // a small enum
 		CompletedAt: timeOf(r.GetCompletedAt()),
@@ -188,7 +186,7 @@ func readStatus(op string, s warifuv1.Status, state warifuv1.State) *Error {
 	return e
 }
 
-// stateOf is StateUnknown for what only a newer server knows.
+// stateOf maps states that this client does not know to StateUnknown.
 func stateOf(s warifuv1.State) State {
 	if s < 0 || int(s) >= len(stateNames) {
 		return StateUnknown
@@ -231,15 +229,14 @@ func timeOf(t *timestamppb.Timestamp) time.Time {
 	return t.AsTime()
 }
 
-// refreshDefault is how long a policy is used when the server does not say;
-// refreshMin and refreshMax bound what it says.
+// The default and bounds for the policy refresh interval that the server specifies.
 const (
 	refreshDefault = 30 * time.Second
 	refreshMin     = time.Second
 	refreshMax     = time.Hour
 )
 
-// readPolicy also returns how long the policy may be used.
+// readPolicy returns the policy and its refresh interval.
 func readPolicy(consumer string, r *warifuv1.GetPolicyResponse) (Policy, time.Duration, *Error) {
 	if err := checkVersion(opPolicy, r.GetProtocolVersion()); err != nil {
 		return Policy{}, 0, err
@@ -253,7 +250,7 @@ func readPolicy(consumer string, r *warifuv1.GetPolicyResponse) (Policy, time.Du
 	m := r.GetPolicy()
 	p := Policy{
 		Consumer: consumer, Version: r.GetVersion(), Declared: r.GetDeclared(),
-		// What this client does not know is taken for the stricter of what it does.
+		// Unknown enum values select the stricter behavior.
 		OnUnavailable: FailClosed,
 		Hold:          m.GetOnLeaseLoss() != warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT,
 		LeaseDefault:  m.GetLeaseDefault().AsDuration(), LeaseMax: m.GetLeaseMax().AsDuration(), HoldMax: m.GetHoldMax().AsDuration(),

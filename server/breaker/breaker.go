@@ -1,19 +1,17 @@
-// Package breaker keeps claims from waiting for a store that answers nobody, by the
-// rules of internal/breaker, which it holds to a store.
+// Package breaker applies the circuit breaker of internal/breaker to a store, so that claims fail
+// fast while the store is not responding.
 //
-// Completions, extensions and releases always ask, and close the breaker too. Reads
-// say nothing in either direction: a database without a quorum for writes may go on
-// to answer them.
+// Completions, extensions and releases always reach the store, and can close the breaker. Reads do
+// not count, because a database without a write quorum may still serve them.
 //
-// There are two gates. Breaker.Admit is in front of the queue for the store, so
-// that nobody waits behind a probe that hangs; the Store that Breaker.Watch
-// returns is behind it, for what was queued before the breaker opened.
+// Claims are checked twice. Breaker.Admit runs before they are queued, so that they do not wait
+// behind a hanging probe. [Breaker.Watch] rejects claims that were already queued.
 //
-// An open breaker makes claims fail open, so only an outage may open it. A store
-// that is full, busy, waiting for replication or unsure of its clock has responded.
+// An open breaker makes claims fail open, so only an outage may open it. A store that is full,
+// busy, waiting for replication or unsure of its clock has responded.
 //
-// Readiness does not look at it, and asks the store itself: a breaker that is open
-// for a moment longer must not keep claims away, which are its probes.
+// The readiness check ignores the breaker. An unready server would receive no claims, and the
+// breaker needs them as probes.
 package breaker
 
 import (
@@ -23,25 +21,24 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// ErrAway says that a claim was not asked, since the store answers nobody. It is a
-// storage.ErrUnavailable: nothing was applied.
+// ErrAway means that the breaker is open and the claim was not sent to the store. It matches
+// storage.ErrUnavailable.
 var ErrAway = fmt.Errorf("the circuit breaker is open because the store is not responding: %w", storage.ErrUnavailable)
 
-// What the rules have names for.
 type (
-	// Config of a Breaker.
+	// Config configures a Breaker.
 	Config = breaker.Config
-	// State of a Breaker.
+	// State is closed, half open or open.
 	State = breaker.State
 )
 
-// States is how many there are.
+// States is the number of states.
 const States = breaker.States
 
-// Breaker decides whether claims ask a store.
+// Breaker is a circuit breaker for a store.
 type Breaker struct{ *breaker.Breaker }
 
-// New checks the configuration and returns a Breaker that is closed.
+// New validates cfg and returns a closed Breaker.
 func New(cfg Config) (*Breaker, error) {
 	b, err := breaker.New(cfg)
 	if err != nil {

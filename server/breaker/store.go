@@ -10,14 +10,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// watchedStore is a store whose writes a Breaker watches.
 type watchedStore struct {
 	storage.Store
 	b *Breaker
 }
 
-// Watch returns store as claims and transitions should ask it. While the breaker
-// is open InsertOrGet answers ErrAway, except for probes.
+// Watch wraps store so that the breaker observes its writes. While the breaker is open, InsertOrGet
+// returns ErrAway, except for probes.
 func (b *Breaker) Watch(store storage.Store) storage.Store { return &watchedStore{store, b} }
 
 // InsertOrGet implements storage.Store.
@@ -34,8 +33,8 @@ func (w *watchedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([
 	return write(ctx, t, reqs, w.Store.InsertOrGet)
 }
 
-// Replace implements storage.Store. It is the second half of a claim, or a
-// person's decision: neither is refused.
+// Replace implements storage.Store. It is never refused, because it finishes an admitted claim or
+// applies an operator's decision.
 func (w *watchedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return write(ctx, w.b.Always(), swaps, w.Store.Replace)
 }
@@ -45,7 +44,7 @@ func (w *watchedStore) Transition(ctx context.Context, ts []claim.Transition) ([
 	return write(ctx, w.b.Always(), ts, w.Store.Transition)
 }
 
-// write makes a trip and says what became of it.
+// write calls do and reports the result to the breaker.
 func write[Q any](ctx context.Context, t breaker.RoundTrip, qs []Q, do func(context.Context, []Q) ([]storage.Found, error)) ([]storage.Found, error) {
 	found, err := do(ctx, qs)
 	if responded(found, err) {
@@ -56,7 +55,7 @@ func write[Q any](ctx context.Context, t breaker.RoundTrip, qs []Q, do func(cont
 	return found, err
 }
 
-// responded reports whether the store said anything about any of the items.
+// responded reports whether the store responded for at least one item.
 func responded(found []storage.Found, err error) bool {
 	if err != nil {
 		return !isOutage(err)

@@ -13,11 +13,11 @@ import (
 // Clients do not use this clock. After you advance it past a lease, a handler notices
 // the loss at its next lease renewal.
 type Clock struct {
-	base *storagetest.Clock // where it stood last
+	base *storagetest.Clock // the server's time, excluding the time elapsed since Run
 
 	mu struct {
 		sync.Mutex
-		since time.Time // of the client's time; zero: it stands still
+		since time.Time // process time of the last Run or Set; zero while stopped
 	}
 }
 

@@ -22,18 +22,18 @@ const (
 	callsEnd
 )
 
-// background reports whether clients make the call without being asked.
+// background reports whether clients send this kind of call automatically.
 func (c Call) background() bool { return c == CallPolicy || c == CallReconcile }
 
 // Fault is an injected failure. It lasts until it has affected its number of requests,
 // End is called, or the test ends. Faults end before clients are closed.
 type Fault struct {
-	calls       []Call // nil: all
+	calls       []Call // nil matches every kind
 	bounded     bool
-	unreachable bool // before it is applied
-	lost        bool // after it was applied
+	unreachable bool // fail the request before the server applies it
+	lost        bool // drop the response after the server applies the request
 	delay       time.Duration
-	onEnd       func() // what else ends with it
+	onEnd       func() // may be nil
 	count       func() int64
 
 	mu struct {
@@ -65,7 +65,7 @@ func (f *Fault) Hits() int {
 	return f.mu.hits
 }
 
-// hit reports whether the fault befalls a call, and takes note of it.
+// hit reports whether the fault affects this request and, if so, counts it.
 func (f *Fault) hit(c Call) bool {
 	if len(f.calls) > 0 && !slices.Contains(f.calls, c) || len(f.calls) == 0 && f.bounded && c.background() {
 		return false
@@ -106,7 +106,7 @@ func (l *Link) add(f *Fault, n int, calls []Call) *Fault {
 	f.calls, f.bounded, f.mu.remaining = calls, n > 0, n
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// A copy: requests read the list without the lock.
+	// Copy the list, because requests read it without the lock.
 	active := slices.DeleteFunc(slices.Clone(l.mu.faults), (*Fault).finished)
 	active = append(active, f)
 	l.mu.faults = active
@@ -119,7 +119,7 @@ func (f *Fault) finished() bool {
 	return f.mu.ended || f.bounded && f.mu.remaining == 0
 }
 
-// endFaults ends all faults.
+// endFaults ends all faults on this link and its outer link.
 func (l *Link) endFaults() {
 	if l == nil {
 		return
@@ -144,5 +144,5 @@ func (s *Server) StoreOutage() *Fault {
 	before := s.denied.Load()
 	s.outages.Add(1)
 	f := &Fault{onEnd: func() { s.outages.Add(-1) }, count: func() int64 { return s.denied.Load() - before }}
-	return s.add(f, 0, nil) // links do nothing of it but end it
+	return s.add(f, 0, nil) // registered on the link only so that cleanup ends it
 }

@@ -19,7 +19,7 @@ import (
 // injects faults. All clients share the Server's link. See also [Server.NewLink].
 type Link struct {
 	server   *Server
-	outer    *Link // nil: none
+	outer    *Link // the Server's link, for a link from NewLink
 	requests [callsEnd]atomic.Int64
 
 	mu struct {
@@ -42,13 +42,13 @@ func (l *Link) Requests(calls ...Call) int {
 	return int(n)
 }
 
-// effects is what becomes of one request.
+// effects is the combined effect of all faults on one request.
 type effects struct {
 	unreachable, lost bool
 	delay             time.Duration
 }
 
-// nextEffects of the next request of a kind. Who is not heard meets no other fault.
+// nextEffects counts a request and applies the faults to it, up to the first that blocks it.
 func (l *Link) nextEffects(c Call) (f effects) {
 	if l == nil {
 		return f
@@ -70,7 +70,7 @@ func (l *Link) nextEffects(c Call) (f effects) {
 	return effects{next.unreachable, f.lost || next.lost, f.delay + next.delay}
 }
 
-// linkTransport is a link as clients use it.
+// linkTransport sends a client's requests through a Link.
 type linkTransport struct{ link *Link }
 
 // NewClientStream implements connect.Transport.
@@ -87,10 +87,10 @@ func (r linkTransport) NewClientStream(ctx context.Context, spec connect.Spec) (
 	return &stream{ClientStream: inner, ctx: ctx, process: p, effects: f}, nil
 }
 
-// stream is one request whose reply may not come.
+// stream wraps one request to delay or drop its response.
 type stream struct {
 	connect.ClientStream
-	ctx     context.Context //nolint:containedctx // the call's, as in the stream it wraps
+	ctx     context.Context //nolint:containedctx // Receive takes no context
 	process *process
 	effects effects
 }
@@ -109,7 +109,7 @@ func (s *stream) Receive(msg any) error {
 
 var errRefused = errors.New("connection refused")
 
-// dialError is the error of a connection that could not be made.
+// dialError imitates a refused connection.
 func dialError() error {
 	return connect.NewError(connect.CodeUnavailable, "the server cannot be reached").
 		WithCause(&net.OpError{Op: "dial", Net: "tcp", Err: errRefused})

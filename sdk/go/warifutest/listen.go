@@ -23,7 +23,7 @@ func (s *Server) Listen() (url string) {
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = h.Serve(l) })
 	s.t.Cleanup(func() {
-		if err := h.Close(); err != nil { // clients are closed by now, or other processes'
+		if err := h.Close(); err != nil { // cleanup does not wait for open connections
 			s.t.Errorf("warifutest: stop listening: %v", err)
 		}
 		serving.Wait()
@@ -31,7 +31,7 @@ func (s *Server) Listen() (url string) {
 	return "http://" + l.Addr().String()
 }
 
-// serve breaks off connections to nobody, and those of a process that died.
+// serve aborts the connection if the server is down or crashes during the request.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	p := s.running.Load()
 	if p == nil {
@@ -43,7 +43,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// crashWriter writes as long as its process lives.
+// crashWriter aborts the response once its process has crashed.
 type crashWriter struct {
 	http.ResponseWriter
 	process *process

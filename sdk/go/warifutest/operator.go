@@ -10,7 +10,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// operator looks and rules beside all links, so that nothing befalls it.
+// operator reads and resolves events over a separate link, which has no faults.
 type operator struct {
 	apiKey string
 	client *warifu.Client

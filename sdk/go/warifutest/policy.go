@@ -72,7 +72,7 @@ func (s *Server) Consumer(name string, p Policy) {
 	s.dir.Swap(s.table())
 }
 
-// table builds the tenant table in force.
+// table builds the tenant table from the current configuration.
 func (s *Server) table() *tenant.Table {
 	s.t.Helper()
 	table, err := tenant.NewTable([]tenant.Config{s.mu.config})

@@ -19,14 +19,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// A store of a test is small: what is laid out at a start costs each test.
+// The store's preallocations are small, because every test pays for them.
 const (
 	logSegmentBytes = 1 << 20
 	cacheBytes      = 1 << 20
 	filterKeysMin   = 1 << 10
 )
 
-// process is what one start of the server made.
+// process simulates one server process, from its start until a restart or crash.
 type process struct {
 	server    *server.Server
 	transport connect.Transport
@@ -35,7 +35,7 @@ type process struct {
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
 	failed    chan error
-	crashed   atomic.Bool // it crashed: its answers reach nobody
+	crashed   atomic.Bool // once set, responses are dropped
 }
 
 // Restart stops the server gracefully and starts a new one on the same store. Calls in
@@ -57,13 +57,13 @@ func (s *Server) Crash() {
 	s.restartMu.Lock()
 	defer s.restartMu.Unlock()
 	p := s.running.Swap(nil)
-	p.crashed.Store(true) // before the copy: what is acknowledged after it may not be on it
+	p.crashed.Store(true) // set first, so that no write missing from the clone is acknowledged
 	s.fs = s.fs.CrashClone(vfs.CrashCloneCfg{})
 	s.stop(p)
 	s.start()
 }
 
-// start starts a process over the file system, which nobody uses.
+// start starts a process on s.fs. The previous one must have stopped.
 func (s *Server) start() {
 	s.t.Helper()
 	p, err := s.open()
@@ -104,7 +104,7 @@ func (s *Server) open() (*process, error) {
 	return p, nil
 }
 
-// storeFault says what becomes of one call of the store.
+// storeFault fails store calls during a StoreOutage.
 func (s *Server) storeFault(context.Context, storagetest.Call) storagetest.Fault {
 	if s.outages.Load() == 0 {
 		return storagetest.Fault{}
@@ -113,7 +113,7 @@ func (s *Server) storeFault(context.Context, storagetest.Call) storagetest.Fault
 	return storagetest.Fault{Before: storage.ErrUnavailable}
 }
 
-// stop ends a process in the order that loses nothing.
+// stop shuts a process down gracefully.
 func (s *Server) stop(p *process) {
 	s.t.Helper()
 	p.server.Drain()

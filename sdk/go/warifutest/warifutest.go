@@ -61,14 +61,14 @@ type Server struct {
 
 	t          testing.TB
 	dir        *tenant.Directory
-	journalDir string // the directory of the server's journal
+	journalDir string
 	outages    atomic.Int32
-	denied     atomic.Int64 // calls of the store during outages
+	denied     atomic.Int64 // store calls that failed during outages
 
 	operator  operator
-	restartMu sync.Mutex // one restart at a time
+	restartMu sync.Mutex // serializes Restart and Crash
 	running   atomic.Pointer[process]
-	fs        *crashdisk.Disk // with changing
+	fs        *crashdisk.Disk // guarded by restartMu
 
 	mu struct {
 		sync.Mutex
@@ -109,7 +109,7 @@ func NewServer(t testing.TB, opts ...Option) *Server {
 	s.dir = tenant.NewDirectory(s.table())
 	s.start()
 	t.Cleanup(func() {
-		if p := s.running.Load(); p != nil { // nil when it could not be started again
+		if p := s.running.Load(); p != nil { // nil after a failed restart
 			s.stop(p)
 		}
 	})
@@ -119,13 +119,12 @@ func NewServer(t testing.TB, opts ...Option) *Server {
 
 const tenantID = 1
 
-// How long a server may take to be ready, and how often it is asked.
+// The timeout and polling interval of awaitReady.
 const (
 	readyMax   = 30 * time.Second
 	readyEvery = time.Millisecond
 )
 
-// awaitReady returns when claims would be answered.
 func (s *Server) awaitReady(p *process) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), readyMax)

@@ -33,7 +33,7 @@ type document struct {
 	selection
 	Name  string  `json:"name"`
 	Input string  `json:"input"`
-	Bytes *string `json:"input_base64"` // set, and empty, are bytes: none
+	Bytes *string `json:"input_base64"` // overrides Input if present, even when empty
 }
 
 type scheme struct {
@@ -43,8 +43,8 @@ type scheme struct {
 	Version int    `json:"version"`
 }
 
-// file is of any of the files: each has its lists, and what is expected is left to the
-// tests of a language.
+// file is the union of the vector file formats. It omits expected values, which each SDK's tests
+// check.
 type file struct {
 	Cases     []json.RawMessage `json:"cases"`
 	Documents []document        `json:"documents"`
@@ -52,7 +52,7 @@ type file struct {
 	Raw       []document        `json:"raw"`
 }
 
-// line is what is said of one case.
+// line is the output for one case.
 type line map[string]any
 
 func main() {
@@ -170,7 +170,6 @@ func runScheme(c *scheme) line {
 	return l
 }
 
-// withError adds why there is nothing.
 func (l line) withError(err error) line {
 	l["message"] = err.Error()
 	if e, ok := errors.AsType[*digest.Error](err); ok {
@@ -194,11 +193,11 @@ func numberCase(text json.RawMessage) (line, error) {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		_, err := digest.Value("test", 1, f)
 		if e, ok := errors.AsType[*digest.Error](err); ok {
-			l["error"] = string(e.Kind) // what encoding/json says besides is Go's own
+			l["error"] = string(e.Kind) // the message is specific to Go, so it is omitted
 		}
 		return l, nil
 	}
-	// As texts with few digits, and with all: a double has at most 767.
+	// Test the shortest and the exact decimal form. A double has at most 767 significant digits.
 	for name, digits := range map[string]int{"few": -1, "all": 766} {
 		l[name] = runDocument(&document{Input: strconv.FormatFloat(f, 'e', digits, 64)})
 	}
@@ -213,7 +212,7 @@ func keyCase(text json.RawMessage) (line, error) {
 	return line{"name": strings.Join(c.Parts, " "), "key": digest.Key(c.Parts...)}, err
 }
 
-// write writes the lines in their canonical form, sorted by their UTF-8.
+// write prints the lines as canonical JSON, sorted bytewise.
 func write(out io.Writer, lines []line) error {
 	texts := make([]string, 0, len(lines))
 	for _, l := range lines {

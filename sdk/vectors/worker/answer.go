@@ -11,8 +11,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// What differs from call to call is left out of what is said: IDs that are made at
-// random, and when the claim was made.
+// Responses are compared across SDKs, so encodeClaim omits the random attempt ID and lease time.
 
 func encodeClaim(c *warifu.Claim, err error) response {
 	if err != nil {
@@ -34,7 +33,7 @@ func encodeClaim(c *warifu.Claim, err error) response {
 }
 
 func encodeStored(s *warifu.Stored) response {
-	metadata := map[string]string{} // where there is none
+	metadata := map[string]string{} // encode nil as {}
 	maps.Copy(metadata, s.Metadata)
 	return response{
 		"outcome": s.Outcome.String(), "body": base64.StdEncoding.EncodeToString(s.Body), "content_type": s.ContentType, "metadata": metadata,
@@ -55,8 +54,7 @@ func encodeRecord(r *warifu.Record) response {
 	return a
 }
 
-// encodeTime says it in whole milliseconds, which is all that a date in TypeScript holds,
-// rounded as protobuf-es does.
+// encodeTime rounds to milliseconds, as protobuf-es does for a JavaScript Date.
 func encodeTime(t time.Time) any {
 	if t.IsZero() {
 		return nil
@@ -64,20 +62,19 @@ func encodeTime(t time.Time) any {
 	return t.Round(time.Millisecond).UnixMilli()
 }
 
-// errorKinds are the errors that these commands lead to, by the words of other languages,
-// which have no sentinels.
+// errorKinds maps the error names of other SDKs to Go's sentinels.
 var errorKinds = map[string]error{
 	"STALE": warifu.ErrStale, "RESULT_CONFLICT": warifu.ErrResultConflict, "ATTEMPT_ENDED": warifu.ErrAttemptEnded,
 	"INVALID": warifu.ErrInvalid,
 }
 
-// decisionErrors are what Do returns as errors, and other languages as a decision.
+// decisionErrors lists the errors of Do that other SDKs return as decisions.
 var decisionErrors = map[warifu.Decision]error{
 	warifu.InProgress: warifu.ErrInProgress, warifu.Mismatch: warifu.ErrMismatch,
 	warifu.InDoubt: warifu.ErrInDoubt, warifu.TooOld: warifu.ErrTooOld,
 }
 
-// encodeDoError is what a Do says that did not end with something stored.
+// encodeDoError describes a Do call that has no stored result.
 func encodeDoError(ran bool, err error) response {
 	for decision, sentinel := range decisionErrors {
 		if errors.Is(err, sentinel) {
@@ -89,7 +86,7 @@ func encodeDoError(ran bool, err error) response {
 	return a
 }
 
-// requestID is another one for each call.
+// requestID matches the part of an error message that differs on every call.
 var requestID = regexp.MustCompile(`; request \S+$`)
 
 func encodeError(err error) response {

@@ -1,7 +1,6 @@
-// Command worker is a client in Go that does what it is told: commands come on standard
-// input, one line of JSON for each, and what became of each goes to standard output. So a
-// test in another language drives two workers at one server. WARIFU_URL and
-// WARIFU_API_KEY say which.
+// Command worker lets tests in other languages drive the Go client. It reads one JSON command per
+// line from standard input and prints one JSON response for each. WARIFU_URL and WARIFU_API_KEY
+// select the server.
 package main
 
 import (
@@ -19,22 +18,21 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-// command is one call. It names the fields it uses; those of another op are left out.
+// command describes one client call. Each Op uses a subset of the fields.
 type command struct {
 	Op string `json:"op"` // claim, record, complete, release, do, do_json or lookup
 
-	// The event. ID is joined from its parts, and its digests are those of Content
-	// under the schemes of these versions: see schemes.
+	// The event ID is built from Parts. Content is digested once per version; see newSchemes.
 	Consumer string   `json:"consumer"`
 	Parts    []string `json:"parts"`
 	Content  string   `json:"content"`
 	Versions []int    `json:"versions"`
-	TimeMS   int64    `json:"time_ms"` // 0: not given
+	TimeMS   int64    `json:"time_ms"` // 0 for no event time
 
-	// Grant names what a claim leaves, and what complete and release take.
+	// Grant is a name under which claim saves its grant for a later complete or release.
 	Grant string `json:"grant"`
 
-	// What it ends with.
+	// The completion.
 	Outcome     string            `json:"outcome"`
 	Body        []byte            `json:"body"`
 	ContentType string            `json:"content_type"`
@@ -44,7 +42,6 @@ type command struct {
 	SoldOut string         `json:"sold_out"`
 }
 
-// response is what became of a command.
 type response map[string]any
 
 func main() {
@@ -174,7 +171,7 @@ func (w *worker) run(ctx context.Context, c *command, e warifu.Event) response {
 	return response{"ran": ran, "accepted": result.Accepted, "stored": encodeStored(&result.Stored)}
 }
 
-// SoldOutError is a final refusal, stored under a name that all languages share.
+// SoldOutError is a permanent rejection that every SDK stores under the same name.
 type SoldOutError struct {
 	Item string `json:"item"`
 }

@@ -52,9 +52,9 @@ func New(dial Dial, cfg Config) consumer.Broker {
 
 const (
 	connectTimeout  = 30 * time.Second
-	idleTimeout     = 30 * time.Second // without a frame or heartbeat from the broker
+	idleTimeout     = 30 * time.Second // longest time without a frame or heartbeat from the broker
 	countAnnotation = "x-delivery-count"
-	defaultPriority = 4 // takes no space in a header
+	defaultPriority = 4 // AMQP's default, which is not encoded
 )
 
 type broker struct {
@@ -73,7 +73,7 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	switch {
 	case isLoginDenied(err):
 		return consumer.Settings{}, consumer.ConfigError("%w; check the user, its password and its permissions", err)
-	case errors.Is(err, syscall.ECONNRESET): // an outage looks the same
+	case errors.Is(err, syscall.ECONNRESET): // either denied access or an outage
 		return consumer.Settings{}, fmt.Errorf("connect: %w; if this persists, check the user's permissions on the virtual host", err)
 	case err != nil:
 		return consumer.Settings{}, fmt.Errorf("connect: %w", err)
@@ -149,7 +149,7 @@ type session struct {
 	conn     *amqp.Conn
 	session  *amqp.Session
 	receiver *amqp.Receiver
-	credit   int // issued and not yet received
+	credit   int // link credit that the broker has not used yet
 	// copies is separate, so that a blocked publisher does not delay acknowledgements.
 	copies *connection
 	replay *replay // nil unless the session reads dead letters

@@ -17,8 +17,8 @@ const (
 	limitReportInterval = time.Minute
 )
 
-// checkIdle tells a stall from an empty stream, since a pull ends without an error in both.
-// Its errors cost no delivery, because receipts outlive their session.
+// checkIdle distinguishes a stall from an empty stream, since a pull ends without an error in both
+// cases. An error causes no redelivery, because receipts outlive their session.
 func (s *session) checkIdle(ctx context.Context) error {
 	if time.Since(s.idleSince) < idleCheckInterval {
 		return nil

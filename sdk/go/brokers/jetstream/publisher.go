@@ -26,7 +26,7 @@ func NewPublisher(js natsjs.JetStream) outbox.Publisher { return &publisher{js: 
 type publisher struct {
 	js       natsjs.JetStream
 	watch    sync.Once
-	inFlight sync.Map // of *pendingPublish
+	inFlight sync.Map // tracks each *pendingPublish
 }
 
 type pendingPublish struct {
@@ -64,7 +64,7 @@ func (p *publisher) publish(ctx context.Context, m *outbox.Message) error {
 // lookupTimeout is short, because a user who may not list streams gets no response.
 const lookupTimeout = 2 * time.Second
 
-// noStream tells a missing stream from one that has no leader.
+// noStream distinguishes a missing stream from one that has no leader.
 func (p *publisher) noStream(ctx context.Context, subject string) bool {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()

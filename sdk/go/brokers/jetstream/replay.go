@@ -65,7 +65,7 @@ func (s *session) fetchDeadLetters(ctx context.Context, limit int, deliver func(
 		}
 		deliver(s.delivery(m))
 	})
-	for _, m := range newer { // only now, or the open pull request would receive them again
+	for _, m := range newer { // handled after the pull, which would otherwise receive them again
 		s.replay.ended = true
 		err = errors.Join(err, m.Nak())
 	}

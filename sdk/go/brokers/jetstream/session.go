@@ -58,9 +58,9 @@ type session struct {
 	*broker
 	pull      natsjs.Consumer
 	limits    natsjs.ConsumerConfig
-	idleSince time.Time // the last message or check
-	name      string    // of the source or destination
-	lastError error     // of the connection, at Connect
+	idleSince time.Time // time of the last message or idle check
+	name      string    // the source or destination that the session reads
+	lastError error     // the connection's last error at the time of Connect
 	replay    *replay   // nil unless the session reads dead letters
 }
 
@@ -88,7 +88,7 @@ func (s *session) receive(limit int, each func(natsjs.Msg)) error {
 	for m := range batch.Messages() {
 		each(m)
 	}
-	if err := s.violationSince(s.lastError); err != nil { // of a pull, an acknowledgement or a copy
+	if err := s.violationSince(s.lastError); err != nil { // a pull, acknowledgement or copy was denied
 		return s.access.Denied(s.name, err)
 	}
 	s.access.Granted(s.name)

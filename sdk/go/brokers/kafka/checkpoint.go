@@ -14,8 +14,8 @@ const (
 )
 
 // checkpoint is a partition's progress: every record before next is finished, except the open ones.
-// Kafka stores the first unfinished offset, and the rest as that commit's metadata. Output can so
-// overtake a waiting record, and the partition's next owner does not produce it again.
+// Kafka stores the first unfinished offset, and the rest as that commit's metadata. Output can
+// therefore overtake a waiting record, and the partition's next owner does not repeat it.
 type checkpoint struct {
 	open []int64 // ascending
 	next int64

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// bufferBytesMax pauses fetching a partition when so much waits for a handler.
+	// bufferBytesMax is the size of undelivered records at which a partition's fetching pauses.
 	bufferBytesMax = 2 << 20
-	// outputBytesMax pauses a partition's deliveries when so much waits to be produced.
+	// outputBytesMax is the size of unproduced output at which a partition's deliveries pause.
 	outputBytesMax = 16 << 20
 	// recordOverhead approximates the memory of an empty record.
 	recordOverhead = 256
@@ -46,7 +46,7 @@ type slot struct {
 	orderKey    string
 	deliveredAt time.Time
 	settled     bool
-	output      *output // is committed with the offset
+	output      *output // committed together with the record's offset
 }
 
 // add buffers the records that are not finished yet.

@@ -15,7 +15,7 @@ type outputState uint8
 
 const (
 	queued  outputState = iota
-	due                 // in the current flush
+	due                 // selected for the current flush
 	stored              // confirmed by the broker
 	refused             // a copy whose Forward has failed
 )
@@ -27,13 +27,13 @@ type output struct {
 	bytes   int
 	state   outputState
 	retryAt time.Time
-	result  chan error // only for Forward
+	result  chan error // set only if a Forward call waits for this output
 
-	// For the dead letter that replaces unusable records.
+	// These fields build the dead letter that replaces records that cannot be produced.
 	identity string
 	reason   consumer.Reason
 	cause    error
-	headers  []map[string]string // the smaller sets that are left to try
+	headers  []map[string]string // smaller header sets to try if the record is too large
 }
 
 func (o *output) confirm(ctx context.Context) {
@@ -52,7 +52,7 @@ func (o *output) reject(ctx context.Context, err error) {
 		o.state = refused
 		o.result <- err
 	case !rejectsRecord(err):
-		o.state = queued // until the topic is writable
+		o.state = queued // wait until the topic is writable
 	case o.reason == "":
 		o.deadLetter(ReasonOutputRejected, err)
 	case len(o.headers) > 0:

@@ -19,7 +19,7 @@ const chunkBytesMax = 768 << 10
 // outgoing is a record to produce.
 type outgoing struct {
 	record *kgo.Record
-	codecs []kgo.CompressionCodec // to try if it is too large
+	codecs []kgo.CompressionCodec // codecs to try if the record is too large
 	err    error                  // why Kafka rejected it or its topic
 }
 

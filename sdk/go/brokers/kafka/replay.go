@@ -25,8 +25,8 @@ const (
 
 // replay bounds a session on the dead-letter topic.
 type replay struct {
-	starts map[int32]checkpoint // at Connect
-	ends   map[int32]int64      // at Connect
+	starts map[int32]checkpoint // each partition's progress at the time of Connect
+	ends   map[int32]int64      // each partition's end offset at the time of Connect
 	// passed is how far each partition is committed or deleted. It is guarded by session.mu.
 	passed map[int32]int64
 }

@@ -27,7 +27,7 @@ type session struct {
 	topic, group, transactionalID string
 
 	client *kgo.Client
-	opened chan struct{} // client is set
+	opened chan struct{} // closed once client is set
 	replay *replay       // nil unless it reads dead letters
 
 	cancel     context.CancelCauseFunc // ends the background work
@@ -44,7 +44,7 @@ type session struct {
 	mu struct {
 		sync.Mutex
 		partitions map[int32]*partition
-		copies     []*output // those that are not tied to an offset
+		copies     []*output // forwarded copies that are not tied to an offset
 		forwarding bool      // a Forward may be waiting for earlier records
 	}
 }
@@ -71,7 +71,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	}
 	if err := s.open(ctx, life); err != nil {
 		if s.fail(err); s.client != nil {
-			_ = s.Close(ctx) // has nothing to commit
+			_ = s.Close(ctx) // the session has nothing to commit yet
 		}
 		return nil, s.cause()
 	}

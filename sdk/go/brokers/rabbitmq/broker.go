@@ -88,7 +88,7 @@ func checkWrite(conn *amqp.Connection) error {
 		return err
 	}
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	_ = ch.Publish("", "", false, false, amqp.Publishing{}) // closed has the outcome
+	_ = ch.Publish("", "", false, false, amqp.Publishing{}) // a denial arrives on the closed channel
 	_ = ch.Qos(1, 0, false)                                 // waits for the broker
 	_ = ch.Close()
 	if cause := <-closed; cause != nil && isDenied(cause) {
@@ -97,8 +97,8 @@ func checkWrite(conn *amqp.Connection) error {
 	return nil
 }
 
-// isDenied excludes passing conditions with the same codes: a dropped socket, another
-// client's exclusive consumer and a connection limit.
+// isDenied excludes transient conditions with the same codes: a dropped socket, another client's
+// exclusive consumer and a connection limit.
 func isDenied(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
 	return ok && e.Server && (e.Code == amqp.AccessRefused || e.Code == amqp.NotAllowed) &&

@@ -34,7 +34,7 @@ type session struct {
 
 	// calls serializes the channel's calls, which can otherwise take each other's reply.
 	calls  sync.Mutex
-	window *window // only Fetch replaces it, while it holds calls
+	window *window // only Fetch replaces it, with the calls lock held
 }
 
 // window is one AMQP consumer, with its own prefetch allowance.
@@ -42,7 +42,7 @@ type window struct {
 	tag        string
 	deliveries <-chan amqp.Delivery
 	unacked    atomic.Int64
-	// acks is locked to keep a full window full.
+	// Locking acks blocks acknowledgements, so that a full window receives no more messages.
 	acks sync.RWMutex
 }
 

@@ -121,7 +121,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 type session struct {
 	*broker
 	stream, group string
-	cursor        string // of XAUTOCLAIM
+	cursor        string // where the next XAUTOCLAIM starts
 	nextScan      time.Time
 }
 

@@ -87,7 +87,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 func (r *replay) Close(ctx context.Context) error {
 	for _, handle := range r.newer {
 		if ctx.Err() == nil {
-			_ = receipt{session: r.session, message: &types.Message{ReceiptHandle: handle}}.Release(ctx) // it returns by itself otherwise
+			_ = receipt{session: r.session, message: &types.Message{ReceiptHandle: handle}}.Release(ctx) // on failure, the visibility timeout releases it
 		}
 	}
 	return nil

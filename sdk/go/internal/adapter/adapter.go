@@ -38,7 +38,7 @@ func (n Names) To(d consumer.Destination) string {
 	return n.DeadLetter
 }
 
-// Check rejects names that would send copies round in a loop.
+// Check rejects equal names, which would forward messages in a loop.
 func (n Names) Check() error {
 	if n.Source == n.DeadLetter || n.Source == n.Parking || n.DeadLetter == n.Parking {
 		return consumer.ConfigError("the source %q, DeadLetter %q and Parking %q must differ", n.Source, n.DeadLetter, n.Parking)
@@ -103,7 +103,7 @@ func Text(value any) string {
 // TooLarge marks a forwarding error that fewer headers can fix.
 func TooLarge(err error) error { return fmt.Errorf("%w: %w", consumer.ErrTooLarge, err) }
 
-// Unavailable marks a publishing error as the broker's, so the relay counts no attempt.
+// Unavailable marks a publishing error as a broker outage, so the relay counts no attempt.
 func Unavailable(err error) error { return fmt.Errorf("%w: %w", outbox.ErrUnavailable, err) }
 
 // Poison marks a publishing error as permanent.

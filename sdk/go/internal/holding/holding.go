@@ -1,5 +1,5 @@
-// Package holding knows which keys this client itself holds, so that a second
-// delivery of one is not run beside the first while nobody else can be asked.
+// Package holding tracks which attempt holds each event, and until when. During an outage, the
+// client uses it to keep two deliveries of one event from running concurrently.
 package holding
 
 import (
@@ -12,22 +12,20 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/memory"
 )
 
-// KeysMax is how many keys a Table holds at most. One shard may be full a little
-// before the others, so it may be full at some percent less.
+// KeysMax is a Table's capacity. A shard can fill up slightly before the table does.
 const KeysMax = shards * shardKeysMax
 
 const (
 	shards       = 32
 	shardKeysMax = 2048
-	// sweepEvery is the least time between two sweeps of a shard that is full: one
-	// looks at all of its keys.
+	// sweepEvery is the minimum interval between scans of a full shard for expired leases.
 	sweepEvery = time.Second
 )
 
 // Key names an event of a consumer.
 type Key = memory.Key
 
-// Table holds keys. It is safe for concurrent use, and starts no goroutines.
+// Table maps events to leases. It is safe for concurrent use and starts no goroutines.
 type Table struct {
 	clock  func() time.Time
 	seed   maphash.Seed
@@ -39,11 +37,11 @@ type shard struct {
 	mu struct {
 		sync.Mutex
 		keys  map[Key]lease
-		swept time.Time // when it was last swept because it was full
+		swept time.Time // time of the last scan for expired leases
 	}
 }
 
-// lease is an attempt's, until a time; the zero time has no end.
+// A lease with a zero until never expires.
 type lease struct {
 	attempt string
 	until   time.Time
@@ -51,7 +49,7 @@ type lease struct {
 
 func (h lease) expired(now time.Time) bool { return !h.until.IsZero() && !now.Before(h.until) }
 
-// New returns an empty Table; clock tells the time by which holds lapse.
+// New returns an empty Table that uses clock for lease expiry.
 func New(clock func() time.Time) (*Table, error) {
 	if clock == nil {
 		return nil, errors.New("holding: a clock is required")
@@ -59,12 +57,8 @@ func New(clock func() time.Time) (*Table, error) {
 	return &Table{clock: clock, seed: maphash.MakeSeed()}, nil
 }
 
-// Add notes that attempt holds k until a time, or until Drop where that is zero. An
-// attempt that holds k already holds it until then instead. It keeps the strings as
-// they are, which a grant does too.
-//
-// False: another attempt holds k, which Held then tells, or there is no room and
-// the key is not tracked.
+// Add creates or updates attempt's lease on k. A zero until lasts until Drop. The strings are not
+// copied. Add returns false if another attempt holds k or the table is full.
 func (t *Table) Add(k Key, attempt string, until time.Time) bool {
 	now := t.clock()
 	s := t.shard(k)
@@ -85,7 +79,7 @@ func (t *Table) Add(k Key, attempt string, until time.Time) bool {
 	return true
 }
 
-// ensureCapacity makes room for one more key where it can, by dropping what lapsed.
+// ensureCapacity reports whether another key fits, deleting expired leases if necessary.
 func (s *shard) ensureCapacity(now time.Time) bool {
 	if len(s.mu.keys) < shardKeysMax {
 		return true
@@ -102,7 +96,7 @@ func (s *shard) ensureCapacity(now time.Time) bool {
 	return len(s.mu.keys) < shardKeysMax
 }
 
-// Drop ends the hold of attempt on k, if there is one.
+// Drop removes attempt's lease on k, if there is one.
 func (t *Table) Drop(k Key, attempt string) {
 	s := t.shard(k)
 	s.mu.Lock()
@@ -112,8 +106,7 @@ func (t *Table) Drop(k Key, attempt string) {
 	}
 }
 
-// Held returns the attempt that holds k, and for how much longer: 0 where that is
-// until it is dropped. Not ok: none does.
+// Held returns the attempt that holds k, if any, and the time left, which is 0 for no expiry.
 func (t *Table) Held(k Key, now time.Time) (attempt string, left time.Duration, ok bool) {
 	s := t.shard(k)
 	s.mu.Lock()
@@ -128,7 +121,7 @@ func (t *Table) Held(k Key, now time.Time) (attempt string, left time.Duration, 
 	return h.attempt, left, true
 }
 
-// Untracked is how many keys were not tracked for want of room so far.
+// Untracked returns how many Add calls failed because the table was full.
 func (t *Table) Untracked() int64 { return t.full.Load() }
 
 func (t *Table) shard(k Key) *shard {

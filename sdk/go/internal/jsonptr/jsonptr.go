@@ -11,7 +11,6 @@ import (
 	"unicode/utf8"
 )
 
-// Why a body has no answer to a pointer.
 var (
 	errNotJSON   = errors.New("the body is not valid JSON")
 	errDuplicate = errors.New("duplicate JSON member")
@@ -42,9 +41,8 @@ func Parse(pointer string) ([]string, error) {
 // TrimBOM removes the UTF-8 byte order mark, which some .NET and Windows clients send.
 func TrimBOM(body []byte) []byte { return bytes.TrimPrefix(body, []byte("\xef\xbb\xbf")) }
 
-// Lookup finds what path points to in a JSON text: a string, json.Number, bool, nil for
-// null, or a map or slice. Names are compared as they are, case included, which
-// encoding/json's structs do not; and those on the way may occur once only.
+// Lookup returns the value at path: a string, json.Number, bool, nil, map or slice. Member names
+// are case-sensitive. A duplicate of a member on the path is an error.
 func Lookup(body []byte, path []string) (value any, found bool, err error) {
 	body = TrimBOM(body)
 	if !utf8.Valid(body) || !json.Valid(body) {
@@ -64,7 +62,7 @@ func Lookup(body []byte, path []string) (value any, found bool, err error) {
 	return value, true, nil
 }
 
-// member returns what an object or array has under a name; nil when nothing.
+// member returns an object's member or an array's element, or nil if it is absent.
 func member(raw json.RawMessage, name string) (json.RawMessage, error) {
 	d := json.NewDecoder(bytes.NewReader(raw))
 	open, err := d.Token()

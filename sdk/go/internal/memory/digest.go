@@ -8,7 +8,7 @@ type Digest struct {
 	Value  []byte
 }
 
-// digest is a Digest that is kept.
+// digest is the cache's immutable copy of a Digest.
 type digest struct{ scheme, value string }
 
 // Agree compares digests by the same rule as Get.
@@ -17,8 +17,8 @@ func Agree(a, b []Digest, acceptNoCommonScheme bool) bool {
 	return agree(kept, b, acceptNoCommonScheme)
 }
 
-// agree reports whether digests are of the same content: a difference in a common
-// scheme is one, whatever others say, and where neither side has any there is none.
+// agree reports whether two sets of digests describe the same content. Every scheme that they share
+// must match. Two empty sets agree.
 func agree(kept []digest, given []Digest, acceptNoCommonScheme bool) bool {
 	if len(kept) == 0 && len(given) == 0 {
 		return true
@@ -38,7 +38,7 @@ func agree(kept []digest, given []Digest, acceptNoCommonScheme bool) bool {
 	return common || acceptNoCommonScheme
 }
 
-// textBytes is the length of all texts of a key and its digests.
+// textBytes returns the total length of the strings in a key and its digests.
 func textBytes(k Key, digests []Digest) int64 {
 	n := len(k.Consumer) + len(k.EventID)
 	for i := range digests {
@@ -47,8 +47,8 @@ func textBytes(k Key, digests []Digest) int64 {
 	return int64(n)
 }
 
-// copyKey copies a key and its digests, as parts of one text: they are small, and what
-// they are cut from may be large.
+// copyKey copies a key and its digests into one allocation, so that the cache does not keep the
+// caller's possibly large buffers alive.
 func copyKey(k Key, digests []Digest) (Key, []digest) {
 	var b strings.Builder
 	b.Grow(int(textBytes(k, digests)))

@@ -1,9 +1,8 @@
-// Package memory remembers which keys were completed a short while ago, so that a
-// client that can ask nobody still catches the duplicates that it saw itself.
+// Package memory caches recently completed events, so that a client can still detect their
+// duplicates during an outage.
 //
-// It remembers the newest keys that fit, in the order in which they came: a
-// redelivery comes soon or never. Caches that keep what is read often do not fit,
-// since nothing is read here until there is an outage.
+// Eviction is first in, first out, because redeliveries usually come soon. LRU or LFU would not
+// help, since the cache decides claims only during an outage.
 package memory
 
 import (
@@ -17,57 +16,54 @@ import (
 // Key names an event of a consumer.
 type Key struct{ Consumer, EventID string }
 
-// Found is what a Memory knows of an event.
+// Found is the result of a lookup.
 type Found uint8
 
-// The answers of Get.
+// Results of Get.
 const (
-	Miss     Found = iota // nothing
-	Match                 // it was completed
-	Mismatch              // its ID was completed with other content
+	Miss     Found = iota // the event is not cached
+	Match                 // the event was completed
+	Mismatch              // the event ID was completed with different content
 )
 
-// What an entry costs, in bytes, besides its own struct and what that refers to.
 const (
-	// slotBytes is the entry's part of a map that just grew: a key, a pointer and
-	// a control byte over the 7/16 that are then in use, some tables before others.
+	// slotBytes is an entry's worst-case share of the map: a key, a pointer and a control byte at
+	// the 7/16 load factor that follows growth, plus a margin.
 	slotBytes = 104
-	// digestBytes is a digest's part of a slice, its text aside.
+	// digestBytes is the size of a digest struct, excluding its string data.
 	digestBytes = 32
-	// roundBytes is what allocations are rounded up by, at most, for short texts.
+	// roundBytes allows for the allocator rounding up short strings.
 	roundBytes = 16
-	// sweptMax is how many expired entries one Put takes out at most.
+	// sweptMax bounds the expired entries that one Put removes.
 	sweptMax = 8
 )
 
-// Cache keeps a T for each key that was completed. It is safe for concurrent use,
-// and starts no goroutines.
+// Cache holds a T for each completed event. It is safe for concurrent use and starts no goroutines.
 type Cache[T any] struct {
 	bytesMax   int64
-	entryBytes int64 // what every entry costs
+	entryBytes int64 // fixed overhead of an entry
 	clock      func() time.Time
 	start      time.Time
 
 	mu struct {
 		sync.Mutex
 		entries     map[Key]*entry[T]
-		first, last *entry[T] // in the order in which they came
+		first, last *entry[T] // linked list in insertion order
 		bytes       int64
 	}
 }
 
-// entry does not change after it was added, but for next.
+// entry is immutable, except for next.
 type entry[T any] struct {
 	key     Key
 	digests []digest
 	value   T
-	expires time.Duration // since start
+	expires time.Duration // offset from Cache.start
 	bytes   int64
 	next    *entry[T]
 }
 
-// New returns an empty Memory of at most bytesMax bytes, where 0 remembers nothing.
-// The clock has to carry the monotonic clock.
+// New returns a Cache of at most bytesMax bytes; 0 disables it. clock must be monotonic.
 func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 	var errs []error
 	if bytesMax < 0 {
@@ -85,9 +81,8 @@ func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 	return m, nil
 }
 
-// Put remembers for ttl that k was completed with content of these digests. A key
-// that is remembered stays as it is, since a completed one never changes. Key and
-// digests are copied; what v refers to is not, and size is how many bytes that is.
+// Put caches v for ttl. It keeps an unexpired entry for k, because completions never change. It
+// copies k and digests, but not the memory that v refers to, which is size bytes.
 func (m *Cache[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration) {
 	bytes := m.entryBytes + textBytes(k, digests) + int64(len(digests))*digestBytes + int64(max(size, 0))
 	if ttl <= 0 || bytes > m.bytesMax {
@@ -108,9 +103,8 @@ func (m *Cache[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration
 	m.push(e)
 }
 
-// Get returns what is known of the event k with content of these digests: None,
-// Same or Other with its T. acceptNoCommonScheme is the consumer's
-// policy for digests that have no scheme in common with the ones remembered.
+// Get looks up k and compares its digests. It returns the value for Match and Mismatch.
+// acceptNoCommonScheme treats digests with no scheme in common as a match.
 func (m *Cache[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T, f Found) {
 	now := m.now()
 	m.mu.Lock()
@@ -125,8 +119,7 @@ func (m *Cache[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T,
 	return e.value, Match
 }
 
-// sweep takes out what is expired from the front. What is behind an entry that
-// lives longer waits for that, or for its room to be needed.
+// sweep removes expired entries from the front of the list, up to the first unexpired one.
 func (m *Cache[T]) sweep(now time.Duration) {
 	for range sweptMax {
 		if m.mu.first == nil || now < m.mu.first.expires {
@@ -136,8 +129,7 @@ func (m *Cache[T]) sweep(now time.Duration) {
 	}
 }
 
-// push adds an entry at the end. One of the same key that is expired stays in its
-// place, and counts, until its turn comes.
+// push appends an entry. An expired entry with the same key uses space until it is popped.
 func (m *Cache[T]) push(e *entry[T]) {
 	if m.mu.last == nil {
 		m.mu.first = e
@@ -149,7 +141,7 @@ func (m *Cache[T]) push(e *entry[T]) {
 	m.mu.bytes += e.bytes
 }
 
-// pop takes out the entry at the front.
+// pop removes the oldest entry.
 func (m *Cache[T]) pop() {
 	e := m.mu.first
 	if m.mu.first = e.next; m.mu.first == nil {
@@ -161,5 +153,4 @@ func (m *Cache[T]) pop() {
 	}
 }
 
-// now is the time since the memory was made.
 func (m *Cache[T]) now() time.Duration { return m.clock().Sub(m.start) }

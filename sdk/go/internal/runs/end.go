@@ -6,20 +6,17 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Handle is a run under way. It is ended once: by Ran, Void or Unknown. It is safe for
-// concurrent use.
+// Handle is a run in flight. End it once, with Ran, Void or Unknown. It is safe for concurrent use.
 type Handle struct {
 	journal *Journal
 	item    *item
 }
 
-// Ran notes that the effect finished. A body that is too long for a record, or for
-// the room that is left, is left out: Omitted and SHA256 say so. It waits at most
-// 10 s for the disk.
+// Ran records that the run finished, waiting at most 10 s for the disk. A body that does not fit is
+// replaced by its SHA-256.
 //
-// Errors: ErrBroken, ErrEnded; ErrFull when the disk has no space. After the first
-// and the last the run is under way still and may be ended again; where it is not, it
-// is found after a restart as one that may have run, or did.
+// It can return ErrEnded, ErrBroken, or ErrFull if the disk is full. After the last two, the run is
+// still open and may be ended again. A restart may find it either finished or unknown.
 func (h *Handle) Ran(c Completion) error {
 	j, it := h.journal, h.item
 	if err := h.markEnding(); err != nil {
@@ -43,8 +40,7 @@ func (h *Handle) Ran(c Completion) error {
 	return nil
 }
 
-// fitCompletion makes room for what ended the run, in the place of what Begin reserved, and
-// returns what fits.
+// fitCompletion truncates c until it fits in the journal, and reserves space for its record.
 func (h *Handle) fitCompletion(c *Completion) (kept Completion, rec []byte) {
 	j := h.journal
 	for level := range truncationLevels {
@@ -56,23 +52,23 @@ func (h *Handle) fitCompletion(c *Completion) (kept Completion, rec []byte) {
 		j.mu.Lock()
 		ok = size <= endReserveBytes || j.mu.bytes+size-endReserveBytes <= j.cfg.BytesMax
 		if ok {
-			h.resize(endReserveBytes, max(endReserveBytes, size)) // what is not needed is free once it is written
+			h.resize(endReserveBytes, max(endReserveBytes, size)) // Ran frees any excess after the write
 		}
 		j.mu.Unlock()
 		if ok {
-			break // always with the last
+			break // the last level always fits
 		}
 	}
 	return kept, rec
 }
 
-// resize counts the run's end as to instead of from; mu is held.
+// resize changes the bytes accounted for the run's end record. The caller holds mu.
 func (h *Handle) resize(from, to int64) {
 	h.journal.mu.bytes += to - from
 	h.item.size += to - from
 }
 
-// markEnding takes a run that is under way out of it: one caller ends it.
+// markEnding ensures that only one caller ends the run.
 func (h *Handle) markEnding() error {
 	h.journal.mu.Lock()
 	defer h.journal.mu.Unlock()
@@ -86,9 +82,9 @@ func (h *Handle) markEnding() error {
 	return nil
 }
 
-// Void notes that nothing happened, so that there is nothing to reconcile. Where the
-// disk cannot have that now it has it later, and a crash before that makes it a run
-// that may have run. Errors: ErrEnded, and ErrBroken once the journal is closed.
+// Void records that the run had no side effects and needs no reconciliation. If the process crashes
+// before that is durable, the run's outcome is unknown. Void can return ErrEnded, or ErrBroken
+// after Close.
 func (h *Handle) Void() error {
 	err := h.end(func() { h.journal.drop(h.item, true) })
 	if err != nil {
@@ -96,12 +92,12 @@ func (h *Handle) Void() error {
 	}
 	ctx, cancel := diskContext()
 	defer cancel()
-	_ = h.journal.flushForgets(ctx) // what could not be written is written with the next
+	_ = h.journal.flushForgets(ctx) // on failure, the next write includes the record
 	return nil
 }
 
-// Unknown notes that nobody knows whether the effect happened. That is what the disk
-// has already. Errors: ErrEnded, and ErrBroken once the journal is closed.
+// Unknown records that the run's outcome is unknown. This needs no write, because a lone begin
+// record means the same. Unknown can return ErrEnded, or ErrBroken after Close.
 func (h *Handle) Unknown() error {
 	err := h.end(func() {
 		h.resize(endReserveBytes, 0)
@@ -113,7 +109,7 @@ func (h *Handle) Unknown() error {
 	return nil
 }
 
-// end ends a run without asking the disk.
+// end calls update with mu held if the run is still open.
 func (h *Handle) end(update func()) error {
 	j := h.journal
 	j.mu.Lock()

@@ -7,32 +7,31 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// state is where a run is in its life.
+// state is a run's lifecycle stage.
 type state uint8
 
 const (
-	beginning state = iota // its Begin waits for the disk
+	beginning state = iota // the begin record is being written
 	open
-	ending  // its end waits for the disk
-	waiting // to be reconciled
-	removed // void or settled, or Begin gave up
+	ending  // the end record is being written
+	waiting // ended, but not yet reconciled
+	removed // voided or reconciled, or Begin failed
 )
 
-// item is one run that is held.
+// item is the in-memory state of one run.
 type item struct {
 	id    uint64
 	state state
 	entry Entry
-	// at is the place of its first record that the log has to keep; while that is
-	// being written, a place that is not behind it.
+	// at is the log position of the run's begin record, or a lower bound until it is written.
 	at   filelog.Cursor
-	size int64 // what it counts for
+	size int64 // bytes counted against BytesMax
 }
 
-// items are in order of their IDs, which is the order of Begin.
+// items is the in-memory index of runs, sorted by ID, which is the order of Begin.
 type items struct {
 	list    []*item
-	removed int // of them
+	removed int // number of removed items still in list
 	lastID  uint64
 	// finished indexes the items that have a completion.
 	finished map[eventKey][]*item
@@ -53,14 +52,14 @@ func (s *items) finish(it *item, c *Completion) {
 	it.entry.Ran, it.entry.Completion = true, c
 }
 
-// add gives an item its ID.
+// add assigns the next ID to an item and appends it.
 func (s *items) add(it *item) {
 	s.lastID++
 	it.id = s.lastID
 	s.list = append(s.list, it)
 }
 
-// find returns nil for what is not held.
+// find returns the item with this ID, or nil.
 func (s *items) find(id uint64) *item {
 	i, ok := slices.BinarySearchFunc(s.list, id, func(it *item, id uint64) int { return cmp.Compare(it.id, id) })
 	if !ok || s.list[i].state == removed {
@@ -69,7 +68,7 @@ func (s *items) find(id uint64) *item {
 	return s.list[i]
 }
 
-// remove keeps the list at most twice as long as what is in it.
+// remove marks an item as removed, and compacts the list once more than half of it is removed.
 func (s *items) remove(it *item) {
 	if rest := slices.DeleteFunc(s.finished[it.key()], func(other *item) bool { return other == it }); len(rest) > 0 {
 		s.finished[it.key()] = rest
@@ -83,7 +82,7 @@ func (s *items) remove(it *item) {
 	}
 }
 
-// oldest is the first place that the log has to keep, or most when that is earlier.
+// oldest returns the first log position that is still needed, but at most limit.
 func (s *items) oldest(limit filelog.Cursor) filelog.Cursor {
 	for _, it := range s.list {
 		if it.state != removed {
@@ -93,9 +92,8 @@ func (s *items) oldest(limit filelog.Cursor) filelog.Cursor {
 	return limit
 }
 
-// replay takes in a batch that the log has; batches come in order. What one run has
-// may be there twice, because it was written again before a file was removed; its
-// end may stand without its begin, once that is settled.
+// replay applies the next batch of log records. Compaction can leave two copies of a run, and
+// trimming can leave the end record of a reconciled run without its begin record.
 func (s *items) replay(body []byte, count int, first filelog.Cursor) error {
 	f := filelog.NewFields(body)
 	for i := range count {
@@ -124,7 +122,7 @@ func (s *items) replay(body []byte, count int, first filelog.Cursor) error {
 	return nil
 }
 
-// begun: an ID that is not new is a copy, and the log may forget the first one.
+// replayBegun adds a run. A known ID is a copy from compaction, which replaces the original.
 func (s *items) replayBegun(id uint64, r Run, at filelog.Cursor) {
 	if it := s.find(id); it != nil {
 		it.at = at
@@ -136,7 +134,7 @@ func (s *items) replayBegun(id uint64, r Run, at filelog.Cursor) {
 	s.lastID = max(s.lastID, id)
 }
 
-// ended: the last end of a run is the one that its caller knows of.
+// replayEnded sets a run's completion. If Ran was retried, the last record wins.
 func (s *items) replayEnded(id uint64, c *Completion) {
 	s.lastID = max(s.lastID, id)
 	it := s.find(id)

@@ -9,34 +9,32 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Journal is safe for concurrent use.
+// Journal holds unprotected runs until they are reconciled. It is safe for concurrent use.
 type Journal struct {
 	cfg Config
-	log *filelog.Log // nil in memory
+	log *filelog.Log // nil for an in-memory journal
 
-	// compacting is held for writing while runs are written again behind the newest: no
-	// end of one and no word to forget it may come between its copy and itself.
+	// compacting is locked by compaction and read-locked by other appends. Otherwise a stale copy
+	// of a run could be written after its end or forget record.
 	compacting sync.RWMutex
-	// mu is never held while the disk works.
+	// mu is never held during disk I/O.
 	mu struct {
 		sync.Mutex
 		items
-		bytes   int64 // of items, with what they have reserved
+		bytes   int64 // total size of the items, including reservations
 		refused uint64
 		closed  bool
-		last    filelog.Cursor // the last place that is known to be written
-		// unwritten are IDs that the log has to forget and was not told yet. They
-		// go with what is written next.
+		last    filelog.Cursor // the last position known to be written
+		// unwritten lists removed runs whose forget record goes out with the next write.
 		unwritten []uint64
 	}
 }
 
-// unwrittenMax bounds what the log was not told yet; runs are refused above it.
+// unwrittenMax is the length of the unwritten list at which Begin refuses new runs.
 const unwrittenMax = 1 << 16
 
-// Open reads what earlier processes left: what was under way when they died may
-// have run. Errors are ErrLocked, ErrDamaged, faults of the configuration, and the
-// file system's. It starts nothing.
+// Open opens the journal. Runs that an earlier process left open have an unknown outcome. Open can
+// return ErrLocked, ErrDamaged, or a configuration or file system error.
 func Open(cfg Config) (*Journal, error) {
 	if cfg.BytesMax == 0 {
 		cfg.BytesMax = BytesDefault
@@ -57,8 +55,7 @@ func Open(cfg Config) (*Journal, error) {
 	return j, nil
 }
 
-// open reads the log. What it held of runs that are settled is removed as far as
-// whole files go.
+// open replays the log and deletes the files that are no longer needed.
 func (j *Journal) open() (err error) {
 	j.log, err = filelog.New(filelog.Config{
 		Dir: j.cfg.Path, BytesMax: diskBytesMax(j.cfg.BytesMax), SegmentBytes: segmentBytes(j.cfg.BytesMax),
@@ -83,29 +80,28 @@ func (j *Journal) open() (err error) {
 			j.mu.bytes += it.size
 		}
 	}
-	_ = j.trim() // what it leaves is removed later; a log that broke says so
+	_ = j.trim() // trimming is retried later, and a broken log fails the next write
 	return nil
 }
 
-// checkBatch is asked for every batch when the log is opened. Its times are not the
-// log's to know: most of what it has may be settled.
+// checkBatch validates a batch while the log opens. It returns no timestamp, because the batch's
+// runs may already be reconciled.
 func checkBatch(body []byte, count int) (int64, error) {
 	var s items
 	return filelog.Never, s.replay(body, count, 1)
 }
 
-// diskBytesMax bounds the files. What is held is within BytesMax. Above twice of that
-// runs are moved (movingBytes), and what is being written meanwhile is within
-// BytesMax too. The rest is for headers, and for one batch that is moved.
+// diskBytesMax bounds the log files. Compaction starts at twice bytesMax, and concurrent writes can
+// add another bytesMax. The rest covers headers and one compaction batch.
 func diskBytesMax(bytesMax int64) int64 { return 3*bytesMax + 4*batchBytesMax }
 
 func compactThreshold(bytesMax int64) int64 { return 2 * bytesMax }
 
 func segmentBytes(bytesMax int64) int64 { return max(filelog.SegmentBytesMin, bytesMax/16) }
 
-// Begin returns when the run is journaled, durably where there is a path: the caller
-// may run then, and ends what it is given. Errors: ErrFull and ErrBroken, ErrInvalid,
-// and ctx's. After any of them the caller must not run.
+// Begin journals a run, durably if the journal has a path. The caller may then process the event
+// and must end the Handle. After ErrFull, ErrBroken, ErrInvalid or a context error, it must not
+// process the event.
 func (j *Journal) Begin(ctx context.Context, r Run) (*Handle, error) {
 	if r.At.IsZero() {
 		r.At = j.cfg.Clock()
@@ -131,7 +127,7 @@ func (j *Journal) Begin(ctx context.Context, r Run) (*Handle, error) {
 
 func (j *Journal) begin(ctx context.Context, it *item) error {
 	if j.unwritten() >= unwrittenMax {
-		_ = j.flushForgets(ctx) // reserve says whether it helped
+		_ = j.flushForgets(ctx) // reserve fails if the list is still too long
 	}
 	rec, err := j.reserve(it)
 	if err != nil {
@@ -144,12 +140,12 @@ func (j *Journal) begin(ctx context.Context, it *item) error {
 		it.state = open
 		return nil
 	}
-	// Where the disk had no room it is not there; otherwise it may still come.
+	// Unless the disk was full, the record may still be written and needs a forget record.
 	j.drop(it, !errors.Is(err, ErrFull))
 	return err
 }
 
-// reserve takes a run in, with room for its end, and returns its record.
+// reserve adds a run, reserves space for its end record and returns its begin record.
 func (j *Journal) reserve(it *item) ([]byte, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -170,7 +166,7 @@ func (j *Journal) reserve(it *item) ([]byte, error) {
 	return rec, nil
 }
 
-// drop forgets an item here; told says that the log has to hear of it. mu is held.
+// drop removes an item and, if logForget is set, queues its forget record. The caller holds mu.
 func (j *Journal) drop(it *item, logForget bool) {
 	if logForget && j.log != nil {
 		j.mu.unwritten = append(j.mu.unwritten, it.id)
@@ -179,7 +175,7 @@ func (j *Journal) drop(it *item, logForget bool) {
 	j.mu.remove(it)
 }
 
-// usable returns why nothing can be begun, or nil; mu is held.
+// usable returns ErrBroken if the journal is closed or its disk failed. The caller holds mu.
 func (j *Journal) usable() error {
 	if j.mu.closed {
 		return fmt.Errorf("%w: the journal is closed", ErrBroken)
@@ -190,7 +186,7 @@ func (j *Journal) usable() error {
 	return nil
 }
 
-// Stats never waits for the disk.
+// Stats returns current statistics without waiting for the disk.
 func (j *Journal) Stats() Stats {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -203,14 +199,14 @@ func (j *Journal) Stats() Stats {
 			if s.Waiting++; s.Oldest.IsZero() || it.entry.At.Before(s.Oldest) {
 				s.Oldest = it.entry.At
 			}
-		default: // it has not begun, or is gone
+		default: // beginning or removed
 		}
 	}
 	return s
 }
 
-// Close gives the path back. Runs that are open cannot be ended any more: whoever
-// opens the path next finds that they may have run. It is safe to call again.
+// Close unlocks the directory. The next Open treats runs that are still open as having an unknown
+// outcome. Close is idempotent.
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	closed := j.mu.closed
@@ -221,14 +217,14 @@ func (j *Journal) Close() error {
 	}
 	ctx, cancel := diskContext()
 	defer cancel()
-	_ = j.flushForgets(ctx) // otherwise settled runs are sent again, which does no harm
+	_ = j.flushForgets(ctx) // on failure, reconciled runs are resent, which is harmless
 	if err := j.log.Close(); err != nil {
 		return fmt.Errorf("journal of unprotected runs: close: %w", err)
 	}
 	return nil
 }
 
-// diskContext bounds what nobody gave a context for.
+// diskContext bounds a write that has no caller context.
 func diskContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), endTimeout)
 }

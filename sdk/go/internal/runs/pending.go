@@ -2,10 +2,10 @@ package runs
 
 import "fmt"
 
-// Mark says which entries Pending gave.
+// Mark identifies a list of entries returned by Pending.
 type Mark struct{ ids []uint64 }
 
-// Of returns the mark of the entries at these places among m's.
+// Of returns a Mark for the entries at the given indexes of m.
 func (m Mark) Of(indexes ...int) Mark {
 	var of Mark
 	for _, i := range indexes {
@@ -14,10 +14,10 @@ func (m Mark) Of(indexes ...int) Mark {
 	return of
 }
 
-// Any reports whether it is of any run.
+// Any reports whether m has any entries.
 func (m Mark) Any() bool { return len(m.ids) > 0 }
 
-// last is the last of the runs; 0, which no run has, for the zero Mark.
+// last returns the last run's ID, or 0 if m is empty. IDs start at 1.
 func (m Mark) last() uint64 {
 	if len(m.ids) == 0 {
 		return 0
@@ -25,11 +25,9 @@ func (m Mark) last() uint64 {
 	return m.ids[len(m.ids)-1]
 }
 
-// Pending returns the first most runs to be reconciled, in the order in which they
-// began, and a mark for Settled: those that began after the last one of the given
-// mark, and all where that is zero. Runs that are under way are not among them; those
-// that were when an earlier process died are, as may have run. It gives the same ones
-// until they are settled. The error is ErrBroken once the journal is closed.
+// Pending returns up to limit ended, unreconciled runs in the order of Begin. It starts after the
+// last entry of after, or at the beginning for a zero Mark. Runs stay pending until they are passed
+// to Settled. After Close, it returns ErrBroken.
 func (j *Journal) Pending(after Mark, limit int) ([]Entry, Mark, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -59,9 +57,8 @@ func (j *Journal) Finished(consumer, eventID string) (Entry, bool) {
 	return Entry{}, false
 }
 
-// Settled forgets what was reconciled. It is safe to call again. After an error
-// (ErrBroken, ErrFull or the file system's) they are not pending any more, and may be
-// after a restart. Without whole files that can go, the disk keeps what is in them.
+// Settled removes reconciled runs. It is idempotent. After a write error, the runs are removed from
+// memory but may reappear after a restart. Disk space is freed only in whole files.
 func (j *Journal) Settled(m Mark) error {
 	if err := j.settle(m.ids); err != nil {
 		return fmt.Errorf("journal of unprotected runs: mark runs as reconciled: %w", err)
@@ -84,7 +81,7 @@ func (j *Journal) settle(ids []uint64) error {
 	ctx, cancel := diskContext()
 	defer cancel()
 	err := j.flushForgets(ctx)
-	if trimmed := j.trim(); err == nil { // makes room where the disk is full
+	if trimmed := j.trim(); err == nil { // trim even after an error, to free a full disk
 		err = trimmed
 	}
 	return err

@@ -12,22 +12,20 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// A record is a kind and, each with its length, what belongs to it. The first two
-// are for one run:
+// A record is a kind byte followed by varints and length-prefixed fields:
 //
 //	begun   1 | ID | seconds | nanoseconds | consumer | event | attempt | digests
 //	ended   2 | ID | outcome | omitted | body | content type | SHA-256 | metadata
 //	forget  3 | IDs
 //
-// A run's ID is the journal's own, ascends, and is never used twice while the log has
-// a record with it.
+// The journal assigns ascending run IDs and never reuses one that is still in the log.
 const (
 	kindBegun  = 1
 	kindEnded  = 2
 	kindForget = 3
 )
 
-// Limits. Those of runs and completions are the contract's.
+// Field limits, which follow the API's.
 const (
 	consumerBytesMax = 128 * utf8.UTFMax
 	eventBytesMax    = 512
@@ -39,10 +37,9 @@ const (
 	typeBytesMax     = 255 * utf8.UTFMax
 	metadataMax      = 16
 	metadataBytesMax = 4 << 10
-	// forgetMax bounds one record: what is left comes with the next.
+	// forgetMax bounds the IDs in one forget record.
 	forgetMax = 4096
-	// batchBytesMax and batchRecordsMax are what the log is opened with, and can not
-	// be lowered.
+	// Lowering these two limits would make existing logs unreadable.
 	batchBytesMax   = 1 << 20
 	batchRecordsMax = 4096
 )
@@ -50,7 +47,7 @@ const (
 // omittedTooLarge is RESULT_OMITTED_TOO_LARGE.
 const omittedTooLarge = 1
 
-// validate: a run beyond a limit could not be read back.
+// validate rejects a run that exceeds a limit, because it could not be read back.
 func (r *Run) validate() error {
 	within := func(s string, limit int) bool { return s != "" && len(s) <= limit }
 	ok := within(r.Consumer, consumerBytesMax) && within(r.EventID, eventBytesMax) &&
@@ -64,7 +61,7 @@ func (r *Run) validate() error {
 	return nil
 }
 
-// clone shares nothing with what the caller may change.
+// clone returns a deep copy.
 func (r *Run) clone() Run {
 	out := *r
 	out.Digests = slices.Clone(r.Digests)
@@ -74,9 +71,9 @@ func (r *Run) clone() Run {
 	return out
 }
 
-// truncate returns what is kept of c and its record: all of it, or without the body, or
-// no more than how the run ended. That it ended is never lost for its size. ok says
-// that it is within the limits; the last form always is, and takes less than endRoom.
+// truncate returns a copy of c and its end record. Level 0 keeps everything, level 1 drops the
+// body, and level 2 also drops the content type and metadata. ok reports whether the copy is within
+// the limits. Level 2 always is, and fits in endReserveBytes.
 func (c *Completion) truncate(id uint64, level int) (kept Completion, rec []byte, ok bool) {
 	kept = *c
 	if level > 0 {
@@ -96,7 +93,6 @@ func (c *Completion) truncate(id uint64, level int) (kept Completion, rec []byte
 	return kept, appendEnded(nil, id, &kept), true
 }
 
-// truncationLevels is how many there are.
 const truncationLevels = 3
 
 func (c *Completion) withinLimits() bool {
@@ -111,7 +107,7 @@ func (c *Completion) withinLimits() bool {
 func appendBegun(b []byte, id uint64, r *Run) []byte {
 	b = binary.AppendUvarint(append(b, kindBegun), id)
 	b = binary.AppendVarint(b, r.At.Unix())
-	b = binary.AppendUvarint(b, uint64(r.At.Nanosecond())) //nolint:gosec // within a second
+	b = binary.AppendUvarint(b, uint64(r.At.Nanosecond())) //nolint:gosec // below 1e9
 	b = filelog.AppendText(b, r.Consumer)
 	b = filelog.AppendText(b, r.EventID)
 	b = filelog.AppendText(b, r.AttemptID)
@@ -146,7 +142,7 @@ func appendForget(b []byte, ids []uint64) []byte {
 	return b
 }
 
-// readRun reads what appendBegun wrote behind the ID.
+// readRun decodes the fields after the ID of a begun record.
 func readRun(f *filelog.Fields) (r Run) {
 	seconds := f.Number()
 	r.At = time.Unix(seconds, int64(f.Length(int(time.Second)))).UTC()
@@ -159,9 +155,9 @@ func readRun(f *filelog.Fields) (r Run) {
 	return r
 }
 
-// readCompletion reads what appendEnded wrote behind the ID.
+// readCompletion decodes the fields after the ID of an ended record.
 func readCompletion(f *filelog.Fields) *Completion {
-	c := &Completion{Outcome: int32(f.Number()), Omitted: int32(f.Number())} //nolint:gosec // they were 32 bits
+	c := &Completion{Outcome: int32(f.Number()), Omitted: int32(f.Number())} //nolint:gosec // written from int32 values
 	c.Body = cloneOrNil(f.Text(bodyBytesMax))
 	c.ContentType = string(f.Text(typeBytesMax))
 	c.SHA256 = cloneOrNil(f.Text(sha256.Size))
@@ -175,5 +171,5 @@ func readCompletion(f *filelog.Fields) *Completion {
 	return c
 }
 
-// cloneOrNil takes what is empty for what is not there, as a reader of records does.
+// cloneOrNil returns nil for an empty slice, so that values are equal before and after replay.
 func cloneOrNil(b []byte) []byte { return append([]byte(nil), b...) }

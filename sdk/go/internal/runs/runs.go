@@ -1,39 +1,29 @@
-// Package runs is a client's journal of unprotected runs: those that it makes while
-// nobody can be asked and the consumer's policy is to fail open. Each is begun in
-// the journal, ended there, and reconciled with the service when it answers again.
+// Package runs is the client's journal of unprotected runs: events that it processes without a
+// lease during an outage, under FAIL_OPEN. Runs stay in the journal until the client has reconciled
+// them with the server.
 //
-// # Why a run is begun before it runs
+// A run is journaled before it starts, so a crash cannot hide a side effect. A run without an end
+// record is reconciled as "may have run". Begin reserves space for the end record, so a full
+// journal refuses new runs but never loses the outcome of a started one.
 //
-// What is journaled only when it has ended is not known of while it runs: a process
-// that dies then leaves an effect and no word of it, and the event is granted once
-// more as if nothing had been. So Begin is durable before it returns, and whoever
-// gets an error does not run. What is only begun is reconciled as "may have run".
-// Begin also reserves what ends the run: a journal that is full refuses runs before
-// they begin, and never loses the end of one that did.
+// # Guarantees
 //
-// # What it promises
+// If the journal has a path, then after a crash at any moment:
 //
-// With a path, after a crash at any moment:
+//   - A run whose Begin succeeded is pending, unless it was reconciled or voided.
+//   - If its Ran succeeded, it is pending with its completion.
+//   - If its Ran failed, it is pending with or without its completion.
 //
-//   - every run whose Begin returned nil is pending, until it is settled or void;
-//   - every run whose Ran returned nil is pending as ran, with its completion;
-//   - a run whose Ran returned an error is pending as either.
+// A reconciled or voided run can reappear if its removal was not yet durable. The server identifies
+// runs by attempt ID, so reconciling one twice is harmless.
 //
-// What is void or settled is not pending any more, unless the crash came before the
-// disk had that: then it is reconciled once more. The service tells a run by its
-// attempt and settles it once, so sending again does no harm; losing would.
+// # Storage
 //
-// Without a path all is in memory, and the same but for crashes.
-//
-// # How it is kept
-//
-// All that is not settled is in memory, bounded by BytesMax. Files are package
-// filelog's: a record for each begin and end, and one that says what to forget. Only
-// whole files can be removed, and only the oldest, so a run that takes long would
-// keep all that came after it. When the files are twice as large as what they may
-// hold, the oldest runs are written again behind the newest. They are never larger
-// than three times BytesMax and some MiB. They hold event IDs and results in the
-// clear, and are readable by their owner only.
+// All unreconciled runs are held in memory, up to BytesMax, and logged through package filelog.
+// That log can delete only its oldest files, so one long run would retain all later ones. When the
+// log reaches twice BytesMax, compaction copies the oldest live runs to its end. The log never
+// exceeds three times BytesMax plus 4 MiB. Its files contain unencrypted event IDs and results, and
+// only their owner can read them.
 package runs
 
 import (
@@ -45,34 +35,28 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disk"
 )
 
-// Errors.
 var (
-	// ErrFull says that the bound is reached, or the disk has no space: the run must
-	// not begin. It ends when runs are settled.
+	// ErrFull means that the journal or the disk is full. Reconciling runs frees space.
 	ErrFull = filelog.ErrFull
-	// ErrBroken says that the journal is closed or its disk failed, for good. What
-	// is pending can still be read and settled until it is closed.
+	// ErrBroken means that the journal is closed or its disk has failed permanently. Pending runs
+	// can still be read and reconciled until Close.
 	ErrBroken = filelog.ErrBroken
-	// ErrLocked says that another process has the path, or another client of this
-	// one.
+	// ErrLocked means that another client or process has the directory open.
 	ErrLocked = filelog.ErrLocked
-	// ErrDamaged says that what had been acknowledged cannot be read.
+	// ErrDamaged means that an acknowledged record is corrupt.
 	ErrDamaged = filelog.ErrDamaged
-	// ErrInvalid says that a run is beyond the limits of the contract.
+	// ErrInvalid means that a run exceeds the API's limits.
 	ErrInvalid = filelog.ErrInvalid
-	// ErrEnded says that a run was ended before.
+	// ErrEnded means that the run has already ended.
 	ErrEnded = errors.New("the run has already ended")
 )
 
-// Bounds and their defaults.
 const (
-	// BytesDefault bounds what waits and what is under way: some 10,000 runs at a
-	// time.
+	// BytesDefault is the default BytesMax, enough for about 10,000 runs.
 	BytesDefault = 16 << 20
-	// BytesMin is the least there is for BytesMax.
+	// BytesMin is the smallest valid BytesMax.
 	BytesMin = 64 << 10
-	// endReserveBytes is reserved for what ends a run: results of about this size are kept
-	// however full the journal is, longer ones while there is room.
+	// endReserveBytes is reserved for each run's end record. A larger result needs free space.
 	endReserveBytes = 1 << 10
 	// endTimeout bounds how long the end of a run waits for the disk.
 	endTimeout = 10 * time.Second
@@ -84,57 +68,53 @@ type Digest struct {
 	Value  []byte
 }
 
-// Run is one that nobody protects.
+// Run is one unprotected attempt at an event.
 type Run struct {
 	Consumer, EventID, AttemptID string
 	Digests                      []Digest
-	At                           time.Time // when it began; Begin stamps it when zero
+	At                           time.Time // start time; Begin sets it if it is zero
 }
 
-// Completion is what a run left. Numbers are the API's.
+// Completion is a run's result. Outcome and Omitted hold the API's enum values.
 type Completion struct {
 	Outcome     int32
 	Body        []byte
 	ContentType string
 	Metadata    map[string]string
 	Omitted     int32
-	SHA256      []byte // of a body that is left out
+	SHA256      []byte // digest of an omitted body
 }
 
-// Entry is a run to be reconciled. It is shared, and for reading.
+// Entry is a run to be reconciled. It shares memory with the journal, so do not modify it.
 type Entry struct {
 	Run
-	// Ran: the effect finished, and Completion is what it left. Otherwise it may
-	// have run, and Completion is nil.
+	// Ran reports that the run finished. Otherwise its outcome is unknown and Completion is nil.
 	Ran        bool
 	Completion *Completion
 }
 
-// Config of a Journal. Clock is required.
+// Config configures a Journal. Clock is required.
 type Config struct {
-	// Path is a directory of this client alone, made where the one that it is in is
-	// there. Without one the journal is in memory, and what is in it is lost with the
-	// process.
+	// Path is the journal's dedicated directory. Open creates it if its parent exists. If Path is
+	// empty, the journal is in memory and is lost when the process exits.
 	Path string
-	// BytesMax bounds what is held: entries that wait, and room for all that may
-	// come of open runs. BytesDefault when 0, at least BytesMin.
+	// BytesMax bounds the size of all unreconciled runs. Zero selects BytesDefault.
 	BytesMax int64
 	Clock    func() time.Time
-	// Logger takes a line when the journal breaks, fills up, or lost a torn tail.
-	// Nothing is logged when nil.
+	// Logger, if set, reports when the journal breaks, fills up or discards a torn write.
 	Logger *slog.Logger
 
-	fs disk.FS // for tests that crash it
+	fs disk.FS // replaced in crash tests
 }
 
-// Stats is what metrics show.
+// Stats describes a Journal.
 type Stats struct {
 	Waiting int // entries to be reconciled
-	Open    int // runs under way
-	// Bytes is what they hold, of BytesMax, with what open runs have reserved.
+	Open    int // runs in flight
+	// Bytes is the size in use, including the reservations of open runs.
 	Bytes, BytesMax int64
-	Refused         uint64 // runs that were not begun, for ErrFull or ErrBroken
+	Refused         uint64 // Begin calls that failed with ErrFull or ErrBroken
 	Broken          bool   // closed or failed
-	// Oldest is when the first of those that wait began; zero when none waits.
+	// Oldest is the start time of the oldest waiting run, or zero.
 	Oldest time.Time
 }

@@ -7,11 +7,10 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// compactBytesMax bounds what is moved with one write.
+// compactBytesMax is the target size of one compaction batch.
 const compactBytesMax = 256 << 10
 
-// write appends a record of a run, behind what the log has to forget; durably, or
-// with an error. In memory it is no more than what it says.
+// write durably appends rec, preceded by a forget record if one is queued.
 func (j *Journal) write(ctx context.Context, it *item, rec []byte) error {
 	if j.log == nil {
 		return nil
@@ -36,13 +35,13 @@ func (j *Journal) write(ctx context.Context, it *item, rec []byte) error {
 	}
 	at := first + filelog.Cursor(b.Count) - 1 //nolint:gosec // one or two
 	j.mu.last = max(j.mu.last, at)
-	if it.state == beginning { // before moving is let go: nobody removes it
+	if it.state == beginning { // compacting is still read-locked, so the position is current
 		it.at = at
 	}
 	return nil
 }
 
-// flushForgets has the log forget what it was not told yet.
+// flushForgets writes forget records for all runs in the unwritten list.
 func (j *Journal) flushForgets(ctx context.Context) error {
 	if j.log == nil {
 		return nil
@@ -81,8 +80,8 @@ func (j *Journal) takeUnwritten() []uint64 {
 	return ids
 }
 
-// trim removes the files before the first run that is held. A run that is being
-// begun has a place that is not behind its record, and is safe too.
+// trim deletes the files before the oldest live run. A concurrent Begin is safe, because its item
+// already has a lower bound for its position.
 func (j *Journal) trim() error {
 	if j.log == nil {
 		return nil
@@ -96,16 +95,15 @@ func (j *Journal) trim() error {
 	return j.log.Remove(upTo)
 }
 
-// compact makes room in the files: what was held first is written again behind the
-// newest, some at a time, and the files before the rest are removed. It gives up
-// when the disk does; whoever wanted room hears of that from the disk, too.
+// compact copies the oldest live runs to the end of the log and deletes the files that held them.
+// It stops silently at a disk error, which the caller's own append then reports.
 func (j *Journal) compact() {
 	j.compacting.Lock()
 	defer j.compacting.Unlock()
 	j.mu.Lock()
-	end := j.mu.last // what is behind it was moved
+	end := j.mu.last // later records are copies from this compaction
 	j.mu.Unlock()
-	// Half of what is not held stays: so much is written before it is moved again.
+	// Shrink to 1.5 times BytesMax, which leaves headroom before the next compaction.
 	for j.log.Stats().Bytes > (compactThreshold(j.cfg.BytesMax)+j.cfg.BytesMax)/2 {
 		if j.trim() != nil || !j.compactBatch(end) {
 			return
@@ -113,7 +111,7 @@ func (j *Journal) compact() {
 	}
 }
 
-// compactBatch moves what is held first up to end, and reports whether there was any.
+// compactBatch copies one batch of runs at or before end, and reports whether it copied any.
 func (j *Journal) compactBatch(end filelog.Cursor) bool {
 	moved, b, offsets := j.copyOldest(end)
 	if len(moved) == 0 {
@@ -134,8 +132,8 @@ func (j *Journal) compactBatch(end filelog.Cursor) bool {
 	return true
 }
 
-// copyOldest are the records of what is held first. What a run ended with stands in the
-// same batch, so that both are there or neither.
+// copyOldest encodes the oldest live runs. A run's begin and end records share a batch, so they are
+// written atomically.
 func (j *Journal) copyOldest(end filelog.Cursor) (moved []*item, b filelog.Batch, offsets []filelog.Cursor) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -50,7 +50,7 @@ type Transport struct {
 		sync.Mutex
 		idle    []*conn // the most recently used is last
 		reaper  *time.Timer
-		calls   int // that succeeded since window
+		calls   int // successful HTTP calls since window
 		window  time.Time
 		dialing bool
 		redial  time.Time
