@@ -14,7 +14,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/internal/breaker"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
 const protocolVersion = 1
@@ -55,8 +55,8 @@ type Client struct {
 
 	// State for failing open.
 	completed   *completedCache
-	leases      *holding.Table
-	denied      *holding.Table // keys that the server recently declined to grant
+	leases      *leases.Table
+	denied      *leases.Table // keys that the server recently declined to grant
 	unprotected *unprotectedRuns
 	reconciler  *reconciler
 	onResponse  func() // lets the transport notify the reconciler that the server is reachable
@@ -114,10 +114,10 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 	if c.completed, err = newCompletedCache(cfg.cacheBytes); err != nil {
 		return err
 	}
-	if c.leases, err = holding.New(time.Now); err != nil {
+	if c.leases, err = leases.New(time.Now); err != nil {
 		return err
 	}
-	if c.denied, err = holding.New(time.Now); err != nil {
+	if c.denied, err = leases.New(time.Now); err != nil {
 		return err
 	}
 	c.reconciler = newReconciler(c, cfg.onReconciled)

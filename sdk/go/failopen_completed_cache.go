@@ -7,9 +7,9 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
-	"github.com/warifu/warifu/sdk/go/internal/memory"
-	"github.com/warifu/warifu/sdk/go/internal/runs"
+	"github.com/warifu/warifu/sdk/go/internal/eventcache"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 // completedCache holds recent completions, to detect duplicates during an outage. It covers
 // consumers whose policy is FAIL_OPEN or not yet known.
 type completedCache struct {
-	keys *memory.Cache[*cachedCompletion]
+	keys *eventcache.Cache[*cachedCompletion]
 }
 
 // cachedCompletion is immutable.
@@ -35,7 +35,7 @@ type cachedCompletion struct {
 }
 
 func newCompletedCache(bytesMax int64) (*completedCache, error) {
-	keys, err := memory.New[*cachedCompletion](bytesMax, time.Now)
+	keys, err := eventcache.New[*cachedCompletion](bytesMax, time.Now)
 	return &completedCache{keys}, err
 }
 
@@ -46,7 +46,7 @@ func (c *Client) loadJournal() {
 	if waiting == 0 {
 		return
 	}
-	entries, _, err := c.unprotected.journal.Pending(runs.Mark{}, waiting)
+	entries, _, err := c.unprotected.journal.Pending(runjournal.Mark{}, waiting)
 	if err != nil {
 		return // the reconciler reports the same error
 	}
@@ -63,8 +63,8 @@ func (c *Client) loadJournal() {
 }
 
 // put caches a completion for the rest of its redelivery window. An existing entry is kept.
-func (r *completedCache) put(k holding.Key, digests []memory.Digest, window, age time.Duration, attempt string, s *Stored) {
-	if _, found := r.keys.Get(k, digests, false); found != memory.Miss {
+func (r *completedCache) put(k leases.Key, digests []eventcache.Digest, window, age time.Duration, attempt string, s *Stored) {
+	if _, found := r.keys.Get(k, digests, false); found != eventcache.Miss {
 		return // avoid the copy below
 	}
 	clone := s.clone()
@@ -85,16 +85,16 @@ const (
 )
 
 // find looks up an event. It checks the age again, because the window may have changed since put.
-func (r *completedCache) find(e *Event, p *Policy) (*cachedCompletion, memory.Found) {
-	k, found := r.keys.Get(memory.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
-	if found != memory.Miss && time.Since(k.completedAt) >= windowOf(p) {
-		return nil, memory.Miss
+func (r *completedCache) find(e *Event, p *Policy) (*cachedCompletion, eventcache.Found) {
+	k, found := r.keys.Get(eventcache.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
+	if found != eventcache.Miss && time.Since(k.completedAt) >= windowOf(p) {
+		return nil, eventcache.Miss
 	}
 	return k, found
 }
 
-func keyOf(consumer, eventID string) holding.Key {
-	return holding.Key{Consumer: consumer, EventID: eventID}
+func keyOf(consumer, eventID string) leases.Key {
+	return leases.Key{Consumer: consumer, EventID: eventID}
 }
 
 func windowOf(p *Policy) time.Duration {
@@ -104,13 +104,13 @@ func windowOf(p *Policy) time.Duration {
 	return p.Window
 }
 
-func cacheDigests(ds []Digest) []memory.Digest {
+func cacheDigests(ds []Digest) []eventcache.Digest {
 	if len(ds) == 0 {
 		return nil
 	}
-	out := make([]memory.Digest, len(ds))
+	out := make([]eventcache.Digest, len(ds))
 	for i := range ds {
-		out[i] = memory.Digest(ds[i])
+		out[i] = eventcache.Digest(ds[i])
 	}
 	return out
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
-	"github.com/warifu/warifu/sdk/go/internal/memory"
-	"github.com/warifu/warifu/sdk/go/internal/runs"
+	"github.com/warifu/warifu/sdk/go/internal/eventcache"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
 // policyRetryAfter is when to retry a claim whose decision needs the consumer's policy.
@@ -39,17 +39,17 @@ func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim,
 	by, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
 	cached, found := c.completed.find(e, policy)
-	if finished && (run.Completion.Omitted == 0 || found != memory.Match) { // the cache may have a body that the journal omitted
+	if finished && (run.Completion.Omitted == 0 || found != eventcache.Match) { // the cache may have a body that the journal omitted
 		return replayRun(&run, e, attempt, policy), true
 	}
 	switch found {
-	case memory.Match:
+	case eventcache.Match:
 		return Claim{
 			Decision: Duplicate, Accepted: true, Local: true, Stored: cached.stored.clone(), OwnAttempt: cached.attempt == attempt,
 		}, true
-	case memory.Mismatch:
+	case eventcache.Mismatch:
 		return Claim{Decision: Mismatch, Local: true}, true
-	case memory.Miss:
+	case eventcache.Miss:
 	}
 	if !held || by == attempt {
 		return Claim{}, false
@@ -58,13 +58,13 @@ func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim,
 }
 
 // replayRun decides a claim from a finished run of its event.
-func replayRun(run *runs.Entry, e *Event, attempt string, policy *Policy) Claim {
+func replayRun(run *runjournal.Entry, e *Event, attempt string, policy *Policy) Claim {
 	ran, given := digestsOfRun(run), cacheDigests(e.Digests)
 	switch {
-	case memory.Agree(ran, given, policy.AcceptNoCommonScheme):
+	case eventcache.Agree(ran, given, policy.AcceptNoCommonScheme):
 		stored := storedOf(completionOf(run.Completion))
 		return Claim{Decision: Duplicate, Accepted: true, Local: true, Stored: stored.clone(), OwnAttempt: run.AttemptID == attempt}
-	case policy.Version == "" && memory.Agree(ran, given, true):
+	case policy.Version == "" && eventcache.Agree(ran, given, true):
 		// Mismatch would dead-letter an event that the policy may accept.
 		return Claim{Decision: InProgress, Local: true, RetryAfter: policyRetryAfter}
 	}
@@ -73,7 +73,7 @@ func replayRun(run *runs.Entry, e *Event, attempt string, policy *Policy) Claim 
 
 // knownLocally reports whether the event is cached as completed, or held by another attempt.
 func (c *Client) knownLocally(e *Event, attempt string, policy *Policy) bool {
-	if _, found := c.completed.find(e, policy); found != memory.Miss {
+	if _, found := c.completed.find(e, policy); found != eventcache.Miss {
 		return true
 	}
 	by, _, ok := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
@@ -112,7 +112,7 @@ func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Comple
 // for consumers that may fail open.
 type activeGrant struct {
 	consumer, eventID, attempt string
-	digests                    []memory.Digest
+	digests                    []eventcache.Digest
 	window, holdMax            time.Duration
 	resultMax                  int // 0 if unknown
 }
@@ -129,7 +129,7 @@ func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
 	return h
 }
 
-func (h *activeGrant) key() holding.Key { return keyOf(h.consumer, h.eventID) }
+func (h *activeGrant) key() leases.Key { return keyOf(h.consumer, h.eventID) }
 
 func (h *activeGrant) runKey() runKey { return runKey{h.key(), h.attempt} }
 
@@ -147,10 +147,10 @@ func (c *Client) endGrant(h *activeGrant, s *Stored) {
 	c.leases.Drop(h.key(), h.attempt)
 }
 
-func digestsOfRun(run *runs.Entry) []memory.Digest {
-	digests := make([]memory.Digest, len(run.Digests))
+func digestsOfRun(run *runjournal.Entry) []eventcache.Digest {
+	digests := make([]eventcache.Digest, len(run.Digests))
 	for i := range run.Digests {
-		digests[i] = memory.Digest(run.Digests[i])
+		digests[i] = eventcache.Digest(run.Digests[i])
 	}
 	return digests
 }

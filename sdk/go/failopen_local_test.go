@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
 // Between the moment when a delivery finds nothing and the one in which it takes the
@@ -35,7 +35,7 @@ func TestAnotherDeliveryIsFirst(t *testing.T) {
 				f.down()
 				var came atomic.Bool
 				var err error
-				c.leases, err = holding.New(func() time.Time { // Add looks at it first
+				c.leases, err = leases.New(func() time.Time { // Add looks at it first
 					if came.Swap(true) {
 						return time.Now()
 					}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/sdk/go/internal/runs"
+	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
 const (
@@ -36,9 +36,9 @@ type reconciler struct {
 
 	// Rounds walk the whole journal in passes, so a failing run does not block later ones. Only the
 	// goroutine that calls round uses these fields.
-	cursor    runs.Mark // the last run that this pass has seen
-	passErr   *Error    // set if a run of this pass must be sent again
-	batchSize int       // maximum runs per request
+	cursor    runjournal.Mark // the last run that this pass has seen
+	passErr   *Error          // set if a run of this pass must be sent again
+	batchSize int             // maximum runs per request
 
 	mu struct {
 		sync.Mutex

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/runs"
+	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
 type roundResult struct {
@@ -28,7 +28,7 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 		// A run before the cursor may have ended during this pass. The journal is known to be
 		// drained only if a read from its start finds nothing.
 		cached, resend := r.passErr, r.cursor.Any()
-		r.cursor, r.passErr = runs.Mark{}, nil
+		r.cursor, r.passErr = runjournal.Mark{}, nil
 		return roundResult{more: resend}, cached
 	}
 	n := countFitting(entries)
@@ -55,7 +55,7 @@ func (r *reconciler) bisect(n int, err *Error) bool {
 	return n == 1
 }
 
-func (r *reconciler) removeFromJournal(mark runs.Mark) *Error {
+func (r *reconciler) removeFromJournal(mark runjournal.Mark) *Error {
 	if !mark.Any() {
 		return nil
 	}
@@ -73,7 +73,7 @@ func journalError(cause error) *Error {
 }
 
 // countFitting returns how many entries fit in one request, but at least one.
-func countFitting(entries []runs.Entry) int {
+func countFitting(entries []runjournal.Entry) int {
 	bytes := 0
 	for i := range entries {
 		e := &entries[i]
@@ -96,12 +96,12 @@ func countFitting(entries []runs.Entry) int {
 
 // reconcile sends runs and returns the indexes of the settled ones. If the server rejects a run's
 // result, the run is resent without it, because recording the run matters more.
-func (r *reconciler) reconcile(ctx context.Context, entries []runs.Entry) (settled []int, err *Error) {
+func (r *reconciler) reconcile(ctx context.Context, entries []runjournal.Entry) (settled []int, err *Error) {
 	results, err := r.send(ctx, entries)
 	if err != nil {
 		return nil, err
 	}
-	var resend []runs.Entry
+	var resend []runjournal.Entry
 	var indexes []int
 	for i := range entries {
 		if stripped := r.stripRejectedResult(&entries[i], results[i]); stripped != nil {
@@ -115,7 +115,7 @@ func (r *reconciler) reconcile(ctx context.Context, entries []runs.Entry) (settl
 
 // resendStripped sends runs whose results were removed. indexes holds their positions in the
 // original batch, and it returns those of the settled runs.
-func (r *reconciler) resendStripped(ctx context.Context, resend []runs.Entry, indexes []int) (settled []int) {
+func (r *reconciler) resendStripped(ctx context.Context, resend []runjournal.Entry, indexes []int) (settled []int) {
 	if len(resend) == 0 {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (r *reconciler) resendStripped(ctx context.Context, resend []runs.Entry, in
 	return settled
 }
 
-func (r *reconciler) send(ctx context.Context, entries []runs.Entry) ([]*warifuv1.ReconcileResult, *Error) {
+func (r *reconciler) send(ctx context.Context, entries []runjournal.Entry) ([]*warifuv1.ReconcileResult, *Error) {
 	request := &warifuv1.ReconcileRequest{Items: make([]*warifuv1.ReconcileItem, len(entries))}
 	for i := range entries {
 		request.Items[i] = reconcileItem(&entries[i])
@@ -154,7 +154,7 @@ func (r *reconciler) send(ctx context.Context, entries []runs.Entry) ([]*warifuv
 	return reply.GetResults(), callErr
 }
 
-func reconcileItem(e *runs.Entry) *warifuv1.ReconcileItem {
+func reconcileItem(e *runjournal.Entry) *warifuv1.ReconcileItem {
 	m := &warifuv1.ReconcileItem{
 		Consumer: e.Consumer, EventId: e.EventID, AttemptId: e.AttemptID, RanAt: timestamppb.New(e.At),
 		Evidence: warifuv1.Evidence_EVIDENCE_MAY_HAVE_RUN,
@@ -172,7 +172,7 @@ func reconcileItem(e *runs.Entry) *warifuv1.ReconcileItem {
 	return m
 }
 
-func completionOf(c *runs.Completion) *warifuv1.Completion {
+func completionOf(c *runjournal.Completion) *warifuv1.Completion {
 	return &warifuv1.Completion{
 		Outcome: warifuv1.Outcome(c.Outcome), Result: c.Body, ContentType: c.ContentType, Metadata: c.Metadata,
 		ResultOmitted: warifuv1.ResultOmitted(c.Omitted), ResultSha256: c.SHA256,
@@ -181,7 +181,7 @@ func completionOf(c *runs.Completion) *warifuv1.Completion {
 
 // stripRejectedResult returns a copy of the run with only its outcome if the server rejected its
 // completion, and otherwise nil.
-func (r *reconciler) stripRejectedResult(e *runs.Entry, result *warifuv1.ReconcileResult) *runs.Entry {
+func (r *reconciler) stripRejectedResult(e *runjournal.Entry, result *warifuv1.ReconcileResult) *runjournal.Entry {
 	item := result.GetError()
 	if item == nil || e.Completion == nil || Omission(e.Completion.Omitted) == RanUnprotected { //nolint:gosec // a small enum
 		return nil
@@ -191,12 +191,12 @@ func (r *reconciler) stripRejectedResult(e *runs.Entry, result *warifuv1.Reconci
 		return nil
 	}
 	clone := *e
-	clone.Completion = &runs.Completion{Outcome: e.Completion.Outcome, Omitted: int32(RanUnprotected)}
+	clone.Completion = &runjournal.Completion{Outcome: e.Completion.Outcome, Omitted: int32(RanUnprotected)}
 	return &clone
 }
 
 // recordResult handles the server's result for one run. It returns false if the run must be resent.
-func (r *reconciler) recordResult(e *runs.Entry, result *warifuv1.ReconcileResult) bool {
+func (r *reconciler) recordResult(e *runjournal.Entry, result *warifuv1.ReconcileResult) bool {
 	reconciled := Reconciled{Consumer: e.Consumer, EventID: e.EventID, AttemptID: e.AttemptID, Ran: e.Ran, At: e.At}
 	if item := result.GetError(); item != nil {
 		callErr := fromItemError(opReconcile, item)

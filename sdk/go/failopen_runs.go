@@ -9,13 +9,13 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
-	"github.com/warifu/warifu/sdk/go/internal/runs"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
 // unprotectedRuns tracks fail-open runs from their start until they are reconciled.
 type unprotectedRuns struct {
-	journal *runs.Journal
+	journal *runjournal.Journal
 	path    string
 	// unwritable is set while the journal is full or broken. Claims then ask the server to fail
 	// closed too.
@@ -26,34 +26,34 @@ type unprotectedRuns struct {
 	mu struct {
 		sync.Mutex
 		open map[runKey]*openRun
-		keys map[holding.Key]int // unreconciled runs per event
+		keys map[leases.Key]int // unreconciled runs per event
 	}
 }
 
 // runKey identifies a run. It includes the event, in case a caller reuses an attempt ID.
 type runKey struct {
-	event   holding.Key
+	event   leases.Key
 	attempt string
 }
 
 // openRun is a run in flight.
 type openRun struct {
 	*activeGrant
-	handle *runs.Handle
+	handle *runjournal.Handle
 }
 
 func openUnprotectedRuns(cfg *config) (*unprotectedRuns, error) {
-	j, err := runs.Open(runs.Config{Path: cfg.journalPath, BytesMax: cfg.journalBytes, Clock: time.Now, Logger: cfg.logger})
+	j, err := runjournal.Open(runjournal.Config{Path: cfg.journalPath, BytesMax: cfg.journalBytes, Clock: time.Now, Logger: cfg.logger})
 	if err != nil {
 		return nil, err
 	}
 	u := &unprotectedRuns{journal: j, path: cfg.journalPath}
-	u.mu.open, u.mu.keys = map[runKey]*openRun{}, map[holding.Key]int{}
+	u.mu.open, u.mu.keys = map[runKey]*openRun{}, map[leases.Key]int{}
 	return u, nil
 }
 
 // track counts an unreconciled run of an event.
-func (u *unprotectedRuns) track(k holding.Key) {
+func (u *unprotectedRuns) track(k leases.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.mu.keys[k]++
@@ -61,7 +61,7 @@ func (u *unprotectedRuns) track(k holding.Key) {
 }
 
 // untrack reverses track once the run is reconciled or released.
-func (u *unprotectedRuns) untrack(k holding.Key) {
+func (u *unprotectedRuns) untrack(k leases.Key) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.mu.keys[k]--; u.mu.keys[k] <= 0 {
@@ -70,7 +70,7 @@ func (u *unprotectedRuns) untrack(k holding.Key) {
 	u.unreconciled.Add(-1)
 }
 
-func (u *unprotectedRuns) hasUnreconciled(k holding.Key) bool {
+func (u *unprotectedRuns) hasUnreconciled(k leases.Key) bool {
 	if u.unreconciled.Load() == 0 {
 		return false
 	}
@@ -82,12 +82,12 @@ func (u *unprotectedRuns) hasUnreconciled(k holding.Key) bool {
 // begin journals a run before it starts. It returns h, or the existing grant if a concurrent call
 // began the same run. After an error, the event must not be processed.
 func (u *unprotectedRuns) begin(ctx context.Context, h *activeGrant, e *Event) (*activeGrant, error) {
-	r := runs.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: h.attempt, At: time.Now()}
+	r := runjournal.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: h.attempt, At: time.Now()}
 	for i := range h.digests {
-		r.Digests = append(r.Digests, runs.Digest(h.digests[i]))
+		r.Digests = append(r.Digests, runjournal.Digest(h.digests[i]))
 	}
 	begun, err := u.journal.Begin(ctx, r)
-	u.unwritable.Store(errors.Is(err, runs.ErrFull) || errors.Is(err, runs.ErrBroken))
+	u.unwritable.Store(errors.Is(err, runjournal.ErrFull) || errors.Is(err, runjournal.ErrBroken))
 	if err != nil {
 		return nil, err
 	}
@@ -204,8 +204,8 @@ func (c *Client) endRunUnknown(g *Grant) {
 	c.reconciler.wake()
 }
 
-func journalCompletion(m *warifuv1.Completion) runs.Completion {
-	return runs.Completion{
+func journalCompletion(m *warifuv1.Completion) runjournal.Completion {
+	return runjournal.Completion{
 		Outcome: int32(m.GetOutcome()), Body: m.GetResult(), ContentType: m.GetContentType(), Metadata: m.GetMetadata(),
 		Omitted: int32(m.GetResultOmitted()), SHA256: m.GetResultSha256(),
 	}

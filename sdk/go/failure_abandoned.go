@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
 const (
@@ -23,7 +23,7 @@ type abandonedTable struct {
 	size atomic.Int64 // lets claims skip the lock while the table is empty
 	mu   struct {
 		sync.Mutex
-		events map[holding.Key][]*Grant // the slices are immutable
+		events map[leases.Key][]*Grant // the slices are immutable
 	}
 }
 
@@ -35,7 +35,7 @@ func (t *abandonedTable) add(g *Grant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.mu.events == nil {
-		t.mu.events = map[holding.Key][]*Grant{}
+		t.mu.events = map[leases.Key][]*Grant{}
 	}
 	key, clone := keyOf(g.Consumer, g.EventID), *g
 	old := t.mu.events[key]

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/internal/holding"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
 // Bounds on the completions that are retained after Do has returned.
@@ -38,7 +38,7 @@ func (p *pendingCompletion) free() {
 	pendingCompletions.Put(p)
 }
 
-func (p *pendingCompletion) key() holding.Key { return keyOf(p.grant.Consumer, p.grant.EventID) }
+func (p *pendingCompletion) key() leases.Key { return keyOf(p.grant.Consumer, p.grant.EventID) }
 
 func (p *pendingCompletion) retained() bool { return p.bytes > 0 }
 
@@ -50,7 +50,7 @@ func (p *pendingCompletion) size() int {
 type pendingTable struct {
 	mu struct {
 		sync.Mutex
-		entries   map[holding.Key]*pendingCompletion
+		entries   map[leases.Key]*pendingCompletion
 		bytes     int // total size of the retained entries
 		resending bool
 	}

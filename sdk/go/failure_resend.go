@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/sdk/go/internal/holding"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
 const (
@@ -39,7 +39,7 @@ type resender struct {
 
 func newResender(c *Client) *resender {
 	r := &resender{client: c}
-	r.mu.entries = map[holding.Key]*pendingCompletion{}
+	r.mu.entries = map[leases.Key]*pendingCompletion{}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
 }

@@ -60,8 +60,8 @@ var rules = []rule{
 	},
 	// Shared utilities depend on no other layer.
 	{packages: []string{"internal/backoff", "internal/breaker"}, std: true},
-	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog/*", "sdk/go/internal/runs"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
-	{packages: []string{"sdk/go/internal/memory", "sdk/go/internal/holding"}, ours: []string{"sdk/go/internal/memory"}, std: true},
+	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
+	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, ours: []string{"sdk/go/internal/eventcache"}, std: true},
 	{
 		packages: []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
 		ours:     []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "internal/filelog/*"},
@@ -158,8 +158,8 @@ func TestImportRuleNotices(t *testing.T) {
 		{"server/breaker", module + "/sdk/go/sqltx"},
 		{"sdk/go", module + "/storage/claim"},
 		{"internal/breaker", module + "/sdk/go"},
-		{"sdk/go/internal/memory", "github.com/maypok86/otter/v2"},
-		{"sdk/go/internal/runs", module + "/storage"},
+		{"sdk/go/internal/eventcache", "github.com/maypok86/otter/v2"},
+		{"sdk/go/internal/runjournal", module + "/storage"},
 		{"sdk/go", "github.com/cockroachdb/pebble/v2"},
 	} {
 		i := slices.IndexFunc(rules, func(r rule) bool { return matches(r.packages, c.name) })

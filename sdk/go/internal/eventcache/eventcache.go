@@ -1,9 +1,9 @@
-// Package memory caches recently completed events, so that a client can still detect their
+// Package eventcache caches recently completed events, so that a client can still detect their
 // duplicates during an outage.
 //
 // Eviction is first in, first out, because redeliveries usually come soon. LRU or LFU would not
 // help, since the cache decides claims only during an outage.
-package memory
+package eventcache
 
 import (
 	"errors"
@@ -67,10 +67,10 @@ type entry[T any] struct {
 func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 	var errs []error
 	if bytesMax < 0 {
-		errs = append(errs, fmt.Errorf("memory: size must not be negative, got %d bytes", bytesMax))
+		errs = append(errs, fmt.Errorf("eventcache: size must not be negative, got %d bytes", bytesMax))
 	}
 	if clock == nil {
-		errs = append(errs, errors.New("memory: a clock is required"))
+		errs = append(errs, errors.New("eventcache: a clock is required"))
 	}
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)

@@ -1,4 +1,4 @@
-// Package runs is the client's journal of unprotected runs: events that it processes without a
+// Package runjournal is the client's journal of unprotected runs: events that it processes without a
 // lease during an outage, under FAIL_OPEN. Runs stay in the journal until the client has reconciled
 // them with the server.
 //
@@ -24,7 +24,7 @@
 // log reaches twice BytesMax, compaction copies the oldest live runs to its end. The log never
 // exceeds three times BytesMax plus 4 MiB. Its files contain unencrypted event IDs and results, and
 // only their owner can read them.
-package runs
+package runjournal
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package holding
+package leases
 
 import (
 	"fmt"

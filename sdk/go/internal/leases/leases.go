@@ -1,6 +1,6 @@
-// Package holding tracks which attempt holds each event, and until when. During an outage, the
+// Package leases tracks which attempt holds each event, and until when. During an outage, the
 // client uses it to keep two deliveries of one event from running concurrently.
-package holding
+package leases
 
 import (
 	"errors"
@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/internal/memory"
+	"github.com/warifu/warifu/sdk/go/internal/eventcache"
 )
 
 // KeysMax is a Table's capacity. A shard can fill up slightly before the table does.
@@ -23,7 +23,7 @@ const (
 )
 
 // Key names an event of a consumer.
-type Key = memory.Key
+type Key = eventcache.Key
 
 // Table maps events to leases. It is safe for concurrent use and starts no goroutines.
 type Table struct {
@@ -52,7 +52,7 @@ func (h lease) expired(now time.Time) bool { return !h.until.IsZero() && !now.Be
 // New returns an empty Table that uses clock for lease expiry.
 func New(clock func() time.Time) (*Table, error) {
 	if clock == nil {
-		return nil, errors.New("holding: a clock is required")
+		return nil, errors.New("leases: a clock is required")
 	}
 	return &Table{clock: clock, seed: maphash.MakeSeed()}, nil
 }
