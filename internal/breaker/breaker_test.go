@@ -215,7 +215,7 @@ func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 		}
 		b.Always().Silent()
 		fast := probeAfter("a failed completion")
-		time.Sleep(probeIntervalMin - 1) // the next probe is due after probeFirst
+		time.Sleep(probeIntervalMin - 1) // the next probe is due after probeIntervalMin
 		fast.Silent()
 		time.Sleep(time.Nanosecond)
 		older := probeAfter("a failure within the interval")

@@ -172,7 +172,7 @@ func TestTripsOfProbes(t *testing.T) {
 
 // TestMachineHistories: whatever happens in which order, an answer closes, the
 // number of trips while it is open is bounded by time, and it is never more than
-// probeLast from the next probe.
+// probeIntervalMax from the next probe.
 func TestMachineHistories(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)

@@ -26,8 +26,8 @@ func (k *leaseRenewer) endBeat() {
 	k.stopRenewals()
 }
 
-// cancelRenewals reports whether heartbeats have begun.
-func (k *leaseRenewer) cancelRenewals() bool {
+// renewalsStarted reports whether heartbeats have begun.
+func (k *leaseRenewer) renewalsStarted() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.mu.cancelRenewals != nil
@@ -43,12 +43,12 @@ func TestHeartbeatsBeginWhenTheFirstIsDue(t *testing.T) {
 		k := keeping(t, c)
 		time.Sleep(third - jitter - time.Nanosecond)
 		synctest.Wait()
-		if k.cancelRenewals() || f.rpcs("Extend") != 0 {
+		if k.renewalsStarted() || f.rpcs("Extend") != 0 {
 			t.Error("heartbeats began early")
 		}
 		time.Sleep(2 * (jitter + time.Nanosecond))
 		synctest.Wait()
-		if !k.cancelRenewals() || f.rpcs("Extend") != 1 {
+		if !k.renewalsStarted() || f.rpcs("Extend") != 1 {
 			t.Errorf("%d extensions after more than a third of the lease", f.rpcs("Extend"))
 		}
 		if until := k.stop(); time.Until(until) < fakeLease-2*jitter-2*time.Nanosecond {

@@ -72,4 +72,5 @@ package warifu
 //	transport*.go  connections, the circuit breaker, encoding and response validation
 //
 // client.go wires the layers together, and disposition.go interprets their results. The other
-// files hold shared types. Three callbacks lead upward: onOrphan, onResults and onResponse.
+// files hold shared types, options, tracing and Client.Policy. Three callbacks lead upward:
+// onOrphan, onResults and onResponse.

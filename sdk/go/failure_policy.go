@@ -46,32 +46,32 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	return nil
 }
 
-// applyFailurePolicy handles a claim that failed with cause. A nil cause means that the server
+// applyFailurePolicy handles a claim that failed with claimErr. A nil claimErr means that the server
 // returned UNPROTECTED.
 func (c *Client) applyFailurePolicy(
-	ctx context.Context, e *Event, s *claimSettings, record *warifuv1.Completion, policy *Policy, cause *Error,
+	ctx context.Context, e *Event, s *claimSettings, record *warifuv1.Completion, policy *Policy, claimErr *Error,
 ) (Claim, *Error) {
 	closed := policy.OnUnavailable == FailClosed
 	switch {
-	case cause == nil && closed && (c.policies.clientPolicy == FailClosed || policy.Version != ""):
+	case claimErr == nil && closed && (c.policies.clientPolicy == FailClosed || policy.Version != ""):
 		// The server ignored on_unavailable or has a different policy. The stricter one wins.
-		cause = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
-	case cause == nil:
-		cause = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}
-		return c.failOpen(ctx, e, s, record, policy, cause)
-	case !closed && isOutage(cause) && ctx.Err() == nil:
-		return c.failOpen(ctx, e, s, record, policy, cause)
+		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
+	case claimErr == nil:
+		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}
+		return c.failOpen(ctx, e, s, record, policy, claimErr)
+	case !closed && isOutage(claimErr) && ctx.Err() == nil:
+		return c.failOpen(ctx, e, s, record, policy, claimErr)
 	}
-	return c.failClosed(e, *s, record, policy, cause)
+	return c.failClosed(e, *s, record, policy, claimErr)
 }
 
 // failOpen decides a claim locally during an outage. It journals and grants an unprotected run,
-// unless the client already knows the event. If it cannot, it fails closed with cause.
+// unless the client already knows the event. If it cannot, it fails closed with claimErr.
 //
 // The run keeps the claim's attempt ID. If the server did grant the claim and the response was
 // lost, reconciliation therefore completes that grant.
 func (c *Client) failOpen(
-	ctx context.Context, e *Event, s *claimSettings, record *warifuv1.Completion, policy *Policy, cause *Error,
+	ctx context.Context, e *Event, s *claimSettings, record *warifuv1.Completion, policy *Policy, claimErr *Error,
 ) (Claim, *Error) {
 	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {
 		return result, nil
@@ -83,8 +83,8 @@ func (c *Client) failOpen(
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
 	}
 	if c.mustFailClosed(e, s) {
-		cause.OnUnavailable, cause.Message = FailClosed, joinMessages(cause.Message, "not failing open because this client has already seen the event")
-		return c.failClosed(e, *s, record, policy, cause)
+		claimErr.OnUnavailable, claimErr.Message = FailClosed, joinMessages(claimErr.Message, "not failing open because this client has already seen the event")
+		return c.failClosed(e, *s, record, policy, claimErr)
 	}
 	active := newActiveGrant(e, s.attemptID, policy)
 	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // a full table does not track the key
@@ -95,9 +95,9 @@ func (c *Client) failOpen(
 	active, err := c.unprotected.begin(ctx, active, e)
 	if err != nil {
 		c.leases.Drop(keyOf(e.Consumer, e.ID), s.attemptID)
-		cause.OnUnavailable, cause.Message = FailClosed, joinMessages(cause.Message, err.Error())
-		cause.cause = errors.Join(cause.cause, err)
-		return c.failClosed(e, *s, record, policy, cause)
+		claimErr.OnUnavailable, claimErr.Message = FailClosed, joinMessages(claimErr.Message, err.Error())
+		claimErr.cause = errors.Join(claimErr.cause, err)
+		return c.failClosed(e, *s, record, policy, claimErr)
 	}
 	if record == nil {
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
