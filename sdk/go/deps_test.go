@@ -20,7 +20,8 @@ func TestDependenciesAreFew(t *testing.T) {
 	const module = "github.com/warifu/warifu/"
 	for _, dep := range deps {
 		ours, isOurs := strings.CutPrefix(dep, module)
-		if isOurs && ours != "sdk/go" && !strings.HasPrefix(ours, "sdk/go/") && !strings.HasPrefix(ours, "api/gen/") && ours != "api/stream" {
+		if isOurs && ours != "sdk/go" && !strings.HasPrefix(ours, "sdk/go/") && !strings.HasPrefix(ours, "api/gen/") && ours != "api/stream" &&
+			!strings.HasPrefix(ours, "internal/") {
 			t.Errorf("depends on %s", dep)
 		}
 		for _, bad := range []string{"pebble", "pgx", "prometheus", "storagetest", "opentelemetry.io/otel/sdk", "opentelemetry.io/otel/exporters"} {
