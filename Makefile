@@ -1,4 +1,4 @@
-# Everything this project does by command. `make` lists it.
+# Run `make help` to list the targets.
 
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -31,7 +31,7 @@ TEST_BINARY := $(CURDIR)/.tools/bin/warifu
 # Runs a command beside one shared PostgreSQL, or the one in WARIFU_TEST_POSTGRES.
 WITH_POSTGRES := $(GO) run ./storage/internal/withpostgres
 
-# Prometheus' tool, which tries the alerts.
+# promtool tests the alert rules.
 PROMTOOL := .tools/bin/promtool
 
 BUF := tools/node_modules/.bin/buf
@@ -72,7 +72,7 @@ run: build ## build and start `warifu dev` (LISTEN=127.0.0.1:8080 DATA=./warifu-
 	@exec bin/warifu dev --listen $(LISTEN) --data $(DATA)
 
 .PHONY: test
-test: ## Go and the TypeScript SDK on the embedded store; needs only Go, Node and make
+test: ## test the Go code and the TypeScript SDK on the embedded store; needs only Go, Node and make
 	@.ci/steps test-binary ts-test go-test
 	@echo
 	@echo "Not run: make test-integration (race detector, PostgreSQL, brokers, faults, browser),"
@@ -80,7 +80,7 @@ test: ## Go and the TypeScript SDK on the embedded store; needs only Go, Node an
 
 # Many of these tests wait for leases and restarts, so two lanes run side by side.
 .PHONY: test-integration integration-race integration-rest
-test-integration: ## race detector, PostgreSQL, brokers, multi-process faults, browser; installs Debian packages
+test-integration: ## test with the race detector, PostgreSQL, brokers, injected faults and a browser; installs Debian packages
 	@$(MAKE) --no-print-directory services test-binary
 	@$(WITH_POSTGRES) $(MAKE) --no-print-directory --jobs=2 integration-race integration-rest
 	@.ci/steps broker-test
@@ -95,7 +95,7 @@ NODE_CHECKS := console-lint console-check ts-lint
 
 # Most of these steps use one core, so the Go and Node steps run side by side.
 .PHONY: test-deploy deploy-go deploy-node
-test-deploy: test-binary ## linters, type checks, compatibility with the release, image, Terraform, packages
+test-deploy: test-binary ## run the linters and check types, compatibility, the image, Terraform and packaging
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync deploy-go deploy-node
 deploy-go:
 	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps $(GO_CHECKS) compose-check sql-check openapi-check observability-check image-check \
@@ -104,11 +104,11 @@ deploy-node:
 	@MAKEFLAGS= MAKEOVERRIDES= .ci/steps $(NODE_CHECKS) ts-release
 
 .PHONY: check
-check: ## the part of test-deploy that starts no server: format, generated code, linters, types
+check: ## check formatting, generated code, lint rules and types without starting a server
 	@.ci/steps $(GO_CHECKS) $(NODE_CHECKS)
 
 .PHONY: soak
-soak: services brokers $(CONSOLE_READY) ts-build test-binary ## the long forms of the tests, in rounds with new seeds (SOAK=30m)
+soak: services brokers $(CONSOLE_READY) ts-build test-binary ## repeat the long versions of the tests with new seeds (SOAK=30m)
 	@WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) .ci/soak $(SOAK) $(filter-out ./...,$(ARGS))
 
 .PHONY: services
@@ -121,7 +121,7 @@ test-binary:
 
 # -vet=off: the linter runs all of vet.
 .PHONY: go-test quick
-go-test: ## the Go part of make test (ARGS='-run TestClaim ./server')
+go-test: ## run the Go part of make test (ARGS='-run TestClaim ./server')
 	$(GO) test -short -vet=off -timeout 15m $(ARGS)
 quick: go-test
 
@@ -132,12 +132,12 @@ PROCESS_PACKAGES := ./cmd/warifu/internal/storecmd ./cmd/warifu/reliability ./lo
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list ./...)))
 
 .PHONY: go-process
-go-process: services ## the Go packages that make test-integration runs without the race detector
+go-process: services ## run the multi-process Go tests that are too slow for the race detector
 	@$(GO) test -vet=off -timeout 30m $(patsubst ./...,$(PROCESS_PACKAGES),$(ARGS))
 
 # -exec: programs that the tests build come from the cache without cgo.
 .PHONY: go-race
-go-race: services ## all other Go packages, with the race detector (ARGS as above)
+go-race: services ## run all other Go tests with the race detector (ARGS=./server)
 	@CGO_ENABLED=1 $(GO) test -race -exec 'env CGO_ENABLED=0' -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
 
 # The adapters and their suite are separate modules, so that other users get no broker client.
@@ -148,21 +148,21 @@ BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
 FRAMEWORK_MODULES := $(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod))
 
 .PHONY: framework-test proxy-bench
-framework-test: ## the HTTP middleware under Echo and Gin, natively and through generic adapters
+framework-test: ## test the HTTP middleware with Echo and Gin
 	@cd sdk/go/idemhttp/conformance && $(GO) test -vet=off -parallel 16 $(ARGS)
 
-proxy-bench: ## warifu proxy relative to a bare reverse proxy, and its memory (needs an idle Linux machine)
+proxy-bench: ## compare warifu proxy with a plain reverse proxy and measure its memory (needs an idle Linux machine)
 	@$(GO) test -vet=off -run '^$$' -bench . -benchtime 1x ./cmd/warifu/internal/proxy
 
 # The tests mostly wait for leases and broker timeouts, so many run at once.
 .PHONY: broker-test broker-bench demo-nats brokers
-broker-test: brokers ts-build ## every broker adapter against local brokers (ARGS='-run Outage/go-kafka')
+broker-test: brokers ts-build ## test every broker adapter against local brokers (ARGS='-run Outage/go-kafka')
 	@.ci/brokers ruff
 	@.tools/brokers/ruff/bin/ruff check --no-cache --quiet $(BROKERS)/conformance/testdata
 	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 12 -timeout 30m $(ARGS)
 
-broker-bench: brokers ## each Go adapter with and without deduplication, and its memory (needs an idle machine)
+broker-bench: brokers ## measure each Go adapter's speed and memory with and without deduplication (needs an idle machine)
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)
 
 brokers: test-binary
@@ -173,7 +173,7 @@ demo-nats: test-binary ## kill a worker on NATS JetStream, and compare deliverie
 	@.ci/brokers nats
 	@cd $(BROKERS)/conformance && $(GO) run ./demo $(TEST_BINARY) $(CURDIR)/.tools/brokers/nats/nats-server
 
-# Node's packages are installed when the lock file changed, and not otherwise.
+# Reinstalls the npm packages only when the manifest or lock file changes.
 $(TS_READY): $(TS)/package.json $(TS)/package-lock.json
 	@echo "== npm packages of the TypeScript client"
 	@cd $(TS) && $(NPM) ci --ignore-scripts --no-audit --no-fund
@@ -185,16 +185,16 @@ ts-build: $(TS_READY)
 	@cd $(TS) && $(NPM) run --silent build -- --log-level warn
 
 .PHONY: ts-test ts
-ts-test: ts-build test-binary ## the TypeScript part of make test (TS_ARGS='test/client')
+ts-test: ts-build test-binary ## run the TypeScript part of make test (TS_ARGS='test/client')
 	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test -- $(TS_ARGS)
 ts: ts-test
 
 .PHONY: ts-integration
-ts-integration: services ts-build test-binary ## the TypeScript SDK with PostgreSQL, browsers and other runtimes
+ts-integration: services ts-build test-binary ## test the TypeScript SDK with PostgreSQL, browsers and other runtimes
 	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test:integration -- $(TS_ARGS)
 
 .PHONY: ts-release
-ts-release: ts-build test-binary ## the TypeScript SDK installs from a tarball and from git, and keeps the released API
+ts-release: ts-build test-binary ## check that the TypeScript SDK installs from a tarball and from git, and keeps its released API
 	@.ci/install git
 	@cd $(TS) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent test:release -- $(TS_ARGS)
 
@@ -208,11 +208,11 @@ $(CONSOLE_READY): $(CONSOLE)/package.json $(CONSOLE)/package-lock.json
 	@touch $@
 
 .PHONY: console
-console: $(CONSOLE_READY) ## build server/console/dist, which the binary carries, from server/console/app
+console: $(CONSOLE_READY) ## build the console into server/console/dist, which the binary embeds
 	cd $(CONSOLE) && $(NPM) run --silent build
 
 .PHONY: console-check
-console-check: $(CONSOLE_READY) $(TS_READY) ## the console: types, tests, size, and that dist is what is built of the sources
+console-check: $(CONSOLE_READY) $(TS_READY) ## run the console's type check and tests, and check that its bundle is current and small enough
 	@cd $(CONSOLE) && $(NPM) run --silent types
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
 	  (cd $(CONSOLE) && $(NPM) run --silent build -- --outDir "$$fresh" --logLevel error); \
@@ -224,30 +224,29 @@ console-lint: $(CONSOLE_READY)
 	@cd $(CONSOLE) && $(NPM) run --silent lint
 
 .PHONY: console-e2e
-console-e2e: $(CONSOLE_READY) $(TS_READY) test-binary ## the console in Chromium before a real server (WARIFU_SCREENSHOTS=DIR keeps pictures)
+console-e2e: $(CONSOLE_READY) $(TS_READY) test-binary ## test the console in Chromium against a real server (WARIFU_SCREENSHOTS=DIR saves screenshots)
 	@.ci/install chromium postgres
 	@cd $(CONSOLE) && WARIFU_BINARY=$(TEST_BINARY) $(NPM) run --silent e2e
 
 .PHONY: console-bench
-console-bench: $(CONSOLE_READY) $(TS_READY) ## the console's speed with 100,000 claims, relative to 1,000 (needs an idle machine)
+console-bench: $(CONSOLE_READY) $(TS_READY) ## compare the console's speed with 100,000 and with 1,000 claims (needs an idle machine)
 	@.ci/install chromium
 	@cd $(CONSOLE) && $(NPM) run --silent bench
 
 .PHONY: gen
-gen: $(BUF_READY) ## generate api/gen, what TypeScript speaks, and the reference of the API from api/warifu
+gen: $(BUF_READY) ## generate the Go code, TypeScript code and API reference from the protobuf files
 	cd api && $(BUF) generate
 	cd api && $(BUF) generate --template buf.gen.docs.yaml
 	cd api && $(BUF) generate --template buf.gen.es.yaml && $(BUF) generate --template buf.gen.console.yaml
 
 .PHONY: docs
-docs: ## write docs/reference anew: of the API, commands, settings, errors and metrics
+docs: ## regenerate the reference pages for the API, commands, settings, errors and metrics
 	@.ci/install postgres
 	$(GO) test -count=1 ./server -run TestScopes -update
 	@$(MAKE) --no-print-directory gen
 	$(GO) test -count=1 ./cmd/warifu/e2e -run TestReference -update
 
-# Generates beside the tree, so that a check changes nothing and a change under
-# way passes before it is committed.
+# Generates into a temporary directory, so the check modifies nothing and works on uncommitted changes.
 .PHONY: gen-check
 gen-check: $(BUF_READY)
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
@@ -261,64 +260,63 @@ gen-check: $(BUF_READY)
 api-check: $(BUF_READY)
 	@cd api && $(BUF) lint
 
-# A module of its own: most files of the parser it needs name the licence of the
-# server in their headers, so nothing but this check depends on it (its doc.go
-# says more). Its first build takes minutes. -count=1: the SQL files are outside
+# A separate module, because most of the parser's files carry CockroachDB's licence header (see its
+# doc.go). Its first build takes minutes. -count=1: the SQL files are outside
 # of that module, so Go would not see that a cached result is out of date.
 .PHONY: sql-check
-sql-check: ## the SQL is SQL for CockroachDB too, by its parser and our rules
+sql-check: ## check the SQL with CockroachDB's parser and the project's portability rules
 	@cd storage/sqlstore/dialect && $(GO) test -count=1 ./...
 
-# A module of its own: nothing else needs the validator's libraries.
+# A separate module, because nothing else needs the validator's libraries.
 .PHONY: openapi-check
-openapi-check: ## api/openapi.json is OpenAPI 3.1, and a server speaks as it says
+openapi-check: ## validate api/openapi.json and check a server's responses against it
 	@cd api/validate && $(GO) vet ./... && $(GO) test -count=1 ./...
 
-# A module of its own: nothing else needs the library that reads compose files.
+# A separate module, because nothing else needs the library that reads compose files.
 .PHONY: compose-check
-compose-check: ## the compose files, read as docker compose does
+compose-check: ## validate the Compose files with Docker Compose's parser
 	@cd deploy/compose/check && $(GO) vet ./... && $(GO) test -count=1 ./...
 
 .PHONY: terraform-check
-terraform-check: ## the Terraform modules and examples: valid, tested, applied to an API server of the test's
+terraform-check: ## validate and test the Terraform modules, and apply the examples to a test API server
 	@GO=$(GO) nice deploy/terraform/check.sh
 
 .PHONY: cluster-check
-cluster-check: ## the Terraform examples on Kubernetes' own control plane (etcd, kube-apiserver, kube-controller-manager in PATH)
+cluster-check: ## apply the Terraform examples to a real control plane (needs etcd, kube-apiserver and kube-controller-manager)
 	@GO=$(GO) deploy/terraform/check.sh cluster
 
 .PHONY: terraform-docs
-terraform-docs: ## write the tables of the Terraform modules' READMEs anew
+terraform-docs: ## regenerate the tables in the Terraform modules' READMEs
 	@GO=$(GO) deploy/terraform/check.sh docs
 
 # Builds earlier commits, so it needs the git history.
 .PHONY: upgrade-check
-upgrade-check: ## data written by the release opens, and a rolling upgrade loses nothing
+upgrade-check: ## check that data from earlier releases opens and that a rolling upgrade loses nothing
 	@.ci/install git postgres
 	@WARIFU_UPGRADE=1 $(GO) test -count=1 -timeout 20m -run '^TestUpgrade|^TestRollingUpgrade' ./cmd/warifu/reliability
 
-# A module of its own: nothing else needs Grafana's and Prometheus' libraries.
+# A separate module, because nothing else needs Grafana's and Prometheus' libraries.
 .PHONY: observability
-observability: ## write the dashboard and the alerts anew (deploy/observability)
+observability: ## regenerate the dashboard and alerts in deploy/observability
 	cd deploy/observability && $(GO) run . -out .
 
 .PHONY: observability-check
-observability-check: $(PROMTOOL) ## dashboard and alerts: fresh, about metrics that there are, tried with promtool
+observability-check: $(PROMTOOL) ## check that the dashboard and alerts are current, use existing metrics and pass promtool
 	@cd deploy/observability && $(GO) vet ./... && PROMTOOL=$(CURDIR)/$(PROMTOOL) $(GO) test -count=1 ./...
 
 .PHONY: image
-image: ## build the container image, without a network (IMAGE=warifu:latest; root, buildah)
+image: ## build the container image offline (IMAGE=warifu:latest; needs root and buildah)
 	@.ci/install buildah
 	deploy/container/build.sh $(IMAGE)
 
 .PHONY: image-check
-image-check: ## the image is built, starts as nobody, keeps what it acknowledged, and writes to /data alone
+image-check: ## check that the image runs unprivileged, keeps acknowledged claims and writes only to /data
 	@.ci/install buildah pkill
 	@[ "$$(id -u)" -eq 0 ] || { echo "missing: root, without which nothing is run in a chroot: sudo make image-check" >&2; exit 1; }
 	@deploy/container/check.sh
 
 .PHONY: release-check
-release-check: $(GORELEASER) $(CYCLONEDX) ## a release of two platforms, not published, and all that is in it
+release-check: $(GORELEASER) $(CYCLONEDX) ## build an unpublished release for two platforms and check its contents
 	@.ci/install git
 	@PATH="$(CURDIR)/$(dir $(GORELEASER)):$(CURDIR)/$(dir $(CYCLONEDX)):$$PATH" deploy/release/check.sh
 
@@ -328,9 +326,9 @@ $(GORELEASER):
 $(CYCLONEDX):
 	@.ci/tool $(CURDIR)/$(@D) github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod $(CYCLONEDX_VERSION)
 
-# Out of Debian's package, which would start a server if it were installed.
+# Extracted from Debian's package, because installing that would start a Prometheus server.
 $(PROMTOOL):
-	@echo "== promtool, out of Debian's package of Prometheus"
+	@echo "== promtool, from Debian's Prometheus package"
 	@mkdir -p .tools/bin && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
 	  { apt-get download -qq prometheus >log 2>&1 || { apt-get update -qq && apt-get download -qq prometheus; } >log 2>&1 || { cat log >&2; echo "missing: promtool; apt-get could not download prometheus" >&2; exit 1; }; } && \
 	  dpkg -x prometheus_*.deb . && mv usr/bin/promtool $(CURDIR)/$(PROMTOOL)
@@ -359,11 +357,11 @@ $(GOLANGCI):
 
 # arm64, so that it shares compiled packages with release-check.
 .PHONY: darwin-check
-darwin-check: ## the code and its tests compile and pass go vet for macOS
+darwin-check: ## run go vet on the code and its tests for macOS
 	@GOOS=darwin GOARCH=arm64 $(GO) vet ./...
 
 .PHONY: compat-check
-compat-check: $(BUF_READY) test-binary ## the released Go API, RPCs, commands and settings still exist; go install works
+compat-check: $(BUF_READY) test-binary ## check that the released Go API, RPCs, commands and settings still exist, and that go install works
 	@.ci/install git
 	@cd deploy/release/compat && WARIFU_BINARY=$(TEST_BINARY) $(GO) test -count=1 -timeout 30m ./...
 
@@ -380,7 +378,7 @@ proof: ## check the capacity model's predictions against a real run (8 min, need
 	WARIFU_PROOF=1 $(GO) test -count=1 -v -timeout 20m ./loadtest/proof
 
 .PHONY: fuzz
-fuzz: ## every fuzz target for a while (FUZZTIME=20s)
+fuzz: ## run each fuzz target (FUZZTIME=20s)
 	@for package in $$($(GO) list ./...); do \
 	  for target in $$($(GO) test -list '^Fuzz' "$$package" | grep '^Fuzz' || true); do \
 	    echo "== $$package $$target"; \
@@ -389,5 +387,5 @@ fuzz: ## every fuzz target for a while (FUZZTIME=20s)
 	done
 
 .PHONY: clean
-clean: ## remove what was built; stored data stays
+clean: ## remove build output and downloaded tools, but keep stored data
 	rm -rf bin .tools api/tools/node_modules $(CONSOLE)/node_modules $(TS)/node_modules $(TS)/dist $(TS)/docs
