@@ -6,5 +6,5 @@ import "embed"
 
 // Files holds the pages. A test in server/docs fails if a directory is missing from this list.
 //
-//go:embed *.md design reference runbooks
+//go:embed *.md design images/event-history.png reference runbooks
 var Files embed.FS

@@ -27,7 +27,7 @@ const (
 
 // Config configures a [Site].
 type Config struct {
-	// Pages holds the Markdown files. The top README.md defines the navigation: its headings are
+	// Pages holds Markdown and PNG files. The top README.md defines the navigation: its headings are
 	// the sections and its links are the entries. A subdirectory's README.md lists that directory's
 	// pages.
 	Pages fs.FS
@@ -66,7 +66,7 @@ func New(cfg Config) (*Site, error) {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
 	s.pages = contents.pages()
-	if err := s.render(pages, cfg.OpenAPI != nil); err != nil {
+	if err := s.render(pages, cfg); err != nil {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
 	s.files[styleFile] = static.New("text/css; charset=utf-8", static.Asked, style)
@@ -92,10 +92,14 @@ func OnDemand(cfg Config) http.Handler {
 }
 
 // render adds each page to s.files, as HTML and as Markdown.
-func (s *Site) render(pages pageSet, hasOpenAPI bool) error {
+func (s *Site) render(pages pageSet, cfg Config) error {
+	links := linkResolver{
+		pages: pages, base: s.base, hasOpenAPI: cfg.OpenAPI != nil,
+		addImage: func(file string) error { return s.addImage(cfg.Pages, file) },
+	}
 	var errs []error
 	for i, p := range s.pages {
-		body, err := p.render(linkResolver{pages: pages, base: s.base, hasOpenAPI: hasOpenAPI})
+		body, err := p.render(links)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -116,6 +120,15 @@ func (s *Site) render(pages pageSet, hasOpenAPI bool) error {
 		s.files[p.file] = static.New("text/markdown; charset=utf-8", static.Asked, p.source)
 	}
 	return errors.Join(errs...)
+}
+
+func (s *Site) addImage(files fs.FS, name string) error {
+	body, err := fs.ReadFile(files, name)
+	if err != nil || path.Ext(name) != ".png" {
+		return fmt.Errorf("image %s is not a PNG file of this site", name)
+	}
+	s.files[name] = static.New("image/png", static.Asked, body)
+	return nil
 }
 
 // ServeHTTP serves GET and HEAD requests under Path. The caller must strip PublicPath first.

@@ -18,6 +18,7 @@ type linkResolver struct {
 	pages      pageSet
 	base       string
 	hasOpenAPI bool
+	addImage   func(file string) error
 }
 
 // resolve rewrites a page's links in place and reports the broken ones.
@@ -34,7 +35,12 @@ func (l linkResolver) resolve(p *page) error {
 			to, err = l.target(p, string(n.Destination))
 			n.Destination = []byte(to)
 		case *ast.Image:
-			err = fmt.Errorf("%s: images are not supported: %s", p.file, n.Destination)
+			file := path.Join(path.Dir(p.file), string(n.Destination))
+			err = l.addImage(file)
+			if err != nil {
+				err = fmt.Errorf("%s: %w", p.file, err)
+			}
+			n.Destination = []byte(l.base + file)
 		}
 		if err != nil {
 			errs = append(errs, err)
