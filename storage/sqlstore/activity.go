@@ -8,23 +8,12 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 type activityStore struct{ *Store }
 
 // Activity returns the store's activity rows. It lives as long as the store.
 func (s *Store) Activity() activity.Store { return activityStore{s} }
-
-// activityTrip is tripAgain on the activity pool, as a whole call.
-func (s *Store) activityTrip(ctx context.Context, e effect, build func() []query) (again bool, err error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
-		return false, err
-	}
-	defer leave()
-	return s.tripAgain(ctx, s.activity, e, func(storetime.Bounds) []query { return build() })
-}
 
 func keyBytes(keys []string) byteas {
 	out := make(byteas, len(keys))
@@ -40,7 +29,11 @@ func (s activityStore) Get(ctx context.Context, tenant claim.TenantID, keys []st
 		return nil, err
 	}
 	found := make(map[string][]byte, len(keys))
-	_, err := s.activityTrip(ctx, reads, func() []query {
+	if err := s.enter(ctx); err != nil {
+		return nil, err
+	}
+	defer s.leave()
+	err := s.exec(ctx, s.activity, reads, func(*txn) []query {
 		return []query{{sql: sqlActivityGet, args: []any{int64(tenant), keyBytes(keys)}, row: func(r row) error {
 			key := r.text()
 			found[key] = r.bytes()
@@ -67,7 +60,11 @@ func (s activityStore) Range(ctx context.Context, span activity.Range) (rows []a
 		sql = sqlActivityRangeReverse
 	}
 	args := []any{int64(span.Tenant), []byte(span.From), []byte(span.To), int64(span.Limit)}
-	_, err = s.activityTrip(ctx, peeks, func() []query {
+	if err := s.enter(ctx); err != nil {
+		return nil, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.activity, peeks, func(*txn) []query {
 		rows = nil
 		return []query{{sql: sql, args: args, row: func(r row) error {
 			rows = append(rows, activity.Row{Key: r.text(), Value: r.bytes()})
@@ -85,10 +82,18 @@ func (s activityStore) Write(ctx context.Context, b activity.Batch) (applied boo
 	if err := b.Check(); err != nil {
 		return false, err
 	}
+	if err := s.enter(ctx); err != nil {
+		return false, err
+	}
+	defer s.leave()
 	queries := writeQueries(&b)
 	queries[0].tag = func(rows int64) { applied = rows == 1 }
-	again, err := s.activityTrip(ctx, writes, func() []query { return queries })
-	if err == nil && again && !applied {
+	var ambiguous bool
+	err = s.exec(ctx, s.activity, writes, func(t *txn) []query {
+		ambiguous = t.ambiguous
+		return queries
+	})
+	if err == nil && ambiguous && !applied {
 		err = fmt.Errorf("%w: the guard changed, possibly by an earlier try of this write", storage.ErrUnknown)
 	}
 	return applied && err == nil, err
@@ -115,7 +120,11 @@ func writeQueries(b *activity.Batch) []query {
 // Purge implements activity.Store in two round trips.
 func (s activityStore) Purge(ctx context.Context, tenant claim.TenantID) (int, error) {
 	var keys [][]byte
-	_, err := s.activityTrip(ctx, reads, func() []query {
+	if err := s.enter(ctx); err != nil {
+		return 0, err
+	}
+	defer s.leave()
+	err := s.exec(ctx, s.activity, reads, func(*txn) []query {
 		keys = nil
 		return []query{{sql: sqlActivityNames, args: []any{int64(tenant), int64(activity.RowsMax)}, row: func(r row) error {
 			keys = append(keys, r.bytes())
@@ -125,7 +134,7 @@ func (s activityStore) Purge(ctx context.Context, tenant claim.TenantID) (int, e
 	if err != nil || len(keys) == 0 {
 		return 0, err
 	}
-	_, err = s.activityTrip(ctx, writes, func() []query {
+	err = s.exec(ctx, s.activity, writes, func(*txn) []query {
 		return []query{{sql: sqlActivityPurge, args: []any{int64(tenant), keys[0], keys[len(keys)-1]}}}
 	})
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/codec"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // alike reports whether requests differ in nothing but their events, attempts
@@ -35,11 +34,11 @@ func alike(reqs []claim.Request) bool {
 // since is told as one of which nothing is stored, like one that has vanished.
 func (s *Store) insertAlike(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
 	args := append(alikeArgs(k, reqs), k.n)
-	return s.trip(ctx, s.traffic, writesKeys, func(b storetime.Bounds) []query {
+	return s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
 		clear(f.items) // what a try has read before: a key without a row is to have vanished
 		clear(f.aside)
-		g := &grants{reading: s.reading(k, b, f), reqs: reqs}
-		return []query{{sql: sqlInsertAlike, args: append(held(b), args...), row: g.row}}
+		g := &grants{reading: s.reading(k, t.bounds, f), reqs: reqs}
+		return []query{{sql: sqlInsertAlike, args: append(held(t.bounds), args...), row: g.row}}
 	})
 }
 

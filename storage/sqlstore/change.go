@@ -55,14 +55,16 @@ func (s *Store) changeAll(ctx context.Context, k *keys, f *found, groups []chang
 // by the last one may have been by the first: unless it shows, nobody can say.
 func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done func(int) bool) error {
 	mine := k.only(g.places)
-	again, err := s.tripAgain(ctx, s.traffic, writesKeys, func(b storetime.Bounds) []query {
+	var ambiguous bool
+	err := s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
+		ambiguous = t.ambiguous
 		for _, p := range g.places {
 			f.set(k.order[p], storage.Found{})
 		}
 		if g.completion != nil {
-			return append([]query{s.complete(mine, b, f, g)}, g.cs.put(k, b)...)
+			return append([]query{s.complete(mine, t.bounds, f, g)}, g.cs.put(k, t.bounds)...)
 		}
-		return append(g.queries(k, mine, b, f), s.readBack(mine, b, f))
+		return append(g.queries(k, mine, t.bounds, f), s.readBack(mine, t.bounds, f))
 	})
 	if err != nil {
 		return err
@@ -71,7 +73,7 @@ func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done f
 		s.readMissed(ctx, k, f, g.places)
 	}
 	for _, p := range g.places {
-		if i := k.order[p]; again && f.items[i].Err == nil && !f.items[i].Applied && !done(i) {
+		if i := k.order[p]; ambiguous && f.items[i].Err == nil && !f.items[i].Applied && !done(i) {
 			f.set(i, storage.Found{Err: storage.KeySeen(storage.ErrUnknown)})
 		}
 	}
@@ -111,7 +113,7 @@ func (s *Store) readMissed(ctx context.Context, k *keys, f *found, places []int)
 	if len(missed) == 0 {
 		return
 	}
-	err := s.trip(ctx, s.traffic, readsKeys, func(b storetime.Bounds) []query { return []query{s.readBack(k.only(missed), b, f)} })
+	err := s.exec(ctx, s.traffic, readsKeys, func(t *txn) []query { return []query{s.readBack(k.only(missed), t.bounds, f)} })
 	if err == nil {
 		return
 	}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // readyTimeout bounds how long Ready waits: whoever asks wants to know now.
@@ -26,7 +24,7 @@ var ErrEncoding = errors.New("the database's encoding is not UTF8")
 // clock for the first time.
 func (s *Store) check(ctx context.Context) error {
 	var announced, encoding string
-	err := s.try(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
+	err := s.retry(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
 		pg := t.conn.Conn().PgConn()
 		if announced = pg.ParameterStatus("crdb_version"); announced == "" {
 			announced = pg.ParameterStatus("server_version")
@@ -47,14 +45,14 @@ func (s *Store) check(ctx context.Context) error {
 	if s.dialect == Postgres && encoding != "UTF8" {
 		return fmt.Errorf("sqlstore: %w: found %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)
 	}
-	if err := s.try(ctx, s.sweeps, peeks, s.loadFenceOffset); err != nil {
+	if err := s.retry(ctx, s.sweeps, peeks, s.loadFenceOffset); err != nil {
 		return err
 	}
-	if err := s.try(ctx, s.sweeps, peeks, s.start); err != nil || !s.sharesClock() {
+	if err := s.retry(ctx, s.sweeps, peeks, s.start); err != nil || !s.sharesClock() {
 		return err
 	}
 	// The schema or a standby may be missing. Claims repeat this before they return.
-	if err := s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, follow) }); err != nil {
+	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, follow) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}
 	return nil
@@ -75,15 +73,14 @@ func (s *Store) start(ctx context.Context, t *txn) error {
 
 // Ready implements storage.Store.
 func (s *Store) Ready(ctx context.Context) error {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return err
 	}
-	defer leave()
+	defer s.leave()
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	// Neither load nor slow background work is a reason to send callers elsewhere.
-	return s.trip(ctx, s.probe, reads, func(storetime.Bounds) []query {
+	return s.exec(ctx, s.probe, reads, func(*txn) []query {
 		return []query{{sql: sqlReady, row: func(r row) error {
 			if r.text() != "off" {
 				return errReadOnly

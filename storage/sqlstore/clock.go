@@ -195,7 +195,7 @@ func (s *Store) trustedNow(ctx context.Context) (claim.Time, error) {
 }
 
 func (s *Store) readTime(ctx context.Context, p *pool) (at storetime.Reading, err error) {
-	err = s.try(ctx, p, peeks, func(ctx context.Context, t *txn) (err error) {
+	err = s.retry(ctx, p, peeks, func(ctx context.Context, t *txn) (err error) {
 		b := s.bounds()
 		if at, err = t.now(ctx, b); err != nil {
 			return err

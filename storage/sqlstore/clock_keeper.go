@@ -29,11 +29,10 @@ func (s *Store) LastTime() storetime.Reading {
 
 // ReadTime implements storetime.Keeper.
 func (s *Store) ReadTime(ctx context.Context) (storetime.Reading, error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return storetime.Reading{}, err
 	}
-	defer leave()
+	defer s.leave()
 	return s.readTime(ctx, s.traffic)
 }
 
@@ -56,11 +55,10 @@ func (s *Store) RepairTime(ctx context.Context) error {
 }
 
 func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return err
 	}
-	defer leave()
+	defer s.leave()
 	switch at, err := s.readTime(ctx, s.traffic); {
 	case err != nil, !at.Suspect():
 		return err
@@ -70,7 +68,7 @@ func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
 		s.time.Accept(claim.FromTime(s.cfg.Clock()))
 		return nil
 	}
-	return s.try(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, action) })
+	return s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, action) })
 }
 
 func (s *Store) behind() bool { return s.time.Ahead() < 0 }

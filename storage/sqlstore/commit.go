@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/storetime"
 )
 
 // serverChangedSetting does not exist. Reading it is how plain SQL aborts a
@@ -46,11 +47,13 @@ func noteMissedReplication(pg *pgconn.PgConn, n *pgconn.Notice) {
 
 // txn is one try of a transaction on one connection.
 type txn struct {
-	s      *Store
-	pool   *pool
-	conn   *pgxpool.Conn
-	server claim.Time // the start time of the verified server; 0: history is not tracked
-	write  walWrite
+	s         *Store
+	pool      *pool
+	conn      *pgxpool.Conn
+	server    claim.Time // the start time of the verified server; 0: history is not tracked
+	write     walWrite
+	bounds    storetime.Bounds // limits on the database time that the statements use; set by exec
+	ambiguous bool             // an earlier try may have committed
 }
 
 // run sends queries as one transaction in one round trip. nil means that the

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/claim"
 )
 
 var _ storage.ConsumerIndex = (*Store)(nil)
@@ -17,13 +18,7 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) (names [
 	}
 	from, _, _ := strings.Cut(valid(q.From), "\x00") // the part that TEXT can hold
 	for len(names) < q.Limit {
-		var name string
-		_, err := s.activityTrip(ctx, peeks, func() []query {
-			return []query{{sql: sqlConsumerNext, args: []any{int64(q.Tenant), from}, row: func(r row) error {
-				name = r.text()
-				return r.end()
-			}}}
-		})
+		name, err := s.nextConsumer(ctx, q.Tenant, from)
 		if err != nil {
 			return nil, err
 		}
@@ -36,4 +31,19 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) (names [
 		from = name + "\x01" // the next possible text
 	}
 	return names, nil
+}
+
+// nextConsumer returns the first name at or after from, or "" if there is none.
+func (s *Store) nextConsumer(ctx context.Context, tenant claim.TenantID, from string) (name string, err error) {
+	if err := s.enter(ctx); err != nil {
+		return "", err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.activity, peeks, func(*txn) []query {
+		return []query{{sql: sqlConsumerNext, args: []any{int64(tenant), from}, row: func(r row) error {
+			name = r.text()
+			return r.end()
+		}}}
+	})
+	return name, err
 }

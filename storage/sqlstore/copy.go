@@ -44,33 +44,22 @@ type SchemaState struct {
 
 // Schema returns the state of the schema, even if a copy has locked it.
 func (s CopyStore) Schema(ctx context.Context) (state SchemaState, err error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return state, err
 	}
-	defer leave()
-	err = s.try(ctx, s.traffic, reads, func(ctx context.Context, t *txn) error {
-		err := t.run(ctx, reads, query{sql: sqlCopySchema, row: func(r row) error {
-			version := r.int8()
-			state = SchemaState{Version: max(version, -version), Partial: r.int8() > 0, Locked: version < 0}
-			return r.end()
-		}})
-		if sqlState(err) == undefinedTable {
-			return nil
-		}
-		return err
+	defer s.leave()
+	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
+		return []query{{
+			sql: sqlCopySchema,
+			row: func(r row) error {
+				version := r.int8()
+				state = SchemaState{Version: max(version, -version), Partial: r.int8() > 0, Locked: version < 0}
+				return r.end()
+			},
+			tolerate: func(err error) bool { return sqlState(err) == undefinedTable },
+		}}
 	})
 	return state, err
-}
-
-// fetch runs one read. A retry calls build again.
-func (s CopyStore) fetch(ctx context.Context, build func() query) error {
-	leave, err := s.enter(ctx)
-	if err != nil {
-		return err
-	}
-	defer leave()
-	return s.trip(ctx, s.traffic, reads, func(storetime.Bounds) []query { return []query{build()} })
 }
 
 // Mark implements transfer.Store.
@@ -79,7 +68,11 @@ func (s CopyStore) Mark(ctx context.Context) (mark []byte, locked bool, err erro
 	if err != nil {
 		return nil, false, err
 	}
-	err = s.fetch(ctx, func() query { return noteQuery(transfer.MarkNote, &mark, new(claim.Time)) })
+	if err := s.enter(ctx); err != nil {
+		return nil, false, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.traffic, reads, func(*txn) []query { return []query{noteQuery(transfer.MarkNote, &mark, new(claim.Time))} })
 	return mark, schema.Locked, err
 }
 
@@ -93,12 +86,11 @@ func (s CopyStore) SetMark(ctx context.Context, was, next []byte, locked bool) e
 // swapMark replaces the mark and runs write, exactly once: after a lost
 // response, the retry finds the new mark.
 func (s CopyStore) swapMark(ctx context.Context, was, next []byte, write func(context.Context, pgx.Tx) error) error {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return err
 	}
-	defer leave()
-	err = s.transact(ctx, s.traffic, func(ctx context.Context, tx pgx.Tx) error {
+	defer s.leave()
+	err := s.transact(ctx, s.traffic, func(ctx context.Context, tx pgx.Tx) error {
 		var mark []byte
 		if err := s.send(ctx, tx, []query{noteQuery(transfer.MarkNote, &mark, new(claim.Time))}); err != nil {
 			return err
@@ -138,6 +130,10 @@ func (s CopyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	if err != nil || own.Fence > c.Fence {
 		return err
 	}
+	if err := s.enter(ctx); err != nil {
+		return err
+	}
+	defer s.leave()
 	offset := strconv.AppendInt(nil, int64(c.Fence)+1-int64(own.Now), 10)
-	return registryStore(s).leaseTrip(ctx, func(storetime.Bounds) []query { return []query{lastingNote(fenceNote, offset)} })
+	return s.exec(ctx, s.sweeps, writes, func(*txn) []query { return []query{lastingNote(fenceNote, offset)} })
 }

@@ -111,13 +111,7 @@ func (s CopyStore) Export(ctx context.Context, cursor []byte, each func(*transfe
 		return storage.ErrCursor
 	}
 	for at.Table < len(registryTables) {
-		table := registryTables[at.Table]
-		var b *transfer.Batch
-		var next exportCursor
-		err := s.fetch(ctx, func() query {
-			b, next = &transfer.Batch{}, at
-			return query{sql: table.sql, args: table.args(at), row: func(r row) error { return table.read(&r, b, &next) }}
-		})
+		b, next, err := s.readRegistryPage(ctx, at)
 		if err != nil {
 			return err
 		}
@@ -133,6 +127,19 @@ func (s CopyStore) Export(ctx context.Context, cursor []byte, each func(*transfe
 		}
 	}
 	return s.exportRecords(ctx, at, each)
+}
+
+func (s CopyStore) readRegistryPage(ctx context.Context, at exportCursor) (b *transfer.Batch, next exportCursor, err error) {
+	if err := s.enter(ctx); err != nil {
+		return nil, at, err
+	}
+	defer s.leave()
+	table := registryTables[at.Table]
+	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
+		b, next = &transfer.Batch{}, at
+		return []query{{sql: table.sql, args: table.args(at), row: func(r row) error { return table.read(&r, b, &next) }}}
+	})
+	return b, next, err
 }
 
 func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, each func(*transfer.Batch) error) error {
@@ -170,17 +177,21 @@ func fitting(records []claim.Record, aside []int64) (n int) {
 
 // readRecords returns a page of records and the sizes of their bodies stored aside.
 func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []claim.Record, aside []int64, err error) {
+	if err := s.enter(ctx); err != nil {
+		return nil, nil, err
+	}
+	defer s.leave()
 	args := []any{at.N, int64(at.Key.Tenant), at.Key.Consumer, at.Key.EventID, int64(transfer.BatchItems)}
-	err = s.fetch(ctx, func() query {
+	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
 		page, aside = make([]claim.Record, 0, transfer.BatchItems), aside[:0]
-		return query{sql: sqlReadClaims, args: args, row: func(r row) error {
+		return []query{{sql: sqlReadClaims, args: args, row: func(r row) error {
 			shard := r.int2()
 			page = append(page, claim.Record{Key: claim.Key{Tenant: claim.TenantID(r.int8()), Consumer: r.text(), EventID: r.text()}})
 			rec := &page[len(page)-1]
 			aside = append(aside, r.record(rec, true))
 			r.bad = r.bad || shard != shardOf(&rec.Key) // the cursor relies on it
 			return r.end()
-		}}
+		}}}
 	})
 	return page, aside, err
 }
@@ -196,20 +207,24 @@ func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, aside
 	if len(wanted) == 0 {
 		return nil
 	}
+	if err := s.enter(ctx); err != nil {
+		return err
+	}
+	defer s.leave()
 	k := sorted(len(wanted), func(j int) *claim.Key { return &records[wanted[j]].Key })
 	fences := make(int8s, len(wanted))
 	for place, j := range k.order {
 		fences[place] = int64(records[wanted[j]].Fence)
 	}
-	err := s.fetch(ctx, func() query {
-		return query{sql: sqlBodies, args: append(k.args(), fences), row: func(r row) error {
+	err := s.exec(ctx, s.traffic, reads, func(*txn) []query {
+		return []query{{sql: sqlBodies, args: append(k.args(), fences), row: func(r row) error {
 			j, err := k.item(r.int2())
 			if err != nil {
 				return err
 			}
 			records[wanted[j]].Completion.Body = r.bytes()
 			return r.end()
-		}}
+		}}}
 	})
 	if err != nil {
 		return err

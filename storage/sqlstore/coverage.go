@@ -46,11 +46,10 @@ func (c *Coverage) Missing(d Dialect) (names []string, total int) {
 // CheckRestart runs a transaction that requests one restart and changes nothing.
 // Conflicts cannot be provoked reliably, so conformance runs use this instead.
 func (s *Store) CheckRestart(ctx context.Context) error {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return err
 	}
-	defer leave()
+	defer s.leave()
 	restarted := false
 	return s.transact(ctx, s.traffic, func(ctx context.Context, tx pgx.Tx) error {
 		if err := s.send(ctx, tx, []query{{sql: sqlClock}}); err != nil || restarted {

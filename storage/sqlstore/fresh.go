@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 const (
@@ -72,21 +71,21 @@ func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim
 		fence    claim.Fence
 		g        *reading
 	)
-	err := s.try(ctx, s.traffic, writesKeys, func(ctx context.Context, t *txn) error {
-		err := t.trip(ctx, writesKeys, func(b storetime.Bounds) []query {
-			g = s.reading(k, b, f)
-			inserted = 0 // insert_one may return no row
-			return []query{{sql: sql, args: append(held(b), args...), row: func(r row) error {
+	err := s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
+		g = s.reading(k, t.bounds, f)
+		inserted = 0 // insert_one may return no row
+		return []query{{
+			sql: sql, args: append(held(t.bounds), args...),
+			row: func(r row) error {
 				inserted, fence = r.int8(), claim.Fence(r.int8())
 				g.asOf(r.time())
 				return r.end()
-			}}}
-		})
-		if sqlState(err) == uniqueViolation {
-			inserted = 0
-			return nil
-		}
-		return err
+			},
+			tolerate: func(err error) bool {
+				inserted = 0
+				return sqlState(err) == uniqueViolation
+			},
+		}}
 	})
 	if err != nil {
 		return err

@@ -117,7 +117,7 @@ func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, erro
 	}
 	key := func(i int) *claim.Key { return &ids[i] }
 	k, f := sorted(len(ids), key), newFound(len(ids))
-	err := s.trip(ctx, s.traffic, readsKeys, func(b storetime.Bounds) []query { return []query{s.readBack(k, b, f)} })
+	err := s.exec(ctx, s.traffic, readsKeys, func(t *txn) []query { return []query{s.readBack(k, t.bounds, f)} })
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +161,7 @@ func (s *Store) bodies(ctx context.Context, k *keys, f *found, key func(int) *cl
 			return err
 		}
 		again, before := k.only(lost), slices.Clone(f.items)
-		err = s.trip(ctx, s.traffic, readsKeys, func(b storetime.Bounds) []query { return []query{s.readBack(again, b, f)} })
+		err = s.exec(ctx, s.traffic, readsKeys, func(t *txn) []query { return []query{s.readBack(again, t.bounds, f)} })
 		if err != nil {
 			return err
 		}
@@ -224,7 +224,7 @@ func (s *Store) readSomeBodies(ctx context.Context, k *keys, f *found, places []
 		fences[j] = int64(f.items[k.order[p]].Record.Fence)
 	}
 	bodies := map[int][]byte{}
-	err = s.trip(ctx, s.traffic, peeks, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.traffic, peeks, func(*txn) []query {
 		clear(bodies)
 		return []query{{sql: sqlBodies, args: append(some.args(), fences), row: func(r row) error {
 			i, err := k.item(r.int2())

@@ -7,7 +7,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // InsertOrGet implements storage.Store: one trip, and one more for results that
@@ -56,9 +55,9 @@ func (s *Store) insert(ctx context.Context, k *keys, f *found, reqs []claim.Requ
 		cs.add(p, reqs[i].Record)
 	}
 	rest := slices.Concat(k.args(), rs.args(), cs.args(), []any{historiesOf(k, reqs)})
-	return s.trip(ctx, s.traffic, writesKeys, func(b storetime.Bounds) []query {
-		queries := append([]query{{sql: sqlInsert, args: append(held(b), rest...)}}, cs.put(k, b)...)
-		return append(queries, s.readBack(k, b, f))
+	return s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
+		queries := append([]query{{sql: sqlInsert, args: append(held(t.bounds), rest...)}}, cs.put(k, t.bounds)...)
+		return append(queries, s.readBack(k, t.bounds, f))
 	})
 }
 

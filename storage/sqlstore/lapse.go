@@ -5,7 +5,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // lapseCursor is the first byte of a cursor; see listCursor.
@@ -21,11 +20,10 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	if err != nil {
 		return storage.Lapses{}, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return storage.Lapses{}, err
 	}
-	defer leave()
+	defer s.leave()
 	// Read first and not by the statement: a clock that jumped is found out before
 	// anything is said to have lapsed.
 	now, err := s.trustedNow(ctx)
@@ -57,7 +55,7 @@ func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, behind posit
 			return r.end()
 		},
 	}
-	err := s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
+	err := s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
 		out, last = storage.Lapses{Now: now}, claim.Record{}
 		return []query{read}
 	})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 const (
@@ -50,18 +49,17 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	if err != nil {
 		return storage.Page{}, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return storage.Page{}, err
 	}
-	defer leave()
+	defer s.leave()
 	// The state that decisions see depends on the time, so that is read first.
 	p.now, err = s.readClock(ctx)
 	if err == nil && p.indexed {
 		err = s.listUnfinished(ctx, p)
 	}
 	if err == nil && !p.indexed {
-		err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query { return p.queries() })
+		err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query { return p.queries() })
 	}
 	if err != nil {
 		return storage.Page{}, err
@@ -90,7 +88,7 @@ func (s *Store) listUnfinished(ctx context.Context, p *listing) error {
 			return p.record(r)
 		},
 	}
-	err := s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
+	err := s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
 		p.records = p.records[:0]
 		return []query{read}
 	})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 const (
@@ -82,11 +81,10 @@ type batch[T any] struct {
 
 // onKeys validates a batch of claim traffic and runs it.
 func onKeys[T any](ctx context.Context, s *Store, items []T, key func(*T) *claim.Key, call func(context.Context, []T) ([]storage.Found, error)) ([]storage.Found, error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer s.leave()
 	if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *key(&items[i]) }); err != nil || len(items) == 0 {
 		return nil, err
 	}
@@ -145,7 +143,7 @@ func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int
 	}
 	key := func(n int) *claim.Key { return b.key(&b.items[indexes[n]]) }
 	k, locked := sorted(len(indexes), key), make([]bool, len(indexes))
-	err := b.s.trip(ctx, b.pool, peeks, func(storetime.Bounds) []query {
+	err := b.s.exec(ctx, b.pool, peeks, func(*txn) []query {
 		clear(locked)
 		return []query{{sql: sqlLocked, args: k.args(), row: func(r row) error {
 			n, err := k.item(r.int2())

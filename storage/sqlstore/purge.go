@@ -6,7 +6,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Purge implements storage.Store. It measures how far the step's records reach,
@@ -20,11 +19,10 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 	if err != nil {
 		return storage.Purged{}, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return storage.Purged{}, err
 	}
-	defer leave()
+	defer s.leave()
 	ends, err := s.measure(ctx, parts)
 	if err != nil {
 		return storage.Purged{}, err
@@ -46,7 +44,7 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 // measure returns the last key of each span; nil where it ends with its shard.
 func (s *Store) measure(ctx context.Context, parts []span) ([]*claim.Key, error) {
 	ends := make([]*claim.Key, len(parts))
-	err := s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	err := s.exec(ctx, s.sweeps, reads, func(*txn) []query {
 		queries := make([]query, len(parts))
 		for i := range parts {
 			ends[i] = nil
@@ -75,7 +73,7 @@ func (p *span) upTo(end *claim.Key) []any {
 // deleteSpans deletes records and bodies up to the ends, all or nothing, and
 // returns how many records went.
 func (s *Store) deleteSpans(ctx context.Context, parts []span, ends []*claim.Key) (deleted int, err error) {
-	err = s.trip(ctx, s.sweeps, writes, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
 		deleted = 0
 		var queries []query
 		for i := range parts {

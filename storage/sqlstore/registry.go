@@ -11,7 +11,6 @@ import (
 
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // registryStore is the registry of a Store, on its connections.
@@ -24,11 +23,10 @@ func (s *Store) Registry() registry.Registry { return registryStore{s} }
 
 // Load implements registry.Registry: one trip, or two behind a restore.
 func (s registryStore) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return registry.Changes{}, err
 	}
-	defer leave()
+	defer s.leave()
 	c, err := s.load(ctx, max(since, 0))
 	if err == nil && since > c.Revision {
 		c, err = s.load(ctx, 0)
@@ -40,7 +38,7 @@ func (s registryStore) Load(ctx context.Context, since registry.Revision) (regis
 }
 
 func (s registryStore) load(ctx context.Context, since registry.Revision) (c registry.Changes, err error) {
-	err = s.trip(ctx, s.traffic, reads, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
 		c = registry.Changes{Full: since == 0}
 		return []query{{sql: sqlRegistryLoad, args: []any{int64(since)}, row: func(r row) error {
 			c.Revision = registry.Revision(r.int8())
@@ -89,11 +87,10 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 	if err != nil {
 		return registry.Applied{}, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return registry.Applied{}, err
 	}
-	defer leave()
+	defer s.leave()
 	var answer registry.Applied
 	err = s.transact(ctx, s.traffic, func(ctx context.Context, tx pgx.Tx) error {
 		answer = registry.Applied{}

@@ -17,10 +17,14 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 	if err := registry.CheckLease(name, owner, ttl); err != nil {
 		return l, false, err
 	}
-	err = s.leaseTrip(ctx, func(b storetime.Bounds) []query {
+	if err := s.enter(ctx); err != nil {
+		return l, false, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		l = registry.Lease{}
 		return []query{
-			{sql: sqlRegistryLease, args: leaseArgs(b, name, owner, ttl)},
+			{sql: sqlRegistryLease, args: leaseArgs(t.bounds, name, owner, ttl)},
 			{sql: sqlRegistryLeaseGet, args: []any{name}, row: func(r row) (err error) {
 				l, _, err = r.lease()
 				return err
@@ -35,16 +39,6 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 
 func leaseArgs(b storetime.Bounds, args ...any) []any { return append(held(b), args...) }
 
-// leaseTrip is a trip of one call on leases.
-func (s registryStore) leaseTrip(ctx context.Context, build func(storetime.Bounds) []query) error {
-	leave, err := s.enter(ctx)
-	if err != nil {
-		return err
-	}
-	defer leave()
-	return s.trip(ctx, s.sweeps, writes, build)
-}
-
 // lease reads the columns of a lease in the order of registry_lease_get.sql.
 func (r *row) lease() (l registry.Lease, reading claim.Time, err error) {
 	reading = r.time()
@@ -58,7 +52,11 @@ func (s registryStore) SaveCursor(ctx context.Context, name string, fence claim.
 	if err := registry.CheckCursor(name, cursor); err != nil {
 		return false, err
 	}
-	err = s.leaseTrip(ctx, func(storetime.Bounds) []query {
+	if err := s.enter(ctx); err != nil {
+		return false, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
 		saved = false
 		return []query{{
 			sql: sqlRegistryLeaseSave, args: []any{name, int64(fence), append([]byte{}, cursor...)},
@@ -73,28 +71,31 @@ func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fen
 	if err := registry.CheckLeaseName(name); err != nil {
 		return err
 	}
-	return s.leaseTrip(ctx, func(b storetime.Bounds) []query {
-		return []query{{sql: sqlRegistryLeaseEnd, args: leaseArgs(b, name, int64(fence))}}
+	if err := s.enter(ctx); err != nil {
+		return err
+	}
+	defer s.leave()
+	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
+		return []query{{sql: sqlRegistryLeaseEnd, args: leaseArgs(t.bounds, name, int64(fence))}}
 	})
 }
 
 // Leases implements registry.Registry.
 func (s registryStore) Leases(ctx context.Context) (out registry.Leases, err error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return out, err
 	}
-	defer leave()
-	err = s.trip(ctx, s.sweeps, peeks, func(b storetime.Bounds) []query {
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, peeks, func(t *txn) []query {
 		out = registry.Leases{}
 		return []query{{sql: sqlRegistryLeases, args: []any{int64(registry.LeasesMax)}, row: func(r row) error {
 			none := len(r.values) > 1 && r.values[1] == nil
 			if none {
-				out.Now = b.Hold(r.time())
+				out.Now = t.bounds.Hold(r.time())
 				return nil
 			}
 			l, reading, err := r.lease()
-			out.Now, out.Leases = b.Hold(reading), append(out.Leases, l)
+			out.Now, out.Leases = t.bounds.Hold(reading), append(out.Leases, l)
 			return err
 		}}}
 	})
@@ -109,19 +110,18 @@ func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) err
 	if err := registry.CheckSeen(len(used)); err != nil || len(used) == 0 {
 		return err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return err
 	}
-	defer leave()
+	defer s.leave()
 	ids, times := make([]string, 0, len(used)), make([]pgtype.Timestamptz, 0, len(used))
 	for id, at := range used {
 		if registry.IsKeyID(id) { // a text that the database does not take would fail all of them
 			ids, times = append(ids, id), append(times, floor(max(at, 0)))
 		}
 	}
-	return s.trip(ctx, s.sweeps, writes, func(b storetime.Bounds) []query {
-		return []query{{sql: sqlRegistrySeenPut, args: leaseArgs(b, ids, times)}}
+	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
+		return []query{{sql: sqlRegistrySeenPut, args: leaseArgs(t.bounds, ids, times)}}
 	})
 }
 
@@ -130,18 +130,17 @@ func (s registryStore) Used(ctx context.Context, keys []string) (used map[string
 	if err := registry.CheckSeen(len(keys)); err != nil {
 		return nil, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer s.leave()
 	ids := make([]string, 0, len(keys))
 	for _, id := range keys {
 		if registry.IsKeyID(id) {
 			ids = append(ids, id)
 		}
 	}
-	err = s.trip(ctx, s.traffic, peeks, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.traffic, peeks, func(*txn) []query {
 		used = map[string]claim.Time{}
 		return []query{{sql: sqlRegistrySeen, args: []any{ids}, row: func(r row) error {
 			id, at := r.text(), r.time()

@@ -12,7 +12,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/codec"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // endOfTime is behind every instant that is stored.
@@ -76,11 +75,10 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	if err != nil {
 		return page, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return page, err
 	}
-	defer leave()
+	defer s.leave()
 	until := endOfTime
 	if q.Until != 0 {
 		until = floor(q.Until)
@@ -90,7 +88,7 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 		sql, args = sqlRegistryAudit, []any{int64(tenant)}
 	}
 	args = append(args, floor(q.From), until, after.at, after.revision, after.n, int64(q.Limit+1))
-	err = s.trip(ctx, s.sweeps, reads, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.sweeps, reads, func(*txn) []query {
 		page = registry.AuditPage{}
 		return []query{{sql: sql, args: args, row: func(r row) error {
 			var e registry.AuditEntry
@@ -156,11 +154,10 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 	if err != nil {
 		return nil, nil, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return nil, nil, err
 	}
-	defer leave()
+	defer s.leave()
 	sql, args := sqlRegistryListAll, []any{int16(l.Kind)}
 	if tenant, all := l.Scope.Tenant(); !all {
 		sql, args = sqlRegistryList, append(args, int64(tenant))
@@ -170,7 +167,7 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 	if l.Kind == registry.KindJob && l.Scope == registry.Platform() {
 		p = s.traffic // restore marks: revocations and readiness wait for this read
 	}
-	err = s.trip(ctx, p, reads, func(storetime.Bounds) []query {
+	err = s.exec(ctx, p, reads, func(*txn) []query {
 		rows, cursor = nil, nil
 		return []query{{sql: sql, args: args, row: func(r row) error {
 			row, err := r.stored()

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // PutNote implements registry.Registry: one trip.
@@ -13,10 +12,14 @@ func (s registryStore) PutNote(ctx context.Context, name string, doc []byte, ttl
 	if err := registry.CheckNote(name, doc, ttl); err != nil {
 		return err
 	}
-	return s.leaseTrip(ctx, func(b storetime.Bounds) []query {
+	if err := s.enter(ctx); err != nil {
+		return err
+	}
+	defer s.leave()
+	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		return []query{
-			{sql: sqlRegistryNotesSweep, args: leaseArgs(b, int64(registry.NotesSwept))},
-			{sql: sqlRegistryNotePut, args: leaseArgs(b, name, append([]byte{}, doc...), ttl)},
+			{sql: sqlRegistryNotesSweep, args: leaseArgs(t.bounds, int64(registry.NotesSwept))},
+			{sql: sqlRegistryNotePut, args: leaseArgs(t.bounds, name, append([]byte{}, doc...), ttl)},
 		}
 	})
 }
@@ -26,9 +29,13 @@ func (s registryStore) RenewNote(ctx context.Context, name string, ttl time.Dura
 	if err := registry.CheckNoteTTL(name, ttl); err != nil {
 		return n, false, err
 	}
-	err = s.leaseTrip(ctx, func(b storetime.Bounds) []query {
+	if err := s.enter(ctx); err != nil {
+		return n, false, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		n, live = registry.Note{}, false
-		return []query{{sql: sqlRegistryNoteRenew, args: leaseArgs(b, name, ttl), row: func(r row) (err error) {
+		return []query{{sql: sqlRegistryNoteRenew, args: leaseArgs(t.bounds, name, ttl), row: func(r row) (err error) {
 			n, live = r.note(), true
 			return r.end()
 		}}}
@@ -44,9 +51,13 @@ func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byt
 	if err := registry.CheckNoteSwap(name, was, doc, ttl); err != nil {
 		return false, err
 	}
-	err = s.leaseTrip(ctx, func(b storetime.Bounds) []query {
+	if err := s.enter(ctx); err != nil {
+		return false, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		swapped = false
-		args := leaseArgs(b, name, append([]byte{}, was...), append([]byte{}, doc...), ttl)
+		args := leaseArgs(t.bounds, name, append([]byte{}, was...), append([]byte{}, doc...), ttl)
 		return []query{{sql: sqlRegistryNoteSwap, args: args, row: func(r row) error {
 			swapped = r.text() == name
 			return r.end()
@@ -65,7 +76,11 @@ func (s registryStore) DropNote(ctx context.Context, name string) error {
 	if err := registry.CheckNoteName(name); err != nil {
 		return err
 	}
-	return s.leaseTrip(ctx, func(storetime.Bounds) []query {
+	if err := s.enter(ctx); err != nil {
+		return err
+	}
+	defer s.leave()
+	return s.exec(ctx, s.sweeps, writes, func(*txn) []query {
 		return []query{{sql: sqlRegistryNoteDrop, args: []any{name}}}
 	})
 }
@@ -75,16 +90,15 @@ func (s registryStore) Notes(ctx context.Context, prefix string) (out registry.N
 	if err := registry.CheckNoteName(prefix); err != nil {
 		return out, err
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return out, err
 	}
-	defer leave()
-	err = s.trip(ctx, s.sweeps, peeks, func(b storetime.Bounds) []query {
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, peeks, func(t *txn) []query {
 		out = registry.Notes{}
-		args := leaseArgs(b, prefix, registry.NotesBehind(prefix), int64(registry.NotesMax))
+		args := leaseArgs(t.bounds, prefix, registry.NotesBehind(prefix), int64(registry.NotesMax))
 		return []query{{sql: sqlRegistryNotes, args: args, row: func(r row) error {
-			out.Now = b.Hold(r.time())
+			out.Now = t.bounds.Hold(r.time())
 			if r.next < len(r.values) && r.values[r.next] == nil {
 				return nil // none
 			}

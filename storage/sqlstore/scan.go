@@ -5,7 +5,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // scanPage is how many keys one statement of a scan reads.
@@ -38,12 +37,11 @@ func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
 
 // scanPage reads the keys behind one.
 func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (page []claim.Key, last int16, err error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return nil, 0, err
 	}
-	defer leave()
-	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
 		page = page[:0]
 		return []query{{
 			sql: sqlScan, args: []any{shard, int64(after.Tenant), after.Consumer, after.EventID, int64(scanPage)},
@@ -60,11 +58,10 @@ func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (pag
 // Stats implements storage.Store. CockroachDB says nothing of sizes without a
 // scan.
 func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return storage.Stats{}, err
 	}
-	defer leave()
+	defer s.leave()
 	out := storage.Stats{
 		Engine: string(s.dialect), Shards: shards, SweepGrace: s.cfg.SweepGrace, ClockSuspect: s.time.Suspect(), ClockBehind: s.behind(),
 		RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1,
@@ -72,7 +69,7 @@ func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
 	if s.dialect != Postgres {
 		return out, nil
 	}
-	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
+	err := s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
 		return []query{{sql: sqlSize, row: func(r row) error {
 			out.RecordsEstimate, out.DiskBytes = max(r.int8(), -1), r.int8()
 			return r.end()

@@ -218,15 +218,18 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// enter begins a call that lasts until the function it returns is called.
-func (s *Store) enter(ctx context.Context) (leave func(), err error) {
+// enter registers a call, so that Close waits for it. If enter succeeds, the caller
+// must call leave. The pair must not be nested.
+func (s *Store) enter(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
-		return nil, err
+		return err
 	}
-	// Only Close holds or wants the lock: whoever does not get it at once is
-	// late, and must not wait until the others have finished.
+	// Only Close takes the write lock, so TryRLock fails only if the store is closing.
+	// RLock would block until the calls in flight have finished.
 	if s.closing.Load() || !s.life.TryRLock() {
-		return nil, storage.ErrClosed
+		return storage.ErrClosed
 	}
-	return s.life.RUnlock, nil
+	return nil
 }
+
+func (s *Store) leave() { s.life.RUnlock() }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Sweep implements storage.Store. It looks only at records whose grace has passed.
@@ -26,11 +25,10 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	if after.expiry < sw.After {
 		after = position{expiry: sw.After} // the zero key is before all keys
 	}
-	leave, err := s.enter(ctx)
-	if err != nil {
+	if err := s.enter(ctx); err != nil {
 		return storage.Swept{}, err
 	}
-	defer leave()
+	defer s.leave()
 	now, err := s.trustedNow(ctx)
 	if err != nil {
 		return storage.Swept{}, err
@@ -93,7 +91,7 @@ func (s *Store) sweepRange(ctx context.Context, st *sweepStep) error {
 		st.out.Deleted = int(deleted)
 		return r.end()
 	}}
-	return s.trip(ctx, s.sweeps, writesKeys, func(storetime.Bounds) []query {
+	return s.exec(ctx, s.sweeps, writesKeys, func(*txn) []query {
 		st.out = storage.Swept{Now: st.out.Now}
 		return []query{st.oldest(), del}
 	})
@@ -113,7 +111,7 @@ func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []position,
 		trips = [][]query{{st.oldest()}, {scan}} // a statement about the past is alone
 	}
 	for _, queries := range trips {
-		err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query { seen = seen[:0]; return queries })
+		err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query { seen = seen[:0]; return queries })
 		if err != nil {
 			return nil, err
 		}
@@ -135,7 +133,7 @@ func (s *Store) sweepKeys(ctx context.Context, st *sweepStep) error {
 	b := batch[position]{s: s, pool: s.sweeps, items: seen, key: func(p *position) *claim.Key { return &p.key }}
 	b.call = func(ctx context.Context, some []position) ([]storage.Found, error) {
 		k, deleted := sorted(len(some), func(i int) *claim.Key { return &some[i].key }), 0
-		err := s.trip(ctx, s.sweeps, writesKeys, func(storetime.Bounds) []query {
+		err := s.exec(ctx, s.sweeps, writesKeys, func(*txn) []query {
 			return []query{
 				{
 					sql: sqlSweepDelete, args: append(append([]any{floor(out.Now)}, k.named()...), s.cfg.SweepGrace),

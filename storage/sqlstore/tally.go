@@ -6,7 +6,6 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/codec"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // span is the part of one shard that a step over a tenant's records looks at.
@@ -67,16 +66,16 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	if err := step.Check("tally"); err != nil {
 		return storage.Tallied{}, err
 	}
-	leave, err := s.enter(ctx)
+	if err := s.enter(ctx); err != nil {
+		return storage.Tallied{}, err
+	}
+	defer s.leave()
+	// What decisions see depends on the time, so that is read first.
+	now, err := s.readClock(ctx)
 	if err != nil {
 		return storage.Tallied{}, err
 	}
-	defer leave()
-	// What decisions see depends on the time, so that is read first.
-	out := storage.Tallied{Counts: map[string]storage.Counts{}}
-	if out.Now, err = s.readClock(ctx); err != nil {
-		return storage.Tallied{}, err
-	}
+	out := storage.Tallied{Now: now, Counts: map[string]storage.Counts{}}
 	if step.Unfinished {
 		err = s.tallyUnfinished(ctx, step, &out)
 	} else {
@@ -101,7 +100,7 @@ func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *stor
 		return err
 	}
 	var found [][]sized
-	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
 		found = make([][]sized, len(parts))
 		queries := make([]query, len(parts))
 		for i := range parts {
@@ -165,7 +164,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 			return r.end()
 		},
 	}
-	err = s.trip(ctx, s.sweeps, peeks, func(storetime.Bounds) []query {
+	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
 		clear(out.Counts) // of an earlier try
 		if doubts = 0; len(step.Cursor) > 0 {
 			return []query{inDoubt}

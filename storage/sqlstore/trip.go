@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/storage"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 const (
@@ -29,6 +29,9 @@ type query struct {
 	row  func(row) error // nil: it returns none, or nobody asks
 	// tag, where set, is told how many rows were changed.
 	tag func(int64)
+	// tolerate, if set, receives the transaction's error. If it returns true, exec
+	// returns nil although the transaction was rolled back.
+	tolerate func(error) bool
 }
 
 // effect is what a transaction does, which determines its safeguards.
@@ -45,28 +48,22 @@ const (
 func (e effect) changes() bool { return e == writes || e == writesKeys }
 func (e effect) onKeys() bool  { return e == readsKeys || e == writesKeys }
 
-// trip sends the statements that build returns as one implicit transaction,
-// again until it has succeeded or may not be tried any longer. build is called
-// for each try, with what the database's time is held to in it; what its
-// queries have read counts only when trip returns nil.
-func (s *Store) trip(ctx context.Context, p *pool, e effect, build func(storetime.Bounds) []query) error {
-	_, err := s.tripAgain(ctx, p, e, build)
-	return err
-}
-
-// tripAgain is trip, and says whether an earlier try than the one that
-// succeeded may have been committed too.
-func (s *Store) tripAgain(ctx context.Context, p *pool, e effect, build func(storetime.Bounds) []query) (again bool, err error) {
-	return s.tries(ctx, p, e, func(ctx context.Context, t *txn) error { return t.trip(ctx, e, build) })
-}
-
-// trip is one try of Store.trip.
-func (t *txn) trip(ctx context.Context, e effect, build func(storetime.Bounds) []query) error {
-	b := t.s.bounds()
-	if err := t.run(ctx, e, build(b)...); err != nil || !e.onKeys() {
+// exec runs the statements that build returns as one transaction in one round trip,
+// and retries it within the pool's call timeout. build is called before each try, and
+// must reset the results of the previous one. Results are valid only if exec returns nil.
+func (s *Store) exec(ctx context.Context, p *pool, e effect, build func(*txn) []query) error {
+	return s.retry(ctx, p, e, func(ctx context.Context, t *txn) error {
+		t.bounds = s.bounds()
+		queries := build(t)
+		err := t.run(ctx, e, queries...)
+		switch {
+		case err == nil && e.onKeys():
+			return t.checkClock(ctx, t.bounds, verdictAgeMax)
+		case err != nil && slices.ContainsFunc(queries, func(q query) bool { return q.tolerate != nil && q.tolerate(err) }):
+			return nil
+		}
 		return err
-	}
-	return t.checkClock(ctx, b, verdictAgeMax)
+	})
 }
 
 // sender is a connection, or a transaction on one.
@@ -107,17 +104,15 @@ func readRows(rows pgx.Rows, q query) error {
 	return rows.Err()
 }
 
-// try runs once on a connection of p, again and again as the class of its error
-// allows. It does not end with ctx, except between tries: see Config.CallTimeout.
-func (s *Store) try(ctx context.Context, p *pool, e effect, once func(context.Context, *txn) error) error {
-	_, err := s.tries(ctx, p, e, once)
-	return err
-}
-
-func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.Context, *txn) error) (again bool, err error) {
+// retry calls fn on a connection of p until it succeeds, fails permanently, or runs out
+// of retries or time. Cancelling ctx takes effect only between tries: see Config.CallTimeout.
+//
+// It is the loop under exec and transact. Only the startup checks and the clock
+// protocol, on which exec itself depends, call it directly.
+func (s *Store) retry(ctx context.Context, p *pool, e effect, fn func(context.Context, *txn) error) error {
 	call, cancel := p.detach(ctx)
 	defer cancel()
-	sent := false
+	var sent, ambiguous bool
 	var previous, unreplicated error
 	for n := 0; ; n++ {
 		err := p.with(call, func(ctx context.Context, conn *pgxpool.Conn) error {
@@ -125,24 +120,24 @@ func (s *Store) tries(ctx context.Context, p *pool, e effect, once func(context.
 			if lost && s.cfg.PauseOnLoss && e == writesKeys {
 				return notSentError{errPaused}
 			}
-			return once(ctx, &txn{s: s, pool: p, conn: conn, server: server})
+			return fn(ctx, &txn{s: s, pool: p, conn: conn, server: server, ambiguous: ambiguous})
 		})
 		if err == nil {
-			return again, nil
+			return nil
 		}
 		c, out := classify(err)
-		sent, again = sent || out, again || out && c != undone
+		sent, ambiguous = sent || out, ambiguous || out && c != undone
 		if errors.Is(err, errNotReplicated) {
 			unreplicated = storage.ErrNotDurable
 		}
-		if e.onKeys() && sqlState(err) == lockNotAvailable && (!again || !e.changes()) {
-			return false, errLocked // the batch retries without the locked keys
+		if e.onKeys() && sqlState(err) == lockNotAvailable && (!ambiguous || !e.changes()) {
+			return errLocked // the batch retries without the locked keys
 		}
 		if c.final(sent) || n == s.cfg.Retries || !s.pause(ctx, call, c, n) {
 			if errors.Is(err, context.DeadlineExceeded) && previous != nil {
 				err = fmt.Errorf("%w, after %w", err, previous) // that is what used up the time
 			}
-			return again, cmp.Or(unreplicated, outcome(e, c, sent, err))
+			return cmp.Or(unreplicated, outcome(e, c, sent, err))
 		}
 		previous = err
 		s.cfg.Logger.DebugContext(ctx, "retrying a database call", "try", n+1, "error", err)

@@ -21,34 +21,13 @@ const restartsMax = 5
 // said so. It looks as if it had.
 var errAgain error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "the data changed after it was read"}
 
-// txRunner runs a transaction of several statements to its end: committed, or
-// undone and run again. There are two, because the databases commit in different
-// ways; see postgresTx. It is called again for every try of a call, which bounds
-// tries and time.
-type txRunner interface {
-	// run begins a transaction on conn, calls fn, and commits. nil means
-	// committed, and nothing else does. fn is called anew for each attempt: it
-	// sets its results afresh, and nothing it has read counts before run
-	// returns nil.
-	run(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error
-}
-
-func (d Dialect) txRunner() txRunner {
-	if d == Cockroach {
-		return cockroachTx{}
-	}
-	return postgresTx{}
-}
-
 // serializableTx: what is decided in Go from several reads needs it.
 var serializableTx = pgx.TxOptions{IsoLevel: pgx.Serializable, AccessMode: pgx.ReadWrite}
 
 // cockroachTx runs transactions under the restart savepoint, whose release is
 // the commit. CockroachDB keeps the locks of a transaction that it restarts, so
 // these restarts make progress without a pause.
-type cockroachTx struct{}
-
-func (cockroachTx) run(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
+func cockroachTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	bounded := crdb.WithMaxRetries(ctx, restartsMax)
 	return crdbpgx.ExecuteTx(bounded, conn, serializableTx, func(tx pgx.Tx) error {
 		if err := ctx.Err(); err != nil { // ExecuteTx does not look
@@ -62,9 +41,7 @@ func (cockroachTx) run(ctx context.Context, conn *pgxpool.Conn, fn func(context.
 // is the answer. ExecuteTx of cockroach-go takes the release of its savepoint
 // for the commit and drops that error; on PostgreSQL a transaction that was
 // refused at its commit would count as done (TestExecuteTxLosesCommits).
-type postgresTx struct{}
-
-func (postgresTx) run(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
+func postgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	tx, err := conn.BeginTx(ctx, serializableTx)
 	if err != nil {
 		return notSentError{err}
@@ -86,10 +63,14 @@ func (postgresTx) run(ctx context.Context, conn *pgxpool.Conn, fn func(context.C
 // refuses by returning a refusal: it ends the transaction and the call without a
 // change, and what it wraps is returned.
 func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, pgx.Tx) error) error {
+	runTx := postgresTx
+	if s.dialect == Cockroach {
+		runTx = cockroachTx
+	}
 	var refused error
-	err := s.try(ctx, p, writes, func(ctx context.Context, t *txn) error {
+	err := s.retry(ctx, p, writes, func(ctx context.Context, t *txn) error {
 		refused = nil
-		err := s.dialect.txRunner().run(ctx, t.conn, t.guarded(fn))
+		err := runTx(ctx, t.conn, t.guarded(fn))
 		var no refusal
 		if !errors.As(err, &no) {
 			return t.finish(ctx, err)

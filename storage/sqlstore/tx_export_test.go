@@ -9,7 +9,7 @@ import (
 
 // PostgresTx is one transaction of the runner for PostgreSQL, for tests.
 func PostgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
-	return postgresTx{}.run(ctx, conn, fn)
+	return postgresTx(ctx, conn, fn)
 }
 
 // Transact is a call of several statements, for tests.
