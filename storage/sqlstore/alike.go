@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -38,7 +39,7 @@ func (s *Store) insertAlike(ctx context.Context, k *keys, f *found, reqs []claim
 		clear(f.items) // what a try has read before: a key without a row is to have vanished
 		clear(f.aside)
 		g := &grants{reading: s.reading(k, t.bounds, f), reqs: reqs}
-		return []query{{sql: sqlInsertAlike, args: append(held(t.bounds), args...), row: g.row}}
+		return []query{{sql: sqlInsertAlike, args: held(t.bounds, args...), row: g.row}}
 	})
 }
 
@@ -103,7 +104,8 @@ func alikeArgs(k *keys, reqs []claim.Request) []any {
 		attempts[p] = r.Attempt
 		if given(r.EventTime) != claim.Never || r.InsertBefore != claim.Never {
 			if len(events) == 0 {
-				events, before = never(len(reqs)), never(len(reqs))
+				events = slices.Repeat(instants{claim.Never}, len(reqs))
+				before = slices.Clone(events)
 			}
 			events[p], before[p] = given(r.EventTime), r.InsertBefore
 		}
@@ -149,14 +151,6 @@ func digestsOf(k *keys, reqs []claim.Request) byteas {
 			buf = codec.AppendDigests(buf, ds)
 		}
 		out[p] = buf[begin:len(buf):len(buf)]
-	}
-	return out
-}
-
-func never(n int) instants {
-	out := make(instants, n)
-	for i := range out {
-		out[i] = claim.Never
 	}
 	return out
 }

@@ -124,7 +124,9 @@ func scalars(args []any) []any {
 }
 
 // held are the two arguments that every statement with a clock begins with.
-func held(b storetime.Bounds) []any { return []any{instant(b.Low), instant(b.Expected)} }
+func held(b storetime.Bounds, args ...any) []any {
+	return append([]any{instant(b.Low), instant(b.Expected)}, args...)
+}
 
 // instant is NULL for 0 and for Never.
 func instant(t claim.Time) pgtype.Timestamptz {
@@ -183,7 +185,7 @@ func (cs *completions) put(k *keys, b storetime.Bounds) []query {
 	if len(cs.places) == 0 {
 		return nil
 	}
-	return []query{{sql: sqlBodyPut, args: append(append(held(b), k.only(cs.places).args()...), cs.sums, cs.bodies)}}
+	return []query{{sql: sqlBodyPut, args: append(held(b, k.only(cs.places).args()...), cs.sums, cs.bodies)}}
 }
 
 // requests are the arrays of what begins a life.

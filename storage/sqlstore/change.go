@@ -153,7 +153,7 @@ func (g *change) queries(k, mine *keys, b storetime.Bounds, f *found) []query {
 		return nil
 	}
 	queries := []query{{
-		sql: g.sql, args: append(append(held(b), mine.args()...), g.args...),
+		sql: g.sql, args: append(held(b, mine.args()...), g.args...),
 		row: func(r row) error {
 			i, err := k.item(r.int2())
 			if err != nil {

@@ -112,7 +112,7 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		own    clockVerdict
 	)
 	unbounded := storetime.Bounds{}
-	read := query{sql: sqlRegistryNotes, args: leaseArgs(unbounded, clockNote, registry.NotesBehind(clockNote), int64(1)), row: func(r row) error {
+	read := query{sql: sqlRegistryNotes, args: held(unbounded, clockNote, registry.NotesBehind(clockNote), int64(1)), row: func(r row) error {
 		own.Reading, stored = r.time(), r.note().Doc
 		return r.end()
 	}}
@@ -146,9 +146,9 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		if err != nil {
 			return err
 		}
-		write := query{sql: sqlRegistryNoteSwap, args: leaseArgs(unbounded, clockNote, stored, doc, clockNoteTTL)}
+		write := query{sql: sqlRegistryNoteSwap, args: held(unbounded, clockNote, stored, doc, clockNoteTTL)}
 		if len(stored) == 0 {
-			write = query{sql: sqlRegistryNotePut, args: leaseArgs(unbounded, clockNote, doc, clockNoteTTL)}
+			write = query{sql: sqlRegistryNotePut, args: held(unbounded, clockNote, doc, clockNoteTTL)}
 		}
 		if err := t.run(ctx, writes, append(repairs, write, read, readFences)...); err != nil {
 			return err

@@ -114,7 +114,7 @@ func (s CopyStore) swapMark(ctx context.Context, was, next []byte, write func(co
 }
 
 func lastingNote(name string, doc []byte) query {
-	return query{sql: sqlRegistryNotePut, args: leaseArgs(storetime.Bounds{}, name, doc, transfer.NoteTTL)}
+	return query{sql: sqlRegistryNotePut, args: held(storetime.Bounds{}, name, doc, transfer.NoteTTL)}
 }
 
 // Clock implements transfer.Store.

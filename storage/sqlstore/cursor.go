@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"bytes"
 	"encoding/binary"
 	"hash/crc32"
 
@@ -18,8 +19,14 @@ type position struct {
 
 // The first byte of a cursor says what it is of.
 const (
-	listCursor  = 'L'
-	sweepCursor = 'S'
+	listCursor       = 'L'
+	sweepCursor      = 'S'
+	lapseCursor      = 'D'
+	tallyCursor      = 'T'
+	purgeCursor      = 'P'
+	unfinishedCursor = 'N'
+	auditCursor      = 'A'
+	rowCursor        = 'R' // findings and jobs; the registry.Kind follows
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -30,7 +37,7 @@ func (p position) encode(kind byte) []byte {
 	b := binary.AppendVarint([]byte{kind}, int64(p.expiry))
 	b = binary.AppendVarint(b, int64(p.key.Tenant))
 	b = codec.AppendBytes(codec.AppendBytes(b, p.key.Consumer), p.key.EventID)
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	return appendChecksum(b)
 }
 
 // decodePosition refuses what encode did not make with storage.ErrCursor. No
@@ -39,15 +46,11 @@ func decodePosition(kind byte, b []byte) (position, error) {
 	if len(b) == 0 {
 		return position{}, nil
 	}
-	const sum = 4
-	if len(b) <= sum || b[0] != kind {
+	body, ok := cursorBody(b, kind)
+	if !ok {
 		return position{}, storage.ErrCursor
 	}
-	body, end := b[:len(b)-sum], b[len(b)-sum:]
-	if binary.BigEndian.Uint32(end) != crc32.Checksum(body, castagnoli) {
-		return position{}, storage.ErrCursor
-	}
-	r := codec.NewReader(body[1:])
+	r := codec.NewReader(body)
 	p := position{expiry: claim.Time(r.Varint())}
 	p.key.Tenant = claim.TenantID(r.Varint())
 	p.key.Consumer, p.key.EventID = string(r.Bytes()), string(r.Bytes())
@@ -55,4 +58,18 @@ func decodePosition(kind byte, b []byte) (position, error) {
 		return position{}, storage.ErrCursor
 	}
 	return p, nil
+}
+
+// appendChecksum ensures that a truncated or mistyped cursor is not taken for another position.
+func appendChecksum(b []byte) []byte {
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+// cursorBody verifies a cursor's prefix and checksum, and returns the bytes between them.
+func cursorBody(b []byte, prefix ...byte) (body []byte, ok bool) {
+	end := len(b) - crc32.Size
+	if end < 0 || binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
+		return nil, false
+	}
+	return bytes.CutPrefix(b[:end], prefix)
 }

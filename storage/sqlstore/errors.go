@@ -45,6 +45,7 @@ const (
 
 // SQLSTATE codes that mean more than their class.
 const (
+	undefinedTable      = "42P01"
 	uniqueViolation     = "23505"
 	inFailedTransaction = "25P02"
 	lockNotAvailable    = "55P03"

@@ -11,12 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-const (
-	// fenceNote is the registry note that holds the fence offset, in decimal.
-	fenceNote = "store/fence-offset"
-
-	undefinedTable = "42P01"
-)
+// fenceNote is the registry note that holds the fence offset, in decimal.
+const fenceNote = "store/fence-offset"
 
 // clockFence matches the expression that turns the store's time into a fence.
 var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\)::INT8`)
@@ -51,7 +47,7 @@ func (o fenceOffset) apply(sql string) string {
 
 // noteQuery reads the document of a note, and the database's clock.
 func noteQuery(name string, doc *[]byte, now *claim.Time) query {
-	args := leaseArgs(storetime.Bounds{}, name, registry.NotesBehind(name), int64(1))
+	args := held(storetime.Bounds{}, name, registry.NotesBehind(name), int64(1))
 	return query{sql: sqlRegistryNotes, args: args, row: func(r row) error {
 		*now, *doc = r.time(), r.note().Doc
 		return r.end()

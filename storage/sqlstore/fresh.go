@@ -75,7 +75,7 @@ func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim
 		g = s.reading(k, t.bounds, f)
 		inserted = 0 // insert_one may return no row
 		return []query{{
-			sql: sql, args: append(held(t.bounds), args...),
+			sql: sql, args: held(t.bounds, args...),
 			row: func(r row) error {
 				inserted, fence = r.int8(), claim.Fence(r.int8())
 				g.asOf(r.time())

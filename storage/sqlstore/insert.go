@@ -56,7 +56,7 @@ func (s *Store) insert(ctx context.Context, k *keys, f *found, reqs []claim.Requ
 	}
 	rest := slices.Concat(k.args(), rs.args(), cs.args(), []any{historiesOf(k, reqs)})
 	return s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
-		queries := append([]query{{sql: sqlInsert, args: append(held(t.bounds), rest...)}}, cs.put(k, t.bounds)...)
+		queries := append([]query{{sql: sqlInsert, args: held(t.bounds, rest...)}}, cs.put(k, t.bounds)...)
 		return append(queries, s.readBack(k, t.bounds, f))
 	})
 }

@@ -56,14 +56,13 @@ func (i *Inspection) readSafety(ctx context.Context, conn *pgx.Conn) error {
 			return fmt.Errorf("sqlstore: read the durability settings: %w", err)
 		}
 	}
-	const undefinedTable = "42P01" // the schema check reports that
 	var grants []string
 	for _, t := range tablePrivileges {
 		var missing []string
 		for privilege := range strings.FieldsSeq(t.privileges) {
 			granted := true
 			err := conn.QueryRow(ctx, "SELECT has_table_privilege($1::TEXT, $2::TEXT)", t.table, privilege).Scan(&granted)
-			if err != nil && sqlState(err) != undefinedTable {
+			if err != nil && sqlState(err) != undefinedTable { // the schema check reports missing tables
 				return fmt.Errorf("sqlstore: read the privileges on %s: %w", t.table, err)
 			}
 			if !granted {

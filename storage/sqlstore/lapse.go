@@ -7,9 +7,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lapseCursor is the first byte of a cursor; see listCursor.
-const lapseCursor = 'D'
-
 // Lapsed implements storage.Store. The database says which rows may be overdue, and
 // the rule which of them are.
 func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {

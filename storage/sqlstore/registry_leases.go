@@ -8,12 +8,11 @@ import (
 
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storetime"
 )
 
 // Lease implements registry.Registry: one trip. Resent, the owner's own lease
 // answers, so nothing is unknown about it that matters.
-func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.Duration) (l registry.Lease, held bool, err error) {
+func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.Duration) (l registry.Lease, acquired bool, err error) {
 	if err := registry.CheckLease(name, owner, ttl); err != nil {
 		return l, false, err
 	}
@@ -24,7 +23,7 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		l = registry.Lease{}
 		return []query{
-			{sql: sqlRegistryLease, args: leaseArgs(t.bounds, name, owner, ttl)},
+			{sql: sqlRegistryLease, args: held(t.bounds, name, owner, ttl)},
 			{sql: sqlRegistryLeaseGet, args: []any{name}, row: func(r row) (err error) {
 				l, _, err = r.lease()
 				return err
@@ -36,8 +35,6 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 	}
 	return l, l.Owner == owner, nil
 }
-
-func leaseArgs(b storetime.Bounds, args ...any) []any { return append(held(b), args...) }
 
 // lease reads the columns of a lease in the order of registry_lease_get.sql.
 func (r *row) lease() (l registry.Lease, reading claim.Time, err error) {
@@ -76,7 +73,7 @@ func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fen
 	}
 	defer s.leave()
 	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
-		return []query{{sql: sqlRegistryLeaseEnd, args: leaseArgs(t.bounds, name, int64(fence))}}
+		return []query{{sql: sqlRegistryLeaseEnd, args: held(t.bounds, name, int64(fence))}}
 	})
 }
 
@@ -121,7 +118,7 @@ func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) err
 		}
 	}
 	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
-		return []query{{sql: sqlRegistrySeenPut, args: leaseArgs(t.bounds, ids, times)}}
+		return []query{{sql: sqlRegistrySeenPut, args: held(t.bounds, ids, times)}}
 	})
 }
 

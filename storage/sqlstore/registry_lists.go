@@ -3,7 +3,6 @@ package sqlstore
 import (
 	"context"
 	"encoding/binary"
-	"hash/crc32"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -27,20 +26,13 @@ type place struct {
 
 var listStart = place{at: endOfTime}
 
-// The first byte of a cursor says what it is of; for findings and jobs it is
-// followed by the kind.
-const (
-	auditCursor = 'A'
-	rowCursor   = 'R'
-)
-
 // encode binds the cursor to its list and to whose list it is.
 func (p place) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
 	b := binary.AppendVarint([]byte{list, byte(kind)}, int64(scope.Mark()))
 	b = binary.AppendVarint(b, p.at.Time.UnixMicro())
 	b = binary.AppendVarint(binary.AppendVarint(b, p.revision), int64(p.n))
 	b = codec.AppendBytes(b, p.name)
-	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	return appendChecksum(b)
 }
 
 // decodePlace refuses what encode did not make for this list with
@@ -49,15 +41,11 @@ func decodePlace(list byte, kind registry.Kind, scope registry.Scope, b []byte) 
 	if len(b) == 0 {
 		return listStart, nil
 	}
-	const sum = 4
-	if len(b) <= 2+sum || b[0] != list || b[1] != byte(kind) {
+	body, ok := cursorBody(b, list, byte(kind))
+	if !ok {
 		return place{}, storage.ErrCursor
 	}
-	body, end := b[:len(b)-sum], b[len(b)-sum:]
-	if binary.BigEndian.Uint32(end) != crc32.Checksum(body, castagnoli) {
-		return place{}, storage.ErrCursor
-	}
-	r := codec.NewReader(body[2:])
+	r := codec.NewReader(body)
 	mark := claim.TenantID(r.Varint())
 	p := place{at: floor(claim.Time(r.Varint())), revision: r.Varint(), n: int16(r.Varint()), name: string(r.Bytes())}
 	if !r.Done() || mark != scope.Mark() {

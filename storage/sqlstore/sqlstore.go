@@ -13,6 +13,7 @@
 package sqlstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,15 +103,15 @@ type Config struct {
 }
 
 func (c Config) withDefaults() (Config, error) {
-	c.SweepGrace = or(c.SweepGrace, claim.SweepGrace)
-	c.Conns, c.SweepConns = or(c.Conns, ConnsDefault), or(c.SweepConns, SweepConnsDefault)
-	c.AcquireTimeout = or(c.AcquireTimeout, AcquireTimeoutDefault)
-	c.LockTimeout = or(c.LockTimeout, LockTimeoutDefault)
-	c.ConnectTimeout = or(c.ConnectTimeout, ConnectTimeoutDefault)
-	c.CallTimeout = or(c.CallTimeout, CallTimeoutDefault)
-	c.SweepTimeout = or(c.SweepTimeout, SweepTimeoutDefault)
-	c.Retries = or(c.Retries, RetriesDefault)
-	c.ConnLifetime = or(c.ConnLifetime, ConnLifetimeDefault)
+	c.SweepGrace = cmp.Or(c.SweepGrace, claim.SweepGrace)
+	c.Conns, c.SweepConns = cmp.Or(c.Conns, ConnsDefault), cmp.Or(c.SweepConns, SweepConnsDefault)
+	c.AcquireTimeout = cmp.Or(c.AcquireTimeout, AcquireTimeoutDefault)
+	c.LockTimeout = cmp.Or(c.LockTimeout, LockTimeoutDefault)
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, ConnectTimeoutDefault)
+	c.CallTimeout = cmp.Or(c.CallTimeout, CallTimeoutDefault)
+	c.SweepTimeout = cmp.Or(c.SweepTimeout, SweepTimeoutDefault)
+	c.Retries = cmp.Or(c.Retries, RetriesDefault)
+	c.ConnLifetime = cmp.Or(c.ConnLifetime, ConnLifetimeDefault)
 	if c.Rand == nil {
 		c.Rand = rand.Float64
 	}
@@ -139,14 +140,6 @@ func (c Config) withDefaults() (Config, error) {
 		check(d > 0, "%s %v is not positive", name, d)
 	}
 	return c, errors.Join(faults...)
-}
-
-func or[T comparable](v, otherwise T) T {
-	var zero T
-	if v == zero {
-		return otherwise
-	}
-	return v
 }
 
 // Store is a storage.Store in a database. It is safe for concurrent use, and so

@@ -54,13 +54,6 @@ func afterShard(kind byte, shard int16, tenant claim.TenantID) []byte {
 	return behind(kind, shard+1, claim.Key{Tenant: tenant})
 }
 
-// The first bytes of the cursors; see listCursor.
-const (
-	tallyCursor      = 'T'
-	purgeCursor      = 'P'
-	unfinishedCursor = 'N'
-)
-
 // Tally implements storage.Store.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if err := step.Check("tally"); err != nil {
