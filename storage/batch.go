@@ -6,8 +6,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// CheckBatch refuses what no store takes: more than claim.BatchItemsMax items,
-// and a key that is named twice.
+// CheckBatch rejects a batch that has more than claim.BatchItemsMax items or repeats a key.
 func CheckBatch(n int, key func(int) claim.Key) error {
 	if n > claim.BatchItemsMax {
 		return fmt.Errorf("%w: %d items, the limit is %d", ErrBatchTooLarge, n, claim.BatchItemsMax)

@@ -1,35 +1,30 @@
-// Package storage is the contract between the claim rules and the places that
-// keep claims. Drivers compare and set; they do not decide: what a write makes
-// of a record is Request → claim.Fresh, Swap.Apply and Transition.Apply, and a
-// driver that cannot call these functions (SQL) states the same thing in its
-// own language and proves it with the suite in storage/storagetest.
+// Package storage defines the interface between the claim rules and the drivers that store claims.
+// Drivers only compare and set records. The effect of each write is defined by claim.Fresh,
+// Swap.Apply and Transition.Apply. The SQL driver reimplements them in SQL, and the suite in
+// storage/storagetest checks that the two agree.
 //
 // # What every driver promises
 //
-// Durable on return. When a method returns without an error, and a Found
-// without one, its writes survive the death of the process and of the machine,
-// and so does everything that its answer depends on.
+// Durability. If neither the method nor the item's Found reports an error, the item's writes
+// survive a crash of the process or the machine. So does all data that the result depends on.
 //
-// Linearizable per key. Of any number of concurrent calls for one key exactly
-// one order explains all answers. Different keys have no order.
+// Linearizability per key. Concurrent calls on one key take effect in a single order. Calls on
+// different keys are not ordered.
 //
-// Store time. Now is read once per call, after the call began and before it
-// returned, and is not before what the record says has happened; guards are
-// evaluated and instants computed with it. It never runs backwards for one key,
-// except where several processes share a database and its clock steps back:
-// that is followed, so that all of them agree. A clock that jumps is the other
-// exception: see package storetime.
+// Store time. Now is read once during each call, and is not earlier than the record's latest write.
+// The driver checks guards and computes timestamps with it. It never decreases for a key, with two
+// exceptions. Processes that share a database follow its clock when it steps back, so that they all
+// agree. Package storetime handles large jumps.
 //
-// Unknown is said. An error means unknown unless it is one of the sentinels
-// documented as "nothing was applied". Resending the same call is always safe:
-// the attempt ID in the record is the proof.
+// Unknown outcomes. After an error, the write may have been applied, unless the sentinel is
+// documented as "nothing was applied". Resending the call is always safe, because the attempt ID in
+// the record identifies the earlier write.
 //
-// Batches are of distinct keys, at most claim.BatchItemsMax; a repeated key is
-// refused with ErrRepeatedKey. Items are independent of each other: a batch is
-// not atomic. Results come in the order of the batch, one for each item.
+// Batches. A batch has at most claim.BatchItemsMax items, with distinct keys. It is not atomic:
+// each item succeeds or fails independently. There is one result per item, in the same order.
 //
-// Requests share memory with the call that they came in: a store copies what it
-// keeps. Records handed out are shared and must not be changed.
+// Memory. Requests may point into the caller's buffers, so a store copies the data that it keeps.
+// Returned records are shared and must not be modified.
 package storage
 
 import (
@@ -41,10 +36,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Sentinels. Drivers translate their own errors to these at their edge.
+// Drivers translate their internal errors to these sentinels.
 var (
-	// ErrUnavailable: the store cannot answer now and nothing was applied.
-	// Retry as is.
+	// ErrUnavailable: the store cannot serve the call, and nothing was applied. Retry it unchanged.
 	ErrUnavailable = errors.New("store unavailable, nothing was applied; retry")
 	// ErrBusy: the store is up, but a row lock, repeated conflicts or a full
 	// connection pool kept this call from running. Nothing was applied. It also
@@ -57,134 +51,126 @@ var (
 	// that it has reached the required replicas. It also matches ErrUnknown. The
 	// key may be completed, so the claim must not fail open.
 	ErrNotDurable = fmt.Errorf("the record is not replicated yet: %w", ErrUnknown)
-	// ErrFull: the store is short of space and refuses new claims; nothing was
-	// applied. Completions, extensions and releases are still taken.
+	// ErrFull: the store is low on space and rejects new claims; nothing was applied. It still
+	// accepts completions, extensions and releases.
 	ErrFull = errors.New("store is low on disk space and rejects new claims; free up or add disk space")
-	// ErrClockSuspect: the store's clock jumped, and this answer would depend
-	// on an expiry or a lapsed lease. Nothing was applied. Retry later, or have
-	// an operator confirm or repair the time.
+	// ErrClockSuspect: the store's clock jumped, and the result would depend on a record or lease
+	// expiry. Nothing was applied. Retry later, or have an operator confirm or repair the time.
 	ErrClockSuspect = errors.New("the store's clock jumped and is not confirmed yet")
-	// ErrDamaged: what is stored cannot be read back. Nothing is answered from
-	// a damaged store; restore it.
+	// ErrDamaged: stored data is corrupt, and is never used for a decision. Restore a backup.
 	ErrDamaged = errors.New("store is corrupt")
 	// ErrClosed: the store was closed; nothing was applied.
 	ErrClosed = errors.New("store is closed")
-	// ErrRepeatedKey: a batch names a key twice; a bug of the caller.
+	// ErrRepeatedKey: a batch contains a key twice, which is a bug in the caller.
 	ErrRepeatedKey = errors.New("a key is repeated in one batch")
-	// ErrBatchTooLarge: a batch has more than claim.BatchItemsMax items; a bug
-	// of the caller.
+	// ErrBatchTooLarge: a batch exceeds claim.BatchItemsMax, which is a bug in the caller.
 	ErrBatchTooLarge = errors.New("batch is too large")
-	// ErrCursor: a cursor is not one of this store's.
+	// ErrCursor: the cursor was not issued by this store.
 	ErrCursor = errors.New("unknown cursor")
 )
 
-// Found is what a store holds of one key after a call.
+// Found is the result of a call for one key.
 type Found struct {
-	// Record is the stored record; its zero State means that none is.
+	// Record is the stored record. Its State is Absent if there is none.
 	Record claim.Record
 	// Now is the store's time at which the record was read or written.
 	Now claim.Time
-	// Applied: this Transition or Replace wrote Record. Never set by Get, and
-	// not by InsertOrGet, where a resend and a first send are the same case:
-	// there the record's attempt ID says whose it is.
+	// Applied reports that this Transition or Replace wrote Record. Get and InsertOrGet never set
+	// it. After InsertOrGet, compare attempt IDs, which also works for a resend.
 	Applied bool
-	// Err is set, and nothing else, where this item alone failed with one of
-	// the sentinels.
+	// Err is set if this item failed. It matches a sentinel, and the other fields are then zero.
 	Err error
 }
 
 // Store keeps claims. Implementations are safe for concurrent use.
 type Store interface {
-	// InsertOrGet stores claim.Fresh of each request whose key is taken by no
-	// record, expired or not, unless store time has reached its InsertBefore;
-	// it returns what is stored then. A record that is absent afterwards is too
-	// old. Of any concurrent callers with different attempts exactly one finds
-	// its own.
+	// InsertOrGet inserts claim.Fresh for each key that has no record, not even an expired one, and
+	// returns the stored records. It skips an insert once store time has reached the request's
+	// InsertBefore, so an absent result means that the event is too old. If several attempts race
+	// for a key, exactly one of them gets a record with its attempt ID.
 	InsertOrGet(ctx context.Context, reqs []claim.Request) ([]Found, error)
 
 	// Get is an authoritative read: it sees every acknowledged write.
 	Get(ctx context.Context, keys []claim.Key) ([]Found, error)
 
-	// Transition applies each claim.Transition to the stored record. On a miss
-	// it returns the record so that claim.Transition.Explain can say why.
+	// Transition applies each claim.Transition to the stored record. If the guard fails, it returns
+	// the current record for claim.Transition.Explain.
 	Transition(ctx context.Context, ts []claim.Transition) ([]Found, error)
 
-	// Replace applies each claim.Swap to the stored record. On a miss it
-	// returns the record so that the caller can decide again.
+	// Replace applies each claim.Swap to the stored record. If the guard fails, it returns the
+	// current record so that the caller can decide again.
 	Replace(ctx context.Context, swaps []claim.Swap) ([]Found, error)
 
-	// Sweep deletes records that are sweepable (claim.Record.Sweepable, with
-	// the store's grace), looking at no more than s.Limit candidates. Deleting
-	// re-checks the record. It only reclaims space: no answer depends on it.
+	// Sweep examines up to s.Limit candidates and deletes the sweepable ones
+	// (claim.Record.Sweepable, with the store's grace period). It checks each record again as it
+	// deletes it. It only reclaims space: no decision depends on it.
 	Sweep(ctx context.Context, s Sweep) (Swept, error)
 
-	// Lapsed finds one step of the records that the lease monitor is to put in
-	// doubt (claim.Record.Overdue), of all tenants. It only finds: each is put in
-	// doubt by Replace with claim.PutInDoubt, whose guard asks again. No answer
-	// depends on it. It fails with ErrClockSuspect as long as lapses cannot be
-	// trusted, and with ErrUnavailable until a store that was just opened has
-	// found out which leases there are.
+	// Lapsed returns a page of the records, across tenants, that the lease monitor should put in
+	// doubt (claim.Record.Overdue). It writes nothing, and no decision depends on it. The caller
+	// uses Replace with claim.PutInDoubt, which checks the record again. Lapsed returns
+	// ErrClockSuspect while the clock is suspect, and ErrUnavailable until a newly opened store has
+	// indexed its leases.
 	Lapsed(ctx context.Context, step LapseStep) (Lapses, error)
 
 	// List returns one page of a tenant's records, ordered by consumer and
 	// event ID byte for byte. Bodies are not loaded.
 	List(ctx context.Context, l List) (Page, error)
 
-	// Scan calls each with every stored key, in no promised order, including
-	// those written before Scan began and not deleted since. It stops at the
-	// first error of each and returns it. The filter is rebuilt from it.
+	// Scan calls each for every key that was written before the scan and not deleted since, in any
+	// order. It stops at the first error from each and returns it. The Bloom filter is rebuilt with
+	// it.
 	Scan(ctx context.Context, each func(claim.Key) error) error
 
-	// Tally counts one step of a tenant's records, in no promised order. Sum the
-	// steps until Cursor is nil. Records written or deleted meanwhile may be
-	// counted or not; all others are counted once. Nothing is loaded but sizes.
+	// Tally counts one page of a tenant's records, in any order, without loading result bodies. Sum
+	// the pages until Cursor is nil. Records written or deleted meanwhile may be missed. All others
+	// are counted once.
 	Tally(ctx context.Context, step TenantStep) (Tallied, error)
 
-	// Purge deletes one step of whatever is stored of a tenant, results
-	// included and whatever the state: only for a tenant for which nobody can
-	// act any more, and whose ID is never used again. Repeat it until Cursor is
-	// nil; then nothing of the tenant is found, nor after a restart. Until then
-	// what was deleted may still be found. A step may be sent again, and a purge
-	// whose cursor is lost begins anew. It is safe beside calls for other
-	// tenants. What is written to the tenant meanwhile may stay: a caller that
-	// cannot exclude it runs the purge again until nothing was looked at.
+	// Purge deletes one page of a tenant's records and results, in any state. Use it only for a
+	// tenant that no client can access and whose ID is never reused. Other tenants are not
+	// affected.
+	//
+	// Repeat it until Cursor is nil. Only then is the deletion guaranteed to be visible and
+	// durable. A step may be resent, and a purge that lost its cursor can start over. Concurrent
+	// writes to the tenant may survive. If they are possible, repeat the purge until Looked is 0.
 	Purge(ctx context.Context, step TenantStep) (Purged, error)
 
-	// Stats returns counters that cost no scan.
+	// Stats returns the counters that are available without a scan.
 	Stats(ctx context.Context) (Stats, error)
 
-	// Ready reports whether the store would take a claim now.
+	// Ready returns nil if the store can accept a claim now.
 	Ready(ctx context.Context) error
 
-	// Close ends the store's work. Calls under way finish or fail with a
-	// sentinel; later ones fail with ErrClosed.
+	// Close shuts the store down. Calls in flight finish or fail with a sentinel. Later calls fail
+	// with ErrClosed.
 	Close() error
 }
 
-// Sweep asks for one bounded step of a sweep.
+// Sweep is the request for one step of Store.Sweep.
 type Sweep struct {
 	Shard  int    // 0 ≤ Shard < Stats.Shards
-	Cursor []byte // nil begins; Swept.Cursor goes on
-	Limit  int    // candidates looked at; 1–SweepLimitMax
+	Cursor []byte // nil at first, then the previous Swept.Cursor
+	Limit  int    // candidates to examine; 1–SweepLimitMax
 	// After lets the store skip records whose expiry is before it; 0 skips none.
 	// A pass that starts where the previous one ended does not read the index
 	// entries of deleted records again. Every step of a pass has the same After.
 	After claim.Time
-	// DryRun deletes nothing: Due says what would go. Over the steps of a dry run
-	// a key may be counted more than once.
+	// DryRun deletes nothing and reports the count in Swept.Due. Different steps of a dry run may
+	// count the same key.
 	DryRun bool
 }
 
-// Swept is what one step did.
+// Swept is the result of one step of Store.Sweep.
 type Swept struct {
 	Cursor  []byte // nil: the shard is done for now
 	Looked  int
 	Deleted int
-	// Due are those of Looked that were found sweepable. Not all are Deleted:
-	// one may have changed since it was found.
+	// Due is how many of the examined candidates (Looked) were sweepable. Deleted is lower if a
+	// record changed after it was found.
 	Due int
 	Now claim.Time
-	// OldestDue is the earliest expiry of them; 0 when there are none.
+	// OldestDue is the earliest expiry among the due records, or 0 if there are none.
 	OldestDue claim.Time
 	// OldestExpired is the earliest expiry among candidates left behind because
 	// their grace has not passed; 0 when none was seen.
@@ -194,23 +180,21 @@ type Swept struct {
 // SweepLimitMax bounds one step of a sweep.
 const SweepLimitMax = 1000
 
-// LapseStep asks for one bounded step through lapsed leases, in the order of
-// their ends.
+// LapseStep is the request for one page of expired leases, ordered by lease expiry.
 type LapseStep struct {
 	Shard  int    // 0 ≤ Shard < Stats.Shards
-	Cursor []byte // nil begins; Lapses.Cursor goes on
-	Limit  int    // candidates looked at; 1–LapseLimitMax
-	// After leaves out leases that ended before it; 0 leaves out none. A pass
-	// that begins where the one before ended costs what lapsed in between. It
-	// may miss what was written late or while the clock went back: a pass with 0
-	// now and then finds all that is there from its beginning to its end.
+	Cursor []byte // nil at first, then the previous Lapses.Cursor
+	Limit  int    // candidates to examine; 1–LapseLimitMax
+	// After skips leases that expired before it, so that a pass can start where the previous one
+	// ended. Such a pass may miss records that were written late or while the clock stepped back.
+	// An occasional pass with After 0 finds them.
 	After claim.Time
 }
 
-// LapseLimitMax bounds one step: what it finds fits one Replace.
+// LapseLimitMax bounds one step, so that its records fit in one Replace.
 const LapseLimitMax = claim.BatchItemsMax
 
-// Check refuses a step that no store of so many shards takes.
+// Check validates the step for a store with the given number of shards.
 func (l *LapseStep) Check(shards int) error {
 	switch {
 	case l.Shard < 0 || l.Shard >= shards:
@@ -221,42 +205,41 @@ func (l *LapseStep) Check(shards int) error {
 	return nil
 }
 
-// Lapses is what one step found. A step may find nothing and still have a
-// cursor: what it looked at was completed, say.
+// Lapses is the result of Store.Lapsed. It may have a cursor but no records, for example if all
+// candidates have been completed.
 type Lapses struct {
-	Records []claim.Record // by the end of their leases, Now or before
+	Records []claim.Record // ordered by LeaseUntil, which is at or before Now
 	Cursor  []byte         // nil: the shard is done for now
 	Looked  int
 	Now     claim.Time
 }
 
-// List asks for one page of a tenant's records.
+// List is the request for one page of a tenant's records.
 type List struct {
 	Tenant   claim.TenantID
 	Consumer string        // "" lists all
-	Prefix   string        // of event IDs; needs Consumer
-	States   []claim.State // as decisions see them at Page.Now; nil lists all
-	Cursor   []byte        // nil begins
+	Prefix   string        // event ID prefix; requires Consumer
+	States   []claim.State // effective states at Page.Now; nil lists all
+	Cursor   []byte        // nil for the first page
 	Limit    int           // 1–ListLimitMax
 }
 
 // ListLimitMax bounds one page.
 const ListLimitMax = 500
 
-// Page is one page. A nil Cursor ends the list. A page may hold fewer records
-// than asked for, even none, and still have a cursor: filters are bounded in
-// what they look at.
+// Page is the result of Store.List. Only a nil Cursor ends the list. A page may be short or empty,
+// because a filtered call examines a bounded number of records.
 type Page struct {
 	Records []claim.Record
 	Now     claim.Time
 	Cursor  []byte
 }
 
-// TenantStep asks for one bounded step over a tenant's records.
+// TenantStep is the request for one step of Store.Tally or Store.Purge.
 type TenantStep struct {
 	Tenant claim.TenantID
-	Cursor []byte // nil begins; that of the step before goes on
-	Limit  int    // records looked at; 1–TenantStepMax
+	Cursor []byte // nil at first, then the previous step's Cursor
+	Limit  int    // records to examine; 1–TenantStepMax
 	// Unfinished makes Tally count only Live and InDoubt, without reading completed
 	// records. A store may count all leases in the first step, beyond Limit. A record
 	// that changes meanwhile may be counted twice. Purge ignores the field.
@@ -266,7 +249,7 @@ type TenantStep struct {
 // TenantStepMax bounds one step over a tenant's records.
 const TenantStepMax = 1000
 
-// Check refuses a step that no store takes; action is what it is a step of.
+// Check validates the step. action names the operation in the error message.
 func (t *TenantStep) Check(action string) error {
 	if t.Limit < 1 || t.Limit > TenantStepMax {
 		return fmt.Errorf("%s: limit %d must be between 1 and %d", action, t.Limit, TenantStepMax)
@@ -274,16 +257,16 @@ func (t *TenantStep) Check(action string) error {
 	return nil
 }
 
-// Tallied is what one step counted.
+// Tallied is the result of one step of Store.Tally.
 type Tallied struct {
 	Cursor []byte // nil: the tenant is done
 	Now    claim.Time
-	Counts map[string]Counts // by consumer; only those met in this step
-	// Records are the records behind Counts; nil for TenantStep.Unfinished.
+	Counts map[string]Counts // by consumer, for this step only
+	// Records lists the records that were counted. It is nil for TenantStep.Unfinished.
 	Records []TalliedRecord
 }
 
-// TalliedRecord is what one record adds to a tally, and for how long.
+// TalliedRecord is one record's contribution to a tally, and its lifetime.
 type TalliedRecord struct {
 	Consumer  string
 	ClaimedAt claim.Time
@@ -312,18 +295,18 @@ func (t *Tallied) AddUnfinished(consumer string, r *claim.Record) {
 	}
 }
 
-// Counts are of records as decisions see them at Tallied.Now. What is expired
-// takes space until it is swept: it counts in Keys and Bytes and nowhere else.
+// Counts counts records by their effective state at Tallied.Now. Expired records occupy space until
+// they are swept, so they count in Keys and Bytes only.
 type Counts struct {
 	Keys      int64
 	Live      int64 // leases that are held
-	Lapsed    int64 // leases that are over, and not in doubt
-	InDoubt   int64 // written or not: see claim.Record.Effective
+	Lapsed    int64 // expired leases that are not in doubt
+	InDoubt   int64 // includes expired leases under HOLD; see claim.Record.Effective
 	Completed int64
-	Bytes     int64 // what records take: see codec.RecordBytes
+	Bytes     int64 // record sizes; see codec.RecordBytes
 }
 
-// Count adds one record, whose size is given, as it is at now.
+// Count adds a record of the given size, in its effective state at now.
 func (c *Counts) Count(r *claim.Record, now claim.Time, bytes int64) {
 	c.Keys++
 	c.Bytes += bytes
@@ -353,8 +336,8 @@ func (c Counts) Plus(o Counts) Counts {
 	}
 }
 
-// Purged is what one step deleted. Both count records; after a failure that was
-// retried Deleted may be too low.
+// Purged is the result of one step of Store.Purge. Looked and Deleted count the records examined
+// and deleted. Deleted may be too low if the driver retried.
 type Purged struct {
 	Cursor  []byte // nil: the tenant is done
 	Looked  int
@@ -366,19 +349,18 @@ type Stats struct {
 	Engine     string
 	Shards     int
 	SweepGrace time.Duration
-	// ClockSuspect: grants that depend on an expiry or a lapse are refused.
+	// ClockSuspect: grants that depend on a record or lease expiry are refused.
 	ClockSuspect bool
 	// ClockBehind: the clock is far behind store time, and all claims are refused.
 	ClockBehind bool
-	// RecordsEstimate and DiskBytes are estimates; -1 where the engine cannot
-	// say without a scan.
+	// RecordsEstimate and DiskBytes are estimates, or -1 if they would require a scan.
 	RecordsEstimate int64
 	DiskBytes       int64
-	// LogBytes is what of DiskBytes the store's own log takes. It holds what is in
-	// memory, so it does not grow with the records. 0 where there is none.
+	// LogBytes is the part of DiskBytes used by the write-ahead log, or 0 if there is none. The log
+	// covers only unflushed data, so it does not grow with the number of records.
 	LogBytes int64
-	// FreeBytes is what is free on the store's disk. With too little of it new claims are
-	// refused, and results dropped. -1 where the store cannot say.
+	// FreeBytes is the free disk space, or -1 if unknown. When it is low, the store rejects new
+	// claims and drops result bodies.
 	FreeBytes int64
 	// Filter is the state of the driver's own negative-lookup filter.
 	Filter FilterStats
@@ -389,11 +371,11 @@ type FilterStats struct {
 	Ready          bool
 	Keys           int64
 	Bytes          int64
-	Fill           float64 // share of bits set
-	Skipped        int64   // reads a negative made unnecessary
-	Passed         int64   // "maybe": the read was made
+	Fill           float64 // fraction of bits set
+	Skipped        int64   // reads avoided by a negative result
+	Passed         int64   // reads performed after a positive result
 	FalsePositives int64
-	Audited        int64 // negatives that were read all the same
-	AuditHits      int64 // negatives that were wrong: corruption
+	Audited        int64 // negative results that were verified by a read
+	AuditHits      int64 // audited negatives that were wrong, which indicates corruption
 	Rebuilds       int64
 }

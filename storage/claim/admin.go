@@ -1,29 +1,28 @@
 package claim
 
-// Verb is what an operator does with a record: audited, with a reason, and
-// only on the fence and state that the operator has seen.
+// Verb is an operator's audited action on a record. It applies only if the record still has the
+// fence and state that the operator saw.
 type Verb struct {
 	Kind   SwapKind // ResolveComplete, ResolveRetry or Forget
 	Key    Key
-	Fence  Fence       // expected
-	State  State       // expected, as decisions see it
-	Result *Completion // ResolveComplete
+	Fence  Fence       // expected fence
+	State  State       // expected effective state
+	Result *Completion // for ResolveComplete
 	// Actor and Reason are stored in the record's history.
 	Actor, Reason string
 }
 
-// Ruling is the answer to a verb.
+// Ruling is the result of checking a Verb against a record.
 type Ruling uint8
 
 // The rulings on a verb.
 const (
-	Refused     Ruling = iota // fence or state moved on, or the verb is not allowed there
-	Done                      // the verb took effect before: nothing is left to do
-	SwapAllowed               // Replace with the swap
+	Refused     Ruling = iota // the fence or state has changed, or the state does not allow the verb
+	Done                      // the verb has already been applied
+	SwapAllowed               // pass the returned swap to the store's Replace
 )
 
-// Rule says whether verb v may act on the record. A verb resent after it took
-// effect is Done.
+// Rule checks whether v may be applied to the record. A resend of an applied verb is Done.
 func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 	if !v.known() || rec.State == Absent || rec.Fence != v.Fence {
 		return Refused, Swap{}
@@ -40,7 +39,7 @@ func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 	return SwapAllowed, s
 }
 
-// known keeps swaps that no operator may ask for out of the rule.
+// isOperatorKind reports whether an operator may request this kind of swap.
 func (v *Verb) known() bool {
 	return v.Kind == ResolveComplete || v.Kind == ResolveRetry || v.Kind == Forget
 }

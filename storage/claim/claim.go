@@ -1,15 +1,17 @@
-// Package claim holds the words and the whole state machine of a claim: what
-// is stored of a key, and what every request does to it, as pure functions of
-// a record, a request and the store's time.
+// Package claim defines the claim record and its state machine, as pure functions of a record, a
+// request and the store's time.
 //
-// It refuses to know clocks, contexts, stores and transports. Drivers compare
-// and set with what Apply returns; the arbiter answers with what Decide
-// returns; nothing else decides.
+// It has no dependency on clocks, contexts, stores or transports. Drivers write the records that
+// the Apply methods return, and the arbiter responds with the result of Decide.
+//
+// A generation of a key lasts from its first claim until the record expires or is forgotten. It may
+// have several attempts.
 package claim
 
 import (
 	"crypto/sha256"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -26,7 +28,7 @@ func FromTime(t time.Time) Time { return Time(t.UnixMicro()) }
 // Std returns t as a time.Time in UTC.
 func (t Time) Std() time.Time { return time.UnixMicro(int64(t)).UTC() }
 
-// Add returns t+d, truncated to microseconds and held at Never.
+// Add returns t+d, truncated to microseconds. It saturates at Never.
 func (t Time) Add(d time.Duration) Time {
 	sum := t + Time(d/time.Microsecond)
 	if d > 0 && sum < t {
@@ -38,8 +40,8 @@ func (t Time) Add(d time.Duration) Time {
 // Sub returns t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t-u) * time.Microsecond }
 
-// Fence is strictly larger at every grant of a key. Callers pass it to their
-// own resources, which refuse a smaller one than they have seen.
+// Fence is a fencing token: it strictly increases with every grant of a key. Workers pass it to
+// downstream resources, which reject a token smaller than one they have seen.
 type Fence int64
 
 // TenantID is the isolation boundary. It comes from the credential only and is
@@ -53,11 +55,11 @@ type Key struct {
 	EventID  string // opaque, compared byte for byte
 }
 
-// AttemptID is the UUID of one try to handle an event, made by the client
-// before its first send and reused on every resend.
+// AttemptID is the UUID of one attempt to handle an event. The client generates it before the first
+// send and reuses it on every resend.
 type AttemptID [16]byte
 
-// IsZero reports the nil UUID, which is no attempt.
+// IsZero reports whether a is the nil UUID, which is not a valid attempt ID.
 func (a AttemptID) IsZero() bool { return a == AttemptID{} }
 
 // State is the stored state of a record.
@@ -76,7 +78,7 @@ const (
 
 var stateNames = [...]string{"ABSENT", "IN_PROGRESS", "RELEASED", "IN_DOUBT", "COMPLETED", "FORGOTTEN"}
 
-// String returns the state's name in the contract.
+// String returns the state's name in the API.
 func (s State) String() string { return name(stateNames[:], uint8(s)) }
 
 func name(names []string, i uint8) string {
@@ -86,57 +88,56 @@ func name(names []string, i uint8) string {
 	return "UNKNOWN"
 }
 
-// Takeover says why a grant follows an earlier attempt's.
+// Takeover is the reason why a grant replaced an earlier attempt.
 type Takeover uint8
 
-// The causes of a takeover; NoTakeover is the first grant of a key's life.
+// The causes of a takeover. NoTakeover marks the first grant of a generation.
 const (
 	NoTakeover Takeover = iota
 	LeaseLapsed
 	AttemptReleased
 )
 
-// Outcome says how an event ended, for good.
+// Outcome is the final result of handling an event.
 type Outcome uint8
 
-// The outcomes. A refusal that may change later is a release instead.
+// The outcomes. Rejected is permanent. After a temporary failure, release the claim instead.
 const (
 	NoOutcome Outcome = iota
 	Succeeded
 	Rejected
 )
 
-// Omission says why a completion has no body.
+// Omission is the reason why a completion has no body.
 type Omission uint8
 
-// The reasons for a missing body; the event is done all the same.
+// The reasons for a missing body. The event is still completed.
 const (
 	NotOmitted Omission = iota
 	TooLarge
 	Shredded
 	BatchBudget
 	StoreFull
-	// Unreadable: the body cannot be decrypted now, or there was no key to
-	// encrypt it with when the event was completed. Its Sum may be zero then:
-	// unknown.
+	// Unreadable: the body cannot be decrypted now, or no encryption key was available at
+	// completion. Sum is zero if it is unknown.
 	Unreadable
-	// RanUnprotected: the event was handled while the store could not be asked,
-	// and what it left is not known. Its Sum is zero.
+	// RanUnprotected: the event was handled during a store outage, and its result is unknown. Sum
+	// is zero.
 	RanUnprotected
 )
 
 // Pair is one entry of a completion's metadata.
 type Pair struct{ Name, Value string }
 
-// Completion is an outcome and what duplicates replay. It is immutable once
-// made: records, answers and requests share it.
+// Completion is an outcome and the result that is replayed to duplicates. It is immutable, because
+// records, responses and requests share it.
 type Completion struct {
 	Outcome     Outcome
 	Omitted     Omission
 	ContentType string
 	Metadata    []Pair // sorted by Name, no name twice
 	Body        []byte
-	Sum         [32]byte // SHA-256 of the plain body, kept when the body is not
+	Sum         [32]byte // SHA-256 of the plaintext body, kept even if the body is omitted
 }
 
 // Summed returns c with Sum computed from its body.
@@ -157,48 +158,38 @@ func (c *Completion) Same(o *Completion) bool {
 	if c == nil || o == nil {
 		return c == o
 	}
-	if c.Outcome != o.Outcome || c.ContentType != o.ContentType || c.Sum != o.Sum || len(c.Metadata) != len(o.Metadata) {
-		return false
-	}
-	for i := range c.Metadata {
-		if c.Metadata[i] != o.Metadata[i] {
-			return false
-		}
-	}
-	return true
+	return c.Outcome == o.Outcome && c.ContentType == o.ContentType && c.Sum == o.Sum && slices.Equal(c.Metadata, o.Metadata)
 }
 
-// Policy holds the policy values that decisions need. They are snapshotted on
-// the record when a key's life begins: a later policy change touches new
-// records only.
+// Policy holds the settings that decisions depend on. They are copied to the record at its first
+// claim, so a later policy change affects only new records.
 type Policy struct {
-	Hold           bool          // a lapsed lease is in doubt rather than granted again
-	AttemptsMax    uint32        // attempts until lapsed leases are in doubt; 0: no cap
+	Hold           bool          // an expired lease is put in doubt instead of being granted again
+	AttemptsMax    uint32        // from this attempt on, an expired lease is put in doubt; 0: no cap
 	Window         time.Duration // how long the upstream can redeliver
-	Retention      time.Duration // how long a key is remembered; at least Window
-	HoldMax        time.Duration // how long one grant may be extended in all
+	Retention      time.Duration // how long a record is kept; at least Window
+	HoldMax        time.Duration // maximum duration of one grant, including extensions
 	ResultBytesMax int32
 }
 
-// Record is what a store keeps of a key. The zero State means that nothing is
-// kept.
+// Record is the stored state of a key. The zero value is an absent record.
 type Record struct {
 	Key       Key
 	Version   int64 // +1 with every write
 	State     State
 	Takeover  Takeover
-	Attempt   uint32 // 1 for the first attempt of this life
+	Attempt   uint32 // 1 for the first attempt of this generation
 	AttemptID AttemptID
 	Fence     Fence
 	Digests   []Digest
 	EventTime Time // 0: not given
 
-	ClaimedAt  Time // first grant of this life
-	GrantedAt  Time // this grant
-	LeaseUntil Time // half open: at exactly LeaseUntil the lease is over
-	HoldUntil  Time // no extension goes beyond
-	ExpiresAt  Time // half open: at exactly ExpiresAt the record is expired
-	EndedAt    Time // completed, released, put in doubt or forgotten
+	ClaimedAt  Time // first grant of this generation
+	GrantedAt  Time // latest grant
+	LeaseUntil Time // exclusive: at exactly LeaseUntil the lease has expired
+	HoldUntil  Time // upper limit for lease extensions
+	ExpiresAt  Time // exclusive: at exactly ExpiresAt the record has expired
+	EndedAt    Time // when it was completed, released, put in doubt or forgotten
 
 	Policy     Policy
 	Completion *Completion // nil unless Completed
@@ -210,11 +201,11 @@ type Record struct {
 // Live reports whether the record's attempt holds a lease at now.
 func (r *Record) Live(now Time) bool { return r.State == InProgress && now < r.LeaseUntil }
 
-// Lapsed reports whether the record's attempt has outlived its lease.
+// Lapsed reports whether the record is in progress and its lease has expired.
 func (r *Record) Lapsed(now Time) bool { return r.State == InProgress && now >= r.LeaseUntil }
 
-// Effective is the state as decisions see it: a lease lapsed under HOLD is in
-// doubt before the lease monitor has written so.
+// Effective returns the state that decisions use. An expired lease under HOLD counts as InDoubt
+// even before the lease monitor has stored that state.
 func (r *Record) Effective(now Time) State {
 	if r.Lapsed(now) && r.Policy.Hold {
 		return InDoubt
@@ -222,8 +213,8 @@ func (r *Record) Effective(now Time) State {
 	return r.State
 }
 
-// Expirable reports whether the record may expire at all: what is in doubt,
-// written or not, never does, and neither does a live lease.
+// Expirable reports whether the record can expire. It cannot while its lease is live or its
+// effective state is InDoubt.
 func (r *Record) Expirable(now Time) bool {
 	switch r.Effective(now) {
 	case Completed, Released, Forgotten:
@@ -238,8 +229,8 @@ func (r *Record) Expirable(now Time) bool {
 // Expired reports whether claims by other attempts see the record as absent.
 func (r *Record) Expired(now Time) bool { return now >= r.ExpiresAt && r.Expirable(now) }
 
-// Sweepable reports whether the record may be deleted: expired for at least
-// grace, which keeps fences growing and late packets harmless.
+// Sweepable reports whether the record has been expired for at least grace, and may be deleted. The
+// grace period keeps fences increasing and makes delayed requests harmless.
 func (r *Record) Sweepable(now Time, grace time.Duration) bool {
 	return r.Expirable(now) && now >= r.ExpiresAt.Add(grace)
 }
@@ -255,8 +246,8 @@ func (r *Record) EndsInDoubt() bool {
 	return r.State == InProgress && (r.Policy.Hold || r.AtCap())
 }
 
-// Overdue reports whether the lease monitor is to put the record in doubt. What
-// is expired claims see as absent: it stays so.
+// Overdue reports whether the lease monitor should put the record in doubt. Expired records are
+// excluded, because claims already treat them as absent.
 func (r *Record) Overdue(now Time) bool {
 	return r.EndsInDoubt() && r.Lapsed(now) && !r.Expired(now)
 }
@@ -266,8 +257,8 @@ func (r *Record) Owner(a AttemptID, f Fence) bool {
 	return r.State != Absent && r.AttemptID == a && r.Fence == f
 }
 
-// keep holds the one expiry rule after a write: never less than one window
-// after now or the end of the lease.
+// extendExpiry runs after every write. It keeps the record for at least one redelivery window after
+// now or the end of the lease, whichever is later.
 func (r *Record) keep(now Time) {
 	r.ExpiresAt = max(r.ExpiresAt, max(now, r.LeaseUntil).Add(r.Policy.Window))
 }

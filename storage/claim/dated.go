@@ -2,9 +2,9 @@ package claim
 
 import "time"
 
-// After a clock jumps ahead, a store has two candidates for the time. It checks
-// guards against the earlier one, now, and dates writes by the later one, dated.
-// Nothing then ends early, whichever is right. Normally the two are equal.
+// After its clock jumps ahead, a store does not know whether the old or the new time is right. It
+// checks guards against the earlier time (now) and timestamps writes with the later one (dated), so
+// that no lease or record expires early. Normally the two are equal.
 
 // FreshDated is Fresh for a write that is dated at or after now.
 func FreshDated(r *Request, now, dated Time, floor Fence) Record {
@@ -13,8 +13,8 @@ func FreshDated(r *Request, now, dated Time, floor Fence) Record {
 	return rec
 }
 
-// keepDated applies the expiry rule. The first claim may predate the jump, so a
-// postdated write also restarts the retention.
+// extendExpiryDated is extendExpiry for a write timestamped with dated. The first claim may predate
+// the jump, so a postdated write also restarts the retention.
 func (r *Record) keepDated(now, dated Time) {
 	r.keep(dated)
 	if dated > now {
@@ -22,8 +22,8 @@ func (r *Record) keepDated(now, dated Time) {
 	}
 }
 
-// postdated returns how much later a lease ends than it could if it were granted
-// now. That is 0 unless a clock that was ahead dated it.
+// postdated returns how far the lease exceeds the longest one that could be granted now. It is 0
+// unless the lease was granted while the clock was ahead.
 func (r *Record) postdated(now Time) time.Duration {
 	longest := r.Policy.HoldMax
 	if r.LeaseUntil == r.HoldUntil { // the lease itself may exceed HoldMax

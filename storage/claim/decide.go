@@ -2,12 +2,11 @@ package claim
 
 import "time"
 
-// Decision is the answer to a claim.
+// Decision is the result of a claim.
 type Decision uint8
 
-// The decisions of the contract. AttemptEnded is not one of them on the wire:
-// it is the refusal of a request whose own attempt was released or forgotten.
-// Unprotected is never decided here, only by those who could not ask.
+// The decisions. The API returns AttemptEnded as an error: the request's own attempt was released
+// or forgotten. Decide never returns Unprotected. Servers and clients use it when they fail open.
 const (
 	Undecided Decision = iota
 	Granted
@@ -25,11 +24,10 @@ var decisionNames = [...]string{
 	"IN_DOUBT", "TOO_OLD", "UNPROTECTED", "ATTEMPT_ENDED",
 }
 
-// String returns the decision's name in the contract.
+// String returns the decision's name in the API.
 func (d Decision) String() string { return name(decisionNames[:], uint8(d)) }
 
-// Request is one claim as the store and the rules see it, validated once at
-// the edge.
+// Request is one claim. The server has already validated it.
 type Request struct {
 	Key       Key
 	Attempt   AttemptID
@@ -38,17 +36,17 @@ type Request struct {
 	// InsertBefore is the instant from which an absent key is TOO_OLD; see
 	// History.InsertBefore. Never when no event time is given.
 	InsertBefore Time
-	// Restored is the instant of a restore that may have lost this event's end: a
-	// record that was neither granted nor released since is TOO_OLD where it would
-	// be granted again. 0: there is none, or it is no matter of this claim.
+	// Restored is the time of a backup restore that may have lost this event's completion, or 0. A
+	// record that has not been granted or released since then yields TOO_OLD instead of a new
+	// grant.
 	Restored Time
 	Lease    time.Duration
-	Policy   Policy // in force now; snapshotted when a life begins
+	Policy   Policy // the current policy, which a first claim copies to the record
 	// AcceptNoCommonScheme is the consumer's policy for digests that share no
 	// scheme with the stored ones; by default they are a mismatch.
 	AcceptNoCommonScheme bool
-	// Sliding: a duplicate extends what is remembered. It is the policy in force,
-	// not that of the record: to remember for longer breaks no promise.
+	// Sliding makes a duplicate extend the record's expiry. It comes from the current policy and
+	// not from the record, because keeping a record longer is always safe.
 	Sliding bool
 	// Record is the outcome of a one-shot claim: it is stored with the grant,
 	// in one write.
@@ -57,35 +55,34 @@ type Request struct {
 	Caller Caller
 }
 
-// Answer is a decision and what belongs to it.
+// Answer is a decision and its details.
 type Answer struct {
 	Decision   Decision
 	Recorded   bool // GRANTED: the outcome given with the claim is stored
-	OwnAttempt bool // DUPLICATE: completed by the asking attempt
+	OwnAttempt bool // DUPLICATE: completed by the requesting attempt
 	Takeover   Takeover
 	Attempt    uint32
 	Fence      Fence
-	Lease      time.Duration // GRANTED: what is left of it
-	RetryAfter time.Duration // IN_PROGRESS: what is left of the holder's lease
-	ExpiresAt  Time          // 0 where nothing is kept
+	Lease      time.Duration // GRANTED: remaining lease
+	RetryAfter time.Duration // IN_PROGRESS: the holder's remaining lease
+	ExpiresAt  Time          // 0 if there is no record
 	EndedAt    Time
-	Age        time.Duration // DUPLICATE: since the first claim of this life
+	Age        time.Duration // DUPLICATE: time since the record's ClaimedAt
 	Completion *Completion   // DUPLICATE
 }
 
-// Step is what a claim needs next: nothing (the answer stands), a swap (the
-// answer to it is found by deciding again on what the store then returns), or
-// an insert (the key is absent and not too old). With a Slide the answer stands
-// as well: where that is applied, deciding again finds its new expiry.
+// Step is the result of Decide: a final Answer, a Swap or an Insert. After either write, the caller
+// decides again on the record that the store returns. A Slide swap is the exception: its Answer is
+// already final, and deciding again only updates the expiry.
 type Step struct {
 	Answer Answer
-	Swap   Swap // Kind NoSwap: none
+	Swap   Swap // Kind is NoSwap if there is none
 	Insert bool
 }
 
-// Decide answers request r on the stored record, which may be what r itself
-// has just inserted: a fresh grant and the resend of one are the same case.
-// The zero record means that the key is absent.
+// Decide returns the next step for request r, given the stored record. The zero record means that
+// the key is absent. rec may be the record that r has just inserted: a first grant and its resend
+// are handled identically.
 func Decide(rec *Record, r *Request, now Time) Step {
 	own := rec.State != Absent && rec.AttemptID == r.Attempt
 	if rec.State == Absent || rec.State == Forgotten || (rec.Expired(now) && !own) {
@@ -108,12 +105,12 @@ func Decide(rec *Record, r *Request, now Time) Step {
 		return decideInProgress(rec, r, now, own)
 	case Absent, Forgotten:
 	}
-	return answered(Answer{Decision: Doubtful}) // a state this binary does not know: never a grant
+	return answered(Answer{Decision: Doubtful}) // never grant on a state that this version does not know
 }
 
 func decideAbsent(rec *Record, r *Request, now Time, own bool) Step {
 	switch {
-	case own: // only FORGOTTEN comes here with its own attempt
+	case own: // the request's own attempt was forgotten
 		return answered(Answer{Decision: AttemptEnded})
 	case now >= r.InsertBefore:
 		return answered(Answer{Decision: TooOld})
@@ -143,9 +140,9 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 	return regrant(TakeOver, rec, r)
 }
 
-// regrant grants what was begun and not completed, unless that is only what a backup
-// says: the completion may be lost, as that of an absent key may. The swap's version
-// guards the times that are looked at, so stores need not know of restores.
+// regrant grants an unfinished record again, unless it is unchanged since a backup restore, which
+// may have lost its completion. The swap's version check covers the timestamps read here, so
+// drivers need no knowledge of restores.
 func regrant(kind SwapKind, rec *Record, r *Request) Step {
 	if r.Restored != 0 && max(rec.GrantedAt, rec.EndedAt) <= r.Restored {
 		return answered(Answer{Decision: TooOld})
@@ -153,7 +150,7 @@ func regrant(kind SwapKind, rec *Record, r *Request) Step {
 	return swap(kind, rec, r)
 }
 
-// Stands reports whether the answer is final whatever becomes of the swap.
+// Stands reports whether Answer is final, whether or not the swap is applied.
 func (s *Step) Stands() bool { return !s.Insert && (s.Swap.Kind == NoSwap || s.Swap.Kind == Slide) }
 
 func answered(a Answer) Step { return Step{Answer: a} }
@@ -165,9 +162,9 @@ func grant(rec *Record, now Time) Answer {
 	}
 }
 
-// duplicate answers a claim on a completed record. A one-shot claim that meets
-// its own record had its reply lost: it is granted again, as it was. One that
-// brings another result than it recorded is told what is stored.
+// duplicate decides a claim on a completed record. A one-shot claim that finds its own attempt and
+// result is a resend after a lost response, and gets the same grant. If its result differs, it gets
+// DUPLICATE with the stored result.
 func duplicate(rec *Record, r *Request, own bool, now Time) Answer {
 	if own && r.Record != nil && r.Record.Same(rec.Completion) {
 		return Answer{

@@ -8,7 +8,7 @@ type Digest struct {
 	Value  []byte
 }
 
-// Agreement is what comparing two digest sets says.
+// Agreement is the result of comparing two digest sets.
 type Agreement uint8
 
 // The results of a comparison.
@@ -18,8 +18,7 @@ const (
 	NoCommon                  // no common scheme: the consumer's policy decides
 )
 
-// Compare compares digest sets scheme by scheme. A difference in any common
-// scheme is a difference.
+// Compare compares two digest sets. They differ if any common scheme has different values.
 func Compare(stored, given []Digest) Agreement {
 	if len(stored) == 0 && len(given) == 0 {
 		return Agree
@@ -42,9 +41,8 @@ func Compare(stored, given []Digest) Agreement {
 	return NoCommon
 }
 
-// union returns stored plus the schemes only given has, at most DigestsMax. It
-// is used where a common scheme agreed, so that a content schema can be
-// migrated by sending both schemes for one retention.
+// union adds the new schemes of given to stored, up to DigestsMax. A takeover uses it when the sets
+// agree, so that clients can migrate to a new scheme by sending both for one retention period.
 func union(stored, given []Digest) []Digest {
 	out := stored
 	for i := range given {

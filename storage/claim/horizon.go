@@ -2,36 +2,32 @@ package claim
 
 import "time"
 
-// History is what the horizon depends on besides now: how long keys are
-// remembered, and since when.
+// History is a consumer's retention and the past events that limit how far back its records are
+// complete. It determines the Horizon, and is unrelated to Record.History.
 type History struct {
 	Retention time.Duration
-	// Raises are the times that retention was raised, in any order: keys that
-	// were forgotten under an old one are not known again. Empty: never.
+	// Raises lists the increases of the retention, in any order. An increase does not bring back
+	// records that expired under the shorter retention.
 	Raises []Raise
-	// Restored is when the store was last restored from a backup: whatever was
-	// made before may have been known and lost. 0: never.
+	// Restored is when the store was last restored from a backup, or 0. Records of earlier events
+	// may have been lost.
 	Restored Time
 }
 
-// Raise says when retention was raised, and from what. One whose At is 0 never
-// was.
+// Raise records when the retention was increased, and its previous value. It is ignored if At is 0.
 type Raise struct {
 	At   Time
 	From time.Duration
 }
 
-// Skew is how far ahead of the store's clock an event time may be: SkewMax,
-// but at most half of what retention exceeds the window by. With more, an
-// event redelivered inside its window would be called too old.
+// Skew returns how far an event time may be ahead of the store's clock: SkewMax, capped at half of
+// retention minus window. A larger skew could reject a redelivery within the window as too old.
 func Skew(window, retention time.Duration) time.Duration {
 	return max(0, min(SkewMax, (retention-window)/2))
 }
 
-// Horizon is the instant at or before which an event may have been known and
-// forgotten. Every raise counts, not the last alone: what was claimed before the
-// first one was kept for what it was raised from, however often it was raised
-// since.
+// Horizon returns the latest event time for which a record may have existed and been deleted or
+// lost. Every raise counts, because a record keeps the retention that it was claimed under.
 func (h History) Horizon(now Time) Time {
 	horizon := now.Add(-h.Retention)
 	for _, r := range h.Raises {
@@ -61,8 +57,8 @@ func (h History) InsertBefore(eventTime Time, skew time.Duration) Time {
 	return made.Add(kept)
 }
 
-// MayBeLost reports whether an event of this time may have been handled before the
-// last restore, by a clock that was up to skew ahead.
+// MayBeLost reports whether the event may have been handled before the last restore, given that the
+// producer's clock may be up to skew ahead.
 func (h History) MayBeLost(eventTime Time, skew time.Duration) bool {
 	return eventTime.Add(-skew) <= h.Restored
 }

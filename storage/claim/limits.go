@@ -2,8 +2,8 @@ package claim
 
 import "time"
 
-// The limits of the contract. Whoever breaks one is told the field and the
-// limit, and nothing is asked of the store.
+// The API's limits. The server rejects a request that exceeds one before it calls the store, and
+// reports the field and the limit.
 const (
 	EventIDBytesMax   = 512
 	ConsumerCharsMax  = 128
@@ -26,12 +26,12 @@ const (
 
 	// SkewMax bounds how far event times may be ahead of the store's clock.
 	SkewMax = 5 * time.Minute
-	// SweepGrace is how long expired records are kept before they may be
-	// deleted: more than tolerated clock error plus the age of a statement.
+	// SweepGrace is how long expired records are kept before they may be deleted. It exceeds the
+	// tolerated clock error plus the longest delay of a statement.
 	SweepGrace = time.Hour
 )
 
-// Defaults of a consumer that declares nothing.
+// Defaults for a consumer without a declared policy.
 const (
 	LeaseDefault       = 30 * time.Second
 	HoldMaxDefault     = 24 * time.Hour
@@ -40,7 +40,7 @@ const (
 	ResultBytesDefault = 256 << 10
 )
 
-// DefaultPolicy is the policy of a consumer that declares nothing.
+// DefaultPolicy returns the policy of a consumer that has not declared one.
 func DefaultPolicy() Policy {
 	return Policy{
 		Window: WindowDefault, Retention: RetentionDefault,

@@ -6,13 +6,12 @@ import (
 	"time"
 )
 
-// Evidence is what is known of a run that no store had granted. Its zero value
-// is the weaker one.
+// Evidence states whether an unprotected run is known to have finished.
 type Evidence uint8
 
-// The two kinds of evidence. Who answered UNPROTECTED does not know whether
-// anybody acted on it: to take that for a completion would have an event that
-// never ran answered DUPLICATE, and lost.
+// The kinds of evidence. A server that returned UNPROTECTED does not know whether the worker acted,
+// so it has only MayHaveRun. Treating that as a completion could report DUPLICATE for an event that
+// never ran.
 const (
 	MayHaveRun Evidence = iota
 	Ran                 // the effect finished
@@ -20,29 +19,27 @@ const (
 
 // Run is an attempt that was, or may have been, run unprotected.
 type Run struct {
-	// Claim is what the attempt would have asked. Its InsertBefore is the instant
-	// from which the run lies at or before the horizon, and its Record, which Ran
-	// needs, what the run left: see RanAlone.
+	// Claim is the request that the attempt would have sent. Its InsertBefore is when the run
+	// becomes too old to record. With Ran, its Record must hold the run's result: see RanAlone.
 	Claim    Request
 	Evidence Evidence
 }
 
-// Settlement is what a run and the record of its key come to.
+// Settlement is the result of reconciling a run with its key's record.
 type Settlement uint8
 
-// The settlements. The first three are the end of it, the others want a person
-// to look.
+// The settlements. RanTwice and all later values need an operator's attention.
 const (
 	Unsettled    Settlement = iota
-	RunCompleted            // the run was the record's attempt, which is completed now
-	RunUnchanged            // the record knows the run already
-	RunRecorded             // nothing was known of the key: it is completed now
+	RunCompleted            // the run was the record's attempt, and the record is now completed
+	RunUnchanged            // the record already reflects the run
+	RunRecorded             // there was no record, and a completed one is now stored
 	RanTwice                // another attempt completed the same content
-	RunConflict             // another attempt completed other content, or the run's own has other content
-	MayRunTwice             // another attempt has the key: both may have run, or may yet
-	CannotTell              // nothing is known, and the run is so old that something may have been
-	RunUnknown              // it may have run, and nothing is known of the key
-	// Settlements is how many there are.
+	RunConflict             // the run's digest differs from that of a completed record or of its own attempt
+	MayRunTwice             // the record belongs to another attempt, so both may run or have run
+	CannotTell              // there is no record, but the run is so old that one may have expired
+	RunUnknown              // there is no record, and the run may or may not have happened
+	// Settlements is the number of values.
 	Settlements = iota
 )
 
@@ -50,20 +47,19 @@ var settlementNames = [...]string{
 	"UNSETTLED", "COMPLETED", "UNCHANGED", "RECORDED", "RAN_TWICE", "CONFLICT", "MAY_RUN_TWICE", "CANNOT_TELL", "UNKNOWN_RUN",
 }
 
-// String returns the settlement's name in the contract.
+// String returns the settlement's name in the API.
 func (s Settlement) String() string { return name(settlementNames[:], uint8(s)) }
 
-// Doubtful reports whether a person has to look.
+// Doubtful reports whether the settlement needs an operator's attention.
 func (s Settlement) Doubtful() bool { return s >= RanTwice }
 
-// Reckoning is a settlement and the one write that it is true of once it is
-// applied: an insert of the run's claim, a swap, or the completion of the
-// record's own attempt. Where the write misses, reckon again.
+// Reckoning is a settlement and at most one write that it requires: an insert of the run's claim, a
+// swap, or a completion. If the write's guard fails, call Reconcile again.
 type Reckoning struct {
 	Settlement Settlement
 	Insert     bool
-	Swap       Swap        // Kind NoSwap: none
-	Complete   *Transition // nil: none
+	Swap       Swap // Kind is NoSwap if there is none
+	Complete   *Transition
 }
 
 // Writes reports whether there is something to write.
@@ -71,10 +67,9 @@ func (r *Reckoning) Writes() bool {
 	return r.Insert || r.Swap.Kind != NoSwap || r.Complete != nil
 }
 
-// Reconcile settles the run with what is stored of its key; the zero record is
-// an absent one. Once its write is applied, the same run is RunUnchanged.
-//
-// What is expired is absent to others, swept or not, as it is to claims.
+// Reconcile compares the run with its key's record, which is zero if absent. After the returned
+// write is applied, the same run yields RunUnchanged. As in Decide, another attempt's expired
+// record counts as absent.
 func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 	own := rec.State != Absent && rec.AttemptID == r.Claim.Attempt
 	switch {
@@ -86,7 +81,7 @@ func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 	agreement := Compare(rec.Digests, r.Claim.Digests)
 	differs := agreement == Differ || agreement == NoCommon && !r.Claim.AcceptNoCommonScheme
 	switch {
-	case own && differs: // one attempt, two contents: a bug of its client
+	case own && differs: // a client bug: one attempt with two different digests
 		return Reckoning{Settlement: RunConflict}
 	case own:
 		return r.reckonOwn(rec)
@@ -110,7 +105,7 @@ func (r *Run) reckonAbsent(rec *Record, now Time) Reckoning {
 	return Reckoning{Settlement: RunRecorded, Swap: beginAnew(rec, &r.Claim, now)}
 }
 
-// reckonOwn: the store did grant this attempt, though its client never heard.
+// reconcileOwn handles an attempt that the store granted, but whose response was lost.
 func (r *Run) reckonOwn(rec *Record) Reckoning {
 	if r.Evidence != Ran {
 		return Reckoning{Settlement: RunUnchanged}
@@ -124,22 +119,21 @@ func (r *Run) reckonOwn(rec *Record) Reckoning {
 		return Reckoning{Settlement: RunUnchanged}
 	case Absent, Forgotten:
 	}
-	return Reckoning{Settlement: MayRunTwice} // a state this binary does not know: hands off
+	return Reckoning{Settlement: MayRunTwice} // never write to a state that this version does not know
 }
 
-// Applied reports whether what is stored shows that the write of the reckoning
-// took place, whoever of several that reconcile the same run made it.
+// Applied reports whether the record shows the run as completed, by this caller or by another that
+// reconciled the same run.
 func (r *Run) Applied(rec *Record) bool {
 	return rec.State == Completed && rec.AttemptID == r.Claim.Attempt
 }
 
-// UnprotectedSince is the metadata of a completion that was recorded for a run
-// without a grant: when it ran. Duplicates see it, and so does who lists claims:
-// such records do not mix unseen with others.
+// UnprotectedSince is the metadata key that marks the completion of an unprotected run, so that
+// duplicates and claim lists can recognize it. Its value is the time of the run.
 const UnprotectedSince = "warifu.unprotected_at"
 
-// RanAlone is what is stored of a run that nobody had granted: what it left,
-// marked. It may have one entry of metadata more than clients may send.
+// RanAlone returns a copy of c that is marked with UnprotectedSince. The mark may exceed
+// MetadataMax by one entry.
 func (c Completion) RanAlone(at Time) *Completion {
 	mark := Pair{Name: UnprotectedSince, Value: at.Std().Format(time.RFC3339)}
 	c.Metadata = slices.DeleteFunc(slices.Clone(c.Metadata), func(p Pair) bool { return p.Name == mark.Name })

@@ -2,37 +2,33 @@ package claim
 
 import "time"
 
-// A policy change touches new records only. What is stored follows when an
-// administrator asks for it, in its window and its retention alone. Everything
-// else of a policy was promised to the attempt that holds the record: whether it
-// may be granted again, how long it may hold, how large its result may be.
+// A policy change affects only new records. An administrator can apply the new window and retention
+// to existing records. The other settings never change, because the attempt that holds the record
+// relies on them.
 
-// NewRetain returns the swap that has the record that was read follow a window and
-// a retention, which is at least the window.
+// NewRetain returns the swap that sets rec's window and retention. retention must be at least
+// window.
 func NewRetain(rec *Record, window, retention time.Duration) Swap {
 	s := NewSwap(Retain, rec, nil)
 	s.Window, s.Retention = window, retention
 	return s
 }
 
-// retainable is the guard of a Retain. What follows already is left alone, so that
-// doing it twice moves nothing; and what is expired stays so, since others may have
-// been told already that it is absent.
+// retainable is the guard of a Retain. It skips records that already have the values, so the swap
+// is idempotent. It also skips expired records, which claims may already have treated as absent.
 func (r *Record) retainable(s *Swap, now Time) bool {
 	return (r.Policy.Window != s.Window || r.Policy.Retention != s.Retention) && !r.Expired(now)
 }
 
-// retain moves the expiry by as much as the retention changes: then what a slide or
-// a late completion has added stays added, and no record is kept for less than its
-// retention from its first claim, which is what the horizon relies on.
+// retain shifts the expiry by the change in retention. This preserves time added by a slide or a
+// late completion. It also keeps the record for a full retention after its first claim, which
+// History.Horizon relies on.
 //
-// It is a write like every other, and so the one expiry rule follows it: a record is
-// kept for a window from now, even where it would have been gone by now. Whoever
-// shortens a window may have messages under way that were sent under the longer one;
-// that they stay known for one window more costs space, and nothing else is sure.
+// As after every write, the caller then extends the expiry to at least one window from now. That
+// protects messages in flight that were sent under a longer window.
 //
-// A tombstone is never kept for less than before: late packets of the attempt that
-// was forgotten are what it is there for.
+// A forgotten record's expiry is never shortened, because it must outlast delayed requests from the
+// forgotten attempt.
 func (r *Record) retain(s *Swap) {
 	before := r.ExpiresAt
 	r.ExpiresAt = before.Add(s.Retention - r.Policy.Retention)

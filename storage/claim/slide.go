@@ -2,21 +2,19 @@ package claim
 
 import "time"
 
-// Sliding retention: while duplicates of a completed event keep coming, it is
-// remembered for its retention from the last of them. Extending is the one write
-// that a duplicate costs, and it is coalesced: it is made when it is worth a
-// step, not with every duplicate.
+// With sliding retention, a duplicate restarts the retention of a completed record. To avoid a
+// write for every duplicate, the expiry moves only in steps of a minimum size.
 
 const (
-	// SlideShare is the part of its retention that a record has to gain: one that
-	// is asked for all the time is written SlideShare times in a retention.
+	// SlideShare sets the minimum step to Retention/SlideShare, so a record is rewritten at most
+	// SlideShare times per retention period.
 	SlideShare = 16
-	// SlideMin is the least that it has to gain, or half of a shorter retention.
+	// SlideMin is the lower bound of the step, unless half the retention is shorter.
 	SlideMin = time.Second
 )
 
-// slides reports whether a duplicate at now extends the record by at least one
-// step. What is expired stays so: others may see it as absent already.
+// shouldSlide reports whether a duplicate at now would extend the record by at least one step. An
+// expired record is never extended, because claims may already have treated it as absent.
 func (r *Record) slides(now Time) bool {
 	step := max(r.Policy.Retention/SlideShare, min(SlideMin, r.Policy.Retention/2))
 	return r.slidable(now) && now.Add(r.Policy.Retention) >= r.ExpiresAt.Add(step)
@@ -25,8 +23,8 @@ func (r *Record) slides(now Time) bool {
 // slidable is the guard of a Slide.
 func (r *Record) slidable(now Time) bool { return r.State == Completed && now < r.ExpiresAt }
 
-// slid is what a duplicate is answered, with the write that extends the record
-// where its consumer slides. The answer stands whatever becomes of that.
+// withSlide returns the step for a, with a Slide swap if one is due. The decision is final even if
+// the swap fails.
 func slid(a Answer, rec *Record, r *Request, now Time) Step {
 	step := answered(a)
 	if r.Sliding && a.Decision == Duplicate && rec.slides(now) {

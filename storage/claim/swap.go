@@ -5,21 +5,20 @@ import "time"
 // SwapKind names a compare-and-set on a record that was read before.
 type SwapKind uint8
 
-// The swaps of claims (each but Slide followed by a new decision on what the
-// store then holds), of the lease monitor, and of the admin verbs.
+// The kinds of swap. Claims, the lease monitor and operators issue them.
 const (
 	NoSwap          SwapKind = iota
-	BeginAnew                // a new life on an expired or forgotten record
-	TakeOver                 // a grant after a release or a lapsed lease
-	Renew                    // the same grant again after its own lapsed lease
-	RecordOwn                // one-shot outcome on the attempt's own live grant
-	PutInDoubt               // lease monitor and attempt cap
+	BeginAnew                // start a new generation on an expired or forgotten record
+	TakeOver                 // grant to another attempt after a release or lease expiry
+	Renew                    // give the same attempt a new lease after its lease expired
+	RecordOwn                // store a one-shot outcome on the attempt's own live grant
+	PutInDoubt               // the lease expired under HOLD or at the attempt cap
 	ResolveComplete          // admin: in doubt -> completed
 	ResolveRetry             // admin: in progress or in doubt -> released
 	Forget                   // admin: tombstone
 	Slide                    // a duplicate extends a completed record
-	Retain                   // admin: a record follows its consumer's window and retention
-	Redate                   // a claim shortens a lease that was dated by a clock that was ahead
+	Retain                   // admin: apply the consumer's current window and retention
+	Redate                   // shorten a lease that was granted while the clock was ahead
 )
 
 // SetsHistory reports whether swaps of this kind replace the record's history.
@@ -36,11 +35,11 @@ type Swap struct {
 	Version int64
 	Request *Request    // BeginAnew, TakeOver, Renew, RecordOwn
 	Result  *Completion // ResolveComplete
-	// Window and Retention are the policy that a record is to follow (Retain).
+	// Window and Retention are the new values for Retain.
 	Window, Retention time.Duration
 
-	// From and Digests are what the record said and what its digests become.
-	// The version guards both: a store need not work them out again.
+	// From is the state that was read, and Digests are the record's new digests. The version check
+	// keeps both valid, so a driver need not recompute them.
 	From    State
 	Digests []Digest
 	// History replaces the record's in BeginAnew, TakeOver and the admin verbs.
@@ -73,8 +72,8 @@ func beginAnew(rec *Record, req *Request, now Time) Swap {
 	return s
 }
 
-// digestsAfter joins the schemes of a takeover where one agreed, so that a
-// content schema can be migrated; a new life has its own.
+// digestsAfter returns the record's digests after the swap. A takeover merges sets that agree, so
+// that clients can migrate to a new scheme.
 func digestsAfter(kind SwapKind, rec *Record, req *Request) []Digest {
 	switch {
 	case kind == Forget:
@@ -91,8 +90,8 @@ func swap(kind SwapKind, rec *Record, r *Request) Step {
 	return Step{Swap: NewSwap(kind, rec, r)}
 }
 
-// Fresh is the record of a first grant at now. Its fence is at least floor,
-// which stores raise after a restore or a lost tail.
+// Fresh returns the record of a first grant at now. Its fence is at least floor, which stores raise
+// after a restore or the loss of recent writes.
 func Fresh(r *Request, now Time, floor Fence) Record {
 	rec := Record{
 		Key: r.Key, Version: 1, State: InProgress, Attempt: 1, AttemptID: r.Attempt,
@@ -117,9 +116,8 @@ func (r *Record) complete(c *Completion, now Time) {
 	r.State, r.Completion, r.EndedAt = Completed, c, now
 }
 
-// Apply returns what the record becomes, or false when the guard does not
-// hold: then nothing may change and the caller looks again. It is the meaning
-// of Replace in every store.
+// Apply returns the updated record. If the guard fails it returns false, and the store must change
+// nothing. It defines the behaviour of Replace in every store.
 func (s *Swap) Apply(cur *Record, now Time, floor Fence) (Record, bool) {
 	return s.ApplyDated(cur, now, now, floor)
 }
@@ -196,8 +194,7 @@ func (s *Swap) guard(cur *Record, now Time) bool {
 	return false
 }
 
-// takeOver begins the next attempt of the same life. The policy snapshot, the
-// first claim time and the event time stay.
+// takeOver starts the next attempt. It keeps the policy, ClaimedAt and EventTime.
 func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	req, cause := s.Request, LeaseLapsed
 	if r.State == Released {
@@ -211,8 +208,8 @@ func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	r.recordShot(req, now)
 }
 
-// forget drops content and result and keeps fence and last attempt, so that a
-// late packet of that attempt resurrects nothing.
+// forget drops the digests and the result. It keeps the fence and the attempt ID, so that a delayed
+// request from that attempt cannot recreate the record.
 func (r *Record) forget(now Time) {
 	r.State, r.EndedAt = Forgotten, now
 	r.Completion, r.Digests, r.EventTime = nil, nil, 0

@@ -2,7 +2,7 @@ package claim
 
 import "time"
 
-// TransitionKind names what an owner does with its grant.
+// TransitionKind is an operation that a worker performs on its grant.
 type TransitionKind uint8
 
 // The transitions of an owner.
@@ -12,17 +12,18 @@ const (
 	Release
 )
 
-// Transition is guarded by the owner: attempt and fence must be the record's.
+// Transition is a write by the grant's owner. It applies only if Attempt and Fence match the
+// record.
 type Transition struct {
 	Kind       TransitionKind
 	Key        Key
 	Attempt    AttemptID
 	Fence      Fence
-	Lease      time.Duration // Extend: from the store's now
-	Completion *Completion   // Complete
+	Lease      time.Duration // for Extend, measured from the store's current time
+	Completion *Completion   // for Complete
 }
 
-// Status is the answer to a transition.
+// Status is the result of a transition.
 type Status uint8
 
 // The statuses of a transition. Stale and ResultConflict change nothing.
@@ -35,21 +36,20 @@ const (
 
 var statusNames = [...]string{"NONE", "OK", "STALE", "RESULT_CONFLICT"}
 
-// String returns the status's name in the contract.
+// String returns the status's name in the API.
 func (s Status) String() string { return name(statusNames[:], uint8(s)) }
 
-// Reply is a transition's answer.
+// Reply is the response to a transition.
 type Reply struct {
 	Status    Status
-	State     State         // as decisions see it after the call
-	Lease     time.Duration // Extend, OK: what is left
+	State     State         // effective state after the call
+	Lease     time.Duration // remaining lease after a successful Extend
 	ExpiresAt Time
-	Lost      bool // a completion met nothing: worth a finding
+	Lost      bool // a completion found no record, which operators should know about
 }
 
-// Apply returns what the record becomes, whether it changes at all, and the
-// answer. It is the meaning of Transition in every store; where it does not
-// change the record, it explains why.
+// Apply returns the updated record, whether it changed, and the reply. It defines the behaviour of
+// Transition in every store.
 func (t *Transition) Apply(cur *Record, now Time) (next Record, changed bool, reply Reply) {
 	return t.ApplyDated(cur, now, now)
 }
@@ -70,15 +70,14 @@ func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, chan
 	return Record{}, false, t.stale(cur, now)
 }
 
-// Explain answers a transition that this call did not apply, from what is
-// stored. again means that it would apply now: the store was read between two
-// changes, and the caller tries once more.
+// Explain returns the reply for a transition that the store did not apply. again means that the
+// record has since changed so that the transition would apply, and the caller should retry.
 func (t *Transition) Explain(cur *Record, now Time) (reply Reply, again bool) {
 	_, changed, reply := t.Apply(cur, now)
 	return reply, changed
 }
 
-// Applied is the answer to a transition whose write is what is stored now.
+// Applied returns the reply for a successful transition, given the record that it wrote.
 func (t *Transition) Applied(rec *Record, now Time) Reply {
 	r := Reply{Status: OK, State: rec.Effective(now), ExpiresAt: rec.ExpiresAt}
 	if t.Kind == Extend {
@@ -94,8 +93,8 @@ func (t *Transition) stale(cur *Record, now Time) Reply {
 	}
 }
 
-// complete: the owner knows best. A late completion whose fence is still
-// current beats a rerun, also when the record is in doubt or released.
+// complete accepts a late completion as long as its fence is current, even if the record is in
+// doubt or released. The work is done, so this avoids a rerun.
 func (t *Transition) complete(cur *Record, now, dated Time) (Record, bool, Reply) {
 	switch cur.State {
 	case InProgress, InDoubt, Released:
@@ -117,7 +116,7 @@ func (t *Transition) extend(cur *Record, now, dated Time) (Record, bool, Reply) 
 		return Record{}, false, t.stale(cur, now)
 	}
 	next := *cur
-	if dated > now { // the hold may predate the jump
+	if dated > now { // HoldUntil may have been set before the clock jumped
 		next.HoldUntil = max(cur.HoldUntil, dated.Add(cur.Policy.HoldMax))
 	}
 	next.LeaseUntil = max(cur.LeaseUntil, min(dated.Add(t.Lease), next.HoldUntil))
