@@ -24,10 +24,10 @@ const (
 
 // Rule checks whether v may be applied to the record. A resend of an applied verb is Done.
 func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
-	if !v.known() || rec.State == Absent || rec.Fence != v.Fence {
+	if !v.isOperatorKind() || rec.State == Absent || rec.Fence != v.Fence {
 		return Refused, Swap{}
 	}
-	if v.done(rec) {
+	if v.alreadyApplied(rec) {
 		return Done, Swap{}
 	}
 	s := NewSwap(v.Kind, rec, nil)
@@ -40,11 +40,11 @@ func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 }
 
 // isOperatorKind reports whether an operator may request this kind of swap.
-func (v *Verb) known() bool {
+func (v *Verb) isOperatorKind() bool {
 	return v.Kind == ResolveComplete || v.Kind == ResolveRetry || v.Kind == Forget
 }
 
-func (v *Verb) done(rec *Record) bool {
+func (v *Verb) alreadyApplied(rec *Record) bool {
 	switch v.Kind {
 	case ResolveComplete:
 		return rec.State == Completed && rec.Completion.Same(v.Result)

@@ -79,9 +79,9 @@ const (
 var stateNames = [...]string{"ABSENT", "IN_PROGRESS", "RELEASED", "IN_DOUBT", "COMPLETED", "FORGOTTEN"}
 
 // String returns the state's name in the API.
-func (s State) String() string { return name(stateNames[:], uint8(s)) }
+func (s State) String() string { return enumName(stateNames[:], uint8(s)) }
 
-func name(names []string, i uint8) string {
+func enumName(names []string, i uint8) string {
 	if int(i) < len(names) {
 		return names[i]
 	}
@@ -147,8 +147,8 @@ func (c Completion) Summed() Completion {
 }
 
 // Without returns c with its body replaced by the reason why it is missing.
-func (c Completion) Without(why Omission) *Completion {
-	c.Body, c.Omitted = nil, why
+func (c Completion) Without(reason Omission) *Completion {
+	c.Body, c.Omitted = nil, reason
 	return &c
 }
 
@@ -259,6 +259,6 @@ func (r *Record) Owner(a AttemptID, f Fence) bool {
 
 // extendExpiry runs after every write. It keeps the record for at least one redelivery window after
 // now or the end of the lease, whichever is later.
-func (r *Record) keep(now Time) {
+func (r *Record) extendExpiry(now Time) {
 	r.ExpiresAt = max(r.ExpiresAt, max(now, r.LeaseUntil).Add(r.Policy.Window))
 }

@@ -15,8 +15,8 @@ func FreshDated(r *Request, now, dated Time, floor Fence) Record {
 
 // extendExpiryDated is extendExpiry for a write timestamped with dated. The first claim may predate
 // the jump, so a postdated write also restarts the retention.
-func (r *Record) keepDated(now, dated Time) {
-	r.keep(dated)
+func (r *Record) extendExpiryDated(now, dated Time) {
+	r.extendExpiry(dated)
 	if dated > now {
 		r.ExpiresAt = max(r.ExpiresAt, dated.Add(r.Policy.Retention))
 	}

@@ -25,7 +25,7 @@ var decisionNames = [...]string{
 }
 
 // String returns the decision's name in the API.
-func (d Decision) String() string { return name(decisionNames[:], uint8(d)) }
+func (d Decision) String() string { return enumName(decisionNames[:], uint8(d)) }
 
 // Request is one claim. The server has already validated it.
 type Request struct {
@@ -89,31 +89,31 @@ func Decide(rec *Record, r *Request, now Time) Step {
 		return decideAbsent(rec, r, now, own)
 	}
 	if a := Compare(rec.Digests, r.Digests); a == Differ || (a == NoCommon && !r.AcceptNoCommonScheme) {
-		return answered(Answer{Decision: Mismatch})
+		return finalStep(Answer{Decision: Mismatch})
 	}
 	switch rec.State {
 	case Completed:
-		return slid(duplicate(rec, r, own, now), rec, r, now)
+		return withSlide(duplicate(rec, r, own, now), rec, r, now)
 	case InDoubt:
-		return answered(Answer{Decision: Doubtful})
+		return finalStep(Answer{Decision: Doubtful})
 	case Released:
 		if own {
-			return answered(Answer{Decision: AttemptEnded})
+			return finalStep(Answer{Decision: AttemptEnded})
 		}
 		return regrant(TakeOver, rec, r)
 	case InProgress:
 		return decideInProgress(rec, r, now, own)
 	case Absent, Forgotten:
 	}
-	return answered(Answer{Decision: Doubtful}) // never grant on a state that this version does not know
+	return finalStep(Answer{Decision: Doubtful}) // never grant on a state that this version does not know
 }
 
 func decideAbsent(rec *Record, r *Request, now Time, own bool) Step {
 	switch {
 	case own: // the request's own attempt was forgotten
-		return answered(Answer{Decision: AttemptEnded})
+		return finalStep(Answer{Decision: AttemptEnded})
 	case now >= r.InsertBefore:
-		return answered(Answer{Decision: TooOld})
+		return finalStep(Answer{Decision: TooOld})
 	case rec.State == Absent:
 		return Step{Insert: true}
 	}
@@ -123,19 +123,19 @@ func decideAbsent(rec *Record, r *Request, now Time, own bool) Step {
 func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 	switch {
 	case rec.Live(now) && own && r.Record != nil:
-		return swap(RecordOwn, rec, r)
+		return swapStep(RecordOwn, rec, r)
 	case rec.Live(now) && own:
-		return answered(grant(rec, now))
+		return finalStep(grant(rec, now))
 	case rec.postdated(now) > 0:
-		return swap(Redate, rec, nil)
+		return swapStep(Redate, rec, nil)
 	case rec.Live(now):
-		return answered(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
+		return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
 	case rec.Policy.Hold:
-		return answered(Answer{Decision: Doubtful})
+		return finalStep(Answer{Decision: Doubtful})
 	case own:
 		return regrant(Renew, rec, r)
 	case rec.AtCap():
-		return swap(PutInDoubt, rec, r)
+		return swapStep(PutInDoubt, rec, r)
 	}
 	return regrant(TakeOver, rec, r)
 }
@@ -145,15 +145,15 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 // drivers need no knowledge of restores.
 func regrant(kind SwapKind, rec *Record, r *Request) Step {
 	if r.Restored != 0 && max(rec.GrantedAt, rec.EndedAt) <= r.Restored {
-		return answered(Answer{Decision: TooOld})
+		return finalStep(Answer{Decision: TooOld})
 	}
-	return swap(kind, rec, r)
+	return swapStep(kind, rec, r)
 }
 
 // Stands reports whether Answer is final, whether or not the swap is applied.
 func (s *Step) Stands() bool { return !s.Insert && (s.Swap.Kind == NoSwap || s.Swap.Kind == Slide) }
 
-func answered(a Answer) Step { return Step{Answer: a} }
+func finalStep(a Answer) Step { return Step{Answer: a} }
 
 func grant(rec *Record, now Time) Answer {
 	return Answer{

@@ -82,7 +82,7 @@ func unguarded(state State) func(*Swap, *Record, Time, Fence) (Record, bool) {
 		next := *cur
 		next.takeOver(s, now, floor)
 		next.Version++
-		next.keep(now)
+		next.extendExpiry(now)
 		return next, true
 	}
 }
@@ -92,7 +92,7 @@ func own(rec *Record, req *Request) bool { return rec.State != Absent && rec.Att
 // anew begins a new life whatever the guards say of it.
 func anew(r *rules, on State) {
 	decides(func(rec *Record, req *Request, _ Time) bool { return rec.State == on && own(rec, req) },
-		func(rec *Record, req *Request, _ Time) Step { return swap(BeginAnew, rec, req) })(r)
+		func(rec *Record, req *Request, _ Time) Step { return swapStep(BeginAnew, rec, req) })(r)
 	r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 		if s.Kind != BeginAnew || cur.Version != s.Version {
 			return s.Apply(cur, now, floor)
@@ -107,7 +107,7 @@ func plantedBugs() []planted {
 	return []planted{
 		{"takeover without asking whether the lease lapsed", "Regrant", "I2", func(r *rules) {
 			decides(func(rec *Record, req *Request, now Time) bool { return rec.Live(now) && !own(rec, req) },
-				func(rec *Record, req *Request, _ Time) Step { return swap(TakeOver, rec, req) })(r)
+				func(rec *Record, req *Request, _ Time) Step { return swapStep(TakeOver, rec, req) })(r)
 			r.swap = unguarded(InProgress)
 		}},
 		{"takeover not guarded again at the write", "Regrant", "I2", func(r *rules) { r.swap = unguarded(InProgress) }},
@@ -173,7 +173,7 @@ func plantedBugs() []planted {
 		{"attempt ID ignored: a lost reply costs a lease", "Regrant", "I5", decides(
 			func(rec *Record, req *Request, now Time) bool { return rec.Live(now) && own(rec, req) },
 			func(rec *Record, _ *Request, now Time) Step {
-				return answered(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now)})
+				return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now)})
 			})},
 		{"HOLD ignored", "Hold", "HOLD", misreads(func(seen *Record) { seen.Policy.Hold = false })},
 		{"cap ignored", "CapOfTwo", "cap", misreads(func(seen *Record) { seen.Policy.AttemptsMax = 0 })},
@@ -184,7 +184,7 @@ func plantedBugs() []planted {
 				}
 				next := *cur
 				next.State, next.Version = InDoubt, cur.Version+1
-				next.keep(now)
+				next.extendExpiry(now)
 				return next, true
 			}
 		}},
@@ -236,7 +236,7 @@ func plantedBugs() []planted {
 		}},
 		{"completed event answered as an ended attempt", "Regrant", "I3", decides(
 			func(rec *Record, req *Request, _ Time) bool { return rec.State == Completed && own(rec, req) },
-			func(*Record, *Request, Time) Step { return answered(Answer{Decision: AttemptEnded}) })},
+			func(*Record, *Request, Time) Step { return finalStep(Answer{Decision: AttemptEnded}) })},
 		{"slide of what is expired", "Sliding", "sliding", func(r *rules) {
 			r.swap = func(s *Swap, cur *Record, now Time, floor Fence) (Record, bool) {
 				if s.Kind != Slide {

@@ -49,7 +49,7 @@ func retainBugs() []planted {
 		})},
 		{"a tombstone follows a shorter retention", "Shorter", "retain: a tombstone", retains(func(s *Swap, cur, next *Record, now Time) {
 			next.ExpiresAt = cur.ExpiresAt.Add(s.Retention - cur.Policy.Retention)
-			next.keep(now)
+			next.extendExpiry(now)
 		})},
 		{"the lease rule follows too", "ShorterHold", "retain: more than", retains(func(_ *Swap, _, next *Record, _ Time) {
 			next.Policy.Hold = false
@@ -69,7 +69,7 @@ func retainBugs() []planted {
 					next, applied = *cur, true
 					next.State, next.Completion, next.Version = InProgress, nil, cur.Version+1
 					next.retain(s)
-					next.keep(now)
+					next.extendExpiry(now)
 				}
 				return next, applied
 			}

@@ -48,13 +48,13 @@ func (h History) InsertBefore(eventTime Time, skew time.Duration) Time {
 	if h.MayBeLost(eventTime, skew) {
 		return 0
 	}
-	made, kept := eventTime.Add(-skew), h.Retention
+	earliest, retention := eventTime.Add(-skew), h.Retention
 	for _, r := range h.Raises {
-		if r.At > 0 && made <= r.At {
-			kept = min(kept, r.From)
+		if r.At > 0 && earliest <= r.At {
+			retention = min(retention, r.From)
 		}
 	}
-	return made.Add(kept)
+	return earliest.Add(retention)
 }
 
 // MayBeLost reports whether the event may have been handled before the last restore, given that the

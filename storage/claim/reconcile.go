@@ -48,7 +48,7 @@ var settlementNames = [...]string{
 }
 
 // String returns the settlement's name in the API.
-func (s Settlement) String() string { return name(settlementNames[:], uint8(s)) }
+func (s Settlement) String() string { return enumName(settlementNames[:], uint8(s)) }
 
 // Doubtful reports whether the settlement needs an operator's attention.
 func (s Settlement) Doubtful() bool { return s >= RanTwice }
@@ -76,7 +76,7 @@ func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 	case own && rec.State == Forgotten:
 		return Reckoning{Settlement: RunUnchanged}
 	case rec.State == Absent, !own && (rec.State == Forgotten || rec.Expired(now)):
-		return r.reckonAbsent(rec, now)
+		return r.reconcileAbsent(rec, now)
 	}
 	agreement := Compare(rec.Digests, r.Claim.Digests)
 	differs := agreement == Differ || agreement == NoCommon && !r.Claim.AcceptNoCommonScheme
@@ -84,7 +84,7 @@ func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 	case own && differs: // a client bug: one attempt with two different digests
 		return Reckoning{Settlement: RunConflict}
 	case own:
-		return r.reckonOwn(rec)
+		return r.reconcileOwn(rec)
 	case rec.State == Completed && differs:
 		return Reckoning{Settlement: RunConflict}
 	case rec.State == Completed && r.Evidence == Ran:
@@ -93,7 +93,7 @@ func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 	return Reckoning{Settlement: MayRunTwice}
 }
 
-func (r *Run) reckonAbsent(rec *Record, now Time) Reckoning {
+func (r *Run) reconcileAbsent(rec *Record, now Time) Reckoning {
 	switch {
 	case r.Evidence != Ran:
 		return Reckoning{Settlement: RunUnknown}
@@ -106,7 +106,7 @@ func (r *Run) reckonAbsent(rec *Record, now Time) Reckoning {
 }
 
 // reconcileOwn handles an attempt that the store granted, but whose response was lost.
-func (r *Run) reckonOwn(rec *Record) Reckoning {
+func (r *Run) reconcileOwn(rec *Record) Reckoning {
 	if r.Evidence != Ran {
 		return Reckoning{Settlement: RunUnchanged}
 	}

@@ -15,7 +15,7 @@ const (
 
 // shouldSlide reports whether a duplicate at now would extend the record by at least one step. An
 // expired record is never extended, because claims may already have treated it as absent.
-func (r *Record) slides(now Time) bool {
+func (r *Record) shouldSlide(now Time) bool {
 	step := max(r.Policy.Retention/SlideShare, min(SlideMin, r.Policy.Retention/2))
 	return r.slidable(now) && now.Add(r.Policy.Retention) >= r.ExpiresAt.Add(step)
 }
@@ -25,9 +25,9 @@ func (r *Record) slidable(now Time) bool { return r.State == Completed && now < 
 
 // withSlide returns the step for a, with a Slide swap if one is due. The decision is final even if
 // the swap fails.
-func slid(a Answer, rec *Record, r *Request, now Time) Step {
-	step := answered(a)
-	if r.Sliding && a.Decision == Duplicate && rec.slides(now) {
+func withSlide(a Answer, rec *Record, r *Request, now Time) Step {
+	step := finalStep(a)
+	if r.Sliding && a.Decision == Duplicate && rec.shouldSlide(now) {
 		step.Swap = NewSwap(Slide, rec, nil)
 	}
 	return step

@@ -63,7 +63,7 @@ func TestSlideStep(t *testing.T) {
 		rec := with(live(), completed, func(r *Record) {
 			r.Policy.Window, r.Policy.Retention, r.ExpiresAt = row.retention, row.retention, t0.Add(row.retention)
 		})
-		if at := t0.Add(row.step); rec.slides(at-1) || !rec.slides(at) {
+		if at := t0.Add(row.step); rec.shouldSlide(at-1) || !rec.shouldSlide(at) {
 			t.Errorf("retention %v: the step is not %v", row.retention, row.step)
 		}
 	}

@@ -86,7 +86,7 @@ func digestsAfter(kind SwapKind, rec *Record, req *Request) []Digest {
 	return rec.Digests
 }
 
-func swap(kind SwapKind, rec *Record, r *Request) Step {
+func swapStep(kind SwapKind, rec *Record, r *Request) Step {
 	return Step{Swap: NewSwap(kind, rec, r)}
 }
 
@@ -100,13 +100,13 @@ func Fresh(r *Request, now Time, floor Fence) Record {
 		HoldUntil: now.Add(max(r.Policy.HoldMax, r.Lease)),
 		ExpiresAt: now.Add(r.Policy.Retention), Policy: r.Policy, History: r.AppendHistory(nil),
 	}
-	rec.keep(now)
-	rec.recordShot(r, now)
+	rec.extendExpiry(now)
+	rec.completeOneShot(r, now)
 	return rec
 }
 
-// recordShot completes a just granted record with its one-shot outcome.
-func (r *Record) recordShot(req *Request, now Time) {
+// completeOneShot completes a just granted record with its one-shot outcome.
+func (r *Record) completeOneShot(req *Request, now Time) {
 	if req.Record != nil {
 		r.complete(req.Record, now)
 	}
@@ -136,9 +136,9 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 	case Renew:
 		next.LeaseUntil = dated.Add(s.Request.Lease)
 		next.HoldUntil = dated.Add(max(cur.Policy.HoldMax, s.Request.Lease))
-		next.recordShot(s.Request, dated)
+		next.completeOneShot(s.Request, dated)
 	case RecordOwn:
-		next.recordShot(s.Request, dated)
+		next.completeOneShot(s.Request, dated)
 	case PutInDoubt:
 		next.State, next.EndedAt = InDoubt, dated
 	case ResolveComplete:
@@ -160,7 +160,7 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 		next.History = s.History
 	}
 	next.Version = cur.Version + 1
-	next.keepDated(now, dated)
+	next.extendExpiryDated(now, dated)
 	return next, true
 }
 
@@ -205,7 +205,7 @@ func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	r.Fence = max(r.Fence+1, floor)
 	r.GrantedAt, r.LeaseUntil, r.EndedAt = now, now.Add(req.Lease), 0
 	r.HoldUntil = now.Add(max(r.Policy.HoldMax, req.Lease))
-	r.recordShot(req, now)
+	r.completeOneShot(req, now)
 }
 
 // forget drops the digests and the result. It keeps the fence and the attempt ID, so that a delayed

@@ -37,7 +37,7 @@ const (
 var statusNames = [...]string{"NONE", "OK", "STALE", "RESULT_CONFLICT"}
 
 // String returns the status's name in the API.
-func (s Status) String() string { return name(statusNames[:], uint8(s)) }
+func (s Status) String() string { return enumName(statusNames[:], uint8(s)) }
 
 // Reply is the response to a transition.
 type Reply struct {
@@ -138,6 +138,6 @@ func (t *Transition) release(cur *Record, now, dated Time) (Record, bool, Reply)
 
 func (t *Transition) changed(next Record, now, dated Time) (Record, bool, Reply) {
 	next.Version++
-	next.keepDated(now, dated)
+	next.extendExpiryDated(now, dated)
 	return next, true, t.Applied(&next, now)
 }
