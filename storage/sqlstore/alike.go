@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// alike reports whether requests differ in nothing but their events, attempts
-// and times, as those of one consumer do, and none records an outcome at once.
+// isUniform reports whether the requests share a tenant, consumer, lease and policy, and none is a
+// one-shot claim.
 func alike(reqs []claim.Request) bool {
 	first := &reqs[0]
 	for i := range reqs {
@@ -27,27 +27,26 @@ func alike(reqs []claim.Request) bool {
 	return true
 }
 
-// insertAlike is insert for requests that are alike, as one statement. What it
-// has inserted is not read back: it is what the rules make of the request at the
-// time that the statement returns.
+// insertUniform inserts a uniform batch with one statement. It does not read inserted records back,
+// but rebuilds them from the request and the time that the statement returns.
 //
-// The statement sees what was committed before it began. A key that was taken
-// since is told as one of which nothing is stored, like one that has vanished.
+// The statement cannot see a key that another transaction committed after it started. Such a key is
+// left absent in f, and the caller retries.
 func (s *Store) insertAlike(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
 	args := append(alikeArgs(k, reqs), k.n)
 	return s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
-		clear(f.items) // what a try has read before: a key without a row is to have vanished
+		clear(f.items) // discard the previous try's results, so that a key without a row stays absent
 		clear(f.aside)
 		g := &grants{reading: s.reading(k, t.bounds, f), reqs: reqs}
 		return []query{{sql: sqlInsertAlike, args: held(t.bounds, args...), row: g.row}}
 	})
 }
 
-// grants reads the rows of insertAlike.
+// uniformReader reads the rows of insertUniform.
 type grants struct {
 	*reading
 	reqs []claim.Request
-	next int // the place at which the next inserted key is looked for first
+	next int // the position at which itemOf starts its search
 }
 
 func (g *grants) row(r row) error {
@@ -64,8 +63,8 @@ func (g *grants) row(r row) error {
 	return errRow
 }
 
-// inserted returns the item of an event. They come in the order in which they
-// were sent, as far as we know; nothing promises that.
+// itemOf returns the item with the given event ID. Rows normally arrive in the order sent, but SQL
+// does not guarantee it.
 func (g *grants) inserted(event []byte) (item int, ok bool) {
 	for range g.k.event {
 		p := g.next
@@ -77,8 +76,7 @@ func (g *grants) inserted(event []byte) (item int, ok bool) {
 	return 0, false
 }
 
-// granted is what is found of a request that was inserted with a fence: what would be
-// read back.
+// granted builds the result for an inserted request, exactly as reading it back would.
 func (g *reading) granted(r *claim.Request, fence claim.Fence) storage.Found {
 	rec := claim.FreshDated(r, g.at.Now, g.at.Latest(), fence)
 	if len(rec.Digests) == 0 {
@@ -94,11 +92,10 @@ func (g *reading) granted(r *claim.Request, fence claim.Fence) storage.Found {
 	return storage.Found{Record: rec, Now: g.timeOf(&rec)}
 }
 
-// alikeArgs are the parameters of requests that are alike.
 func alikeArgs(k *keys, reqs []claim.Request) []any {
 	first := &reqs[0]
 	attempts := make(uuids, len(reqs))
-	events, before := instants{}, instants{} // without elements for the usual batch, where no event has any
+	events, before := instants{}, instants{} // left empty in the usual case that no event has a time
 	for p, i := range k.order {
 		r := &reqs[i]
 		attempts[p] = r.Attempt
@@ -122,7 +119,7 @@ func alikeArgs(k *keys, reqs []claim.Request) []any {
 	}
 }
 
-// historiesOf returns the first history of each request, all in one buffer.
+// historiesOf encodes the initial history of each request, in one shared buffer.
 func historiesOf(k *keys, reqs []claim.Request) byteas {
 	const typicalBytes = 64
 	out, buf := make(byteas, len(reqs)), make([]byte, 0, typicalBytes*len(reqs))
@@ -134,10 +131,9 @@ func historiesOf(k *keys, reqs []claim.Request) byteas {
 	return out
 }
 
-// digestsOf are the digests of each request, as digestBytes, in one piece of
-// memory.
+// digestsOf encodes each request's digests like digestBytes, in one shared buffer.
 func digestsOf(k *keys, reqs []claim.Request) byteas {
-	const lengths = 3 * binary.MaxVarintLen16 // of a set, a scheme and a value
+	const lengths = 3 * binary.MaxVarintLen16 // length prefixes of the set, the scheme and the value
 	room := 0
 	for i := range reqs {
 		for _, d := range reqs[i].Digests {

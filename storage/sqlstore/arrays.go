@@ -12,15 +12,16 @@ import (
 )
 
 const (
-	// shards is how many places keys that grow are written in. It is part of
-	// the primary key: it never changes.
+	// shards spreads sequential event IDs over several index ranges. The shard is part of the
+	// primary key, so this number must never change.
 	shards = 16
-	// inlineMax is up to which size a body is part of its record's row.
+	// inlineMax is the largest body that is stored in its record's row. Larger ones are stored out
+	// of line, in claim_results.
 	inlineMax = 4 << 10
 )
 
-// shardOf is part of the primary key: it never changes. FNV-1a over the key,
-// folded: sequences differ in their last bytes, which must reach the shard.
+// shardOf hashes the key with FNV-1a, and folds the hash so that sequential IDs spread evenly. The
+// result is stored in the primary key, so the function must never change.
 func shardOf(k *claim.Key) int16 {
 	const offset, prime = 14695981039346656037, 1099511628211
 	h := uint64(offset)
@@ -30,7 +31,7 @@ func shardOf(k *claim.Key) int16 {
 	for i := range len(k.Consumer) {
 		h = (h ^ uint64(k.Consumer[i])) * prime
 	}
-	h *= prime // where the consumer ends
+	h *= prime // separator between consumer and event ID
 	for i := range len(k.EventID) {
 		h = (h ^ uint64(k.EventID[i])) * prime
 	}
@@ -39,10 +40,11 @@ func shardOf(k *claim.Key) int16 {
 	return int16((h ^ h>>8) % shards)
 }
 
-// keys are the keys of one trip in the order of the primary key, in which
-// every statement locks its rows, as the arrays that its statements take.
+// keyArrays holds a batch's keys as array parameters. They are sorted by primary key, so that all
+// statements lock rows in the same order. An item is an index into the caller's batch, and a
+// position is an index into the sorted arrays.
 type keys struct {
-	order   []int // the item at each place
+	order   []int // maps a position to its item
 	n       int2s
 	shard   int2s
 	tenant  int8s
@@ -50,7 +52,6 @@ type keys struct {
 	event   texts
 }
 
-// sorted makes the arrays of count keys.
 func sorted(count int, key func(int) *claim.Key) *keys {
 	k := &keys{order: make([]int, count)}
 	byItem := make([]int16, count)
@@ -72,7 +73,7 @@ func sorted(count int, key func(int) *claim.Key) *keys {
 	return k
 }
 
-// only returns the arrays of some places.
+// subset returns the keys at the given positions.
 func (k *keys) only(places []int) *keys {
 	if len(places) == len(k.n) && slices.IsSorted(places) {
 		return k
@@ -85,7 +86,7 @@ func (k *keys) only(places []int) *keys {
 	return out
 }
 
-// item returns the item that a row's n names.
+// item returns the item for a position that the database returned.
 func (k *keys) item(n int16) (int, error) {
 	if n < 0 || int(n) >= len(k.order) {
 		return 0, errRow
@@ -93,10 +94,10 @@ func (k *keys) item(n int16) (int, error) {
 	return k.order[n], nil
 }
 
-// args are the arrays of keys with their places.
+// args returns the positions and the key columns.
 func (k *keys) args() []any { return []any{k.n, k.shard, k.tenant, k.consume, k.event} }
 
-// named are the arrays of keys alone.
+// columns returns the key columns without the positions.
 func (k *keys) named() []any { return []any{k.shard, k.tenant, k.consume, k.event} }
 
 // scalars replaces the arrays of a batch of one item by their elements, for the
@@ -123,12 +124,13 @@ func scalars(args []any) []any {
 	return args
 }
 
-// held are the two arguments that every statement with a clock begins with.
+// clockArgs prepends the clock bounds to args. They are $1 and $2 of every statement that uses
+// store time.
 func held(b storetime.Bounds, args ...any) []any {
 	return append([]any{instant(b.Low), instant(b.Expected)}, args...)
 }
 
-// instant is NULL for 0 and for Never.
+// nullableTimestamp converts 0 and Never to NULL.
 func instant(t claim.Time) pgtype.Timestamptz {
 	if t == 0 || t == claim.Never {
 		return pgtype.Timestamptz{}
@@ -136,24 +138,24 @@ func instant(t claim.Time) pgtype.Timestamptz {
 	return pgtype.Timestamptz{Time: t.Std(), Valid: true}
 }
 
-// floor is instant, with the beginning of time where nothing is known.
+// timestamp is never NULL: 0 becomes the Unix epoch.
 func floor(t claim.Time) pgtype.Timestamptz {
 	return pgtype.Timestamptz{Time: t.Std(), Valid: true}
 }
 
-// completions are the arrays of what a statement completes records with.
+// completionArrays holds completions as array parameters.
 type completions struct {
 	outcome, omitted      int2s
 	contentType           texts
 	metadata, sum, inline byteas
 	aside                 int8s
 
-	// Of those whose bodies go aside: their places, sums and bodies.
+	// These list only the bodies that are stored out of line.
 	places       []int
 	sums, bodies byteas
 }
 
-// add appends c, which may be nil, at a place.
+// add appends c, which may be nil, for the key at pos.
 func (cs *completions) add(place int, c *claim.Completion) {
 	if c == nil {
 		c = &none
@@ -180,7 +182,7 @@ func (cs *completions) args() []any {
 	return []any{cs.outcome, cs.omitted, cs.contentType, cs.metadata, cs.sum, cs.inline, cs.aside}
 }
 
-// put is the statement that stores the bodies, if there are any.
+// putBodies returns the statement that stores the out-of-line bodies, if there are any.
 func (cs *completions) put(k *keys, b storetime.Bounds) []query {
 	if len(cs.places) == 0 {
 		return nil
@@ -188,7 +190,7 @@ func (cs *completions) put(k *keys, b storetime.Bounds) []query {
 	return []query{{sql: sqlBodyPut, args: append(held(b, k.only(cs.places).args()...), cs.sums, cs.bodies)}}
 }
 
-// requests are the arrays of what begins a life.
+// requestArrays holds first claims as array parameters.
 type requests struct {
 	attempt                           uuids
 	digests                           byteas
@@ -216,7 +218,7 @@ func (rs *requests) args() []any {
 	}
 }
 
-// given is the time of an event in an array: NULL where there is none.
+// optionalTime converts 0 to Never, which an array encodes as NULL.
 func given(t claim.Time) claim.Time {
 	if t == 0 {
 		return claim.Never
@@ -224,7 +226,7 @@ func given(t claim.Time) claim.Time {
 	return t
 }
 
-// digestBytes is never NULL.
+// digestBytes encodes ds. It never returns nil, which would be stored as NULL.
 func digestBytes(ds []claim.Digest) []byte {
 	if len(ds) == 0 {
 		return []byte{}

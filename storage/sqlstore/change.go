@@ -12,23 +12,22 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// change is a group of items that one statement changes.
+// updateGroup is the part of a batch that one UPDATE statement handles.
 type change struct {
 	sql    text
 	places []int
-	// args are the arrays beside keys and clock, in the order of the statement.
+	// args are the statement's parameters after the clock bounds and the keys.
 	args []any
 	cs   completions
-	// drops: bodies may be left that belong to no record any more.
+	// dropsBodies is set if the update may orphan out-of-line bodies.
 	drops bool
-	// completion is set for sqlComplete, and returns an item's.
+	// completion returns an item's completion. It is set only for sqlComplete.
 	completion func(item int) *claim.Completion
 }
 
-// changeAll sends each group as a transaction of its own, at the same time: one
-// transaction with several groups would lock its keys group by group, and two
-// of them could wait for each other. done reports whether an item that was not
-// applied shows all the same what it asked for.
+// updateAll runs the groups concurrently, each in a separate transaction. A single transaction
+// would lock keys out of order and could deadlock. outcomeKnown reports whether the record of an
+// item that was not applied shows what an earlier try did.
 func (s *Store) changeAll(ctx context.Context, k *keys, f *found, groups []change, done func(int) bool) error {
 	groups = k.used(groups)
 	if len(groups) == 1 {
@@ -49,10 +48,11 @@ func (s *Store) changeAll(ctx context.Context, k *keys, f *found, groups []chang
 	return nil
 }
 
-// change sends one group and reads back its keys, in one trip. Completions return
-// their records instead, and only those that missed are read, in a second trip.
-// When an earlier try may have been executed as well, an item that was not applied
-// by the last one may have been by the first: unless it shows, nobody can say.
+// update runs one group and reads its records back in the same round trip. Completions return their
+// records directly, and need a second round trip only if a guard failed.
+//
+// After an ambiguous commit, a guard may fail because the earlier try was applied. Such an item
+// fails with ErrUnknown, unless outcomeKnown accepts it.
 func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done func(int) bool) error {
 	mine := k.only(g.places)
 	var ambiguous bool
@@ -80,7 +80,6 @@ func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done f
 	return nil
 }
 
-// complete is the statement of a group of completions.
 func (s *Store) complete(k *keys, b storetime.Bounds, f *found, g *change) query {
 	read := s.reading(k, b, f)
 	q := query{sql: sqlComplete, args: slices.Concat(held(b), k.args(), g.args), row: func(r row) error {
@@ -101,8 +100,8 @@ func (s *Store) complete(k *keys, b storetime.Bounds, f *found, g *change) query
 	return q
 }
 
-// readMissed reads the items that were not applied. The others are committed, so
-// a failure is the missed items' alone.
+// readUnapplied reads the records of the items whose guard failed. An error fails only those items,
+// because the others are committed.
 func (s *Store) readMissed(ctx context.Context, k *keys, f *found, places []int) {
 	var missed []int
 	for _, p := range places {
@@ -117,14 +116,13 @@ func (s *Store) readMissed(ctx context.Context, k *keys, f *found, places []int)
 	if err == nil {
 		return
 	}
-	err = storage.KeySeen(fmt.Errorf("%w: read a record: %v", storage.ErrUnknown, err)) //nolint:errorlint // the cause may say that nothing was applied
+	err = storage.KeySeen(fmt.Errorf("%w: read a record: %v", storage.ErrUnknown, err)) //nolint:errorlint // wrapping could match ErrUnavailable, which means that nothing was applied
 	for _, p := range missed {
 		f.set(k.order[p], storage.Found{Err: err})
 	}
 }
 
-// used returns the groups that have items, and one more for the items that are
-// in none: those are only read.
+// nonEmptyGroups drops empty groups, and adds a read-only group for items that belong to none.
 func (k *keys) used(groups []change) []change {
 	var out []change
 	in := make([]bool, len(k.n))
@@ -170,8 +168,7 @@ func (g *change) queries(k, mine *keys, b storetime.Bounds, f *found) []query {
 	return queries
 }
 
-// Transition implements storage.Store: one trip, and one more for completions
-// that miss.
+// Transition implements storage.Store in one round trip, plus one if a completion's guard fails.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return onKeys(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
 }
@@ -197,13 +194,12 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	return f.items, nil
 }
 
-// showsOf reports whether a record tells by itself what became of a transition.
-// Its owner's completion stays for as long as it is the owner: there is one
-// completion, this one or another. A release shows until the same owner
-// completes after all, and an extension not at all.
+// transitionOutcomeKnown reports whether rec shows the outcome of t after an ambiguous commit. An
+// owner can complete only once, so a completion is conclusive. A release is visible until the same
+// owner completes. An extension cannot be recognized.
 func showsOf(t *claim.Transition, rec *claim.Record) bool {
 	if !rec.Owner(t.Attempt, t.Fence) {
-		return false // who takes over hides it
+		return false // a takeover has overwritten the evidence
 	}
 	switch t.Kind {
 	case claim.Complete:
@@ -217,10 +213,10 @@ func showsOf(t *claim.Transition, rec *claim.Record) bool {
 
 func noOutcome(c *claim.Completion) bool { return c == nil || c.Outcome == claim.NoOutcome }
 
-// errNoOutcome is a bug of the caller: what has no outcome is not complete.
+// errNoOutcome indicates a bug in the caller.
 var errNoOutcome = errors.New("sqlstore: a completion has no outcome")
 
-// transitions collects those of one kind.
+// transitionGroup collects the transitions of one kind.
 func transitions(kind claim.TransitionKind, k *keys, ts []claim.Transition) change {
 	var g change
 	var attempts uuids

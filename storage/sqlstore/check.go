@@ -7,21 +7,19 @@ import (
 	"time"
 )
 
-// readyTimeout bounds how long Ready waits: whoever asks wants to know now.
+// readyTimeout is short, because a readiness probe needs a prompt response.
 const readyTimeout = 2 * time.Second
 
-// ErrVersion says that the database is older than the store supports.
+// ErrVersion means that the database is older than the store supports.
 var ErrVersion = errors.New("the database version is too old")
 
-// errReadOnly: a connection that was made to a primary, or before somebody made
-// the database read-only.
+// errReadOnly means that an open connection leads to a standby or a read-only database.
 var errReadOnly = errors.New("the database is read-only")
 
-// ErrEncoding says that texts are not stored as UTF-8.
+// ErrEncoding means that the database does not store text as UTF-8.
 var ErrEncoding = errors.New("the database's encoding is not UTF8")
 
-// check refuses a database that the store does not work with, and reads its
-// clock for the first time.
+// checkDatabase rejects an unsupported database, and loads the initial clock and fence state.
 func (s *Store) check(ctx context.Context) error {
 	var announced, encoding string
 	err := s.retry(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
@@ -51,7 +49,8 @@ func (s *Store) check(ctx context.Context) error {
 	if err := s.retry(ctx, s.sweeps, peeks, s.start); err != nil || !s.sharesClock() {
 		return err
 	}
-	// The schema or a standby may be missing. Claims repeat this before they return.
+	// This fails if the schema or a standby is missing. That is safe, because a claim syncs the
+	// clock itself before it returns.
 	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, follow) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}
@@ -79,7 +78,7 @@ func (s *Store) Ready(ctx context.Context) error {
 	defer s.leave()
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	// Neither load nor slow background work is a reason to send callers elsewhere.
+	// The probe has a dedicated pool, so that load and background work cannot fail readiness.
 	return s.exec(ctx, s.probe, reads, func(*txn) []query {
 		return []query{{sql: sqlReady, row: func(r row) error {
 			if r.text() != "off" {

@@ -37,7 +37,7 @@ type clockVerdict struct {
 	Host    claim.Time    `json:"host_us,omitempty"`  // the deciding server's wall clock
 }
 
-// covers reports whether the verdict is about the clock that shows reading.
+// covers reports whether the verdict is recent enough to apply to a clock reading.
 func (v clockVerdict) covers(reading claim.Time, ageMax time.Duration) bool {
 	age := reading.Sub(v.Reading)
 	return age >= -nodeSkewMax && age <= ageMax
@@ -52,7 +52,7 @@ func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
 	case v.covers(own.Reading, verdictRefresh), v.Ahead > 0 && v.covers(own.Reading, storetime.SteadyMin):
 		return v
 	case v.Ahead < 0 && v.covers(own.Reading, storetime.JumpMax) && (starting || own.Ahead < 0):
-		own.Ahead = v.Ahead // waiting does not prove an earlier clock right
+		own.Ahead = v.Ahead // unlike a forward jump, a backward jump never becomes trusted over time
 	case v.Ahead >= 0 && v.covers(own.Reading, storetime.JumpMax):
 		own.Ahead = 0
 	case own.Ahead != 0: // this server measured the jump
@@ -117,7 +117,7 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		return r.end()
 	}}
 	var fences []byte
-	// After the verdict, so that a repair is never seen without its offset.
+	// Read the offset after the verdict, so that a repair is never seen without its offset.
 	readFences := noteQuery(fenceNote, &fences, new(claim.Time))
 	if err := t.run(ctx, peeks, read, readFences); err != nil {
 		return err
@@ -218,19 +218,19 @@ func (t *txn) now(ctx context.Context, b storetime.Bounds) (at storetime.Reading
 	return at, err
 }
 
-// bounds are what a statement holds the database's time to. A small step
-// back is followed, not held at the high-water mark of this process: others that
-// were started after the step have none, and whoever is ahead of them would take
-// over their leases. Leases last longer by the step, and expire nothing early.
+// bounds returns the limits that a statement applies to the database's time. There is no lower
+// limit, so a small step back is followed. Clamping to this process's high-water mark would put it
+// ahead of servers that started after the step, and it would take over their leases early.
+// Following the step only makes leases last longer.
 func (s *Store) bounds() storetime.Bounds {
 	if s.cfg.Clock == nil {
 		return storetime.Bounds{Expected: s.time.Bounds().Expected}
 	}
 	now, _ := s.time.Read(claim.FromTime(s.cfg.Clock()))
-	return storetime.Bounds{Low: now, Expected: 1} // any reading has jumped, and is held to Low
+	return storetime.Bounds{Low: now, Expected: 1} // every reading counts as a jump, so statements use Low
 }
 
-// saw takes a reading of the database's clock.
+// observeClock records a reading of the database's clock.
 func (s *Store) saw(reading claim.Time) {
 	if s.cfg.Clock == nil {
 		s.shared.reading.Store(int64(reading))

@@ -85,8 +85,8 @@ func (s *Store) checkNotBehind(ctx context.Context) error {
 	return nil
 }
 
-// withhold fails items if their call found the clock behind. Items that stand are
-// kept: the caller must learn of its own write.
+// failIfBehind fails a batch's items if the call found the clock behind. It spares the items that
+// keep selects, because a caller must learn of its own committed write.
 func (s *Store) withhold(f *found, stands func(item int) bool) {
 	if !s.behind() {
 		return

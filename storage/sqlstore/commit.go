@@ -12,20 +12,20 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// serverChangedSetting does not exist. Reading it is how plain SQL aborts a
-// transaction with a message that explains itself in the database's log.
+// serverChangedSetting names a setting that does not exist. sqlGuard reads it to abort the
+// transaction, and the name explains the error in the database's log.
 const serverChangedSetting = "warifu.retrying_after_restart_or_failover"
 
-// sqlGuard ends every PostgreSQL transaction. It does three things:
+// sqlGuard is the last statement of every PostgreSQL transaction. It does three things:
 //
-// It aborts on a server other than $1, whose history is not verified yet.
+// It aborts if the server's start time is not $1, because a restarted or promoted server must first
+// be checked for lost commits.
 //
 // It returns the ID and WAL position of a transaction that wrote.
 //
-// With $2 it makes the commit wait for synchronous standbys even if the
-// transaction only read. A commit whose wait was cancelled is visible on the
-// primary alone. WAL is replicated in order, so a later commit that reaches the
-// standbys proves that everything it read is there too.
+// If $2 is true, it makes even a read-only commit wait for the synchronous standbys. The
+// transaction may have read a commit that exists only on the primary. WAL is replicated in order,
+// so once this commit reaches the standbys, the data that it read has too.
 var sqlGuard = text{postgres: `SELECT
   CASE WHEN pg_postmaster_start_time() <> $1::TIMESTAMPTZ THEN current_setting('` + serverChangedSetting + `') END,
   CASE WHEN $2::BOOL AND current_setting('synchronous_standby_names') <> '' THEN pg_logical_emit_message(true, 'warifu', '') IS NULL END,
@@ -50,14 +50,14 @@ type txn struct {
 	s         *Store
 	pool      *pool
 	conn      *pgxpool.Conn
-	server    claim.Time // the start time of the verified server; 0: history is not tracked
+	server    claim.Time // start time of the verified database server; 0 if failover detection is off
 	write     walWrite
 	bounds    storetime.Bounds // limits on the database time that the statements use; set by exec
 	ambiguous bool             // an earlier try may have committed
 }
 
-// run sends queries as one transaction in one round trip. nil means that the
-// transaction is durable, and so is what it read unless e is peeks.
+// run sends queries as one transaction in one round trip, without retrying. On success the writes
+// are durable, and so is the data read, unless kind is readsUnconfirmed.
 func (t *txn) run(ctx context.Context, e effect, queries ...query) error {
 	switch {
 	case behindPooler(t.conn.Conn()):
@@ -76,8 +76,8 @@ func (t *txn) guard(e effect) query {
 	}}
 }
 
-// finish takes the database's verdict on a guarded transaction and returns the
-// store's.
+// finish converts the database's result for a guarded transaction to the store's. A successful
+// commit becomes an error if it missed the standbys or came from a replaced server.
 func (t *txn) finish(ctx context.Context, err error) error {
 	pg := t.conn.Conn().PgConn()
 	missed := pg.CustomData()[flagNotReplicated] != nil

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// ErrMismatch says that the database is not what its URL says, or is set up in a way
-// that the store does not work with.
+// ErrMismatch means that the database does not match the URL's scheme, or has an unsupported
+// configuration.
 var ErrMismatch = errors.New("database configuration mismatch")
 
 var errPoolerFound = errors.New("a connection pooler was detected; reconnecting")
@@ -29,8 +29,7 @@ const (
 
 func behindPooler(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[flagPooled] != nil }
 
-// route is what connections have learned about the path to the database. All
-// pools of a store share one.
+// route caches how the database is reached. All pools of a store share one.
 type route struct {
 	pooled atomic.Bool
 	host   atomic.Pointer[string] // host:port of the URL that worked last
@@ -126,8 +125,8 @@ func (k *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
 	return pooled
 }
 
-// readBack checks that the startup parameters reached a backend that belongs to
-// this connection. A pooler announces a process ID of its own.
+// verifySession checks that the startup parameters reached the backend, and that the connection is
+// direct. A pooler reports a process ID that differs from the backend's.
 func (k *connector) readBack(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
 	const sql = `SELECT pg_backend_pid(), current_setting('search_path'),
   (SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'client')`

@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// copyFiles are apart from queries/, whose statements are those of a server.
+// copyFiles holds the statements that only a store copy runs.
 //
 //go:embed copy/*.sql
 var copyFiles embed.FS
@@ -35,11 +35,11 @@ type CopyStore struct{ *Store }
 
 var _ transfer.Store = CopyStore{}
 
-// SchemaState is where a database's schema is.
+// SchemaState is the migration state of a database.
 type SchemaState struct {
 	Version int64 // 0: there is no schema
 	Partial bool  // the next migration has begun
-	Locked  bool  // by a copy
+	Locked  bool  // a store copy has locked the database
 }
 
 // Schema returns the state of the schema, even if a copy has locked it.
@@ -83,8 +83,8 @@ func (s CopyStore) SetMark(ctx context.Context, was, next []byte, locked bool) e
 	})
 }
 
-// swapMark replaces the mark and runs write, exactly once: after a lost
-// response, the retry finds the new mark.
+// swapMark replaces the copy's progress mark and runs write in one transaction. After a lost
+// response the retry finds the new mark, so write commits exactly once.
 func (s CopyStore) swapMark(ctx context.Context, was, next []byte, write func(context.Context, pgx.Tx) error) error {
 	if err := s.enter(ctx); err != nil {
 		return err

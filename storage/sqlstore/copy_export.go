@@ -20,11 +20,11 @@ const activityPageBytes = registryPage * activity.ValueBytesMax
 
 var sqlReadClaims = copyStatement("read_claims")
 
-// exportCursor is a table, by its index in registryTables, and the last primary
-// key read from it. The table after those is claims.
+// exportCursor holds an index into registryTables and the last primary key read from that table.
+// The index len(registryTables) stands for the claims table.
 type exportCursor struct {
 	Table int
-	N     int16 // a kind, a place in a change, or a shard
+	N     int16 // a registry kind, an audit entry's index, or a shard
 	Name  string
 	ID    [16]byte
 	Key   claim.Key
@@ -175,7 +175,7 @@ func fitting(records []claim.Record, aside []int64) (n int) {
 	return n
 }
 
-// readRecords returns a page of records and the sizes of their bodies stored aside.
+// readRecords returns a page of records and the sizes of their out-of-line bodies.
 func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []claim.Record, aside []int64, err error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, nil, err
@@ -196,7 +196,7 @@ func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []cla
 	return page, aside, err
 }
 
-// loadBodies reads the bodies that are stored aside into their records.
+// loadBodies reads out-of-line bodies into their records.
 func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, aside []int64) error {
 	var wanted []int
 	for i := range records {

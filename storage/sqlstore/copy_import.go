@@ -93,7 +93,7 @@ func (s CopyStore) writeRecords(ctx context.Context, tx pgx.Tx, records []claim.
 	return s.send(ctx, tx, []query{{sql: sqlWriteResults, args: append(k.only(cs.places).named(), fences, cs.bodies)}})
 }
 
-// recordColumns returns the arrays of write_claims, up to those of completions.
+// recordColumns returns the parameters of write_claims that precede the completion columns.
 func recordColumns(k *keys, records []claim.Record) []any {
 	rows := make([]*claim.Record, len(records))
 	for place, i := range k.order {

@@ -10,14 +10,14 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// position is where a list, a sweep or a look for lapsed leases goes on: behind
-// this key, and behind this expiry, or end of a lease, where one is given.
+// cursorPos is a decoded cursor: a scan resumes after this expiry and key. Scans that are not
+// ordered by time reuse the expiry field, for a shard number or a flag.
 type position struct {
 	expiry claim.Time
 	key    claim.Key
 }
 
-// The first byte of a cursor says what it is of.
+// A cursor's first byte identifies the operation that issued it.
 const (
 	listCursor       = 'L'
 	sweepCursor      = 'S'
@@ -31,8 +31,6 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encode ends with a checksum: a cursor that was cut off or mistyped must not
-// name another place.
 func (p position) encode(kind byte) []byte {
 	b := binary.AppendVarint([]byte{kind}, int64(p.expiry))
 	b = binary.AppendVarint(b, int64(p.key.Tenant))
@@ -40,8 +38,7 @@ func (p position) encode(kind byte) []byte {
 	return appendChecksum(b)
 }
 
-// decodePosition refuses what encode did not make with storage.ErrCursor. No
-// bytes are the beginning.
+// decodeCursor returns storage.ErrCursor for an invalid cursor. An empty one starts the scan.
 func decodePosition(kind byte, b []byte) (position, error) {
 	if len(b) == 0 {
 		return position{}, nil

@@ -6,12 +6,11 @@ import (
 	"strings"
 )
 
-// Dialect is which database the store talks to. The SQL is the same; what
-// differs is how transactions of several statements are run, and a few
-// statements and settings.
+// Dialect is the kind of database. The dialects share most SQL, and differ in their transaction
+// protocol and a few statements and settings.
 type Dialect string
 
-// The dialects, named like the suffixes of their files.
+// The dialects. The values are also the suffixes of dialect-specific SQL files.
 const (
 	Cockroach Dialect = "cockroach"
 	Postgres  Dialect = "postgres"
@@ -34,7 +33,7 @@ const (
 	PostgresMajorMin  = 15
 )
 
-// isolation is c's, or the dialect's default.
+// isolation returns c, or the dialect's default if c is empty.
 func (d Dialect) isolation(c Isolation) Isolation {
 	switch {
 	case c != "":
@@ -51,7 +50,7 @@ func Supported(url string) bool {
 	return err == nil
 }
 
-// parseURL returns the dialect of a URL, and the URL as drivers know it.
+// parseURL returns a URL's dialect, and the URL with the scheme that pgx expects.
 func parseURL(url string) (Dialect, string, error) {
 	scheme, rest, ok := strings.Cut(url, "://")
 	if !ok {
@@ -66,11 +65,10 @@ func parseURL(url string) (Dialect, string, error) {
 	return "", "", fmt.Errorf("sqlstore: unsupported scheme %q; use cockroach or postgres", scheme)
 }
 
-// version is major and minor of a server.
 type version struct{ major, minor int }
 
-// atLeast reports whether v is not older than w. A version that could not be
-// read is taken for a new one: its name changed, not its age.
+// atLeast reports whether v is w or newer. An unparsable version passes, because it probably comes
+// from a newer release with a different format.
 func (v version) atLeast(w version) bool {
 	if v == (version{}) {
 		return true
@@ -78,8 +76,8 @@ func (v version) atLeast(w version) bool {
 	return v.major > w.major || v.major == w.major && v.minor >= w.minor
 }
 
-// parseVersion finds the first number with a dot in the text of a server, such
-// as "CockroachDB CCL v25.2.1 (…)" or "15.18 (Debian 15.18-1)".
+// parseVersion finds the first dotted number in a version string, such as "CockroachDB CCL v25.2.1
+// (…)" or "15.18 (Debian 15.18-1)".
 func parseVersion(text string) version {
 	for _, word := range strings.Fields(text) {
 		parts := strings.SplitN(strings.TrimLeft(word, "v"), ".", 3)
@@ -95,7 +93,7 @@ func parseVersion(text string) version {
 	return version{}
 }
 
-// digits returns what s begins with in digits: "0devel" is 0.
+// leadingDigits returns the numeric prefix of s, such as "0" for "0devel".
 func digits(s string) string {
 	if i := strings.IndexFunc(s, func(r rune) bool { return r < '0' || r > '9' }); i >= 0 {
 		return s[:i]

@@ -11,39 +11,33 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// class is what is done about an error. None of them says "not committed": an
-// error that came after something was sent leaves the outcome open, whatever
-// its code. CockroachDB has returned even 40001 for what it had committed
-// (issues 107658, 152010).
+// errorClass determines whether and when a call is retried. No class proves that a transaction that
+// was sent did not commit. CockroachDB has even returned 40001 for committed transactions
+// (cockroachdb/cockroach issues 107658 and 152010).
 type class int
 
 const (
-	// fails: the statement is wrong or the database is set up wrongly; running
-	// it again would fail again.
+	// classPermanent: the statement or the database's configuration is wrong. Do not retry.
 	fails class = iota
-	// undone: others were in the way. Run it again after a pause. The database
-	// says that it has undone everything, which is believed for one purpose
-	// only: when the next try finds the work of somebody else, that this one
-	// did nothing before. Releases of CockroachDB that we support keep to it.
+	// classRolledBack: the database reports a rollback due to contention. Retry after a backoff.
+	// The report is trusted only to leave txn.ambiguous unset, which is safe on the supported
+	// CockroachDB releases.
 	undone
-	// conflict: the same, of which the database says nothing.
+	// classAmbiguous: the transaction may have committed. Retry after a backoff.
 	conflict
-	// broken: the connection is gone or its node is going; run it again at once
-	// on another.
+	// classDisconnected: the connection or its node is gone. Retry at once on another connection.
 	broken
-	// replan: a prepared statement is older than the schema, or the server has
-	// changed; run it again at once.
+	// classStale: a prepared statement predates the schema, or the server changed. Retry at once.
 	replan
-	// overloaded: run it again after a longer pause.
+	// classOverloaded: retry after a longer backoff.
 	overloaded
-	// busy: no connection became free in time. Whoever waits longer makes
-	// others wait.
+	// classBusy: no connection became free in time. Waiting longer would only grow the queue.
 	busy
-	// damaged: what is stored cannot be read back.
+	// classCorrupt: stored data cannot be read.
 	damaged
 )
 
-// SQLSTATE codes that mean more than their class.
+// SQLSTATE codes that need special handling.
 const (
 	undefinedTable      = "42P01"
 	uniqueViolation     = "23505"
@@ -54,10 +48,9 @@ const (
 	licenseRequired     = "XXC02" // CockroachDB throttles a cluster without a valid licence
 )
 
-// classes are the SQLSTATE codes and what is done about them.
 var classes = map[string]class{
 	"40001": undone,   // serialization failure; every retryable error of CockroachDB
-	"CR000": undone,   // its code before v20
+	"CR000": undone,   // CockroachDB's retry code before v20
 	"40003": conflict, // statement completion unknown: CockroachDB's ambiguous result
 	"40P01": undone,   // deadlock of PostgreSQL
 	"55P03": undone,   // lock not available
@@ -82,13 +75,13 @@ var classes = map[string]class{
 	"XX002": damaged,    // index corrupted
 	"XXUUU": conflict,   // uncategorized, such as clock skew between nodes
 	"26000": replan,     // the prepared statement does not exist
-	"42P05": broken,     // it exists, and its preparation was cut off: this side knows nothing of it
+	"42P05": broken,     // the prepared statement exists, but pgx missed the response that created it
 }
 
-// stalePlan is the text of a 0A000 that a changed schema causes.
+// stalePlan is the message of SQLSTATE 0A000 after a schema change.
 const stalePlan = "cached plan must not change result type"
 
-// classify returns what is done about err, and whether anything was sent.
+// classify returns the class of err, and whether the transaction may have reached the database.
 func classify(err error) (c class, sent bool) {
 	var before notSentError
 	sent = !errors.As(err, &before) && !pgconn.SafeToRetry(err)
@@ -110,8 +103,8 @@ func classify(err error) (c class, sent bool) {
 	return broken, sent
 }
 
-// final reports whether a call ends with an error of this class. One that may
-// have been executed needs an answer more than others need its connection.
+// final reports whether this class ends the retries. A call that was already sent keeps waiting for
+// a busy pool, because it must find out whether it committed.
 func (c class) final(sent bool) bool {
 	return c == fails || c == damaged || c == busy && !sent
 }
@@ -141,7 +134,7 @@ type afterCommitError struct{ error }
 
 var errClockChanged = afterCommitError{errors.New("this server's store time differs from that of other servers")}
 
-// outcome is what a call that is given up says about itself.
+// storageError wraps a call's last error in the matching storage sentinel.
 func outcome(e effect, c class, sent bool, err error) error {
 	switch {
 	case e.changes() && sent:
@@ -154,9 +147,9 @@ func outcome(e effect, c class, sent bool, err error) error {
 	return fmt.Errorf("%w: %w", storage.ErrUnavailable, engineError{err})
 }
 
-// engineError is an error of the database under the sentinel that says what it
-// means: nobody above is to act on the database's own codes, or on its contexts
-// as if they were the caller's. What this package says itself stays visible.
+// engineError hides a database error from errors.Is and errors.As. Callers must not act on SQLSTATE
+// codes, or mistake an internal timeout for their own context's. Only the sentinels listed in Is
+// still match.
 type engineError struct{ cause error }
 
 func (e engineError) Is(target error) bool {

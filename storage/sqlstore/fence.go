@@ -24,7 +24,7 @@ var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\
 // Servers read it at the start and with each clock verdict.
 type fenceOffset struct {
 	micros     int64
-	statements map[string]string // those that make fences, with the offset added
+	statements map[string]string // maps each statement that generates fences to its text with the offset added
 }
 
 func newFenceOffset(micros int64, d Dialect) fenceOffset {
@@ -66,7 +66,7 @@ func (s *Store) loadFenceOffset(ctx context.Context, t *txn) error {
 	return s.raiseFenceOffset(doc)
 }
 
-// raiseFenceOffset follows the note's document. Callers must not run concurrently.
+// raiseFenceOffset adopts the offset in doc if it is larger. Calls must not be concurrent.
 func (s *Store) raiseFenceOffset(doc []byte) error {
 	micros, err := parseFenceOffset(doc)
 	if micros > s.fences.Load().micros {

@@ -8,29 +8,28 @@ import (
 )
 
 const (
-	// freshMin is how many claims are worth being taken for fresh together: of
-	// fewer a trip is most of the cost, and one that is wasted costs more. A single
-	// claim is the exception, because it has a much cheaper statement.
+	// optimisticBatchMin is the smallest batch that is inserted optimistically. For fewer claims, a
+	// wasted round trip costs more than the cheaper statement saves. A single claim is the
+	// exception, because its statement is much cheaper.
 	freshMin = 8
-	// distrustMin and distrustMax bound how many batches go the careful way
-	// after one in which a key was taken. What such a batch wastes is its trip,
-	// its rows, and an error in the database's log.
+	// backoffBatchesMin and backoffBatchesMax bound how many batches skip the optimistic insert
+	// after a conflict. A conflict wastes a round trip, leaves dead rows and logs a database error.
 	distrustMin = 64
 	distrustMax = 1 << 16
 )
 
-// trust decides which batches are taken for fresh: those of a stream in which
-// duplicates have been rare of late. The zero value trusts.
+// optimisticBackoff allows optimistic inserts while duplicates are rare. The zero value allows
+// them.
 type trust struct {
 	mu struct {
 		sync.Mutex
-		last    int // how many batches the latest distrust was for; 0: none is remembered
-		careful int // how many of them are left
-		good    int // how many batches were fresh since
+		last    int // length of the latest backoff, in batches; 0 after a reset
+		careful int // batches left in the current backoff
+		good    int // successful optimistic inserts since the latest conflict
 	}
 }
 
-// fresh reports whether the next batch is to be taken for fresh.
+// allow reports whether the next batch should be inserted optimistically.
 func (t *trust) fresh() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -41,9 +40,8 @@ func (t *trust) fresh() bool {
 	return false
 }
 
-// learn takes what a batch turned out to be that was taken for fresh. Each
-// disappointment doubles the distrust, until it is outweighed by as many batches
-// that were fresh.
+// record takes the result of an optimistic insert. Each conflict doubles the backoff. The backoff
+// resets after as many successful batches as it was long.
 func (t *trust) learn(fresh bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -57,10 +55,9 @@ func (t *trust) learn(fresh bool) {
 	}
 }
 
-// insertFresh is insertAlike for keys of which none is stored, and no event is too
-// old. Where that turns out to be wrong it finds nothing of any, as if all had
-// vanished: either nothing was inserted, or what was is found as these attempts'
-// own when they are looked at again.
+// insertOptimistic inserts a uniform batch on the assumption that every key is new and no event is
+// too old. If that is wrong, it leaves all items absent in f and the caller retries with insert.
+// The retry recognizes rows that were inserted here by their attempt IDs.
 func (s *Store) insertFresh(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
 	sql, args := sqlInsertFresh, alikeArgs(k, reqs)
 	if len(reqs) == 1 {

@@ -12,46 +12,43 @@ import (
 )
 
 const (
-	// bodyBytesMax is about how many bytes of bodies one statement asks for. The
-	// largest body fits always.
+	// bodyBytesMax bounds the body bytes that one statement reads. The largest body always fits.
 	bodyBytesMax = 4 << 20
-	// callBytesMax is how many bytes of bodies one call returns; what is beyond
-	// it is done all the same, and omitted. A reply to a client has a smaller
-	// limit of its own.
+	// callBytesMax bounds the body bytes that one call returns. Further records are returned
+	// without their bodies. Responses to clients have a separate, smaller limit.
 	callBytesMax = 16 << 20
-	// lookAgainMax bounds how often a key is read again that vanished between
-	// two statements.
+	// rereadsMax bounds the rereads of a key that changed or vanished between two statements.
 	lookAgainMax = 3
 )
 
-// found collects what one call has found, item by item.
+// batchResults collects the results of one call, by item.
 type found struct {
 	items []storage.Found
-	aside []int64 // sizes of bodies that are still to be read
+	aside []int64 // sizes of the out-of-line bodies that have not been read yet
 }
 
-// set answers an item for good: what a try has read of it before is void.
+// set replaces an item's result and cancels the pending read of its body.
 func (f *found) set(i int, with storage.Found) { f.items[i], f.aside[i] = with, 0 }
 
 func newFound(n int) *found {
 	return &found{items: make([]storage.Found, n), aside: make([]int64, n)}
 }
 
-// readBack is the statement that ends most calls on keys: what is stored now.
+// getQuery reads the current records of k into f. Most claim transactions end with it.
 func (s *Store) readBack(k *keys, b storetime.Bounds, f *found) query {
 	read := s.reading(k, b, f)
 	return query{sql: sqlGet, args: k.args(), row: read.row}
 }
 
-// reading is how the rows of one statement are read.
+// recordReader decodes the rows of one statement into batchResults.
 type reading struct {
 	s      *Store
 	k      *keys
 	f      *found
-	bounds storetime.Bounds  // what the statement was held to
-	known  claim.Time        // the store's time when it was sent
-	clock  claim.Time        // what the database's clock said last, and
-	now    claim.Time        // what that is in the store's time
+	bounds storetime.Bounds  // the statement's clock bounds
+	known  claim.Time        // store time when the statement was sent
+	clock  claim.Time        // the latest database clock reading in a row
+	now    claim.Time        // clock, converted to store time
 	at     storetime.Reading // the times that the statement computed from clock
 }
 
@@ -59,7 +56,7 @@ func (s *Store) reading(k *keys, b storetime.Bounds, f *found) *reading {
 	return &reading{s: s, k: k, f: f, bounds: b, known: s.time.Bounds().Low}
 }
 
-// row reads a row of what is stored of a key, from the key's place on.
+// row decodes the key's position, the database's time and the record.
 func (g *reading) row(r row) error {
 	i, err := g.k.item(r.int2())
 	if err != nil {
@@ -76,9 +73,9 @@ func (g *reading) row(r row) error {
 	return r.end()
 }
 
-// timeOf returns the time at which to judge a record, after asOf. The transaction
-// may have waited and then read a later write. A write that is much later was
-// dated by another clock, and does not count.
+// timeOf returns the time at which to evaluate a record. Call asOf first. The transaction may have
+// waited and then read a later write, so the result is raised to that write's time. A much later
+// write came from a clock that was ahead, and is ignored.
 func (g *reading) timeOf(rec *claim.Record) claim.Time {
 	now := max(g.now, g.at.For(rec))
 	if written := max(rec.GrantedAt, rec.EndedAt); written <= now.Add(claim.SkewMax) {
@@ -87,10 +84,9 @@ func (g *reading) timeOf(rec *claim.Record) claim.Time {
 	return now
 }
 
-// asOf is the store's time at which something was read by a statement that was
-// held to bounds. Its clock is that of the transaction's beginning, the same in
-// all rows: what others have seen while it waited counts, unless the clock has
-// stepped back behind what was known when it was sent.
+// asOf converts a row's clock reading to store time. The reading is the transaction's start time,
+// and the transaction may have waited since. The result is therefore raised to the latest time that
+// other calls have observed, unless the clock has stepped back or is suspect.
 func (g *reading) asOf(clock claim.Time) claim.Time {
 	if clock == g.clock && clock != 0 {
 		return g.now
@@ -126,10 +122,9 @@ func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, erro
 	return f.items, nil
 }
 
-// finish names the records and reads the bodies that are stored aside, but for
-// those that the call itself has brought: given, or nil. Where that fails the
-// item alone fails, with what otherwise says: behind a write that has been
-// committed nothing may say that nothing was applied.
+// fillRecords sets each record's key and loads its out-of-line body. It skips the read if the
+// request supplied the same body. If a read fails, only the affected items fail, with sentinel.
+// After a committed write, sentinel must not imply that nothing was applied.
 func (s *Store) finish(ctx context.Context, k *keys, f *found, key func(int) *claim.Key, given func(int) *claim.Completion, otherwise error) {
 	for i := range f.items {
 		rec := &f.items[i].Record
@@ -141,7 +136,7 @@ func (s *Store) finish(ctx context.Context, k *keys, f *found, key func(int) *cl
 		}
 	}
 	if err := s.bodies(ctx, k, f, key); err != nil {
-		otherwise = fmt.Errorf("%w: read a result: %v", otherwise, err) //nolint:errorlint // the cause's class would deny the item's
+		otherwise = fmt.Errorf("%w: read a result: %v", otherwise, err) //nolint:errorlint // the cause's sentinel could contradict the item's
 	}
 	for i, size := range f.aside {
 		if size > 0 {
@@ -150,9 +145,8 @@ func (s *Store) finish(ctx context.Context, k *keys, f *found, key func(int) *cl
 	}
 }
 
-// bodies reads the bodies that are still missing. Those that are not there
-// belong to records that were forgotten, begun anew or swept since they were
-// read: they are read again.
+// fillBodies reads the pending bodies. A missing body normally means that its record was just
+// forgotten, replaced or swept, so the record is read again.
 func (s *Store) bodies(ctx context.Context, k *keys, f *found, key func(int) *claim.Key) error {
 	s.omit(k, f)
 	for range lookAgainMax {
@@ -179,7 +173,7 @@ func (s *Store) bodies(ctx context.Context, k *keys, f *found, key func(int) *cl
 	return nil
 }
 
-// omit gives up the bodies that one call has no room for.
+// omitExcessBodies omits the bodies beyond callBytesMax.
 func (s *Store) omit(k *keys, f *found) {
 	total := int64(0)
 	for _, i := range k.order {
@@ -190,8 +184,7 @@ func (s *Store) omit(k *keys, f *found) {
 	}
 }
 
-// readBodies reads the bodies that are stored aside, a few megabytes at a time,
-// and returns the places of those that are not there.
+// readBodies reads the pending bodies in chunks, and returns the positions of missing ones.
 func (s *Store) readBodies(ctx context.Context, k *keys, f *found) (lost []int, err error) {
 	var places []int
 	bytes := int64(0)

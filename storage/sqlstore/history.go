@@ -38,8 +38,8 @@ type HistoryLoss struct {
 	// From and Until enclose the lost commits. From is 0 if it is unknown.
 	From, Until              claim.Time
 	OldTimeline, NewTimeline int64
-	// AcknowledgedLSN was reached before, and RecoveredLSN is where recovery
-	// ended (0/0: unknown), both in PostgreSQL's notation.
+	// AcknowledgedLSN is the old primary's last acknowledged position, and RecoveredLSN is where
+	// recovery ended (0/0 if unknown). Both use PostgreSQL's notation.
 	AcknowledgedLSN, RecoveredLSN string
 }
 
@@ -67,9 +67,9 @@ type walWrite struct {
 	at       claim.Time
 }
 
-// walPosition is how far one run of a primary has acknowledged writes.
+// walPosition is the latest write that a primary has acknowledged.
 type walPosition struct {
-	server   claim.Time // its start time, which identifies the run
+	server   claim.Time // the primary's start time, which changes at a restart or failover
 	timeline int64
 	lsn      int64
 	at       claim.Time
@@ -174,7 +174,7 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 	}
 	loss, lost := n.lostSince(old)
 	if m.server, m.timeline = n.server, n.timeline; !lost {
-		return nil // the next primary must have the same writes
+		return nil // keep the position, to check the next primary against it too
 	}
 	m.lsn, m.writes = 0, 0
 	if len(m.losses) < lossesMax {

@@ -9,8 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// InsertOrGet implements storage.Store: one trip, and one more for results that
-// are stored aside.
+// InsertOrGet implements storage.Store in one round trip, plus one for out-of-line bodies.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	return onKeys(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrGet)
 }
@@ -38,7 +37,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		if !vanished(f, reqs) {
 			break
 		}
-		send = s.insert // which also sees what was committed while it waited
+		send = s.insert // unlike the others, it sees rows that were committed while it waited
 	}
 	s.judge(f, reqs)
 	s.withhold(f, func(i int) bool { return f.items[i].Record.AttemptID == reqs[i].Attempt })
@@ -46,7 +45,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return f.items, nil
 }
 
-// insert inserts, and then reads what is stored of each key.
+// insert handles any batch: it inserts the absent keys and then reads all records back.
 func (s *Store) insert(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
 	var rs requests
 	var cs completions
@@ -61,9 +60,9 @@ func (s *Store) insert(ctx context.Context, k *keys, f *found, reqs []claim.Requ
 	})
 }
 
-// vanished reports whether a key is neither stored nor too old: it was swept
-// between the insert that met it and the read, taken behind the back of
-// insertAlike, or not what insertFresh takes it for.
+// needsReinsert reports whether a key is absent although its event is not too old. Either a sweep
+// deleted it between the insert and the read, insertUniform missed a concurrent commit, or
+// insertOptimistic hit a conflict.
 func vanished(f *found, reqs []claim.Request) bool {
 	for i := range f.items {
 		if f.items[i].Record.State == claim.Absent && !tooOld(&f.items[i], &reqs[i]) {
@@ -77,8 +76,8 @@ func vanished(f *found, reqs []claim.Request) bool {
 // without a time was not read at all.
 func tooOld(it *storage.Found, r *claim.Request) bool { return it.Now != 0 && it.Now >= r.InsertBefore }
 
-// judge answers what is absent: too old, but not by a suspect clock, and
-// nothing at all where it vanished again and again.
+// failUnexplainedAbsent fails the absent items that must not be reported as too old: keys that kept
+// vanishing, and events that are too old only according to a suspect clock.
 func (s *Store) judge(f *found, reqs []claim.Request) {
 	suspect := s.time.Suspect()
 	for i := range f.items {

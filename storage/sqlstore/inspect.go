@@ -10,27 +10,25 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pings is how often the clock is read: the shortest round trip counts.
+// pings is the number of clock samples. The one with the shortest round trip is used.
 const pings = 5
 
-// Inspection is what a connection shows of a database, right or wrong: Open
-// would refuse most of what is wrong here, and says less about it.
+// Inspection describes a database for diagnostics, including settings that Open would reject.
 type Inspection struct {
-	Address    string // host:port that answered
-	TLS        string // its version; empty: the connection is not encrypted
+	Address    string // host:port of the connected server
+	TLS        string // TLS version; empty if the connection is not encrypted
 	Dialect    Dialect
-	Named      Dialect // what the URL says it is
-	Version    string  // as the server says it
+	Named      Dialect // the dialect of the URL's scheme
+	Version    string  // as reported by the server
 	VersionMin string
 	TooOld     bool
-	// Isolation is what the store's connections get, and Wanted what they ask
-	// for.
+	// Isolation is the level in effect, and Wanted is the level that the store requests.
 	Isolation, Wanted Isolation
 	Encoding          string // empty on CockroachDB, which has only UTF-8
-	ReadOnly          bool   // a standby, or set so: nothing can be stored
+	ReadOnly          bool   // the database is a standby or is set to read-only
 
-	// Offset is how far the database's clock is ahead of the caller's, give or
-	// take half of RoundTrip, the shortest of a few.
+	// Offset is how far the database's clock is ahead of the caller's. Its error is at most half of
+	// RoundTrip.
 	Offset, RoundTrip time.Duration
 
 	Connections Connections
@@ -44,17 +42,16 @@ type Inspection struct {
 	MissingGrants string
 }
 
-// Connections are how many there may be. They are zero on CockroachDB, which
-// says nothing of them to ordinary users.
+// Connections describes the connection limit. Max and InUse are zero on CockroachDB, which does not
+// expose them to ordinary users.
 type Connections struct {
-	Max    int64 // for this role and this database
-	InUse  int64 // of all roles and databases, now
-	Server int64 // what one server takes with this configuration; known always
+	Max    int64 // limit for this role and database
+	InUse  int64 // open connections across all roles and databases
+	Server int64 // connections that one Warifu server needs with this configuration
 }
 
-// Inspect connects as a store would, without refusing anything, and looks. now
-// is the caller's clock. An error means that there was nothing to look at: the
-// URL cannot be used, or nobody answers.
+// Inspect connects like a store and reports the database's settings without validating them. now is
+// the caller's clock. It fails only if it cannot connect or query.
 func Inspect(ctx context.Context, c Config, now func() time.Time) (Inspection, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -74,10 +71,10 @@ func Inspect(ctx context.Context, c Config, now func() time.Time) (Inspection, e
 	return out, err
 }
 
-// announcement is what is known of a connection without asking.
+// inspectHandshake fills in the fields that need no query.
 func announcement(c Config, conn *pgx.Conn) Inspection {
 	pg := conn.PgConn()
-	named, _, _ := parseURL(c.URL) // the connection was made with it
+	named, _, _ := parseURL(c.URL) // the URL was already parsed to connect
 	out := Inspection{
 		Address: pg.Conn().RemoteAddr().String(), TLS: tlsVersion(pg.Conn()),
 		Dialect: announced(pg), Named: named,
@@ -97,8 +94,8 @@ func announcement(c Config, conn *pgx.Conn) Inspection {
 	return out
 }
 
-// postgresConnections are the limit and what is in use. Reserved connections
-// are for superusers; -1 is no limit.
+// postgresConnections reads the connection limit and the number in use. It excludes connections
+// reserved for superusers. In the catalogs, -1 means unlimited.
 const postgresConnections = `
 SELECT
   least(
@@ -126,8 +123,8 @@ func (i *Inspection) read(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// measure compares the clocks. The database reads its own somewhere within the
-// round trip: half way is off by at most half of it.
+// measureClock estimates the clock offset, assuming that the database reads its clock halfway
+// through the round trip.
 func (i *Inspection) measure(ctx context.Context, conn *pgx.Conn, now func() time.Time) error {
 	for n := range pings {
 		var theirs time.Time
@@ -142,9 +139,9 @@ func (i *Inspection) measure(ctx context.Context, conn *pgx.Conn, now func() tim
 	return nil
 }
 
-// onConn runs do on a connection that is set up like a store's. It prefers the
-// primary, and accepts a standby if there is none. Behind a pooler do starts
-// inside a transaction, which is never committed.
+// withDiagnosticConn calls fn with a connection that is configured like a store's. It prefers the
+// primary and falls back to a standby. Behind a pooler, fn starts inside a transaction that is
+// never committed.
 func onConn(ctx context.Context, c Config, do func(context.Context, *pgx.Conn) error) (err error) {
 	k, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {

@@ -22,30 +22,28 @@ type Plan struct {
 	// FullScans are tables and indexes of claims that are read whole. There
 	// should be none.
 	FullScans []string
-	// WideScans are indexes of claims of which more is read than the keys and
-	// ranges that are asked for. PostgreSQL prefers that while a table is nearly
-	// empty; later there should be none. CockroachDB's plans do not say.
+	// WideScans are claim indexes that are scanned beyond the requested keys or range. PostgreSQL
+	// prefers that while a table is nearly empty. Later there should be none. CockroachDB's plans
+	// do not show them.
 	WideScans []string
 	// SmallScans are full scans of CockroachDB tables with so few rows that a scan
 	// is a normal plan. They are not in FullScans; check again when there are more.
 	SmallScans []string
-	Err        error // the plan could not be had, or not be read
+	Err        error // EXPLAIN failed, or its output could not be parsed
 }
 
-// scans are what a plan reads more of than it should.
+// scans lists the tables and indexes that a plan reads inefficiently.
 type scans struct{ full, wide []string }
 
-// Planned are the plans of all statements.
+// Planned holds the plans of all statements.
 type Planned struct {
 	Plans []Plan
-	// ClaimsBytes is the size of the table they were made for; -1 where the
-	// database does not say.
+	// ClaimsBytes is the size of the claims table, or -1 if unknown.
 	ClaimsBytes int64
 }
 
-// Plans asks for the plan of every statement that the store runs on claims. On
-// PostgreSQL it is the generic plan, which is what the store's connections use;
-// on CockroachDB the one for a few example keys. None of them is executed.
+// Plans explains every statement on claims without executing it. On PostgreSQL it returns the
+// generic plan, which the store's connections use. On CockroachDB it plans for example keys.
 func Plans(ctx context.Context, c Config) (Planned, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -82,8 +80,8 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 // smallTableRows is the default of CockroachDB's large_full_scan_rows.
 const smallTableRows = 1000
 
-// smallTables counts rows instead of trusting the plan's estimate: a large table
-// that stale statistics call small is what the check has to find.
+// smallTables reports which tables are small. It counts rows, because stale statistics can make a
+// large table look small, and the check must catch that case.
 func smallTables(ctx context.Context, conn *pgx.Conn) (map[string]bool, error) {
 	small := map[string]bool{}
 	for _, table := range []string{"claims", "claim_results"} {
@@ -109,8 +107,7 @@ func splitScans(names []string, isSmall map[string]bool) (large, small []string)
 	return large, small
 }
 
-// planned are the names of all statements of a dialect that read or write
-// tables of claims: a new file is among them.
+// claimStatements returns the names of the statements that read or write claim tables.
 func planned(d Dialect) []string {
 	return slices.DeleteFunc(statementNames(), func(name string) bool { return !readsClaims.MatchString(statement(name).of(d)) })
 }
@@ -133,7 +130,7 @@ func statementNames() []string {
 
 var readsClaims = regexp.MustCompile(`\b(FROM|JOIN|INTO|UPDATE)\s+(claims|claim_results)\b`)
 
-// isClaims reports whether a table or an index is one of those that grow.
+// isClaims reports whether a table or index holds claims or their results.
 func isClaims(name string) bool {
 	table, _, _ := strings.Cut(name, "@")
 	return strings.HasPrefix(table, "claims") || strings.HasPrefix(table, "claim_results")
@@ -141,8 +138,8 @@ func isClaims(name string) bool {
 
 var parameters = regexp.MustCompile(`\$(\d+)(?:::([A-Z0-9]+(?:\[\])?))?`)
 
-// parameterTypes are the types of a statement's parameters, from $1. Each is
-// cast where it stands first.
+// parameterTypes returns the types of a statement's parameters, starting with $1. Statements cast
+// each parameter at its first use.
 func parameterTypes(sql string) []string {
 	var types []string
 	for _, m := range parameters.FindAllStringSubmatch(sql, -1) {
@@ -157,9 +154,8 @@ func parameterTypes(sql string) []string {
 	return types
 }
 
-// explainPostgres prepares the statement and asks for the plan that does not
-// look at values: PostgreSQL has no other way to that before version 16. The
-// connection has plan_cache_mode force_generic_plan, as all of the store's.
+// explainPostgres explains a prepared statement, which is the only way to get a generic plan before
+// PostgreSQL 16. The connection has plan_cache_mode = force_generic_plan.
 func explainPostgres(ctx context.Context, conn *pgx.Conn, sql string) (found scans, err error) {
 	const name = "warifu_plan"
 	if _, err := conn.Exec(ctx, "PREPARE "+name+" AS "+sql); err != nil {
@@ -180,7 +176,7 @@ func explainPostgres(ctx context.Context, conn *pgx.Conn, sql string) (found sca
 	return postgresScans(text)
 }
 
-// planNode is what is read of a node of a PostgreSQL plan.
+// planNode is a node of PostgreSQL's JSON plan.
 type planNode struct {
 	Type  string     `json:"Node Type"`
 	Table string     `json:"Relation Name"`
@@ -189,8 +185,7 @@ type planNode struct {
 	Below []planNode `json:"Plans"`
 }
 
-// postgresScans reads a plan. A text that is not one is an error, never a good
-// plan.
+// postgresScans parses a plan. Unrecognized output is an error, so it cannot pass as a good plan.
 func postgresScans(text string) (found scans, err error) {
 	var explained []struct{ Plan planNode }
 	if err := json.Unmarshal([]byte(text), &explained); err != nil {
@@ -246,8 +241,8 @@ func (n *planNode) walk(visit func(*planNode)) {
 	}
 }
 
-// examples are values for the plans of CockroachDB, which are made for values:
-// two keys, so that neither "no row" nor "one row" is planned.
+// examples are parameter values by type, because CockroachDB plans for specific values. Arrays have
+// two elements, to avoid the special plans for zero rows or one.
 var examples = map[string]string{
 	"UUID": "00000000-0000-4000-8000-000000000001", "BYTEA": "a",
 	"INT2": "1", "INT8": "1", "TEXT": "a", "TIMESTAMPTZ": "2026-01-01 00:00:00+00", "INTERVAL": "1 second",
@@ -298,13 +293,13 @@ var (
 	cockroachPlan  = regexp.MustCompile(`(?m)^distribution: |• `)
 )
 
-// cockroachScans reads a plan, whose text names what is read as table@index, and
-// behind it what of that. A text that is not a plan is an error.
+// cockroachScans parses a text plan, in which a "table: table@index" line precedes its "spans:"
+// line. Unrecognized output is an error.
 func cockroachScans(text string) (found scans, err error) {
 	if !cockroachPlan.MatchString(text) {
 		return scans{}, errors.New("read the plan: the output is not a CockroachDB query plan")
 	}
-	table := "claims" // a full scan of something unnamed is not a good plan
+	table := "claims" // assume the worst about a full scan that names no table
 	for line := range strings.Lines(text) {
 		if strings.Contains(line, "• ") {
 			table = "claims"

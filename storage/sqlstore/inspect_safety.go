@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Durability is what decides whether PostgreSQL keeps an acknowledged commit.
+// Durability holds the settings that determine whether PostgreSQL keeps an acknowledged commit.
 type Durability struct {
 	Fsync bool
 	// SynchronousCommit is the value in effect in the store's transactions.
@@ -49,7 +49,7 @@ var tablePrivileges = []struct{ table, privileges string }{
 	{"warifu_schema_steps", "SELECT"},
 }
 
-// readSafety reads durability and privileges. It ends onConn's transaction.
+// readSafety reads durability settings and privileges. It ends withDiagnosticConn's transaction.
 func (i *Inspection) readSafety(ctx context.Context, conn *pgx.Conn) error {
 	if i.Dialect == Postgres {
 		if err := i.Durability.read(ctx, conn); err != nil {

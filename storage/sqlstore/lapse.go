@@ -7,8 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Lapsed implements storage.Store. The database says which rows may be overdue, and
-// the rule which of them are.
+// Lapsed implements storage.Store. SQL selects candidates, and Record.Overdue filters them.
 func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	if err := step.Check(shards); err != nil {
 		return storage.Lapses{}, err
@@ -21,8 +20,7 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 		return storage.Lapses{}, err
 	}
 	defer s.leave()
-	// Read first and not by the statement: a clock that jumped is found out before
-	// anything is said to have lapsed.
+	// Read the clock first, so that a jump is detected before any lease is reported as expired.
 	now, err := s.trustedNow(ctx)
 	if err != nil {
 		return storage.Lapses{}, err

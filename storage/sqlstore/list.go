@@ -14,32 +14,32 @@ import (
 )
 
 const (
-	// listLook is how many records of each shard a filtered page looks at.
+	// filteredScanLimit is how many records per shard a filtered page examines.
 	listLook = 200
-	// listLeasesMax bounds the leases that one page sorts. A list that meets more
-	// walks the primary key, where they are then less rare.
+	// listLeasesMax bounds the leases that one page sorts. With more, the list scans the primary
+	// key instead, where matches are then frequent enough.
 	listLeasesMax = 50_000
-	// walking, as the expiry of a list's cursor, remembers that choice.
+	// primaryKeyScan, in a list cursor's expiry field, keeps later pages on the primary key.
 	walking = 1
 )
 
-// highest follows every text of the contract's lengths in byte order.
+// maxText sorts after every valid consumer name and event ID.
 var highest = strings.Repeat(string(utf8.MaxRune), claim.EventIDBytesMax/4)
 
 var everyState = []int16{
 	int16(claim.InProgress), int16(claim.Released), int16(claim.InDoubt), int16(claim.Completed), int16(claim.Forgotten),
 }
 
-// listing is one page while it is read.
+// listing is the state of one List call.
 type listing struct {
 	storage.List
-	after    claim.Key // the cursor: what is listed is behind it,
-	from, to claim.Key // from here, which may be the cursor, up to there and with it
+	after    claim.Key // the cursor's key, which is excluded from the page
+	from, to claim.Key // the inclusive key range to scan
 	states   []int16
-	indexed  bool // the indexes of unfinished claims have every record asked for
-	look     int  // records of each shard
+	indexed  bool // the partial indexes of unfinished claims cover the requested states
+	look     int  // records to examine per shard
 	records  []claim.Record
-	horizon  *claim.Key // nil: everything up to to was looked at
+	horizon  *claim.Key // the key up to which all shards were scanned; nil if the whole range was
 	now      claim.Time
 }
 
@@ -53,7 +53,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 		return storage.Page{}, err
 	}
 	defer s.leave()
-	// The state that decisions see depends on the time, so that is read first.
+	// Effective states depend on the time, so read the clock first.
 	p.now, err = s.readClock(ctx)
 	if err == nil && p.indexed {
 		err = s.listUnfinished(ctx, p)
@@ -70,7 +70,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 // listUnfinished reads a page from the partial indexes. It clears p.indexed if
 // there are too many leases to sort.
 func (s *Store) listUnfinished(ctx context.Context, p *listing) error {
-	look := p.Limit + 2 // the cursor's own record, and one that shows a further page
+	look := p.Limit + 2 // add the cursor's own record, and one to detect a further page
 	if p.Prefix != valid(p.Prefix) {
 		look = shards * listLook
 	}
@@ -120,8 +120,8 @@ func newListing(l storage.List) (*listing, error) {
 	if less(&p.from, &p.after) {
 		p.from = p.after
 	}
-	// Shards are even: a page needs about as much of each. More is looked at, so
-	// that one which is not has its share.
+	// Keys spread evenly over the shards. Read twice the average plus a margin, to allow for
+	// variance.
 	p.look = l.Limit/shards*2 + shards
 	if len(l.States) > 0 || l.Prefix != valid(l.Prefix) {
 		p.look = listLook
@@ -136,15 +136,14 @@ func newListing(l storage.List) (*listing, error) {
 	return p, nil
 }
 
-// within narrows the page to a consumer, and to the event IDs that begin with
-// the whole characters of prefix. What it cuts within a character is looked at
-// later.
+// restrict limits the range to a consumer and an event ID prefix. SQL text cannot hold a partial
+// UTF-8 character, so the page method applies that part of the prefix.
 func (p *listing) within(consumer, prefix string) {
 	p.from = claim.Key{Consumer: consumer, EventID: valid(prefix)}
 	p.to = claim.Key{Consumer: consumer, EventID: p.from.EventID + highest}
 }
 
-// valid returns the whole characters that s begins with.
+// validPrefix returns the longest prefix of s that is valid UTF-8.
 func valid(s string) string {
 	for len(s) > 0 && !utf8.ValidString(s) {
 		s = s[:len(s)-1]
@@ -152,7 +151,7 @@ func valid(s string) string {
 	return s
 }
 
-// queries read a range of each shard, and how far into it that was.
+// queries returns two statements per shard: one for its records and one for the last key examined.
 func (p *listing) queries() []query {
 	p.records, p.horizon = p.records[:0], nil
 	var queries []query
@@ -165,7 +164,7 @@ func (p *listing) queries() []query {
 	return queries
 }
 
-// looked narrows the horizon to the nearest of all shards.
+// readHorizon lowers the horizon to the last key that a shard examined.
 func (p *listing) looked(r row) error {
 	k := claim.Key{Tenant: p.Tenant, Consumer: r.text(), EventID: r.text()}
 	if p.horizon == nil || less(&k, p.horizon) {
@@ -183,8 +182,8 @@ func (p *listing) record(r row) error {
 	return r.end()
 }
 
-// page merges the shards. It is what is known for sure: behind the cursor, up to
-// the horizon, and no more than asked for.
+// page merges the shards' records after the cursor. It stops at the limit, or at the horizon,
+// beyond which a shard may have unread records.
 func (p *listing) page() storage.Page {
 	slices.SortFunc(p.records, byKey)
 	page := storage.Page{Now: p.now}

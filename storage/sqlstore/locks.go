@@ -24,9 +24,9 @@ const (
 // errLocked marks a call that a lock timeout rolled back.
 var errLocked = fmt.Errorf("another transaction holds a lock on the key: %w", storage.ErrBusy)
 
-// sqlLocked returns, without waiting, the keys whose rows others have locked. It
-// cannot see uncommitted inserts. CockroachDB has no twin, because its plain
-// read would wait for the lock.
+// sqlLocked returns, without waiting, the keys whose rows other transactions have locked. It cannot
+// see uncommitted inserts. There is no CockroachDB version, because a plain read there waits for
+// the lock.
 var sqlLocked = text{postgres: byShard(`SELECT i.n
 FROM unnest($1::INT2[], $2::INT2[], $3::INT8[], $4::TEXT[], $5::TEXT[]) AS i (n, shard, tenant_id, consumer, event_id)
 WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS NULL`)}
@@ -34,8 +34,8 @@ WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS 
 const selectByKey = `SELECT true FROM claims AS c
   WHERE c.shard = i.shard AND c.tenant_id = i.tenant_id AND c.consumer = i.consumer AND c.event_id = i.event_id`
 
-// lockedKeys are keys that were locked when last checked. A batch with one of
-// them checks first, so only the first batch that meets a lock waits for it.
+// lockedKeys holds the keys that were locked when last checked. A batch that contains one checks
+// for locks before it runs, so only the first batch waits for the lock timeout.
 type lockedKeys struct {
 	mu struct {
 		sync.RWMutex

@@ -17,7 +17,7 @@ const (
 	// activityConns serve activity rows and consumer lists, which must neither delay
 	// claims nor wait for scans. They are opened on first use.
 	activityConns = 2
-	// maintenanceConns runs a migration and, beside it, renews its lease.
+	// maintenanceConns allows one connection for a migration and one to renew its lease.
 	maintenanceConns = 2
 )
 
@@ -32,7 +32,7 @@ type pool struct {
 	call    time.Duration
 	// begin and setLocal start each transaction behind a pooler.
 	begin, setLocal query
-	calls           atomic.Int32 // that hold a connection
+	calls           atomic.Int32 // number of calls that hold a connection
 	// unresponsive is set while the latest call lost its connection or timed out.
 	// A full pool then indicates an outage and not load.
 	unresponsive atomic.Bool
@@ -71,7 +71,7 @@ func newPool(ctx context.Context, c Config, why purpose, r *route) (*pool, error
 	cfg.MaxConnIdleTime = c.ConnLifetime
 	cfg.HealthCheckPeriod = healthCheckPeriod
 	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		if err := k.checkDialect(ctx, conn); err != nil || k.dialect == Postgres { // readBack has checked PostgreSQL
+		if err := k.checkDialect(ctx, conn); err != nil || k.dialect == Postgres { // verifySession has checked PostgreSQL's settings
 			return err
 		}
 		return checkIsolation(ctx, conn, k.dialect.isolation(c.Isolation))

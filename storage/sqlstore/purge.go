@@ -8,9 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Purge implements storage.Store. It measures how far the step's records reach,
-// and deletes what lies there in a trip of its own: ranges of the primary key,
-// so that no keys travel. What others write into a range in between goes too.
+// Purge implements storage.Store. One round trip finds where each span ends, and a second deletes
+// those key ranges, so no list of keys is transferred. Records written to a range in between are
+// deleted too.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
 	if err := step.Check("purge"); err != nil {
 		return storage.Purged{}, err
@@ -29,7 +29,7 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 	}
 	var out storage.Purged
 	out.Cursor = afterShard(purgeCursor, parts[len(parts)-1].shard, step.Tenant)
-	// Further shards lose their part too; they are looked at again anyway.
+	// Resume in the first unfinished shard. Later steps visit the following shards again.
 	if i := slices.IndexFunc(ends, func(end *claim.Key) bool { return end != nil }); i >= 0 {
 		out.Cursor = behind(purgeCursor, parts[i].shard, *ends[i])
 	}
@@ -41,7 +41,7 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 	return out, nil
 }
 
-// measure returns the last key of each span; nil where it ends with its shard.
+// spanEnds returns the last key of each span, or nil if the span reaches the end of its shard.
 func (s *Store) measure(ctx context.Context, parts []span) ([]*claim.Key, error) {
 	ends := make([]*claim.Key, len(parts))
 	err := s.exec(ctx, s.sweeps, reads, func(*txn) []query {
@@ -61,8 +61,8 @@ func (s *Store) measure(ctx context.Context, parts []span) ([]*claim.Key, error)
 	return ends, err
 }
 
-// upTo are the arguments that name a range: from the span's beginning up to end
-// and with it, or to the end of the shard.
+// rangeArgs returns the parameters for the range from the span's start through end. A nil end means
+// the end of the shard.
 func (p *span) upTo(end *claim.Key) []any {
 	if end == nil {
 		end = &claim.Key{Consumer: highest}
@@ -70,8 +70,7 @@ func (p *span) upTo(end *claim.Key) []any {
 	return []any{p.shard, int64(p.after.Tenant), p.after.Consumer, p.after.EventID, end.Consumer, end.EventID}
 }
 
-// deleteSpans deletes records and bodies up to the ends, all or nothing, and
-// returns how many records went.
+// deleteSpans atomically deletes the spans' records and bodies, and returns the number of records.
 func (s *Store) deleteSpans(ctx context.Context, parts []span, ends []*claim.Key) (deleted int, err error) {
 	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
 		deleted = 0

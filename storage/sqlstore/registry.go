@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// registryStore is the registry of a Store, on its connections.
+// registryStore implements the registry on a Store's connection pools.
 type registryStore struct{ *Store }
 
 var _ registry.Registry = registryStore{}
@@ -21,7 +21,7 @@ var _ registry.Registry = registryStore{}
 // Registry returns the store's registry. It lives as long as the store.
 func (s *Store) Registry() registry.Registry { return registryStore{s} }
 
-// Load implements registry.Registry: one trip, or two behind a restore.
+// Load implements registry.Registry in one round trip, or two if a restore lowered the revision.
 func (s registryStore) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
 	if err := s.enter(ctx); err != nil {
 		return registry.Changes{}, err
@@ -47,7 +47,7 @@ func (s registryStore) load(ctx context.Context, since registry.Revision) (c reg
 				return err
 			}
 			if r.next < len(r.values) && r.values[r.next] == nil {
-				return nil // nothing of this kind
+				return nil // this result row carries no registry row
 			}
 			row, err := r.stored()
 			if err == nil {
@@ -69,7 +69,7 @@ func (r *row) stored() (registry.Stored, error) {
 	return s, r.end()
 }
 
-// tenantNamed returns the number in the name of a tenant's row; "" is 0.
+// parseTenantID parses the hexadecimal name of a tenant row. "" is 0.
 func tenantNamed(name string) (claim.TenantID, error) {
 	if name == "" {
 		return 0, nil
@@ -115,12 +115,11 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 	return answer, nil
 }
 
-// errMade: the change was made before, and the transaction has nothing to do.
+// errAlreadyApplied aborts a transaction whose change was committed earlier.
 var errMade = errors.New("the change was already applied")
 
-// world begins the change: it waits until no other is under way, and reads what
-// Plan has to see. Each statement behind the first sees what was committed
-// before the wait ended, or the transaction is refused as a whole.
+// lockAndRead takes the registry's write lock and reads the state that Plan needs. The reads see
+// every change committed before the lock was granted, or the transaction fails to serialize.
 func (s registryStore) world(ctx context.Context, tx pgx.Tx, p *registry.Prepared) (*registry.World, error) {
 	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}}
 	var kinds []int16
@@ -155,12 +154,12 @@ func (s registryStore) world(ctx context.Context, tx pgx.Tx, p *registry.Prepare
 		}},
 	})
 	if err == nil && w.Next.Revision == 0 {
-		err = errAgain // the row was not there, and another has made it
+		err = errAgain // another transaction has just created the registry_meta row
 	}
 	return w, err
 }
 
-// put writes what Plan returned.
+// put writes the rows that Plan returned, and the audit entries.
 func (s registryStore) put(ctx context.Context, tx pgx.Tx, p *registry.Prepared, w *registry.World, next []registry.Next) error {
 	var puts, drops rowArrays
 	for i := range next {
@@ -201,7 +200,7 @@ func (s registryStore) put(ctx context.Context, tx pgx.Tx, p *registry.Prepared,
 	return nil
 }
 
-// rowArrays are the arrays of rows that a statement takes.
+// rowArrays holds registry rows as array parameters.
 type rowArrays struct {
 	kind, state          []int16
 	name, label          []string

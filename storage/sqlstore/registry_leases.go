@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Lease implements registry.Registry: one trip. Resent, the owner's own lease
-// answers, so nothing is unknown about it that matters.
+// Lease implements registry.Registry in one round trip. A retry after an ambiguous commit is safe,
+// because it finds the owner's own lease.
 func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.Duration) (l registry.Lease, acquired bool, err error) {
 	if err := registry.CheckLease(name, owner, ttl); err != nil {
 		return l, false, err
@@ -113,7 +113,7 @@ func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) err
 	defer s.leave()
 	ids, times := make([]string, 0, len(used)), make([]pgtype.Timestamptz, 0, len(used))
 	for id, at := range used {
-		if registry.IsKeyID(id) { // a text that the database does not take would fail all of them
+		if registry.IsKeyID(id) { // one ID that is invalid as SQL text would fail the whole statement
 			ids, times = append(ids, id), append(times, floor(max(at, 0)))
 		}
 	}

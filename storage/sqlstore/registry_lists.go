@@ -13,10 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// endOfTime is behind every instant that is stored.
+// endOfTime is later than every stored timestamp.
 var endOfTime = pgtype.Timestamptz{Time: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC), Valid: true}
 
-// place is where a list of the registry goes on: behind this entry.
+// registryCursor identifies the entry after which a registry list resumes.
 type place struct {
 	at       pgtype.Timestamptz
 	revision int64
@@ -26,7 +26,7 @@ type place struct {
 
 var listStart = place{at: endOfTime}
 
-// encode binds the cursor to its list and to whose list it is.
+// encode includes the list, kind and scope, so that the cursor is invalid for any other list.
 func (p place) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
 	b := binary.AppendVarint([]byte{list, byte(kind)}, int64(scope.Mark()))
 	b = binary.AppendVarint(b, p.at.Time.UnixMicro())
@@ -35,8 +35,8 @@ func (p place) encode(list byte, kind registry.Kind, scope registry.Scope) []byt
 	return appendChecksum(b)
 }
 
-// decodePlace refuses what encode did not make for this list with
-// storage.ErrCursor. No bytes are the beginning.
+// decodeRegistryCursor returns storage.ErrCursor for an invalid cursor. An empty one starts the
+// list.
 func decodePlace(list byte, kind registry.Kind, scope registry.Scope, b []byte) (place, error) {
 	if len(b) == 0 {
 		return listStart, nil
@@ -153,7 +153,7 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 	args = append(args, after.at, after.name, l.States, int64(l.Limit+1))
 	p := s.sweeps
 	if l.Kind == registry.KindJob && l.Scope == registry.Platform() {
-		p = s.traffic // restore marks: revocations and readiness wait for this read
+		p = s.traffic // platform jobs record restores, and key revocation and readiness wait for this read
 	}
 	err = s.exec(ctx, p, reads, func(*txn) []query {
 		rows, cursor = nil, nil

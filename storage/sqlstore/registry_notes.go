@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// PutNote implements registry.Registry: one trip.
+// PutNote implements registry.Registry.
 func (s registryStore) PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error {
 	if err := registry.CheckNote(name, doc, ttl); err != nil {
 		return err
@@ -24,7 +24,7 @@ func (s registryStore) PutNote(ctx context.Context, name string, doc []byte, ttl
 	})
 }
 
-// RenewNote implements registry.Registry: one trip.
+// RenewNote implements registry.Registry.
 func (s registryStore) RenewNote(ctx context.Context, name string, ttl time.Duration) (n registry.Note, live bool, err error) {
 	if err := registry.CheckNoteTTL(name, ttl); err != nil {
 		return n, false, err
@@ -46,7 +46,7 @@ func (s registryStore) RenewNote(ctx context.Context, name string, ttl time.Dura
 	return n, live, nil
 }
 
-// SwapNote implements registry.Registry: one trip.
+// SwapNote implements registry.Registry.
 func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byte, ttl time.Duration) (swapped bool, err error) {
 	if err := registry.CheckNoteSwap(name, was, doc, ttl); err != nil {
 		return false, err
@@ -71,7 +71,7 @@ func (r *row) note() registry.Note {
 	return registry.Note{Name: r.text(), Doc: r.bytes(), Until: r.time()}
 }
 
-// DropNote implements registry.Registry: one trip.
+// DropNote implements registry.Registry.
 func (s registryStore) DropNote(ctx context.Context, name string) error {
 	if err := registry.CheckNoteName(name); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (s registryStore) DropNote(ctx context.Context, name string) error {
 	})
 }
 
-// Notes implements registry.Registry: one trip.
+// Notes implements registry.Registry.
 func (s registryStore) Notes(ctx context.Context, prefix string) (out registry.Notes, err error) {
 	if err := registry.CheckNoteName(prefix); err != nil {
 		return out, err
@@ -100,7 +100,7 @@ func (s registryStore) Notes(ctx context.Context, prefix string) (out registry.N
 		return []query{{sql: sqlRegistryNotes, args: args, row: func(r row) error {
 			out.Now = t.bounds.Hold(r.time())
 			if r.next < len(r.values) && r.values[r.next] == nil {
-				return nil // none
+				return nil // no note matches, and the row carries only the time
 			}
 			out.Notes = append(out.Notes, r.note())
 			return r.end()

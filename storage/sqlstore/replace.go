@@ -16,7 +16,7 @@ var swapKinds = []claim.SwapKind{
 	claim.Retain, claim.Redate,
 }
 
-// Replace implements storage.Store: one trip.
+// Replace implements storage.Store, with one concurrent round trip per kind of swap.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return onKeys(ctx, s, swaps, func(sw *claim.Swap) *claim.Key { return &sw.Key }, s.replace)
 }
@@ -45,8 +45,8 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 	return f.items, nil
 }
 
-// showsIn reports whether a record tells by itself what became of a swap: it has
-// not changed since, or is what the swap makes of it.
+// swapOutcomeKnown reports whether rec shows the outcome of sw after an ambiguous commit: the
+// record is either unchanged or in the state that the swap produces.
 func showsIn(sw *claim.Swap, rec *claim.Record) bool {
 	if rec.Fence == sw.Fence && rec.Version == sw.Version {
 		return true
@@ -62,7 +62,7 @@ func showsIn(sw *claim.Swap, rec *claim.Record) bool {
 		return rec.Fence == sw.Fence && rec.State == claim.Released
 	case claim.Forget:
 		return rec.Fence == sw.Fence && rec.State == claim.Forgotten
-	case claim.Slide: // nothing else changes what is completed
+	case claim.Slide: // the duplicate's decision is valid whether or not the expiry moved
 		return rec.Fence == sw.Fence && rec.State == claim.Completed
 	case claim.Retain:
 		return rec.Fence == sw.Fence && rec.Policy.Window == sw.Window && rec.Policy.Retention == sw.Retention
@@ -71,7 +71,7 @@ func showsIn(sw *claim.Swap, rec *claim.Record) bool {
 	return true
 }
 
-// swapArrays are the arrays of swaps of one kind.
+// swapArrays holds the swaps of one kind as array parameters.
 type swapArrays struct {
 	fence, version []int64
 	attempt        [][16]byte
@@ -82,7 +82,7 @@ type swapArrays struct {
 	life           requests
 }
 
-// swapsOf collects those of one kind.
+// swapGroup collects the swaps of one kind.
 func swapsOf(kind claim.SwapKind, k *keys, swaps []claim.Swap, suspect bool) change {
 	var g change
 	var a swapArrays
@@ -106,7 +106,7 @@ func swapsOf(kind claim.SwapKind, k *keys, swaps []claim.Swap, suspect bool) cha
 	return g
 }
 
-// result is what a swap completes its record with, if anything.
+// swapCompletion returns the completion that a swap stores, or nil.
 func result(sw *claim.Swap) *claim.Completion {
 	switch {
 	case sw.Kind == claim.ResolveComplete:
@@ -117,7 +117,7 @@ func result(sw *claim.Swap) *claim.Completion {
 	return nil
 }
 
-// statement gives g the statement of a kind and its arrays.
+// setStatement sets the group's SQL and parameters.
 func (a *swapArrays) statement(kind claim.SwapKind, g *change) {
 	g.args = []any{a.fence, a.version}
 	completed := g.cs.args()

@@ -15,10 +15,9 @@ import (
 
 var errRow = errors.New("a row cannot be read")
 
-// row is one row in the binary format of the wire, read from left to right. Its
-// memory is the connection's: what is kept is copied. Reading it by hand costs
-// no allocation and no reflection, which at thousands of rows is most of the
-// time of a read.
+// row decodes one result row in PostgreSQL's binary format, column by column. The values point into
+// the connection's buffer and must be copied to be kept. It avoids the allocations and reflection
+// of pgx's Scan, which dominate large reads.
 type row struct {
 	values [][]byte
 	next   int
@@ -27,15 +26,14 @@ type row struct {
 
 const (
 	binaryFormat = 1
-	// epoch2000 is the wire's zero of time.
+	// epoch2000 is PostgreSQL's epoch in Unix microseconds.
 	epoch2000 = 946_684_800_000_000
 )
 
-// readable reports an error unless the columns of rows come in the format that
-// row reads.
+// checkBinaryFormat returns an error if a column is not in binary format.
 func readable(rows pgx.Rows) error {
 	for i, f := range rows.FieldDescriptions() {
-		if f.Format != binaryFormat && f.DataTypeOID != pgtype.TextOID { // texts are the same in both
+		if f.Format != binaryFormat && f.DataTypeOID != pgtype.TextOID { // TEXT is identical in both formats
 			return fmt.Errorf("%w: column %d is sent as text", errRow, i)
 		}
 	}
@@ -53,8 +51,7 @@ func (r *row) value() []byte {
 	return v
 }
 
-// sized returns the next column, which has n bytes, or is NULL: then all zeros
-// are read.
+// fixed returns the next column, which must have n bytes. NULL reads as zeros.
 func (r *row) sized(n int) []byte {
 	v := r.value()
 	if len(v) != n {
@@ -86,7 +83,7 @@ func (r *row) time() claim.Time {
 	return claim.Time(int64(binary.BigEndian.Uint64(v)) + epoch2000)
 }
 
-// interval reads a length of time. Only exact ones are written.
+// interval reads a duration. It rejects months, which have no fixed length.
 func (r *row) interval() time.Duration {
 	v := r.sized(16)
 	micros, days, months := int64(binary.BigEndian.Uint64(v)), binary.BigEndian.Uint32(v[8:]), binary.BigEndian.Uint32(v[12:])
@@ -94,7 +91,6 @@ func (r *row) interval() time.Duration {
 	return time.Duration(micros)*time.Microsecond + time.Duration(int32(days))*24*time.Hour
 }
 
-// digests reads a digest set; no bytes are none.
 func (r *row) digests() []claim.Digest {
 	v := r.value()
 	if len(v) == 0 {
@@ -106,7 +102,6 @@ func (r *row) digests() []claim.Digest {
 	return ds
 }
 
-// metadata reads the metadata of a completion; no bytes are none.
 func (r *row) metadata() []claim.Pair {
 	v := r.value()
 	if len(v) == 0 {
@@ -118,7 +113,7 @@ func (r *row) metadata() []claim.Pair {
 	return ps
 }
 
-// end reports what was wrong with the row.
+// end returns an error if a column was malformed, missing or left unread.
 func (r *row) end() error {
 	if r.bad || r.next != len(r.values) {
 		return fmt.Errorf("%w: column %d of %d", errRow, r.next, len(r.values))
@@ -126,15 +121,14 @@ func (r *row) end() error {
 	return nil
 }
 
-// record reads the columns of a record in the order of queries/get.sql into
-// rec, and returns the size of a body that is stored aside. withResult: the
-// inline body is among them.
+// record reads a record's columns in the order of queries/get.sql, and returns the size of its
+// out-of-line body. withResult indicates that the columns include the inline body.
 func (r *row) record(rec *claim.Record, withResult bool) (aside int64) {
 	r.grant(rec)
 	return r.completion(rec, withResult)
 }
 
-// grant reads all of that but the completion.
+// grant reads the record columns that precede the completion.
 func (r *row) grant(rec *claim.Record) {
 	rec.Version = r.int8()
 	rec.State, rec.Takeover = claim.State(r.int2()), claim.Takeover(r.int2())

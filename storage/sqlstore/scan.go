@@ -35,7 +35,7 @@ func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
 	}
 }
 
-// scanPage reads the keys behind one.
+// scanPage reads the page of keys that follows the given shard and key.
 func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (page []claim.Key, last int16, err error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, 0, err
@@ -55,8 +55,7 @@ func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (pag
 	return page, last, err
 }
 
-// Stats implements storage.Store. CockroachDB says nothing of sizes without a
-// scan.
+// Stats implements storage.Store. It reports no sizes on CockroachDB, where they need a scan.
 func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
 	if err := s.enter(ctx); err != nil {
 		return storage.Stats{}, err

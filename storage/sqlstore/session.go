@@ -46,7 +46,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (se
 	set := func(name, value string) { force(name, cmp.Or(fromURL[name], value)) }
 	s.startup["application_name"] = cmp.Or(fromURL["application_name"], poolNames[why])
 	s.startup["timezone"] = "UTC"
-	s.startup["client_encoding"] = "UTF8" // or one event ID is two keys
+	s.startup["client_encoding"] = "UTF8" // another encoding could store one event ID under two keys
 	if d == Postgres {
 		set("synchronous_commit", "on") // the URL may choose another level
 	}
@@ -59,7 +59,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (se
 		return s, nil
 	}
 	force("default_transaction_isolation", string(d.isolation(c.Isolation)))
-	// The client gives up first; this ends what it left behind.
+	// The client times out first. This stops a statement that the client has abandoned.
 	set("statement_timeout", millis(c.timeout(why)+time.Second))
 	set("lock_timeout", millis(c.LockTimeout))
 	set("idle_in_transaction_session_timeout", idleInTransactionLimit)
@@ -72,7 +72,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (se
 	if slices.Contains(offs, strings.ToLower(s.pinned["synchronous_commit"])) {
 		return s, fmt.Errorf("sqlstore: %w: synchronous_commit=off can lose acknowledged writes; turn it on", ErrMismatch)
 	}
-	force("client_min_messages", "warning") // a missed replication is only a warning
+	force("client_min_messages", "warning") // PostgreSQL reports a commit that missed the standbys as a warning
 	// A client that vanishes within a pipeline holds its locks until the
 	// server notices; no statement timeout covers that.
 	set("tcp_keepalives_idle", "5")

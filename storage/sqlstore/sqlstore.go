@@ -1,15 +1,16 @@
-// Package sqlstore keeps claims in CockroachDB, or in PostgreSQL 15 or newer,
-// with the same SQL: many replicas of the server share one database.
+// Package sqlstore stores claims in PostgreSQL 15 or newer, or in CockroachDB. Any number of
+// servers can share one database.
 //
-// Each call is one implicit transaction, sent as one pipeline: the database
-// decides, by its primary key and by the guards in the statements, which say in
-// SQL what storage/claim says in Go. Time is the database's. Nothing is
-// believed before the transaction has committed, and no error is taken for
-// "not committed": the attempt ID in the record is the proof, so what failed is
-// run again, and what cannot be found out is storage.ErrUnknown.
+// The primary key and the guards in the statements enforce the rules of storage/claim, using the
+// database's clock. Results count only after the commit. An error never proves that a transaction
+// did not commit, so the store retries and recognizes its own write by the attempt ID. If it cannot
+// determine the outcome, it returns storage.ErrUnknown.
 //
-// Statements on records are in queries/, one in each file, and migrations/ holds
-// the schema. Those about PostgreSQL's sessions, WAL and locks are beside their code.
+// Methods run their statements with Store.exec, as one pipelined transaction. The few that must
+// decide in Go between statements use Store.transact.
+//
+// queries/ has one statement per file, and migrations/ has the schema. Statements about
+// PostgreSQL's sessions, WAL and locks are next to the code that uses them.
 package sqlstore
 
 import (
@@ -49,15 +50,14 @@ const (
 
 // Config of a Store. Zero values are the documented defaults.
 type Config struct {
-	// URL names the database: cockroach://… or postgres://…. Required. What
-	// stands behind the question mark goes to the driver and the server.
+	// URL is required, and starts with cockroach:// or postgres://. Its query parameters are passed
+	// to pgx and the database.
 	URL string
-	// Isolation of every transaction: ReadCommitted or Serializable. Every
-	// statement is right under both. By default ReadCommitted on PostgreSQL,
-	// where Serializable costs retries and protects nothing more, and
-	// Serializable on CockroachDB.
+	// Isolation is ReadCommitted or Serializable. All statements are correct under both. The
+	// default is Serializable on CockroachDB, and ReadCommitted on PostgreSQL, where Serializable
+	// only adds retries.
 	Isolation Isolation
-	// SweepGrace is how long expired records are kept; claim.SweepGrace.
+	// SweepGrace is how long expired records are kept. The default is claim.SweepGrace.
 	SweepGrace time.Duration
 	// Conns and SweepConns bound the connections for traffic and for sweeps.
 	// Ready uses one more, and Activity and Consumers share another two.
@@ -72,13 +72,13 @@ type Config struct {
 	LockTimeout time.Duration
 	// ConnectTimeout bounds a connection attempt to one host.
 	ConnectTimeout time.Duration
-	// CallTimeout bounds a call with all its retries, beside the deadline of
-	// its context. Calls do not end when their context is cancelled: what was
-	// sent may be written, and cancelling costs the connection.
+	// CallTimeout bounds a call with all its retries. The context's deadline also applies.
+	// Cancelling the context does not interrupt a statement, because that would close the
+	// connection and the write might still commit.
 	CallTimeout time.Duration
 	// SweepTimeout is the same for sweeps, lists and scans.
 	SweepTimeout time.Duration
-	// Retries bounds how often a call is sent again, beside its timeout.
+	// Retries is the maximum number of retries within the timeout.
 	Retries int
 	// ConnLifetime is when a connection is replaced, so that traffic finds the
 	// nodes that were added behind a load balancer.
@@ -87,17 +87,17 @@ type Config struct {
 	// moment a HistoryLoss is detected until AcknowledgeLoss clears it.
 	PauseOnLoss bool
 
-	// Monotonic is elapsed time from anywhere; with it a database clock that
-	// jumps ahead is noticed. Nil turns that off.
+	// Monotonic returns the time elapsed since any fixed point. The store uses it to detect jumps
+	// of the database's clock. Nil disables detection.
 	Monotonic func() time.Duration
 	// WallClock is the host's time. With it and Monotonic, Open notices a jump
 	// that no running store has reported. Nil turns that off.
 	WallClock func() time.Time
-	// Clock replaces the database's time by another: for tests of stores only.
+	// Clock overrides the database's clock. It is for tests only.
 	Clock func() time.Time
 	// Coverage, if set, records the statements that run.
 	Coverage *Coverage
-	// Rand draws from [0, 1) for the jitter of retries; rand.Float64.
+	// Rand returns a number in [0, 1) for retry jitter. The default is rand.Float64.
 	Rand   func() float64
 	Logger *slog.Logger // nil: no log
 }
@@ -142,8 +142,8 @@ func (c Config) withDefaults() (Config, error) {
 	return c, errors.Join(faults...)
 }
 
-// Store is a storage.Store in a database. It is safe for concurrent use, and so
-// are any number of them on one database.
+// Store implements storage.Store. It is safe for concurrent use, and any number of stores can share
+// a database.
 type Store struct {
 	cfg      Config
 	dialect  Dialect
@@ -157,7 +157,7 @@ type Store struct {
 	locked   lockedKeys
 	trust    trust
 	fences   atomic.Pointer[fenceOffset]
-	// listLeasesMax is the constant, except in tests.
+	// listLeasesMax is a field so that tests can lower it.
 	listLeasesMax int64
 
 	// life is held for reading by every call, and for writing by Close.
@@ -167,9 +167,8 @@ type Store struct {
 
 var _ storage.Store = (*Store)(nil)
 
-// Open connects to the database, checks that it is what the URL says, that its
-// version and settings are supported and that its schema is not too old, and
-// reads its clock. It does not change the schema: see package migrate.
+// Open connects to the database, checks its dialect, version and settings, and reads its clock.
+// Package migrate checks and changes the schema.
 func Open(ctx context.Context, c Config) (*Store, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -179,7 +178,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// check retries other errors, but has no time to wait for silent hosts again.
+	// checkDatabase retries other errors, but its timeout is too short for unresponsive hosts.
 	if err := k.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", outcome(peeks, broken, false, err))
 	}
@@ -197,8 +196,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	return s, nil
 }
 
-// Close implements storage.Store. It waits for calls under way, which are
-// bounded by their timeouts.
+// Close implements storage.Store. It waits for calls in flight, which their timeouts bound.
 func (s *Store) Close() error {
 	s.closing.Store(true)
 	s.life.Lock()

@@ -16,7 +16,7 @@ var Migrations embed.FS
 //go:embed queries/*.sql
 var queryFiles embed.FS
 
-// The statements, by their files.
+// The statements in queries/.
 var (
 	sqlInsert          = statement("insert")
 	sqlInsertAlike     = statement("insert_alike")
@@ -98,8 +98,7 @@ var (
 	sqlConsumerNext         = statement("consumer_next")
 )
 
-// text is a statement in the words of each dialect; it is empty where a dialect
-// has none.
+// sqlText is a statement's text in each dialect. It is empty for a dialect that does not use it.
 type text struct{ cockroach, postgres string }
 
 func (t text) of(d Dialect) string {
@@ -109,9 +108,8 @@ func (t text) of(d Dialect) string {
 	return t.postgres
 }
 
-// statement returns the text of a file without its comment, or of the files
-// name.cockroach.sql and name.postgres.sql. The files are part of the program:
-// a missing one is found by every test.
+// statement loads name.sql, or else name.cockroach.sql and name.postgres.sql, without comments. The
+// files are embedded, so a missing one panics at startup.
 func statement(name string) text {
 	both, err := fileText(name)
 	if err == nil {
@@ -144,12 +142,10 @@ func fileText(name string) (string, error) {
 // shardJoin is a join on the first column of the primary key.
 var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 
-// byShard says the same in a way that leaves PostgreSQL no plan but to look
-// keys up. An equality between two columns makes it consider reading the whole
-// index in order, to merge; while its statistics say that the table is empty
-// that looks cheaper, and a connection keeps its plans until the statistics
-// change, however large the table is by then. CockroachDB needs the equality to
-// look keys up, and has a setting of its own against full scans.
+// forceKeyLookup rewrites shard joins so that PostgreSQL must look up each key. With a plain
+// equality it may choose a merge join over the whole index while the statistics show an empty
+// table, and it keeps that plan as the table grows. CockroachDB needs the equality for its lookups,
+// and has a separate setting against full scans.
 func byShard(sql string) string {
 	return shardJoin.ReplaceAllString(sql, "$1.shard = ANY (ARRAY[$2.shard])")
 }

@@ -7,15 +7,15 @@ import "time"
 type PoolStats struct {
 	// Name is "traffic", "sweeps" or "activity".
 	Name string
-	// Max is how many connections there may be. Idle, Used and Making are those
-	// that there are, the last ones being made.
+	// Max is the pool's size limit. Idle, Used and Making count the connections that are idle, in
+	// use and being opened.
 	Max, Idle, Used, Making int
-	// Acquired counts calls that got a connection, Waited those of them that found
-	// none idle, and Left those that gave up.
+	// Acquired counts calls that got a connection, and Waited the subset that had to wait. Left
+	// counts calls that gave up waiting.
 	Acquired, Waited, Left int64
-	// Wait is how long the calls that Waited did, all together.
+	// Wait is the total waiting time of the calls in Waited.
 	Wait time.Duration
-	// Made counts connections that were made.
+	// Made counts the connections opened.
 	Made int64
 }
 

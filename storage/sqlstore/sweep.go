@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Sweep implements storage.Store. It looks only at records whose grace has passed.
+// Sweep implements storage.Store. It examines only records whose grace period has passed.
 func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, error) {
 	if sw.Shard < 0 || sw.Shard >= shards {
 		return storage.Swept{}, fmt.Errorf("sweep: shard %d does not exist; the shard count is %d", sw.Shard, shards)
@@ -71,7 +71,7 @@ func (st *sweepStep) oldest() query {
 	}}
 }
 
-// found records n candidates, from the first expiry to the last position.
+// setCandidates records n candidates, and sets the cursor if they filled the step.
 func (st *sweepStep) found(n int, first claim.Time, last position) {
 	st.out.Looked, st.out.Due, st.out.OldestDue = n, n, first
 	if n == st.limit {
@@ -97,7 +97,8 @@ func (s *Store) sweepRange(ctx context.Context, st *sweepStep) error {
 	})
 }
 
-// candidates reads what is due, on CockroachDB from a moment ago.
+// candidates reads the keys that are due. On CockroachDB it uses a historical read to avoid
+// conflicts.
 func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []position, err error) {
 	scan := query{sql: sqlSweepScan, args: st.args(), row: func(r row) error {
 		seen = append(seen, readPosition(&r))
@@ -106,9 +107,9 @@ func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []position,
 	trips := [][]query{{st.oldest(), scan}}
 	switch {
 	case s.dialect == Cockroach && s.cfg.Clock != nil:
-		trips[0][1].sql.cockroach = scan.sql.postgres // the time of a suite knows no past
+		trips[0][1].sql.cockroach = scan.sql.postgres // a historical read would miss the rows that a test has just written
 	case s.dialect == Cockroach:
-		trips = [][]query{{st.oldest()}, {scan}} // a statement about the past is alone
+		trips = [][]query{{st.oldest()}, {scan}} // AS OF SYSTEM TIME needs a separate transaction
 	}
 	for _, queries := range trips {
 		err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query { seen = seen[:0]; return queries })
@@ -122,8 +123,8 @@ func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []position,
 	return seen, nil
 }
 
-// sweepKeys reads candidates on CockroachDB and deletes those that are still
-// due, with their bodies, in a second trip. It leaves locked rows to a later sweep.
+// sweepKeys reads candidates on CockroachDB. A second round trip deletes the ones that are still
+// due, with their bodies. It leaves locked rows to a later sweep.
 func (s *Store) sweepKeys(ctx context.Context, st *sweepStep) error {
 	seen, err := s.candidates(ctx, st)
 	if err != nil || len(seen) == 0 {

@@ -8,24 +8,23 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// span is the part of one shard that a step over a tenant's records looks at.
+// span is the part of one shard that a Tally or Purge step covers.
 type span struct {
 	shard int16
-	after claim.Key // the zero key is before all
+	after claim.Key // the zero key sorts before all others
 	limit int
 }
 
-// spans divides a step. One that goes on within a shard looks at that alone; one
-// that begins a shard looks at all that are left, a little of each. So a tenant
-// with few records is done in one step; where there are many, what is looked at
-// behind the first shard that has more is looked at again, less than a step's
-// worth for each shard.
+// spans divides a step among shards. A step that resumes inside a shard covers only that shard. A
+// step that starts a shard splits its limit among all remaining shards, so a small tenant needs one
+// step. For a large tenant, the shards after the first unfinished one are read again, which wastes
+// less than one step per shard.
 func spans(kind byte, step storage.TenantStep) ([]span, error) {
 	at, err := decodePosition(kind, step.Cursor)
 	if err != nil {
 		return nil, err
 	}
-	first := int16(at.expiry) // of a tenant's cursor it is the shard
+	first := int16(at.expiry) // these cursors store the shard in the expiry field
 	if len(step.Cursor) > 0 && at.key.Tenant != step.Tenant || first < 0 || first >= shards {
 		return nil, storage.ErrCursor
 	}
@@ -40,13 +39,12 @@ func spans(kind byte, step storage.TenantStep) ([]span, error) {
 	return out, nil
 }
 
-// behind is the cursor of a step that goes on behind a key of a shard.
+// cursorAfterKey returns the cursor that resumes after k in a shard.
 func behind(kind byte, shard int16, k claim.Key) []byte {
 	return position{expiry: claim.Time(shard), key: k}.encode(kind)
 }
 
-// afterShard is the cursor of a step that begins the next shard; nil when there
-// is none.
+// cursorAfterShard returns the cursor that starts the next shard, or nil after the last.
 func afterShard(kind byte, shard int16, tenant claim.TenantID) []byte {
 	if shard+1 >= shards {
 		return nil
@@ -63,7 +61,7 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 		return storage.Tallied{}, err
 	}
 	defer s.leave()
-	// What decisions see depends on the time, so that is read first.
+	// Effective states depend on the time, so read the clock first.
 	now, err := s.readClock(ctx)
 	if err != nil {
 		return storage.Tallied{}, err
@@ -86,7 +84,7 @@ type sized struct {
 	bytes int64
 }
 
-// tallyAll counts the spans up to the first that may have more records.
+// tallyAll counts the step's spans, and stops after the first one that reaches its limit.
 func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *storage.Tallied) error {
 	parts, err := spans(tallyCursor, step)
 	if err != nil {
@@ -158,7 +156,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 		},
 	}
 	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
-		clear(out.Counts) // of an earlier try
+		clear(out.Counts) // discard the previous try's counts
 		if doubts = 0; len(step.Cursor) > 0 {
 			return []query{inDoubt}
 		}

@@ -16,32 +16,31 @@ import (
 )
 
 const (
-	// pauseFirst and pauseMax are the longest first and the longest of all
-	// pauses before a retry; each is drawn evenly from zero to its longest.
+	// The retry backoff grows from backoffFirst to backoffMax, with full jitter.
 	pauseFirst = 5 * time.Millisecond
 	pauseMax   = 500 * time.Millisecond
 )
 
-// query is one statement of a trip and what is done with its rows.
+// query is a statement with its parameters and result callbacks.
 type query struct {
 	sql  text
 	args []any
-	row  func(row) error // nil: it returns none, or nobody asks
-	// tag, where set, is told how many rows were changed.
+	row  func(row) error // called for each result row; may be nil
+	// affected, if set, receives the number of rows changed.
 	tag func(int64)
 	// tolerate, if set, receives the transaction's error. If it returns true, exec
 	// returns nil although the transaction was rolled back.
 	tolerate func(error) bool
 }
 
-// effect is what a transaction does, which determines its safeguards.
+// txKind describes what a transaction does, which determines its safeguards.
 type effect uint8
 
 const (
-	peeks effect = iota // reads that no acknowledgement depends on; they may see unreplicated commits
+	peeks effect = iota // may see unreplicated commits, so no acknowledgement may depend on it
 	reads
 	writes
-	readsKeys // a batch of claims, see type batch
+	readsKeys // reads a batch of claims: also checks the clock and reports locked keys
 	writesKeys
 )
 
@@ -72,8 +71,8 @@ type sender interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
-// send sends one batch and reads what comes back. Rows arrive before the
-// transaction commits: only the nil of Close makes them true.
+// send pipelines queries within a try, and passes the rows to their callbacks. Rows arrive before
+// the commit, so they are valid only if send returns nil.
 func (s *Store) send(ctx context.Context, to sender, queries []query) error {
 	teachArrays(to.Conn().TypeMap())
 	b := &pgx.Batch{}
@@ -135,7 +134,7 @@ func (s *Store) retry(ctx context.Context, p *pool, e effect, fn func(context.Co
 		}
 		if c.final(sent) || n == s.cfg.Retries || !s.pause(ctx, call, c, n) {
 			if errors.Is(err, context.DeadlineExceeded) && previous != nil {
-				err = fmt.Errorf("%w, after %w", err, previous) // that is what used up the time
+				err = fmt.Errorf("%w, after %w", err, previous) // the earlier error explains the timeout
 			}
 			return cmp.Or(unreplicated, outcome(e, c, sent, err))
 		}
@@ -144,8 +143,8 @@ func (s *Store) retry(ctx context.Context, p *pool, e effect, fn func(context.Co
 	}
 }
 
-// detach returns a context that ends with p's patience or at ctx's deadline,
-// and not when ctx is cancelled.
+// detach returns a context that ignores the cancellation of ctx. It expires at the pool's call
+// timeout or at ctx's deadline, whichever is first.
 func (p *pool) detach(ctx context.Context) (context.Context, context.CancelFunc) {
 	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.call)
 	deadline, ok := ctx.Deadline()
@@ -156,8 +155,7 @@ func (p *pool) detach(ctx context.Context) (context.Context, context.CancelFunc)
 	return call, func() { inner(); cancel() }
 }
 
-// with runs once on a connection. One on which something broke is not used
-// again.
+// withConn calls fn with a connection, and discards the connection if it broke.
 func (p *pool) with(ctx context.Context, once func(context.Context, *pgxpool.Conn) error) error {
 	conn, err := p.take(ctx)
 	if err != nil {
@@ -177,15 +175,14 @@ func (p *pool) with(ctx context.Context, once func(context.Context, *pgxpool.Con
 	return err
 }
 
-// discard closes a connection; Release then gives its place to a new one.
+// discard closes a connection, so that the pool replaces it after Release.
 func (p *pool) discard(ctx context.Context, conn *pgxpool.Conn) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pingTimeout)
 	defer cancel()
-	_ = conn.Conn().Close(ctx) // it is broken: that is why
+	_ = conn.Conn().Close(ctx) // the connection is already broken
 }
 
-// pause waits before the next try. It reports false when there is no time left
-// for one, or nobody waits for it any more.
+// waitToRetry sleeps for the backoff. It returns false if the call times out or ctx is cancelled.
 func (s *Store) pause(ctx, call context.Context, c class, n int) bool {
 	longest := backoff.Exponential(pauseFirst, pauseMax, n)
 	switch {

@@ -12,16 +12,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// restartsMax bounds how often CockroachDB's protocol restarts a transaction
-// with its locks held and without a pause. What is left after that is run again
-// from the start, after one.
+// restartsMax bounds CockroachDB's immediate restarts, which keep their locks. After that,
+// Store.retry backs off and starts a new transaction.
 const restartsMax = 5
 
-// errAgain: the transaction is to be run again, though the database has not
-// said so. It looks as if it had.
+// errRestart imitates a serialization failure, so that the transaction is retried.
 var errAgain error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "the data changed after it was read"}
 
-// serializableTx: what is decided in Go from several reads needs it.
+// serializableTx is required because Go code decides based on several reads.
 var serializableTx = pgx.TxOptions{IsoLevel: pgx.Serializable, AccessMode: pgx.ReadWrite}
 
 // cockroachTx runs transactions under the restart savepoint, whose release is
@@ -30,17 +28,16 @@ var serializableTx = pgx.TxOptions{IsoLevel: pgx.Serializable, AccessMode: pgx.R
 func cockroachTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	bounded := crdb.WithMaxRetries(ctx, restartsMax)
 	return crdbpgx.ExecuteTx(bounded, conn, serializableTx, func(tx pgx.Tx) error {
-		if err := ctx.Err(); err != nil { // ExecuteTx does not look
+		if err := ctx.Err(); err != nil { // ExecuteTx does not check ctx between restarts
 			return err
 		}
 		return fn(ctx, tx)
 	})
 }
 
-// postgresTx runs transactions as PostgreSQL does: COMMIT decides, and its error
-// is the answer. ExecuteTx of cockroach-go takes the release of its savepoint
-// for the commit and drops that error; on PostgreSQL a transaction that was
-// refused at its commit would count as done (TestExecuteTxLosesCommits).
+// postgresTx runs fn between BEGIN and COMMIT. It cannot use cockroach-go's ExecuteTx, which
+// ignores the error of COMMIT and would report a failed PostgreSQL commit as a success (see
+// TestExecuteTxLosesCommits).
 func postgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	tx, err := conn.BeginTx(ctx, serializableTx)
 	if err != nil {
@@ -49,19 +46,19 @@ func postgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context
 	if err := fn(ctx, tx); err != nil {
 		// Nothing is committed without a COMMIT. A connection that cannot even
 		// roll back is closed by pgx, and the server rolls back.
-		_ = tx.Rollback(ctx) // err says more
+		_ = tx.Rollback(ctx) // err is the more useful error
 		return notSentError{err}
 	}
 	if err = tx.Commit(ctx); errors.Is(err, pgx.ErrTxCommitRollback) {
-		// A statement had failed and fn did not say so: COMMIT was a rollback.
+		// fn ignored a failed statement, so COMMIT rolled back.
 		return notSentError{fmt.Errorf("%w: %w", err, errAgain)}
 	}
 	return err
 }
 
-// transact runs fn as one transaction of s, again as often as a call may. fn
-// refuses by returning a refusal: it ends the transaction and the call without a
-// change, and what it wraps is returned.
+// transact runs fn in an interactive transaction, with the retries and replication checks of exec.
+// fn must reset its results on each call, and they are valid only after the commit. If fn returns
+// an abortError, transact rolls back and returns the wrapped error.
 func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, pgx.Tx) error) error {
 	runTx := postgresTx
 	if s.dialect == Cockroach {
@@ -75,7 +72,8 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 		if !errors.As(err, &no) {
 			return t.finish(ctx, err)
 		}
-		// A refusal such as "already done" rests on what the transaction read.
+		// An abort such as "already applied" depends on the data read, so confirm that it is
+		// durable.
 		if err := t.run(ctx, reads); err != nil {
 			return err
 		}
@@ -85,7 +83,7 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 	return errors.Join(err, refused)
 }
 
-// guarded adds to fn what txn.run adds to the queries of a single round trip.
+// guarded wraps fn with the pooler settings and sqlGuard, as txn.run does for a pipeline.
 func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Context, pgx.Tx) error {
 	return func(ctx context.Context, tx pgx.Tx) error {
 		if behindPooler(tx.Conn()) {
@@ -98,14 +96,13 @@ func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Conte
 		}
 		err := t.s.send(ctx, tx, []query{t.guard(writes)})
 		if sqlState(err) == inFailedTransaction {
-			return nil // COMMIT rolls back, and the runner retries
+			return nil // COMMIT rolls back, and postgresTx requests a retry
 		}
 		return err
 	}
 }
 
-// refusal is how the function of a transaction says that it was understood, and
-// is not done.
+// abortError makes transact roll back without retrying.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }

@@ -10,17 +10,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// array is a parameter that writes itself in the binary format of the wire.
-// The driver's own arrays cost an allocation or two for each of their elements,
-// and a claim is an element of a dozen.
+// array is a parameter that encodes itself in PostgreSQL's binary format. pgx's encoding allocates
+// for every element, and each claim adds an element to a dozen arrays.
 type array interface {
 	// element is the OID of the type of the elements.
 	element() uint32
-	// appendTo appends the array. The driver does not ask a nil one: it is NULL.
+	// appendTo appends the encoded array. pgx sends a nil slice as NULL without calling it.
 	appendTo(buf []byte) []byte
 }
 
-// The arrays that statements take, by the types that they have there.
+// The array parameters, named after their SQL element types.
 type (
 	int2s     []int16
 	int8s     []int64
@@ -44,9 +43,9 @@ func (intervals) element() uint32 { return pgtype.IntervalOID }
 const (
 	// arrayHead is the size of the header of an array, in bytes.
 	arrayHead = 20
-	// sizeLen is what stands before each element: its size, in bytes.
+	// sizeLen is the size of each element's length prefix, in bytes.
 	sizeLen = 4
-	// null is the size of an element that is NULL.
+	// null is the length prefix of a NULL element.
 	null = ^uint32(0)
 )
 
@@ -60,7 +59,7 @@ func appendHead(buf []byte, oid uint32, n, size int, nulls bool) []byte {
 		has = 1
 	}
 	buf = be.AppendUint32(be.AppendUint32(buf, has), oid)
-	return be.AppendUint32(be.AppendUint32(buf, uint32(n)), 1) // the first index
+	return be.AppendUint32(be.AppendUint32(buf, uint32(n)), 1) // lower bound of the index
 }
 
 func (a int2s) appendTo(buf []byte) []byte {
@@ -143,7 +142,7 @@ func (a instants) appendTo(buf []byte) []byte {
 	return buf
 }
 
-// appendTo writes microseconds only, as interval reads them: no days, no months.
+// appendTo encodes each duration as microseconds, with zero days and months.
 func (a intervals) appendTo(buf []byte) []byte {
 	buf = appendHead(buf, a.element(), len(a), 16, false)
 	for _, v := range a {
@@ -153,8 +152,7 @@ func (a intervals) appendTo(buf []byte) []byte {
 	return buf
 }
 
-// arrayCodec lets arrays of this package write themselves, and leaves all else
-// to the codec of the driver.
+// arrayCodec encodes this package's arrays, and delegates all other values to pgx's codec.
 type arrayCodec struct{ pgtype.Codec }
 
 // arrayTypes are the types of parameters whose codecs are replaced.
@@ -163,16 +161,15 @@ var arrayTypes = []uint32{
 	pgtype.UUIDArrayOID, pgtype.TimestamptzArrayOID, pgtype.IntervalArrayOID,
 }
 
-// teachArrays makes a connection's types know the arrays of this package, unless
-// they do.
+// registerArrayCodecs installs arrayCodec in a connection's type map. It is idempotent.
 func teachArrays(m *pgtype.Map) {
 	for _, oid := range arrayTypes {
 		t, ok := m.TypeForOID(oid)
 		if !ok {
-			continue // the driver's own way is slower, and as good
+			continue // pgx's default encoding is slower but correct
 		}
 		if _, ok := t.Codec.(arrayCodec); ok {
-			return // all or none
+			return // an earlier call registered all types
 		}
 		m.RegisterType(&pgtype.Type{Name: t.Name, OID: t.OID, Codec: arrayCodec{t.Codec}})
 	}
@@ -192,5 +189,5 @@ type arrayPlan struct{}
 
 // Encode implements pgtype.EncodePlan.
 func (arrayPlan) Encode(value any, buf []byte) ([]byte, error) {
-	return value.(array).appendTo(buf), nil //nolint:forcetypeassert // the plan was made for it
+	return value.(array).appendTo(buf), nil //nolint:forcetypeassert // PlanEncode checked the type
 }
