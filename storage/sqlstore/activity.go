@@ -64,7 +64,7 @@ func (s activityStore) Range(ctx context.Context, span activity.Range) (rows []a
 		return nil, err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.activity, peeks, func(*txn) []query {
+	err = s.exec(ctx, s.activity, readsUnconfirmed, func(*txn) []query {
 		rows = nil
 		return []query{{sql: sql, args: args, row: func(r row) error {
 			rows = append(rows, activity.Row{Key: r.text(), Value: r.bytes()})
@@ -87,7 +87,7 @@ func (s activityStore) Write(ctx context.Context, b activity.Batch) (applied boo
 	}
 	defer s.leave()
 	queries := writeQueries(&b)
-	queries[0].tag = func(rows int64) { applied = rows == 1 }
+	queries[0].affected = func(rows int64) { applied = rows == 1 }
 	var ambiguous bool
 	err = s.exec(ctx, s.activity, writes, func(t *txn) []query {
 		ambiguous = t.ambiguous

@@ -15,7 +15,7 @@ import (
 
 // isUniform reports whether the requests share a tenant, consumer, lease and policy, and none is a
 // one-shot claim.
-func alike(reqs []claim.Request) bool {
+func isUniform(reqs []claim.Request) bool {
 	first := &reqs[0]
 	for i := range reqs {
 		r := &reqs[i]
@@ -32,32 +32,32 @@ func alike(reqs []claim.Request) bool {
 //
 // The statement cannot see a key that another transaction committed after it started. Such a key is
 // left absent in f, and the caller retries.
-func (s *Store) insertAlike(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
-	args := append(alikeArgs(k, reqs), k.n)
-	return s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
+func (s *Store) insertUniform(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
+	args := append(uniformArgs(k, reqs), k.position)
+	return s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
 		clear(f.items) // discard the previous try's results, so that a key without a row stays absent
-		clear(f.aside)
-		g := &grants{reading: s.reading(k, t.bounds, f), reqs: reqs}
-		return []query{{sql: sqlInsertAlike, args: held(t.bounds, args...), row: g.row}}
+		clear(f.outOfLine)
+		rd := &uniformReader{recordReader: s.newRecordReader(k, t.bounds, f), reqs: reqs}
+		return []query{{sql: sqlInsertAlike, args: clockArgs(t.bounds, args...), row: rd.row}}
 	})
 }
 
 // uniformReader reads the rows of insertUniform.
-type grants struct {
-	*reading
+type uniformReader struct {
+	*recordReader
 	reqs []claim.Request
 	next int // the position at which itemOf starts its search
 }
 
-func (g *grants) row(r row) error {
+func (rd *uniformReader) row(r row) error {
 	event, fence := r.value(), r.int8()
 	if event == nil {
-		return g.reading.row(r)
+		return rd.recordReader.row(r)
 	}
-	i, ok := g.inserted(event)
+	i, ok := rd.itemOf(event)
 	if _, now := r.value(), r.time(); ok && !r.bad {
-		g.asOf(now)
-		g.f.set(i, g.granted(&g.reqs[i], claim.Fence(fence)))
+		rd.asOf(now)
+		rd.f.set(i, rd.granted(&rd.reqs[i], claim.Fence(fence)))
 		return nil
 	}
 	return errRow
@@ -65,20 +65,20 @@ func (g *grants) row(r row) error {
 
 // itemOf returns the item with the given event ID. Rows normally arrive in the order sent, but SQL
 // does not guarantee it.
-func (g *grants) inserted(event []byte) (item int, ok bool) {
-	for range g.k.event {
-		p := g.next
-		g.next = (p + 1) % len(g.k.event)
-		if g.k.event[p] == string(event) {
-			return g.k.order[p], true
+func (rd *uniformReader) itemOf(event []byte) (item int, ok bool) {
+	for range rd.k.event {
+		p := rd.next
+		rd.next = (p + 1) % len(rd.k.event)
+		if rd.k.event[p] == string(event) {
+			return rd.k.order[p], true
 		}
 	}
 	return 0, false
 }
 
 // granted builds the result for an inserted request, exactly as reading it back would.
-func (g *reading) granted(r *claim.Request, fence claim.Fence) storage.Found {
-	rec := claim.FreshDated(r, g.at.Now, g.at.Latest(), fence)
+func (rd *recordReader) granted(r *claim.Request, fence claim.Fence) storage.Found {
+	rec := claim.FreshDated(r, rd.at.Now, rd.at.Latest(), fence)
 	if len(rec.Digests) == 0 {
 		rec.Digests = nil
 	}
@@ -89,22 +89,22 @@ func (g *reading) granted(r *claim.Request, fence claim.Fence) storage.Found {
 	for _, d := range []*time.Duration{&p.Window, &p.Retention, &p.HoldMax} {
 		*d = d.Truncate(time.Microsecond)
 	}
-	return storage.Found{Record: rec, Now: g.timeOf(&rec)}
+	return storage.Found{Record: rec, Now: rd.timeOf(&rec)}
 }
 
-func alikeArgs(k *keys, reqs []claim.Request) []any {
+func uniformArgs(k *keyArrays, reqs []claim.Request) []any {
 	first := &reqs[0]
 	attempts := make(uuids, len(reqs))
-	events, before := instants{}, instants{} // left empty in the usual case that no event has a time
+	events, before := timestamps{}, timestamps{} // left empty in the usual case that no event has a time
 	for p, i := range k.order {
 		r := &reqs[i]
 		attempts[p] = r.Attempt
-		if given(r.EventTime) != claim.Never || r.InsertBefore != claim.Never {
+		if optionalTime(r.EventTime) != claim.Never || r.InsertBefore != claim.Never {
 			if len(events) == 0 {
-				events = slices.Repeat(instants{claim.Never}, len(reqs))
+				events = slices.Repeat(timestamps{claim.Never}, len(reqs))
 				before = slices.Clone(events)
 			}
-			events[p], before[p] = given(r.EventTime), r.InsertBefore
+			events[p], before[p] = optionalTime(r.EventTime), r.InsertBefore
 		}
 	}
 	hold := int16(0)
@@ -120,7 +120,7 @@ func alikeArgs(k *keys, reqs []claim.Request) []any {
 }
 
 // historiesOf encodes the initial history of each request, in one shared buffer.
-func historiesOf(k *keys, reqs []claim.Request) byteas {
+func historiesOf(k *keyArrays, reqs []claim.Request) byteas {
 	const typicalBytes = 64
 	out, buf := make(byteas, len(reqs)), make([]byte, 0, typicalBytes*len(reqs))
 	for p, i := range k.order {
@@ -132,15 +132,15 @@ func historiesOf(k *keys, reqs []claim.Request) byteas {
 }
 
 // digestsOf encodes each request's digests like digestBytes, in one shared buffer.
-func digestsOf(k *keys, reqs []claim.Request) byteas {
+func digestsOf(k *keyArrays, reqs []claim.Request) byteas {
 	const lengths = 3 * binary.MaxVarintLen16 // length prefixes of the set, the scheme and the value
-	room := 0
+	size := 0
 	for i := range reqs {
 		for _, d := range reqs[i].Digests {
-			room += lengths + len(d.Scheme) + len(d.Value)
+			size += lengths + len(d.Scheme) + len(d.Value)
 		}
 	}
-	out, buf := make(byteas, len(reqs)), make([]byte, 0, room)
+	out, buf := make(byteas, len(reqs)), make([]byte, 0, size)
 	for p, i := range k.order {
 		begin := len(buf)
 		if ds := reqs[i].Digests; len(ds) > 0 {

@@ -43,17 +43,17 @@ func shardOf(k *claim.Key) int16 {
 // keyArrays holds a batch's keys as array parameters. They are sorted by primary key, so that all
 // statements lock rows in the same order. An item is an index into the caller's batch, and a
 // position is an index into the sorted arrays.
-type keys struct {
-	order   []int // maps a position to its item
-	n       int2s
-	shard   int2s
-	tenant  int8s
-	consume texts
-	event   texts
+type keyArrays struct {
+	order    []int // maps a position to its item
+	position int2s
+	shard    int2s
+	tenant   int8s
+	consumer texts
+	event    texts
 }
 
-func sorted(count int, key func(int) *claim.Key) *keys {
-	k := &keys{order: make([]int, count)}
+func sortKeys(count int, key func(int) *claim.Key) *keyArrays {
+	k := &keyArrays{order: make([]int, count)}
 	byItem := make([]int16, count)
 	for i := range count {
 		k.order[i], byItem[i] = i, shardOf(key(i))
@@ -63,31 +63,31 @@ func sorted(count int, key func(int) *claim.Key) *keys {
 		return cmp.Or(cmp.Compare(byItem[a], byItem[b]), cmp.Compare(x.Tenant, y.Tenant),
 			cmp.Compare(x.Consumer, y.Consumer), cmp.Compare(x.EventID, y.EventID))
 	})
-	k.n, k.shard, k.tenant = make(int2s, count), make(int2s, count), make(int8s, count)
-	k.consume, k.event = make(texts, count), make(texts, count)
-	for place, i := range k.order {
+	k.position, k.shard, k.tenant = make(int2s, count), make(int2s, count), make(int8s, count)
+	k.consumer, k.event = make(texts, count), make(texts, count)
+	for pos, i := range k.order {
 		id := key(i)
-		k.n[place], k.shard[place], k.tenant[place] = int16(place), byItem[i], int64(id.Tenant)
-		k.consume[place], k.event[place] = id.Consumer, id.EventID
+		k.position[pos], k.shard[pos], k.tenant[pos] = int16(pos), byItem[i], int64(id.Tenant)
+		k.consumer[pos], k.event[pos] = id.Consumer, id.EventID
 	}
 	return k
 }
 
 // subset returns the keys at the given positions.
-func (k *keys) only(places []int) *keys {
-	if len(places) == len(k.n) && slices.IsSorted(places) {
+func (k *keyArrays) subset(positions []int) *keyArrays {
+	if len(positions) == len(k.position) && slices.IsSorted(positions) {
 		return k
 	}
-	out := &keys{order: k.order}
-	for _, p := range places {
-		out.n, out.shard, out.tenant = append(out.n, k.n[p]), append(out.shard, k.shard[p]), append(out.tenant, k.tenant[p])
-		out.consume, out.event = append(out.consume, k.consume[p]), append(out.event, k.event[p])
+	out := &keyArrays{order: k.order}
+	for _, p := range positions {
+		out.position, out.shard, out.tenant = append(out.position, k.position[p]), append(out.shard, k.shard[p]), append(out.tenant, k.tenant[p])
+		out.consumer, out.event = append(out.consumer, k.consumer[p]), append(out.event, k.event[p])
 	}
 	return out
 }
 
 // item returns the item for a position that the database returned.
-func (k *keys) item(n int16) (int, error) {
+func (k *keyArrays) item(n int16) (int, error) {
 	if n < 0 || int(n) >= len(k.order) {
 		return 0, errRow
 	}
@@ -95,10 +95,10 @@ func (k *keys) item(n int16) (int, error) {
 }
 
 // args returns the positions and the key columns.
-func (k *keys) args() []any { return []any{k.n, k.shard, k.tenant, k.consume, k.event} }
+func (k *keyArrays) args() []any { return []any{k.position, k.shard, k.tenant, k.consumer, k.event} }
 
 // columns returns the key columns without the positions.
-func (k *keys) named() []any { return []any{k.shard, k.tenant, k.consume, k.event} }
+func (k *keyArrays) columns() []any { return []any{k.shard, k.tenant, k.consumer, k.event} }
 
 // scalars replaces the arrays of a batch of one item by their elements, for the
 // statements named *_one.
@@ -115,9 +115,9 @@ func scalars(args []any) []any {
 			args[i] = a[0]
 		case uuids:
 			args[i] = pgtype.UUID{Bytes: a[0], Valid: true}
-		case instants:
+		case timestamps:
 			if args[i] = nil; len(a) > 0 && a[0] != claim.Never {
-				args[i] = floor(a[0])
+				args[i] = timestamp(a[0])
 			}
 		}
 	}
@@ -126,12 +126,12 @@ func scalars(args []any) []any {
 
 // clockArgs prepends the clock bounds to args. They are $1 and $2 of every statement that uses
 // store time.
-func held(b storetime.Bounds, args ...any) []any {
-	return append([]any{instant(b.Low), instant(b.Expected)}, args...)
+func clockArgs(b storetime.Bounds, args ...any) []any {
+	return append([]any{nullableTimestamp(b.Low), nullableTimestamp(b.Expected)}, args...)
 }
 
 // nullableTimestamp converts 0 and Never to NULL.
-func instant(t claim.Time) pgtype.Timestamptz {
+func nullableTimestamp(t claim.Time) pgtype.Timestamptz {
 	if t == 0 || t == claim.Never {
 		return pgtype.Timestamptz{}
 	}
@@ -139,71 +139,71 @@ func instant(t claim.Time) pgtype.Timestamptz {
 }
 
 // timestamp is never NULL: 0 becomes the Unix epoch.
-func floor(t claim.Time) pgtype.Timestamptz {
+func timestamp(t claim.Time) pgtype.Timestamptz {
 	return pgtype.Timestamptz{Time: t.Std(), Valid: true}
 }
 
 // completionArrays holds completions as array parameters.
-type completions struct {
+type completionArrays struct {
 	outcome, omitted      int2s
 	contentType           texts
 	metadata, sum, inline byteas
-	aside                 int8s
+	outOfLine             int8s
 
 	// These list only the bodies that are stored out of line.
-	places       []int
+	positions    []int
 	sums, bodies byteas
 }
 
 // add appends c, which may be nil, for the key at pos.
-func (cs *completions) add(place int, c *claim.Completion) {
+func (cs *completionArrays) add(pos int, c *claim.Completion) {
 	if c == nil {
-		c = &none
+		c = &emptyCompletion
 	}
 	cs.outcome, cs.omitted = append(cs.outcome, int16(c.Outcome)), append(cs.omitted, int16(c.Omitted))
 	cs.contentType = append(cs.contentType, c.ContentType)
 	var metadata, sum, inline []byte
-	aside := int64(0)
+	outOfLine := int64(0)
 	if c.Outcome != claim.NoOutcome {
 		metadata, sum, inline = codec.AppendMetadata(nil, c.Metadata), c.Sum[:], c.Body
 	}
 	if len(inline) > inlineMax {
-		aside = int64(len(inline))
-		cs.places, cs.sums, cs.bodies = append(cs.places, place), append(cs.sums, sum), append(cs.bodies, inline)
+		outOfLine = int64(len(inline))
+		cs.positions, cs.sums, cs.bodies = append(cs.positions, pos), append(cs.sums, sum), append(cs.bodies, inline)
 		inline = nil
 	}
 	cs.metadata, cs.sum, cs.inline = append(cs.metadata, metadata), append(cs.sum, sum), append(cs.inline, inline)
-	cs.aside = append(cs.aside, aside)
+	cs.outOfLine = append(cs.outOfLine, outOfLine)
 }
 
-var none claim.Completion
+var emptyCompletion claim.Completion
 
-func (cs *completions) args() []any {
-	return []any{cs.outcome, cs.omitted, cs.contentType, cs.metadata, cs.sum, cs.inline, cs.aside}
+func (cs *completionArrays) args() []any {
+	return []any{cs.outcome, cs.omitted, cs.contentType, cs.metadata, cs.sum, cs.inline, cs.outOfLine}
 }
 
 // putBodies returns the statement that stores the out-of-line bodies, if there are any.
-func (cs *completions) put(k *keys, b storetime.Bounds) []query {
-	if len(cs.places) == 0 {
+func (cs *completionArrays) putBodies(k *keyArrays, b storetime.Bounds) []query {
+	if len(cs.positions) == 0 {
 		return nil
 	}
-	return []query{{sql: sqlBodyPut, args: append(held(b, k.only(cs.places).args()...), cs.sums, cs.bodies)}}
+	return []query{{sql: sqlBodyPut, args: append(clockArgs(b, k.subset(cs.positions).args()...), cs.sums, cs.bodies)}}
 }
 
 // requestArrays holds first claims as array parameters.
-type requests struct {
+type requestArrays struct {
 	attempt                           uuids
 	digests                           byteas
-	eventTime, insertBefore           instants
+	eventTime, insertBefore           timestamps
 	lease, window, retention, holdMax intervals
 	hold                              bools
 	attemptsMax, resultBytesMax       int8s
 }
 
-func (rs *requests) add(r *claim.Request) {
+func (rs *requestArrays) add(r *claim.Request) {
 	rs.attempt = append(rs.attempt, r.Attempt)
 	rs.digests = append(rs.digests, digestBytes(r.Digests))
-	rs.eventTime, rs.insertBefore = append(rs.eventTime, given(r.EventTime)), append(rs.insertBefore, r.InsertBefore)
+	rs.eventTime, rs.insertBefore = append(rs.eventTime, optionalTime(r.EventTime)), append(rs.insertBefore, r.InsertBefore)
 	rs.lease, rs.window = append(rs.lease, r.Lease), append(rs.window, r.Policy.Window)
 	rs.retention, rs.holdMax = append(rs.retention, r.Policy.Retention), append(rs.holdMax, r.Policy.HoldMax)
 	rs.hold = append(rs.hold, r.Policy.Hold)
@@ -211,7 +211,7 @@ func (rs *requests) add(r *claim.Request) {
 	rs.resultBytesMax = append(rs.resultBytesMax, int64(r.Policy.ResultBytesMax))
 }
 
-func (rs *requests) args() []any {
+func (rs *requestArrays) args() []any {
 	return []any{
 		rs.attempt, rs.digests, rs.eventTime, rs.insertBefore, rs.lease, rs.hold, rs.attemptsMax,
 		rs.window, rs.retention, rs.holdMax, rs.resultBytesMax,
@@ -219,7 +219,7 @@ func (rs *requests) args() []any {
 }
 
 // optionalTime converts 0 to Never, which an array encodes as NULL.
-func given(t claim.Time) claim.Time {
+func optionalTime(t claim.Time) claim.Time {
 	if t == 0 {
 		return claim.Never
 	}

@@ -13,14 +13,14 @@ import (
 )
 
 // updateGroup is the part of a batch that one UPDATE statement handles.
-type change struct {
-	sql    text
-	places []int
+type updateGroup struct {
+	sql       sqlText
+	positions []int
 	// args are the statement's parameters after the clock bounds and the keys.
 	args []any
-	cs   completions
+	cs   completionArrays
 	// dropsBodies is set if the update may orphan out-of-line bodies.
-	drops bool
+	dropsBodies bool
 	// completion returns an item's completion. It is set only for sqlComplete.
 	completion func(item int) *claim.Completion
 }
@@ -28,17 +28,17 @@ type change struct {
 // updateAll runs the groups concurrently, each in a separate transaction. A single transaction
 // would lock keys out of order and could deadlock. outcomeKnown reports whether the record of an
 // item that was not applied shows what an earlier try did.
-func (s *Store) changeAll(ctx context.Context, k *keys, f *found, groups []change, done func(int) bool) error {
-	groups = k.used(groups)
+func (s *Store) updateAll(ctx context.Context, k *keyArrays, f *batchResults, groups []updateGroup, outcomeKnown func(int) bool) error {
+	groups = k.nonEmptyGroups(groups)
 	if len(groups) == 1 {
-		return s.change(ctx, k, f, &groups[0], done)
+		return s.update(ctx, k, f, &groups[0], outcomeKnown)
 	}
 	var wg sync.WaitGroup
 	for i := range groups {
 		wg.Go(func() {
 			g := &groups[i]
-			if err := s.change(ctx, k, f, g, done); err != nil {
-				for _, p := range g.places {
+			if err := s.update(ctx, k, f, g, outcomeKnown); err != nil {
+				for _, p := range g.positions {
 					f.set(k.order[p], storage.Found{Err: err})
 				}
 			}
@@ -53,36 +53,36 @@ func (s *Store) changeAll(ctx context.Context, k *keys, f *found, groups []chang
 //
 // After an ambiguous commit, a guard may fail because the earlier try was applied. Such an item
 // fails with ErrUnknown, unless outcomeKnown accepts it.
-func (s *Store) change(ctx context.Context, k *keys, f *found, g *change, done func(int) bool) error {
-	mine := k.only(g.places)
+func (s *Store) update(ctx context.Context, k *keyArrays, f *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
+	groupKeys := k.subset(g.positions)
 	var ambiguous bool
-	err := s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
+	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
 		ambiguous = t.ambiguous
-		for _, p := range g.places {
+		for _, p := range g.positions {
 			f.set(k.order[p], storage.Found{})
 		}
 		if g.completion != nil {
-			return append([]query{s.complete(mine, t.bounds, f, g)}, g.cs.put(k, t.bounds)...)
+			return append([]query{s.completeQuery(groupKeys, t.bounds, f, g)}, g.cs.putBodies(k, t.bounds)...)
 		}
-		return append(g.queries(k, mine, t.bounds, f), s.readBack(mine, t.bounds, f))
+		return append(g.queries(k, groupKeys, t.bounds, f), s.getQuery(groupKeys, t.bounds, f))
 	})
 	if err != nil {
 		return err
 	}
 	if g.completion != nil {
-		s.readMissed(ctx, k, f, g.places)
+		s.readUnapplied(ctx, k, f, g.positions)
 	}
-	for _, p := range g.places {
-		if i := k.order[p]; ambiguous && f.items[i].Err == nil && !f.items[i].Applied && !done(i) {
+	for _, p := range g.positions {
+		if i := k.order[p]; ambiguous && f.items[i].Err == nil && !f.items[i].Applied && !outcomeKnown(i) {
 			f.set(i, storage.Found{Err: storage.KeySeen(storage.ErrUnknown)})
 		}
 	}
 	return nil
 }
 
-func (s *Store) complete(k *keys, b storetime.Bounds, f *found, g *change) query {
-	read := s.reading(k, b, f)
-	q := query{sql: sqlComplete, args: slices.Concat(held(b), k.args(), g.args), row: func(r row) error {
+func (s *Store) completeQuery(k *keyArrays, b storetime.Bounds, f *batchResults, g *updateGroup) query {
+	read := s.newRecordReader(k, b, f)
+	q := query{sql: sqlComplete, args: slices.Concat(clockArgs(b), k.args(), g.args), row: func(r row) error {
 		i, err := k.item(r.int2())
 		if err != nil {
 			return err
@@ -94,7 +94,7 @@ func (s *Store) complete(k *keys, b storetime.Bounds, f *found, g *change) query
 		it.Now = read.timeOf(&it.Record)
 		return r.end()
 	}}
-	if len(g.places) == 1 && s.dialect == Postgres {
+	if len(g.positions) == 1 && s.dialect == Postgres {
 		q.sql, q.args = sqlCompleteOne, scalars(q.args)
 	}
 	return q
@@ -102,9 +102,9 @@ func (s *Store) complete(k *keys, b storetime.Bounds, f *found, g *change) query
 
 // readUnapplied reads the records of the items whose guard failed. An error fails only those items,
 // because the others are committed.
-func (s *Store) readMissed(ctx context.Context, k *keys, f *found, places []int) {
+func (s *Store) readUnapplied(ctx context.Context, k *keyArrays, f *batchResults, positions []int) {
 	var missed []int
-	for _, p := range places {
+	for _, p := range positions {
 		if !f.items[k.order[p]].Applied {
 			missed = append(missed, p)
 		}
@@ -112,7 +112,7 @@ func (s *Store) readMissed(ctx context.Context, k *keys, f *found, places []int)
 	if len(missed) == 0 {
 		return
 	}
-	err := s.exec(ctx, s.traffic, readsKeys, func(t *txn) []query { return []query{s.readBack(k.only(missed), t.bounds, f)} })
+	err := s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(k.subset(missed), t.bounds, f)} })
 	if err == nil {
 		return
 	}
@@ -123,35 +123,35 @@ func (s *Store) readMissed(ctx context.Context, k *keys, f *found, places []int)
 }
 
 // nonEmptyGroups drops empty groups, and adds a read-only group for items that belong to none.
-func (k *keys) used(groups []change) []change {
-	var out []change
-	in := make([]bool, len(k.n))
+func (k *keyArrays) nonEmptyGroups(groups []updateGroup) []updateGroup {
+	var out []updateGroup
+	in := make([]bool, len(k.position))
 	for _, g := range groups {
-		if len(g.places) > 0 {
+		if len(g.positions) > 0 {
 			out = append(out, g)
 		}
-		for _, p := range g.places {
+		for _, p := range g.positions {
 			in[p] = true
 		}
 	}
-	var rest change
+	var rest updateGroup
 	for p := range in {
 		if !in[p] {
-			rest.places = append(rest.places, p)
+			rest.positions = append(rest.positions, p)
 		}
 	}
-	if len(rest.places) > 0 {
+	if len(rest.positions) > 0 {
 		out = append(out, rest)
 	}
 	return out
 }
 
-func (g *change) queries(k, mine *keys, b storetime.Bounds, f *found) []query {
-	if g.sql == (text{}) {
+func (g *updateGroup) queries(k, groupKeys *keyArrays, b storetime.Bounds, f *batchResults) []query {
+	if g.sql == (sqlText{}) {
 		return nil
 	}
 	queries := []query{{
-		sql: g.sql, args: append(held(b, mine.args()...), g.args...),
+		sql: g.sql, args: append(clockArgs(b, groupKeys.args()...), g.args...),
 		row: func(r row) error {
 			i, err := k.item(r.int2())
 			if err != nil {
@@ -161,16 +161,16 @@ func (g *change) queries(k, mine *keys, b storetime.Bounds, f *found) []query {
 			return r.end()
 		},
 	}}
-	queries = append(queries, g.cs.put(k, b)...)
-	if g.drops {
-		queries = append(queries, query{sql: sqlBodyDelete, args: mine.named()})
+	queries = append(queries, g.cs.putBodies(k, b)...)
+	if g.dropsBodies {
+		queries = append(queries, query{sql: sqlBodyDelete, args: groupKeys.columns()})
 	}
 	return queries
 }
 
 // Transition implements storage.Store in one round trip, plus one if a completion's guard fails.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	return onKeys(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
+	return runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
 }
 
 func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
@@ -180,24 +180,24 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 			return nil, errNoOutcome
 		}
 	}
-	k, f := sorted(len(ts), key), newFound(len(ts))
-	var groups []change
+	k, f := sortKeys(len(ts), key), newBatchResults(len(ts))
+	var groups []updateGroup
 	for _, kind := range []claim.TransitionKind{claim.Complete, claim.Extend, claim.Release} {
-		groups = append(groups, transitions(kind, k, ts))
+		groups = append(groups, transitionGroup(kind, k, ts))
 	}
-	done := func(i int) bool { return showsOf(&ts[i], &f.items[i].Record) }
-	if err := s.changeAll(ctx, k, f, groups, done); err != nil {
+	outcomeKnown := func(i int) bool { return transitionOutcomeKnown(&ts[i], &f.items[i].Record) }
+	if err := s.updateAll(ctx, k, f, groups, outcomeKnown); err != nil {
 		return nil, err
 	}
-	s.withhold(f, func(i int) bool { return f.items[i].Applied || ts[i].Kind != claim.Extend })
-	s.finish(ctx, k, f, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
+	s.failIfBehind(f, func(i int) bool { return f.items[i].Applied || ts[i].Kind != claim.Extend })
+	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
 	return f.items, nil
 }
 
 // transitionOutcomeKnown reports whether rec shows the outcome of t after an ambiguous commit. An
 // owner can complete only once, so a completion is conclusive. A release is visible until the same
 // owner completes. An extension cannot be recognized.
-func showsOf(t *claim.Transition, rec *claim.Record) bool {
+func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
 	if !rec.Owner(t.Attempt, t.Fence) {
 		return false // a takeover has overwritten the evidence
 	}
@@ -217,8 +217,8 @@ func noOutcome(c *claim.Completion) bool { return c == nil || c.Outcome == claim
 var errNoOutcome = errors.New("sqlstore: a completion has no outcome")
 
 // transitionGroup collects the transitions of one kind.
-func transitions(kind claim.TransitionKind, k *keys, ts []claim.Transition) change {
-	var g change
+func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transition) updateGroup {
+	var g updateGroup
 	var attempts uuids
 	var fences int8s
 	var leases intervals
@@ -227,7 +227,7 @@ func transitions(kind claim.TransitionKind, k *keys, ts []claim.Transition) chan
 		if t.Kind != kind {
 			continue
 		}
-		g.places = append(g.places, p)
+		g.positions = append(g.positions, p)
 		attempts, fences = append(attempts, t.Attempt), append(fences, int64(t.Fence))
 		leases = append(leases, t.Lease)
 		if kind == claim.Complete {

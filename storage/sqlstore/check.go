@@ -20,7 +20,7 @@ var errReadOnly = errors.New("the database is read-only")
 var ErrEncoding = errors.New("the database's encoding is not UTF8")
 
 // checkDatabase rejects an unsupported database, and loads the initial clock and fence state.
-func (s *Store) check(ctx context.Context) error {
+func (s *Store) checkDatabase(ctx context.Context) error {
 	var announced, encoding string
 	err := s.retry(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
 		pg := t.conn.Conn().PgConn()
@@ -43,27 +43,27 @@ func (s *Store) check(ctx context.Context) error {
 	if s.dialect == Postgres && encoding != "UTF8" {
 		return fmt.Errorf("sqlstore: %w: found %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)
 	}
-	if err := s.retry(ctx, s.sweeps, peeks, s.loadFenceOffset); err != nil {
+	if err := s.retry(ctx, s.sweeps, readsUnconfirmed, s.loadFenceOffset); err != nil {
 		return err
 	}
-	if err := s.retry(ctx, s.sweeps, peeks, s.start); err != nil || !s.sharesClock() {
+	if err := s.retry(ctx, s.sweeps, readsUnconfirmed, s.readInitialState); err != nil || !s.sharesClock() {
 		return err
 	}
 	// This fails if the schema or a standby is missing. That is safe, because a claim syncs the
 	// clock itself before it returns.
-	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, follow) }); err != nil {
+	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, followClock) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}
 	return nil
 }
 
-// start takes the first readings of the database's clock and WAL.
-func (s *Store) start(ctx context.Context, t *txn) error {
+// readInitialState takes the first readings of the database's clock and WAL.
+func (s *Store) readInitialState(ctx context.Context, t *txn) error {
 	if _, err := t.now(ctx, s.bounds()); err != nil || s.dialect != Postgres {
 		return err
 	}
 	err := s.verifyHistory(ctx, t.conn)
-	if c, _ := classify(err); err != nil && c == fails {
+	if c, _ := classify(err); err != nil && c == classPermanent {
 		s.cfg.Logger.WarnContext(ctx, "the database does not report WAL positions, so lossy failovers will not be detected", "error", err)
 		return nil
 	}

@@ -93,7 +93,7 @@ func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Du
 		return nil
 	}
 	if v := s.shared.verdict(); v.Ahead != 0 || s.time.Suspect() || !v.covers(claim.Time(s.shared.reading.Load()), ageMax) {
-		if err := t.syncClock(ctx, follow); err != nil {
+		if err := t.syncClock(ctx, followClock); err != nil {
 			return afterCommitError{err}
 		}
 	}
@@ -112,33 +112,33 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		own    clockVerdict
 	)
 	unbounded := storetime.Bounds{}
-	read := query{sql: sqlRegistryNotes, args: held(unbounded, clockNote, registry.NotesBehind(clockNote), int64(1)), row: func(r row) error {
+	read := query{sql: sqlRegistryNotes, args: clockArgs(unbounded, clockNote, registry.NotesBehind(clockNote), int64(1)), row: func(r row) error {
 		own.Reading, stored = r.time(), r.note().Doc
 		return r.end()
 	}}
 	var fences []byte
 	// Read the offset after the verdict, so that a repair is never seen without its offset.
 	readFences := noteQuery(fenceNote, &fences, new(claim.Time))
-	if err := t.run(ctx, peeks, read, readFences); err != nil {
+	if err := t.run(ctx, readsUnconfirmed, read, readFences); err != nil {
 		return err
 	}
-	s.saw(own.Reading)
+	s.observeClock(own.Reading)
 	if s.cfg.WallClock != nil {
 		own.Host = claim.FromTime(s.cfg.WallClock())
 	}
 	own.Ahead = s.time.Ahead()
 	next := parseVerdict(stored).next(own, s.shared.verdict() == clockVerdict{})
 	var repairs []query
-	if action == repair && next.Ahead < 0 {
+	if action == repairClock && next.Ahead < 0 {
 		offset, err := parseFenceOffset(fences)
 		if err != nil {
 			return err
 		}
 		// The margin covers small steps of the clock since the jump was measured.
 		offset += (storetime.JumpMax - next.Ahead).Microseconds()
-		repairs = append(repairs, lastingNote(fenceNote, strconv.AppendInt(nil, offset, 10)))
+		repairs = append(repairs, putPermanentNote(fenceNote, strconv.AppendInt(nil, offset, 10)))
 	}
-	if repairs != nil || action == confirm && next.Ahead > 0 {
+	if repairs != nil || action == confirmClock && next.Ahead > 0 {
 		next = clockVerdict{Reading: own.Reading, Host: own.Host}
 	}
 	if next != parseVerdict(stored) {
@@ -146,9 +146,9 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		if err != nil {
 			return err
 		}
-		write := query{sql: sqlRegistryNoteSwap, args: held(unbounded, clockNote, stored, doc, clockNoteTTL)}
+		write := query{sql: sqlRegistryNoteSwap, args: clockArgs(unbounded, clockNote, stored, doc, clockNoteTTL)}
 		if len(stored) == 0 {
-			write = query{sql: sqlRegistryNotePut, args: held(unbounded, clockNote, doc, clockNoteTTL)}
+			write = query{sql: sqlRegistryNotePut, args: clockArgs(unbounded, clockNote, doc, clockNoteTTL)}
 		}
 		if err := t.run(ctx, writes, append(repairs, write, read, readFences)...); err != nil {
 			return err
@@ -164,7 +164,7 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		s.shared.mu.verdict = next
 		s.time.Adopt(own.Reading, next.Ahead, own.Reading.Sub(next.Reading))
 	}
-	if action != follow && next.Ahead != 0 {
+	if action != followClock && next.Ahead != 0 {
 		return errClockChanged // another server's write won; try again
 	}
 	return nil
@@ -195,7 +195,7 @@ func (s *Store) trustedNow(ctx context.Context) (claim.Time, error) {
 }
 
 func (s *Store) readTime(ctx context.Context, p *pool) (at storetime.Reading, err error) {
-	err = s.retry(ctx, p, peeks, func(ctx context.Context, t *txn) (err error) {
+	err = s.retry(ctx, p, readsUnconfirmed, func(ctx context.Context, t *txn) (err error) {
 		b := s.bounds()
 		if at, err = t.now(ctx, b); err != nil {
 			return err
@@ -206,9 +206,9 @@ func (s *Store) readTime(ctx context.Context, p *pool) (at storetime.Reading, er
 }
 
 func (t *txn) now(ctx context.Context, b storetime.Bounds) (at storetime.Reading, err error) {
-	err = t.run(ctx, peeks, query{sql: sqlClock, row: func(r row) error {
+	err = t.run(ctx, readsUnconfirmed, query{sql: sqlClock, row: func(r row) error {
 		reading := r.time()
-		t.s.saw(reading)
+		t.s.observeClock(reading)
 		at = storetime.Reading{Now: b.Hold(reading), Offset: t.s.time.Ahead()}
 		if t.s.cfg.Clock == nil {
 			at.Offset = reading.Sub(at.Now)
@@ -231,7 +231,7 @@ func (s *Store) bounds() storetime.Bounds {
 }
 
 // observeClock records a reading of the database's clock.
-func (s *Store) saw(reading claim.Time) {
+func (s *Store) observeClock(reading claim.Time) {
 	if s.cfg.Clock == nil {
 		s.shared.reading.Store(int64(reading))
 		s.time.Read(reading)

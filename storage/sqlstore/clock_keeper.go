@@ -14,9 +14,9 @@ import (
 type clockAction uint8
 
 const (
-	follow  clockAction = iota
-	confirm             // accept it if it is ahead
-	repair              // accept it if it is behind
+	followClock  clockAction = iota
+	confirmClock             // accept it if it is ahead
+	repairClock              // accept it if it is behind
 )
 
 var _ storetime.Keeper = (*Store)(nil)
@@ -44,11 +44,11 @@ func (s *Store) ConfirmClock() {
 }
 
 // ConfirmTime implements storetime.Keeper.
-func (s *Store) ConfirmTime(ctx context.Context) error { return s.acceptClock(ctx, confirm) }
+func (s *Store) ConfirmTime(ctx context.Context) error { return s.acceptClock(ctx, confirmClock) }
 
 // RepairTime implements storetime.Keeper.
 func (s *Store) RepairTime(ctx context.Context) error {
-	if err := s.acceptClock(ctx, repair); err != nil {
+	if err := s.acceptClock(ctx, repairClock); err != nil {
 		return err
 	}
 	return registry.EndLeases(ctx, s.Registry())
@@ -62,7 +62,7 @@ func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
 	switch at, err := s.readTime(ctx, s.traffic); {
 	case err != nil, !at.Suspect():
 		return err
-	case (action == repair) != (at.Offset < 0):
+	case (action == repairClock) != (at.Offset < 0):
 		return storetime.ErrDirection
 	case !s.sharesClock():
 		s.time.Accept(claim.FromTime(s.cfg.Clock()))
@@ -71,12 +71,12 @@ func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
 	return s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, action) })
 }
 
-func (s *Store) behind() bool { return s.time.Ahead() < 0 }
+func (s *Store) clockBehind() bool { return s.time.Ahead() < 0 }
 
 // checkNotBehind rejects a call while the clock is behind. It reads the clock again
 // first, because the clock may be back or another server may have repaired the time.
 func (s *Store) checkNotBehind(ctx context.Context) error {
-	if !s.behind() {
+	if !s.clockBehind() {
 		return nil
 	}
 	if at, err := s.readTime(ctx, s.traffic); err != nil || at.Behind() {
@@ -87,12 +87,12 @@ func (s *Store) checkNotBehind(ctx context.Context) error {
 
 // failIfBehind fails a batch's items if the call found the clock behind. It spares the items that
 // keep selects, because a caller must learn of its own committed write.
-func (s *Store) withhold(f *found, stands func(item int) bool) {
-	if !s.behind() {
+func (s *Store) failIfBehind(f *batchResults, keep func(item int) bool) {
+	if !s.clockBehind() {
 		return
 	}
 	for i := range f.items {
-		if f.items[i].Err == nil && !stands(i) {
+		if f.items[i].Err == nil && !keep(i) {
 			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
 		}
 	}

@@ -26,13 +26,13 @@ const serverChangedSetting = "warifu.retrying_after_restart_or_failover"
 // If $2 is true, it makes even a read-only commit wait for the synchronous standbys. The
 // transaction may have read a commit that exists only on the primary. WAL is replicated in order,
 // so once this commit reaches the standbys, the data that it read has too.
-var sqlGuard = text{postgres: `SELECT
+var sqlGuard = sqlText{postgres: `SELECT
   CASE WHEN pg_postmaster_start_time() <> $1::TIMESTAMPTZ THEN current_setting('` + serverChangedSetting + `') END,
   CASE WHEN $2::BOOL AND current_setting('synchronous_standby_names') <> '' THEN pg_logical_emit_message(true, 'warifu', '') IS NULL END,
   x.id, CASE WHEN x.id IS NOT NULL AND $1::TIMESTAMPTZ IS NOT NULL THEN (pg_current_wal_insert_lsn() - '0/0')::INT8 END, now()
 FROM (SELECT pg_current_xact_id_if_assigned()::TEXT::INT8 AS id OFFSET 0) AS x`}
 
-var sqlCommit = text{postgres: "COMMIT"}
+var sqlCommit = sqlText{postgres: "COMMIT"}
 
 var errNotReplicated = errors.New("the commit did not reach the synchronous standbys")
 
@@ -58,18 +58,18 @@ type txn struct {
 
 // run sends queries as one transaction in one round trip, without retrying. On success the writes
 // are durable, and so is the data read, unless kind is readsUnconfirmed.
-func (t *txn) run(ctx context.Context, e effect, queries ...query) error {
+func (t *txn) run(ctx context.Context, kind txKind, queries ...query) error {
 	switch {
 	case behindPooler(t.conn.Conn()):
-		queries = slices.Concat([]query{t.pool.begin, t.pool.setLocal}, queries, []query{t.guard(e), {sql: sqlCommit}})
+		queries = slices.Concat([]query{t.pool.begin, t.pool.setLocal}, queries, []query{t.guard(kind), {sql: sqlCommit}})
 	case t.s.dialect == Postgres:
-		queries = append(slices.Clip(queries), t.guard(e))
+		queries = append(slices.Clip(queries), t.guard(kind))
 	}
 	return t.finish(ctx, t.s.send(ctx, t.conn, queries))
 }
 
-func (t *txn) guard(e effect) query {
-	return query{sql: sqlGuard, args: []any{instant(t.server), e != peeks}, row: func(r row) error {
+func (t *txn) guard(kind txKind) query {
+	return query{sql: sqlGuard, args: []any{nullableTimestamp(t.server), kind != readsUnconfirmed}, row: func(r row) error {
 		_, _ = r.value(), r.value()
 		t.write = walWrite{xid: r.int8(), lsn: r.int8(), at: r.time()}
 		return r.end()
@@ -93,7 +93,7 @@ func (t *txn) finish(ctx context.Context, err error) error {
 		return notSentError{errServerChanged}
 	case missed:
 		return errNotReplicated
-	case err == nil && !t.s.history.acknowledge(t.server, t.write):
+	case err == nil && !t.s.wal.acknowledge(t.server, t.write):
 		return errServerChanged
 	}
 	return err

@@ -43,7 +43,7 @@ type connector struct {
 	config  *pgxpool.Config
 }
 
-func newConnector(c Config, why purpose, r *route) (*connector, error) {
+func newConnector(c Config, use purpose, r *route) (*connector, error) {
 	dialect, url, err := parseURL(c.URL)
 	if err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func newConnector(c Config, why purpose, r *route) (*connector, error) {
 	}
 	conn := config.ConnConfig
 	k := &connector{route: r, dialect: dialect, config: config}
-	if k.session, err = newSession(conn.RuntimeParams, dialect, c, why); err != nil {
+	if k.session, err = newSession(conn.RuntimeParams, dialect, c, use); err != nil {
 		return nil, err
 	}
 	config.PingTimeout = pingTimeout // 0 would wait for ever on a half-open connection
@@ -115,19 +115,19 @@ func (k *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
 	dialed := trackHost(&cfg.Config)
 	cfg.AfterConnect = func(ctx context.Context, pg *pgconn.PgConn) error {
 		k.host.Store(dialed.Load())
-		if k.dialect != Postgres || announced(pg) != Postgres {
+		if k.dialect != Postgres || serverDialect(pg) != Postgres {
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, cfg.ConnectTimeout)
 		defer cancel()
-		return k.readBack(ctx, pg, pooled)
+		return k.verifySession(ctx, pg, pooled)
 	}
 	return pooled
 }
 
 // verifySession checks that the startup parameters reached the backend, and that the connection is
 // direct. A pooler reports a process ID that differs from the backend's.
-func (k *connector) readBack(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
+func (k *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
 	const sql = `SELECT pg_backend_pid(), current_setting('search_path'),
   (SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'client')`
 	result := pg.ExecParams(ctx, sql, nil, nil, nil, nil).Read()
@@ -181,14 +181,14 @@ func (k *connector) parameterError(name string) error {
 
 // checkDialect rejects a connection to another kind of database.
 func (k *connector) checkDialect(_ context.Context, conn *pgx.Conn) error {
-	if got := announced(conn.PgConn()); got != k.dialect {
+	if got := serverDialect(conn.PgConn()); got != k.dialect {
 		return fmt.Errorf("sqlstore: %w: the URL scheme is for %s, but the server is %s", ErrMismatch, k.dialect, got)
 	}
 	return nil
 }
 
-// announced is the server's dialect: only CockroachDB sends crdb_version.
-func announced(c *pgconn.PgConn) Dialect {
+// serverDialect is the server's dialect: only CockroachDB sends crdb_version.
+func serverDialect(c *pgconn.PgConn) Dialect {
 	if c.ParameterStatus("crdb_version") != "" {
 		return Cockroach
 	}

@@ -16,7 +16,7 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) (names [
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	from, _, _ := strings.Cut(valid(q.From), "\x00") // the part that TEXT can hold
+	from, _, _ := strings.Cut(validPrefix(q.From), "\x00") // the part that TEXT can hold
 	for len(names) < q.Limit {
 		name, err := s.nextConsumer(ctx, q.Tenant, from)
 		if err != nil {
@@ -39,7 +39,7 @@ func (s *Store) nextConsumer(ctx context.Context, tenant claim.TenantID, from st
 		return "", err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.activity, peeks, func(*txn) []query {
+	err = s.exec(ctx, s.activity, readsUnconfirmed, func(*txn) []query {
 		return []query{{sql: sqlConsumerNext, args: []any{int64(tenant), from}, row: func(r row) error {
 			name = r.text()
 			return r.end()

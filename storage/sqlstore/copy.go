@@ -20,12 +20,12 @@ import (
 //go:embed copy/*.sql
 var copyFiles embed.FS
 
-func copyStatement(name string) text {
+func copyStatement(name string) sqlText {
 	sql, err := copyFiles.ReadFile("copy/" + name + ".sql")
 	if err != nil {
 		panic(fmt.Sprintf("sqlstore: no statement %s: %v", name, err))
 	}
-	return text{cockroach: string(sql), postgres: string(sql)}
+	return sqlText{cockroach: string(sql), postgres: string(sql)}
 }
 
 var sqlCopySchema, sqlCopyLock = copyStatement("schema"), copyStatement("lock")
@@ -98,23 +98,23 @@ func (s CopyStore) swapMark(ctx context.Context, was, next []byte, write func(co
 		switch {
 		case bytes.Equal(mark, was):
 		case bytes.Equal(mark, next):
-			return refusal{errMade}
+			return abortError{errAlreadyApplied}
 		default:
-			return refusal{transfer.ErrMarkChanged}
+			return abortError{transfer.ErrMarkChanged}
 		}
-		if err := s.send(ctx, tx, []query{lastingNote(transfer.MarkNote, next)}); err != nil {
+		if err := s.send(ctx, tx, []query{putPermanentNote(transfer.MarkNote, next)}); err != nil {
 			return err
 		}
 		return write(ctx, tx)
 	})
-	if errors.Is(err, errMade) {
+	if errors.Is(err, errAlreadyApplied) {
 		return nil
 	}
 	return err
 }
 
-func lastingNote(name string, doc []byte) query {
-	return query{sql: sqlRegistryNotePut, args: held(storetime.Bounds{}, name, doc, transfer.NoteTTL)}
+func putPermanentNote(name string, doc []byte) query {
+	return query{sql: sqlRegistryNotePut, args: clockArgs(storetime.Bounds{}, name, doc, transfer.NoteTTL)}
 }
 
 // Clock implements transfer.Store.
@@ -135,5 +135,5 @@ func (s CopyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	}
 	defer s.leave()
 	offset := strconv.AppendInt(nil, int64(c.Fence)+1-int64(own.Now), 10)
-	return s.exec(ctx, s.sweeps, writes, func(*txn) []query { return []query{lastingNote(fenceNote, offset)} })
+	return s.exec(ctx, s.sweeps, writes, func(*txn) []query { return []query{putPermanentNote(fenceNote, offset)} })
 }

@@ -41,7 +41,7 @@ func (c exportCursor) encode() []byte {
 // registryTables are exported in this order. read adds one row to the batch and
 // moves the cursor to it.
 var registryTables = []struct {
-	sql  text
+	sql  sqlText
 	args func(exportCursor) []any
 	read func(*row, *transfer.Batch, *exportCursor) error
 }{
@@ -144,15 +144,15 @@ func (s CopyStore) readRegistryPage(ctx context.Context, at exportCursor) (b *tr
 
 func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, each func(*transfer.Batch) error) error {
 	for {
-		page, aside, err := s.readRecords(ctx, at)
+		page, outOfLine, err := s.readRecords(ctx, at)
 		if err != nil || len(page) == 0 {
 			return err
 		}
 		for len(page) > 0 {
-			n := fitting(page, aside)
+			n := countFitting(page, outOfLine)
 			// The copy lets the bodies be freed before the rest of the page.
 			b := &transfer.Batch{Records: append([]claim.Record(nil), page[:n]...)}
-			if err := s.loadBodies(ctx, b.Records, aside[:n]); err != nil {
+			if err := s.loadBodies(ctx, b.Records, outOfLine[:n]); err != nil {
 				return err
 			}
 			at.N, at.Key = shardOf(&page[n-1].Key), page[n-1].Key
@@ -160,47 +160,47 @@ func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, each func
 			if err := each(b); err != nil {
 				return err
 			}
-			page, aside = page[n:], aside[n:]
+			page, outOfLine = page[n:], outOfLine[n:]
 		}
 	}
 }
 
-// fitting returns how many of the records fill one batch.
-func fitting(records []claim.Record, aside []int64) (n int) {
+// countFitting returns how many of the records fill one batch.
+func countFitting(records []claim.Record, outOfLine []int64) (n int) {
 	for size := int64(0); n < len(records) && size < transfer.BatchBytes; n++ {
 		if c := records[n].Completion; c != nil {
-			size += aside[n] + int64(len(c.Body))
+			size += outOfLine[n] + int64(len(c.Body))
 		}
 	}
 	return n
 }
 
 // readRecords returns a page of records and the sizes of their out-of-line bodies.
-func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []claim.Record, aside []int64, err error) {
+func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []claim.Record, outOfLine []int64, err error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, nil, err
 	}
 	defer s.leave()
 	args := []any{at.N, int64(at.Key.Tenant), at.Key.Consumer, at.Key.EventID, int64(transfer.BatchItems)}
 	err = s.exec(ctx, s.traffic, reads, func(*txn) []query {
-		page, aside = make([]claim.Record, 0, transfer.BatchItems), aside[:0]
+		page, outOfLine = make([]claim.Record, 0, transfer.BatchItems), outOfLine[:0]
 		return []query{{sql: sqlReadClaims, args: args, row: func(r row) error {
 			shard := r.int2()
 			page = append(page, claim.Record{Key: claim.Key{Tenant: claim.TenantID(r.int8()), Consumer: r.text(), EventID: r.text()}})
 			rec := &page[len(page)-1]
-			aside = append(aside, r.record(rec, true))
+			outOfLine = append(outOfLine, r.record(rec, true))
 			r.bad = r.bad || shard != shardOf(&rec.Key) // the cursor relies on it
 			return r.end()
 		}}}
 	})
-	return page, aside, err
+	return page, outOfLine, err
 }
 
 // loadBodies reads out-of-line bodies into their records.
-func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, aside []int64) error {
+func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, outOfLine []int64) error {
 	var wanted []int
 	for i := range records {
-		if aside[i] > 0 && records[i].Completion != nil {
+		if outOfLine[i] > 0 && records[i].Completion != nil {
 			wanted = append(wanted, i)
 		}
 	}
@@ -211,10 +211,10 @@ func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, aside
 		return err
 	}
 	defer s.leave()
-	k := sorted(len(wanted), func(j int) *claim.Key { return &records[wanted[j]].Key })
+	k := sortKeys(len(wanted), func(j int) *claim.Key { return &records[wanted[j]].Key })
 	fences := make(int8s, len(wanted))
-	for place, j := range k.order {
-		fences[place] = int64(records[wanted[j]].Fence)
+	for pos, j := range k.order {
+		fences[pos] = int64(records[wanted[j]].Fence)
 	}
 	err := s.exec(ctx, s.traffic, reads, func(*txn) []query {
 		return []query{{sql: sqlBodies, args: append(k.args(), fences), row: func(r row) error {
@@ -230,7 +230,7 @@ func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, aside
 		return err
 	}
 	for _, i := range wanted {
-		if r := &records[i]; int64(len(r.Completion.Body)) != aside[i] {
+		if r := &records[i]; int64(len(r.Completion.Body)) != outOfLine[i] {
 			return fmt.Errorf("%w: the result of tenant %d, consumer %s, event %q is missing", storage.ErrDamaged, r.Key.Tenant, r.Key.Consumer, r.Key.EventID)
 		}
 	}

@@ -37,23 +37,23 @@ func (s CopyStore) Import(ctx context.Context, b *transfer.Batch, was, next []by
 }
 
 func registryInserts(b *transfer.Batch) (all []query) {
-	insert := func(sql text, args ...any) { all = append(all, query{sql: sql, args: args}) }
+	insert := func(sql sqlText, args ...any) { all = append(all, query{sql: sql, args: args}) }
 	notNull := func(doc []byte) []byte { return append([]byte{}, doc...) }
 	if r := b.Revision; r != nil {
-		insert(sqlWriteMeta, int64(r.Revision), floor(r.At))
+		insert(sqlWriteMeta, int64(r.Revision), timestamp(r.At))
 	}
 	for _, r := range b.Rows {
 		insert(sqlWriteRow, int16(r.Ref.Kind), r.Ref.Name, int64(r.Tenant), r.Version, int64(r.Revision), [16]byte(r.Change),
-			floor(r.Created), floor(r.Updated), r.Deleted, r.State, r.Label, notNull(r.Doc))
+			timestamp(r.Created), timestamp(r.Updated), r.Deleted, r.State, r.Label, notNull(r.Doc))
 	}
 	for _, a := range b.Audit {
-		insert(sqlWriteAudit, [16]byte(a.Change), int16(a.N), int64(a.Tenant), int64(a.Revision), floor(a.At), notNull(a.Doc))
+		insert(sqlWriteAudit, [16]byte(a.Change), int16(a.N), int64(a.Tenant), int64(a.Revision), timestamp(a.At), notNull(a.Doc))
 	}
 	for _, u := range b.KeyUses {
-		insert(sqlWriteSeen, u.Key, floor(u.At))
+		insert(sqlWriteSeen, u.Key, timestamp(u.At))
 	}
 	for _, n := range b.Notes {
-		insert(sqlWriteNote, n.Name, notNull(n.Doc), floor(n.Until))
+		insert(sqlWriteNote, n.Name, notNull(n.Doc), timestamp(n.Until))
 	}
 	if len(b.Activity) > 0 {
 		var tenants int8s
@@ -70,12 +70,12 @@ func (s CopyStore) writeRecords(ctx context.Context, tx pgx.Tx, records []claim.
 	if len(records) == 0 {
 		return nil
 	}
-	k := sorted(len(records), func(i int) *claim.Key { return &records[i].Key })
-	var cs completions
+	k := sortKeys(len(records), func(i int) *claim.Key { return &records[i].Key })
+	var cs completionArrays
 	histories := make(byteas, len(records))
-	for place, i := range k.order {
-		cs.add(place, records[i].Completion)
-		histories[place] = records[i].History
+	for pos, i := range k.order {
+		cs.add(pos, records[i].Completion)
+		histories[pos] = records[i].History
 	}
 	columns := append(append(recordColumns(k, records), cs.args()...), histories)
 	if s.dialect == Postgres {
@@ -83,23 +83,23 @@ func (s CopyStore) writeRecords(ctx context.Context, tx pgx.Tx, records []claim.
 	} else {
 		err = s.send(ctx, tx, []query{{sql: sqlInsertClaims, args: columns}})
 	}
-	if err != nil || len(cs.places) == 0 {
+	if err != nil || len(cs.positions) == 0 {
 		return err
 	}
 	var fences int8s
-	for _, place := range cs.places {
-		fences = append(fences, int64(records[k.order[place]].Fence))
+	for _, pos := range cs.positions {
+		fences = append(fences, int64(records[k.order[pos]].Fence))
 	}
-	return s.send(ctx, tx, []query{{sql: sqlWriteResults, args: append(k.only(cs.places).named(), fences, cs.bodies)}})
+	return s.send(ctx, tx, []query{{sql: sqlWriteResults, args: append(k.subset(cs.positions).columns(), fences, cs.bodies)}})
 }
 
 // recordColumns returns the parameters of write_claims that precede the completion columns.
-func recordColumns(k *keys, records []claim.Record) []any {
+func recordColumns(k *keyArrays, records []claim.Record) []any {
 	rows := make([]*claim.Record, len(records))
-	for place, i := range k.order {
-		rows[place] = &records[i]
+	for pos, i := range k.order {
+		rows[pos] = &records[i]
 	}
-	return append(k.named(),
+	return append(k.columns(),
 		int8s(column(rows, func(r *claim.Record) int64 { return r.Version })),
 		int2s(column(rows, func(r *claim.Record) int16 { return int16(r.State) })),
 		int2s(column(rows, func(r *claim.Record) int16 { return int16(r.Takeover) })),
@@ -107,14 +107,14 @@ func recordColumns(k *keys, records []claim.Record) []any {
 		uuids(column(rows, func(r *claim.Record) [16]byte { return r.AttemptID })),
 		int8s(column(rows, func(r *claim.Record) int64 { return int64(r.Fence) })),
 		byteas(column(rows, func(r *claim.Record) []byte { return digestBytes(r.Digests) })),
-		instants(column(rows, func(r *claim.Record) claim.Time { return given(r.EventTime) })),
-		instants(column(rows, func(r *claim.Record) claim.Time { return r.ClaimedAt })),
-		instants(column(rows, func(r *claim.Record) claim.Time { return r.GrantedAt })),
-		instants(column(rows, func(r *claim.Record) claim.Time { return r.LeaseUntil })),
-		instants(column(rows, func(r *claim.Record) claim.Time { return r.HoldUntil })),
-		instants(column(rows, func(r *claim.Record) claim.Time { return r.ExpiresAt })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return optionalTime(r.EventTime) })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return r.ClaimedAt })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return r.GrantedAt })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return r.LeaseUntil })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return r.HoldUntil })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return r.ExpiresAt })),
 		k.shard,
-		instants(column(rows, func(r *claim.Record) claim.Time { return given(r.EndedAt) })),
+		timestamps(column(rows, func(r *claim.Record) claim.Time { return optionalTime(r.EndedAt) })),
 		bools(column(rows, func(r *claim.Record) bool { return r.Policy.Hold })),
 		int8s(column(rows, func(r *claim.Record) int64 { return int64(r.Policy.AttemptsMax) })),
 		intervals(column(rows, func(r *claim.Record) time.Duration { return r.Policy.Window })),

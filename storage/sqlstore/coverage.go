@@ -14,7 +14,7 @@ type Coverage struct{ ran sync.Map }
 
 // otherStatements have no file in queries/. Connection setup is not listed: it
 // depends on the route, and nothing else runs unless it succeeds.
-var otherStatements = map[string]text{
+var otherStatements = map[string]sqlText{
 	"guard": sqlGuard, "wal_state": sqlWALState, "locked": sqlLocked,
 	"transaction_savepoint": {cockroach: "SAVEPOINT cockroach_restart"},
 	"transaction_restart":   {cockroach: "ROLLBACK TO SAVEPOINT cockroach_restart"},
@@ -56,7 +56,7 @@ func (s *Store) CheckRestart(ctx context.Context) error {
 			return err
 		}
 		restarted = true
-		return errAgain
+		return errRestart
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 
 // cursorPos is a decoded cursor: a scan resumes after this expiry and key. Scans that are not
 // ordered by time reuse the expiry field, for a shard number or a flag.
-type position struct {
+type cursorPos struct {
 	expiry claim.Time
 	key    claim.Key
 }
@@ -31,7 +31,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func (p position) encode(kind byte) []byte {
+func (p cursorPos) encode(kind byte) []byte {
 	b := binary.AppendVarint([]byte{kind}, int64(p.expiry))
 	b = binary.AppendVarint(b, int64(p.key.Tenant))
 	b = codec.AppendBytes(codec.AppendBytes(b, p.key.Consumer), p.key.EventID)
@@ -39,20 +39,20 @@ func (p position) encode(kind byte) []byte {
 }
 
 // decodeCursor returns storage.ErrCursor for an invalid cursor. An empty one starts the scan.
-func decodePosition(kind byte, b []byte) (position, error) {
+func decodeCursor(kind byte, b []byte) (cursorPos, error) {
 	if len(b) == 0 {
-		return position{}, nil
+		return cursorPos{}, nil
 	}
 	body, ok := cursorBody(b, kind)
 	if !ok {
-		return position{}, storage.ErrCursor
+		return cursorPos{}, storage.ErrCursor
 	}
 	r := codec.NewReader(body)
-	p := position{expiry: claim.Time(r.Varint())}
+	p := cursorPos{expiry: claim.Time(r.Varint())}
 	p.key.Tenant = claim.TenantID(r.Varint())
 	p.key.Consumer, p.key.EventID = string(r.Bytes()), string(r.Bytes())
 	if !r.Done() {
-		return position{}, storage.ErrCursor
+		return cursorPos{}, storage.ErrCursor
 	}
 	return p, nil
 }

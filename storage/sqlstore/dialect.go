@@ -85,7 +85,7 @@ func parseVersion(text string) version {
 			continue
 		}
 		major, err1 := strconv.Atoi(parts[0])
-		minor, err2 := strconv.Atoi(digits(parts[1]))
+		minor, err2 := strconv.Atoi(leadingDigits(parts[1]))
 		if err1 == nil && err2 == nil {
 			return version{major, minor}
 		}
@@ -94,7 +94,7 @@ func parseVersion(text string) version {
 }
 
 // leadingDigits returns the numeric prefix of s, such as "0" for "0devel".
-func digits(s string) string {
+func leadingDigits(s string) string {
 	if i := strings.IndexFunc(s, func(r rune) bool { return r < '0' || r > '9' }); i >= 0 {
 		return s[:i]
 	}

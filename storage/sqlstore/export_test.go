@@ -10,7 +10,7 @@ import (
 )
 
 // FreshMin is how many claims are taken for fresh together.
-const FreshMin = freshMin
+const FreshMin = optimisticBatchMin
 
 // Words is a statement of the store in a dialect's words; "" where it has none.
 func Words(name string, d Dialect) string { return statement(name).of(d) }
@@ -20,17 +20,17 @@ func ShardOf(k claim.Key) int16 { return shardOf(&k) }
 
 // Trust makes the store take the next batch for fresh, or a long row of them not.
 func (s *Store) Trust(trusting bool) {
-	s.trust.mu.Lock()
-	defer s.trust.mu.Unlock()
-	s.trust.mu.last, s.trust.mu.good, s.trust.mu.careful = 0, 0, distrustMax
+	s.optimistic.mu.Lock()
+	defer s.optimistic.mu.Unlock()
+	s.optimistic.mu.length, s.optimistic.mu.successes, s.optimistic.mu.remaining = 0, 0, backoffBatchesMax
 	if trusting {
-		s.trust.mu.careful = 0
+		s.optimistic.mu.remaining = 0
 	}
 }
 
 // SetCallTimeout changes the timeout of traffic and sweeps on an idle store.
 // Config.CallTimeout would also bound Open.
-func (s *Store) SetCallTimeout(d time.Duration) { s.traffic.call, s.sweeps.call = d, d }
+func (s *Store) SetCallTimeout(d time.Duration) { s.traffic.callTimeout, s.sweeps.callTimeout = d, d }
 
 // SetListLeasesMax changes how many leases a page sorts, on an idle store.
 func (s *Store) SetListLeasesMax(n int64) { s.listLeasesMax = n }

@@ -47,7 +47,7 @@ func (o fenceOffset) apply(sql string) string {
 
 // noteQuery reads the document of a note, and the database's clock.
 func noteQuery(name string, doc *[]byte, now *claim.Time) query {
-	args := held(storetime.Bounds{}, name, registry.NotesBehind(name), int64(1))
+	args := clockArgs(storetime.Bounds{}, name, registry.NotesBehind(name), int64(1))
 	return query{sql: sqlRegistryNotes, args: args, row: func(r row) error {
 		*now, *doc = r.time(), r.note().Doc
 		return r.end()

@@ -46,7 +46,7 @@ type HistoryLoss struct {
 // HistoryLosses returns the losses that AcknowledgeLoss has not cleared, oldest
 // first. It does not query the database.
 func (s *Store) HistoryLosses() []HistoryLoss {
-	m := &s.history.mu
+	m := &s.wal.mu
 	m.Lock()
 	defer m.Unlock()
 	return slices.Clone(m.losses)
@@ -55,7 +55,7 @@ func (s *Store) HistoryLosses() []HistoryLoss {
 // AcknowledgeLoss clears a loss that the caller has handled. With
 // Config.PauseOnLoss, claims resume when none is left.
 func (s *Store) AcknowledgeLoss(loss HistoryLoss) {
-	m := &s.history.mu
+	m := &s.wal.mu
 	m.Lock()
 	defer m.Unlock()
 	m.losses = slices.DeleteFunc(m.losses, func(l HistoryLoss) bool { return l == loss })
@@ -104,8 +104,8 @@ func (n *walState) lostSince(old walPosition) (loss HistoryLoss, lost bool) {
 
 func formatLSN(lsn int64) string { return fmt.Sprintf("%X/%X", lsn>>32, uint32(lsn)) }
 
-// history tracks what the current primary has acknowledged.
-type history struct {
+// walTracker tracks what the current primary has acknowledged.
+type walTracker struct {
 	mu struct {
 		sync.Mutex
 		walPosition
@@ -117,7 +117,7 @@ type history struct {
 }
 
 // current returns the verified server, and whether a loss is unacknowledged.
-func (h *history) current() (server claim.Time, lost bool) {
+func (h *walTracker) current() (server claim.Time, lost bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.mu.server, len(h.mu.losses) > 0
@@ -125,7 +125,7 @@ func (h *history) current() (server claim.Time, lost bool) {
 
 // acknowledge records a commit. It reports false for a late response from a
 // replaced server, because the verification did not cover that commit.
-func (h *history) acknowledge(server claim.Time, w walWrite) bool {
+func (h *walTracker) acknowledge(server claim.Time, w walWrite) bool {
 	m := &h.mu
 	m.Lock()
 	defer m.Unlock()
@@ -138,7 +138,7 @@ func (h *history) acknowledge(server claim.Time, w walWrite) bool {
 
 // sqlWALState needs no privileges, and returns no row on a standby.
 // pg_xact_status fails for IDs that are not assigned yet.
-var sqlWALState = text{postgres: `SELECT
+var sqlWALState = sqlText{postgres: `SELECT
   pg_postmaster_start_time(), now(), left(pg_walfile_name(pg_current_wal_insert_lsn()), 8),
   (pg_current_wal_insert_lsn() - '0/0')::INT8, (pg_last_wal_replay_lsn() - '0/0')::INT8, pg_last_xact_replay_timestamp(),
   (SELECT count(*) FROM unnest($1::INT8[]::TEXT[]::XID8[]) AS x (id)
@@ -148,7 +148,7 @@ WHERE NOT pg_is_in_recovery()`}
 // verifyHistory makes the server behind conn the current one, after checking
 // that it has what its predecessor acknowledged.
 func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
-	m := &s.history.mu
+	m := &s.wal.mu
 	m.Lock()
 	old, xids := m.walPosition, slices.Clone(m.xids[:min(m.writes, len(m.xids))])
 	m.Unlock()

@@ -11,7 +11,7 @@ import (
 
 // InsertOrGet implements storage.Store in one round trip, plus one for out-of-line bodies.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	return onKeys(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrGet)
+	return runBatch(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrGet)
 }
 
 func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
@@ -19,51 +19,51 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		return nil, err
 	}
 	key := func(i int) *claim.Key { return &reqs[i].Key }
-	k, f := sorted(len(reqs), key), newFound(len(reqs))
+	k, f := sortKeys(len(reqs), key), newBatchResults(len(reqs))
 	send := s.insert
-	if alike(reqs) {
-		send = s.insertAlike
-		if s.dialect == Postgres && (len(reqs) == 1 || len(reqs) >= freshMin) && s.trust.fresh() {
-			send = s.insertFresh
+	if isUniform(reqs) {
+		send = s.insertUniform
+		if s.dialect == Postgres && (len(reqs) == 1 || len(reqs) >= optimisticBatchMin) && s.optimistic.allow() {
+			send = s.insertOptimistic
 		}
 	}
-	for n := range lookAgainMax {
+	for n := range rereadsMax {
 		if err := send(ctx, k, f, reqs); err != nil {
 			if n > 0 { // an earlier round has stored or found the other keys
 				err = storage.KeySeen(fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err}))
 			}
 			return nil, err
 		}
-		if !vanished(f, reqs) {
+		if !needsReinsert(f, reqs) {
 			break
 		}
 		send = s.insert // unlike the others, it sees rows that were committed while it waited
 	}
-	s.judge(f, reqs)
-	s.withhold(f, func(i int) bool { return f.items[i].Record.AttemptID == reqs[i].Attempt })
-	s.finish(ctx, k, f, key, func(i int) *claim.Completion { return reqs[i].Record }, storage.ErrUnknown)
+	s.failUnexplainedAbsent(f, reqs)
+	s.failIfBehind(f, func(i int) bool { return f.items[i].Record.AttemptID == reqs[i].Attempt })
+	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return reqs[i].Record }, storage.ErrUnknown)
 	return f.items, nil
 }
 
 // insert handles any batch: it inserts the absent keys and then reads all records back.
-func (s *Store) insert(ctx context.Context, k *keys, f *found, reqs []claim.Request) error {
-	var rs requests
-	var cs completions
+func (s *Store) insert(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
+	var rs requestArrays
+	var cs completionArrays
 	for p, i := range k.order {
 		rs.add(&reqs[i])
 		cs.add(p, reqs[i].Record)
 	}
 	rest := slices.Concat(k.args(), rs.args(), cs.args(), []any{historiesOf(k, reqs)})
-	return s.exec(ctx, s.traffic, writesKeys, func(t *txn) []query {
-		queries := append([]query{{sql: sqlInsert, args: held(t.bounds, rest...)}}, cs.put(k, t.bounds)...)
-		return append(queries, s.readBack(k, t.bounds, f))
+	return s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
+		queries := append([]query{{sql: sqlInsert, args: clockArgs(t.bounds, rest...)}}, cs.putBodies(k, t.bounds)...)
+		return append(queries, s.getQuery(k, t.bounds, f))
 	})
 }
 
 // needsReinsert reports whether a key is absent although its event is not too old. Either a sweep
 // deleted it between the insert and the read, insertUniform missed a concurrent commit, or
 // insertOptimistic hit a conflict.
-func vanished(f *found, reqs []claim.Request) bool {
+func needsReinsert(f *batchResults, reqs []claim.Request) bool {
 	for i := range f.items {
 		if f.items[i].Record.State == claim.Absent && !tooOld(&f.items[i], &reqs[i]) {
 			return true
@@ -78,7 +78,7 @@ func tooOld(it *storage.Found, r *claim.Request) bool { return it.Now != 0 && it
 
 // failUnexplainedAbsent fails the absent items that must not be reported as too old: keys that kept
 // vanishing, and events that are too old only according to a suspect clock.
-func (s *Store) judge(f *found, reqs []claim.Request) {
+func (s *Store) failUnexplainedAbsent(f *batchResults, reqs []claim.Request) {
 	suspect := s.time.Suspect()
 	for i := range f.items {
 		it := &f.items[i]

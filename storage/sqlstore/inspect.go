@@ -58,26 +58,26 @@ func Inspect(ctx context.Context, c Config, now func() time.Time) (Inspection, e
 		return Inspection{}, fmt.Errorf("sqlstore: %w", err)
 	}
 	var out Inspection
-	err = onConn(ctx, c, func(ctx context.Context, conn *pgx.Conn) error {
-		out = announcement(c, conn)
+	err = withDiagnosticConn(ctx, c, func(ctx context.Context, conn *pgx.Conn) error {
+		out = inspectHandshake(c, conn)
 		if err := out.read(ctx, conn); err != nil {
 			return err
 		}
 		if err := out.readSafety(ctx, conn); err != nil {
 			return err
 		}
-		return out.measure(ctx, conn, now)
+		return out.measureClock(ctx, conn, now)
 	})
 	return out, err
 }
 
 // inspectHandshake fills in the fields that need no query.
-func announcement(c Config, conn *pgx.Conn) Inspection {
+func inspectHandshake(c Config, conn *pgx.Conn) Inspection {
 	pg := conn.PgConn()
 	named, _, _ := parseURL(c.URL) // the URL was already parsed to connect
 	out := Inspection{
 		Address: pg.Conn().RemoteAddr().String(), TLS: tlsVersion(pg.Conn()),
-		Dialect: announced(pg), Named: named,
+		Dialect: serverDialect(pg), Named: named,
 		Version: pg.ParameterStatus("server_version"), Wanted: named.isolation(c.Isolation),
 		Connections: Connections{Server: int64(c.Conns) + int64(c.SweepConns) + probeConns + activityConns},
 		Pooled:      behindPooler(conn),
@@ -125,15 +125,15 @@ func (i *Inspection) read(ctx context.Context, conn *pgx.Conn) error {
 
 // measureClock estimates the clock offset, assuming that the database reads its clock halfway
 // through the round trip.
-func (i *Inspection) measure(ctx context.Context, conn *pgx.Conn, now func() time.Time) error {
+func (i *Inspection) measureClock(ctx context.Context, conn *pgx.Conn, now func() time.Time) error {
 	for n := range pings {
-		var theirs time.Time
+		var dbTime time.Time
 		before := now()
-		if err := conn.QueryRow(ctx, sqlClock.of(announced(conn.PgConn()))).Scan(&theirs); err != nil {
+		if err := conn.QueryRow(ctx, sqlClock.of(serverDialect(conn.PgConn()))).Scan(&dbTime); err != nil {
 			return fmt.Errorf("sqlstore: read the clock: %w", err)
 		}
 		if took := now().Sub(before); n == 0 || took < i.RoundTrip {
-			i.RoundTrip, i.Offset = took, theirs.Sub(before.Add(took/2))
+			i.RoundTrip, i.Offset = took, dbTime.Sub(before.Add(took/2))
 		}
 	}
 	return nil
@@ -142,7 +142,7 @@ func (i *Inspection) measure(ctx context.Context, conn *pgx.Conn, now func() tim
 // withDiagnosticConn calls fn with a connection that is configured like a store's. It prefers the
 // primary and falls back to a standby. Behind a pooler, fn starts inside a transaction that is
 // never committed.
-func onConn(ctx context.Context, c Config, do func(context.Context, *pgx.Conn) error) (err error) {
+func withDiagnosticConn(ctx context.Context, c Config, fn func(context.Context, *pgx.Conn) error) (err error) {
 	k, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func onConn(ctx context.Context, c Config, do func(context.Context, *pgx.Conn) e
 			}
 		}
 	}
-	return do(ctx, conn)
+	return fn(ctx, conn)
 }
 
 // DialectOf returns the dialect that a URL names.

@@ -50,8 +50,8 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 		return Planned{}, fmt.Errorf("sqlstore: %w", err)
 	}
 	out := Planned{ClaimsBytes: -1}
-	err = onConn(ctx, c, func(ctx context.Context, conn *pgx.Conn) error {
-		dialect, explain := announced(conn.PgConn()), explainPostgres
+	err = withDiagnosticConn(ctx, c, func(ctx context.Context, conn *pgx.Conn) error {
+		dialect, explain := serverDialect(conn.PgConn()), explainPostgres
 		var small map[string]bool
 		if dialect == Cockroach {
 			explain = explainCockroach
@@ -62,7 +62,7 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 		} else if err := conn.QueryRow(ctx, "SELECT pg_relation_size('claims')").Scan(&out.ClaimsBytes); err != nil {
 			return fmt.Errorf("sqlstore: read the size of claims: %w", err)
 		}
-		for _, name := range planned(dialect) {
+		for _, name := range claimStatements(dialect) {
 			p := Plan{Statement: name}
 			found, err := explain(ctx, conn, statement(name).of(dialect))
 			p.WideScans, p.Err = found.wide, err
@@ -108,7 +108,7 @@ func splitScans(names []string, isSmall map[string]bool) (large, small []string)
 }
 
 // claimStatements returns the names of the statements that read or write claim tables.
-func planned(d Dialect) []string {
+func claimStatements(d Dialect) []string {
 	return slices.DeleteFunc(statementNames(), func(name string) bool { return !readsClaims.MatchString(statement(name).of(d)) })
 }
 
@@ -178,11 +178,11 @@ func explainPostgres(ctx context.Context, conn *pgx.Conn, sql string) (found sca
 
 // planNode is a node of PostgreSQL's JSON plan.
 type planNode struct {
-	Type  string     `json:"Node Type"`
-	Table string     `json:"Relation Name"`
-	Index string     `json:"Index Name"`
-	Cond  string     `json:"Index Cond"`
-	Below []planNode `json:"Plans"`
+	Type     string     `json:"Node Type"`
+	Table    string     `json:"Relation Name"`
+	Index    string     `json:"Index Name"`
+	Cond     string     `json:"Index Cond"`
+	Children []planNode `json:"Plans"`
 }
 
 // postgresScans parses a plan. Unrecognized output is an error, so it cannot pass as a good plan.
@@ -236,8 +236,8 @@ func (s scans) sorted() scans {
 
 func (n *planNode) walk(visit func(*planNode)) {
 	visit(n)
-	for i := range n.Below {
-		n.Below[i].walk(visit)
+	for i := range n.Children {
+		n.Children[i].walk(visit)
 	}
 }
 

@@ -132,7 +132,7 @@ func TestCockroachScans(t *testing.T) {
 func TestPlanned(t *testing.T) {
 	t.Parallel()
 	for _, d := range []Dialect{Postgres, Cockroach} {
-		got := planned(d)
+		got := claimStatements(d)
 		want := []string{
 			"begin_anew", "bodies", "body_delete", "body_put", "complete", "consumer_next", "extend", "forget", "get", "insert", "insert_alike", "lapsed", "list", "list_horizon",
 			"list_unfinished",

@@ -70,30 +70,30 @@ func TestClassify(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		err  error
-		want class
+		want errorClass
 		sent bool
 	}{
-		{"no connection in time", notSentError{context.DeadlineExceeded}, busy, false},
-		{"connection refused", notSentError{&pgconn.ConnectError{}}, broken, false},
-		{"too many connections, at the start of one", notSentError{&pgconn.PgError{Code: "53300"}}, overloaded, false},
-		{"wrong password", notSentError{&pgconn.PgError{Code: "28P01"}}, fails, false},
-		{"wrong database", notSentError{fmt.Errorf("connect: %w", ErrMismatch)}, fails, false},
-		{"retry", &pgconn.PgError{Code: "40001"}, undone, true},
-		{"ambiguous", &pgconn.PgError{Code: "40003"}, conflict, true},
-		{"deadlock", &pgconn.PgError{Code: "40P01"}, undone, true},
-		{"drain", &pgconn.PgError{Code: "57P01"}, broken, true},
-		{"cancelled", &pgconn.PgError{Code: "57014"}, broken, true},
-		{"prepared half", &pgconn.PgError{Code: "42P05"}, broken, true},
-		{"standby", &pgconn.PgError{Code: "25006"}, broken, true},
-		{"range unavailable", &pgconn.PgError{Code: "58C00"}, overloaded, true},
-		{"schema changed", &pgconn.PgError{Code: "0A000", Message: "cached plan must not change result type"}, replan, true},
-		{"not supported", &pgconn.PgError{Code: "0A000", Message: "multiple mutations of the same table"}, fails, true},
-		{"syntax", &pgconn.PgError{Code: "42601"}, fails, true},
-		{"batch with a key twice", &pgconn.PgError{Code: "21000"}, fails, true},
-		{"corrupted", &pgconn.PgError{Code: "XX001"}, damaged, true},
-		{"cut off", io.ErrUnexpectedEOF, broken, true},
-		{"timed out", context.DeadlineExceeded, broken, true},
-		{"row", fmt.Errorf("read: %w", errRow), fails, true},
+		{"no connection in time", notSentError{context.DeadlineExceeded}, classBusy, false},
+		{"connection refused", notSentError{&pgconn.ConnectError{}}, classDisconnected, false},
+		{"too many connections, at the start of one", notSentError{&pgconn.PgError{Code: "53300"}}, classOverloaded, false},
+		{"wrong password", notSentError{&pgconn.PgError{Code: "28P01"}}, classPermanent, false},
+		{"wrong database", notSentError{fmt.Errorf("connect: %w", ErrMismatch)}, classPermanent, false},
+		{"retry", &pgconn.PgError{Code: "40001"}, classRolledBack, true},
+		{"ambiguous", &pgconn.PgError{Code: "40003"}, classAmbiguous, true},
+		{"deadlock", &pgconn.PgError{Code: "40P01"}, classRolledBack, true},
+		{"drain", &pgconn.PgError{Code: "57P01"}, classDisconnected, true},
+		{"cancelled", &pgconn.PgError{Code: "57014"}, classDisconnected, true},
+		{"prepared half", &pgconn.PgError{Code: "42P05"}, classDisconnected, true},
+		{"standby", &pgconn.PgError{Code: "25006"}, classDisconnected, true},
+		{"range unavailable", &pgconn.PgError{Code: "58C00"}, classOverloaded, true},
+		{"schema changed", &pgconn.PgError{Code: "0A000", Message: "cached plan must not change result type"}, classStale, true},
+		{"not supported", &pgconn.PgError{Code: "0A000", Message: "multiple mutations of the same table"}, classPermanent, true},
+		{"syntax", &pgconn.PgError{Code: "42601"}, classPermanent, true},
+		{"batch with a key twice", &pgconn.PgError{Code: "21000"}, classPermanent, true},
+		{"corrupted", &pgconn.PgError{Code: "XX001"}, classCorrupt, true},
+		{"cut off", io.ErrUnexpectedEOF, classDisconnected, true},
+		{"timed out", context.DeadlineExceeded, classDisconnected, true},
+		{"row", fmt.Errorf("read: %w", errRow), classPermanent, true},
 	} {
 		if got, sent := classify(c.err); got != c.want || sent != c.sent {
 			t.Errorf("%s: class %d, sent %t; want %d, %t", c.name, got, sent, c.want, c.sent)
@@ -111,13 +111,13 @@ func TestOutcome(t *testing.T) {
 		err  error
 		want error
 	}{
-		{"a write that was sent", outcome(writes, broken, true, cut), storage.ErrUnknown},
-		{"a wrong write that was sent", outcome(writes, fails, true, bug), storage.ErrUnknown},
-		{"a write that was not sent", outcome(writes, overloaded, false, notSentError{context.DeadlineExceeded}), storage.ErrUnavailable},
-		{"a read that was sent", outcome(reads, broken, true, context.DeadlineExceeded), storage.ErrUnavailable},
-		{"a damaged read", outcome(reads, damaged, true, cut), storage.ErrDamaged},
-		{"an unreadable row", outcome(reads, fails, true, errRow), storage.ErrDamaged},
-		{"a wrong password", outcome(writes, fails, false, notSentError{bug}), storage.ErrUnavailable},
+		{"a write that was sent", storageError(writes, classDisconnected, true, cut), storage.ErrUnknown},
+		{"a wrong write that was sent", storageError(writes, classPermanent, true, bug), storage.ErrUnknown},
+		{"a write that was not sent", storageError(writes, classOverloaded, false, notSentError{context.DeadlineExceeded}), storage.ErrUnavailable},
+		{"a read that was sent", storageError(reads, classDisconnected, true, context.DeadlineExceeded), storage.ErrUnavailable},
+		{"a damaged read", storageError(reads, classCorrupt, true, cut), storage.ErrDamaged},
+		{"an unreadable row", storageError(reads, classPermanent, true, errRow), storage.ErrDamaged},
+		{"a wrong password", storageError(writes, classPermanent, false, notSentError{bug}), storage.ErrUnavailable},
 	} {
 		if !errors.Is(c.err, c.want) {
 			t.Errorf("%s says %v, want %v", c.name, c.err, c.want)
@@ -127,7 +127,7 @@ func TestOutcome(t *testing.T) {
 			t.Errorf("%s shows its cause: %v", c.name, c.err)
 		}
 	}
-	wrong := outcome(reads, fails, true, bug)
+	wrong := storageError(reads, classPermanent, true, bug)
 	for _, sentinel := range []error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrDamaged} {
 		if errors.Is(wrong, sentinel) {
 			t.Errorf("a wrong read says %v", wrong)
@@ -176,9 +176,9 @@ func TestShardsAreEven(t *testing.T) {
 func TestSorted(t *testing.T) {
 	t.Parallel()
 	ids := []claim.Key{{Tenant: 2, Consumer: "b", EventID: "x"}, {Tenant: 1, Consumer: "b", EventID: "y"}, {Tenant: 1, Consumer: "a", EventID: "z"}, {Tenant: 1, Consumer: "a", EventID: "a"}}
-	k := sorted(len(ids), func(i int) *claim.Key { return &ids[i] })
+	k := sortKeys(len(ids), func(i int) *claim.Key { return &ids[i] })
 	for p := range ids {
-		i, err := k.item(k.n[p])
+		i, err := k.item(k.position[p])
 		if err != nil || k.event[p] != ids[i].EventID || k.shard[p] != shardOf(&ids[i]) || k.tenant[p] != int64(ids[i].Tenant) {
 			t.Errorf("place %d is item %d, %v", p, i, err)
 		}
@@ -191,7 +191,7 @@ func TestSorted(t *testing.T) {
 			t.Errorf("place %d is an item", n)
 		}
 	}
-	if some := k.only([]int{3, 1}); !slices.Equal(some.n, []int16{3, 1}) || some.event[0] != k.event[3] {
+	if some := k.subset([]int{3, 1}); !slices.Equal(some.position, []int16{3, 1}) || some.event[0] != k.event[3] {
 		t.Errorf("only: %+v", some)
 	}
 }
@@ -199,24 +199,24 @@ func TestSorted(t *testing.T) {
 // TestCursor: what was changed, cut off or made for something else is refused.
 func TestCursor(t *testing.T) {
 	t.Parallel()
-	p := position{expiry: 1 << 50, key: claim.Key{Tenant: 1 << 40, Consumer: "c", EventID: strings.Repeat("é", 200)}}
+	p := cursorPos{expiry: 1 << 50, key: claim.Key{Tenant: 1 << 40, Consumer: "c", EventID: strings.Repeat("é", 200)}}
 	b := p.encode(listCursor)
-	if got, err := decodePosition(listCursor, b); err != nil || got != p {
+	if got, err := decodeCursor(listCursor, b); err != nil || got != p {
 		t.Errorf("%+v, %v", got, err)
 	}
-	if _, err := decodePosition(sweepCursor, b); !errors.Is(err, storage.ErrCursor) {
+	if _, err := decodeCursor(sweepCursor, b); !errors.Is(err, storage.ErrCursor) {
 		t.Errorf("a list's cursor is a sweep's: %v", err)
 	}
 	for i := range b {
 		bad := slices.Clone(b)
 		bad[i] ^= 1
-		if _, err := decodePosition(listCursor, bad); !errors.Is(err, storage.ErrCursor) {
+		if _, err := decodeCursor(listCursor, bad); !errors.Is(err, storage.ErrCursor) {
 			t.Errorf("with byte %d changed: %v", i, err)
 		}
 		if i == 0 {
 			continue // no bytes are the beginning
 		}
-		if _, err := decodePosition(listCursor, b[:i]); !errors.Is(err, storage.ErrCursor) {
+		if _, err := decodeCursor(listCursor, b[:i]); !errors.Is(err, storage.ErrCursor) {
 			t.Errorf("cut off at %d: %v", i, err)
 		}
 	}
@@ -225,7 +225,7 @@ func TestCursor(t *testing.T) {
 func TestValid(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{"": "", "abc": "abc", "aé": "aé", "a\xc3": "a", "\xf0\x9f\x8d": "", "é\xf0\x9f": "é"} {
-		if got := valid(in); got != want {
+		if got := validPrefix(in); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
@@ -282,35 +282,35 @@ func TestConfig(t *testing.T) {
 // fresh, up to a bound, and as many that were fresh make it forgotten.
 func TestTrust(t *testing.T) {
 	t.Parallel()
-	var s trust
+	var s optimisticBackoff
 	careful := func() (n int) {
-		for ; !s.fresh(); n++ {
+		for ; !s.allow(); n++ {
 		}
 		return n
 	}
 	if got := careful(); got != 0 {
 		t.Errorf("at first %d batches are not trusted", got)
 	}
-	want := distrustMin
+	want := backoffBatchesMin
 	for range 20 {
-		s.learn(false)
+		s.record(false)
 		if got := careful(); got != want {
 			t.Fatalf("%d batches are not trusted, want %d", got, want)
 		}
-		want = min(2*want, distrustMax)
+		want = min(2*want, backoffBatchesMax)
 	}
 	for range want - 1 {
-		s.learn(true)
+		s.record(true)
 	}
-	s.learn(false)
+	s.record(false)
 	if got := careful(); got != want {
 		t.Errorf("too few good ones made it forget: %d, want %d", got, want)
 	}
 	for range want {
-		s.learn(true)
+		s.record(true)
 	}
-	s.learn(false)
-	if got := careful(); got != distrustMin {
-		t.Errorf("enough good ones did not: %d, want %d", got, distrustMin)
+	s.record(false)
+	if got := careful(); got != backoffBatchesMin {
+		t.Errorf("enough good ones did not: %d, want %d", got, backoffBatchesMin)
 	}
 }

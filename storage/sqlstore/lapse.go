@@ -12,7 +12,7 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	if err := step.Check(shards); err != nil {
 		return storage.Lapses{}, err
 	}
-	behind, err := decodePosition(lapseCursor, step.Cursor)
+	after, err := decodeCursor(lapseCursor, step.Cursor)
 	if err != nil {
 		return storage.Lapses{}, err
 	}
@@ -28,17 +28,17 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 	if step.After > now {
 		return storage.Lapses{Now: now}, nil
 	}
-	return s.lapsed(ctx, step, behind, now)
+	return s.lapsed(ctx, step, after, now)
 }
 
-func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, behind position, now claim.Time) (storage.Lapses, error) {
+func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, after cursorPos, now claim.Time) (storage.Lapses, error) {
 	var out storage.Lapses
 	var last claim.Record
 	read := query{
 		sql: sqlLapsed,
 		args: []any{
-			int16(step.Shard), floor(now), floor(max(0, step.After, behind.expiry)),
-			floor(behind.expiry), int64(behind.key.Tenant), behind.key.Consumer, behind.key.EventID, int64(step.Limit),
+			int16(step.Shard), timestamp(now), timestamp(max(0, step.After, after.expiry)),
+			timestamp(after.expiry), int64(after.key.Tenant), after.key.Consumer, after.key.EventID, int64(step.Limit),
 		},
 		row: func(r row) error {
 			out.Looked++
@@ -50,7 +50,7 @@ func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, behind posit
 			return r.end()
 		},
 	}
-	err := s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
+	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
 		out, last = storage.Lapses{Now: now}, claim.Record{}
 		return []query{read}
 	})
@@ -58,7 +58,7 @@ func (s *Store) lapsed(ctx context.Context, step storage.LapseStep, behind posit
 		return storage.Lapses{}, err
 	}
 	if out.Looked == step.Limit {
-		out.Cursor = position{expiry: last.LeaseUntil, key: last.Key}.encode(lapseCursor)
+		out.Cursor = cursorPos{expiry: last.LeaseUntil, key: last.Key}.encode(lapseCursor)
 	}
 	return out, nil
 }

@@ -15,16 +15,16 @@ import (
 
 const (
 	// filteredScanLimit is how many records per shard a filtered page examines.
-	listLook = 200
+	filteredScanLimit = 200
 	// listLeasesMax bounds the leases that one page sorts. With more, the list scans the primary
 	// key instead, where matches are then frequent enough.
 	listLeasesMax = 50_000
 	// primaryKeyScan, in a list cursor's expiry field, keeps later pages on the primary key.
-	walking = 1
+	primaryKeyScan = 1
 )
 
 // maxText sorts after every valid consumer name and event ID.
-var highest = strings.Repeat(string(utf8.MaxRune), claim.EventIDBytesMax/4)
+var maxText = strings.Repeat(string(utf8.MaxRune), claim.EventIDBytesMax/4)
 
 var everyState = []int16{
 	int16(claim.InProgress), int16(claim.Released), int16(claim.InDoubt), int16(claim.Completed), int16(claim.Forgotten),
@@ -33,14 +33,14 @@ var everyState = []int16{
 // listing is the state of one List call.
 type listing struct {
 	storage.List
-	after    claim.Key // the cursor's key, which is excluded from the page
-	from, to claim.Key // the inclusive key range to scan
-	states   []int16
-	indexed  bool // the partial indexes of unfinished claims cover the requested states
-	look     int  // records to examine per shard
-	records  []claim.Record
-	horizon  *claim.Key // the key up to which all shards were scanned; nil if the whole range was
-	now      claim.Time
+	after     claim.Key // the cursor's key, which is excluded from the page
+	from, to  claim.Key // the inclusive key range to scan
+	states    []int16
+	indexed   bool // the partial indexes of unfinished claims cover the requested states
+	scanLimit int  // records to examine per shard
+	records   []claim.Record
+	horizon   *claim.Key // the key up to which all shards were scanned; nil if the whole range was
+	now       claim.Time
 }
 
 // List implements storage.Store.
@@ -59,7 +59,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 		err = s.listUnfinished(ctx, p)
 	}
 	if err == nil && !p.indexed {
-		err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query { return p.queries() })
+		err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query { return p.queries() })
 	}
 	if err != nil {
 		return storage.Page{}, err
@@ -70,29 +70,29 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 // listUnfinished reads a page from the partial indexes. It clears p.indexed if
 // there are too many leases to sort.
 func (s *Store) listUnfinished(ctx context.Context, p *listing) error {
-	look := p.Limit + 2 // add the cursor's own record, and one to detect a further page
-	if p.Prefix != valid(p.Prefix) {
-		look = shards * listLook
+	scanLimit := p.Limit + 2 // add the cursor's own record, and one to detect a further page
+	if p.Prefix != validPrefix(p.Prefix) {
+		scanLimit = shards * filteredScanLimit
 	}
 	var leases int64
 	read := query{
 		sql: sqlListUnfinished,
 		args: []any{
-			p.states, int64(p.Tenant), floor(p.now), p.from.Consumer, p.from.EventID, p.to.Consumer, p.to.EventID,
-			int64(look), s.listLeasesMax,
+			p.states, int64(p.Tenant), timestamp(p.now), p.from.Consumer, p.from.EventID, p.to.Consumer, p.to.EventID,
+			int64(scanLimit), s.listLeasesMax,
 		},
 		row: func(r row) error {
 			if leases = r.int8(); r.values[r.next] == nil {
 				return nil
 			}
-			return p.record(r)
+			return p.readRecord(r)
 		},
 	}
-	err := s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
+	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
 		p.records = p.records[:0]
 		return []query{read}
 	})
-	if p.indexed = leases < s.listLeasesMax; len(p.records) == look {
+	if p.indexed = leases < s.listLeasesMax; len(p.records) == scanLimit {
 		last := slices.MaxFunc(p.records, byKey).Key
 		p.horizon = &last
 	}
@@ -106,29 +106,29 @@ func newListing(l storage.List) (*listing, error) {
 	if l.Prefix != "" && l.Consumer == "" {
 		return nil, errors.New("list: a prefix requires a consumer")
 	}
-	after, err := decodePosition(listCursor, l.Cursor)
+	after, err := decodeCursor(listCursor, l.Cursor)
 	if err != nil {
 		return nil, err
 	}
 	if len(l.Cursor) > 0 && after.key.Tenant != l.Tenant {
 		return nil, storage.ErrCursor
 	}
-	p := &listing{List: l, after: after.key, to: claim.Key{Consumer: highest}, states: everyState}
+	p := &listing{List: l, after: after.key, to: claim.Key{Consumer: maxText}, states: everyState}
 	if l.Consumer != "" {
-		p.within(l.Consumer, l.Prefix)
+		p.restrict(l.Consumer, l.Prefix)
 	}
 	if less(&p.from, &p.after) {
 		p.from = p.after
 	}
 	// Keys spread evenly over the shards. Read twice the average plus a margin, to allow for
 	// variance.
-	p.look = l.Limit/shards*2 + shards
-	if len(l.States) > 0 || l.Prefix != valid(l.Prefix) {
-		p.look = listLook
+	p.scanLimit = l.Limit/shards*2 + shards
+	if len(l.States) > 0 || l.Prefix != validPrefix(l.Prefix) {
+		p.scanLimit = filteredScanLimit
 	}
 	if len(l.States) > 0 {
 		p.states = nil
-		p.indexed = !slices.Contains(l.States, claim.Completed) && after.expiry != walking
+		p.indexed = !slices.Contains(l.States, claim.Completed) && after.expiry != primaryKeyScan
 		for _, state := range l.States {
 			p.states = append(p.states, int16(state))
 		}
@@ -138,13 +138,13 @@ func newListing(l storage.List) (*listing, error) {
 
 // restrict limits the range to a consumer and an event ID prefix. SQL text cannot hold a partial
 // UTF-8 character, so the page method applies that part of the prefix.
-func (p *listing) within(consumer, prefix string) {
-	p.from = claim.Key{Consumer: consumer, EventID: valid(prefix)}
-	p.to = claim.Key{Consumer: consumer, EventID: p.from.EventID + highest}
+func (p *listing) restrict(consumer, prefix string) {
+	p.from = claim.Key{Consumer: consumer, EventID: validPrefix(prefix)}
+	p.to = claim.Key{Consumer: consumer, EventID: p.from.EventID + maxText}
 }
 
 // validPrefix returns the longest prefix of s that is valid UTF-8.
-func valid(s string) string {
+func validPrefix(s string) string {
 	for len(s) > 0 && !utf8.ValidString(s) {
 		s = s[:len(s)-1]
 	}
@@ -158,14 +158,14 @@ func (p *listing) queries() []query {
 	for shard := range int16(shards) {
 		where := []any{shard, int64(p.Tenant), p.from.Consumer, p.from.EventID, p.to.Consumer, p.to.EventID}
 		queries = append(queries,
-			query{sql: sqlList, args: append(where[:len(where):len(where)], int64(p.look), floor(p.now), p.states), row: p.record},
-			query{sql: sqlListHorizon, args: append(where[:len(where):len(where)], int64(p.look-1)), row: p.looked})
+			query{sql: sqlList, args: append(where[:len(where):len(where)], int64(p.scanLimit), timestamp(p.now), p.states), row: p.readRecord},
+			query{sql: sqlListHorizon, args: append(where[:len(where):len(where)], int64(p.scanLimit-1)), row: p.readHorizon})
 	}
 	return queries
 }
 
 // readHorizon lowers the horizon to the last key that a shard examined.
-func (p *listing) looked(r row) error {
+func (p *listing) readHorizon(r row) error {
 	k := claim.Key{Tenant: p.Tenant, Consumer: r.text(), EventID: r.text()}
 	if p.horizon == nil || less(&k, p.horizon) {
 		p.horizon = &k
@@ -173,7 +173,7 @@ func (p *listing) looked(r row) error {
 	return r.end()
 }
 
-func (p *listing) record(r row) error {
+func (p *listing) readRecord(r row) error {
 	var rec claim.Record
 	key := claim.Key{Tenant: p.Tenant, Consumer: r.text(), EventID: r.text()}
 	r.record(&rec, false)
@@ -208,9 +208,9 @@ func (p *listing) page() storage.Page {
 }
 
 func (p *listing) cursor(after claim.Key) []byte {
-	at := position{key: after}
+	at := cursorPos{key: after}
 	if !p.indexed {
-		at.expiry = walking
+		at.expiry = primaryKeyScan
 	}
 	return at.encode(listCursor)
 }

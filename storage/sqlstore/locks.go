@@ -27,7 +27,7 @@ var errLocked = fmt.Errorf("another transaction holds a lock on the key: %w", st
 // sqlLocked returns, without waiting, the keys whose rows other transactions have locked. It cannot
 // see uncommitted inserts. There is no CockroachDB version, because a plain read there waits for
 // the lock.
-var sqlLocked = text{postgres: byShard(`SELECT i.n
+var sqlLocked = sqlText{postgres: forceKeyLookup(`SELECT i.n
 FROM unnest($1::INT2[], $2::INT2[], $3::INT8[], $4::TEXT[], $5::TEXT[]) AS i (n, shard, tenant_id, consumer, event_id)
 WHERE (` + selectByKey + `) AND (` + selectByKey + ` FOR UPDATE SKIP LOCKED) IS NULL`)}
 
@@ -79,8 +79,8 @@ type batch[T any] struct {
 	out   []storage.Found
 }
 
-// onKeys validates a batch of claim traffic and runs it.
-func onKeys[T any](ctx context.Context, s *Store, items []T, key func(*T) *claim.Key, call func(context.Context, []T) ([]storage.Found, error)) ([]storage.Found, error) {
+// runBatch validates a batch of claim traffic and runs it.
+func runBatch[T any](ctx context.Context, s *Store, items []T, key func(*T) *claim.Key, call func(context.Context, []T) ([]storage.Found, error)) ([]storage.Found, error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
 // isolate runs blocked items again without the locked keys. Where it cannot see
 // the lock, it bisects: first between tenants, then within one.
 func (b *batch[T]) isolate(ctx context.Context, blocked []int) {
-	ctx, cancel := context.WithTimeout(ctx, b.pool.call)
+	ctx, cancel := context.WithTimeout(ctx, b.pool.callTimeout)
 	defer cancel()
 	tenant := func(i int) claim.TenantID { return b.key(&b.items[i]).Tenant }
 	slices.SortStableFunc(blocked, func(i, j int) int { return cmp.Compare(tenant(i), tenant(j)) })
@@ -142,8 +142,8 @@ func (b *batch[T]) withoutLocked(ctx context.Context, indexes []int) (free []int
 		return indexes
 	}
 	key := func(n int) *claim.Key { return b.key(&b.items[indexes[n]]) }
-	k, locked := sorted(len(indexes), key), make([]bool, len(indexes))
-	err := b.s.exec(ctx, b.pool, peeks, func(*txn) []query {
+	k, locked := sortKeys(len(indexes), key), make([]bool, len(indexes))
+	err := b.s.exec(ctx, b.pool, readsUnconfirmed, func(*txn) []query {
 		clear(locked)
 		return []query{{sql: sqlLocked, args: k.args(), row: func(r row) error {
 			n, err := k.item(r.int2())

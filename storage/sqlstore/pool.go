@@ -27,9 +27,9 @@ var errPoolFull = errors.New("all database connections are in use")
 // pool is a connection pool with its own timeouts.
 type pool struct {
 	*pgxpool.Pool
-	acquire time.Duration
-	connect time.Duration
-	call    time.Duration
+	acquireTimeout time.Duration
+	connectTimeout time.Duration
+	callTimeout    time.Duration
 	// begin and setLocal start each transaction behind a pooler.
 	begin, setLocal query
 	calls           atomic.Int32 // number of calls that hold a connection
@@ -39,8 +39,8 @@ type pool struct {
 }
 
 // newPool creates one of a store's pools. It connects in the background.
-func newPool(ctx context.Context, c Config, why purpose, r *route) (*pool, error) {
-	k, err := newConnector(c, why, r)
+func newPool(ctx context.Context, c Config, use purpose, r *route) (*pool, error) {
+	k, err := newConnector(c, use, r)
 	if err != nil {
 		return nil, err
 	}
@@ -49,21 +49,21 @@ func newPool(ctx context.Context, c Config, why purpose, r *route) (*pool, error
 	if mode != pgx.QueryExecModeCacheStatement && mode != pgx.QueryExecModeCacheDescribe {
 		return nil, fmt.Errorf("sqlstore: %w: default_query_exec_mode must be cache_statement or cache_describe", ErrMismatch)
 	}
-	p := &pool{acquire: c.AcquireTimeout, connect: c.ConnectTimeout, call: c.timeout(why), begin: k.begin(), setLocal: k.setLocal()}
-	switch why {
+	p := &pool{acquireTimeout: c.AcquireTimeout, connectTimeout: c.ConnectTimeout, callTimeout: c.timeout(use), begin: k.begin(), setLocal: k.setLocal()}
+	switch use {
 	case poolSweeps:
 		cfg.MaxConns = c.SweepConns
 	case poolProbe:
-		cfg.MaxConns, p.acquire = probeConns, readyTimeout
+		cfg.MaxConns, p.acquireTimeout = probeConns, readyTimeout
 	case poolActivity:
-		cfg.MaxConns, p.acquire = activityConns, c.CallTimeout
+		cfg.MaxConns, p.acquireTimeout = activityConns, c.CallTimeout
 	case poolTraffic, poolMaintenance:
 		cfg.MaxConns = c.Conns
 	}
 	if c.Coverage != nil {
 		cfg.ConnConfig.Tracer = coverageTracer{c.Coverage}
 	}
-	if why != poolActivity {
+	if use != poolActivity {
 		cfg.MinConns = cfg.MaxConns // an idle connection is cheaper than creating one under load
 	}
 	cfg.MaxConnLifetime = c.ConnLifetime
@@ -133,12 +133,12 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	return p, nil
 }
 
-// take acquires a connection. It waits for one in use no longer than the acquire
+// acquireConn acquires a connection. It waits for one in use no longer than the acquire
 // timeout, and for a new one no longer than the connect timeout.
-func (p *pool) take(ctx context.Context) (*pgxpool.Conn, error) {
-	timeout := p.acquire
+func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
+	timeout := p.acquireTimeout
 	if st := p.Stat(); st.TotalConns()-st.ConstructingConns() < st.MaxConns() {
-		timeout = p.connect
+		timeout = p.connectTimeout
 	}
 	calls := p.calls.Load()
 	ctx, cancel := context.WithTimeout(ctx, timeout)

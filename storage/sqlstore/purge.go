@@ -23,15 +23,15 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 		return storage.Purged{}, err
 	}
 	defer s.leave()
-	ends, err := s.measure(ctx, parts)
+	ends, err := s.spanEnds(ctx, parts)
 	if err != nil {
 		return storage.Purged{}, err
 	}
 	var out storage.Purged
-	out.Cursor = afterShard(purgeCursor, parts[len(parts)-1].shard, step.Tenant)
+	out.Cursor = cursorAfterShard(purgeCursor, parts[len(parts)-1].shard, step.Tenant)
 	// Resume in the first unfinished shard. Later steps visit the following shards again.
 	if i := slices.IndexFunc(ends, func(end *claim.Key) bool { return end != nil }); i >= 0 {
-		out.Cursor = behind(purgeCursor, parts[i].shard, *ends[i])
+		out.Cursor = cursorAfterKey(purgeCursor, parts[i].shard, *ends[i])
 	}
 	out.Deleted, err = s.deleteSpans(ctx, parts, ends)
 	if err != nil {
@@ -42,14 +42,14 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 }
 
 // spanEnds returns the last key of each span, or nil if the span reaches the end of its shard.
-func (s *Store) measure(ctx context.Context, parts []span) ([]*claim.Key, error) {
+func (s *Store) spanEnds(ctx context.Context, parts []span) ([]*claim.Key, error) {
 	ends := make([]*claim.Key, len(parts))
 	err := s.exec(ctx, s.sweeps, reads, func(*txn) []query {
 		queries := make([]query, len(parts))
 		for i := range parts {
 			ends[i] = nil
 			queries[i] = query{
-				sql: sqlListHorizon, args: append(parts[i].upTo(nil), int64(parts[i].limit-1)),
+				sql: sqlListHorizon, args: append(parts[i].rangeArgs(nil), int64(parts[i].limit-1)),
 				row: func(r row) error {
 					ends[i] = &claim.Key{Tenant: parts[i].after.Tenant, Consumer: r.text(), EventID: r.text()}
 					return r.end()
@@ -63,9 +63,9 @@ func (s *Store) measure(ctx context.Context, parts []span) ([]*claim.Key, error)
 
 // rangeArgs returns the parameters for the range from the span's start through end. A nil end means
 // the end of the shard.
-func (p *span) upTo(end *claim.Key) []any {
+func (p *span) rangeArgs(end *claim.Key) []any {
 	if end == nil {
-		end = &claim.Key{Consumer: highest}
+		end = &claim.Key{Consumer: maxText}
 	}
 	return []any{p.shard, int64(p.after.Tenant), p.after.Consumer, p.after.EventID, end.Consumer, end.EventID}
 }
@@ -76,9 +76,9 @@ func (s *Store) deleteSpans(ctx context.Context, parts []span, ends []*claim.Key
 		deleted = 0
 		var queries []query
 		for i := range parts {
-			where := parts[i].upTo(ends[i])
+			where := parts[i].rangeArgs(ends[i])
 			queries = append(queries,
-				query{sql: sqlPurge, args: where, tag: func(n int64) { deleted += int(n) }},
+				query{sql: sqlPurge, args: where, affected: func(n int64) { deleted += int(n) }},
 				query{sql: sqlPurgeBodies, args: where})
 		}
 		return queries

@@ -42,7 +42,7 @@ func (s registryStore) load(ctx context.Context, since registry.Revision) (c reg
 		c = registry.Changes{Full: since == 0}
 		return []query{{sql: sqlRegistryLoad, args: []any{int64(since)}, row: func(r row) error {
 			c.Revision = registry.Revision(r.int8())
-			last, err := tenantNamed(r.text())
+			last, err := parseTenantID(r.text())
 			if c.LastTenant = last; err != nil {
 				return err
 			}
@@ -70,7 +70,7 @@ func (r *row) stored() (registry.Stored, error) {
 }
 
 // parseTenantID parses the hexadecimal name of a tenant row. "" is 0.
-func tenantNamed(name string) (claim.TenantID, error) {
+func parseTenantID(name string) (claim.TenantID, error) {
 	if name == "" {
 		return 0, nil
 	}
@@ -91,36 +91,36 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 		return registry.Applied{}, err
 	}
 	defer s.leave()
-	var answer registry.Applied
+	var applied registry.Applied
 	err = s.transact(ctx, s.traffic, func(ctx context.Context, tx pgx.Tx) error {
-		answer = registry.Applied{}
-		w, err := s.world(ctx, tx, p)
+		applied = registry.Applied{}
+		w, err := s.lockAndRead(ctx, tx, p)
 		if err != nil {
 			return err
 		}
 		next, done, err := p.Plan(w)
 		switch {
 		case err != nil:
-			return refusal{err}
+			return abortError{err}
 		case done != nil:
-			answer = *done
-			return refusal{errMade}
+			applied = *done
+			return abortError{errAlreadyApplied}
 		}
-		answer = w.Next
+		applied = w.Next
 		return s.put(ctx, tx, p, w, next)
 	})
-	if err != nil && !errors.Is(err, errMade) {
+	if err != nil && !errors.Is(err, errAlreadyApplied) {
 		return registry.Applied{}, err
 	}
-	return answer, nil
+	return applied, nil
 }
 
 // errAlreadyApplied aborts a transaction whose change was committed earlier.
-var errMade = errors.New("the change was already applied")
+var errAlreadyApplied = errors.New("the change was already applied")
 
 // lockAndRead takes the registry's write lock and reads the state that Plan needs. The reads see
 // every change committed before the lock was granted, or the transaction fails to serialize.
-func (s registryStore) world(ctx context.Context, tx pgx.Tx, p *registry.Prepared) (*registry.World, error) {
+func (s registryStore) lockAndRead(ctx context.Context, tx pgx.Tx, p *registry.Prepared) (*registry.World, error) {
 	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}}
 	var kinds []int16
 	var names []string
@@ -130,7 +130,7 @@ func (s registryStore) world(ctx context.Context, tx pgx.Tx, p *registry.Prepare
 	labels := append([]string{}, p.Labels()...)
 	err := s.send(ctx, tx, []query{
 		{sql: sqlRegistryMetaSeed},
-		{sql: sqlRegistryMetaNext, args: held(s.bounds()), row: func(r row) error {
+		{sql: sqlRegistryMetaNext, args: clockArgs(s.bounds()), row: func(r row) error {
 			w.Next = registry.Applied{Revision: registry.Revision(r.int8()), At: r.time()}
 			return r.end()
 		}},
@@ -147,14 +147,14 @@ func (s registryStore) world(ctx context.Context, tx pgx.Tx, p *registry.Prepare
 			label, name := r.text(), r.text()
 			if r.bool() {
 				w.Holders[label] = registry.Ref{Kind: registry.KindTenant, Name: name}
-			} else if w.LastTenant, err = tenantNamed(name); err != nil {
+			} else if w.LastTenant, err = parseTenantID(name); err != nil {
 				return err
 			}
 			return r.end()
 		}},
 	})
 	if err == nil && w.Next.Revision == 0 {
-		err = errAgain // another transaction has just created the registry_meta row
+		err = errRestart // another transaction has just created the registry_meta row
 	}
 	return w, err
 }
@@ -171,31 +171,31 @@ func (s registryStore) put(ctx context.Context, tx pgx.Tx, p *registry.Prepared,
 	}
 	changed := int64(0)
 	count := func(n int64) { changed += n }
-	at := instant(w.Next.At)
+	at := nullableTimestamp(w.Next.At)
 	var queries []query
 	if len(puts.name) > 0 {
-		queries = append(queries, query{sql: sqlRegistryRowsPut, tag: count, args: []any{
+		queries = append(queries, query{sql: sqlRegistryRowsPut, affected: count, args: []any{
 			int64(w.Next.Revision), [16]byte(p.ID), at,
 			puts.kind, puts.name, puts.tenant, puts.version, puts.created, puts.deleted, puts.state, puts.label, puts.doc,
 		}})
 	}
 	if len(drops.name) > 0 {
-		queries = append(queries, query{sql: sqlRegistryRowsDrop, tag: count, args: []any{drops.kind, drops.name, drops.old}})
+		queries = append(queries, query{sql: sqlRegistryRowsDrop, affected: count, args: []any{drops.kind, drops.name, drops.old}})
 	}
 	if n := len(p.Audit); n > 0 {
-		places, tenants := make([]int16, n), make([]int64, n)
+		positions, tenants := make([]int16, n), make([]int64, n)
 		for i := range p.Audit {
-			places[i], tenants[i] = int16(i), int64(p.Audit[i].Tenant)
+			positions[i], tenants[i] = int16(i), int64(p.Audit[i].Tenant)
 		}
 		queries = append(queries, query{sql: sqlRegistryAuditPut, args: []any{
-			[16]byte(p.ID), at, int64(w.Next.Revision), places, tenants, p.Docs,
+			[16]byte(p.ID), at, int64(w.Next.Revision), positions, tenants, p.Docs,
 		}})
 	}
 	if err := s.send(ctx, tx, queries); err != nil {
 		return err
 	}
 	if changed != int64(len(next)) {
-		return errAgain
+		return errRestart
 	}
 	return nil
 }
@@ -214,6 +214,6 @@ func (a *rowArrays) add(n *registry.Next) {
 	a.kind, a.state = append(a.kind, int16(n.Ref.Kind)), append(a.state, n.State)
 	a.name, a.label = append(a.name, n.Ref.Name), append(a.label, n.Label)
 	a.tenant, a.version, a.old = append(a.tenant, int64(n.Tenant)), append(a.version, n.Version), append(a.old, n.Version-1)
-	a.created, a.deleted = append(a.created, floor(n.Created)), append(a.deleted, n.Deleted)
+	a.created, a.deleted = append(a.created, timestamp(n.Created)), append(a.deleted, n.Deleted)
 	a.doc = append(a.doc, append([]byte{}, n.Doc...)) // never NULL
 }

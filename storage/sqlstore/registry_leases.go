@@ -23,7 +23,7 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		l = registry.Lease{}
 		return []query{
-			{sql: sqlRegistryLease, args: held(t.bounds, name, owner, ttl)},
+			{sql: sqlRegistryLease, args: clockArgs(t.bounds, name, owner, ttl)},
 			{sql: sqlRegistryLeaseGet, args: []any{name}, row: func(r row) (err error) {
 				l, _, err = r.lease()
 				return err
@@ -57,7 +57,7 @@ func (s registryStore) SaveCursor(ctx context.Context, name string, fence claim.
 		saved = false
 		return []query{{
 			sql: sqlRegistryLeaseSave, args: []any{name, int64(fence), append([]byte{}, cursor...)},
-			tag: func(n int64) { saved = n == 1 },
+			affected: func(n int64) { saved = n == 1 },
 		}}
 	})
 	return saved && err == nil, err
@@ -73,7 +73,7 @@ func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fen
 	}
 	defer s.leave()
 	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
-		return []query{{sql: sqlRegistryLeaseEnd, args: held(t.bounds, name, int64(fence))}}
+		return []query{{sql: sqlRegistryLeaseEnd, args: clockArgs(t.bounds, name, int64(fence))}}
 	})
 }
 
@@ -83,7 +83,7 @@ func (s registryStore) Leases(ctx context.Context) (out registry.Leases, err err
 		return out, err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.sweeps, peeks, func(t *txn) []query {
+	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(t *txn) []query {
 		out = registry.Leases{}
 		return []query{{sql: sqlRegistryLeases, args: []any{int64(registry.LeasesMax)}, row: func(r row) error {
 			none := len(r.values) > 1 && r.values[1] == nil
@@ -114,11 +114,11 @@ func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) err
 	ids, times := make([]string, 0, len(used)), make([]pgtype.Timestamptz, 0, len(used))
 	for id, at := range used {
 		if registry.IsKeyID(id) { // one ID that is invalid as SQL text would fail the whole statement
-			ids, times = append(ids, id), append(times, floor(max(at, 0)))
+			ids, times = append(ids, id), append(times, timestamp(max(at, 0)))
 		}
 	}
 	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
-		return []query{{sql: sqlRegistrySeenPut, args: held(t.bounds, ids, times)}}
+		return []query{{sql: sqlRegistrySeenPut, args: clockArgs(t.bounds, ids, times)}}
 	})
 }
 
@@ -137,7 +137,7 @@ func (s registryStore) Used(ctx context.Context, keys []string) (used map[string
 			ids = append(ids, id)
 		}
 	}
-	err = s.exec(ctx, s.traffic, peeks, func(*txn) []query {
+	err = s.exec(ctx, s.traffic, readsUnconfirmed, func(*txn) []query {
 		used = map[string]claim.Time{}
 		return []query{{sql: sqlRegistrySeen, args: []any{ids}, row: func(r row) error {
 			id, at := r.text(), r.time()

@@ -17,17 +17,17 @@ import (
 var endOfTime = pgtype.Timestamptz{Time: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC), Valid: true}
 
 // registryCursor identifies the entry after which a registry list resumes.
-type place struct {
+type registryCursor struct {
 	at       pgtype.Timestamptz
 	revision int64
 	n        int16
 	name     string
 }
 
-var listStart = place{at: endOfTime}
+var listStart = registryCursor{at: endOfTime}
 
 // encode includes the list, kind and scope, so that the cursor is invalid for any other list.
-func (p place) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
+func (p registryCursor) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
 	b := binary.AppendVarint([]byte{list, byte(kind)}, int64(scope.Mark()))
 	b = binary.AppendVarint(b, p.at.Time.UnixMicro())
 	b = binary.AppendVarint(binary.AppendVarint(b, p.revision), int64(p.n))
@@ -37,19 +37,19 @@ func (p place) encode(list byte, kind registry.Kind, scope registry.Scope) []byt
 
 // decodeRegistryCursor returns storage.ErrCursor for an invalid cursor. An empty one starts the
 // list.
-func decodePlace(list byte, kind registry.Kind, scope registry.Scope, b []byte) (place, error) {
+func decodeRegistryCursor(list byte, kind registry.Kind, scope registry.Scope, b []byte) (registryCursor, error) {
 	if len(b) == 0 {
 		return listStart, nil
 	}
 	body, ok := cursorBody(b, list, byte(kind))
 	if !ok {
-		return place{}, storage.ErrCursor
+		return registryCursor{}, storage.ErrCursor
 	}
 	r := codec.NewReader(body)
 	mark := claim.TenantID(r.Varint())
-	p := place{at: floor(claim.Time(r.Varint())), revision: r.Varint(), n: int16(r.Varint()), name: string(r.Bytes())}
+	p := registryCursor{at: timestamp(claim.Time(r.Varint())), revision: r.Varint(), n: int16(r.Varint()), name: string(r.Bytes())}
 	if !r.Done() || mark != scope.Mark() {
-		return place{}, storage.ErrCursor
+		return registryCursor{}, storage.ErrCursor
 	}
 	return p, nil
 }
@@ -59,7 +59,7 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	if err := q.Check(); err != nil {
 		return page, err
 	}
-	after, err := decodePlace(auditCursor, 0, q.Scope, q.Cursor)
+	after, err := decodeRegistryCursor(auditCursor, 0, q.Scope, q.Cursor)
 	if err != nil {
 		return page, err
 	}
@@ -69,13 +69,13 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	defer s.leave()
 	until := endOfTime
 	if q.Until != 0 {
-		until = floor(q.Until)
+		until = timestamp(q.Until)
 	}
 	sql, args := sqlRegistryAuditAll, []any{}
 	if tenant, all := q.Scope.Tenant(); !all {
 		sql, args = sqlRegistryAudit, []any{int64(tenant)}
 	}
-	args = append(args, floor(q.From), until, after.at, after.revision, after.n, int64(q.Limit+1))
+	args = append(args, timestamp(q.From), until, after.at, after.revision, after.n, int64(q.Limit+1))
 	err = s.exec(ctx, s.sweeps, reads, func(*txn) []query {
 		page = registry.AuditPage{}
 		return []query{{sql: sql, args: args, row: func(r row) error {
@@ -88,7 +88,7 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 			}
 			if len(page.Entries) == q.Limit {
 				last := &page.Entries[q.Limit-1]
-				page.Cursor = place{floor(last.At), int64(last.Revision), int16(last.N), ""}.encode(auditCursor, 0, q.Scope)
+				page.Cursor = registryCursor{timestamp(last.At), int64(last.Revision), int16(last.N), ""}.encode(auditCursor, 0, q.Scope)
 				return nil
 			}
 			registry.DecodeAudit(doc, &e)
@@ -138,7 +138,7 @@ func (s registryStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.
 
 // list reads one page of findings or jobs.
 func (s registryStore) list(ctx context.Context, l *registry.List) (rows []registry.Stored, cursor []byte, err error) {
-	after, err := decodePlace(rowCursor, l.Kind, l.Scope, l.Cursor)
+	after, err := decodeRegistryCursor(rowCursor, l.Kind, l.Scope, l.Cursor)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -167,7 +167,7 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 				return nil
 			}
 			last := &rows[l.Limit-1]
-			cursor = place{at: floor(last.Created), name: last.Ref.Name}.encode(rowCursor, l.Kind, l.Scope)
+			cursor = registryCursor{at: timestamp(last.Created), name: last.Ref.Name}.encode(rowCursor, l.Kind, l.Scope)
 			return nil
 		}}}
 	})

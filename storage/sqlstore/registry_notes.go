@@ -18,8 +18,8 @@ func (s registryStore) PutNote(ctx context.Context, name string, doc []byte, ttl
 	defer s.leave()
 	return s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		return []query{
-			{sql: sqlRegistryNotesSweep, args: held(t.bounds, int64(registry.NotesSwept))},
-			{sql: sqlRegistryNotePut, args: held(t.bounds, name, append([]byte{}, doc...), ttl)},
+			{sql: sqlRegistryNotesSweep, args: clockArgs(t.bounds, int64(registry.NotesSwept))},
+			{sql: sqlRegistryNotePut, args: clockArgs(t.bounds, name, append([]byte{}, doc...), ttl)},
 		}
 	})
 }
@@ -35,7 +35,7 @@ func (s registryStore) RenewNote(ctx context.Context, name string, ttl time.Dura
 	defer s.leave()
 	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		n, live = registry.Note{}, false
-		return []query{{sql: sqlRegistryNoteRenew, args: held(t.bounds, name, ttl), row: func(r row) (err error) {
+		return []query{{sql: sqlRegistryNoteRenew, args: clockArgs(t.bounds, name, ttl), row: func(r row) (err error) {
 			n, live = r.note(), true
 			return r.end()
 		}}}
@@ -57,7 +57,7 @@ func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byt
 	defer s.leave()
 	err = s.exec(ctx, s.sweeps, writes, func(t *txn) []query {
 		swapped = false
-		args := held(t.bounds, name, append([]byte{}, was...), append([]byte{}, doc...), ttl)
+		args := clockArgs(t.bounds, name, append([]byte{}, was...), append([]byte{}, doc...), ttl)
 		return []query{{sql: sqlRegistryNoteSwap, args: args, row: func(r row) error {
 			swapped = r.text() == name
 			return r.end()
@@ -94,9 +94,9 @@ func (s registryStore) Notes(ctx context.Context, prefix string) (out registry.N
 		return out, err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.sweeps, peeks, func(t *txn) []query {
+	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(t *txn) []query {
 		out = registry.Notes{}
-		args := held(t.bounds, prefix, registry.NotesBehind(prefix), int64(registry.NotesMax))
+		args := clockArgs(t.bounds, prefix, registry.NotesBehind(prefix), int64(registry.NotesMax))
 		return []query{{sql: sqlRegistryNotes, args: args, row: func(r row) error {
 			out.Now = t.bounds.Hold(r.time())
 			if r.next < len(r.values) && r.values[r.next] == nil {

@@ -18,7 +18,7 @@ var swapKinds = []claim.SwapKind{
 
 // Replace implements storage.Store, with one concurrent round trip per kind of swap.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	return onKeys(ctx, s, swaps, func(sw *claim.Swap) *claim.Key { return &sw.Key }, s.replace)
+	return runBatch(ctx, s, swaps, func(sw *claim.Swap) *claim.Key { return &sw.Key }, s.replace)
 }
 
 func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
@@ -26,13 +26,13 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		return nil, err
 	}
 	key := func(i int) *claim.Key { return &swaps[i].Key }
-	k, f := sorted(len(swaps), key), newFound(len(swaps))
+	k, f := sortKeys(len(swaps), key), newBatchResults(len(swaps))
 	suspect := s.time.Suspect()
-	var groups []change
+	var groups []updateGroup
 	for _, kind := range swapKinds {
-		groups = append(groups, swapsOf(kind, k, swaps, suspect))
+		groups = append(groups, swapGroup(kind, k, swaps, suspect))
 	}
-	if err := s.changeAll(ctx, k, f, groups, func(i int) bool { return showsIn(&swaps[i], &f.items[i].Record) }); err != nil {
+	if err := s.updateAll(ctx, k, f, groups, func(i int) bool { return swapOutcomeKnown(&swaps[i], &f.items[i].Record) }); err != nil {
 		return nil, err
 	}
 	for i := range swaps {
@@ -40,14 +40,14 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
 		}
 	}
-	s.withhold(f, func(i int) bool { return f.items[i].Applied })
-	s.finish(ctx, k, f, key, func(i int) *claim.Completion { return result(&swaps[i]) }, storage.ErrUnknown)
+	s.failIfBehind(f, func(i int) bool { return f.items[i].Applied })
+	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return swapCompletion(&swaps[i]) }, storage.ErrUnknown)
 	return f.items, nil
 }
 
 // swapOutcomeKnown reports whether rec shows the outcome of sw after an ambiguous commit: the
 // record is either unchanged or in the state that the swap produces.
-func showsIn(sw *claim.Swap, rec *claim.Record) bool {
+func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 	if rec.Fence == sw.Fence && rec.Version == sw.Version {
 		return true
 	}
@@ -79,35 +79,35 @@ type swapArrays struct {
 	history        [][]byte
 	lease          []time.Duration
 	window, retain []time.Duration
-	life           requests
+	requests       requestArrays
 }
 
 // swapGroup collects the swaps of one kind.
-func swapsOf(kind claim.SwapKind, k *keys, swaps []claim.Swap, suspect bool) change {
-	var g change
+func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, suspect bool) updateGroup {
+	var g updateGroup
 	var a swapArrays
 	for p, i := range k.order {
 		sw := &swaps[i]
 		if sw.Kind != kind || suspect && storetime.TrustsClock(sw.Kind, sw.From) || kind == claim.ResolveComplete && noOutcome(sw.Result) {
 			continue
 		}
-		g.places = append(g.places, p)
+		g.positions = append(g.positions, p)
 		a.fence, a.version = append(a.fence, int64(sw.Fence)), append(a.version, sw.Version)
 		a.digests = append(a.digests, digestBytes(sw.Digests))
 		a.history = append(a.history, sw.History)
 		a.window, a.retain = append(a.window, sw.Window), append(a.retain, sw.Retention)
-		g.cs.add(p, result(sw))
+		g.cs.add(p, swapCompletion(sw))
 		if sw.Request != nil {
 			a.attempt, a.lease = append(a.attempt, sw.Request.Attempt), append(a.lease, sw.Request.Lease)
-			a.life.add(sw.Request)
+			a.requests.add(sw.Request)
 		}
 	}
-	a.statement(kind, &g)
+	a.setStatement(kind, &g)
 	return g
 }
 
 // swapCompletion returns the completion that a swap stores, or nil.
-func result(sw *claim.Swap) *claim.Completion {
+func swapCompletion(sw *claim.Swap) *claim.Completion {
 	switch {
 	case sw.Kind == claim.ResolveComplete:
 		return sw.Result
@@ -118,13 +118,13 @@ func result(sw *claim.Swap) *claim.Completion {
 }
 
 // setStatement sets the group's SQL and parameters.
-func (a *swapArrays) statement(kind claim.SwapKind, g *change) {
+func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 	g.args = []any{a.fence, a.version}
 	completed := g.cs.args()
 	switch kind {
 	case claim.BeginAnew:
-		g.sql, g.drops = sqlBeginAnew, true
-		g.args = append(append(g.args, a.life.args()...), completed...)
+		g.sql, g.dropsBodies = sqlBeginAnew, true
+		g.args = append(append(g.args, a.requests.args()...), completed...)
 	case claim.TakeOver:
 		g.sql, g.args = sqlTakeOver, append(append(g.args, a.attempt, a.digests, a.lease), completed...)
 	case claim.Renew:
@@ -138,7 +138,7 @@ func (a *swapArrays) statement(kind claim.SwapKind, g *change) {
 	case claim.ResolveRetry:
 		g.sql = sqlResolveRetry
 	case claim.Forget:
-		g.sql, g.drops = sqlForget, true
+		g.sql, g.dropsBodies = sqlForget, true
 	case claim.Slide:
 		g.sql = sqlSlide
 	case claim.Redate:

@@ -31,7 +31,7 @@ const (
 )
 
 // checkBinaryFormat returns an error if a column is not in binary format.
-func readable(rows pgx.Rows) error {
+func checkBinaryFormat(rows pgx.Rows) error {
 	for i, f := range rows.FieldDescriptions() {
 		if f.Format != binaryFormat && f.DataTypeOID != pgtype.TextOID { // TEXT is identical in both formats
 			return fmt.Errorf("%w: column %d is sent as text", errRow, i)
@@ -52,7 +52,7 @@ func (r *row) value() []byte {
 }
 
 // fixed returns the next column, which must have n bytes. NULL reads as zeros.
-func (r *row) sized(n int) []byte {
+func (r *row) fixed(n int) []byte {
 	v := r.value()
 	if len(v) != n {
 		r.bad = r.bad || v != nil
@@ -63,12 +63,12 @@ func (r *row) sized(n int) []byte {
 
 var zeros [16]byte
 
-func (r *row) int2() int16        { return int16(binary.BigEndian.Uint16(r.sized(2))) }
-func (r *row) int8() int64        { return int64(binary.BigEndian.Uint64(r.sized(8))) }
-func (r *row) bool() bool         { return r.sized(1)[0] != 0 }
+func (r *row) int2() int16        { return int16(binary.BigEndian.Uint16(r.fixed(2))) }
+func (r *row) int8() int64        { return int64(binary.BigEndian.Uint64(r.fixed(8))) }
+func (r *row) bool() bool         { return r.fixed(1)[0] != 0 }
 func (r *row) text() string       { return string(r.value()) }
 func (r *row) bytes() []byte      { return codec.Clone(r.value()) }
-func (r *row) uuid() (u [16]byte) { copy(u[:], r.sized(16)); return u }
+func (r *row) uuid() (u [16]byte) { copy(u[:], r.fixed(16)); return u }
 
 // time reads an instant; NULL is 0.
 func (r *row) time() claim.Time {
@@ -85,7 +85,7 @@ func (r *row) time() claim.Time {
 
 // interval reads a duration. It rejects months, which have no fixed length.
 func (r *row) interval() time.Duration {
-	v := r.sized(16)
+	v := r.fixed(16)
 	micros, days, months := int64(binary.BigEndian.Uint64(v)), binary.BigEndian.Uint32(v[8:]), binary.BigEndian.Uint32(v[12:])
 	r.bad = r.bad || months != 0
 	return time.Duration(micros)*time.Microsecond + time.Duration(int32(days))*24*time.Hour
@@ -123,7 +123,7 @@ func (r *row) end() error {
 
 // record reads a record's columns in the order of queries/get.sql, and returns the size of its
 // out-of-line body. withResult indicates that the columns include the inline body.
-func (r *row) record(rec *claim.Record, withResult bool) (aside int64) {
+func (r *row) record(rec *claim.Record, withResult bool) (outOfLine int64) {
 	r.grant(rec)
 	return r.completion(rec, withResult)
 }
@@ -145,18 +145,18 @@ func (r *row) grant(rec *claim.Record) {
 	rec.History = r.bytes()
 }
 
-func (r *row) completion(rec *claim.Record, withResult bool) (aside int64) {
+func (r *row) completion(rec *claim.Record, withResult bool) (outOfLine int64) {
 	c := claim.Completion{Outcome: claim.Outcome(r.int2()), Omitted: claim.Omission(r.int2()), ContentType: r.text()}
 	c.Metadata = r.metadata()
 	sum := r.value()
 	if withResult {
 		c.Body = r.bytes()
 	}
-	aside = r.int8()
+	outOfLine = r.int8()
 	if rec.State == claim.Completed {
 		r.bad = r.bad || len(sum) != len(c.Sum)
 		copy(c.Sum[:], sum)
 		rec.Completion = &c
 	}
-	return aside
+	return outOfLine
 }

@@ -41,7 +41,7 @@ func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (pag
 		return nil, 0, err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
+	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
 		page = page[:0]
 		return []query{{
 			sql: sqlScan, args: []any{shard, int64(after.Tenant), after.Consumer, after.EventID, int64(scanPage)},
@@ -62,13 +62,13 @@ func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
 	}
 	defer s.leave()
 	out := storage.Stats{
-		Engine: string(s.dialect), Shards: shards, SweepGrace: s.cfg.SweepGrace, ClockSuspect: s.time.Suspect(), ClockBehind: s.behind(),
+		Engine: string(s.dialect), Shards: shards, SweepGrace: s.cfg.SweepGrace, ClockSuspect: s.time.Suspect(), ClockBehind: s.clockBehind(),
 		RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1,
 	}
 	if s.dialect != Postgres {
 		return out, nil
 	}
-	err := s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
+	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
 		return []query{{sql: sqlSize, row: func(r row) error {
 			out.RecordsEstimate, out.DiskBytes = max(r.int8(), -1), r.int8()
 			return r.end()

@@ -37,21 +37,21 @@ type session struct {
 	pinned  map[string]string // sent at startup, or in each transaction behind a pooler
 }
 
-func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (session, error) {
+func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (session, error) {
 	s := session{startup: maps.Clone(fromURL), pinned: map[string]string{}}
 	force := func(name, value string) {
 		s.pinned[name] = value
 		delete(s.startup, name)
 	}
 	set := func(name, value string) { force(name, cmp.Or(fromURL[name], value)) }
-	s.startup["application_name"] = cmp.Or(fromURL["application_name"], poolNames[why])
+	s.startup["application_name"] = cmp.Or(fromURL["application_name"], poolNames[use])
 	s.startup["timezone"] = "UTC"
 	s.startup["client_encoding"] = "UTF8" // another encoding could store one event ID under two keys
 	if d == Postgres {
 		set("synchronous_commit", "on") // the URL may choose another level
 	}
-	if why == poolMaintenance {
-		s.startup["application_name"] = poolNames[why]
+	if use == poolMaintenance {
+		s.startup["application_name"] = poolNames[use]
 		force("statement_timeout", "0")
 		if d == Postgres {
 			force("lock_timeout", migrationLockTimeout)
@@ -60,11 +60,11 @@ func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (se
 	}
 	force("default_transaction_isolation", string(d.isolation(c.Isolation)))
 	// The client times out first. This stops a statement that the client has abandoned.
-	set("statement_timeout", millis(c.timeout(why)+time.Second))
+	set("statement_timeout", millis(c.timeout(use)+time.Second))
 	set("lock_timeout", millis(c.LockTimeout))
 	set("idle_in_transaction_session_timeout", idleInTransactionLimit)
 	if d == Cockroach {
-		if why == poolSweeps {
+		if use == poolSweeps {
 			set("default_transaction_quality_of_service", "background")
 		}
 		return s, nil
@@ -93,8 +93,8 @@ func newSession(fromURL map[string]string, d Dialect, c Config, why purpose) (se
 func millis(d time.Duration) string { return fmt.Sprintf("%dms", max(d.Milliseconds(), 1)) }
 
 // timeout bounds one call with all its retries.
-func (c Config) timeout(why purpose) time.Duration {
-	if why == poolSweeps {
+func (c Config) timeout(use purpose) time.Duration {
+	if use == poolSweeps {
 		return c.SweepTimeout
 	}
 	return c.CallTimeout
@@ -102,7 +102,7 @@ func (c Config) timeout(why purpose) time.Duration {
 
 // begin starts an explicit transaction at the session's isolation level.
 func (s session) begin() query {
-	return query{sql: text{postgres: "BEGIN ISOLATION LEVEL " + s.pinned["default_transaction_isolation"]}}
+	return query{sql: sqlText{postgres: "BEGIN ISOLATION LEVEL " + s.pinned["default_transaction_isolation"]}}
 }
 
 // setLocal applies the pinned settings to the current transaction.
@@ -114,5 +114,5 @@ func (s session) setLocal() query {
 			names, values = append(names, name), append(values, value)
 		}
 	}
-	return query{sql: text{postgres: sql}, args: []any{names, values}}
+	return query{sql: sqlText{postgres: sql}, args: []any{names, values}}
 }

@@ -118,10 +118,10 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	var faults []error
+	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
 	check(c.URL != "", "the URL is missing")
@@ -139,29 +139,29 @@ func (c Config) withDefaults() (Config, error) {
 	} {
 		check(d > 0, "%s %v is not positive", name, d)
 	}
-	return c, errors.Join(faults...)
+	return c, errors.Join(errs...)
 }
 
 // Store implements storage.Store. It is safe for concurrent use, and any number of stores can share
 // a database.
 type Store struct {
-	cfg      Config
-	dialect  Dialect
-	traffic  *pool
-	sweeps   *pool
-	probe    *pool
-	activity *pool
-	time     *storetime.Clock
-	shared   sharedClock
-	history  history
-	locked   lockedKeys
-	trust    trust
-	fences   atomic.Pointer[fenceOffset]
+	cfg        Config
+	dialect    Dialect
+	traffic    *pool
+	sweeps     *pool
+	probe      *pool
+	activity   *pool
+	time       *storetime.Clock
+	shared     sharedClock
+	wal        walTracker
+	locked     lockedKeys
+	optimistic optimisticBackoff
+	fences     atomic.Pointer[fenceOffset]
 	// listLeasesMax is a field so that tests can lower it.
 	listLeasesMax int64
 
-	// life is held for reading by every call, and for writing by Close.
-	life    sync.RWMutex
+	// closeMu is held for reading by every call, and for writing by Close.
+	closeMu sync.RWMutex
 	closing atomic.Bool
 }
 
@@ -180,17 +180,17 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	}
 	// checkDatabase retries other errors, but its timeout is too short for unresponsive hosts.
 	if err := k.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
-		return nil, fmt.Errorf("sqlstore: connect: %w", outcome(peeks, broken, false, err))
+		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}
 	s := &Store{cfg: c, dialect: k.dialect, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
 	s.fences.Store(&fenceOffset{})
-	s.history.mu.xids = make([]int64, c.Conns+c.SweepConns+probeConns+activityConns)
-	for why, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe, poolActivity: &s.activity} {
-		if *p, err = newPool(ctx, c, purpose(why), k.route); err != nil {
+	s.wal.mu.xids = make([]int64, c.Conns+c.SweepConns+probeConns+activityConns)
+	for use, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe, poolActivity: &s.activity} {
+		if *p, err = newPool(ctx, c, purpose(use), k.route); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 	}
-	if err := s.check(ctx); err != nil {
+	if err := s.checkDatabase(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
@@ -199,8 +199,8 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 // Close implements storage.Store. It waits for calls in flight, which their timeouts bound.
 func (s *Store) Close() error {
 	s.closing.Store(true)
-	s.life.Lock()
-	defer s.life.Unlock()
+	s.closeMu.Lock()
+	defer s.closeMu.Unlock()
 	for _, p := range []*pool{s.traffic, s.sweeps, s.probe, s.activity} {
 		if p != nil {
 			p.Close()
@@ -217,10 +217,10 @@ func (s *Store) enter(ctx context.Context) error {
 	}
 	// Only Close takes the write lock, so TryRLock fails only if the store is closing.
 	// RLock would block until the calls in flight have finished.
-	if s.closing.Load() || !s.life.TryRLock() {
+	if s.closing.Load() || !s.closeMu.TryRLock() {
 		return storage.ErrClosed
 	}
 	return nil
 }
 
-func (s *Store) leave() { s.life.RUnlock() }
+func (s *Store) leave() { s.closeMu.RUnlock() }

@@ -99,9 +99,9 @@ var (
 )
 
 // sqlText is a statement's text in each dialect. It is empty for a dialect that does not use it.
-type text struct{ cockroach, postgres string }
+type sqlText struct{ cockroach, postgres string }
 
-func (t text) of(d Dialect) string {
+func (t sqlText) of(d Dialect) string {
 	if d == Cockroach {
 		return t.cockroach
 	}
@@ -110,18 +110,18 @@ func (t text) of(d Dialect) string {
 
 // statement loads name.sql, or else name.cockroach.sql and name.postgres.sql, without comments. The
 // files are embedded, so a missing one panics at startup.
-func statement(name string) text {
+func statement(name string) sqlText {
 	both, err := fileText(name)
 	if err == nil {
-		return text{cockroach: both, postgres: byShard(both)}
+		return sqlText{cockroach: both, postgres: forceKeyLookup(both)}
 	}
-	var t text
+	var t sqlText
 	t.cockroach, err = fileText(name + "." + string(Cockroach))
 	postgres, err2 := fileText(name + "." + string(Postgres))
 	if err != nil && err2 != nil {
 		panic(fmt.Sprintf("sqlstore: no statement %s: %v", name, err))
 	}
-	t.postgres = byShard(postgres)
+	t.postgres = forceKeyLookup(postgres)
 	return t
 }
 
@@ -146,6 +146,6 @@ var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 // equality it may choose a merge join over the whole index while the statistics show an empty
 // table, and it keeps that plan as the table grows. CockroachDB needs the equality for its lookups,
 // and has a separate setting against full scans.
-func byShard(sql string) string {
+func forceKeyLookup(sql string) string {
 	return shardJoin.ReplaceAllString(sql, "$1.shard = ANY (ARRAY[$2.shard])")
 }

@@ -20,7 +20,7 @@ type span struct {
 // step. For a large tenant, the shards after the first unfinished one are read again, which wastes
 // less than one step per shard.
 func spans(kind byte, step storage.TenantStep) ([]span, error) {
-	at, err := decodePosition(kind, step.Cursor)
+	at, err := decodeCursor(kind, step.Cursor)
 	if err != nil {
 		return nil, err
 	}
@@ -40,16 +40,16 @@ func spans(kind byte, step storage.TenantStep) ([]span, error) {
 }
 
 // cursorAfterKey returns the cursor that resumes after k in a shard.
-func behind(kind byte, shard int16, k claim.Key) []byte {
-	return position{expiry: claim.Time(shard), key: k}.encode(kind)
+func cursorAfterKey(kind byte, shard int16, k claim.Key) []byte {
+	return cursorPos{expiry: claim.Time(shard), key: k}.encode(kind)
 }
 
 // cursorAfterShard returns the cursor that starts the next shard, or nil after the last.
-func afterShard(kind byte, shard int16, tenant claim.TenantID) []byte {
+func cursorAfterShard(kind byte, shard int16, tenant claim.TenantID) []byte {
 	if shard+1 >= shards {
 		return nil
 	}
-	return behind(kind, shard+1, claim.Key{Tenant: tenant})
+	return cursorAfterKey(kind, shard+1, claim.Key{Tenant: tenant})
 }
 
 // Tally implements storage.Store.
@@ -78,8 +78,8 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	return out, nil
 }
 
-// sized is the part of a record that a tally needs.
-type sized struct {
+// sizedRecord is the part of a record that a tally needs.
+type sizedRecord struct {
 	claim.Record
 	bytes int64
 }
@@ -90,9 +90,9 @@ func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *stor
 	if err != nil {
 		return err
 	}
-	var found [][]sized
-	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
-		found = make([][]sized, len(parts))
+	var found [][]sizedRecord
+	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
+		found = make([][]sizedRecord, len(parts))
 		queries := make([]query, len(parts))
 		for i := range parts {
 			queries[i] = parts[i].tally(&found[i])
@@ -107,20 +107,20 @@ func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *stor
 			out.Add(&records[n].Record, records[n].bytes)
 		}
 		if len(records) >= parts[i].limit {
-			out.Cursor = behind(tallyCursor, parts[i].shard, records[len(records)-1].Key)
+			out.Cursor = cursorAfterKey(tallyCursor, parts[i].shard, records[len(records)-1].Key)
 			return nil
 		}
 	}
-	out.Cursor = afterShard(tallyCursor, parts[len(parts)-1].shard, step.Tenant)
+	out.Cursor = cursorAfterShard(tallyCursor, parts[len(parts)-1].shard, step.Tenant)
 	return nil
 }
 
-func (p *span) tally(found *[]sized) query {
+func (p *span) tally(found *[]sizedRecord) query {
 	return query{
 		sql:  sqlTally,
 		args: []any{p.shard, int64(p.after.Tenant), p.after.Consumer, p.after.EventID, int64(p.limit), int64(codec.RecordBytesFixed)},
 		row: func(r row) error {
-			var rec sized
+			var rec sizedRecord
 			rec.Key = claim.Key{Tenant: p.after.Tenant, Consumer: r.text(), EventID: r.text()}
 			rec.State, rec.Policy.Hold = claim.State(r.int2()), r.bool()
 			rec.ClaimedAt, rec.LeaseUntil, rec.ExpiresAt, rec.bytes = r.time(), r.time(), r.time(), r.int8()
@@ -133,7 +133,7 @@ func (p *span) tally(found *[]sized) query {
 // tallyUnfinished counts from the partial indexes: all leases in the first step, and
 // one page of the records in doubt in each.
 func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, out *storage.Tallied) error {
-	at, err := decodePosition(unfinishedCursor, step.Cursor)
+	at, err := decodeCursor(unfinishedCursor, step.Cursor)
 	if err != nil || len(step.Cursor) > 0 && at.key.Tenant != step.Tenant {
 		return storage.ErrCursor
 	}
@@ -148,14 +148,14 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 		},
 	}
 	leases := query{
-		sql: sqlTallyLeases, args: []any{int64(step.Tenant), floor(out.Now)},
+		sql: sqlTallyLeases, args: []any{int64(step.Tenant), timestamp(out.Now)},
 		row: func(r row) error {
 			consumer := r.text()
 			out.Counts[consumer] = out.Counts[consumer].Plus(storage.Counts{Live: r.int8(), InDoubt: r.int8()})
 			return r.end()
 		},
 	}
-	err = s.exec(ctx, s.sweeps, peeks, func(*txn) []query {
+	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
 		clear(out.Counts) // discard the previous try's counts
 		if doubts = 0; len(step.Cursor) > 0 {
 			return []query{inDoubt}
@@ -163,7 +163,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 		return []query{inDoubt, leases}
 	})
 	if doubts >= int64(step.Limit) {
-		out.Cursor = position{key: last}.encode(unfinishedCursor)
+		out.Cursor = cursorPos{key: last}.encode(unfinishedCursor)
 	}
 	return err
 }

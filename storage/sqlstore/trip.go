@@ -17,46 +17,46 @@ import (
 
 const (
 	// The retry backoff grows from backoffFirst to backoffMax, with full jitter.
-	pauseFirst = 5 * time.Millisecond
-	pauseMax   = 500 * time.Millisecond
+	backoffFirst = 5 * time.Millisecond
+	backoffMax   = 500 * time.Millisecond
 )
 
 // query is a statement with its parameters and result callbacks.
 type query struct {
-	sql  text
+	sql  sqlText
 	args []any
 	row  func(row) error // called for each result row; may be nil
 	// affected, if set, receives the number of rows changed.
-	tag func(int64)
+	affected func(int64)
 	// tolerate, if set, receives the transaction's error. If it returns true, exec
 	// returns nil although the transaction was rolled back.
 	tolerate func(error) bool
 }
 
 // txKind describes what a transaction does, which determines its safeguards.
-type effect uint8
+type txKind uint8
 
 const (
-	peeks effect = iota // may see unreplicated commits, so no acknowledgement may depend on it
+	readsUnconfirmed txKind = iota // may see unreplicated commits, so no acknowledgement may depend on it
 	reads
 	writes
-	readsKeys // reads a batch of claims: also checks the clock and reports locked keys
-	writesKeys
+	readsClaimBatch // reads a batch of claims: also checks the clock and reports locked keys
+	writesClaimBatch
 )
 
-func (e effect) changes() bool { return e == writes || e == writesKeys }
-func (e effect) onKeys() bool  { return e == readsKeys || e == writesKeys }
+func (kind txKind) isWrite() bool      { return kind == writes || kind == writesClaimBatch }
+func (kind txKind) isClaimBatch() bool { return kind == readsClaimBatch || kind == writesClaimBatch }
 
 // exec runs the statements that build returns as one transaction in one round trip,
 // and retries it within the pool's call timeout. build is called before each try, and
 // must reset the results of the previous one. Results are valid only if exec returns nil.
-func (s *Store) exec(ctx context.Context, p *pool, e effect, build func(*txn) []query) error {
-	return s.retry(ctx, p, e, func(ctx context.Context, t *txn) error {
+func (s *Store) exec(ctx context.Context, p *pool, kind txKind, build func(*txn) []query) error {
+	return s.retry(ctx, p, kind, func(ctx context.Context, t *txn) error {
 		t.bounds = s.bounds()
 		queries := build(t)
-		err := t.run(ctx, e, queries...)
+		err := t.run(ctx, kind, queries...)
 		switch {
-		case err == nil && e.onKeys():
+		case err == nil && kind.isClaimBatch():
 			return t.checkClock(ctx, t.bounds, verdictAgeMax)
 		case err != nil && slices.ContainsFunc(queries, func(q query) bool { return q.tolerate != nil && q.tolerate(err) }):
 			return nil
@@ -74,7 +74,7 @@ type sender interface {
 // send pipelines queries within a try, and passes the rows to their callbacks. Rows arrive before
 // the commit, so they are valid only if send returns nil.
 func (s *Store) send(ctx context.Context, to sender, queries []query) error {
-	teachArrays(to.Conn().TypeMap())
+	registerArrayCodecs(to.Conn().TypeMap())
 	b := &pgx.Batch{}
 	for _, q := range queries {
 		b.Queue(s.fences.Load().apply(q.sql.of(s.dialect)), q.args...).Query(func(rows pgx.Rows) error { return readRows(rows, q) })
@@ -88,7 +88,7 @@ func readRows(rows pgx.Rows, q query) error {
 			continue
 		}
 		if first { // all rows have the same columns
-			if err := readable(rows); err != nil {
+			if err := checkBinaryFormat(rows); err != nil {
 				return err
 			}
 		}
@@ -97,8 +97,8 @@ func readRows(rows pgx.Rows, q query) error {
 		}
 	}
 	rows.Close()
-	if rows.Err() == nil && q.tag != nil {
-		q.tag(rows.CommandTag().RowsAffected())
+	if rows.Err() == nil && q.affected != nil {
+		q.affected(rows.CommandTag().RowsAffected())
 	}
 	return rows.Err()
 }
@@ -108,15 +108,15 @@ func readRows(rows pgx.Rows, q query) error {
 //
 // It is the loop under exec and transact. Only the startup checks and the clock
 // protocol, on which exec itself depends, call it directly.
-func (s *Store) retry(ctx context.Context, p *pool, e effect, fn func(context.Context, *txn) error) error {
+func (s *Store) retry(ctx context.Context, p *pool, kind txKind, fn func(context.Context, *txn) error) error {
 	call, cancel := p.detach(ctx)
 	defer cancel()
 	var sent, ambiguous bool
 	var previous, unreplicated error
 	for n := 0; ; n++ {
-		err := p.with(call, func(ctx context.Context, conn *pgxpool.Conn) error {
-			server, lost := s.history.current()
-			if lost && s.cfg.PauseOnLoss && e == writesKeys {
+		err := p.withConn(call, func(ctx context.Context, conn *pgxpool.Conn) error {
+			server, lost := s.wal.current()
+			if lost && s.cfg.PauseOnLoss && kind == writesClaimBatch {
 				return notSentError{errPaused}
 			}
 			return fn(ctx, &txn{s: s, pool: p, conn: conn, server: server, ambiguous: ambiguous})
@@ -124,19 +124,19 @@ func (s *Store) retry(ctx context.Context, p *pool, e effect, fn func(context.Co
 		if err == nil {
 			return nil
 		}
-		c, out := classify(err)
-		sent, ambiguous = sent || out, ambiguous || out && c != undone
+		c, trySent := classify(err)
+		sent, ambiguous = sent || trySent, ambiguous || trySent && c != classRolledBack
 		if errors.Is(err, errNotReplicated) {
 			unreplicated = storage.ErrNotDurable
 		}
-		if e.onKeys() && sqlState(err) == lockNotAvailable && (!ambiguous || !e.changes()) {
+		if kind.isClaimBatch() && sqlState(err) == lockNotAvailable && (!ambiguous || !kind.isWrite()) {
 			return errLocked // the batch retries without the locked keys
 		}
-		if c.final(sent) || n == s.cfg.Retries || !s.pause(ctx, call, c, n) {
+		if c.final(sent) || n == s.cfg.Retries || !s.waitToRetry(ctx, call, c, n) {
 			if errors.Is(err, context.DeadlineExceeded) && previous != nil {
 				err = fmt.Errorf("%w, after %w", err, previous) // the earlier error explains the timeout
 			}
-			return cmp.Or(unreplicated, outcome(e, c, sent, err))
+			return cmp.Or(unreplicated, storageError(kind, c, sent, err))
 		}
 		previous = err
 		s.cfg.Logger.DebugContext(ctx, "retrying a database call", "try", n+1, "error", err)
@@ -146,7 +146,7 @@ func (s *Store) retry(ctx context.Context, p *pool, e effect, fn func(context.Co
 // detach returns a context that ignores the cancellation of ctx. It expires at the pool's call
 // timeout or at ctx's deadline, whichever is first.
 func (p *pool) detach(ctx context.Context) (context.Context, context.CancelFunc) {
-	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.call)
+	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.callTimeout)
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return call, cancel
@@ -156,20 +156,20 @@ func (p *pool) detach(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 // withConn calls fn with a connection, and discards the connection if it broke.
-func (p *pool) with(ctx context.Context, once func(context.Context, *pgxpool.Conn) error) error {
-	conn, err := p.take(ctx)
+func (p *pool) withConn(ctx context.Context, fn func(context.Context, *pgxpool.Conn) error) error {
+	conn, err := p.acquireConn(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Release()
 	p.calls.Add(1)
 	defer p.calls.Add(-1)
-	if err = once(ctx, conn); err == nil {
+	if err = fn(ctx, conn); err == nil {
 		p.unresponsive.Store(false)
 		return nil
 	}
 	c, _ := classify(err)
-	if p.unresponsive.Store(c == broken); c == broken && !conn.Conn().IsClosed() {
+	if p.unresponsive.Store(c == classDisconnected); c == classDisconnected && !conn.Conn().IsClosed() {
 		p.discard(ctx, conn)
 	}
 	return err
@@ -183,13 +183,13 @@ func (p *pool) discard(ctx context.Context, conn *pgxpool.Conn) {
 }
 
 // waitToRetry sleeps for the backoff. It returns false if the call times out or ctx is cancelled.
-func (s *Store) pause(ctx, call context.Context, c class, n int) bool {
-	longest := backoff.Exponential(pauseFirst, pauseMax, n)
+func (s *Store) waitToRetry(ctx, call context.Context, c errorClass, n int) bool {
+	longest := backoff.Exponential(backoffFirst, backoffMax, n)
 	switch {
-	case c == replan, c == broken && n == 0:
+	case c == classStale, c == classDisconnected && n == 0:
 		longest = 0
-	case c == overloaded, c == busy:
-		longest = pauseMax
+	case c == classOverloaded, c == classBusy:
+		longest = backoffMax
 	}
 	timer := time.NewTimer(backoff.Jitter(0, longest, s.cfg.Rand()))
 	defer timer.Stop()

@@ -17,7 +17,7 @@ import (
 const restartsMax = 5
 
 // errRestart imitates a serialization failure, so that the transaction is retried.
-var errAgain error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "the data changed after it was read"}
+var errRestart error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "the data changed after it was read"}
 
 // serializableTx is required because Go code decides based on several reads.
 var serializableTx = pgx.TxOptions{IsoLevel: pgx.Serializable, AccessMode: pgx.ReadWrite}
@@ -51,7 +51,7 @@ func postgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context
 	}
 	if err = tx.Commit(ctx); errors.Is(err, pgx.ErrTxCommitRollback) {
 		// fn ignored a failed statement, so COMMIT rolled back.
-		return notSentError{fmt.Errorf("%w: %w", err, errAgain)}
+		return notSentError{fmt.Errorf("%w: %w", err, errRestart)}
 	}
 	return err
 }
@@ -64,12 +64,12 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 	if s.dialect == Cockroach {
 		runTx = cockroachTx
 	}
-	var refused error
+	var aborted error
 	err := s.retry(ctx, p, writes, func(ctx context.Context, t *txn) error {
-		refused = nil
+		aborted = nil
 		err := runTx(ctx, t.conn, t.guarded(fn))
-		var no refusal
-		if !errors.As(err, &no) {
+		var abort abortError
+		if !errors.As(err, &abort) {
 			return t.finish(ctx, err)
 		}
 		// An abort such as "already applied" depends on the data read, so confirm that it is
@@ -77,10 +77,10 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 		if err := t.run(ctx, reads); err != nil {
 			return err
 		}
-		refused = no.error
+		aborted = abort.error
 		return nil
 	})
-	return errors.Join(err, refused)
+	return errors.Join(err, aborted)
 }
 
 // guarded wraps fn with the pooler settings and sqlGuard, as txn.run does for a pipeline.
@@ -103,6 +103,6 @@ func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Conte
 }
 
 // abortError makes transact roll back without retrying.
-type refusal struct{ error }
+type abortError struct{ error }
 
-func (r refusal) Unwrap() error { return r.error }
+func (r abortError) Unwrap() error { return r.error }

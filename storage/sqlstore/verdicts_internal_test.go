@@ -83,7 +83,7 @@ func TestRefusalsAreNotOutages(t *testing.T) {
 		io.ErrUnexpectedEOF:                          nil,
 	} {
 		c, sent := classify(cause)
-		err := outcome(writesKeys, c, sent, cause)
+		err := storageError(writesClaimBatch, c, sent, cause)
 		for _, refusal := range []error{storage.ErrBusy, storage.ErrFull} {
 			if errors.Is(err, refusal) != errors.Is(want, refusal) {
 				t.Errorf("%v: want %v", err, want)

@@ -21,24 +21,24 @@ type array interface {
 
 // The array parameters, named after their SQL element types.
 type (
-	int2s     []int16
-	int8s     []int64
-	bools     []bool
-	texts     []string
-	byteas    [][]byte // nil is NULL
-	uuids     [][16]byte
-	instants  []claim.Time // Never is NULL
-	intervals []time.Duration
+	int2s      []int16
+	int8s      []int64
+	bools      []bool
+	texts      []string
+	byteas     [][]byte // nil is NULL
+	uuids      [][16]byte
+	timestamps []claim.Time // Never is NULL
+	intervals  []time.Duration
 )
 
-func (int2s) element() uint32     { return pgtype.Int2OID }
-func (int8s) element() uint32     { return pgtype.Int8OID }
-func (bools) element() uint32     { return pgtype.BoolOID }
-func (texts) element() uint32     { return pgtype.TextOID }
-func (byteas) element() uint32    { return pgtype.ByteaOID }
-func (uuids) element() uint32     { return pgtype.UUIDOID }
-func (instants) element() uint32  { return pgtype.TimestamptzOID }
-func (intervals) element() uint32 { return pgtype.IntervalOID }
+func (int2s) element() uint32      { return pgtype.Int2OID }
+func (int8s) element() uint32      { return pgtype.Int8OID }
+func (bools) element() uint32      { return pgtype.BoolOID }
+func (texts) element() uint32      { return pgtype.TextOID }
+func (byteas) element() uint32     { return pgtype.ByteaOID }
+func (uuids) element() uint32      { return pgtype.UUIDOID }
+func (timestamps) element() uint32 { return pgtype.TimestamptzOID }
+func (intervals) element() uint32  { return pgtype.IntervalOID }
 
 const (
 	// arrayHead is the size of the header of an array, in bytes.
@@ -130,7 +130,7 @@ func (a uuids) appendTo(buf []byte) []byte {
 	return buf
 }
 
-func (a instants) appendTo(buf []byte) []byte {
+func (a timestamps) appendTo(buf []byte) []byte {
 	buf = appendHead(buf, a.element(), len(a), 8, slices.Contains(a, claim.Never))
 	for _, v := range a {
 		if v == claim.Never {
@@ -162,7 +162,7 @@ var arrayTypes = []uint32{
 }
 
 // registerArrayCodecs installs arrayCodec in a connection's type map. It is idempotent.
-func teachArrays(m *pgtype.Map) {
+func registerArrayCodecs(m *pgtype.Map) {
 	for _, oid := range arrayTypes {
 		t, ok := m.TypeForOID(oid)
 		if !ok {

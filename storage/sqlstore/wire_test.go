@@ -39,7 +39,7 @@ func TestArraysAreTheDrivers(t *testing.T) {
 		}{
 			[]int16{}, []int64{}, []bool{}, []string{}, [][]byte{}, [][16]byte{}, []pgtype.Timestamptz{}, []time.Duration{},
 		}
-		at := instants{}
+		at := timestamps{}
 		for range n {
 			p.int2s, p.int8s = append(p.int2s, int16(r.Uint32())), append(p.int8s, int64(r.Uint64()))
 			p.bools, p.texts = append(p.bools, r.IntN(2) == 0), append(p.texts, string(random(r.IntN(40))))
@@ -50,7 +50,7 @@ func TestArraysAreTheDrivers(t *testing.T) {
 			if r.IntN(8) == 0 {
 				b, when = nil, claim.Never
 			} else {
-				instant = floor(when)
+				instant = timestamp(when)
 			}
 			p.byteas, p.times, at = append(p.byteas, b), append(p.times, instant), append(at, when)
 		}
@@ -72,7 +72,7 @@ func TestArraysAreTheDrivers(t *testing.T) {
 			// Behind something, as parameters stand in one piece of memory.
 			want, err := pgtype.NewMap().Encode(c.oid, pgtype.BinaryFormatCode, c.theirs, []byte("x"))
 			taught := pgtype.NewMap()
-			teachArrays(taught)
+			registerArrayCodecs(taught)
 			got, err2 := taught.Encode(c.oid, pgtype.BinaryFormatCode, c.ours, []byte("x"))
 			if err != nil || err2 != nil || !bytes.Equal(got, want) {
 				t.Fatalf("seed %d, %d of %s:\n%x, %v\n%x, %v", seed, n, c.name, got, err2, want, err)
@@ -89,8 +89,8 @@ func TestArraysAreTheDrivers(t *testing.T) {
 func TestArraysKeepTheirTypes(t *testing.T) {
 	t.Parallel()
 	m := pgtype.NewMap()
-	teachArrays(m)
-	teachArrays(m) // a second time is none
+	registerArrayCodecs(m)
+	registerArrayCodecs(m) // a second time is none
 	for _, oid := range arrayTypes {
 		typ, ok := m.TypeForOID(oid)
 		if !ok {
@@ -106,7 +106,7 @@ func TestArraysKeepTheirTypes(t *testing.T) {
 		if m.FormatCodeForOID(oid) != pgtype.BinaryFormatCode {
 			t.Errorf("%s goes as text", typ.Name)
 		}
-		for _, a := range []array{int2s{}, int8s{}, bools{}, texts{}, byteas{}, uuids{}, instants{}, intervals{}} {
+		for _, a := range []array{int2s{}, int8s{}, bools{}, texts{}, byteas{}, uuids{}, timestamps{}, intervals{}} {
 			_, own := c.PlanEncode(m, oid, pgtype.BinaryFormatCode, a).(arrayPlan)
 			if of := c.Codec.(*pgtype.ArrayCodec).ElementType.OID; own != (of == a.element()) { //nolint:forcetypeassert // a test
 				t.Errorf("%T writes itself as %s: %t", a, typ.Name, own)
@@ -132,18 +132,18 @@ func TestInsertedInAnyOrder(t *testing.T) {
 	for i := range ids {
 		ids[i] = claim.Key{Tenant: 1, Consumer: "c", EventID: string(rune('A' + i))}
 	}
-	k := sorted(len(ids), func(i int) *claim.Key { return &ids[i] })
-	g := &grants{reading: &reading{k: k}}
+	k := sortKeys(len(ids), func(i int) *claim.Key { return &ids[i] })
+	g := &uniformReader{recordReader: &recordReader{k: k}}
 	backward := slices.Clone(k.order)
 	slices.Reverse(backward)
 	for _, order := range [][]int{k.order, r.Perm(len(ids)), backward} {
 		for _, want := range order {
-			if got, ok := g.inserted([]byte(ids[want].EventID)); !ok || got != want {
+			if got, ok := g.itemOf([]byte(ids[want].EventID)); !ok || got != want {
 				t.Fatalf("seed %d: %q is item %d, %t", seed, ids[want].EventID, got, ok)
 			}
 		}
 	}
-	if i, ok := g.inserted([]byte("another")); ok {
+	if i, ok := g.itemOf([]byte("another")); ok {
 		t.Errorf("an event that was not sent is item %d", i)
 	}
 }
