@@ -100,3 +100,9 @@ func leadingDigits(s string) string {
 	}
 	return s
 }
+
+// DialectOf returns the dialect that a URL names.
+func DialectOf(url string) (Dialect, error) {
+	dialect, _, err := parseURL(url)
+	return dialect, err
+}

@@ -2,12 +2,9 @@ package sqlstore
 
 import (
 	"context"
-	"fmt"
-	"slices"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/codec"
 	"github.com/warifu/warifu/storage/storetime"
 )
 
@@ -120,125 +117,4 @@ func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, erro
 	s.failIfBehind(f, func(int) bool { return false })
 	s.fillRecords(ctx, k, f, key, func(int) *claim.Completion { return nil }, storage.ErrUnavailable)
 	return f.items, nil
-}
-
-// fillRecords sets each record's key and loads its out-of-line body. It skips the read if the
-// request supplied the same body. If a read fails, only the affected items fail, with sentinel.
-// After a committed write, sentinel must not imply that nothing was applied.
-func (s *Store) fillRecords(ctx context.Context, k *keyArrays, f *batchResults, key func(int) *claim.Key, supplied func(int) *claim.Completion, sentinel error) {
-	for i := range f.items {
-		rec := &f.items[i].Record
-		if rec.State != claim.Absent {
-			rec.Key = *key(i)
-		}
-		if c := supplied(i); c != nil && f.outOfLine[i] > 0 && f.outOfLine[i] == int64(len(c.Body)) && c.Sum == rec.Completion.Sum {
-			rec.Completion.Body, f.outOfLine[i] = c.Body, 0
-		}
-	}
-	if err := s.fillBodies(ctx, k, f, key); err != nil {
-		sentinel = fmt.Errorf("%w: read a result: %v", sentinel, err) //nolint:errorlint // the cause's sentinel could contradict the item's
-	}
-	for i, size := range f.outOfLine {
-		if size > 0 {
-			f.items[i] = storage.Found{Err: storage.KeySeen(sentinel)}
-		}
-	}
-}
-
-// fillBodies reads the pending bodies. A missing body normally means that its record was just
-// forgotten, replaced or swept, so the record is read again.
-func (s *Store) fillBodies(ctx context.Context, k *keyArrays, f *batchResults, key func(int) *claim.Key) error {
-	s.omitExcessBodies(k, f)
-	for range rereadsMax {
-		lost, err := s.readBodies(ctx, k, f)
-		if err != nil || len(lost) == 0 {
-			return err
-		}
-		again, before := k.subset(lost), slices.Clone(f.items)
-		err = s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(again, t.bounds, f)} })
-		if err != nil {
-			return err
-		}
-		for _, p := range lost {
-			i := k.order[p]
-			rec := &f.items[i].Record
-			if rec.State != claim.Absent {
-				rec.Key = *key(i)
-			}
-			if f.outOfLine[i] > 0 && rec.Version == before[i].Record.Version {
-				f.set(i, storage.Found{Err: storage.KeySeen(fmt.Errorf("%w: the result of a completed record is missing", storage.ErrDamaged))})
-			}
-		}
-	}
-	return nil
-}
-
-// omitExcessBodies omits the bodies beyond callBytesMax.
-func (s *Store) omitExcessBodies(k *keyArrays, f *batchResults) {
-	total := int64(0)
-	for _, i := range k.order {
-		if total += f.outOfLine[i]; f.outOfLine[i] > 0 && total > callBytesMax {
-			f.items[i].Record.Completion = f.items[i].Record.Completion.Without(claim.BatchBudget)
-			f.outOfLine[i] = 0
-		}
-	}
-}
-
-// readBodies reads the pending bodies in chunks, and returns the positions of missing ones.
-func (s *Store) readBodies(ctx context.Context, k *keyArrays, f *batchResults) (lost []int, err error) {
-	var positions []int
-	bytes := int64(0)
-	flush := func() error {
-		if len(positions) == 0 {
-			return nil
-		}
-		missing, err := s.readBodyChunk(ctx, k, f, positions)
-		lost, positions, bytes = append(lost, missing...), nil, 0
-		return err
-	}
-	for p, i := range k.order {
-		if f.outOfLine[i] == 0 {
-			continue
-		}
-		if bytes+f.outOfLine[i] > bodyBytesMax {
-			if err := flush(); err != nil {
-				return nil, err
-			}
-		}
-		positions, bytes = append(positions, p), bytes+f.outOfLine[i]
-	}
-	return lost, flush()
-}
-
-func (s *Store) readBodyChunk(ctx context.Context, k *keyArrays, f *batchResults, positions []int) (lost []int, err error) {
-	some := k.subset(positions)
-	fences := make([]int64, len(positions))
-	for j, p := range positions {
-		fences[j] = int64(f.items[k.order[p]].Record.Fence)
-	}
-	bodies := map[int][]byte{}
-	err = s.exec(ctx, s.traffic, readsUnconfirmed, func(*txn) []query {
-		clear(bodies)
-		return []query{{sql: sqlBodies, args: append(some.args(), fences), row: func(r row) error {
-			i, err := k.item(r.int2())
-			if err != nil {
-				return err
-			}
-			bodies[i] = codec.Clone(r.value())
-			return r.end()
-		}}}
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, p := range positions {
-		i := k.order[p]
-		body, ok := bodies[i]
-		if !ok || int64(len(body)) != f.outOfLine[i] {
-			lost = append(lost, p)
-			continue
-		}
-		f.items[i].Record.Completion.Body, f.outOfLine[i] = body, 0
-	}
-	return lost, nil
 }

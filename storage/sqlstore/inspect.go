@@ -2,8 +2,10 @@ package sqlstore
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -169,8 +171,10 @@ func withDiagnosticConn(ctx context.Context, c Config, fn func(context.Context, 
 	return fn(ctx, conn)
 }
 
-// DialectOf returns the dialect that a URL names.
-func DialectOf(url string) (Dialect, error) {
-	dialect, _, err := parseURL(url)
-	return dialect, err
+// tlsVersion is empty for a connection without TLS.
+func tlsVersion(c net.Conn) string {
+	if secure, ok := c.(*tls.Conn); ok {
+		return tls.VersionName(secure.ConnectionState().Version)
+	}
+	return ""
 }

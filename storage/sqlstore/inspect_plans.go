@@ -2,12 +2,9 @@ package sqlstore
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
 	"regexp"
 	"slices"
 	"strconv"
@@ -110,22 +107,6 @@ func splitScans(names []string, isSmall map[string]bool) (large, small []string)
 // claimStatements returns the names of the statements that read or write claim tables.
 func claimStatements(d Dialect) []string {
 	return slices.DeleteFunc(statementNames(), func(name string) bool { return !readsClaims.MatchString(statement(name).of(d)) })
-}
-
-// statementNames lists the statements in queries/.
-func statementNames() []string {
-	files, err := fs.Glob(queryFiles, "queries/*.sql")
-	if err != nil {
-		panic(fmt.Sprintf("sqlstore: %v", err)) // the pattern is a constant
-	}
-	var names []string
-	for _, f := range files {
-		name, _, _ := strings.Cut(strings.TrimPrefix(f, "queries/"), ".")
-		if !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return names
 }
 
 var readsClaims = regexp.MustCompile(`\b(FROM|JOIN|INTO|UPDATE)\s+(claims|claim_results)\b`)
@@ -312,12 +293,4 @@ func cockroachScans(text string) (found scans, err error) {
 		}
 	}
 	return found.sorted(), nil
-}
-
-// tlsVersion is empty for a connection without TLS.
-func tlsVersion(c net.Conn) string {
-	if secure, ok := c.(*tls.Conn); ok {
-		return tls.VersionName(secure.ConnectionState().Version)
-	}
-	return ""
 }

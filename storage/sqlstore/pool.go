@@ -153,8 +153,3 @@ func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	}
 	return nil, notSentError{err}
 }
-
-// notSentError marks an error before anything could commit.
-type notSentError struct{ error }
-
-func (e notSentError) Unwrap() error { return e.error }

@@ -3,7 +3,6 @@ package sqlstore
 import (
 	"context"
 
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -53,26 +52,4 @@ func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (pag
 		}}
 	})
 	return page, last, err
-}
-
-// Stats implements storage.Store. It reports no sizes on CockroachDB, where they need a scan.
-func (s *Store) Stats(ctx context.Context) (storage.Stats, error) {
-	if err := s.enter(ctx); err != nil {
-		return storage.Stats{}, err
-	}
-	defer s.leave()
-	out := storage.Stats{
-		Engine: string(s.dialect), Shards: shards, SweepGrace: s.cfg.SweepGrace, ClockSuspect: s.time.Suspect(), ClockBehind: s.clockBehind(),
-		RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1,
-	}
-	if s.dialect != Postgres {
-		return out, nil
-	}
-	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
-		return []query{{sql: sqlSize, row: func(r row) error {
-			out.RecordsEstimate, out.DiskBytes = max(r.int8(), -1), r.int8()
-			return r.end()
-		}}}
-	})
-	return out, err
 }

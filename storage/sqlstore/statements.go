@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -148,4 +149,20 @@ var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 // and has a separate setting against full scans.
 func forceKeyLookup(sql string) string {
 	return shardJoin.ReplaceAllString(sql, "$1.shard = ANY (ARRAY[$2.shard])")
+}
+
+// statementNames lists the statements in queries/.
+func statementNames() []string {
+	files, err := fs.Glob(queryFiles, "queries/*.sql")
+	if err != nil {
+		panic(fmt.Sprintf("sqlstore: %v", err)) // the pattern is a constant
+	}
+	var names []string
+	for _, f := range files {
+		name, _, _ := strings.Cut(strings.TrimPrefix(f, "queries/"), ".")
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }

@@ -8,50 +8,6 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// span is the part of one shard that a Tally or Purge step covers.
-type span struct {
-	shard int16
-	after claim.Key // the zero key sorts before all others
-	limit int
-}
-
-// spans divides a step among shards. A step that resumes inside a shard covers only that shard. A
-// step that starts a shard splits its limit among all remaining shards, so a small tenant needs one
-// step. For a large tenant, the shards after the first unfinished one are read again, which wastes
-// less than one step per shard.
-func spans(kind byte, step storage.TenantStep) ([]span, error) {
-	at, err := decodeCursor(kind, step.Cursor)
-	if err != nil {
-		return nil, err
-	}
-	first := int16(at.expiry) // these cursors store the shard in the expiry field
-	if len(step.Cursor) > 0 && at.key.Tenant != step.Tenant || first < 0 || first >= shards {
-		return nil, storage.ErrCursor
-	}
-	if at.key.Consumer != "" || at.key.EventID != "" {
-		return []span{{shard: first, after: at.key, limit: step.Limit}}, nil
-	}
-	each := max(1, step.Limit/int(shards-first))
-	var out []span
-	for shard := first; shard < shards && len(out) < step.Limit; shard++ {
-		out = append(out, span{shard: shard, after: claim.Key{Tenant: step.Tenant}, limit: each})
-	}
-	return out, nil
-}
-
-// cursorAfterKey returns the cursor that resumes after k in a shard.
-func cursorAfterKey(kind byte, shard int16, k claim.Key) []byte {
-	return cursorPos{expiry: claim.Time(shard), key: k}.encode(kind)
-}
-
-// cursorAfterShard returns the cursor that starts the next shard, or nil after the last.
-func cursorAfterShard(kind byte, shard int16, tenant claim.TenantID) []byte {
-	if shard+1 >= shards {
-		return nil
-	}
-	return cursorAfterKey(kind, shard+1, claim.Key{Tenant: tenant})
-}
-
 // Tally implements storage.Store.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if err := step.Check("tally"); err != nil {

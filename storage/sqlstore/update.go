@@ -2,7 +2,6 @@ package sqlstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -166,83 +165,4 @@ func (g *updateGroup) queries(k, groupKeys *keyArrays, b storetime.Bounds, f *ba
 		queries = append(queries, query{sql: sqlBodyDelete, args: groupKeys.columns()})
 	}
 	return queries
-}
-
-// Transition implements storage.Store in one round trip, plus one if a completion's guard fails.
-func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	return runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
-}
-
-func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	key := func(i int) *claim.Key { return &ts[i].Key }
-	for i := range ts {
-		if ts[i].Kind == claim.Complete && noOutcome(ts[i].Completion) {
-			return nil, errNoOutcome
-		}
-	}
-	k, f := sortKeys(len(ts), key), newBatchResults(len(ts))
-	var groups []updateGroup
-	for _, kind := range []claim.TransitionKind{claim.Complete, claim.Extend, claim.Release} {
-		groups = append(groups, transitionGroup(kind, k, ts))
-	}
-	outcomeKnown := func(i int) bool { return transitionOutcomeKnown(&ts[i], &f.items[i].Record) }
-	if err := s.updateAll(ctx, k, f, groups, outcomeKnown); err != nil {
-		return nil, err
-	}
-	s.failIfBehind(f, func(i int) bool { return f.items[i].Applied || ts[i].Kind != claim.Extend })
-	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
-	return f.items, nil
-}
-
-// transitionOutcomeKnown reports whether rec shows the outcome of t after an ambiguous commit. An
-// owner can complete only once, so a completion is conclusive. A release is visible until the same
-// owner completes. An extension cannot be recognized.
-func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
-	if !rec.Owner(t.Attempt, t.Fence) {
-		return false // a takeover has overwritten the evidence
-	}
-	switch t.Kind {
-	case claim.Complete:
-		return rec.State == claim.Completed
-	case claim.Release:
-		return rec.State == claim.Released
-	case claim.Extend:
-	}
-	return false
-}
-
-func noOutcome(c *claim.Completion) bool { return c == nil || c.Outcome == claim.NoOutcome }
-
-// errNoOutcome indicates a bug in the caller.
-var errNoOutcome = errors.New("sqlstore: a completion has no outcome")
-
-// transitionGroup collects the transitions of one kind.
-func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transition) updateGroup {
-	var g updateGroup
-	var attempts uuids
-	var fences int8s
-	var leases intervals
-	for p, i := range k.order {
-		t := &ts[i]
-		if t.Kind != kind {
-			continue
-		}
-		g.positions = append(g.positions, p)
-		attempts, fences = append(attempts, t.Attempt), append(fences, int64(t.Fence))
-		leases = append(leases, t.Lease)
-		if kind == claim.Complete {
-			g.cs.add(p, t.Completion)
-		}
-	}
-	g.args = []any{attempts, fences}
-	switch kind {
-	case claim.Complete:
-		g.sql, g.args = sqlComplete, append(g.args, g.cs.args()...)
-		g.completion = func(i int) *claim.Completion { return ts[i].Completion }
-	case claim.Extend:
-		g.sql, g.args = sqlExtend, append(g.args, leases)
-	case claim.Release:
-		g.sql = sqlRelease
-	}
-	return g
 }
