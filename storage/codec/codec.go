@@ -1,6 +1,5 @@
-// Package codec writes and reads the parts of a record that every driver stores
-// as bytes: digest sets and metadata, and the primitives under them. Their form
-// is on disk: it only grows.
+// Package codec encodes the parts of a record that all drivers store as bytes, such as digests and
+// metadata. The formats are persistent, so changes must be backward compatible.
 package codec
 
 import (
@@ -10,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// AppendBytes appends the length of b and b.
+// AppendBytes appends b with a length prefix.
 func AppendBytes[T string | []byte](dst []byte, b T) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(b)))
 	return append(dst, b...)
@@ -36,8 +35,8 @@ func AppendMetadata(dst []byte, ps []claim.Pair) []byte {
 	return dst
 }
 
-// Reader reads what the Append functions wrote, and remembers whether anything
-// was cut off or out of bounds. What it returns after that is zero.
+// Reader decodes the output of the Append functions. After truncated or out-of-range input, its
+// methods return zero values and Done returns false.
 type Reader struct {
 	rest []byte
 	bad  bool
@@ -95,7 +94,7 @@ func (r *Reader) count(limit int) int {
 	return int(n)
 }
 
-// Bytes reads what AppendBytes wrote. It shares memory with the reader's.
+// Bytes reads a length-prefixed value. The result aliases the input.
 func (r *Reader) Bytes() []byte {
 	n := r.Uvarint()
 	if n > uint64(len(r.rest)) {
@@ -105,7 +104,7 @@ func (r *Reader) Bytes() []byte {
 	return r.Fixed(int(n))
 }
 
-// Fixed reads n bytes. It shares memory with the reader's.
+// Fixed reads n bytes. The result aliases the input.
 func (r *Reader) Fixed(n int) []byte {
 	if n > len(r.rest) {
 		r.fail()
@@ -129,7 +128,7 @@ func (r *Reader) Digests() []claim.Digest {
 	return ds
 }
 
-// Metadata reads the metadata of a completion; none is nil.
+// Metadata reads a completion's metadata, and returns nil if it is empty.
 func (r *Reader) Metadata() []claim.Pair {
 	n := r.count(claim.MetadataMax + 1) // reconciliation adds claim.UnprotectedSince
 	if n == 0 {
@@ -142,7 +141,7 @@ func (r *Reader) Metadata() []claim.Pair {
 	return ps
 }
 
-// Clone copies b; an empty one becomes nil, as it was before it was stored.
+// Clone copies b. Unlike bytes.Clone, it returns nil for an empty slice.
 func Clone(b []byte) []byte {
 	if len(b) == 0 {
 		return nil

@@ -6,16 +6,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// RecordBytesFixed is what a record is taken to need beside what differs from
-// record to record: its instants, policy, attempt and checksum, and its place in
-// the expiry index. What an engine really needs, with its versions, padding and
-// compression, is more or less than that: this is the unit of quotas and usage,
-// the same in every store.
+// RecordBytesFixed is the nominal overhead of a record: timestamps, policy, attempt, checksum and
+// expiry index entry. Real disk usage depends on the engine. Quotas and usage reports use this
+// number, so that they agree across stores.
 const RecordBytesFixed = 200
 
-// RecordBytes is the size of a record in the unit of quotas and usage: a fixed
-// part, the key, the digests and the result. bodyBytes is the size of the
-// result's body as it is stored, which r does not have to have.
+// RecordBytes returns a record's size for quotas and usage reports. bodyBytes is the stored size of
+// the result body, which need not be loaded in r.
 func RecordBytes(r *claim.Record, bodyBytes int64) int64 {
 	n := RecordBytesFixed + bodyBytes + int64(len(r.Key.Consumer)+len(r.Key.EventID))
 	n += digestsBytes(r.Digests)
@@ -25,8 +22,8 @@ func RecordBytes(r *claim.Record, bodyBytes int64) int64 {
 	return n
 }
 
-// digestsBytes is the length of what AppendDigests appends, and 0 without digests:
-// not every store keeps that there are none.
+// digestsBytes returns the encoded size of ds. An empty set counts as 0, because some drivers store
+// nothing for it.
 func digestsBytes(ds []claim.Digest) int64 {
 	if len(ds) == 0 {
 		return 0
@@ -38,7 +35,7 @@ func digestsBytes(ds []claim.Digest) int64 {
 	return n
 }
 
-// metadataBytes is the length of what AppendMetadata appends.
+// metadataBytes returns the encoded size of ps.
 func metadataBytes(ps []claim.Pair) int64 {
 	n := uvarintBytes(len(ps))
 	for i := range ps {
@@ -47,7 +44,7 @@ func metadataBytes(ps []claim.Pair) int64 {
 	return n
 }
 
-// textBytes is the length of what AppendBytes appends for n bytes.
+// textBytes returns the encoded size of an n-byte value.
 func textBytes(n int) int64 { return uvarintBytes(n) + int64(n) }
 
 func uvarintBytes(n int) int64 {

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// The limits of data keys. With all of them at their limit a row is still within
-// DocumentMax.
+// These limits keep a row with the largest set of data keys within DocumentMax.
 const (
 	DataKeysMax     = 32
 	WrappedBytesMax = 512
@@ -84,18 +83,16 @@ func checkDataKeys(field string, keys []DataKey) error {
 	return nil
 }
 
-// KeepsDataKeys refuses a row in whose next version data keys are gone that were
-// not shredded before, or are back that were: whoever builds a row anew instead of
-// changing the one that was read would shred by accident.
-// Both may be what is stored of any kind; nil, or a tombstone, has no keys.
-// Wrapping a key anew and shredding it are no loss.
+// KeepsDataKeys rejects a write that drops a live data key or revives a shredded one. Otherwise a
+// caller that builds a row from scratch would destroy its keys by accident. Rewrapping and
+// shredding are allowed. old and next may be nil, tombstones or rows of any kind.
 func KeepsDataKeys(old, next *Stored) error {
 	before, err := dataKeysOf(old)
 	if err != nil || len(before) == 0 {
 		return err
 	}
 	if next == nil || next.Deleted {
-		return nil // deleting a row says so, and is audited
+		return nil // deleting a row is explicit and audited
 	}
 	after, err := dataKeysOf(next)
 	if err != nil {
@@ -185,8 +182,8 @@ func (e *AuditEntry) check() error {
 	)
 }
 
-// checkAudited refuses wrapped keys: somebody forgot Audited. A text that names
-// the field has its quotes escaped and is let through.
+// checkAudited rejects a document with a wrapped key, which means that the caller forgot to call
+// Audited. A string value that mentions the field passes, because its quotes are escaped.
 func checkAudited(field string, doc json.RawMessage) error {
 	var compact bytes.Buffer
 	if len(doc) > 0 && json.Compact(&compact, doc) == nil && bytes.Contains(compact.Bytes(), []byte(`"wrapped_key":`)) {

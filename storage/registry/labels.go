@@ -12,9 +12,8 @@ const (
 	LabelCharsMax = 63
 )
 
-// CheckLabels returns every rule that labels break, in whatever order they are;
-// nil: they may be declared. It names them by their place: who sent them knows
-// what stands there, and they may be long.
+// CheckLabels validates labels, which need not be sorted, and reports all errors. Errors identify a
+// label by index, because an invalid label may be very long.
 func CheckLabels(labels []string) error {
 	if n := len(labels); n > LabelsMax {
 		return fmt.Errorf("found %d labels; the limit is %d", n, LabelsMax)
@@ -31,8 +30,7 @@ func CheckLabels(labels []string) error {
 	return errors.Join(faults...)
 }
 
-// SortedLabels returns a copy in the order in which rows keep labels; nil where
-// there are none.
+// SortedLabels returns a sorted copy of labels, as rows store them, or nil if there are none.
 func SortedLabels(labels []string) []string {
 	if len(labels) == 0 {
 		return nil

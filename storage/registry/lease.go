@@ -6,9 +6,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Taken is the rule of a lease: what owner gets of l, which is the zero Lease
-// where there is none, at now. Fences are as those of claims: they grow also
-// over a restore.
+// Taken returns the lease after owner tries to acquire or renew it at now, and whether that
+// succeeded. l is zero if the lease does not exist. Fences derive from the clock, so they keep
+// increasing after a restore.
 func (l Lease) Taken(name, owner string, ttl time.Duration, now claim.Time) (Lease, bool) {
 	live := l.Owner != "" && now < l.Until
 	if live && l.Owner != owner {
@@ -18,7 +18,7 @@ func (l Lease) Taken(name, owner string, ttl time.Duration, now claim.Time) (Lea
 		l.Fence = max(l.Fence+1, claim.Fence(now))
 	}
 	until := now.Add(ttl)
-	if live { // a renewal that comes late does not shorten it
+	if live { // a delayed renewal must not shorten the lease
 		until = max(until, l.Until)
 	}
 	l.Name, l.Owner, l.Until = name, owner, until

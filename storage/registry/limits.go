@@ -9,9 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The limits of the contract.
+// The limits that every registry enforces.
 const (
-	NameCharsMax    = 128 // of [A-Za-z0-9._/-]
+	NameCharsMax    = 128 // characters from [A-Za-z0-9._/-]
 	KindCharsMax    = 64
 	TextBytesMax    = 1024     // actor, action, target, note and the like
 	DocumentMax     = 32 << 10 // bytes of one row, or of one audit entry
@@ -27,7 +27,7 @@ const (
 	LeaseMax        = 24 * time.Hour
 	SeenMax         = 1000
 	SeenGrain       = time.Minute
-	TenantIDMax     = 1<<53 - 1 // exact in JSON
+	TenantIDMax     = 1<<53 - 1 // the largest integer that a JSON number holds exactly
 	eventIDBytesMax = claim.EventIDBytesMax
 )
 
@@ -35,7 +35,7 @@ func invalid(field, format string, args ...any) error {
 	return &InvalidError{Field: field, Rule: fmt.Sprintf(format, args...)}
 }
 
-// checkName refuses what is not 1–128 characters of [A-Za-z0-9._/-].
+// checkName requires 1–128 characters from [A-Za-z0-9._/-].
 func checkName(field, name string) error {
 	if name == "" || len(name) > NameCharsMax {
 		return invalid(field, "has %d characters; it must have 1 to %d", len(name), NameCharsMax)
@@ -85,7 +85,7 @@ func checkTenant(field string, id, least claim.TenantID) error {
 	return nil
 }
 
-// CheckLease refuses what no store takes.
+// CheckLease validates the arguments of Registry.Lease.
 func CheckLease(name, owner string, ttl time.Duration) error {
 	if ttl < LeaseMin || ttl > LeaseMax {
 		return invalid("lease.ttl", "is %v; it must be between %v and %v", ttl, LeaseMin, LeaseMax)
@@ -93,10 +93,10 @@ func CheckLease(name, owner string, ttl time.Duration) error {
 	return first(checkName("lease.name", name), checkName("lease.owner", owner))
 }
 
-// CheckLeaseName refuses what is no name of a lease.
+// CheckLeaseName validates a lease name.
 func CheckLeaseName(name string) error { return checkName("lease.name", name) }
 
-// CheckCursor refuses what no store takes.
+// CheckCursor validates the arguments of Registry.SaveCursor.
 func CheckCursor(name string, cursor []byte) error {
 	if len(cursor) > LeaseCursorMax {
 		return invalid("lease.cursor", "has %d bytes; the limit is %d", len(cursor), LeaseCursorMax)
@@ -104,11 +104,10 @@ func CheckCursor(name string, cursor []byte) error {
 	return CheckLeaseName(name)
 }
 
-// IsKeyID reports whether a key can have this ID. Whoever asks about others is
-// told that they were never used.
+// IsKeyID reports whether id is a valid API key ID. Registry.Used treats other IDs as never used.
 func IsKeyID(id string) bool { return checkName("key.id", id) == nil }
 
-// CheckSeen refuses more keys than one call takes.
+// CheckSeen validates the number of keys passed to Registry.Seen or Registry.Used.
 func CheckSeen(n int) error {
 	if n > SeenMax {
 		return invalid("keys", "has %d entries; the limit is %d", n, SeenMax)

@@ -12,35 +12,34 @@ const (
 	NoteDocMax = 4 << 10 // bytes
 	NoteMin    = time.Second
 	NoteMax    = 31 * 24 * time.Hour
-	// NotesMax is how many Notes returns at most.
+	// NotesMax bounds the result of Registry.Notes.
 	NotesMax = 1000
-	// NotesSwept is how many that are over one PutNote deletes at most, and how many a
-	// store that has no index of their ends looks at.
+	// NotesSwept bounds the expired notes that one PutNote deletes. A store without an expiry index
+	// examines at most this many.
 	NotesSwept = 100
 )
 
-// Note is a small document that is over by itself: a session of the console, a
-// server that is up. Notes count no revision and leave no trace in the audit log;
-// nothing that must not be lost belongs into one.
+// Note is a small document with an expiry, such as a console session or a server's heartbeat. Notes
+// do not change the revision and are not audited. Do not use them for data that must not be lost.
 type Note struct {
 	Name  string
 	Doc   []byte
-	Until claim.Time // half open, the store's time
+	Until claim.Time // exclusive, in store time
 }
 
-// Live reports whether the note is not over yet.
+// Live reports whether the note has not expired.
 func (n *Note) Live(now claim.Time) bool { return now < n.Until }
 
-// Notes are those whose names begin alike, by name.
+// Notes is the result of Registry.Notes, sorted by name.
 type Notes struct {
 	Now   claim.Time
 	Notes []Note
 }
 
-// TenantNotes begins the names of notes about a tenant, which go when it goes.
+// TenantNotes returns the name prefix of the notes that are deleted with a tenant.
 func TenantNotes(id claim.TenantID) string { return fmt.Sprintf("tenant/%d/", id) }
 
-// CheckNote refuses what no store takes.
+// CheckNote validates the arguments of Registry.PutNote.
 func CheckNote(name string, doc []byte, ttl time.Duration) error {
 	if len(doc) > NoteDocMax {
 		return invalid("note.doc", "has %d bytes; the limit is %d", len(doc), NoteDocMax)
@@ -48,7 +47,7 @@ func CheckNote(name string, doc []byte, ttl time.Duration) error {
 	return CheckNoteTTL(name, ttl)
 }
 
-// CheckNoteSwap refuses what no store takes.
+// CheckNoteSwap validates the arguments of Registry.SwapNote.
 func CheckNoteSwap(name string, was, doc []byte, ttl time.Duration) error {
 	if err := CheckNote(name, was, ttl); err != nil {
 		return err
@@ -56,7 +55,7 @@ func CheckNoteSwap(name string, was, doc []byte, ttl time.Duration) error {
 	return CheckNote(name, doc, ttl)
 }
 
-// CheckNoteTTL refuses what no store takes.
+// CheckNoteTTL validates the arguments of Registry.RenewNote.
 func CheckNoteTTL(name string, ttl time.Duration) error {
 	if ttl < NoteMin || ttl > NoteMax {
 		return invalid("note.ttl", "is %v; it must be between %v and %v", ttl, NoteMin, NoteMax)
@@ -64,11 +63,11 @@ func CheckNoteTTL(name string, ttl time.Duration) error {
 	return CheckNoteName(name)
 }
 
-// CheckNoteName refuses what is no name of a note, nor a beginning of one.
+// CheckNoteName validates a note's name or a name prefix.
 func CheckNoteName(name string) error { return checkName("note.name", name) }
 
-// NotesBehind is the first name behind all that begin with prefix, which is one
-// that CheckNoteName takes.
+// NotesBehind returns the exclusive upper bound of the names that start with prefix. The prefix
+// must pass CheckNoteName.
 func NotesBehind(prefix string) string {
 	last := len(prefix) - 1
 	return prefix[:last] + string(rune(prefix[last]+1))

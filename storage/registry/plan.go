@@ -7,22 +7,21 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Prepared is a Change that was checked, in the form that drivers work with.
+// Prepared is a validated and encoded Change, for use by drivers.
 type Prepared struct {
 	ID     ID
 	writes []write
-	// Audit has documents; Change and N are set.
+	// Audit holds the change's entries, with their Change and N fields set.
 	Audit []AuditEntry
-	Docs  [][]byte // of Audit
+	Docs  [][]byte // the encoded Audit entries
 }
 
 type write struct {
-	Stored // Version is what is expected
+	Stored // its Version is the expected current version
 	delete bool
 }
 
-// Prepare checks a Change: whatever a store would refuse of it whatever is
-// stored, it refuses here.
+// Prepare encodes the change, and runs all checks that do not depend on stored data.
 func (c *Change) Prepare() (*Prepared, error) {
 	p := &Prepared{ID: c.ID}
 	if c.ID == (ID{}) {
@@ -42,7 +41,7 @@ func (c *Change) Prepare() (*Prepared, error) {
 	return p, p.check()
 }
 
-// rows takes all writes, in one order for everybody.
+// addRows encodes all writes and sorts them by Ref.
 func (p *Prepared) rows(c *Change) (size int, err error) {
 	err = first(
 		take(p, c.Tenants, func(t *Tenant) row { return t }), take(p, c.Consumers, func(v *Consumer) row { return v }),
@@ -86,7 +85,7 @@ func take[R any](p *Prepared, writes []Write[R], as func(*R) row) error {
 	return nil
 }
 
-// checkWrite: what is deleted may be anything but a name that no row can have.
+// checkWrite validates a row. For a deletion it checks only the name.
 func checkWrite(r row, w *write) error {
 	if w.delete {
 		return checkChars(kindNames[w.Ref.Kind], w.Ref.Name)
@@ -116,7 +115,7 @@ func (p *Prepared) audit(entries []AuditEntry) (size int, err error) {
 	return size, nil
 }
 
-// check looks at all writes together.
+// check validates the rules that span several writes.
 func (p *Prepared) check() error {
 	if len(p.writes) > ChangeRowsMax {
 		return invalid("change", "has %d rows; the limit is %d", len(p.writes), ChangeRowsMax)
@@ -141,8 +140,7 @@ func (p *Prepared) check() error {
 	return nil
 }
 
-// Reads returns the rows that Plan has to see: those that are written, and the
-// tenants that they belong to.
+// Reads returns the rows that a driver must read for Plan: the written rows and their tenants.
 func (p *Prepared) Reads() []Ref {
 	var refs []Ref
 	for i := range p.writes {
@@ -155,7 +153,7 @@ func (p *Prepared) Reads() []Ref {
 	return slices.Compact(refs)
 }
 
-// Labels returns the names of tenants whose holders Plan has to see.
+// Labels returns the tenant names that a driver must look up for World.Holders.
 func (p *Prepared) Labels() []string {
 	var labels []string
 	for i := range p.writes {
@@ -166,27 +164,27 @@ func (p *Prepared) Labels() []string {
 	return labels
 }
 
-// World is what a driver has read for Plan, with no other writer since.
+// World is the stored state that Plan needs. The driver must exclude other writers from reading it
+// until the commit.
 type World struct {
 	Rows       map[Ref]Stored // tombstones included
-	Holders    map[string]Ref // of labels
+	Holders    map[string]Ref // the row that currently has each label
 	LastTenant claim.TenantID
-	// Proof is the answer that the audit entry of this Change gave, if there
-	// is one.
+	// Proof is the result of an earlier Apply of this change, if its audit entry exists.
 	Proof *Applied
-	// Next is what this Apply will be, if it is made.
+	// Next is the revision and time that this change will get.
 	Next Applied
 }
 
 // Next is one row to write.
 type Next struct {
 	Stored
-	Old  *Stored // nil: there is none
+	Old  *Stored // nil for a new row
 	Drop bool    // delete it without a tombstone
 }
 
-// Plan says what to write. Done is set, and there is nothing to write, when the
-// Change was made before. The error is a *ConflictError or an *InvalidError.
+// Plan returns the rows to write. If the change was already applied, it returns that result as done
+// instead. The error is a *ConflictError or an *InvalidError.
 func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 	if w.Proof != nil {
 		return nil, w.Proof, nil
@@ -204,7 +202,8 @@ func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 	return next, nil, nil
 }
 
-// madeBefore looks for the proof in the rows: all were written together.
+// alreadyApplied recognizes a resent change that has no audit entry. A change is atomic, so one row
+// with its ID is enough.
 func (p *Prepared) madeBefore(w *World) (*Applied, bool) {
 	if len(p.Audit) > 0 {
 		return nil, false
@@ -246,24 +245,24 @@ func (p *Prepared) next(v *write, w *World) (Next, error) {
 		n.Drop = !v.Ref.Kind.Loaded()
 	}
 	if lost {
-		return n, nil // whoever ends it gives up what it may say of data keys
+		return n, nil // deleting an unreadable row also discards any data keys in it
 	}
 	return n, KeepsDataKeys(n.Old, &n.Stored)
 }
 
-// ends reports whether a write takes its row out of use for good. A tenant's is
-// deleted when its records are: what says so is its state.
+// removes reports whether the write deletes its row or marks a tenant for deletion. A tenant's row
+// remains until its records are purged.
 func (v *write) ends() bool {
 	return v.delete || v.Ref.Kind == KindTenant && v.State >= int16(TenantDeleting)
 }
 
-// guard holds the rules that are about more than one row, or about states.
+// guard checks the rules about state transitions and references between rows.
 func (p *Prepared) guard(v *write, old *Stored, w *World) error {
 	if v.Ref.Kind == KindTenant {
 		return p.guardTenant(v, old, w)
 	}
-	// What is written for a tenant that is gone would outlive its purge; the job
-	// that purges it does.
+	// Rows written for a deleted tenant would survive its purge. Jobs are exempt, because the purge
+	// job itself must outlive the tenant.
 	if v.Tenant == 0 || v.delete || v.Ref.Kind == KindJob {
 		return nil
 	}
@@ -283,10 +282,10 @@ func (p *Prepared) guard(v *write, old *Stored, w *World) error {
 func (p *Prepared) guardTenant(v *write, old *Stored, w *World) error {
 	switch {
 	case old == nil && v.Tenant <= w.LastTenant:
-		return &ConflictError{v.Ref} // somebody took the number
+		return &ConflictError{v.Ref} // the ID is not above all earlier tenant IDs
 	case old == nil:
 	case old.Deleted:
-		return &ConflictError{v.Ref} // numbers are used once
+		return &ConflictError{v.Ref} // tenant IDs are never reused
 	case v.delete && old.State != int16(TenantDeleted):
 		return invalid(v.Ref.String(), "cannot be removed until its state is deleted")
 	case !v.delete && old.State == int16(TenantDeleted):
@@ -298,7 +297,7 @@ func (p *Prepared) guardTenant(v *write, old *Stored, w *World) error {
 	if v.delete || v.Label == "" || !taken || holder == v.Ref {
 		return nil
 	}
-	for i := range p.writes { // the holder may be giving the name up
+	for i := range p.writes { // the same change may free the name
 		if o := &p.writes[i]; o.Ref == holder && (o.delete || o.Label != v.Label) {
 			return nil
 		}

@@ -2,26 +2,26 @@ package registry
 
 import "github.com/warifu/warifu/storage/claim"
 
-// Scope says whose rows a query may show. Its zero value shows nothing: a query
-// that forgot to say is refused.
+// Scope selects the tenants whose rows a query may return. The zero value is invalid, so a query
+// that omits its scope is rejected.
 type Scope struct {
 	tenant   claim.TenantID
 	platform bool
 }
 
-// Of is one tenant's.
+// Of returns the scope of one tenant.
 func Of(tenant claim.TenantID) Scope { return Scope{tenant: tenant} }
 
-// Platform is everything, of all tenants and of the installation itself.
+// Platform returns the scope of all tenants and of the installation itself.
 func Platform() Scope { return Scope{platform: true} }
 
-// Tenant returns whose it is; all reports that it is everything.
+// Tenant returns the scope's tenant. all is true for the platform scope.
 func (s Scope) Tenant() (id claim.TenantID, all bool) { return s.tenant, s.platform }
 
-// Shows reports whether rows of a tenant are in it.
+// Shows reports whether the scope includes a tenant's rows.
 func (s Scope) Shows(tenant claim.TenantID) bool { return s.platform || s.tenant == tenant }
 
-// Mark is the tenant, and -1 for everything: what cursors are bound to.
+// Mark returns the value that binds a cursor to the scope: the tenant ID, or -1 for the platform.
 func (s Scope) Mark() claim.TenantID {
 	if s.platform {
 		return -1
@@ -29,11 +29,11 @@ func (s Scope) Mark() claim.TenantID {
 	return s.tenant
 }
 
-// AuditQuery asks for a page of the audit log.
+// AuditQuery selects a page of the audit log.
 type AuditQuery struct {
 	Scope       Scope
-	From, Until claim.Time // half open; 0: without bound
-	Cursor      []byte     // nil begins
+	From, Until claim.Time // Until is exclusive; 0 means unbounded
+	Cursor      []byte     // nil for the first page
 	Limit       int        // 1–PageMax
 }
 
@@ -43,7 +43,7 @@ type AuditPage struct {
 	Cursor  []byte
 }
 
-// FindingQuery asks for a page of findings.
+// FindingQuery selects a page of findings.
 type FindingQuery struct {
 	Scope  Scope
 	States []FindingState // nil: all
@@ -58,7 +58,7 @@ type FindingPage struct {
 	Cursor     []byte
 }
 
-// JobQuery asks for a page of jobs.
+// JobQuery selects a page of jobs.
 type JobQuery struct {
 	Scope  Scope
 	States []JobState // nil: all
@@ -73,7 +73,7 @@ type JobPage struct {
 	Cursor     []byte
 }
 
-// List is a query for findings or jobs as drivers work with it.
+// List is the drivers' common form of FindingQuery and JobQuery.
 type List struct {
 	Kind   Kind
 	Scope  Scope
@@ -82,12 +82,12 @@ type List struct {
 	Limit  int
 }
 
-// List checks the query.
+// List validates the query and converts it for a driver.
 func (q *FindingQuery) List() (List, error) {
 	return newList(KindFinding, q.Scope, q.States, int16(FindingResolved), q.Cursor, q.Limit)
 }
 
-// List checks the query.
+// List validates the query and converts it for a driver.
 func (q *JobQuery) List() (List, error) {
 	return newList(KindJob, q.Scope, q.States, int16(JobCancelled), q.Cursor, q.Limit)
 }
@@ -108,7 +108,7 @@ func newList[S ~uint8](kind Kind, scope Scope, states []S, last int16, cursor []
 	return l, checkPage(scope, limit)
 }
 
-// Check refuses what no store answers.
+// Check validates the query.
 func (q *AuditQuery) Check() error {
 	if q.From < 0 || q.Until < 0 || q.Until != 0 && q.Until < q.From {
 		return invalid("audit", "has an invalid time range from %d until %d", q.From, q.Until)

@@ -1,59 +1,48 @@
-// Package registry is the contract of what an installation keeps beside claims:
-// tenants, consumers, API keys, the audit log, findings, jobs, the leases of
-// background work, and notes that are over by themselves. It changes slowly and is
-// small, and a store that keeps claims keeps it too, in the same place.
+// Package registry defines the storage interface for an installation's metadata: tenants,
+// consumers, API keys, the audit log, findings, jobs, leases for background work, and expiring
+// notes. The data is small and changes rarely. Each driver stores it alongside the claims.
 //
-// # One revision
+// # Revisions
 //
-// Every Apply counts one number up, in the transaction that changes the rows.
-// Writers therefore queue: the order of revisions is the order of commits, a
-// reader that has seen revision n has seen everything up to n, and no change can
-// slip in below a number that somebody has read. Administration is rare and
-// comes in batches, so the queue costs nothing that is missed. In exchange each
-// server keeps the whole table in memory and refreshes it with Load, which reads
-// one row when nothing has changed.
+// Every Apply increments one global revision in its transaction. This serializes writers, which is
+// acceptable for rare administrative changes. Revisions are in commit order, so a reader that has
+// seen revision n has seen all earlier changes. Each server caches the rows and refreshes them with
+// Load, which reads one row if nothing has changed.
 //
-// # The rules exist once
+// # Shared rules
 //
-// What a Change makes of the stored rows is Change.Plan, a pure function, as
-// package claim is for claims: guards, names that are taken, IDs that are not
-// given out twice. A driver reads what Change.Reads names, asks Plan, and writes
-// what it returns, with no other writer in between.
+// Prepared.Plan is a pure function that checks versions, unique names and tenant IDs. A driver
+// reads the rows that Prepared.Reads lists, calls Plan and writes the result, while excluding other
+// writers.
 //
 // # Versions and tombstones
 //
-// A row carries the version that it was read with; version 0 demands that there
-// is none. Deleted tenants, consumers and keys remain as tombstones: readers who
-// hold the row learn that it is gone, a name that is used again goes on
-// counting, so that an old version never fits the new row, and the largest
-// tenant ID stays known. Findings and jobs have random IDs, which do not come
-// back: they are deleted without a trace.
+// A write carries the version at which its row was read. Version 0 requires that the row does not
+// exist. Deleted tenants, consumers and keys remain as tombstones, so that caches learn of the
+// deletion, a reused name never repeats a version, and the largest tenant ID stays known. Findings
+// and jobs have random IDs and need no tombstones.
 //
-// # The proof of a Change
+// # Resending a change
 //
-// A caller that does not know what became of a Change sends it again, with the
-// same ID. The audit entry with that ID answers for it, or, where there is none,
-// the rows: each knows the Change that wrote it last. Only findings and jobs may
-// change without an audit entry: the system writes them by itself, and often.
+// After an unknown outcome, the caller resends the Change with the same ID. The store recognizes it
+// by its audit entry, or else by the change ID that each row keeps from its last write. Only
+// findings and jobs may change without an audit entry, because the system updates them often.
 //
 // # Rows are documents
 //
-// Drivers know what is searched and guarded: Stored. The rest is JSON. Fields
-// that a binary does not know it keeps, so that the version before may run on
-// the same store and write rows without cutting them.
+// Drivers index and check only the fields of Stored. The rest of a row is JSON. Unknown fields are
+// preserved, so that an older release can update rows that a newer one wrote.
 //
-// # Rows that cannot be read
+// # Unreadable rows
 //
-// A later version may have given a field another type, and a hand in the database
-// may have slipped. Such a row stops nobody but its owner: what reads rows returns
-// all others and names it, as a Fault. It is not overwritten either, since what it
-// says would be lost unseen; it may be deleted. Damage that a store notices by its
-// checksums is another matter: what else is damaged there, nobody knows.
+// A newer release or a manual edit may leave a document that cannot be decoded. Reads return all
+// other rows and report that one as a Fault. It can be deleted but not overwritten, which would
+// silently lose its contents. A checksum failure fails the whole call instead, because the extent
+// of the corruption is unknown.
 //
-// # What is not here
+// # Out of scope
 //
-// Meaning. The store does not know what a policy may say, whose credential may
-// change it, or how many consumers a tenant may have; it bounds sizes.
+// The registry limits sizes. The server validates policies, permissions and quotas.
 package registry
 
 import (
@@ -64,12 +53,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Sentinels. The others are those of package storage: ErrUnavailable (nothing
-// was applied), ErrUnknown (send the same Change again), ErrDamaged, ErrClosed,
-// ErrCursor.
+// A Registry also returns these sentinels of package storage: ErrUnavailable (nothing was applied),
+// ErrUnknown (resend the same Change), ErrDamaged, ErrClosed and ErrCursor.
 var (
-	// ErrConflict: a row is not as the Change expects it, and nothing was
-	// applied. Read again and decide anew. The error is a *ConflictError.
+	// ErrConflict: a row has changed since it was read, and nothing was applied. Read it again and
+	// rebuild the Change. The error is a *ConflictError.
 	ErrConflict = errors.New("the row has changed since it was read")
 	// ErrInvalid: the call breaks a rule or a limit and would always be
 	// refused. The error is an *InvalidError.
@@ -79,16 +67,15 @@ var (
 // Revision counts changes. 0 is before the first.
 type Revision int64
 
-// Registry keeps rows. Implementations are safe for concurrent use; what they
-// return without an error is durable, and so is everything that it depends on.
+// Registry stores the metadata. Implementations are safe for concurrent use. When a call succeeds,
+// its writes and the data that its result depends on are durable.
 type Registry interface {
-	// Load returns the tenants, consumers and keys that changed after since, as
-	// of one moment. Where nothing did it costs one read.
+	// Load returns a consistent snapshot of the tenants, consumers and keys that changed after
+	// since. If nothing changed, it costs one read.
 	Load(ctx context.Context, since Revision) (Changes, error)
 
-	// Apply makes all of a Change, or nothing of it. The same Change, by its
-	// ID, is made once however often it is sent, and answered as it was first,
-	// unless what has no audit entry was changed again meanwhile.
+	// Apply applies a Change atomically. A resend with the same ID returns the original result,
+	// unless the change has no audit entry and its rows have since been overwritten.
 	Apply(ctx context.Context, c Change) (Applied, error)
 
 	// Audit, Findings and Jobs return one page, newest first.
@@ -96,61 +83,55 @@ type Registry interface {
 	Findings(ctx context.Context, q FindingQuery) (FindingPage, error)
 	Jobs(ctx context.Context, q JobQuery) (JobPage, error)
 
-	// Seen notes when keys were last used; at most SeenMax keys. It is no
-	// change: no revision, no audit. A note that is less than SeenGrain newer
-	// than the stored one is dropped, and so is one of an unknown key. It may
-	// be lost, and whoever calls it goes on when it fails.
+	// Seen records when API keys were last used, for at most SeenMax keys. It changes no revision
+	// and is not audited. It ignores unknown keys, and times less than SeenGrain after the stored
+	// one. It is best effort, so callers should tolerate errors.
 	Seen(ctx context.Context, used map[string]claim.Time) error
-	// Used returns what is known of when keys were last used.
+	// Used returns the last recorded use of each key.
 	Used(ctx context.Context, keys []string) (map[string]claim.Time, error)
 
-	// Lease gives owner, which is one process and no other, the lease of that
-	// name for ttl, if nobody else has it: held says so. The owner's own live
-	// lease is extended and keeps its fence; otherwise the fence is larger than
-	// any before. Where it is not held, the answer is the holder's.
+	// Lease acquires or renews the named lease for ttl. owner must be unique to the process. A
+	// renewal keeps the fence, and an acquisition increases it. If another owner has the lease,
+	// held is false and l is that owner's lease.
 	Lease(ctx context.Context, name, owner string, ttl time.Duration) (l Lease, held bool, err error)
-	// SaveCursor stores where the work under a lease goes on. It reports false,
-	// and stores nothing, when the fence is no longer the lease's.
+	// SaveCursor stores the progress of the work under a lease. If fence is stale, it stores
+	// nothing and returns false.
 	//
-	// A save that was given up and arrives late, from the same holder, may put an
-	// older cursor back: what a cursor leads through must bear being done twice.
+	// A delayed save by the same holder may restore an older cursor, so the work must be
+	// idempotent.
 	SaveCursor(ctx context.Context, name string, fence claim.Fence, cursor []byte) (saved bool, err error)
-	// Unlease ends the lease at once, if the fence is still the lease's. The
-	// cursor stays.
+	// Unlease releases the lease if fence is current. It keeps the cursor.
 	//
-	// A Lease that was given up and arrives late, behind its Unlease, takes the
-	// lease once more for its time: work waits, and nothing is done twice.
+	// A delayed Lease call may reacquire the lease afterwards. That delays the work by one ttl, but
+	// does not duplicate it.
 	Unlease(ctx context.Context, name string, fence claim.Fence) error
-	// Leases returns all leases, ended ones too, by name.
+	// Leases returns all leases, including expired ones, sorted by name.
 	Leases(ctx context.Context) (Leases, error)
 
-	// PutNote writes a note, or another one in its place, for ttl from now on. It
-	// also deletes some that are over.
+	// PutNote creates or replaces a note that expires after ttl. It also deletes some expired
+	// notes.
 	//
-	// A PutNote that was given up and arrives late, behind a DropNote, brings the
-	// note back for its time.
+	// A delayed PutNote may recreate a note after DropNote, until its ttl passes.
 	PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error
-	// RenewNote has a live note last for ttl from now on, unless it lasts longer,
-	// and returns it. One that is over, or was dropped, stays so.
+	// RenewNote extends a live note to at least ttl from now, and returns it. It does not revive an
+	// expired or deleted note.
 	RenewNote(ctx context.Context, name string, ttl time.Duration) (n Note, live bool, err error)
-	// SwapNote has a live note that says was say doc, for ttl from now on unless it
-	// lasts longer, and reports whether it does: also where it did before, so that it
-	// can be asked again. One that is over, was dropped, or says something else is left
-	// as it is.
+	// SwapNote sets a live note's document to doc if it equals was, and extends the note to at
+	// least ttl from now. It also succeeds if the document already equals doc, so it can be
+	// retried. Otherwise it changes nothing and returns false.
 	SwapNote(ctx context.Context, name string, was, doc []byte, ttl time.Duration) (swapped bool, err error)
 	// DropNote deletes a note, if it is there.
 	DropNote(ctx context.Context, name string) error
-	// Notes returns the live notes whose names begin with prefix, which is not
-	// empty; at most NotesMax, the first ones by name.
+	// Notes returns the first NotesMax live notes with the given non-empty prefix, sorted by name.
 	Notes(ctx context.Context, prefix string) (Notes, error)
 }
 
-// Changes is what a Load returns.
+// Changes is the result of Load.
 type Changes struct {
-	// Revision is what to give to the next Load.
+	// Revision is the argument for the next Load.
 	Revision Revision
-	// Full: these are all rows, and what else the reader has is gone. So it is
-	// when since is 0, or lies ahead: the store was restored from a backup.
+	// Full means that these are all rows, and the caller must discard any others. It is set if
+	// since was 0, or was ahead of the store because of a restore.
 	Full bool
 	// LastTenant is the largest tenant ID that was ever used. A new tenant's
 	// must be larger.
@@ -158,12 +139,12 @@ type Changes struct {
 	Tenants    []Tenant
 	Consumers  []Consumer
 	Keys       []Key
-	// Unreadable are the rows that belong above and cannot be read. Nobody may be
-	// let in, and nothing decided, by what was known of them before.
+	// Unreadable lists the changed rows that cannot be decoded. Callers must stop using their
+	// cached copies for authentication and decisions.
 	Unreadable []Fault
 }
 
-// Change is what one Apply makes.
+// Change is a set of writes that Apply commits atomically.
 type Change struct {
 	// ID is random, and the same whenever this Change is sent.
 	ID        ID
@@ -172,12 +153,12 @@ type Change struct {
 	Keys      []Write[Key]
 	Findings  []Write[Finding]
 	Jobs      []Write[Job]
-	// Audit belongs to the change: neither is there without the other.
+	// Audit entries are committed atomically with the rows.
 	Audit []AuditEntry
 }
 
-// Write puts a row whose stored version is Row.Version, or deletes it. Of a row
-// that is deleted only its identity and version are looked at.
+// Write puts or deletes a row whose stored version is Row.Version. A deletion uses only the row's
+// identity and version.
 type Write[R any] struct {
 	Row    R
 	Delete bool
@@ -189,10 +170,10 @@ func Put[R any](row R) Write[R] { return Write[R]{Row: row} }
 // Delete deletes a row.
 func Delete[R any](row R) Write[R] { return Write[R]{Row: row, Delete: true} }
 
-// Applied says what became of a Change.
+// Applied is the revision and time at which a Change was committed.
 type Applied struct {
 	Revision Revision
-	At       claim.Time // the store's
+	At       claim.Time // store time
 }
 
 // ConflictError names the row that was not as expected.
@@ -204,7 +185,7 @@ func (c *ConflictError) Error() string { return c.Ref.String() + ": " + ErrConfl
 // Is makes a ConflictError an ErrConflict.
 func (c *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-// InvalidError names what breaks a rule.
+// InvalidError names an invalid field and the rule that it breaks.
 type InvalidError struct{ Field, Rule string }
 
 // Error implements error.

@@ -10,12 +10,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// ID is 16 random bytes: of a change, a finding, a job.
+// ID identifies a change, a finding or a job.
 type ID [16]byte
 
-// NewID is a random one.
+// NewID returns a random ID.
 func NewID() (id ID) {
-	_, _ = rand.Read(id[:]) // never fails: it ends the process instead
+	_, _ = rand.Read(id[:]) // crypto/rand never returns an error
 	return id
 }
 
@@ -45,25 +45,24 @@ func fromHex(dst, text []byte) error {
 	return err
 }
 
-// Head is what the store keeps of every row. It is set by the store; a caller
-// hands Version and Unknown back as they were read.
+// Head is the metadata that the store sets on every row. To update a row, pass Version and Unknown
+// back unchanged.
 type Head struct {
-	Version  int64      `json:"-"` // +1 with every write, from 1
-	Revision Revision   `json:"-"` // of the last write
-	Change   ID         `json:"-"` // that made the last write
+	Version  int64      `json:"-"` // starts at 1 and increases with every write
+	Revision Revision   `json:"-"` // revision of the last write
+	Change   ID         `json:"-"` // change ID of the last write
 	Created  claim.Time `json:"-"`
 	Updated  claim.Time `json:"-"`
-	// Deleted rows are tombstones; they have their identity and nothing else.
+	// Deleted marks a tombstone, which keeps only the row's identity.
 	Deleted bool `json:"-"`
-	// Unknown are the fields that another version of the program has written.
+	// Unknown holds the JSON fields that this release does not know.
 	Unknown map[string]json.RawMessage `json:"-"`
 }
 
-// TenantState is where a tenant is in its life.
+// TenantState is a tenant's lifecycle state.
 type TenantState uint8
 
-// The states of a tenant. What is Deleting never comes back, and what is
-// Deleted has given its name free.
+// The states of a tenant. TenantDeleting is irreversible, and TenantDeleted frees the name.
 const (
 	TenantActive TenantState = iota + 1
 	TenantSuspended
@@ -81,40 +80,39 @@ type Tenant struct {
 	StrictConsumers bool `json:"strict_consumers,omitempty"`
 	Limits
 	Note string `json:"note,omitempty"`
-	// DataKeys seal the results of consumers that have none of their own.
+	// DataKeys encrypt the results of undeclared consumers.
 	DataKeys []DataKey `json:"data_keys,omitempty"`
 }
 
-// DataKey is a key that results are sealed with. Of several the last that was
-// not shredded seals; all open. One that was shredded stays as a tombstone, so
-// that the results under it are known to be gone and not only out of reach.
+// DataKey is a key that encrypts results. New results use the row's last key that is not shredded
+// (destroyed). A shredded key remains as a tombstone, to distinguish destroyed results from
+// temporarily unreadable ones.
 type DataKey struct {
 	ID uint32 `json:"id"` // unique in its row, and never 0
-	// Wrapped is the key, encrypted with the key-encryption key named KEK. Empty:
-	// it was shredded. It has no place in an audit entry: see Audited.
+	// Wrapped is the key, encrypted with the key-encryption key named KEK. It is empty after
+	// shredding. It must not appear in audit entries: see Audited.
 	Wrapped  []byte     `json:"wrapped_key,omitempty"`
 	KEK      string     `json:"kek,omitempty"`
 	Created  claim.Time `json:"created_us"`
-	Shredded claim.Time `json:"shredded_us,omitempty"` // 0: it was not
+	Shredded claim.Time `json:"shredded_us,omitempty"` // 0 if not shredded
 }
 
-// Audited returns the tenant as audit entries may show it: without wrapped keys.
+// Audited returns a copy without wrapped keys, for audit entries.
 func (t *Tenant) Audited() Tenant {
 	c := *t
 	c.DataKeys = AuditedKeys(t.DataKeys)
 	return c
 }
 
-// Audited returns the consumer as audit entries may show it: without wrapped
-// keys.
+// Audited returns a copy without wrapped keys, for audit entries.
 func (c *Consumer) Audited() Consumer {
 	d := *c
 	d.DataKeys = AuditedKeys(c.DataKeys)
 	return d
 }
 
-// AuditedKeys returns copies of keys without what is wrapped. The audit log is
-// kept for good, and what stands there could not be shredded.
+// AuditedKeys returns copies of keys without their key material. The audit log is permanent, so a
+// key recorded there could never be shredded.
 func AuditedKeys(keys []DataKey) []DataKey {
 	if keys == nil {
 		return nil
@@ -137,7 +135,7 @@ type Limits struct {
 	InDoubtMax        int64 `json:"in_doubt_max,omitempty"`
 }
 
-// OnUnavailable says what a claim means while the store cannot be asked.
+// OnUnavailable is the failure policy for claims during a store outage.
 type OnUnavailable uint8
 
 // The failure policies.
@@ -146,8 +144,7 @@ const (
 	FailOpen
 )
 
-// Consumer is the policy of one consumer. Zero values are the defaults of
-// whoever reads it; the store gives none.
+// Consumer is one consumer's policy. The store keeps zero values, and readers apply the defaults.
 type Consumer struct {
 	Head
 	Tenant claim.TenantID `json:"tenant"`
@@ -159,46 +156,43 @@ type Consumer struct {
 	Retention      time.Duration `json:"retention_ns,omitempty"`
 	HoldMax        time.Duration `json:"hold_max_ns,omitempty"`
 	ResultBytesMax int32         `json:"result_bytes_max,omitempty"`
-	// Sliding: every duplicate extends what is left of the retention, on records
-	// that are there already as well.
+	// Sliding makes a duplicate restart the retention. It also applies to existing records.
 	Sliding bool `json:"sliding,omitempty"`
-	// Raises are all changes of Retention to a larger one, oldest first: what
-	// was forgotten before is not known again.
+	// Raises lists the increases of Retention, oldest first. See claim.History.
 	Raises []Raise `json:"raises,omitempty"`
 
 	LeaseDefault time.Duration `json:"lease_default_ns,omitempty"`
 	LeaseMax     time.Duration `json:"lease_max_ns,omitempty"`
 
 	OnUnavailable OnUnavailable `json:"on_unavailable,omitempty"`
-	// AcceptHoldFailOpen accepts Hold together with FailOpen, by name.
+	// AcceptHoldFailOpen explicitly allows combining Hold with FailOpen.
 	AcceptHoldFailOpen bool `json:"accept_hold_fail_open,omitempty"`
 
 	DigestRequired       bool `json:"digest_required,omitempty"`
 	AcceptNoCommonScheme bool `json:"accept_no_common_scheme,omitempty"`
 	EventTimeRequired    bool `json:"event_time_required,omitempty"`
-	// GrantTooOld: what may have been forgotten is granted as new.
+	// GrantTooOld grants events that are older than the retention, instead of returning TOO_OLD.
 	GrantTooOld bool `json:"grant_too_old,omitempty"`
 
-	// Retired: its declaration was taken back. The row stays, because it knows for
-	// how long keys were remembered and which results were shredded.
+	// Retired means that the declaration was removed. The row remains for its retention history and
+	// its shredded keys.
 	Retired bool `json:"retired,omitempty"`
 
 	Note string `json:"note,omitempty"`
-	// Labels are sorted words that programs may know of the consumer. No decision
-	// depends on them.
+	// Labels are sorted tags for use by clients. No decision depends on them.
 	Labels []string `json:"labels,omitempty"`
-	// DataKeys seal the consumer's results. A tombstone with the ID of one of the
-	// tenant's keys says that what this consumer has under that key was shredded.
+	// DataKeys encrypt the consumer's results. A tombstone with the ID of a tenant key marks that
+	// key as shredded for this consumer only.
 	DataKeys []DataKey `json:"data_keys,omitempty"`
 }
 
-// Raise says when retention was raised, and from what.
+// Raise records when the retention was increased, and its previous value.
 type Raise struct {
 	At   claim.Time    `json:"at_us"`
 	From time.Duration `json:"from_ns"`
 }
 
-// Policy is what records keep of the consumer.
+// Policy returns the settings that are copied to new records.
 func (c *Consumer) Policy() claim.Policy {
 	return claim.Policy{
 		Hold: c.Hold, AttemptsMax: c.AttemptsMax, Window: c.Window, Retention: c.Retention,
@@ -210,28 +204,27 @@ func (c *Consumer) Policy() claim.Policy {
 type Key struct {
 	Head
 	ID     string         `json:"id"`     // unique over all tenants
-	Tenant claim.TenantID `json:"tenant"` // 0: of the platform
+	Tenant claim.TenantID `json:"tenant"` // 0 for a platform admin key
 	Secret Hash           `json:"secret"`
 	Scopes []string       `json:"scopes,omitempty"`
 	// ConsumerPrefix limits the key to consumers whose names begin with it.
 	ConsumerPrefix string     `json:"consumer_prefix,omitempty"`
 	Expires        claim.Time `json:"expires_us,omitempty"` // 0: never
-	Revoked        claim.Time `json:"revoked_us,omitempty"` // 0: it is not
+	Revoked        claim.Time `json:"revoked_us,omitempty"` // 0 if not revoked
 	Note           string     `json:"note,omitempty"`
 }
 
-// AuditEntry says who did what. Change, N, Revision and At are set by the store,
-// and so is Err: the rest of the entry cannot be read, and only these four and
-// Tenant are known of it.
+// AuditEntry records an administrative action. The store sets Change, N, Revision and At. It sets
+// Err if the entry cannot be decoded, and then only those four fields and Tenant are valid.
 type AuditEntry struct {
 	Change   ID         `json:"-"`
-	N        int        `json:"-"` // its place in the Change
+	N        int        `json:"-"` // index within Change.Audit
 	Revision Revision   `json:"-"`
 	At       claim.Time `json:"-"`
 	Err      error      `json:"-"`
 
-	Tenant    claim.TenantID  `json:"tenant,omitempty"` // whose log it is in; 0: the platform's
-	Actor     string          `json:"actor"`            // a key ID, or a part of the system
+	Tenant    claim.TenantID  `json:"tenant,omitempty"` // 0 for the platform's log
+	Actor     string          `json:"actor"`            // an API key ID or a system component
 	Action    string          `json:"action"`
 	Target    string          `json:"target,omitempty"`
 	Reason    string          `json:"reason,omitempty"`
@@ -240,7 +233,7 @@ type AuditEntry struct {
 	After     json.RawMessage `json:"after,omitempty"`
 }
 
-// FindingState is how far somebody is with a finding.
+// FindingState is a finding's triage state.
 type FindingState uint8
 
 // The states of a finding.
@@ -250,21 +243,21 @@ const (
 	FindingResolved
 )
 
-// Finding is something that people should look at. Whoever may raise one twice
-// derives its ID from the cause: the second is a conflict.
+// Finding is a problem that needs an operator's attention. To avoid duplicates, derive its ID from
+// the cause, so that a second report fails with a conflict.
 type Finding struct {
 	Head
 	ID       ID              `json:"id"`
-	Tenant   claim.TenantID  `json:"tenant,omitempty"` // 0: the platform's
+	Tenant   claim.TenantID  `json:"tenant,omitempty"` // 0 for the platform
 	Kind     string          `json:"kind"`
 	State    FindingState    `json:"state"`
-	Consumer string          `json:"consumer,omitempty"` // of the claim it is about,
-	EventID  string          `json:"event_id,omitempty"` // with this
+	Consumer string          `json:"consumer,omitempty"` // with EventID, identifies the affected claim
+	EventID  string          `json:"event_id,omitempty"`
 	Assignee string          `json:"assignee,omitempty"`
 	Details  json.RawMessage `json:"details,omitempty"`
 }
 
-// JobState is how far a job is.
+// JobState is a job's lifecycle state.
 type JobState uint8
 
 // The states of a job.
@@ -276,31 +269,31 @@ const (
 	JobCancelled
 )
 
-// Job is administrative work that goes on where it stopped.
+// Job is a resumable administrative task.
 type Job struct {
 	Head
 	ID     ID              `json:"id"`
-	Tenant claim.TenantID  `json:"tenant,omitempty"` // 0: the platform's
+	Tenant claim.TenantID  `json:"tenant,omitempty"` // 0 for the platform
 	Kind   string          `json:"kind"`
 	State  JobState        `json:"state"`
 	Params json.RawMessage `json:"params,omitempty"`
 	Cursor []byte          `json:"cursor,omitempty"`
-	Done   int64           `json:"done,omitempty"` // of Total, in units of the kind
+	Done   int64           `json:"done,omitempty"` // progress towards Total; the unit depends on Kind
 	Total  int64           `json:"total,omitempty"`
 	Error  string          `json:"error,omitempty"`
 }
 
-// Lease is the right to do some background work. Two that do it are wasteful
-// and never wrong: what they write is guarded.
+// Lease assigns background work to one process. It only avoids wasted effort: the work's writes are
+// guarded, so an overlap of two holders is safe.
 type Lease struct {
 	Name   string
-	Owner  string // "": nobody's
+	Owner  string // "" if released
 	Fence  claim.Fence
-	Until  claim.Time // half open
+	Until  claim.Time // exclusive
 	Cursor []byte
 }
 
-// Leases are all leases.
+// Leases is the result of Registry.Leases.
 type Leases struct {
 	Now    claim.Time
 	Leases []Lease

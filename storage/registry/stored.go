@@ -12,10 +12,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Kind is what a row is. The numbers are on disk.
+// Kind is a row's type. The values are stored and must not change.
 type Kind int16
 
-// The kinds of rows. Those up to KindKey are loaded by servers.
+// The kinds of rows.
 const (
 	KindTenant Kind = iota + 1
 	KindConsumer
@@ -28,7 +28,7 @@ var kindNames = map[Kind]string{
 	KindTenant: "tenant", KindConsumer: "consumer", KindKey: "key", KindFinding: "finding", KindJob: "job",
 }
 
-// Loaded reports whether rows of this kind are what Load returns.
+// Loaded reports whether Registry.Load returns rows of this kind.
 func (k Kind) Loaded() bool { return k <= KindKey }
 
 // Ref is the identity of a row: Name is unique within its kind.
@@ -37,10 +37,10 @@ type Ref struct {
 	Name string
 }
 
-// String names the row for people.
+// String returns the kind and name, for messages.
 func (r Ref) String() string { return kindNames[r.Kind] + " " + r.Name }
 
-// TenantRef returns the identity of a tenant. Names are in the order of IDs.
+// TenantRef returns the identity of a tenant. The names sort in ID order.
 func TenantRef(id claim.TenantID) Ref { return Ref{KindTenant, fmt.Sprintf("%016x", int64(id))} }
 
 // ConsumerRef returns the identity of a consumer.
@@ -48,29 +48,28 @@ func ConsumerRef(tenant claim.TenantID, name string) Ref {
 	return Ref{KindConsumer, fmt.Sprintf("%016x/%s", int64(tenant), name)}
 }
 
-// Parts are what TenantRef or ConsumerRef was given; false where it was neither.
+// Parts is the inverse of TenantRef and ConsumerRef. ok is false for any other Ref.
 func (r Ref) Parts() (tenant claim.TenantID, consumer string, ok bool) {
 	id, consumer, named := strings.Cut(r.Name, "/")
 	n, err := strconv.ParseInt(id, 16, 64)
 	return claim.TenantID(n), consumer, err == nil && (r.Kind == KindTenant && !named || r.Kind == KindConsumer && named)
 }
 
-// Stored is a row as drivers keep it: what they search and guard, and the rest
-// as a document.
+// Stored is a row as drivers store it: the fields that they index or check, and a JSON document.
 type Stored struct {
 	Ref    Ref
 	Head   // without Unknown, which is in the document
 	Tenant claim.TenantID
 	State  int16
-	// Label is unique among the rows of a kind; "" is not.
+	// Label, unless empty, is unique among the rows of a kind. It holds a tenant's name.
 	Label string
 	Doc   []byte // JSON; empty in a tombstone
 }
 
-// ErrDocument says that a stored document cannot be read. See Fault.
+// ErrDocument means that a stored document cannot be decoded. See Fault.
 var ErrDocument = errors.New("a stored document cannot be decoded")
 
-// row is what every typed row can say of itself.
+// row is implemented by Tenant, Consumer, Key, Finding and Job.
 type row interface {
 	head() *Head
 	stored() Stored // without Head and Doc
@@ -86,7 +85,7 @@ func (j *Job) head() *Head      { return &j.Head }
 func (t *Tenant) stored() Stored {
 	s := Stored{Ref: TenantRef(t.ID), Tenant: t.ID, State: int16(t.State), Label: t.Name}
 	if t.State == TenantDeleted {
-		s.Label = "" // the name is free
+		s.Label = "" // a deleted tenant's name may be reused
 	}
 	return s
 }
@@ -125,7 +124,7 @@ func encode(r row) ([]byte, error) {
 	return json.Marshal(all)
 }
 
-// decode reads a row out of what is stored.
+// decode fills r from s, and preserves unknown fields.
 func decode(s *Stored, r row) error {
 	*r.head() = s.Head
 	if s.Deleted {
@@ -163,8 +162,7 @@ func fieldsOf(r row) map[string]bool {
 // EncodeAudit returns the document of an audit entry.
 func EncodeAudit(e *AuditEntry) ([]byte, error) { return json.Marshal(e) }
 
-// DecodeAudit reads the document of an audit entry into e. Where it cannot be
-// read, e.Err says so, and e keeps what stands beside the document.
+// DecodeAudit decodes an audit entry's document into e. On failure it sets only e.Err.
 func DecodeAudit(doc []byte, e *AuditEntry) {
 	read := *e
 	if err := json.Unmarshal(doc, &read); err != nil {

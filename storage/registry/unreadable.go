@@ -6,24 +6,23 @@ import (
 	"strings"
 )
 
-// Fault is a row that is stored and whose document cannot be read: what stands
-// beside the document, and why. The document itself is left out. What is needed
-// to delete the row is here: its identity, and in Head its version.
+// Fault describes a stored row whose document cannot be decoded. It omits the document, but has the
+// identity and version that are needed to delete the row.
 type Fault struct {
 	Stored
 	Err error // an ErrDocument
 }
 
-// RestorePrefix begins the IDs of the platform's jobs that mark restores, so that
-// one which cannot be read is known all the same.
+// RestorePrefix is the ID prefix of the platform jobs that record a backup restore. It identifies
+// such a job even if its document is unreadable.
 const RestorePrefix = "restore\x00"
 
-// MarksRestore reports whether the row is a mark of a restore.
+// MarksRestore reports whether the row is a job that records a backup restore.
 func (f *Fault) MarksRestore() bool {
 	return f.Ref.Kind == KindJob && f.Tenant == 0 && strings.HasPrefix(f.Ref.Name, hex.EncodeToString([]byte(RestorePrefix)))
 }
 
-// Decode adds a stored row to what is loaded, or to what is Unreadable.
+// Decode appends a stored row to the list for its kind, or to c.Unreadable.
 func (c *Changes) Decode(s *Stored) {
 	var err error
 	switch s.Ref.Kind {
@@ -35,23 +34,23 @@ func (c *Changes) Decode(s *Stored) {
 	case KindKey:
 		err = add(&c.Keys, s, Key{ID: s.Ref.Name, Tenant: s.Tenant}, func(k *Key) row { return k })
 	case KindFinding, KindJob:
-		return // not loaded
+		return // Load does not return these
 	}
 	note(&c.Unreadable, s, err)
 }
 
-// Decode adds a stored row to the page, or to what is Unreadable.
+// Decode appends a stored row to p.Findings, or to p.Unreadable.
 func (p *FindingPage) Decode(s *Stored) {
 	note(&p.Unreadable, s, add(&p.Findings, s, Finding{}, func(f *Finding) row { return f }))
 }
 
-// Decode adds a stored row to the page, or to what is Unreadable.
+// Decode appends a stored row to p.Jobs, or to p.Unreadable.
 func (p *JobPage) Decode(s *Stored) {
 	note(&p.Unreadable, s, add(&p.Jobs, s, Job{}, func(j *Job) row { return j }))
 }
 
-// add appends s, unless it cannot be read. gone is what a tombstone is read as: it
-// has no document. Every other row has to say by itself which it is.
+// appendDecoded decodes s and appends it. A deleted row has no document, so its identity comes from
+// tombstone.
 func add[R any](to *[]R, s *Stored, gone R, as func(*R) row) error {
 	var r R
 	if s.Deleted {
@@ -73,7 +72,7 @@ func note(faults *[]Fault, s *Stored, err error) {
 	*faults = append(*faults, f)
 }
 
-// unreadable is why a row cannot be read; nil: it can.
+// decodeError returns nil if the row's document can be decoded.
 func (s *Stored) unreadable() error {
 	switch s.Ref.Kind {
 	case KindTenant:

@@ -16,29 +16,25 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// KeysMax bounds the keys of one row that are not shredded. With as many
-// tombstones a row is full: see registry.DataKeysMax.
+// KeysMax bounds the live keys of one row. The other half of registry.DataKeysMax is for
+// tombstones.
 const KeysMax = registry.DataKeysMax / 2
 
-// shredRows is how many consumers one change shreds: with all their keys it is
-// within registry.ChangeBytesMax.
+// shredRows bounds the consumers that one change shreds, to stay within registry.ChangeBytesMax.
 const shredRows = 50
 
 var (
-	// ErrNoRow says that the registry has no such tenant or consumer. A consumer that was
-	// not declared has no keys of its own: its results are sealed with its
-	// tenant's.
+	// ErrNoRow means that the registry has no such tenant or consumer. An undeclared consumer has
+	// no row, and uses its tenant's keys.
 	ErrNoRow = errors.New("no such tenant or declared consumer")
-	// ErrKeysFull says that the row has KeysMax keys that were not shredded.
+	// ErrKeysFull means that the row already has KeysMax live keys.
 	ErrKeysFull = fmt.Errorf("the limit of %d data keys is reached; shred old keys first", KeysMax)
 )
 
-// errAgain: the row has changed since it was looked at.
 var errAgain = errors.New("concurrent updates keep changing the row")
 
-// first makes the first key of whoever's keys a consumer's results are sealed
-// with, and not again for a while where that fails. Where another server was
-// faster, that one's is used.
+// createFirstKey creates a data key for a consumer that has none, unless another server does so
+// first. After a failure it backs off for RetryAfter.
 func (r *Ring) first(ctx context.Context, tenant claim.TenantID, consumer string) error {
 	none := secretID{owner{tenant, consumer}, 0}
 	if r.rests(none, r.cfg.KEKs[0].ID()) {
@@ -59,7 +55,7 @@ func (r *Ring) tryFirst(ctx context.Context, tenant claim.TenantID, consumer str
 	why := registry.AuditEntry{Actor: "warifu", Action: "data_key.create", Reason: "a result is sealed"}
 	for range conflictsMax {
 		o, keys, ok := r.table.Load().writer(tenant, consumer)
-		if !ok || len(keys) == 0 { // what is missing may be there by now
+		if !ok || len(keys) == 0 { // the cache may be stale
 			if err := r.look(ctx); err != nil {
 				return err
 			}
@@ -81,10 +77,9 @@ func (r *Ring) tryFirst(ctx context.Context, tenant claim.TenantID, consumer str
 	return errAgain
 }
 
-// Rotate has new results of a consumer, or with an empty name those of the
-// tenant's undeclared consumers, sealed with a new key, and returns its ID. Old
-// results keep theirs. The same why.Change makes one key, however often it is
-// sent.
+// Rotate creates a key for a consumer's future results and returns its ID. An empty consumer means
+// the tenant's key, which undeclared consumers share. Existing results keep their keys. A retry
+// with the same audit.Change creates no second key.
 func (r *Ring) Rotate(ctx context.Context, tenant claim.TenantID, consumer string, why registry.AuditEntry) (uint32, error) {
 	why = named(why, "data_key.rotate")
 	o := owner{tenant, consumer}
@@ -103,7 +98,7 @@ func (r *Ring) Rotate(ctx context.Context, tenant claim.TenantID, consumer strin
 	return 0, fmt.Errorf("rotate a data key: %w: %w", registry.ErrConflict, errAgain)
 }
 
-// add appends a new key to a row as it is known, and looks at the result.
+// addKey appends a new key to the cached row, writes the row and refreshes the cache.
 func (r *Ring) add(ctx context.Context, o owner, why registry.AuditEntry) (uint32, error) {
 	why = named(why, why.Action)
 	t := r.table.Load()
@@ -113,7 +108,7 @@ func (r *Ring) add(ctx context.Context, o owner, why registry.AuditEntry) (uint3
 	}
 	id := idOf(why.Change)
 	if indexOf(keys, id) >= 0 {
-		return id, nil // by the same change, sent before
+		return id, nil // an earlier send of this change created it
 	}
 	keys, err := room(keys)
 	if err != nil {
@@ -130,10 +125,7 @@ func (r *Ring) add(ctx context.Context, o owner, why registry.AuditEntry) (uint3
 	return id, nil
 }
 
-// room returns a copy of keys with room for one more. Tombstones make it, the
-// oldest first: what they stand for is as gone without them. Those of the tenant's
-// keys stay: without them what the consumer has under such a key could be read
-// again.
+// makeRoom returns a copy of keys with space for one more.
 func room(keys []registry.DataKey) ([]registry.DataKey, error) {
 	live := 0
 	for _, k := range keys {
@@ -147,8 +139,9 @@ func room(keys []registry.DataKey) ([]registry.DataKey, error) {
 	return pruned(keys, registry.DataKeysMax-1)
 }
 
-// pruned returns a copy of keys without the oldest tombstones of the row's own,
-// so that at most n are left.
+// pruneTombstones returns a copy of keys, reduced to n by dropping the oldest tombstones. That is
+// safe, because a missing key also counts as shredded. A consumer's tombstones for tenant keys
+// (empty KEK) must stay, or its results under those keys would become readable again.
 func pruned(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
 	keys = slices.Clone(keys)
 	for len(keys) > n {
@@ -161,14 +154,13 @@ func pruned(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
 	return keys, nil
 }
 
-// idOf is the ID of the key that a change makes: the same when it is sent again,
-// and as random as the change's.
+// keyIDForChange derives the key ID from the change ID, so that a resend creates the same key.
 func idOf(change registry.ID) uint32 {
 	sum := sha256.Sum256(append([]byte("warifu data key"), change[:]...))
 	return max(1, binary.BigEndian.Uint32(sum[:]))
 }
 
-// named gives an entry what it does not say of itself.
+// withAuditDefaults fills in a missing action, actor and change ID.
 func named(why registry.AuditEntry, action string) registry.AuditEntry {
 	if why.Action == "" {
 		why.Action = action
@@ -177,13 +169,13 @@ func named(why registry.AuditEntry, action string) registry.AuditEntry {
 		why.Actor = "warifu"
 	}
 	if why.Change == (registry.ID{}) {
-		_, _ = rand.Read(why.Change[:]) // never fails: the process ends before
+		_, _ = rand.Read(why.Change[:]) // crypto/rand never returns an error
 	}
 	return why
 }
 
-// write puts a row's keys, at version, or at the one in t when 0, and looks at
-// the result.
+// writeKeys stores a row's keys and refreshes the cache. version is the row's expected version, or
+// 0 for the one in t.
 func (r *Ring) write(ctx context.Context, t *table, o owner, keys []registry.DataKey, why registry.AuditEntry, version int64) error {
 	c := registry.Change{ID: why.Change}
 	if err := t.into(&c, o, keys, why, version); err != nil {
@@ -195,8 +187,7 @@ func (r *Ring) write(ctx context.Context, t *table, o owner, keys []registry.Dat
 	return r.look(ctx)
 }
 
-// into adds to a change that a row has these keys, and its audit entry, which
-// shows the keys without what is wrapped.
+// appendWrite adds the updated row to c, with an audit entry that omits the key material.
 func (t *table) into(c *registry.Change, o owner, keys []registry.DataKey, why registry.AuditEntry, version int64) error {
 	before, _ := t.keys(o)
 	why.Tenant = o.tenant
@@ -229,7 +220,7 @@ func (t *table) into(c *registry.Change, o owner, keys []registry.DataKey, why r
 	return nil
 }
 
-// apply sends a change until it is known what became of it.
+// apply sends a change, and resends it while the outcome is unknown.
 func (r *Ring) apply(ctx context.Context, c registry.Change) (err error) {
 	for range unknownsMax {
 		sent, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)

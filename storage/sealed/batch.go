@@ -9,33 +9,31 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// kind is how one method's items are looked at.
+// batchMethod adapts a store method with item type I to runBatch.
 type kind[I any] struct {
 	key func(*I) *claim.Key
-	// given is the completion that the item may write, or nil, and what it is
-	// bound to.
+	// completion returns the completion that the item may write, or nil, and its binding.
 	given func(*I) (*claim.Completion, bind)
-	// with returns the item with another completion, and leaves the one that was
-	// passed as it is: it is the caller's.
+	// withCompletion returns a copy of the item with another completion. It must not modify the
+	// caller's data.
 	with func(I, *claim.Completion) I
 	call func(context.Context, []I) ([]storage.Found, error)
 }
 
-// each is every batch call: results are sealed, or left out for want of a key,
-// operators' items that could not be sealed are held back and fail alone, and
-// what comes back is opened.
+// runBatch encrypts the items' results, calls the inner store and decrypts the returned records.
+// Items that sealAll fails are not sent.
 func each[I any](ctx context.Context, s *Store, items []I, k kind[I]) ([]storage.Found, error) {
 	send, wrote, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, bind) {
 		c, b := k.given(&items[i])
 		return k.key(&items[i]), c, b
 	})
 	held := out != nil
-	if held { // the store will not see the whole batch
+	if held { // the inner store sees only part of the batch, so validate all of it here
 		if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *k.key(&items[i]) }); err != nil {
 			return nil, err
 		}
 	}
-	sent := items // mostly nothing has changed
+	sent := items // avoid a copy if no item changes
 	if held || wrote != nil {
 		sent = make([]I, len(send))
 		for j, i := range send {
@@ -73,12 +71,11 @@ func each[I any](ctx context.Context, s *Store, items []I, k kind[I]) ([]storage
 	return out, nil
 }
 
-// sealAll seals what the items of a call bring. send are the items that may go
-// on, wrote what is written instead of what they brought; both are nil where
-// nothing was brought. out is nil unless some failed, and then has their errors.
+// sealAll encrypts the items' completions. send lists the items to pass on, and stored holds their
+// replacement completions. Both are nil if no item changes. out holds per-item errors, or is nil.
 //
-// Whoever reports what it has done is not sent away for want of a key: after the
-// lease the effect would run again. A person who decides can come back.
+// If no key is available, a worker's completion is stored without its body, because rejecting it
+// would rerun the event. An operator's completion fails instead, since the operator can retry.
 func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, *claim.Completion, bind)) (send []int, wrote []*claim.Completion, out []storage.Found) {
 	for i := range n {
 		key, c, b := item(i)
@@ -114,12 +111,12 @@ func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, 
 	return send, wrote, out
 }
 
-// changes reports whether a completion is stored as another than it is.
+// needsRewrite reports whether c must be encrypted or escaped.
 func (s *Store) changes(c *claim.Completion) bool {
 	return len(c.Body) > 0 && !s.plain || reserved(c.ContentType)
 }
 
-// seal returns what is stored of a completion.
+// seal returns the stored form of a completion.
 func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b bind) (*claim.Completion, error) {
 	if len(c.Body) == 0 || s.plain {
 		w := *c
@@ -140,11 +137,10 @@ func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b
 	return w, nil
 }
 
-// noKey says that a key could not be had, and that nothing was applied: what is
-// held back was not sent.
+// keyUnavailable wraps err in storage.ErrUnavailable, because the item was never sent to the store.
 func noKey(action string, err error) error {
 	if errors.Is(err, storage.ErrUnavailable) {
 		return fmt.Errorf("%s: %w", action, err)
 	}
-	return fmt.Errorf("%s: %w (%v)", action, storage.ErrUnavailable, err) //nolint:errorlint // the cause's class must not speak for the item
+	return fmt.Errorf("%s: %w (%v)", action, storage.ErrUnavailable, err) //nolint:errorlint // the cause's sentinel could contradict the item's
 }

@@ -10,12 +10,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// What content types begin with in the store where they are not just that: the
-// reserved byte, and what it means.
+// A stored content type that starts with reservedByte has one of these prefixes.
 const (
 	reservedByte  = "\x01"
-	sealedPrefix  = reservedByte + "s" // then the sealed digest, then the content type
-	escapedPrefix = reservedByte + "p" // then a content type that begins with the reserved byte
+	sealedPrefix  = reservedByte + "s" // followed by the encrypted digest and the content type
+	escapedPrefix = reservedByte + "p" // followed by a content type that itself starts with reservedByte
 )
 
 var (
@@ -23,10 +22,9 @@ var (
 	markerLen = len(sealedPrefix) + sumText.EncodedLen(Overhead+sha256.Size)
 )
 
-// reserved reports whether a content type is not to be taken as it is.
 func reserved(contentType string) bool { return strings.HasPrefix(contentType, reservedByte) }
 
-// isSealed reports whether the body beside a stored content type is an envelope.
+// isSealed reports whether a stored content type marks its body as encrypted.
 func isSealed(contentType string) bool { return strings.HasPrefix(contentType, sealedPrefix) }
 
 func escape(contentType string) string {
@@ -38,7 +36,7 @@ func escape(contentType string) string {
 
 func unescape(contentType string) string { return strings.TrimPrefix(contentType, escapedPrefix) }
 
-// original is the content type that a completion had.
+// originalContentType strips this package's prefix from a stored content type.
 func original(contentType string) string {
 	if isSealed(contentType) {
 		return contentType[min(markerLen, len(contentType)):]
@@ -46,7 +44,7 @@ func original(contentType string) string {
 	return unescape(contentType)
 }
 
-// marked returns the sealed digest in a content type.
+// digestEnvelope extracts the encrypted digest from a stored content type.
 func marked(contentType string) ([]byte, error) {
 	if len(contentType) < markerLen {
 		return nil, fmt.Errorf("%w: an encrypted result's header is truncated", storage.ErrDamaged)
@@ -58,7 +56,7 @@ func marked(contentType string) ([]byte, error) {
 	return b, nil
 }
 
-// markedID returns the ID of the data key that a content type names.
+// dataKeyID extracts the data key's ID from a stored content type.
 func markedID(contentType string) (uint32, error) {
 	b, err := marked(contentType)
 	if err != nil {
@@ -68,8 +66,7 @@ func markedID(contentType string) (uint32, error) {
 	return e.id, err
 }
 
-// sealCompletion returns what is stored of a completion that has a body. c stays
-// as it is.
+// sealCompletion returns an encrypted copy of c, which must have a body.
 func sealCompletion(dk DataKey, key *claim.Key, b bind, c *claim.Completion) (*claim.Completion, error) {
 	r, err := newRow(dk, key, b, c, c.ContentType)
 	if err != nil {
@@ -92,9 +89,8 @@ func sealCompletion(dk DataKey, key *claim.Key, b bind, c *claim.Completion) (*c
 	return &w, nil
 }
 
-// openCompletion returns the plain completion of a record that has a sealed one.
-// Where the driver has dropped the body, or does not load it, the digest is what
-// is left to open.
+// openCompletion decrypts a record's completion. If the driver dropped or did not load the body, it
+// decrypts only the digest.
 func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	c := *rec.Completion
 	b, err := marked(c.ContentType)

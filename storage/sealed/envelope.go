@@ -15,20 +15,19 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// An envelope is
+// An envelope has this layout, with sizes in bytes:
 //
 //	version 1 | flags 1 | data key ID 4, big endian | nonce 12 | AES-256-GCM ciphertext and tag
 //
-// It is encrypted with a key of its row: HMAC-SHA-256 of the data key over what
-// the row is. Random nonces then have to differ within a row only, and a data
-// key is never used up, however many results it seals.
+// Each record has a separate AES key: the HMAC-SHA-256 of its identity under the data key. Random
+// nonces therefore need to be unique only within a record, and a data key can encrypt any number of
+// results.
 const (
 	envelopeVersion = 1
 	headLen         = 1 + 1 + 4
 	nonceLen        = 12
 	tagLen          = 16
-	// Overhead is by how much a sealed body is longer than the plain one, where
-	// compression does not make it shorter.
+	// Overhead is the number of bytes that encryption adds to a body.
 	Overhead = headLen + nonceLen + tagLen
 )
 
@@ -38,8 +37,7 @@ const (
 	flagsKnown  = flagZstd | flagByFence
 )
 
-// What an envelope holds; it is part of what is authenticated, so that a digest
-// cannot be taken for a result.
+// The payload types. The type is authenticated, so a digest cannot be substituted for a body.
 const (
 	holdsBody = 'b'
 	holdsSum  = 's'
@@ -47,7 +45,7 @@ const (
 
 var errEnvelope = errors.New("unrecognized encryption envelope format")
 
-// envelope is one that was parsed. Its slices are those it was parsed from.
+// envelope is a parsed envelope. Its slices alias the input.
 type envelope struct {
 	head       []byte // version, flags, key ID: authenticated
 	flags      byte
@@ -56,7 +54,7 @@ type envelope struct {
 	ciphertext []byte
 }
 
-// parseEnvelope takes an envelope apart. It says nothing about whether it opens.
+// parseEnvelope splits an envelope without authenticating it.
 func parseEnvelope(b []byte) (envelope, error) {
 	if len(b) < Overhead || b[0] != envelopeVersion || b[1]&^flagsKnown != 0 {
 		return envelope{}, fmt.Errorf("%w: %w", storage.ErrDamaged, errEnvelope)
@@ -71,15 +69,14 @@ func parseEnvelope(b []byte) (envelope, error) {
 	return e, nil
 }
 
-// bind is what ties a ciphertext to one grant of a key.
+// binding ties a ciphertext to one grant of an event.
 type bind struct {
 	attempt claim.AttemptID
 	fence   claim.Fence
-	byFence bool // the fence and not the attempt
+	byFence bool // bind to the fence instead of the attempt ID
 }
 
-// operator reports whether it is a person who writes the result, and not the
-// attempt whose it is.
+// isOperator reports whether an operator, rather than a worker, writes the result.
 func (b bind) operator() bool { return b.byFence }
 
 func (b bind) flag() byte {
@@ -89,29 +86,28 @@ func (b bind) flag() byte {
 	return 0
 }
 
-// bindOf is what a record's envelope with these flags is bound to.
+// bindingOf returns the binding of a record's envelope, given the envelope's flags.
 func bindOf(rec *claim.Record, flags byte) bind {
 	return bind{attempt: rec.AttemptID, fence: rec.Fence, byFence: flags&flagByFence != 0}
 }
 
-// row is the cipher of one record, and what its envelopes are bound to beside
-// their own heads.
+// recordCipher encrypts and decrypts the envelopes of one record.
 type row struct {
 	gcm   cipher.AEAD
 	id    uint32
-	about []byte // outcome, content type, metadata
+	about []byte // the encoded outcome, content type and metadata, which are authenticated
 }
 
 func newRow(dk DataKey, key *claim.Key, b bind, c *claim.Completion, contentType string) (*row, error) {
 	mac := hmac.New(sha256.New, dk.secret[:])
 	place := make([]byte, 0, 192)
 	place = append(place, "warifu result\x00"...)
-	place = binary.BigEndian.AppendUint64(place, uint64(key.Tenant)) //nolint:gosec // its bits
+	place = binary.BigEndian.AppendUint64(place, uint64(key.Tenant)) //nolint:gosec // only the bit pattern matters
 	place = codec.AppendBytes(place, key.Consumer)
 	place = codec.AppendBytes(place, key.EventID)
 	if b.byFence {
 		place = append(place, 'f')
-		place = binary.BigEndian.AppendUint64(place, uint64(b.fence)) //nolint:gosec // its bits
+		place = binary.BigEndian.AppendUint64(place, uint64(b.fence)) //nolint:gosec // only the bit pattern matters
 	} else {
 		place = append(place, 'a')
 		place = append(place, b.attempt[:]...)
@@ -132,8 +128,8 @@ func newRow(dk DataKey, key *claim.Key, b bind, c *claim.Completion, contentType
 	return &row{gcm: gcm, id: dk.ID, about: about}, nil
 }
 
-// aad is what an envelope is authenticated with: its head, what it holds, the
-// digest of the plain bytes where it holds those, and what is stored beside it.
+// aad returns the additional authenticated data. sum is the plaintext digest for a body, and nil
+// otherwise.
 func (r *row) aad(head []byte, holds byte, sum []byte) []byte {
 	aad := make([]byte, 0, len(head)+1+len(sum)+len(r.about))
 	aad = append(append(aad, head...), holds)
@@ -146,12 +142,12 @@ func (r *row) seal(dst []byte, flags, holds byte, plain, sum []byte) []byte {
 	dst = append(dst, envelopeVersion, flags)
 	dst = binary.BigEndian.AppendUint32(dst, r.id)
 	var nonce [nonceLen]byte
-	_, _ = rand.Read(nonce[:]) // never fails: the process ends before
+	_, _ = rand.Read(nonce[:]) // crypto/rand never returns an error
 	dst = append(dst, nonce[:]...)
 	return r.gcm.Seal(dst, nonce[:], plain, r.aad(dst[at:at+headLen], holds, sum))
 }
 
-// open returns what an envelope of this row holds.
+// open authenticates and decrypts an envelope.
 func (r *row) open(e *envelope, holds byte, sum []byte) ([]byte, error) {
 	plain, err := r.gcm.Open(nil, e.nonce, e.ciphertext, r.aad(e.head, holds, sum))
 	if err != nil {

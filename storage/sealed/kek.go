@@ -12,28 +12,26 @@ import (
 	"fmt"
 )
 
-// KEK is a key-encryption key: it wraps data keys, and is kept elsewhere than
-// they are. Implementations are safe for concurrent use, and their calls end
-// when their context does.
+// KEK is a key-encryption key. It wraps data keys, and is kept outside the store. Implementations
+// must be safe for concurrent use and honour context cancellation.
 type KEK interface {
-	// ID names the key in what it has wrapped: 1–64 characters of
-	// [A-Za-z0-9._/-], and never that of another key.
+	// ID is stored with each wrapped key. It must be unique, with 1–64 characters from
+	// [A-Za-z0-9._/-].
 	ID() string
-	// Wrap encrypts plain, bound to aad. What it returns has at most
-	// registry.WrappedBytesMax bytes.
+	// Wrap encrypts plain and authenticates aad. The result must fit in registry.WrappedBytesMax.
 	Wrap(ctx context.Context, plain, aad []byte) ([]byte, error)
-	// Unwrap is its inverse. Any error means that the key is out of reach now.
+	// Unwrap reverses Wrap. Every error is treated as temporary.
 	Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error)
 }
 
 // kekLen is the length of a local key, in bytes.
 const kekLen = 32
 
-// ErrKEK says that a key-encryption key cannot be used as it is given.
+// ErrKEK means that a key-encryption key is malformed.
 var ErrKEK = errors.New("a key-encryption key must be 32 random bytes, written as 64 hexadecimal digits or in base64")
 
-// ParseKEK returns the local key in the text of a file or a variable; blanks
-// around it do not count. A text that is no key is never part of the error.
+// ParseKEK parses a hexadecimal or base64 key, ignoring surrounding whitespace. Errors never
+// include the text.
 func ParseKEK(id string, text []byte) (*LocalKEK, error) {
 	text = bytes.TrimSpace(text)
 	if len(text) == hex.EncodedLen(kekLen) {
@@ -49,7 +47,7 @@ func ParseKEK(id string, text []byte) (*LocalKEK, error) {
 	return nil, fmt.Errorf("key-encryption key %q: %w", id, ErrKEK)
 }
 
-// LocalKEK is a key that this process knows. It wraps with AES-256-GCM.
+// LocalKEK is a KEK held in process memory. It wraps with AES-256-GCM.
 type LocalKEK struct {
 	id  string
 	gcm cipher.AEAD
@@ -57,8 +55,8 @@ type LocalKEK struct {
 
 var _ KEK = (*LocalKEK)(nil)
 
-// NewLocalKEK returns a local key of 32 bytes; all the same are refused, as what
-// somebody has filled in to get started.
+// NewLocalKEK returns a KEK for a 32-byte key. It rejects a key of identical bytes as a
+// placeholder.
 func NewLocalKEK(id string, key []byte) (*LocalKEK, error) {
 	if len(key) != kekLen || bytes.Count(key, key[:1]) == kekLen {
 		return nil, fmt.Errorf("key-encryption key %q: %w", id, ErrKEK)
@@ -77,15 +75,15 @@ func NewLocalKEK(id string, key []byte) (*LocalKEK, error) {
 // ID implements KEK.
 func (k *LocalKEK) ID() string { return k.id }
 
-// String keeps the key out of whatever is printed.
+// String omits the key material.
 func (k *LocalKEK) String() string { return "key-encryption key " + k.id }
 
-// GoString does the same for %#v.
+// GoString omits the key material from %#v.
 func (k *LocalKEK) GoString() string { return k.String() }
 
 // Wrap implements KEK.
 func (k *LocalKEK) Wrap(_ context.Context, plain, aad []byte) ([]byte, error) {
-	return k.gcm.Seal(nil, nil, plain, aad), nil // no nonce is given: this cipher draws one itself
+	return k.gcm.Seal(nil, nil, plain, aad), nil // this cipher generates the nonce itself
 }
 
 // Unwrap implements KEK.
@@ -97,8 +95,8 @@ func (k *LocalKEK) Unwrap(_ context.Context, wrapped, aad []byte) ([]byte, error
 	return plain, nil
 }
 
-// newSecret draws a data key.
+// newSecret generates a data key.
 func newSecret() (secret [32]byte) {
-	_, _ = rand.Read(secret[:]) // never fails: the process ends before
+	_, _ = rand.Read(secret[:]) // crypto/rand never returns an error
 	return secret
 }

@@ -9,34 +9,31 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// ErrShredded says that a data key was destroyed, and what is sealed with it is
-// gone for good.
+// ErrShredded means that a data key was destroyed, so its results are permanently unreadable.
 var ErrShredded = errors.New("the data key was shredded")
 
-// KeyRing gives data keys. Implementations are safe for concurrent use. Any
-// error that is not ErrShredded means that the key cannot be had now.
+// KeyRing provides data keys. Implementations are safe for concurrent use. Any error other than
+// ErrShredded is treated as temporary.
 type KeyRing interface {
-	// DataKey returns the key that new results of a consumer are sealed with. It
-	// is asked for every result that is written.
+	// DataKey returns the key for a consumer's new results. It is called for every result written.
 	DataKey(ctx context.Context, tenant claim.TenantID, consumer string) (DataKey, error)
-	// Open returns the key of that ID that a consumer's results may be sealed
-	// with, or ErrShredded.
+	// Open returns the consumer's key with the given ID, or ErrShredded.
 	Open(ctx context.Context, tenant claim.TenantID, consumer string, id uint32) (DataKey, error)
 }
 
-// DataKey is a key that results are sealed with.
+// DataKey is a key that encrypts results.
 type DataKey struct {
 	ID     uint32 // never 0
 	secret [32]byte
 }
 
-// NewDataKey returns the key of 256 random bits that is known by id.
+// NewDataKey returns a data key. secret must be random.
 func NewDataKey(id uint32, secret [32]byte) DataKey { return DataKey{ID: id, secret: secret} }
 
-// String keeps the key out of whatever is printed.
+// String omits the key material.
 func (k DataKey) String() string { return fmt.Sprintf("data key %d", k.ID) }
 
-// GoString does the same for %#v.
+// GoString omits the key material from %#v.
 func (k DataKey) GoString() string { return k.String() }
 
 // noKeys is the ring of an installation without key-encryption keys.

@@ -9,11 +9,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// NoticeEvery is how often each cause for which results go without their bytes
-// is logged at most. The counters count all.
+// NoticeEvery is the minimum interval between log messages about omitted results with the same
+// cause. Stats counts every occurrence.
 const NoticeEvery = time.Minute
 
-// cause is why a result goes without its bytes.
+// cause is the reason why a result's body was omitted.
 type cause uint8
 
 const (
@@ -29,8 +29,7 @@ const (
 	textUnkept      = "events are completed but their results are lost, because no data key is available to encrypt them"
 )
 
-// notices logs causes, each at most once in NoticeEvery. A nil logger is told
-// nothing.
+// omissionLog logs each cause at most once per NoticeEvery. A nil logger disables it.
 type notices struct {
 	logger *slog.Logger
 	clock  func() time.Time
@@ -38,11 +37,11 @@ type notices struct {
 	mu struct {
 		sync.Mutex
 		next  [causes]time.Time
-		quiet [causes]int64 // since the last that was logged
+		quiet [causes]int64 // occurrences since the last message
 	}
 }
 
-// note logs that key is an example of a cause, unless it was logged a moment ago.
+// report logs an omitted result, unless its cause was logged recently.
 func (n *notices) note(ctx context.Context, why cause, key *claim.Key, err error) {
 	if n.logger == nil {
 		return
@@ -57,7 +56,7 @@ func (n *notices) note(ctx context.Context, why cause, key *claim.Key, err error
 	}
 	switch why {
 	case unavailable:
-		n.logger.WarnContext(ctx, textUnavailable, about...) // that may pass
+		n.logger.WarnContext(ctx, textUnavailable, about...) // only a warning, because it may be temporary
 	case damaged:
 		n.logger.ErrorContext(ctx, textDamaged, about...)
 	case unkept:

@@ -8,19 +8,19 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// reveal makes of what was found what the caller of the store is to see. given
-// is what the item brought, wrote what was written instead of it.
+// decryptFound replaces f's completion with its plaintext. given is the completion that the caller
+// supplied, and stored is the form in which it was sent to the store.
 func (s *Store) reveal(ctx context.Context, f *storage.Found, given, wrote *claim.Completion) {
 	rec := &f.Record
 	if f.Err != nil || rec.Completion == nil {
 		return
 	}
-	// An insert does not say whether it was this call's; its time does.
+	// InsertOrGet never sets Applied, so recognize this call's insert by its timestamp.
 	if wrote != nil && isUnkept(wrote) && isUnkept(rec.Completion) && (f.Applied || rec.EndedAt == f.Now) {
 		s.count.unkept.Add(1)
 	}
-	// What this call has written needs no key, and must not fail for want of one.
-	// No two sealed content types are the same.
+	// Reuse the plaintext of this call's own write, so that it cannot fail for lack of a key.
+	// Encrypted content types contain a nonce, so they identify the write.
 	if wrote != nil && isSealed(wrote.ContentType) && wrote.ContentType == rec.Completion.ContentType {
 		plain := *given
 		if plain.Omitted = rec.Completion.Omitted; len(rec.Completion.Body) == 0 {
@@ -32,9 +32,8 @@ func (s *Store) reveal(ctx context.Context, f *storage.Found, given, wrote *clai
 	rec.Completion = s.openOr(ctx, rec, given)
 }
 
-// openOr returns the plain completion of a record, or what is known of it
-// without its bytes: that the event is done needs no key. given is what the call
-// brought, or nil.
+// openOrOmit decrypts a record's completion. On failure it returns the completion without its body,
+// so that the event still counts as completed. given may be nil.
 func (s *Store) openOr(ctx context.Context, rec *claim.Record, given *claim.Completion) *claim.Completion {
 	stored := rec.Completion
 	switch {
@@ -57,14 +56,14 @@ func (s *Store) openOr(ctx context.Context, rec *claim.Record, given *claim.Comp
 		s.count.unavailable.Add(1)
 		s.notices.note(ctx, unavailable, &rec.Key, err)
 	}
-	if c != nil { // only the bytes are damaged: the digest has opened, and binds the rest
+	if c != nil { // only the body is corrupt; the digest authenticated the other fields
 		return c.Without(claim.Unreadable)
 	}
 	return without(stored, claim.Unreadable, given)
 }
 
-// open returns the plain completion of a record. With an error it may return
-// what is known of it all the same.
+// open decrypts a record's completion. If only the body is corrupt, it returns the rest along with
+// the error.
 func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion, error) {
 	if !isSealed(rec.Completion.ContentType) {
 		c := *rec.Completion
@@ -86,9 +85,8 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 	return c, err
 }
 
-// without is a stored completion whose bytes, and their digest, are gone or out
-// of reach. Whether a resend brings the same result cannot be found out: the
-// owner, who alone can be answered with it, is taken at its word.
+// omitBody returns a completion whose body and digest are unavailable. A resend cannot be compared
+// with it, so it takes the digest of given, and the owner's resend counts as the same result.
 func without(stored *claim.Completion, why claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
 	c.ContentType, c.Sum, c.Body = original(c.ContentType), [32]byte{}, nil
@@ -101,14 +99,14 @@ func without(stored *claim.Completion, why claim.Omission, given *claim.Completi
 	return &c
 }
 
-// withoutKey returns what is stored of a completion that cannot be sealed.
+// withoutKey returns the stored form of a completion that cannot be encrypted.
 func withoutKey(c *claim.Completion) *claim.Completion {
 	w := c.Without(claim.Unreadable)
 	w.ContentType, w.Sum = escape(c.ContentType), [32]byte{}
 	return w
 }
 
-// isUnkept reports whether a completion is what withoutKey has made of another.
+// storedWithoutKey reports whether withoutKey produced c.
 func isUnkept(c *claim.Completion) bool {
 	return c.Omitted == claim.Unreadable && c.Sum == [32]byte{} && !isSealed(c.ContentType)
 }

@@ -15,20 +15,16 @@ import (
 )
 
 const (
-	// CallTimeoutDefault bounds a call of a KEK or of the registry that a claim
-	// waits for.
+	// CallTimeoutDefault is the default of RingConfig.CallTimeout.
 	CallTimeoutDefault = 2 * time.Second
-	// RetryAfterDefault is for how long a key that could not be unwrapped, or all
-	// keys of a KEK that did not answer, are refused without asking again.
+	// RetryAfterDefault is the default of RingConfig.RetryAfter.
 	RetryAfterDefault = time.Second
-	// SecretsMax bounds the unwrapped keys in memory. Beyond it all are dropped,
-	// and unwrapped again as they are asked for.
+	// SecretsMax bounds the cache of unwrapped keys. A full cache is cleared and refilled on
+	// demand.
 	SecretsMax = 1 << 16
-	// conflictsMax bounds how often a change of keys is tried again because others
-	// have changed the row.
+	// conflictsMax bounds the tries of a key change that conflicts with other writers.
 	conflictsMax = 8
-	// unknownsMax bounds how often a change is sent again of which it is not known
-	// whether it was made.
+	// unknownsMax bounds the sends of a change whose outcome is unknown.
 	unknownsMax = 3
 )
 
@@ -36,30 +32,29 @@ const (
 type RingConfig struct {
 	// Registry keeps the wrapped keys. Required.
 	Registry registry.Registry
-	// KEKs are all that something may be wrapped with, at least one. The first
-	// wraps new keys.
+	// KEKs lists every key that may have wrapped a data key. The first is required, and wraps new
+	// keys.
 	KEKs []KEK
-	// Clock dates keys, and pauses. Required.
+	// Clock is used for key timestamps and backoff. Required.
 	Clock func() time.Time
-	// CallTimeout, above 0; CallTimeoutDefault when 0.
+	// CallTimeout bounds each call to a KEK or the registry. 0 selects the default.
 	CallTimeout time.Duration
-	// RetryAfter, above 0; RetryAfterDefault when 0.
+	// RetryAfter is the backoff after a key fails to unwrap or a KEK times out. 0 selects the
+	// default.
 	RetryAfter time.Duration
-	// Logger is told when a KEK fails, and of nothing secret. Nil: no log.
+	// Logger receives key failures, and never secrets. Nil disables logging.
 	Logger *slog.Logger
 }
 
-// Ring is a KeyRing of the data keys in registry rows: a declared consumer has
-// keys of its own, made when its first result is sealed, and all others share
-// their tenant's. What was sealed with the tenant's key before a consumer was
-// declared stays readable.
+// Ring is a KeyRing that stores its data keys in registry rows. A declared consumer gets a
+// dedicated key with its first result. Undeclared consumers share the tenant's key, and their
+// results stay readable if they are declared later.
 //
-// It knows the rows by Update, and looks itself where something is missing: a
-// record may name a key that another server has made a moment ago. A row or a
-// key that is gone after such a look was deleted, and counts as shredded.
+// Update fills the ring's cache. On a miss the ring reloads the registry, because another server
+// may just have created the key. A key that is still missing counts as shredded.
 //
-// A key that was shredded on another server is used here until the next Update:
-// results that are completed until then are gone too, and old ones can be read.
+// A key that another server shredded stays in use here until the next Update. Until then old
+// results remain readable, and new ones are encrypted with that key and lost.
 type Ring struct {
 	cfg  RingConfig
 	keks map[string]KEK
@@ -71,18 +66,17 @@ type Ring struct {
 
 	mu struct {
 		sync.RWMutex
-		updated registry.Revision // of the last Update
+		updated registry.Revision // revision of the last Update
 		secrets map[secretID]DataKey
-		gone    map[secretID]struct{}  // asked for, and not there after a look
-		failed  map[secretID]time.Time // until when not to ask again
-		down    map[string]time.Time   // the same, of KEKs
+		gone    map[secretID]struct{}  // keys that were still missing after a refresh
+		failed  map[secretID]time.Time // end of each key's backoff
+		down    map[string]time.Time   // end of each KEK's backoff
 	}
 }
 
 var _ KeyRing = (*Ring)(nil)
 
-// owner is whose keys they are: a consumer's, or the tenant's own where consumer
-// is empty.
+// owner identifies a row with data keys: a consumer, or the tenant if consumer is empty.
 type owner struct {
 	tenant   claim.TenantID
 	consumer string
@@ -100,7 +94,7 @@ type secretID struct {
 	id uint32
 }
 
-// NewRing returns a ring that knows no rows yet.
+// NewRing returns a ring with an empty cache.
 func NewRing(c RingConfig) (*Ring, error) {
 	var faults []error
 	check := func(ok bool, format string, args ...any) {
@@ -136,8 +130,8 @@ func NewRing(c RingConfig) (*Ring, error) {
 	return r, nil
 }
 
-// DataKey implements KeyRing. The first result of a consumer waits until a key
-// was made and kept; of several servers that make one, all use the same.
+// DataKey implements KeyRing. The first call for a consumer waits until a key is created and
+// stored. Servers that race to create it all end up with the same key.
 func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer string) (DataKey, error) {
 	for range conflictsMax {
 		o, keys, ok := r.table.Load().writer(tenant, consumer)
@@ -146,7 +140,7 @@ func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer stri
 		}
 		if err := r.making.do(ctx, o, func() error { return r.first(context.WithoutCancel(ctx), tenant, consumer) }); err != nil {
 			return DataKey{}, fmt.Errorf("create a data key: %w: %v",
-				storage.ErrUnavailable, err) //nolint:errorlint // nothing was sealed, whatever became of the key
+				storage.ErrUnavailable, err) //nolint:errorlint // no result was written, even if the key's outcome is unknown
 		}
 	}
 	return DataKey{}, fmt.Errorf("create a data key: %w (new keys keep being shredded concurrently)", storage.ErrUnavailable)
@@ -161,7 +155,7 @@ func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string,
 			return DataKey{}, ErrShredded
 		}
 		if err := r.lookFor(ctx, asked); err != nil {
-			return DataKey{}, fmt.Errorf("look up a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // only read
+			return DataKey{}, fmt.Errorf("look up a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // a failed read must match only ErrUnavailable
 		}
 		known := r.table.Load()
 		if o, k, ok = known.find(tenant, consumer, id); !ok && known.doubtful(tenant, consumer) {
@@ -180,8 +174,7 @@ func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string,
 	return r.secret(ctx, o, k)
 }
 
-// lookFor looks for a key in the registry, and not again for a while where that
-// fails.
+// refreshForKey reloads the registry to find a key, and backs off after a failure.
 func (r *Ring) lookFor(ctx context.Context, id secretID) error {
 	if r.rests(id, "") {
 		return errResting
@@ -200,8 +193,7 @@ func (r *Ring) isGone(id secretID) bool {
 	return gone
 }
 
-// noteGone remembers what is not there, for good: IDs are random, and none is
-// used again.
+// markGone caches a missing key. The entry needs no expiry, because key IDs are never reused.
 func (r *Ring) noteGone(id secretID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

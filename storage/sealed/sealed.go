@@ -1,72 +1,55 @@
-// Package sealed encrypts the results of claims on their way into a store and
-// decrypts them on their way out. It decorates any storage.Store; drivers see
-// completions like others, only that nobody without the keys can read them.
+// Package sealed is a storage.Store decorator that encrypts claim results at rest. Drivers handle
+// the encrypted completions like any others.
 //
-// # What is sealed, and what is not
+// # Encrypted fields
 //
-// A result that has bytes: those, and their digest (Completion.Sum), which would
-// give a short result away to whoever can guess. Outcome, content type and
-// metadata stay as they are, for listings; they are bound to the bytes, so that
-// changing them in the store is noticed. Keys, event IDs and digests of payloads
-// stay as they are too. A completion without bytes is not sealed: there is
-// nothing in it, or only the digest of a result that was too large to guess.
+// The body and its digest (Completion.Sum) are encrypted, because the digest would let an attacker
+// guess a short body. The outcome, content type and metadata stay readable for listings, but are
+// authenticated. Keys, event IDs and payload digests are not encrypted. Neither is a completion
+// without a body: at most it has the digest of a result too large to guess.
 //
-// # What is stored
+// # Stored format
 //
-// The body is an envelope: see envelope.go. That a body is one says the content
-// type, which then begins with a byte that no content type can begin with, and
-// carries the sealed digest. It is not the body that says so: a client chooses
-// its bodies, and may make one that looks like an envelope. The server refuses
-// control characters in content types, and what comes with one all the same is
-// escaped here, so neither can be made from outside. Results from before sealing
-// was on have no such content type, and are given as they are.
+// The body is an envelope (see envelope.go). A reserved prefix on the content type marks it as
+// encrypted. The body cannot be the marker, because a client could imitate an envelope. Clients
+// cannot forge the prefix: the server rejects control characters in content types, and this package
+// escapes the reserved byte. Results without the prefix are returned unchanged.
 //
-// Drivers keep Completion.Sum too, and compare it with the body that they read.
-// For them it is the digest of the envelope. The caller sees the digest of the
-// plain bytes; it stands in the content type and not with the body, because
-// drivers drop bodies (STORE_FULL, BATCH_BUDGET) and resends must be recognised
-// all the same. Limits are those of the plain bytes; a stored body is at most
-// Overhead longer, and shorter where compression helped. So a body of just under
-// a driver's inline limit may go aside.
+// Drivers check Completion.Sum against the stored body, so they get the envelope's digest. The
+// encrypted plaintext digest goes in the content type, so that a resend is recognized even if the
+// driver drops the body (STORE_FULL, BATCH_BUDGET).
 //
-// # Whose ciphertext it is
+// Size limits apply to the plaintext. A stored body is up to Overhead bytes longer, so one just
+// under a driver's inline limit may be stored out of line.
 //
-// Every envelope is bound to tenant, consumer and event ID, and to the attempt
-// that completes, which every write knows but one: an operator who resolves a
-// doubt names the fence, so there it is the fence. The fence alone would not do:
-// a claim that brings its outcome along is written before it has one. A
-// ciphertext that was moved to another row, another tenant or another attempt of
-// the same event does not open.
+// # Binding
 //
-// # When there is no key
+// An envelope is bound to its tenant, consumer, event ID and attempt ID, and does not decrypt
+// anywhere else. An operator's resolution has no attempt ID, and is bound to the fence instead.
+// Other writes cannot all use the fence, because a one-shot claim is encrypted before it has one.
 //
-// Nothing here turns a completed event into a new grant, or into an error, which
-// consumers answer by trying again or by going on unprotected. A result whose
-// key was destroyed is answered as omitted, SHREDDED. One whose key cannot be
-// had at the moment, or that does not open, is answered as omitted, UNREADABLE:
-// the event is done, and that is known without a key. So is what follows from
-// it: what is expired begins anew, and what an operator forgets is forgotten.
+// # Missing keys
 //
-// A completion that cannot be sealed is stored without its bytes, UNREADABLE for
-// good, as a store that is full keeps the outcome only: the effect has happened,
-// and if that were refused, it would happen again after the lease. It is stored
-// without their digest too, which could not be sealed either. An operator who
-// resolves a doubt is refused instead: storage.ErrUnavailable, and nothing was
-// applied. People can come back.
+// A missing key never turns a completed event into a grant, or into an error that could make a
+// consumer fail open. The duplicate is returned without its body: SHREDDED if the key was
+// destroyed, or UNREADABLE if it is unavailable or decryption fails. Expiry and forgetting need no
+// key.
 //
-// Where the digest is gone or cannot be read, the owner that sends its result
-// again is taken at its word.
+// A worker's completion that cannot be encrypted is stored without its body and digest, and stays
+// UNREADABLE. Rejecting it would repeat the side effect after the lease. An operator's resolution
+// fails with storage.ErrUnavailable instead, and can be retried.
 //
-// # Wiring
+// If the digest is unavailable, the owner's resend is assumed to have the same result.
+//
+// # Usage
 //
 //	ring, err := sealed.NewRing(sealed.RingConfig{Registry: reg, KEKs: keks, Clock: clock})
-//	ring.Update(changes)                // with every registry.Changes of the sync loop, from the first
+//	ring.Update(changes) // after every registry Load, including the first
 //	store, err = sealed.New(sealed.Config{Store: driver, Keys: ring})
 //
-// Inside a bloom.Store, where there is one: then what is only read is not sealed.
-// An installation without key-encryption keys uses Config.WritePlain, and must
-// not leave the decorator out once something was sealed: without it, clients
-// would be given envelopes.
+// Place it inside any bloom.Store, so that claims that the filter turns into reads skip encryption.
+// Without key-encryption keys, set Config.WritePlain. Never remove the decorator from a store with
+// encrypted results, or clients will receive ciphertext.
 package sealed
 
 import (
@@ -83,21 +66,18 @@ import (
 // Config of a Store.
 type Config struct {
 	Store storage.Store // required
-	// Keys are the data keys. Required, but with WritePlain, where nil means that
-	// sealed results are out of reach: omitted, UNREADABLE.
+	// Keys is required unless WritePlain is set. If it is nil, encrypted results are UNREADABLE.
 	Keys KeyRing
-	// WritePlain: new results are not sealed; those that are stay readable.
+	// WritePlain stores new results unencrypted. Existing ones are still decrypted.
 	WritePlain bool
-	// Logger is told what is answered or stored without its bytes, once for each
-	// cause and NoticeEvery, and nothing of the bytes. Nil: the Logger and the
-	// Clock of Keys where that is a Ring, and otherwise no log.
+	// Logger receives rate-limited reports of omitted bodies, never their contents. If it is nil
+	// and Keys is a Ring, the ring's Logger and Clock are used.
 	Logger *slog.Logger
-	// Clock tells when that was. Required with Logger.
+	// Clock drives the log's rate limit. Required with Logger.
 	Clock func() time.Time
 }
 
-// Store is a storage.Store whose results are sealed in the store inside. It is
-// safe for concurrent use.
+// Store encrypts the results in the store that it wraps. It is safe for concurrent use.
 type Store struct {
 	storage.Store
 	keys    KeyRing
@@ -135,15 +115,15 @@ func New(c Config) (*Store, error) {
 
 // Stats are counters since New.
 type Stats struct {
-	Sealed, Opened          int64 // results
-	PlainBytes, StoredBytes int64 // of those sealed: before and after
-	Shredded                int64 // answered without their bytes, which are gone
-	Unavailable             int64 // answered without their bytes, or an operator refused, for want of a key
-	Damaged                 int64 // answered without their bytes, which do not open
-	Unkept                  int64 // completed, and stored without their bytes, for want of a key
+	Sealed, Opened          int64 // results encrypted and decrypted
+	PlainBytes, StoredBytes int64 // body sizes before and after encryption
+	Shredded                int64 // bodies omitted because their key was destroyed
+	Unavailable             int64 // bodies omitted, or operator writes rejected, because a key was unavailable
+	Damaged                 int64 // bodies omitted because decryption failed
+	Unkept                  int64 // completions stored without a body because no key was available
 }
 
-// SealStats returns the counters. Stats is the store's inside.
+// SealStats returns the encryption counters. The Stats method belongs to the wrapped store.
 func (s *Store) SealStats() Stats {
 	c := &s.count
 	return Stats{

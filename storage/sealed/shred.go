@@ -10,19 +10,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Shred destroys all data keys of a consumer, or with an empty name those of the
-// whole tenant, at the version of that row; 0 is whatever it is. Duplicates of
-// what was sealed with them are answered SHREDDED from then on, here at once and
-// on other servers with their next Update. It cannot be taken back. why.Reason is
-// required; the same why.Change, sent again, goes on where it stopped.
+// Shred irreversibly destroys a consumer's data keys, or all of the tenant's if consumer is empty.
+// version is the row's expected version, or 0 for any. The affected results become SHREDDED at once
+// on this server, and at the next Update on others. audit.Reason is required. A retry with the same
+// audit.Change resumes the work.
 //
-// What a consumer has under the tenant's key, from before it was declared, is
-// refused from then on, but that key stays, for the others: whoever has it and an
-// old copy of the store can read those results until the tenant is shredded.
+// Results from before the consumer was declared use the tenant's key. They are no longer returned,
+// but the key remains for other consumers. With that key and a copy of the store, they can be
+// decrypted until the tenant is shredded.
 //
-// The wrapped keys are gone from the rows; from the store's own files with its
-// compaction, and from backups when those are. Who needs it at once also changes
-// the key-encryption key: Rewrap, and then destroy the old one.
+// Wrapped keys remain in the store's files until compaction, and in backups until those are
+// deleted. To invalidate them at once, call Rewrap and destroy the old key-encryption key.
 func (r *Ring) Shred(ctx context.Context, tenant claim.TenantID, consumer string, version int64, why registry.AuditEntry) error {
 	if why.Reason == "" {
 		return fmt.Errorf("shred: %w", &registry.InvalidError{Field: "reason", Rule: "is missing"})
@@ -62,8 +60,8 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, why registr
 	return fmt.Errorf("%w: %w", registry.ErrConflict, errAgain)
 }
 
-// shredConsumers shreds the keys that the tenant's consumers have now. Those
-// that are made meanwhile seal what comes later, and stay.
+// shredConsumers shreds the current keys of the tenant's consumers. Keys created meanwhile encrypt
+// only later results, and are kept.
 func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, why registry.AuditEntry) error {
 	left := r.table.Load().liveOf(tenant)
 	for conflicts := 0; len(left) > 0; {
@@ -95,7 +93,7 @@ func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, why re
 }
 
 func (r *Ring) shredSome(ctx context.Context, t *table, owners []owner, ids []secretID, why registry.AuditEntry) error {
-	why.Change, why.Target = registry.ID{}, "" // of the tenant's row
+	why.Change, why.Target = registry.ID{}, "" // these belonged to the change of the tenant's row
 	why = named(why, why.Action)
 	c := registry.Change{ID: why.Change}
 	now := claim.FromTime(r.cfg.Clock())
@@ -114,8 +112,8 @@ func (r *Ring) shredSome(ctx context.Context, t *table, owners []owner, ids []se
 	return r.apply(ctx, c)
 }
 
-// tombstones are the keys of a row when all are shredded. A consumer's also name
-// those of its tenant's.
+// tombstones returns a row's keys after shredding. For a consumer it adds tombstones for the
+// tenant's live keys.
 func (t *table) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
 	own, _ := t.keys(o)
 	keys := slices.Clone(own)
@@ -128,7 +126,7 @@ func (t *table) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) 
 		return keys, nil
 	}
 	shared := t.tenants[o.tenant].DataKeys
-	// Of a tenant's key that is shredded itself nobody need know here.
+	// Drop the tombstones for tenant keys that the tenant itself has shredded.
 	keys = slices.DeleteFunc(keys, func(k registry.DataKey) bool {
 		return k.KEK == "" && !slices.ContainsFunc(shared, func(s registry.DataKey) bool { return s.ID == k.ID && s.Shredded == 0 })
 	})
@@ -153,12 +151,11 @@ func (t *table) liveOf(tenant claim.TenantID) []secretID {
 	return ids
 }
 
-// Rewrapped says what a Rewrap has done.
+// Rewrapped counts the rows and keys that Rewrap changed.
 type Rewrapped struct{ Rows, Keys int }
 
-// Rewrap wraps all data keys anew with the key-encryption key of that ID, so that
-// the others can be taken away. Results are not touched. What fails is left as it
-// is and reported, and the next call goes on with it.
+// Rewrap re-encrypts all data keys with the given key-encryption key, so that the others can be
+// retired. It does not touch results. Rows that fail are reported and left for the next call.
 func (r *Ring) Rewrap(ctx context.Context, kek string, why registry.AuditEntry) (done Rewrapped, err error) {
 	to := r.keks[kek]
 	if to == nil {
@@ -184,7 +181,7 @@ func (r *Ring) Rewrap(ctx context.Context, kek string, why registry.AuditEntry) 
 }
 
 func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, why registry.AuditEntry) (n int, err error) {
-	why.Change = registry.ID{} // each row is a change of its own
+	why.Change = registry.ID{} // each row gets a separate change ID
 	for range conflictsMax {
 		t := r.table.Load()
 		old, _ := t.keys(o)

@@ -12,14 +12,14 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// table is what is known of the rows. It does not change. Deleted rows stay, so
-// that an older copy does not bring them back; they have no keys.
+// snapshot is an immutable cache of the tenant and consumer rows. It keeps tombstones, so that a
+// stale update cannot revive a deleted row.
 type table struct {
-	revision  registry.Revision // up to which all is known
+	revision  registry.Revision // all changes up to this revision are included
 	tenants   map[claim.TenantID]registry.Tenant
 	consumers map[owner]registry.Consumer
-	// unread are the owners whose stored row cannot be read. What was known of
-	// them stays, and a key that is not known of them is not known to be gone.
+	// unreadable lists the rows that cannot be decoded. Their cached keys stay in use, and a key
+	// missing from them does not count as shredded.
 	unread map[owner]struct{}
 }
 
@@ -29,16 +29,14 @@ func newTable() *table {
 	}
 }
 
-// doubtful reports whether a key that find does not find may be there all the
-// same.
+// hasUnreadableRow reports whether find may have missed a key because its row cannot be decoded.
 func (t *table) doubtful(tenant claim.TenantID, consumer string) bool {
 	_, own := t.unread[owner{tenant, consumer}]
 	_, shared := t.unread[owner{tenant: tenant}]
 	return own || shared
 }
 
-// writer returns whose keys a consumer's new results are sealed with. ok says
-// that there is a row for them.
+// keysForWrite returns the row whose keys encrypt a consumer's new results, and whether it exists.
 func (t *table) writer(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
 	o = owner{tenant, consumer}
 	if c, ok := t.consumers[o]; ok && !c.Deleted {
@@ -48,7 +46,7 @@ func (t *table) writer(tenant claim.TenantID, consumer string) (o owner, keys []
 	return owner{tenant: tenant}, row.DataKeys, ok && !row.Deleted
 }
 
-// keys are those of one owner.
+// keys returns an owner's keys, and whether its row exists.
 func (t *table) keys(o owner) ([]registry.DataKey, bool) {
 	if o.consumer != "" {
 		c, ok := t.consumers[o]
@@ -58,8 +56,8 @@ func (t *table) keys(o owner) ([]registry.DataKey, bool) {
 	return row.DataKeys, ok && !row.Deleted
 }
 
-// find returns the key that a consumer's results name. The consumer's row comes
-// first: it may say that the tenant's key is shredded for this consumer.
+// find looks up a key by ID. It checks the consumer's row first, because a tombstone there
+// overrides the tenant's key.
 func (t *table) find(tenant claim.TenantID, consumer string, id uint32) (owner, registry.DataKey, bool) {
 	for _, o := range [...]owner{{tenant, consumer}, {tenant: tenant}} {
 		keys, _ := t.keys(o)
@@ -81,7 +79,7 @@ func indexOf(keys []registry.DataKey, id uint32) int {
 	return slices.IndexFunc(keys, func(k registry.DataKey) bool { return k.ID == id })
 }
 
-// newest returns the key that seals: the last that was not shredded.
+// newest returns the last live key, which encrypts new results.
 func newest(keys []registry.DataKey) (registry.DataKey, bool) {
 	for _, k := range slices.Backward(keys) {
 		if k.Shredded == 0 {
@@ -91,12 +89,10 @@ func newest(keys []registry.DataKey) (registry.DataKey, bool) {
 	return registry.DataKey{}, false
 }
 
-// Update tells the ring what a Load has returned, of one loop that loads on from
-// each. It keeps the newer of two rows, so that what it has looked up itself
-// meanwhile stays: a key that was shredded here does not come back with an older
-// copy of its row. All that it knew goes only where the registry itself has gone
-// back, to a backup: what is Full and older than the Update before. It keeps the
-// rows: nobody may change them.
+// Update merges the result of a registry Load. Calls must come in order from a single polling loop.
+// The newer version of each row wins, so a stale update cannot revive a shredded key. A full load
+// that is older than the previous Update indicates a restore, and replaces the cache. The caller
+// must not modify the rows afterwards.
 func (r *Ring) Update(c registry.Changes) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -107,19 +103,19 @@ func (r *Ring) Update(c registry.Changes) {
 	}
 }
 
-// merge holds Ring.mu. known is the revision up to which all is known after it,
-// unless c is everything. back: the registry has gone back.
+// merge installs a new snapshot at revision known, which a full load may raise. restored discards
+// the old snapshot. The caller holds r.mu.
 func (r *Ring) merge(c registry.Changes, known registry.Revision, back bool) {
 	old, next := r.table.Load(), newTable()
 	if back {
 		old, known = newTable(), 0
 	}
 	next.tenants, next.consumers = maps.Clone(old.tenants), maps.Clone(old.consumers)
-	if c.Full { // what it leaves out is gone, unless it came later
+	if c.Full { // drop the rows that a full load omits, unless they are newer than it
 		known = max(known, c.Revision)
 		maps.DeleteFunc(next.tenants, func(_ claim.TenantID, row registry.Tenant) bool { return row.Revision <= c.Revision })
 		maps.DeleteFunc(next.consumers, func(_ owner, row registry.Consumer) bool { return row.Revision <= c.Revision })
-		clear(r.mu.gone) // and what was not there may be
+		clear(r.mu.gone) // keys that were missing may exist again
 	}
 	next.revision = known
 	for _, row := range c.Tenants {
@@ -144,8 +140,7 @@ func (r *Ring) merge(c registry.Changes, known registry.Revision, back bool) {
 	r.table.Store(next)
 }
 
-// leaveUnread notes which rows of c cannot be read, and keeps what old knew of
-// them.
+// trackUnreadable records the unreadable rows of c, and keeps their cached versions from old.
 func (t *table) leaveUnread(old *table, c *registry.Changes) {
 	if !c.Full {
 		maps.Copy(t.unread, old.unread)
@@ -170,27 +165,26 @@ func (t *table) leaveUnread(old *table, c *registry.Changes) {
 			if row, known := old.consumers[o]; known {
 				t.consumers[o] = row
 			}
-		case registry.KindKey, registry.KindFinding, registry.KindJob: // hold no data keys
+		case registry.KindKey, registry.KindFinding, registry.KindJob: // these have no data keys
 		}
 	}
 }
 
-// loading is one look at the registry at a time. Whoever comes while one is made
-// waits for the next, and of those that wait one makes it for all.
+// refreshState serializes refreshes. Callers that arrive during one share the next.
 type loading struct {
 	sync.Mutex
 	begun atomic.Int64
-	err   error // of the last
+	err   error // result of the latest refresh
 }
 
-// look loads what has changed. What it finds is not older than the call.
+// refresh loads changes from the registry. On success, the cache is at least as recent as the call.
 func (r *Ring) look(ctx context.Context) error {
 	l := &r.loading
 	before := l.begun.Load()
 	l.Lock()
 	defer l.Unlock()
 	if l.begun.Load() > before {
-		return l.err // made since the call began
+		return l.err // share the refresh that started after this call
 	}
 	l.begun.Add(1)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.CallTimeout)
@@ -206,15 +200,15 @@ func (r *Ring) look(ctx context.Context) error {
 	return nil
 }
 
-// found merges what a look has loaded. The registry has gone back where it had
-// less than the look asked it for, and that is not known yet.
+// mergeRefresh merges a refresh's result. A full load older than both since and the cache indicates
+// a restore that has not been handled yet.
 func (r *Ring) found(c registry.Changes, since registry.Revision) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known := r.table.Load().revision
 	back := c.Full && c.Revision < min(since, known)
 	if back {
-		r.mu.updated = 0 // the loop, which has yet to find that out, need not go back again
+		r.mu.updated = 0 // so that Update does not discard the cache again for the same restore
 	}
 	r.merge(c, max(known, c.Revision), back)
 }

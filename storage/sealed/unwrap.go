@@ -13,17 +13,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// place is what a wrapped data key is bound to: in another row it does not
-// unwrap.
+// wrapAAD binds a wrapped data key to its row and ID, so that it cannot be unwrapped elsewhere.
 func (o owner) place(id uint32) []byte {
 	aad := append([]byte(nil), "warifu data key\x00"...)
-	aad = binary.BigEndian.AppendUint64(aad, uint64(o.tenant)) //nolint:gosec // its bits
+	aad = binary.BigEndian.AppendUint64(aad, uint64(o.tenant)) //nolint:gosec // only the bit pattern matters
 	aad = binary.BigEndian.AppendUint32(aad, id)
 	return append(aad, o.consumer...)
 }
 
-// secret returns a data key, unwrapped. Callers that need the same one wait for
-// one unwrapping; where it fails, none is tried again for RetryAfter.
+// secret returns an unwrapped data key. Concurrent callers share one KEK call, and a failure starts
+// a backoff of RetryAfter.
 func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey, error) {
 	id := secretID{o, k.ID}
 	r.mu.RLock()
@@ -34,11 +33,11 @@ func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey
 	}
 	err := r.opening.do(ctx, id, func() error { return r.unwrap(context.WithoutCancel(ctx), id, k) })
 	if err != nil {
-		return DataKey{}, fmt.Errorf("unwrap a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // only read
+		return DataKey{}, fmt.Errorf("unwrap a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // a failed read must match only ErrUnavailable
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if dk, ok = r.mu.secrets[id]; !ok { // shredded meanwhile, or dropped with all others
+	if dk, ok = r.mu.secrets[id]; !ok { // the key was just shredded, or the cache was cleared
 		return DataKey{}, fmt.Errorf("unwrap a data key: %w (the key was just evicted from the cache)", storage.ErrUnavailable)
 	}
 	return dk, nil
@@ -71,8 +70,7 @@ func (r *Ring) unwrap(ctx context.Context, id secretID, k registry.DataKey) erro
 	return nil
 }
 
-// keepSecret holds an unwrapped key, unless it was shredded while it was
-// unwrapped.
+// cacheSecret caches an unwrapped key, unless it has been shredded meanwhile.
 func (r *Ring) keepSecret(id secretID, dk DataKey) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +83,7 @@ func (r *Ring) keepSecret(id secretID, dk DataKey) {
 	r.mu.secrets[id] = dk
 }
 
-// rests reports whether a key, or everything of its KEK, is left alone.
+// inBackoff reports whether the key or its KEK failed recently.
 func (r *Ring) rests(id secretID, kek string) bool {
 	now := r.cfg.Clock()
 	r.mu.RLock()
@@ -93,9 +91,8 @@ func (r *Ring) rests(id secretID, kek string) bool {
 	return now.Before(r.mu.failed[id]) || now.Before(r.mu.down[kek])
 }
 
-// rest leaves a key alone for a while. A KEK that did not answer in time is left
-// alone altogether: a call with many keys would wait for each of them. One that
-// said no may have a reason that is this key's alone.
+// startBackoff suspends calls for a key. After a timeout it suspends the whole KEK, or a batch
+// would wait once per key. Other errors may be specific to this key.
 func (r *Ring) rest(id secretID, kek string, silent bool) {
 	until := r.cfg.Clock().Add(r.cfg.RetryAfter)
 	r.mu.Lock()
@@ -124,7 +121,7 @@ func (r *Ring) wrap(ctx context.Context, kek KEK, o owner, dk DataKey, created c
 	return registry.DataKey{ID: dk.ID, Wrapped: wrapped, KEK: kek.ID(), Created: created}, nil
 }
 
-// flights lets callers that want the same thing done wait for one who does it.
+// singleflight merges concurrent calls that have the same key.
 type flights[K comparable] struct {
 	mu     sync.Mutex
 	flying map[K]*flight
@@ -135,8 +132,8 @@ type flight struct {
 	err  error
 }
 
-// do runs f, or waits for somebody who runs it for the same key. f must have a
-// bound of its own; the wait ends with ctx.
+// do calls run, or waits for the call in flight for key. ctx bounds only the wait, so run needs a
+// timeout.
 func (f *flights[K]) do(ctx context.Context, key K, run func() error) error {
 	f.mu.Lock()
 	if f.flying == nil {

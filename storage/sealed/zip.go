@@ -11,20 +11,16 @@ import (
 )
 
 const (
-	// zipMin is from which size on compression is tried: below, a frame's own
-	// bytes and the time are not worth it.
+	// compressBytesMin is the smallest body that is worth the frame overhead and CPU time.
 	zipMin = 512
-	// zipWorth is the largest share of its size, in percent, that a compressed
-	// body may have to be kept.
+	// compressedPercentMax is the largest compressed size that is kept, relative to the original.
 	zipWorth = 90
-	// zipWorkers bounds how many bodies are compressed, and how many expanded, at
-	// once: each worker keeps its memory.
+	// zstdWorkers bounds concurrency in each direction, because every worker retains its buffers.
 	zipWorkers = 4
 )
 
-// The coders are made when they are first needed, and shared: without a stream
-// they have no goroutines. A decoder never makes more of a body than a body may
-// have, whatever a frame says.
+// The encoder and decoder are shared and created lazily. They start no goroutines, because they do
+// not stream. The decoder limits its output to ResultBytesMax, whatever size a frame declares.
 var (
 	encoder = sync.OnceValues(func() (*zstd.Encoder, error) {
 		return zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(zipWorkers),
@@ -36,7 +32,7 @@ var (
 	})
 )
 
-// shrink returns body compressed, or nil where that is not worth it.
+// compress returns the compressed body, or nil if compression does not pay off.
 func shrink(body []byte) []byte {
 	if len(body) < zipMin || len(body) > claim.ResultBytesMax {
 		return nil
@@ -52,7 +48,6 @@ func shrink(body []byte) []byte {
 	return small
 }
 
-// grow is the inverse of shrink.
 func grow(small []byte) ([]byte, error) {
 	dec, err := decoder()
 	if err != nil {
@@ -60,7 +55,7 @@ func grow(small []byte) ([]byte, error) {
 	}
 	body, err := dec.DecodeAll(small, nil)
 	if err != nil {
-		return nil, fmt.Errorf("%w: cannot decompress a result: %v", storage.ErrDamaged, err) //nolint:errorlint // no caller knows zstd's errors
+		return nil, fmt.Errorf("%w: cannot decompress a result: %v", storage.ErrDamaged, err) //nolint:errorlint // zstd's errors are not part of the API
 	}
 	return body, nil
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Reading is store time together with what the clock shows.
+// Reading is the store time and the clock's offset from it.
 type Reading struct {
 	Now claim.Time
 	// Offset is the clock minus Now while the clock is suspect, and otherwise 0.
@@ -20,12 +20,12 @@ func (r Reading) Suspect() bool { return r.Offset != 0 }
 // decides no claims.
 func (r Reading) Behind() bool { return r.Offset < -JumpMax }
 
-// Latest is the later of store time and the clock. Writes are dated by it.
+// Latest returns the later of store time and the clock. Writes use it as their timestamp.
 func (r Reading) Latest() claim.Time { return r.Now.Add(max(r.Offset, 0)) }
 
-// For returns the time at which callers should judge rec. It is as close to
-// Latest as it can be without ending the lease or the record. A worker then
-// renews in time, and retention slides, whichever clock is right.
+// For returns the time at which callers should evaluate rec: as close to Latest as possible without
+// expiring the lease or the record. Workers then renew in time and sliding retention is extended,
+// whether store time or the clock turns out to be right.
 func (r Reading) For(rec *claim.Record) claim.Time {
 	end := r.Now
 	switch {

@@ -1,13 +1,11 @@
-// Package storetime turns readings of a clock into store time, which does not
-// follow a large jump but continues at the pace of the monotonic clock.
+// Package storetime derives store time from a driver's clock, which is the machine's or the
+// database's. After a large jump the clock is suspect, and store time ignores it and advances with
+// the monotonic clock.
 //
-// A clock that jumped ahead is accepted after it has run steadily, or when an
-// operator confirms it. Until then, guards use store time and writes are dated by
-// the clock. A clock that jumped back is accepted only by an operator's repair.
-// Until then, store time may be wrong, so stores decide no claims.
-//
-// The clock that is read belongs to the driver: that of the machine, or that of
-// the database.
+// A forward jump is accepted once the clock has run steadily, or when an operator confirms it.
+// Until then, guards use store time and writes are timestamped by the clock. A backward jump is
+// accepted only by an operator's repair. Until then, store time may be wrong, so stores decide no
+// claims.
 package storetime
 
 import (
@@ -21,38 +19,35 @@ const (
 	// JumpMax is how far a clock may differ from elapsed monotonic time before
 	// it is suspect.
 	JumpMax = time.Hour
-	// SteadyMin is how long a jumped clock must run steadily before it is
-	// believed without an operator.
+	// SteadyMin is how long a clock must run steadily after a forward jump to be trusted again.
 	SteadyMin = 10 * time.Minute
 	// StartSteadyMin replaces SteadyMin for a gap between two runs of a store.
 	// Such a gap is usually downtime, so the wait is short.
 	StartSteadyMin = time.Minute
 )
 
-// Clock is the store's time. After a small step back it is
-// held at its high-water mark. While a clock that jumped is suspect, time
-// goes on at the pace of the monotonic clock from where it was, so that a jump
-// that turns out to be an error has harmed nobody. It is safe for concurrent
-// use.
+// Clock computes store time. After a small step back it stays at its high-water mark. After a large
+// jump it continues from the last trusted reading, so that a wrong clock expires nothing early. It
+// is safe for concurrent use.
 type Clock struct {
-	monotonic func() time.Duration // nil: jumps are not looked for
+	monotonic func() time.Duration // nil disables jump detection
 
 	mu struct {
 		sync.Mutex
-		now     claim.Time    // last time given out
+		now     claim.Time    // the latest store time returned
 		trusted claim.Time    // the last trusted reading
 		mono    time.Duration // monotonic time at the last trusted reading
 		suspect bool
 		since   time.Duration // monotonic time at which the jump was seen
 		jumped  time.Duration // size of the jump at that moment
 		started bool
-		gap     bool          // the jump was credited
-		credit  time.Duration // counts as steady running if the next reading is ahead
+		gap     bool          // the jump may be downtime before Resume
+		credit  time.Duration // shortens SteadyMin if the first reading after Resume is ahead
 	}
 }
 
-// New returns a clock that has not been read yet. monotonic is elapsed time
-// from anywhere; nil does not look for jumps.
+// New returns a clock. monotonic returns the time elapsed since any fixed point. Nil disables jump
+// detection.
 func New(monotonic func() time.Duration) *Clock { return &Clock{monotonic: monotonic} }
 
 // Read takes a reading and returns the store's time and whether it is suspect.
@@ -61,7 +56,7 @@ func (c *Clock) Read(reading claim.Time) (now claim.Time, suspect bool) {
 	return r.Now, r.Suspect()
 }
 
-// Observe is Read with the size of the disagreement.
+// Observe is like Read, but also returns the clock's offset.
 func (c *Clock) Observe(reading claim.Time) Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +72,7 @@ func (c *Clock) Observe(reading claim.Time) Reading {
 	return Reading{Now: m.now}
 }
 
-// check returns the time to believe.
+// check updates the jump state. It returns the reading if it is trusted, or else the expected time.
 func (c *Clock) check(reading claim.Time, mono time.Duration) claim.Time {
 	m := &c.mu
 	if !m.started {
@@ -86,7 +81,7 @@ func (c *Clock) check(reading claim.Time, mono time.Duration) claim.Time {
 		return reading
 	}
 	expected := m.trusted.Add(mono - m.mono)
-	if m.now > expected && m.now.Sub(reading) > JumpMax { // small steps back add up
+	if m.now > expected && m.now.Sub(reading) > JumpMax { // several small steps back have added up to a jump
 		expected, m.trusted, m.mono = m.now, m.now, mono
 	}
 	ahead, credit := reading.Sub(expected), m.credit
@@ -107,11 +102,10 @@ func (c *Clock) check(reading claim.Time, mono time.Duration) claim.Time {
 	return expected
 }
 
-// Bounds are what a reading that is taken elsewhere is held to there, in the
-// statement that depends on it; see Bounds.Hold.
+// Bounds let a SQL statement convert the database's clock to store time. See Bounds.Hold.
 type Bounds struct {
-	Low      claim.Time // store time is never below
-	Expected claim.Time // where the monotonic clock puts it; 0: jumps are not looked for
+	Low      claim.Time // lower limit of store time
+	Expected claim.Time // the time according to the monotonic clock; 0 disables jump detection
 }
 
 // Bounds returns the bounds for a reading that is taken now.
@@ -125,8 +119,7 @@ func (c *Clock) Bounds() Bounds {
 	return b
 }
 
-// Hold returns the store's time for a reading. A statement in SQL says the same
-// in its words:
+// Hold converts a clock reading to store time. The SQL equivalent is:
 //
 //	greatest(low, CASE WHEN now() NOT BETWEEN expected - INTERVAL '1 hour' AND expected + INTERVAL '1 hour' THEN expected ELSE now() END)
 func (b Bounds) Hold(reading claim.Time) claim.Time {
@@ -136,7 +129,7 @@ func (b Bounds) Hold(reading claim.Time) claim.Time {
 	return max(b.Low, reading)
 }
 
-// Confirm makes the clock trusted as it is at its next reading.
+// Confirm makes the clock trust its next reading.
 func (c *Clock) Confirm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -144,8 +137,8 @@ func (c *Clock) Confirm() {
 	c.mu.suspect = false
 }
 
-// Resume continues from the last store time of an earlier run. If the first
-// reading is far ahead of it, the clock must run for steady to be accepted.
+// Resume continues from the last store time of an earlier run. If the first reading is far ahead of
+// last, steady replaces SteadyMin for that jump.
 func (c *Clock) Resume(last claim.Time, steady time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -175,9 +168,8 @@ func (c *Clock) Accept(reading claim.Time) {
 	}
 }
 
-// Adopt replaces the clock's own judgement of a reading with one that several
-// processes share: the reading has been suspect for steady, and is too late by
-// ahead, which is negative for a clock that is behind. Zero ahead trusts it.
+// Adopt overrides the jump state with one that several processes share. ahead is the size of the
+// jump: negative if backward, and 0 if the reading is trusted. steady is the time since the jump.
 func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
 	if c.monotonic == nil {
 		return
@@ -186,7 +178,7 @@ func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
 	defer c.mu.Unlock()
 	m, mono := &c.mu, c.monotonic()
 	if ahead > 0 && !m.suspect || m.now.Sub(reading.Add(-ahead)) > JumpMax {
-		m.now = 0 // it has followed a wrong clock
+		m.now = 0 // the high-water mark came from a wrong clock
 	}
 	m.started, m.trusted, m.mono = true, reading.Add(-ahead), mono
 	m.suspect, m.since, m.jumped = ahead != 0, mono-steady, ahead
@@ -204,7 +196,7 @@ func (c *Clock) Ahead() time.Duration {
 	return c.mu.jumped
 }
 
-// Raise makes the clock run no earlier than t.
+// Raise sets store time to at least t.
 func (c *Clock) Raise(t claim.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

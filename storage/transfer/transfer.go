@@ -19,9 +19,9 @@ import (
 var ErrMarkChanged = errors.New("another 'warifu store' command has changed this store")
 
 const (
-	// MarkNote is the registry note in which drivers keep the mark.
+	// MarkNote is the registry note that holds the mark, which records a copy's progress.
 	MarkNote = "store/copy"
-	// NoteTTL keeps a note for good.
+	// NoteTTL makes a note effectively permanent.
 	NoteTTL = 200 * 365 * 24 * time.Hour
 	// BatchItems is the number of items at which a batch is full.
 	BatchItems = 2000
@@ -29,21 +29,20 @@ const (
 	BatchBytes = 4 << 20
 )
 
-// Store is a store that no server uses. Its mark is an opaque document that says
-// how far a copy is. While it is locked, no server starts on it. Writes are
-// durable on return.
+// Store is the source or target of a copy. No server may be using it, and none can start while it
+// is locked. Its mark is an opaque document that records the copy's progress. Writes are durable on
+// return.
 type Store interface {
-	// Export calls each with everything after the cursor, in batches that each may
-	// keep. A nil cursor starts at the beginning.
+	// Export passes all data after the cursor to the callback, which may retain the batches. A nil
+	// cursor starts at the beginning.
 	Export(ctx context.Context, cursor []byte, each func(*Batch) error) error
-	// Import adds items that the store does not hold yet, and replaces the mark
-	// was with next, atomically.
+	// Import atomically adds the items, which must be new, and changes the mark from was to next.
 	Import(ctx context.Context, b *Batch, was, next []byte) error
 
 	// Mark returns the mark, which is empty if none was ever set.
 	Mark(ctx context.Context) (mark []byte, locked bool, err error)
-	// SetMark replaces the mark was with next, and locks or unlocks the store. A
-	// crash may leave the store locked with either mark, but never unlocked early.
+	// SetMark changes the mark from was to next, and locks or unlocks the store. A crash may leave
+	// the store locked with either mark, but never unlocked early.
 	SetMark(ctx context.Context, was, next []byte, locked bool) error
 
 	// Clock returns the store's time and fence position.
@@ -56,7 +55,7 @@ type Store interface {
 	Close() error
 }
 
-// Clock is what a store has used up of time and fences.
+// Clock holds the high-water marks of a store's time and fencing tokens.
 type Clock struct {
 	Now claim.Time
 	// Fence is at least the fence of every record that the store has deleted.

@@ -28,7 +28,7 @@ func Run[H Host](t *testing.T, host func(*testing.T) H) {
 	}
 }
 
-// writesSurvive writes after a forward jump, and then ends the suspicion.
+// writesSurvive checks that writes after a forward jump are still valid once end has resolved it.
 func writesSurvive(w *World, end func()) {
 	digest := func(value byte) func(*claim.Request) {
 		return func(r *claim.Request) { r.Digests = []claim.Digest{{Scheme: "s", Value: []byte{value}}} }

@@ -40,7 +40,7 @@ type World struct {
 	Store
 	t        *testing.T
 	attempts byte
-	grants   map[string]claim.Transition // the latest of each event
+	grants   map[string]claim.Transition // the latest grant of each event
 }
 
 // New starts a store on h.

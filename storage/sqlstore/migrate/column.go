@@ -10,10 +10,10 @@ import (
 
 var addColumn = regexp.MustCompile(`^ALTER TABLE ([a-z0-9_]+) ADD COLUMN\s`)
 
-// addColumnBlock runs an ALTER TABLE (2) that needs an exclusive lock on its table (1).
-// All statements on the table queue behind a request for that lock, so each request
-// ends before their default lock timeout. That is too short to cancel an autovacuum.
-// The first lock does that, and blocks neither reads nor writes.
+// addColumnBlock takes a table name and an ALTER TABLE statement that needs an exclusive lock.
+// Other statements queue behind the lock request, so each try gives up before their lock timeout.
+// That wait is too short to cancel an autovacuum. The initial LOCK TABLE cancels it instead, and
+// blocks neither reads nor writes.
 const addColumnBlock = `DO $migration$
 BEGIN
   LOCK TABLE %[1]s IN SHARE UPDATE EXCLUSIVE MODE;
@@ -33,7 +33,7 @@ END $migration$`
 // does that without blocking.
 func (s Step) addsColumn() bool { return s.dialect == Postgres && addColumn.MatchString(s.SQL) }
 
-// statement returns what is sent to the database for the step.
+// statement returns the SQL to send for the step.
 func (s Step) statement() string {
 	if !s.addsColumn() {
 		return s.SQL

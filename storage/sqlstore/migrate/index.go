@@ -2,7 +2,7 @@ package migrate
 
 import (
 	"context"
-	_ "embed" // the statements
+	_ "embed" // for go:embed
 	"fmt"
 	"log/slog"
 	"math"
@@ -16,8 +16,8 @@ import (
 //go:embed queries/repair_index.postgres.sql
 var repairIndex string
 
-// setLockTimeout does nothing behind a pooler, which announces a process ID of
-// its own and would pass the setting on to other clients.
+// setLockTimeout does nothing behind a pooler, where the setting would leak to other clients. A
+// pooler reports a process ID that differs from the backend's.
 const setLockTimeout = "SELECT set_config('lock_timeout', $1::TEXT, false) WHERE pg_backend_pid() = $2::INT8"
 
 var concurrentIndex = regexp.MustCompile(`^CREATE INDEX CONCURRENTLY IF NOT EXISTS ([a-z0-9_]+)\s`)
@@ -75,7 +75,7 @@ func (m *Migrator) withLongLockTimeout(ctx context.Context, do func(DB) error) e
 	defer func() {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), callMax)
 		defer cancel()
-		_ = conn.Conn().Close(closing) // later steps need the short timeout
+		_ = conn.Conn().Close(closing) // do not reuse the connection, because later steps need the short timeout
 		conn.Release()
 	}()
 	millis := strconv.FormatInt(min(max(m.cfg.WaitMax.Milliseconds(), 1), math.MaxInt32), 10)

@@ -3,7 +3,7 @@ package migrate
 import (
 	"context"
 	"crypto/rand"
-	_ "embed" // the statements
+	_ "embed" // for go:embed
 	"errors"
 	"fmt"
 	"log/slog"
@@ -32,23 +32,22 @@ var releaseLease string
 //go:embed queries/record_step.sql
 var recordStep string
 
-// pollMax is the longest time between two looks at a lease another holds.
+// pollMax is the longest interval between polls of another process's lease.
 const pollMax = time.Second
 
-// lease is the right to move the schema, until it is lost.
+// lease is the exclusive right to migrate the schema.
 type lease struct {
 	m     *Migrator
 	owner string
 	fence int64
 }
 
-// take waits until the lease is taken, or until there is nothing to do for it:
-// then it is nil.
+// acquireLease waits for the lease. It returns nil, nil if no steps are pending.
 func (m *Migrator) take(ctx context.Context) (*lease, error) {
-	owner := m.cfg.Owner + " " + rand.Text() // of this call: two of one process are two
+	owner := m.cfg.Owner + " " + rand.Text() // distinguishes concurrent calls in one process
 	waiting, cancel := context.WithTimeout(ctx, m.cfg.WaitMax)
 	defer cancel()
-	var holder string // that was waited for
+	var holder string // the latest holder that this call waited for
 	for {
 		now, err := m.look(waiting)
 		if err == nil && len(now.pending) == 0 {
@@ -83,8 +82,8 @@ func (m *Migrator) take(ctx context.Context) (*lease, error) {
 	}
 }
 
-// prepare makes what has to be there before there can be a lease. The row comes
-// last, so that where it is, everything is.
+// createBookkeeping creates the tables that the lease needs. It inserts the row last, so that the
+// row's presence implies that both tables exist.
 func (m *Migrator) prepare(ctx context.Context) error {
 	for _, sql := range []string{createSteps, createSchema, insertRow} {
 		if err := m.exec(ctx, "prepare", sql); err != nil {
@@ -94,8 +93,7 @@ func (m *Migrator) prepare(ctx context.Context) error {
 	return nil
 }
 
-// take reports whether the lease became l's. It does not where it is no longer
-// free, or had another holder since its fence was read.
+// tryAcquire returns false if another process has acquired the lease since its fence was read.
 func (l *lease) take(ctx context.Context) (bool, error) {
 	err := l.set(ctx, "take", l.isOf, takeLease, l.owner, l.fence-1, l.m.cfg.Lease)
 	if errors.Is(err, ErrLeaseLost) {
@@ -104,13 +102,12 @@ func (l *lease) take(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// renew moves the end of the lease.
 func (l *lease) renew(ctx context.Context) error {
 	never := func(row) bool { return false }
 	return l.set(ctx, "renew the lease", never, renewLease, l.owner, l.fence, l.m.cfg.Lease)
 }
 
-// record moves the schema past s.
+// record marks s as applied.
 func (l *lease) record(ctx context.Context, s Step) error {
 	from, to := before(s), after(s)
 	done := func(now row) bool { return l.isOf(now) && now.at == to }
@@ -118,8 +115,7 @@ func (l *lease) record(ctx context.Context, s Step) error {
 		l.owner, l.fence, s.Version, s.Statement, s.File, s.SHA256[:])
 }
 
-// release lets the next holder begin at once. It runs although ctx has ended,
-// and when it fails the lease lapses.
+// release frees the lease, even if ctx is cancelled. If it fails, the lease expires by itself.
 func (l *lease) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callMax)
 	defer cancel()
@@ -131,8 +127,8 @@ func (l *lease) release(ctx context.Context) {
 
 func (l *lease) isOf(now row) bool { return now.owner == l.owner && now.fence == l.fence }
 
-// set runs a compare-and-set. Where it changes nothing, the row as it is now
-// decides: an earlier try whose answer was lost may have been the one.
+// compareAndSet runs a guarded update. If no row changes, done checks whether an earlier try
+// succeeded and only its response was lost.
 func (l *lease) set(ctx context.Context, action string, done func(now row) bool, sql string, args ...any) error {
 	return retry(ctx, action, func() error {
 		ctx, cancel := context.WithTimeout(ctx, callMax)
@@ -152,10 +148,9 @@ func (l *lease) set(ctx context.Context, action string, done func(now row) bool,
 	})
 }
 
-// hold renews the lease, and goes on doing so until stop is called, which waits
-// for it. The context it returns ends with ErrLeaseLost when another has the
-// lease, or when it was not renewed for its length: counted from before the
-// renewal was sent, so that it ends no later than the database lets others in.
+// keepAlive renews the lease until stop is called, which waits for the renewer to exit. It cancels
+// the returned context with ErrLeaseLost if the lease is taken over or expires. The expiry timer
+// starts before each renewal is sent, so it never fires later than the database's expiry.
 func (l *lease) hold(ctx context.Context) (held context.Context, stop func(), err error) {
 	held, cancel := context.WithCancelCause(ctx)
 	lapse := func() *time.Timer {
@@ -184,7 +179,7 @@ func (l *lease) hold(ctx context.Context) (held context.Context, stop func(), er
 				if errors.Is(err, ErrLeaseLost) {
 					cancel(err)
 				}
-				continue // until end says that it was too long
+				continue // keep trying until the expiry timer fires
 			}
 			end.Stop()
 			end = later

@@ -1,24 +1,18 @@
-// Package migrate brings the schema of a CockroachDB or PostgreSQL database to
-// what this binary knows: numbered, forward-only SQL files, one statement at a
-// time.
+// Package migrate applies numbered, forward-only SQL migrations to PostgreSQL or CockroachDB.
 //
-// A statement is a step: one implicit transaction, and another that records it
-// by a compare-and-set of the one row in warifu_schema. A crash between the two
-// runs the statement again, so that every statement must bear being run twice;
-// Load refuses those it sees do not. Who migrates holds a lease in the same
-// row, renews it before each step and during it, and is told from every earlier
-// holder by a fence. Advisory locks and DDL in transactions would be simpler
-// and do not work on CockroachDB.
+// Each statement is a step. One transaction runs it, and another records it with a compare-and-set
+// on the single row of warifu_schema. A crash in between reruns the statement, so statements must
+// be idempotent, and Load rejects ones that clearly are not. The migrator holds a lease with a
+// fencing token in the same row, and renews it before and during each step. Advisory locks and
+// transactional DDL would be simpler, but do not work on CockroachDB.
 //
-// On PostgreSQL, CREATE INDEX CONCURRENTLY IF NOT EXISTS builds an index without
-// blocking writes. Its step is recorded only once the index is valid. ALTER
-// TABLE ADD COLUMN waits for its lock in short tries, so that writes continue.
+// On PostgreSQL, CREATE INDEX CONCURRENTLY IF NOT EXISTS builds an index without blocking writes.
+// Its step is recorded only once the index is valid. ALTER TABLE ADD COLUMN waits for its lock in
+// short tries, so that writes continue.
 //
-// One thing a lease cannot do is to call back a statement that was sent: a
-// holder that stands still between its renewal and its statement may run that
-// statement late, though it can record nothing. Every statement is therefore
-// one that does no harm when it runs again after its successors: what removes
-// something belongs into a later release than what added it.
+// A paused migrator may still run its statement after it has lost the lease, although it cannot
+// record it. Every statement must therefore be harmless after later ones. Remove an object only in
+// a later release than the one that added it.
 package migrate
 
 import (
@@ -33,21 +27,21 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// What the caller can do something about. Other errors are the database's.
+// Errors that the caller can act on. All others come from the database.
 var (
-	// ErrOld: the schema lacks what this binary needs. Run `warifu migrate up`.
+	// ErrOld: the schema is older than this binary needs. Run `warifu migrate up`.
 	ErrOld = errors.New("the schema is too old")
-	// ErrChanged: a file that was applied is not the file of this binary. Bring
-	// back the file as it was, and write a new one for the change.
+	// ErrChanged: an applied migration differs from this binary's copy. Revert the file, and put
+	// the change in a new one.
 	ErrChanged = errors.New("a migration has changed since it was applied")
-	// ErrHeld: another process was migrating for all of Config.WaitMax. Look at
-	// it, or wait longer.
+	// ErrHeld: another process held the lease for all of Config.WaitMax. Check on it, or wait
+	// longer.
 	ErrHeld = errors.New("the migration lease is held")
 	// ErrLeaseLost: another process migrates now, or this one could not reach
 	// the database for the length of its lease. Nothing is broken: run again.
 	ErrLeaseLost = errors.New("the migration lease was lost")
-	// ErrHalfApplied: CockroachDB committed a statement and then could not carry
-	// out all of it (XXA00). Nothing was recorded. Somebody has to look.
+	// ErrHalfApplied: CockroachDB committed a statement but applied only part of it (XXA00). The
+	// step was not recorded, and an operator must repair the table.
 	ErrHalfApplied = errors.New(
 		"CockroachDB applied only part of the statement (XXA00); compare the table with the migration file, " +
 			"undo or finish the change manually, then migrate again")
@@ -59,29 +53,27 @@ const (
 	WaitMaxDefault = 15 * time.Minute
 )
 
-// leaseMin leaves room for a renewal between two of its thirds.
+// leaseMin leaves time for renewals, which run every third of the lease.
 const leaseMin = 100 * time.Millisecond
 
-// DB is what is needed of a *pgxpool.Pool. It is used by two goroutines at
-// once, so that one connection is not enough: a renewal would wait for the
-// statement it is to keep the lease for.
+// DB is a subset of *pgxpool.Pool. It needs at least two connections, because the lease is renewed
+// while a statement runs.
 type DB interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// Config is what New needs.
+// Config configures a Migrator.
 type Config struct {
-	// DB is a pool of at least two connections without statement_timeout (a
-	// statement may build an index) and, on PostgreSQL, best with a lock_timeout
-	// of seconds: a statement that waits for a lock makes all others wait.
+	// DB must have no statement_timeout, because a step may build an index. On PostgreSQL it should
+	// have a lock_timeout of a few seconds, because other statements queue behind a waiting one.
 	DB DB
-	// Steps are all that this binary knows, as Load returns them.
+	// Steps is the result of Load.
 	Steps []Step
-	// Owner is shown to those who wait, such as host and process. Not an
-	// identity: each Up adds a random one of its own.
+	// Owner is a label for waiting processes to show, such as the host and PID. It need not be
+	// unique, because Up appends a random suffix.
 	Owner string
-	// Lease is how long after a crash the others wait. Default LeaseDefault.
+	// Lease is how long other migrators wait after the holder crashes. The default is LeaseDefault.
 	Lease time.Duration
 	// WaitMax bounds how long Up waits for another holder, and how long a
 	// concurrent index build or a new column waits for one transaction. Default WaitMaxDefault.
@@ -131,13 +123,12 @@ func New(c Config) (*Migrator, error) {
 	return &Migrator{cfg: c}, nil
 }
 
-// Up applies what is missing and returns it, also beside an error: those steps
-// are recorded. It waits for another process that migrates. A schema newer than
-// this binary is left as it is, without an error. Where nothing is missing, Up
-// only reads, so that it needs no right to do more.
+// Up applies the pending steps, waiting for any other migrator first. It returns the steps that it
+// recorded, even on error. It accepts a schema that is newer than this binary. If nothing is
+// pending, it needs only read privileges.
 //
-// Errors: ErrChanged, ErrHeld, ErrLeaseLost, ErrHalfApplied, the database's.
-// After every one of them Up may be called again.
+// It may fail with ErrChanged, ErrHeld, ErrLeaseLost, ErrHalfApplied or a database error. Calling
+// it again is always safe.
 func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 	l, err := m.take(ctx)
 	if err != nil {
@@ -147,7 +138,7 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 		return nil, nil
 	}
 	defer l.release(ctx)
-	// Read again: the holder before could record until the fence changed.
+	// Read again, because the previous holder may have recorded more steps.
 	found, err := m.look(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("migrate: %w", err)
@@ -163,8 +154,8 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 	return applied, nil
 }
 
-// apply runs one step and records it, under a lease that is kept meanwhile.
-// unused means that the schema was empty when Up began.
+// apply runs and records one step while renewing the lease. unused means that the schema was empty
+// when Up started.
 func (m *Migrator) apply(ctx context.Context, l *lease, s Step, unused bool) error {
 	ctx, stop, err := l.hold(ctx)
 	if err != nil {
@@ -187,7 +178,7 @@ func (m *Migrator) apply(ctx context.Context, l *lease, s Step, unused bool) err
 	return l.record(ctx, s)
 }
 
-// exec runs a statement that may be run again, however long it takes.
+// exec runs an idempotent statement, with retries and without a timeout.
 func (m *Migrator) exec(ctx context.Context, action, sql string) error {
 	return retry(ctx, action, func() error {
 		_, err := m.cfg.DB.Exec(ctx, sql)

@@ -1,7 +1,7 @@
 package migrate
 
 import (
-	_ "embed" // the statements
+	_ "embed" // for go:embed
 	"fmt"
 	"io"
 	"strconv"
@@ -21,8 +21,8 @@ const printHead = `-- Warifu schema, %s, steps %s to %s.
 -- or to run ` + "`warifu migrate up`" + ` afterwards. A concurrent migration loses its lease and stops.
 `
 
-// Print writes steps as a script that leaves what Up leaves, for databases that
-// others look after: all steps, or Status.Pending of the database in question.
+// Print writes a SQL script with the same effect as Up, for a database administrator to run. Pass
+// all steps, or the database's Status.Pending.
 func Print(w io.Writer, dialect Dialect, steps []Step) error {
 	if len(steps) == 0 {
 		return nil
@@ -62,7 +62,7 @@ func Print(w io.Writer, dialect Dialect, steps []Step) error {
 	return nil
 }
 
-// printBare writes our own statement without the comments that are for us.
+// printBare writes statements without their comments.
 func printBare(b *strings.Builder, text string) error {
 	statements, err := split(text)
 	if err != nil {
@@ -82,8 +82,8 @@ func printRepair(b *strings.Builder, index string) error {
 	return nil
 }
 
-// inline puts literals in the place of placeholders. They are numbers, hex and
-// names of files and indexes, whose patterns have no quote.
+// inline substitutes literals for placeholders. They need no escaping, because they are numbers,
+// hex strings, or validated file and index names.
 func inline(sql string, literals ...string) string {
 	for i := len(literals); i > 0; i-- { // $10 before $1
 		sql = strings.ReplaceAll(sql, "$"+strconv.Itoa(i), literals[i-1])

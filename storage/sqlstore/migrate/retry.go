@@ -16,17 +16,15 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Bounds of what is run again. The first time it is at once, on another
-// connection, and then after a while that doubles.
+// The first retry is immediate. Later ones back off exponentially.
 const (
 	triesMax   = 6
 	backoffMin = 50 * time.Millisecond
-	callMax    = 10 * time.Second // one try of the bookkeeping; statements of files take what they take
+	callMax    = 10 * time.Second // timeout of one bookkeeping statement; migration steps have none
 )
 
-// retry runs try until it says something that another run would not change.
-// Everything here may be run again, whether or not the run before was
-// committed: statements of files bear it, the others compare and set.
+// retry calls try until it succeeds or fails permanently. Retrying is safe even after a commit,
+// because steps are idempotent and the bookkeeping uses compare-and-set.
 func retry(ctx context.Context, action string, try func() error) error {
 	var err error
 	for n := range triesMax {
@@ -51,44 +49,42 @@ func retry(ctx context.Context, action string, try func() error) error {
 	return fmt.Errorf("%s: %w", action, err)
 }
 
-// pause waits for d, give or take a quarter, so that those who wait together do
-// not come back together.
+// sleepJittered waits for d ± 25%, so that waiting processes do not retry in lockstep.
 func pause(ctx context.Context, d time.Duration) error {
 	return backoff.Sleep(ctx, backoff.Jitter(d-d/4, d+d/4, rand.Float64()))
 }
 
 // passing are the SQLSTATEs after which the same statement may succeed.
 var passing = []string{
-	"40001", "40003", "40P01", // run again, whatever became of it
+	"40001", "40003", "40P01", // serialization failure, ambiguous result, deadlock
 	"57P01", "57P02", "57P03", // a server shuts down or starts
-	"58C00", "58C01", // CockroachDB: a range or a node is not reached
+	"58C00", "58C01", // CockroachDB: a range or node is unreachable
 	"53300",                            // too many connections
-	"55P03",                            // lock_timeout: it let the others pass
+	"55P03",                            // lock timeout
 	"55000",                            // CockroachDB: the object is being added or dropped
-	"42P07", "42701", "42710", "42704", // another ran IF [NOT] EXISTS in between
+	"42P07", "42701", "42710", "42704", // a race between IF [NOT] EXISTS statements
 }
 
-// passes says whether err may be gone the next time.
 func passes(err error) bool {
 	var refused *pgconn.PgError
 	if errors.As(err, &refused) {
 		switch {
 		case strings.HasPrefix(refused.Code, "08"), slices.Contains(passing, refused.Code):
 			return true
-		case refused.Code == "23505": // PostgreSQL: two ran CREATE IF NOT EXISTS, and met in the catalog
+		case refused.Code == "23505": // PostgreSQL: concurrent CREATE IF NOT EXISTS statements collided in the catalog
 			return strings.HasPrefix(refused.ConstraintName, "pg_")
 		}
-		// PostgreSQL: two changed one object, and met in the catalog.
+		// PostgreSQL: two sessions changed the same catalog row.
 		return refused.Code == "XX000" && strings.HasPrefix(refused.Message, "tuple concurrently ")
 	}
 	var broken net.Error
 	var unconnected *pgconn.ConnectError
 	return pgconn.SafeToRetry(err) || errors.As(err, &broken) || errors.As(err, &unconnected) ||
 		errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
-		errors.Is(err, context.DeadlineExceeded) // of one try: the caller's was looked at before
+		errors.Is(err, context.DeadlineExceeded) // the try's own timeout; retry has already checked the caller's context
 }
 
-// code returns the SQLSTATE of err, or nothing.
+// sqlState returns the SQLSTATE of err, or "".
 func code(err error) string {
 	var refused *pgconn.PgError
 	if errors.As(err, &refused) {

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// split cuts text into its statements, without comments, so that a comment may
-// be corrected in a file that was applied. A statement ends with a semicolon at
-// the end of a line. What would take a parser to be sure of is refused.
+// split returns the statements in text. It strips comments, so that editing one does not change a
+// step's hash. A statement ends with a semicolon at the end of a line. Syntax that would need a
+// real parser is rejected.
 func split(text string) ([]string, error) {
 	var statements, lines []string
 	for i, line := range strings.Split(text, "\n") {
@@ -36,9 +36,9 @@ func split(text string) ([]string, error) {
 	return statements, nil
 }
 
-// withoutComment returns line up to its comment and without the blanks before it.
+// withoutComment strips a line's comment and trailing whitespace.
 func withoutComment(line string) (string, error) {
-	var quote byte // that is open, or 0
+	var quote byte // the open quote character, or 0
 scan:
 	for i := range len(line) {
 		c, rest := line[i], line[i:]

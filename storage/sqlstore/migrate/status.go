@@ -2,7 +2,7 @@ package migrate
 
 import (
 	"context"
-	_ "embed" // the statements
+	_ "embed" // for go:embed
 	"errors"
 	"fmt"
 	"time"
@@ -21,18 +21,17 @@ var readStepsSQL string
 // undefinedTable is the SQLSTATE for a table that does not exist.
 const undefinedTable = "42P01"
 
-// Status is where a schema is.
+// Status is a database's migration state.
 type Status struct {
-	Version   int64     // the newest file that is wholly applied; 0: none
-	Known     int64     // the newest file of this binary
-	Pending   []Step    // of this binary's, not applied
-	Newer     bool      // files are applied, wholly or in part, that this binary does not know
-	Holder    string    // who migrates now; empty: nobody
-	HeldUntil time.Time // unless the holder renews it
+	Version   int64     // the newest fully applied migration, or 0
+	Known     int64     // the newest migration in this binary
+	Pending   []Step    // steps that are not applied yet
+	Newer     bool      // the database has steps that this binary does not know
+	Holder    string    // the current holder of the migration lease, or ""
+	HeldUntil time.Time // when that lease expires
 }
 
-// Status reads where the schema is, and changes nothing. ErrChanged comes with
-// a Status.
+// Status reads the migration state. The result is also valid if the error is ErrChanged.
 func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	found, err := m.look(ctx)
 	if err != nil && !errors.Is(err, ErrChanged) {
@@ -48,9 +47,8 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	return s, nil
 }
 
-// Check is for a process about to serve: nil when the schema has all files up
-// to need, ErrOld when it has not. A newer schema is good, since files only add
-// to what the release before needs. It reads one row and needs no other right.
+// Check returns ErrOld if the schema's version is below need. A newer schema passes, because
+// migrations are backward compatible. It needs only the privilege to read warifu_schema.
 func Check(ctx context.Context, db DB, need int64) error {
 	var now row
 	err := retry(ctx, "read", func() (err error) {
@@ -68,25 +66,25 @@ func Check(ctx context.Context, db DB, need int64) error {
 	return nil
 }
 
-// row is the one of warifu_schema. Its zero value is that of no schema.
+// schemaRow is the single row of warifu_schema. It is zero for an empty database.
 type row struct {
 	exists bool
 	at     position
 	owner  string
 	fence  int64
 	until  time.Time
-	held   bool // by owner, at the database's time
+	held   bool // the lease is live according to the database's clock
 }
 
-// found is a row beside what this binary knows.
+// schemaState compares the schema row with this binary's steps.
 type found struct {
 	row
 	pending []Step
 	newer   bool
 }
 
-// look reads the row, then the steps, so that every step the row counts is
-// among them. ErrChanged comes with what was found.
+// readState reads the row before the applied steps, so that they include every step that the row
+// counts. The result is also valid if the error is ErrChanged.
 func (m *Migrator) look(ctx context.Context) (found, error) {
 	var now row
 	var ran []Step
@@ -114,8 +112,7 @@ func (m *Migrator) look(ctx context.Context) (found, error) {
 
 func (m *Migrator) known() int64 { return m.cfg.Steps[len(m.cfg.Steps)-1].Version }
 
-// compare returns ErrChanged, and the first file it is about, unless what ran
-// is what this binary would have run up to there.
+// compare returns ErrChanged for the first applied step that differs from this binary's.
 func (m *Migrator) compare(at position, ran []Step) error {
 	stored := make(map[string]Step, len(ran))
 	for _, s := range ran {

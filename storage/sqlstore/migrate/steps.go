@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// Dialect is a database's own SQL, as in the name of a file.
+// Dialect is a kind of database, spelled as in migration file names.
 type Dialect string
 
-// The dialects there are.
+// The supported dialects.
 const (
 	Postgres  Dialect = "postgres"
 	Cockroach Dialect = "cockroach"
@@ -28,14 +28,14 @@ type Step struct {
 	SQL       string // without comments and semicolon; empty where the dialect has nothing to do
 	SHA256    [sha256.Size]byte
 	dialect   Dialect
-	last      bool // of its file: with it the schema has Version
+	last      bool // this step completes its file's version
 }
 
 // ID is the step's stable name, such as 003.2.
 func (s Step) ID() string { return fmt.Sprintf("%03d.%d", s.Version, s.Statement) }
 
-// position is how far a schema is: all of the files up to version, and the
-// first statements of the one after it.
+// position is a schema's progress: the last fully applied version, and the number of applied
+// statements of the next.
 type position struct{ version, statement int64 }
 
 func (p position) covers(s Step) bool {
@@ -51,11 +51,10 @@ func after(s Step) position {
 	return position{s.Version - 1, s.Statement}
 }
 
-// Load reads the migrations in the root of files for one dialect. A file is
-// NNN_name.sql; or NNN_name.postgres.sql beside NNN_name.cockroach.sql; or one
-// of these two with a line `-- only: why`, which is a step without a statement
-// in the other dialect, so that a version means the same everywhere. Numbers
-// begin at 001 and have no gaps. It reports all faults of all files at once.
+// Load reads one dialect's migrations from the root of files, and reports all errors at once.
+// Numbers start at 001 and have no gaps. A migration is either NNN_name.sql or the pair
+// NNN_name.postgres.sql and NNN_name.cockroach.sql. One of the pair may stand alone if it has a
+// line `-- only: why`. The other dialect then gets an empty step, so that versions match.
 func Load(files fs.FS, dialect Dialect) ([]Step, error) {
 	if dialect != Postgres && dialect != Cockroach {
 		return nil, fmt.Errorf("load migrations: no dialect %q", dialect)
@@ -72,7 +71,7 @@ func Load(files fs.FS, dialect Dialect) ([]Step, error) {
 			continue
 		}
 		statements, name := []string{""}, group[0].name
-		for _, f := range group { // also those of the other dialect, for their faults
+		for _, f := range group { // validate the other dialect's file too
 			found, err := parse(f.text)
 			if f.dialect != Postgres && slices.ContainsFunc(found, concurrentIndex.MatchString) {
 				err = errors.New("CONCURRENTLY belongs in a .postgres.sql file")
@@ -102,7 +101,7 @@ type file struct {
 	base    string // 003_more
 	dialect Dialect
 	text    string
-	only    bool // it has no twin
+	only    bool // has an "-- only:" line
 }
 
 var (
@@ -127,7 +126,7 @@ func readFiles(files fs.FS) ([][]file, error) {
 			return nil, err
 		}
 		f := file{name: e.Name(), base: parts[1], dialect: Dialect(parts[3]), text: string(text), only: onlyLine.Match(text)}
-		switch number, _ := strconv.Atoi(parts[2]); number { // the pattern took care of errors
+		switch number, _ := strconv.Atoi(parts[2]); number { // the pattern matches only digits
 		case len(versions) + 1:
 			versions = append(versions, []file{f})
 		case len(versions):
@@ -145,7 +144,7 @@ func readFiles(files fs.FS) ([][]file, error) {
 	return versions, nil
 }
 
-// checkGroup says whether the files of one number are one migration.
+// checkGroup verifies that the files with one number form a single migration.
 func checkGroup(group []file) error {
 	a, b := group[0], group[len(group)-1]
 	switch {
@@ -163,7 +162,7 @@ func checkGroup(group []file) error {
 	return nil
 }
 
-// parse returns the statements of a file that follows the rules.
+// parse validates a file and returns its statements.
 func parse(text string) ([]string, error) {
 	statements, err := split(text)
 	if err != nil {
@@ -190,7 +189,7 @@ func parse(text string) ([]string, error) {
 	return statements, nil
 }
 
-// What may be run twice, as far as its words tell.
+// Heuristics that recognize idempotent statements.
 var (
 	ddlStatement  = regexp.MustCompile(`^(CREATE TABLE IF NOT EXISTS|CREATE (UNIQUE )?INDEX IF NOT EXISTS|DROP (TABLE|INDEX) IF EXISTS|ALTER TABLE) `)
 	dataStatement = regexp.MustCompile(`^(INSERT INTO .* ON CONFLICT .*DO NOTHING|UPDATE .* WHERE .*)$`)
@@ -199,8 +198,8 @@ var (
 	concurrently  = regexp.MustCompile(`\bCONCURRENTLY\b`)
 )
 
-// check refuses statements that are seen not to bear being run twice, and says
-// whether sql changes rows and not the schema.
+// checkIdempotent rejects a statement that is clearly unsafe to run twice. isData reports that it
+// changes rows rather than the schema.
 func check(sql string) (isData bool, err error) {
 	words := strings.Join(strings.Fields(strings.ToUpper(sql)), " ")
 	head := words[:min(len(words), 40)]

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	dialTimeout   = 10 * time.Second // of a connection to the database
-	cancelTimeout = 10 * time.Second // of a CancelRequest, from dialing on
-	offersMax     = 2                // TLS and GSSAPI encryption, each refused once
+	dialTimeout   = 10 * time.Second
+	cancelTimeout = 10 * time.Second // bounds forwarding a CancelRequest, including the dial
+	offersMax     = 2                // a client may request TLS and GSSAPI encryption once each
 )
 
 // accept takes connections until the listener is closed.
@@ -45,7 +45,7 @@ func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 	}
 }
 
-// admit registers a connection so that Cut and Close know it.
+// register tracks a connection for Cut and Close.
 func (p *Proxy) admit(client net.Conn) (*session, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,8 +75,7 @@ func dial(ctx context.Context, upstream string) (net.Conn, error) {
 	return c, nil
 }
 
-// greet handles what comes before the first trip. It returns false for a
-// connection that only carried a CancelRequest.
+// handshake handles the connection's startup. It returns false for a CancelRequest connection.
 func (s *session) greet(ctx context.Context) (bool, error) {
 	for range offersMax + 1 {
 		code, body, err := readStartup(s.in)
@@ -98,8 +97,8 @@ func (s *session) greet(ctx context.Context) (bool, error) {
 	return false, errors.New("the client goes on asking for encryption")
 }
 
-// forwardCancel passes a CancelRequest on a connection of its own. The client
-// sees its connection end when the database has taken note.
+// forwardCancel sends a CancelRequest on a separate connection, and waits for the database to close
+// it.
 func (s *session) forwardCancel(ctx context.Context, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
 	defer cancel()
@@ -130,7 +129,7 @@ func (s *session) connect(ctx context.Context) error {
 	s.mu.Unlock()
 	s.back = bufio.NewReader(server)
 	select {
-	case <-s.dead: // end may have missed it
+	case <-s.dead: // close may have run before s.server was set
 		closeQuietly(server)
 		return errDropped
 	default:
@@ -138,7 +137,8 @@ func (s *session) connect(ctx context.Context) error {
 	}
 }
 
-// begins connects to the database and passes the startup to its end.
+// forwardStartup connects to the database, and relays startup and authentication until
+// ReadyForQuery.
 func (s *session) begins(ctx context.Context, body []byte) error {
 	s.number = s.proxy.connected()
 	s.startup = &pgproto3.StartupMessage{}
@@ -179,7 +179,7 @@ func (s *session) begins(ctx context.Context, body []byte) error {
 	}
 }
 
-// asksForProof tells whether the client has to answer this message.
+// isAuthChallenge reports whether f is an authentication message that needs a response.
 func asksForProof(f frame) bool {
 	if f.kind() != toClientAuthentication || len(f.body()) < 4 {
 		return false

@@ -13,11 +13,11 @@ import (
 // duplicatesMax bounds the trips that wait for Redeliver.
 const duplicatesMax = 10_000
 
-// behind is what happens behind the clients' backs.
+// deferredTrips tracks the trips that run without the client's knowledge.
 type behind struct {
-	pending  int   // undecided trips, Late trips and second deliveries of Twice that are to come
-	executed int   // those that were
-	lost     error // those that could not be
+	pending  int   // trips that await Decide, or their Late or Twice execution
+	executed int   // deferred trips that have run
+	lost     error // errors of the deferred trips that could not run
 	again    []duplicate
 }
 
@@ -28,13 +28,9 @@ type duplicate struct {
 	raw     []byte
 }
 
-// Late waits until every Late trip and every second delivery of Twice that was
-// decided so far has been executed, and returns how many were, since Reset.
-// It also waits for running calls of Decide.
-// For a Late trip, the wait includes the time until its client gives up. The error
-// says that ctx ended, or that some could not be executed because the
-// connection to the database was lost, to Cut for example. That the database refused one is no
-// error: it was executed.
+// Late waits for running calls of Decide, and for all pending Late trips and second deliveries of
+// Twice. It returns how many have run since Reset. A Late trip runs only after its client gives up.
+// Late fails if ctx is done or a trip lost its database connection. A SQL error counts as executed.
 func (p *Proxy) Late(ctx context.Context) (int, error) {
 	err := p.wait(ctx, func() bool { return p.mu.behind.pending == 0 })
 	p.mu.Lock()
@@ -42,12 +38,10 @@ func (p *Proxy) Late(ctx context.Context) (int, error) {
 	return p.mu.behind.executed, errors.Join(err, p.mu.behind.lost)
 }
 
-// Redeliver executes the TwiceLate trips of so far once more, in their order,
-// each on a new connection with the same user, database and parameters, and
-// with the statements it needs prepared. It returns how many were delivered;
-// whether the database refused one is nobody's business. Outside their session
-// they also are outside its transaction: each commits by itself. The database
-// must trust the connection: the proxy knows no password.
+// Redeliver replays the recorded TwiceLate trips in order and returns their number, ignoring SQL
+// errors. Each runs on a new connection with the original startup parameters and prepared
+// statements, so it commits outside its original transaction. The database must not require a
+// password.
 func (p *Proxy) Redeliver(ctx context.Context) (int, error) {
 	p.mu.Lock()
 	again := p.mu.behind.again
@@ -105,7 +99,7 @@ func (p *Proxy) redeliver(ctx context.Context, d duplicate) error {
 	return err
 }
 
-// untilReady reads a reply away.
+// discardReply reads up to ReadyForQuery.
 func untilReady(back *bufio.Reader, mayRefuse bool) error {
 	for {
 		f, err := readFrame(back)
@@ -137,7 +131,7 @@ func (s *session) late(t *trip) error {
 	}
 	err := errDropped
 	select {
-	case <-s.dead: // by Cut or Close, and the database's side with it
+	case <-s.dead: // Cut or Close has also closed the database connection
 	default:
 		s.gone.Store(true)
 		closeQuietly(s.client)
@@ -160,8 +154,8 @@ func (s *session) twice(t *trip) error {
 	return err
 }
 
-// twiceLate passes the trip and keeps its bytes. They are kept before the
-// client has the reply: its next call may be Redeliver.
+// twiceLate forwards the trip and saves it. It saves before replying, because the client may call
+// Redeliver immediately.
 func (s *session) twiceLate(t *trip) error {
 	t.record = true
 	r, err := s.exec(t, false)
@@ -174,7 +168,7 @@ func (s *session) twiceLate(t *trip) error {
 	return s.write(r.all())
 }
 
-// executed settles one of pending.
+// finishDeferred records the result of a pending trip.
 func (p *Proxy) executed(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,7 +181,7 @@ func (p *Proxy) executed(err error) {
 	p.broadcastLocked()
 }
 
-// Held waits until n trips at least are held.
+// Held waits until at least n trips are blocked by a Hold fault.
 func (p *Proxy) Held(ctx context.Context, n int) error {
 	return p.wait(ctx, func() bool { return p.mu.held >= n })
 }
@@ -216,13 +210,13 @@ func (p *Proxy) hold(dead <-chan struct{}) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if gate == p.mu.gate { // else Release has counted it off
+	if gate == p.mu.gate { // otherwise Release has already reset the count
 		p.mu.held--
 	}
 	return false
 }
 
-// wait waits until a condition holds that reads what p.mu guards.
+// wait blocks until cond returns true. It calls cond with p.mu held.
 func (p *Proxy) wait(ctx context.Context, holds func() bool) error {
 	for {
 		p.mu.Lock()

@@ -9,20 +9,16 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// What the proxy imitates of CockroachDB when crdb_version is announced:
+// When crdb_version is announced, the proxy imitates CockroachDB's commit protocol.
 //
-// A client there retries a transaction under SAVEPOINT cockroach_restart, and
-// commits it by RELEASE SAVEPOINT cockroach_restart; its COMMIT afterwards has
-// nothing left to do. PostgreSQL knows the savepoint, but commits nothing at
-// its release. So the proxy follows a successful RELEASE by COMMIT, and gives
-// the client the reply to RELEASE only when that succeeded. Then it begins a
-// transaction with that savepoint again, in the same words, for the COMMIT or
-// ROLLBACK that is to come. When COMMIT fails, its error is the reply to
-// RELEASE, and the new transaction is a failed one: ROLLBACK TO SAVEPOINT
-// cockroach_restart makes it a fresh attempt, as on CockroachDB.
+// On CockroachDB, RELEASE SAVEPOINT cockroach_restart commits, and the following COMMIT does
+// nothing. PostgreSQL does not commit at RELEASE, so the proxy sends a COMMIT before it replies. It
+// then opens an identical transaction and savepoint for the client's own COMMIT or ROLLBACK. If the
+// proxy's COMMIT fails, the client gets that error for its RELEASE. The new transaction is then
+// aborted, so that ROLLBACK TO SAVEPOINT starts a fresh attempt.
 //
-// "Executed" in a Fault's meaning includes this COMMIT. The RELEASE has to be
-// the last text of its trip, and a text of its own.
+// A fault that executes the trip includes this COMMIT. The RELEASE must be a separate statement,
+// and the last of its trip.
 
 var releaseRestart = regexp.MustCompile(`(?is)^\s*release\s+(savepoint\s+)?"?cockroach_restart"?\s*;?\s*$`)
 
@@ -30,8 +26,7 @@ func (t *trip) releasesRestart() bool {
 	return len(t.SQL) > 0 && releaseRestart.MatchString(t.SQL[len(t.SQL)-1])
 }
 
-// commitAtRelease commits what was released and returns the reply that the
-// client gets.
+// commitAtRelease commits the transaction and returns the reply for the client.
 func (s *session) commitAtRelease(released *reply) (*reply, error) {
 	committed, err := s.query("COMMIT")
 	if err != nil {
@@ -56,12 +51,10 @@ func (s *session) commitAtRelease(released *reply) (*reply, error) {
 
 var systemTime = regexp.MustCompile(`(?i)\s+as\s+of\s+system\s+time\s+('[^']*'|[a-z_]+\([^)]*\))`)
 
-// WithoutSystemTime takes AS OF SYSTEM TIME out of a text: PostgreSQL reads
-// only the present.
+// WithoutSystemTime removes AS OF SYSTEM TIME, which PostgreSQL does not support.
 func WithoutSystemTime(sql string) string { return systemTime.ReplaceAllString(sql, "") }
 
-// CockroachParameters returns the runtime parameters that CockroachDB knows
-// and PostgreSQL 15 refuses, as far as a client sends them at startup.
+// CockroachParameters returns the CockroachDB startup parameters that PostgreSQL 15 rejects.
 func CockroachParameters() []string {
 	return []string{
 		"default_transaction_quality_of_service",

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// apply does to a trip what the fault says. An error ends the session.
+// apply injects a fault into a trip. An error ends the session.
 func (s *session) apply(t *trip, f Fault) error {
 	switch f.Kind {
 	case Pass:
@@ -47,8 +47,8 @@ func (s *session) pass(t *trip) error {
 	return err
 }
 
-// refuse answers for the database. Where that would know of a transaction, it
-// is told that the trip failed.
+// refuse returns the fault's error without running the trip. It aborts any open transaction, so
+// that the database and the client agree.
 func (s *session) refuse(t *trip, f Fault) error {
 	if f.fatal() {
 		return errors.Join(errDropped, s.fail(f, 0))
@@ -66,8 +66,8 @@ func (s *session) refuse(t *trip, f Fault) error {
 	return s.fail(f, s.status)
 }
 
-// refuseAtSync puts a message that fails before the trip's Sync. After a
-// COMMIT that would be too late.
+// refuseAtSync inserts a failing message before the trip's Sync. That cannot undo a COMMIT, so a
+// trip that ends with one is refused outright.
 func (s *session) refuseAtSync(t *trip, f Fault) error {
 	if t.simple || t.endsTransaction() {
 		return s.refuse(t, f)
@@ -86,7 +86,7 @@ func (s *session) refuseAtSync(t *trip, f Fault) error {
 	return s.write(reply)
 }
 
-// lose executes the trip and answers with an error all the same.
+// lose executes the trip but returns an error to the client.
 func (s *session) lose(t *trip, f Fault) error {
 	r, err := s.exec(t, false)
 	if err != nil {
@@ -108,8 +108,7 @@ func (s *session) lose(t *trip, f Fault) error {
 	return s.fail(f, s.status)
 }
 
-// fail sends the client the fault's error, and ReadyForQuery unless that is
-// fatal.
+// fail sends the fault's error, followed by ReadyForQuery unless the error is fatal.
 func (s *session) fail(f Fault, status byte) error {
 	if f.fatal() {
 		return s.write(encode(f.response()))
@@ -117,9 +116,8 @@ func (s *session) fail(f Fault, status byte) error {
 	return s.write(encode(f.response(), &pgproto3.ReadyForQuery{TxStatus: status}))
 }
 
-// exec forwards a trip, or what a Flush has left of it, and returns its reply
-// once the database is ready again. With stream the client gets the reply,
-// without it the caller has it.
+// exec forwards the unsent part of a trip and waits for ReadyForQuery. If stream is set, the reply
+// goes straight to the client. Otherwise it is buffered for the caller.
 func (s *session) exec(t *trip, stream bool) (*reply, error) {
 	if !t.replay {
 		s.proxy.count(func(st *Stats) { st.Forwarded++ })
@@ -155,8 +153,7 @@ func (s *session) send(t *trip, raw []byte, stream bool) (*reply, error) {
 		return nil, err
 	}
 	if _, err := s.server.Write(raw); err != nil {
-		// What the database said last is still to be passed: pump ends when it
-		// has done so. Nothing more will be read, so it does not take long.
+		// Let pump relay the database's last messages. The connection is broken, so it exits soon.
 		<-r.done
 		return nil, errors.Join(fmt.Errorf("forward: %w", err), r.err)
 	}
@@ -175,7 +172,7 @@ func (s *session) send(t *trip, raw []byte, stream bool) (*reply, error) {
 	}
 }
 
-// copyIn forwards what the client copies, to its end.
+// copyIn forwards the client's COPY data.
 func (s *session) copyIn(t *trip, r *reply) error {
 	for {
 		f, err := s.readCopy()
@@ -184,7 +181,7 @@ func (s *session) copyIn(t *trip, r *reply) error {
 		}
 		select {
 		case <-r.done:
-			// The database did not want the rest.
+			// The database has already ended the COPY.
 			s.unread = f
 			return nil
 		default:
@@ -204,7 +201,7 @@ func (s *session) copyIn(t *trip, r *reply) error {
 	}
 }
 
-// readCopy reads a message of a COPY. A client that has gone copies nothing.
+// readCopy reads a COPY message, or returns CopyFail if the client has disconnected.
 func (s *session) readCopy() (frame, error) {
 	if s.gone.Load() {
 		return encode(&pgproto3.CopyFail{Message: "the client has gone"}), nil
@@ -212,19 +209,18 @@ func (s *session) readCopy() (frame, error) {
 	return s.read()
 }
 
-// abort makes the database's transaction fail, the implicit one of a flushed
-// pipeline too.
+// abort fails the database's current transaction, including a flushed pipeline's implicit one.
 func (s *session) abort() error {
 	_, err := s.send(&trip{replay: true}, abort(), false)
 	return err
 }
 
-// query executes a text of the proxy's own.
+// query runs a statement that the client does not see.
 func (s *session) query(sql string) (*reply, error) {
 	return s.send(&trip{replay: true}, encode(&pgproto3.Query{String: sql}), false)
 }
 
-// command is query for what must not fail.
+// command is like query, but returns an error if the statement fails.
 func (s *session) command(sql string) error {
 	r, err := s.query(sql)
 	if err == nil && r.failed {

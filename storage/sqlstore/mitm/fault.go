@@ -7,30 +7,23 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// Kind is what happens to a trip.
+// Kind is a type of injected fault.
 type Kind int
 
-// The kinds of fault. "Executed" means to the end: the database said
-// ReadyForQuery, and what it commits by itself is committed.
+// The kinds of fault. An executed trip has run up to ReadyForQuery, including any implicit commit.
 const (
 	// Pass forwards the trip and its reply.
 	Pass Kind = iota
-	// Refuse forwards nothing; the client gets Fault.Code. Inside a
-	// transaction the database is brought to where the client believes it is:
-	// a refused COMMIT or ROLLBACK rolls back and leaves no transaction,
-	// anything else leaves the transaction failed.
+	// Refuse forwards nothing and returns Fault.Code. To match the client's view, a refused COMMIT
+	// or ROLLBACK rolls the transaction back, and any other statement leaves it aborted.
 	Refuse
-	// RefuseAtSync executes a pipeline, passes all its rows and command tags,
-	// and then fails it as a commit that fails does: nothing of the trip is
-	// kept, the client gets Fault.Code instead of an undisturbed
-	// ReadyForQuery. An error of the trip's own passes as it is. For a simple
-	// Query, and for a pipeline whose last text is COMMIT or ROLLBACK, it is
-	// the same as Refuse. A COMMIT in the middle of a pipeline stays done.
+	// RefuseAtSync imitates a failed commit: it relays a pipeline's rows and command tags, then
+	// rolls back and returns Fault.Code. A real error is relayed unchanged, and a COMMIT in
+	// mid-pipeline is not undone. For a simple Query, or a pipeline that ends with COMMIT or
+	// ROLLBACK, it acts like Refuse.
 	RefuseAtSync
-	// Lose executes the trip and swallows the reply; the client gets
-	// Fault.Code. When the trip leaves a transaction open, that is then
-	// failed, so that the client and the database agree; what the trip
-	// committed stays.
+	// Lose executes the trip, but returns Fault.Code instead of the reply. Commits remain. A
+	// transaction that is left open is aborted, to match the client's view.
 	Lose
 	// LoseAtSync is Lose, but everything except ReadyForQuery reaches the
 	// client before Fault.Code does.
@@ -43,20 +36,15 @@ const (
 	// the first DataRow and breaks the connection. Without a DataRow it is
 	// half of the first message.
 	DropMidRow
-	// Late forwards nothing until the client has given up: it said Terminate
-	// or its connection ended. Then the trip is executed. Whatever else the
-	// client sent is dropped, and the connection to the database ends after
-	// it, and with it a transaction that the trip does not commit. Proxy.Late
-	// waits for it.
+	// Late executes the trip only after the client has disconnected, and drops the client's later
+	// messages. It then closes the database connection, which rolls back an open transaction.
+	// Proxy.Late waits for it.
 	Late
-	// Twice passes the trip and its reply, and then executes the same bytes
-	// once more in the same session; that reply is thrown away. The client's
-	// next trip waits for it; Proxy.Late waits too. A second delivery that
-	// fails inside a transaction leaves that failed without the client's
-	// knowledge.
+	// Twice forwards the trip and its reply, then repeats the trip in the same session and discards
+	// that reply. The client's next trip and Proxy.Late wait for the repeat. If it fails inside a
+	// transaction, the transaction is aborted without the client's knowledge.
 	Twice
-	// TwiceLate passes the trip and its reply. Proxy.Redeliver executes the
-	// same bytes once more, on a connection of its own.
+	// TwiceLate forwards the trip and its reply. Proxy.Redeliver repeats it on a new connection.
 	TwiceLate
 	// Hold waits for Proxy.Release and then passes the trip, even when the
 	// client has given up meanwhile.
@@ -69,7 +57,7 @@ var kindNames = [...]string{
 	Late: "late", Twice: "twice", TwiceLate: "twice late", Hold: "hold",
 }
 
-// String names the kind in words.
+// String returns the kind's name.
 func (k Kind) String() string {
 	if k < 0 || int(k) >= len(kindNames) {
 		return fmt.Sprintf("kind %d", int(k))
@@ -77,14 +65,13 @@ func (k Kind) String() string {
 	return kindNames[k]
 }
 
-// Fault is what happens to one trip. The zero Fault lets it pass. An unknown
-// kind breaks the connection.
+// Fault is the fault to inject into one trip. The zero value injects none. An unknown kind breaks
+// the connection.
 type Fault struct {
 	Kind Kind
-	// Code is the SQLSTATE the client gets, for the kinds that refuse and
-	// lose; the default is XX000. Codes of class 57P are FATAL, as servers
-	// send them: the connection is broken after the error, without
-	// ReadyForQuery, and the database rolls back what is open.
+	// Code is the SQLSTATE for the Refuse and Lose kinds. The default is XX000. Class 57P is FATAL,
+	// as on a real server: the connection closes without ReadyForQuery, and an open transaction
+	// rolls back.
 	Code string
 	// Message is the error's text; the default says that it was injected.
 	Message string
@@ -98,8 +85,7 @@ func (f Fault) String() string {
 	return f.Kind.String() + " " + f.Code
 }
 
-// fatal tells whether servers end the connection with this code: class 57P is
-// the operator's intervention, a shutdown above all.
+// fatal reports whether the code is in class 57P, such as a shutdown, which closes the connection.
 func (f Fault) fatal() bool { return strings.HasPrefix(f.Code, "57P") }
 
 func (f Fault) response() *pgproto3.ErrorResponse {
@@ -110,7 +96,7 @@ func (f Fault) response() *pgproto3.ErrorResponse {
 	if message == "" {
 		message = "injected fault: " + f.Kind.String()
 		if code == "40001" {
-			// CockroachDB's clients are told to look for these words.
+			// CockroachDB clients match this prefix.
 			message = "restart transaction: " + message
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"io"
 )
 
-// What a connection may make the proxy hold at most.
+// Buffer limits per connection.
 const (
 	frameBytesMax   = 64 << 20
 	startupBytesMax = 10_000 // the server's own limit
@@ -16,7 +16,7 @@ const (
 	replyBytesMax   = 64 << 20
 )
 
-// Message types the proxy acts on. Two directions share letters.
+// The message types that the proxy handles. A letter's meaning depends on the direction.
 const (
 	toServerBind         = 'B'
 	toServerClose        = 'C'
@@ -42,7 +42,7 @@ const (
 	toClientReady           = 'Z'
 )
 
-// frame is one message with its type and length, exactly as it travels.
+// frame is one raw protocol message, including its type and length.
 type frame []byte
 
 func (f frame) kind() byte   { return f[0] }
@@ -66,13 +66,11 @@ func readFrame(r *bufio.Reader) (frame, error) {
 	return f, nil
 }
 
-// message is what pgproto3 encodes.
 type message interface {
 	Encode(dst []byte) ([]byte, error)
 }
 
-// encode gives the bytes of messages that are small and ours, so that they
-// always can be encoded.
+// encode serializes the proxy's own messages. They are small, so an error is a bug.
 func encode(messages ...message) []byte {
 	var out []byte
 	for _, m := range messages {
@@ -91,8 +89,8 @@ const (
 	codeGSSEnc = 80877104
 )
 
-// readStartup reads a connection's first message, which has no type. It
-// returns its code and the message from the code on.
+// readStartup reads a connection's first message, which has no type byte. It returns the version or
+// request code, and the message without its length.
 func readStartup(r *bufio.Reader) (uint32, []byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

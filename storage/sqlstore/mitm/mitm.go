@@ -1,24 +1,17 @@
-// Package mitm is a man in the middle for the PostgreSQL protocol: a proxy in
-// front of a real database that makes the network and the server fail on
-// command. It exists for tests: a store has to keep its promises whatever a
-// trip to the database answers, and a real database answers the interesting
-// things too seldom.
+// Package mitm is a fault-injecting proxy for the PostgreSQL protocol. Tests put it in front of a
+// real database to produce network and server failures on demand.
 //
-// The unit is the trip: what a client sends until it waits for ReadyForQuery.
-// That is one simple Query, or a pipeline of Parse, Bind, Describe and Execute
-// up to its Sync. The proxy collects the whole trip, finds out which texts it
-// executes, asks Config.Decide, and does what the Fault says. A COPY FROM
-// STDIN is part of the trip that began it.
+// It works on trips. A trip is one round trip up to ReadyForQuery: a simple Query, or a pipeline
+// that ends with Sync, including any COPY FROM STDIN data. The proxy buffers each trip, passes its
+// statements to Config.Decide and injects the returned Fault.
 //
-// With crdb_version among Config.Announce a client takes the database for
-// CockroachDB, and the proxy imitates the little that such a client needs; see
-// crdb.go. It remains PostgreSQL: nothing here shows how CockroachDB behaves.
+// If Config.Announce has crdb_version, clients treat the database as CockroachDB, and the proxy
+// imitates the minimum that they need (see cockroach.go). This proves nothing about real
+// CockroachDB.
 //
-// Flush in a pipeline: what came before it is forwarded at once and answered,
-// because the client may wait for that; Decide is asked at the Sync, with all
-// texts of the trip. A fault then governs the rest of the trip and its reply.
-// The trip's implicit transaction is aborted where the fault promises that
-// nothing happened.
+// Messages before a Flush are forwarded at once, because the client may wait for their results.
+// Decide still runs at the Sync with all statements, and its fault applies to the rest of the trip.
+// A fault that promises no effect aborts the implicit transaction.
 package mitm
 
 import (
@@ -30,7 +23,7 @@ import (
 	"sync"
 )
 
-// Config says what a Proxy does. Upstream is required.
+// Config configures a Proxy. Upstream is required.
 type Config struct {
 	// Upstream is the host:port of the database, reached without TLS.
 	Upstream string
@@ -39,9 +32,8 @@ type Config struct {
 	Listen string
 	// Announce adds ParameterStatus messages to the startup reply.
 	Announce map[string]string
-	// Decide says what happens to a trip; nil lets all pass. It is called by
-	// the goroutine of the connection, by several at once, and may wait; Close
-	// waits for it. It must not call Close or Late.
+	// Decide chooses the fault for a trip. Nil injects none. It is called concurrently from the
+	// connections' goroutines, and may block. It must not call Close or Late, which wait for it.
 	Decide func(Trip) Fault
 	// DropParameters names runtime parameters that are taken out of the
 	// StartupMessage. The default is CockroachParameters() when crdb_version
@@ -54,8 +46,7 @@ type Config struct {
 	Rewrite func(sql string) string
 }
 
-// Proxy stands between clients and one database. All methods are safe for
-// concurrent use; between Start and Close only where they say so.
+// Proxy forwards clients to one database. Its methods are safe for concurrent use.
 type Proxy struct {
 	config    Config
 	cockroach bool // crdb_version is announced
@@ -110,8 +101,8 @@ func New(config Config) (*Proxy, error) {
 	return p, nil
 }
 
-// Start listens and returns. ctx bounds only the call; the proxy ends by
-// Close. It can be started once.
+// Start starts listening in the background, until Close. ctx bounds only this call. A proxy can be
+// started once.
 func (p *Proxy) Start(ctx context.Context) error {
 	var lc net.ListenConfig
 	listener, err := lc.Listen(ctx, "tcp", p.config.Listen)
@@ -171,8 +162,8 @@ func (p *Proxy) URL(database string) (string, error) {
 	return u.String(), nil
 }
 
-// Cut breaks all connections at once, on both sides, without a word. It does
-// not wait for what the database makes of that. It may be called by Decide.
+// Cut abruptly closes all client and database connections. It does not wait for the database to
+// notice. Decide may call it.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	sessions := make([]*session, 0, len(p.mu.sessions))
@@ -185,8 +176,8 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// Refusing says whether new connections are closed as soon as they are made,
-// as if the database were down. Existing ones live on: use Cut for them.
+// Refusing sets whether new connections are closed at once, as if the database were down. Use Cut
+// to close existing ones.
 func (p *Proxy) Refusing(refuse bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

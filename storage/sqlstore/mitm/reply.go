@@ -7,23 +7,23 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// reply is what the database answers to one trip, up to ReadyForQuery. The
-// session's lock guards it until done is closed; after that it is constant.
+// reply is the database's response to one trip, up to ReadyForQuery. The session's lock guards it
+// until done is closed. After that it is immutable.
 type reply struct {
-	stream    bool    // its messages go to the client as they come
-	replay    bool    // COPY data has been sent: CopyInResponse is nobody's business
-	frames    []frame // what was held back: everything unless stream
-	bytes     int     // of frames
-	confirmed int     // ParseComplete and CloseComplete so far
-	failed    bool    // an ErrorResponse came
-	status    byte    // of ReadyForQuery
-	err       error   // why there is no ReadyForQuery
+	stream    bool    // relay messages to the client as they arrive
+	replay    bool    // the COPY data was already sent, so ignore CopyInResponse
+	frames    []frame // buffered messages, unless stream is set
+	bytes     int     // total size of frames
+	confirmed int     // number of ParseComplete and CloseComplete messages
+	failed    bool    // an ErrorResponse arrived
+	status    byte    // transaction status from ReadyForQuery
+	err       error   // set if the connection failed before ReadyForQuery
 
-	copyIn chan struct{} // the database waits for COPY data; never blocks
+	copyIn chan struct{} // signals that the database is waiting for COPY data
 	done   chan struct{}
 }
 
-// take takes one message in and tells whether the client gets it now.
+// add records a message and reports whether to relay it to the client now.
 func (r *reply) take(f frame) (toClient bool, err error) {
 	switch f.kind() {
 	case toClientParameterStatus, toClientNotification:
@@ -37,7 +37,7 @@ func (r *reply) take(f frame) (toClient bool, err error) {
 		case r.copyIn <- struct{}{}:
 		default:
 		}
-		return true, nil // without it the client sends nothing
+		return true, nil // the client waits for this before it sends data
 	case toClientParseComplete, toClientCloseComplete:
 		r.confirmed++
 	case toClientError:
@@ -78,8 +78,8 @@ func (r *reply) untilMidRow() []byte {
 	return append(slices.Concat(r.frames[:at]...), half...)
 }
 
-// withError is the reply with another error in place of the one that abort
-// provoked. An error of the trip's own stays.
+// withError returns the reply with other in place of the error that abort caused. Real errors are
+// kept.
 func (r *reply) withError(other *pgproto3.ErrorResponse) []byte {
 	var out []byte
 	for _, f := range r.frames {
@@ -92,8 +92,8 @@ func (r *reply) withError(other *pgproto3.ErrorResponse) []byte {
 	return out
 }
 
-// noSuchStatement is bound to make a transaction fail: unlike a wrong text it
-// leaves the unnamed statement and the unnamed portal of the client alone.
+// noSuchStatement is a statement name that abort binds to fail a transaction. Unlike invalid SQL,
+// this preserves the client's unnamed statement and portal.
 const noSuchStatement = "refused by the man in the middle"
 
 func abort() []byte {

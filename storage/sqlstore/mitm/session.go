@@ -11,12 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// session is one client's connection and the one to the database that belongs
-// to it. Two goroutines serve it: serve reads the client, pump the database.
+// session pairs a client connection with a database connection. The serve goroutine reads from the
+// client, and the pump goroutine from the database.
 type session struct {
 	proxy  *Proxy
 	number int
-	dead   chan struct{} // closed by end
+	dead   chan struct{} // closed when the session ends
 	once   sync.Once
 	gone   atomic.Bool // the client gave up: nothing is written to it any more
 
@@ -32,8 +32,8 @@ type session struct {
 
 	// Only serve uses these.
 	names  names
-	begin  string // the text that began the present transaction
-	status byte   // of the last ReadyForQuery
+	begin  string // the BEGIN statement of the current transaction
+	status byte   // transaction status from the last ReadyForQuery
 	unread frame
 
 	mu struct {
@@ -46,7 +46,7 @@ type session struct {
 // errDropped ends a session on purpose.
 var errDropped = errors.New("the connection is dropped")
 
-// end breaks both connections, once.
+// close closes both connections. It is idempotent.
 func (s *session) end() {
 	s.once.Do(func() {
 		close(s.dead)
@@ -60,12 +60,10 @@ func (s *session) end() {
 	})
 }
 
-// closeQuietly closes what is broken on purpose: there is nothing to lose and
-// nobody to tell.
+// closeQuietly ignores the error, because the connection is being abandoned.
 func closeQuietly(c net.Conn) { _ = c.Close() }
 
-// serve handles trip after trip until the client or the database ends. The
-// startup is over.
+// serve handles trips after the handshake, until either side disconnects.
 func (s *session) serve() {
 	var pumping sync.WaitGroup
 	pumping.Go(s.pump)
@@ -74,7 +72,7 @@ func (s *session) serve() {
 	for {
 		t, err := s.readTrip()
 		if errors.Is(err, errTerminated) {
-			_, _ = s.server.Write(encode(&pgproto3.Terminate{})) // a courtesy
+			_, _ = s.server.Write(encode(&pgproto3.Terminate{})) // best effort
 		}
 		if err != nil {
 			return
@@ -99,7 +97,7 @@ func (s *session) readTrip() (*trip, error) {
 		case toServerTerminate:
 			return nil, errTerminated
 		case toServerCopyData, toServerCopyDone, toServerCopyFail:
-			continue // left over from a COPY that failed, as the server does it
+			continue // like the server, ignore the remains of a failed COPY
 		}
 		if err := t.add(f, &s.names); err != nil {
 			return nil, err
@@ -124,7 +122,7 @@ func (s *session) read() (frame, error) {
 	return readFrame(s.in)
 }
 
-// flush forwards what the trip has so far.
+// flush forwards the trip's unsent messages.
 func (s *session) flush(t *trip) error {
 	if _, err := s.open(true, false); err != nil {
 		return err
@@ -149,8 +147,8 @@ func (s *session) write(b []byte) error {
 	return nil
 }
 
-// open makes ready for a reply. After a Flush that is open already, and only
-// what becomes of the rest changes.
+// expectReply starts collecting a reply. If a Flush already started one, it only updates the
+// options.
 func (s *session) open(stream, replay bool) (*reply, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,8 +162,7 @@ func (s *session) open(stream, replay bool) (*reply, error) {
 	return s.mu.reply, nil
 }
 
-// pump takes what the database says to where it belongs, until the
-// connection ends.
+// pump dispatches the database's messages until the connection closes.
 func (s *session) pump() {
 	defer s.end()
 	for {
@@ -187,8 +184,7 @@ func (s *session) pump() {
 	}
 }
 
-// deliver handles one message of the database. What belongs to no trip goes
-// to the client.
+// deliver handles one database message. Messages outside a trip go straight to the client.
 func (s *session) deliver(f frame) error {
 	s.mu.Lock()
 	r, toClient := s.mu.reply, true
@@ -214,8 +210,7 @@ func (s *session) deliver(f frame) error {
 	return nil
 }
 
-// relay sends a message to the client, together with what else the database
-// has said already.
+// relay writes a message to the client. It delays the flush while more messages are buffered.
 func (s *session) relay(f frame) error {
 	s.out.Lock()
 	defer s.out.Unlock()

@@ -1,18 +1,18 @@
 package mitm
 
-// tripsMax bounds the trips that Count looks at.
+// tripsMax bounds the trips that are recorded for Count.
 const tripsMax = 1 << 18
 
 // pgxPing is what a pgx pool sends before it reuses a connection that was idle for
 // a second. Counting it would make Trips depend on timing.
 const pgxPing = "-- ping"
 
-// Stats counts what happened since Reset.
+// Stats holds the counters since Reset.
 type Stats struct {
-	Connections int // of clients that sent a StartupMessage
+	Connections int // clients that sent a StartupMessage
 	Cancels     int // CancelRequests
-	Asked       int // trips that Decide was asked about, of every kind
-	Trips       int // of Asked, those with a text to execute, whatever became of them
+	Asked       int // calls of Config.Decide
+	Trips       int // trips with a statement to execute, regardless of faults
 	Forwarded   int // trips that reached the database, without second deliveries
 }
 
@@ -23,12 +23,11 @@ func (p *Proxy) Stats() Stats {
 	return p.mu.stats
 }
 
-// Trips counts the trips with a text to execute since Reset: what the client
-// asked for, whatever became of it. Preparing a statement is none, nor is a ping.
+// Trips returns Stats.Trips, which excludes pings and trips that only prepare statements.
 func (p *Proxy) Trips() int { return p.Stats().Trips }
 
-// Count counts the trips since Reset that match, of those with a text and of
-// those without. It knows the first 262144.
+// Count returns the number of matching trips since Reset, including those that execute nothing.
+// Only the first 262144 are recorded.
 func (p *Proxy) Count(match func(Trip) bool) int {
 	p.mu.Lock()
 	trips := p.mu.trips // only ever appended to
@@ -42,8 +41,8 @@ func (p *Proxy) Count(match func(Trip) bool) int {
 	return n
 }
 
-// Reset sets the counters, Trip.Index and the list behind Count to zero, and
-// forgets the trips that wait for Redeliver. What Late waits for stays.
+// Reset clears the counters, Trip.Index, and the trips recorded for Count and Redeliver. Late still
+// waits for pending trips.
 func (p *Proxy) Reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -67,7 +66,7 @@ func (p *Proxy) connected() int {
 	return p.mu.numbers - 1
 }
 
-// decide records a trip and asks what becomes of it.
+// decide records a trip and returns its fault.
 func (p *Proxy) decide(t *Trip) Fault {
 	p.mu.Lock()
 	t.Index = p.mu.stats.Asked

@@ -9,47 +9,45 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// Trip is what a client sends until it waits for ReadyForQuery. Its slices are
-// the proxy's: read them only.
+// Trip describes one round trip: a client's messages until it waits for ReadyForQuery. Its slices
+// must not be modified.
 type Trip struct {
 	// Conn numbers the client's connections from 0; Reset leaves it alone.
 	Conn int
-	// Index numbers the trips over the proxy, of all connections and since
-	// Reset, from 0.
+	// Index numbers the trips of all connections since Reset, from 0.
 	Index int
-	// SQL has the texts that are executed, in their order, as the client wrote
-	// them. It is empty when the trip only prepares or closes. A simple Query
-	// is one text, whatever it contains. A statement whose Parse the proxy did
+	// SQL lists the executed statements as the client sent them. It is empty if the trip only
+	// prepares or closes. A simple Query is always one entry. A statement whose Parse the proxy did
 	// not see is "".
 	SQL []string
 	// Prepares has the texts of the trip's Parse messages.
 	Prepares []string
-	// InTransaction tells that the connection is in a transaction block, a
-	// failed one too, when the trip begins.
+	// InTransaction reports that the trip started inside a transaction block, possibly an aborted
+	// one.
 	InTransaction bool
 }
 
-// trip is a Trip with what the proxy needs to execute it.
+// trip is a Trip with its raw messages and execution state.
 type trip struct {
 	Trip
 	raw     []byte // everything up to the end of the trip, rewritten
 	sent    int    // bytes of raw that a Flush has forwarded already
 	simple  bool   // ended by Query or FunctionCall, not by Sync
 	names   []nameChange
-	needs   []*statement // of earlier trips, that this one relies on
+	needs   []*statement // statements that this trip uses and earlier trips prepared
 	replay  bool         // a second delivery: COPY data is part of raw
-	record  bool         // COPY data is to become part of raw
+	record  bool         // append COPY data to raw, for a later replay
 	rewrite func(string) string
 }
 
-// statement is what a name stands for.
+// statement is a prepared statement.
 type statement struct {
 	sql   string
 	parse []byte // the Parse message, rewritten
 }
 
-// nameChange is a Parse, or a Close when statement is nil. The database
-// confirms each by a message of its own, in order.
+// nameChange is a Parse, or a Close if statement is nil. The database acknowledges each one, in
+// order.
 type nameChange struct {
 	name      string
 	statement *statement
@@ -62,11 +60,10 @@ const portalClosed = "\x00"
 // names are the prepared statements and portals of a connection.
 type names struct {
 	statements map[string]*statement
-	portals    map[string]string // name to text; a stale one does no harm
+	portals    map[string]string // SQL by portal name; stale entries are harmless
 }
 
-// confirm takes over the changes of a trip that the database confirmed: the
-// first n.
+// confirm applies the leading changes that the database has acknowledged.
 func (n *names) confirm(changes []nameChange, confirmed int) {
 	for _, c := range changes[:min(confirmed, len(changes))] {
 		if c.statement != nil {
@@ -77,7 +74,7 @@ func (n *names) confirm(changes []nameChange, confirmed int) {
 	}
 }
 
-// add takes one message into the trip.
+// add appends a message to the trip.
 func (t *trip) add(f frame, known *names) (err error) {
 	switch f.kind() {
 	case toServerParse:
@@ -107,7 +104,6 @@ func (t *trip) add(f frame, known *names) (err error) {
 	return nil
 }
 
-// ends tells whether a message of this type ends a trip.
 func ends(kind byte) bool {
 	return kind == toServerSync || kind == toServerQuery || kind == toServerFunctionCall
 }
@@ -178,7 +174,7 @@ func (t *trip) addClose(f frame) error {
 		t.names = append(t.names, nameChange{name: m.Name})
 		return nil
 	}
-	// The database confirms this too; it must not be taken for another's.
+	// Closing a portal is also acknowledged, so it needs an entry to keep the count aligned.
 	t.names = append(t.names, nameChange{name: portalClosed})
 	return nil
 }
@@ -188,12 +184,12 @@ var (
 	beginsWithBegin  = regexp.MustCompile(`(?is)^\s*(begin|start\s+transaction)\b`)
 )
 
-// endsTransaction tells whether the trip's last text is a COMMIT or ROLLBACK.
+// endsTransaction reports whether the trip's last statement is COMMIT or ROLLBACK.
 func (t *trip) endsTransaction() bool {
 	return len(t.SQL) > 0 && endOfTransaction.MatchString(t.SQL[len(t.SQL)-1])
 }
 
-// begin returns the text of the trip that begins a transaction, or "".
+// begin returns the trip's BEGIN statement, or "".
 func (t *trip) begin() string {
 	for _, sql := range t.SQL {
 		if beginsWithBegin.MatchString(sql) {

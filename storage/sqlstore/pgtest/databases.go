@@ -9,10 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Schema creates an empty schema with a name of its own and returns a URL
-// whose connections find, and create, everything there. drop removes it with
-// all that is in it; it may be called again, and need not be called before
-// Close.
+// Schema creates an empty, uniquely named schema and returns a URL with it as the search path. drop
+// removes the schema and its contents. It is optional and idempotent.
 func (s *Server) Schema(ctx context.Context) (schemaURL string, drop func(context.Context) error, err error) {
 	name := s.name("schema")
 	if err := s.execIn(ctx, s.database, "CREATE SCHEMA "+name); err != nil {
@@ -27,9 +25,8 @@ func (s *Server) Schema(ctx context.Context) (schemaURL string, drop func(contex
 	return s.url(s.database, url.Values{"search_path": {name + ",pg_catalog"}}), drop, nil
 }
 
-// Database creates an empty database with a name of its own and returns its
-// URL. drop breaks the connections to it and removes it; it may be called
-// again, and need not be called before Close.
+// Database creates an empty, uniquely named database and returns its URL. drop disconnects its
+// clients and removes it. It is optional and idempotent.
 func (s *Server) Database(ctx context.Context) (databaseURL string, drop func(context.Context) error, err error) {
 	name := s.name(s.database)
 	if err := s.execIn(ctx, s.adminDatabase(), "CREATE DATABASE "+name); err != nil {
@@ -44,7 +41,7 @@ func (s *Server) Database(ctx context.Context) (databaseURL string, drop func(co
 	return s.url(name, nil), drop, nil
 }
 
-// adminDatabase is where databases are created and dropped from.
+// adminDatabase returns the database to connect to for CREATE and DROP DATABASE.
 func (s *Server) adminDatabase() string {
 	if s.external != nil && len(s.external.Path) > 1 {
 		return s.external.Path[1:]
@@ -52,7 +49,7 @@ func (s *Server) adminDatabase() string {
 	return "postgres"
 }
 
-// name is one that this server has not seen, and that needs no quotes.
+// uniqueName returns a new identifier that needs no quoting.
 func (s *Server) name(kind string) string { return fmt.Sprintf("%s_%d", kind, s.names.Add(1)) }
 
 // execIn runs one statement in a database.

@@ -11,17 +11,16 @@ import (
 	"time"
 )
 
-// A pause is complete when freezeQuiet looks in a row found nothing that
-// moves: the first of them can have looked at the postmaster too late to see a
-// child that it made just before. freezeLooks bounds the wait for a process
-// that the kernel does not stop at once, as in a sync of the disk.
+// freeze succeeds after freezeQuiet consecutive polls find no running process. One poll could miss
+// a child that was just forked. freezePollsMax bounds the wait for a process that cannot stop at
+// once, such as one in fsync.
 const (
 	freezeQuiet = 2
 	freezeLooks = 5000
 	freezePoll  = 2 * time.Millisecond
 )
 
-// process is one of the server's.
+// process is the postmaster or one of its children.
 type process struct {
 	pid   int
 	state byte // as in proc(5): T is stopped by a signal
@@ -52,9 +51,9 @@ func (m *postmaster) freeze() error {
 	return fmt.Errorf("processes of the server still move after %v", freezeLooks*freezePoll)
 }
 
-// stopMoving has those stop that move, and says how many these were.
+// stopRunning sends SIGSTOP to the processes that are still running, and returns their number.
 func (m *postmaster) stopMoving() (int, error) {
-	// First the one that makes others.
+	// Stop the postmaster first, so that it forks no more children.
 	if err := m.signal(syscall.SIGSTOP); err != nil {
 		return 0, err
 	}
@@ -72,7 +71,7 @@ func (m *postmaster) stopMoving() (int, error) {
 	return moving, err
 }
 
-// signal sends to the postmaster alone.
+// signal signals only the postmaster.
 func (m *postmaster) signal(sig syscall.Signal) error {
 	if err := m.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("signal the server: %w", err)
@@ -80,8 +79,8 @@ func (m *postmaster) signal(sig syscall.Signal) error {
 	return nil
 }
 
-// signalAll sends to the postmaster and its children, last to the postmaster:
-// until it goes on it starts nothing that replaces a child.
+// signalAll signals the children before the postmaster, so that a stopped postmaster cannot replace
+// a child in between.
 func (m *postmaster) signalAll(sig syscall.Signal) error {
 	all, err := m.family()
 	if err != nil {
@@ -95,7 +94,7 @@ func (m *postmaster) signalAll(sig syscall.Signal) error {
 	return errors.Join(err, m.signal(sig))
 }
 
-// signal is nil for a process that ended meanwhile.
+// signal ignores a process that has already exited.
 func (p process) signal(sig syscall.Signal) error {
 	if err := syscall.Kill(p.pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("signal process %d of the server: %w", p.pid, err)
@@ -103,7 +102,7 @@ func (p process) signal(sig syscall.Signal) error {
 	return nil
 }
 
-// family is the postmaster and its children; these have none of their own.
+// processes lists the postmaster and its children. There are no grandchildren.
 func (m *postmaster) family() ([]process, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -117,14 +116,14 @@ func (m *postmaster) family() ([]process, error) {
 		}
 		stat, err := os.ReadFile(file)
 		if err != nil {
-			continue // it ended meanwhile
+			continue // the process has exited
 		}
 		state, parent, err := parseStat(stat)
 		if err != nil {
 			return nil, err
 		}
 		if pid == m.cmd.Process.Pid || parent == m.cmd.Process.Pid {
-			if state != 'Z' && state != 'X' { // dead, and not collected yet
+			if state != 'Z' && state != 'X' { // skip zombie and dead processes
 				all = append(all, process{pid, state})
 			}
 		}
@@ -132,8 +131,8 @@ func (m *postmaster) family() ([]process, error) {
 	return all, nil
 }
 
-// parseStat reads fields 3 and 4. The second is a name in parentheses that may
-// hold anything, so counting begins behind its end.
+// parseStat reads fields 3 and 4 of /proc/PID/stat. Field 2 is a name in parentheses that may
+// contain any character, so parsing starts after the last ')'.
 func parseStat(stat []byte) (state byte, parent int, err error) {
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 2 || len(fields[0]) != 1 {

@@ -2,29 +2,25 @@ package pgtest
 
 import (
 	"context"
-	_ "embed" // the script
+	_ "embed" // for go:embed
 	"fmt"
 	"io"
 	"os/exec"
 	"time"
 )
 
-// keeperWait bounds what the keeper does at the end: its own two waits of ten
-// seconds, and the removal of a folder.
+// watchdogTimeout covers the script's two ten-second waits and the removal of the directory.
 const keeperWait = 60 * time.Second
 
 //go:embed keeper.sh
 var keeperScript string
 
-// keeper is a process that holds the other end of a pipe. The kernel closes
-// ours however this process ends, and then the keeper ends the server. The
-// usual way, a signal from the kernel at the parent's death, is not enough: it
-// reaches the postmaster only, whose children do not notice while they are
-// paused; it comes too early, with the thread that started the process; and it
-// leaves the folder.
+// watchdog is a process that stops the server and removes its directory when a pipe closes. The
+// kernel closes the pipe however this process exits. A parent-death signal is not enough: it misses
+// paused children, fires when the starting thread exits, and leaves the directory behind.
 //
-// The keeper has the server's account. Root without further capabilities, as
-// in a container, may not see where processes of others work.
+// The watchdog runs as the server's user, because root in a container may be unable to read the
+// working directories of other users' processes.
 type keeper struct {
 	pipe  io.Closer
 	cmd   *exec.Cmd
@@ -47,14 +43,14 @@ func startKeeper(ctx context.Context, data string, p programs, who account) (*ke
 	k.pipe = pipe
 	go func() {
 		defer close(k.ended)
-		_ = k.cmd.Wait() // its result is that nothing is left, which Close sees to
+		_ = k.cmd.Wait() // Close finishes the cleanup if the script fails
 	}()
 	return k, nil
 }
 
-// release has the keeper do its work, and waits for it.
+// release triggers the cleanup and waits for it.
 func (k *keeper) release() error {
-	_ = k.pipe.Close() // Wait closes it too, when the keeper was killed
+	_ = k.pipe.Close() // Wait has already closed it if the watchdog was killed
 	select {
 	case <-k.ended:
 		return nil

@@ -8,23 +8,20 @@ import (
 	"time"
 )
 
-// endWait bounds a server's end. A fast one writes everything to disk first.
+// shutdownTimeout allows for the checkpoint of a fast shutdown.
 const endWait = time.Minute
 
-// Kill ends the server as a crash does: nothing is written any more, the
-// connections break, and the next Start recovers from the log. It works on a
-// paused server, which does no more work on the way. It is nil when the server
-// does not run, and an error when it had ended by itself before.
+// Kill simulates a crash, so the next Start recovers from the WAL. A paused server exits without
+// doing more work. Kill returns nil if the server is stopped, and an error if it had exited
+// unexpectedly.
 func (s *Server) Kill() error { return s.endLocked("kill", syscall.SIGQUIT) }
 
-// Stop ends the server in good order: transactions under way are rolled back,
-// the connections are closed, everything is written to disk. A paused server
-// goes on first. It is nil when the server does not run. After an error of a
-// server that did not end in time, only Kill and Close are of use.
+// Stop shuts the server down cleanly, rolling back open transactions. It resumes a paused server
+// first, and returns nil for a stopped one. After a timeout, only Kill and Close are usable.
 func (s *Server) Stop() error { return s.endLocked("stop", syscall.SIGINT) }
 
-// Start starts the server again after Kill or Stop, on the same port and data,
-// and returns once it answers queries. After an error it does not run.
+// Start restarts the server after Kill or Stop, with the same port and data, and waits until it
+// accepts queries. After an error the server is not running.
 func (s *Server) Start() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,9 +36,8 @@ func (s *Server) Start() error {
 	return s.start(context.Background())
 }
 
-// Pause stops every process of the server where it is, and returns when none
-// moves any more. Connections stay open, new ones are accepted by the kernel,
-// and nothing is answered. Pausing a paused server is nil.
+// Pause freezes all server processes and waits until they have stopped. Connections stay open and
+// the kernel accepts new ones, but queries hang. It is idempotent.
 func (s *Server) Pause() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,8 +53,7 @@ func (s *Server) Pause() error {
 	return nil
 }
 
-// Resume has a paused server go on; it answers what it was asked meanwhile.
-// Resuming one that is not paused is nil.
+// Resume continues a paused server, which then handles the queued queries. It is idempotent.
 func (s *Server) Resume() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +68,7 @@ func (s *Server) Resume() error {
 	return nil
 }
 
-// running is the postmaster, or why there is none. It holds mu.
+// running returns the postmaster, or an error if there is none. The caller holds s.mu.
 func (s *Server) running() (*postmaster, error) {
 	switch {
 	case s.mu.closed:
@@ -101,7 +96,7 @@ func (s *Server) endLocked(action string, sig syscall.Signal) error {
 	return nil
 }
 
-// end has the postmaster end its children and itself, and waits. It holds mu.
+// shutdownLocked signals the postmaster and waits for it to exit. The caller holds s.mu.
 func (s *Server) end(sig syscall.Signal) error {
 	main := s.mu.main
 	if main == nil {
@@ -123,7 +118,7 @@ func (s *Server) end(sig syscall.Signal) error {
 		if sig != syscall.SIGQUIT {
 			return err
 		}
-		// Its children see that it is gone, and go too.
+		// The children exit when they notice that the postmaster is gone.
 		return errors.Join(err, main.cmd.Process.Kill())
 	}
 	s.mu.main = nil
@@ -134,7 +129,7 @@ func (s *Server) end(sig syscall.Signal) error {
 	return errors.Join(err, main.log.Close())
 }
 
-// signalEnd sends the signal, and has a paused server go on to notice.
+// signalShutdown sends sig, and resumes a paused server so that it can react.
 func (s *Server) signalEnd(main *postmaster, sig syscall.Signal) error {
 	if err := main.signal(sig); err != nil {
 		return err
@@ -144,8 +139,7 @@ func (s *Server) signalEnd(main *postmaster, sig syscall.Signal) error {
 	}
 	s.mu.paused = false
 	if sig == syscall.SIGQUIT {
-		// What waits for them when they go on is their end: not one more
-		// commit comes out of a server that was paused and then crashed.
+		// Signal the children before resuming them, so that they commit nothing more.
 		if err := main.signalAll(sig); err != nil {
 			return err
 		}

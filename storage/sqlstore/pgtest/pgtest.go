@@ -1,9 +1,7 @@
-// Package pgtest runs PostgreSQL servers for tests and benchmarks: fresh, on a
-// port of 127.0.0.1, in a temporary folder, and gone afterwards, even when the
-// process that started them was killed. It can crash, stop, restart and freeze
-// them. It needs Linux and the programs of PostgreSQL 15 or newer, and it does
-// not import testing, so that programs can use it too. Attach uses a server
-// that is already running.
+// Package pgtest runs temporary PostgreSQL servers on 127.0.0.1 for tests and benchmarks. It can
+// crash, stop, restart and freeze them, and removes them even if the calling process is killed. It
+// needs Linux and PostgreSQL 15 or newer. It does not import testing, so programs can use it too.
+// Attach uses a server that is already running.
 package pgtest
 
 import (
@@ -36,65 +34,55 @@ const URLVariable = "WARIFU_TEST_POSTGRES"
 // SharedConfig is the configuration of a server that many tests use at once.
 func SharedConfig() Config { return Config{Settings: map[string]string{"max_connections": "400"}} }
 
-// ErrClosed is what a server answers after Close.
+// ErrClosed is returned after Close.
 var ErrClosed = errors.New("the PostgreSQL server was closed")
 
-// ErrNotRunning is the answer to Pause and Resume between Stop or Kill and
-// Start.
+// ErrNotRunning is returned by Pause and Resume while the server is stopped.
 var ErrNotRunning = errors.New("the PostgreSQL server is not running")
 
-// Config is what a server is like. The zero value is a fast one that may lose
-// everything when the machine fails.
+// Config configures a server. The zero value favours speed over durability.
 type Config struct {
-	// Durable has every commit reach the disk before it is answered: fsync and
-	// synchronous_commit are on, and shared_buffers is 256MB. Otherwise both
-	// are off, as is full_page_writes, and shared_buffers is 64MB: then Kill
-	// loses the commits of the last moments, as a crash of such a server does.
+	// Durable turns on fsync, synchronous_commit and full_page_writes, and raises shared_buffers
+	// from 64MB to 256MB. Without it, Kill may lose recent commits.
 	Durable bool
 
-	// Settings are further settings of the server, as in postgresql.conf. They
-	// win over those that Durable stands for. Those that say where the server
-	// is (see ownSettings) are an error.
+	// Settings are extra postgresql.conf settings, which override Durable's. The names in
+	// reservedSettings are rejected.
 	Settings map[string]string
 
-	// Dir is where the temporary folder is made; "" is the system's place for
-	// those. Root runs the server as the user postgres (or nobody), who has to
-	// be able to enter Dir: testing's T.TempDir is not such a place for root.
+	// Dir is the parent of the temporary directory. The default is os.TempDir. Under root the
+	// server runs as the user postgres or nobody, which must be able to enter Dir. That rules out
+	// T.TempDir.
 	Dir string
 }
 
-// ownSettings are chosen by New: two servers may not share them, and the
-// server would not be found when they were others.
+// reservedSettings determine the server's files and address, which New must control.
 var ownSettings = []string{"config_file", "data_directory", "listen_addresses", "port", "unix_socket_directories"}
 
-// Server is a running server, or one between Stop or Kill and Start. Its
-// methods may be called concurrently; those that change whether it runs wait
-// for each other.
+// Server is a PostgreSQL server. It is safe for concurrent use, and serializes lifecycle changes.
 type Server struct {
 	cfg      Config
 	programs programs
 	account  account
-	folder   string // of data, the log, and nothing else
+	folder   string // holds the data directory and the log
 	port     int
-	freePort func(context.Context) (int, error) // tests give taken ones
+	freePort func(context.Context) (int, error) // tests override it to return ports in use
 	keeper   *keeper
 	names    atomic.Int64 // schemas and databases created so far
-	database string       // the one that URL names
+	database string       // the database in URL
 	external *url.URL     // set by Attach
 
 	mu struct {
 		sync.Mutex
-		main   *postmaster // nil: it does not run
+		main   *postmaster // nil while stopped
 		paused bool
 		closed bool
-		err    error // what Close returned
+		err    error // result of the first Close
 	}
 }
 
-// New creates a server and starts it; it answers queries when New returns. ctx
-// bounds New and nothing after it. The error names what to install when there
-// is no PostgreSQL, and has the last lines of the server's log when it was the
-// server that failed.
+// New creates a server and waits until it accepts queries. ctx bounds only this call. Errors
+// include installation advice or the end of the server's log.
 func New(ctx context.Context, cfg Config) (*Server, error) {
 	s, err := prepare(ctx, cfg)
 	if err != nil {
@@ -106,12 +94,10 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// URL is how to connect to the database as its superuser. It stays the same
-// over restarts.
+// URL returns the superuser's connection URL. It does not change across restarts.
 func (s *Server) URL() string { return s.url(s.database, nil) }
 
-// Addr is the host and port that the server listens on, for a proxy in
-// between. It stays the same over restarts.
+// Addr returns the server's host:port. It does not change across restarts.
 func (s *Server) Addr() string {
 	if s.external != nil {
 		return s.external.Host
@@ -119,9 +105,8 @@ func (s *Server) Addr() string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port))
 }
 
-// Close ends the server, whatever it is doing, and removes its folder. Further
-// calls return what the first did. A server that had ended by itself is an
-// error, with the last lines of its log.
+// Close kills the server and removes its directory. Later calls return the first result. If the
+// server had exited unexpectedly, the error includes the end of its log.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,8 +120,7 @@ func (s *Server) Close() error {
 	}
 	ended := s.end(syscall.SIGQUIT)
 	released := s.keeper.release()
-	// The keeper has no right to remove the folder itself from a Dir that
-	// belongs to root, and nobody's hand is on it any more.
+	// The watchdog cannot remove the directory itself if root owns its parent.
 	s.mu.err = errors.Join(ended, released, os.RemoveAll(s.folder))
 	if s.mu.err != nil {
 		s.mu.err = fmt.Errorf("close PostgreSQL server: %w", s.mu.err)
@@ -144,7 +128,7 @@ func (s *Server) Close() error {
 	return s.mu.err
 }
 
-// prepare makes the folder, and the keeper before there is anything to keep.
+// prepare creates the directory, and starts the watchdog before any server process exists.
 func prepare(ctx context.Context, cfg Config) (*Server, error) {
 	if runtime.GOOS != "linux" {
 		return nil, fmt.Errorf("processes are found through /proc, which %s does not have", runtime.GOOS)
@@ -184,8 +168,7 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// makeFolder makes the folder and the one for the data in it, both the
-// account's.
+// makeDir creates a temporary directory with a data subdirectory, both owned by the account.
 func makeFolder(parent string, who account) (folder string, err error) {
 	folder, err = os.MkdirTemp(parent, "pgtest-")
 	if err != nil {
@@ -213,7 +196,7 @@ func (s *Server) dataDir() string { return filepath.Join(s.folder, "data") }
 
 func (s *Server) logFile() string { return filepath.Join(s.folder, "log") }
 
-// url names a database, with runtime parameters for its connections.
+// url returns the URL of a database, with extra runtime parameters.
 func (s *Server) url(database string, parameters url.Values) string {
 	u := url.URL{Scheme: "postgres", User: url.User(role), Host: s.Addr(), RawQuery: "sslmode=disable"}
 	if s.external != nil {

@@ -19,8 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Bounds of a server's start. The long one covers recovery after Kill on a
-// machine that is busy with other tests.
+// Startup limits. readyWait allows for crash recovery on a busy machine.
 const (
 	initWait  = 2 * time.Minute
 	readyWait = 2 * time.Minute
@@ -28,43 +27,36 @@ const (
 	askWait   = 5 * time.Second // for one connection and its query
 
 	portTries = 20
-	logLines  = 20 // of the log, in errors
+	logLines  = 20 // log lines to include in errors
 	logBytes  = 8 << 10
 )
 
-// Ports are drawn below those that the kernel gives to outgoing connections
-// (from 32768 on). Otherwise a client that tries to reconnect while the server
-// is down can get the server's port for its own end, and be connected to
-// itself.
+// Ports are chosen below the ephemeral range, which starts at 32768. Otherwise a client that
+// reconnects while the server is down could be given the server's port and connect to itself.
 const (
 	portMin = 12000
 	portMax = 32000
 )
 
-// The default order of text is that of a language, from the ICU library: "a"
-// before "B". It is the same on every machine, and as far from the order of
-// bytes as an operator's database may be. A schema that needs the order of
-// bytes has to say so, and here it shows when it does not. The locales of the
-// system would not do: what Debian has without further packages (C.UTF-8)
-// orders by bytes, and en_US is often missing.
+// The default collation is ICU's en-US, where "a" sorts before "B". This exposes a schema that
+// relies on byte order without declaring it. System locales do not work: C.UTF-8 sorts by bytes,
+// and en_US is often not installed.
 const (
 	systemLocale = "C.UTF-8"
 	icuLocale    = "en-US"
 )
 
-// errPortTaken: try another.
 var errPortTaken = errors.New("the port is taken")
 
-// postmaster is one run of the server: its first process, parent of all others.
+// postmaster is the server's main process, for one run.
 type postmaster struct {
 	cmd   *exec.Cmd
 	log   *os.File
-	from  int64         // where this run begins in the log
-	ended chan struct{} // closed once cmd.ProcessState says how
+	from  int64         // log offset at which this run starts
+	ended chan struct{} // closed once cmd.ProcessState is set
 }
 
-// create fills the folder, starts the server on a free port, and creates the
-// database.
+// create runs initdb, starts the server on a free port and creates the database.
 func (s *Server) create(ctx context.Context) error {
 	if err := s.initdb(ctx); err != nil {
 		return err
@@ -104,8 +96,8 @@ func (s *Server) initdb(ctx context.Context) error {
 	return nil
 }
 
-// start runs the server and waits until it answers. It holds mu. After an
-// error nothing runs.
+// start launches the server and waits until it is ready. On failure it leaves no process running.
+// The caller holds s.mu.
 func (s *Server) start(ctx context.Context) error {
 	main, err := s.launch(ctx)
 	if err != nil {
@@ -120,7 +112,7 @@ func (s *Server) start(ctx context.Context) error {
 		err = fmt.Errorf("%w: %w", errPortTaken, err)
 	}
 	select {
-	case <-main.ended: // which is what err says
+	case <-main.ended: // err already reports the exit
 		s.mu.main = nil
 		err = errors.Join(err, main.log.Close())
 	default:
@@ -138,7 +130,7 @@ func (s *Server) launch(ctx context.Context) (*postmaster, error) {
 	if main.from, err = log.Seek(0, io.SeekEnd); err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
-	// It outlives the call that starts it.
+	// The server must outlive ctx.
 	main.cmd = s.account.command(context.WithoutCancel(ctx), s.dataDir(), s.programs.postgres, s.args()...)
 	main.cmd.Stdout, main.cmd.Stderr = log, log
 	if err := main.cmd.Start(); err != nil {
@@ -151,12 +143,11 @@ func (s *Server) launch(ctx context.Context) (*postmaster, error) {
 	return main, nil
 }
 
-// args are the server's. Of a setting that is there twice the last one holds.
+// args returns the server's arguments. Later settings override earlier ones.
 func (s *Server) args() []string {
 	settings := []string{
 		"listen_addresses=127.0.0.1", "port=" + strconv.Itoa(s.port),
-		// No socket in the file system: its path may have 107 bytes, and
-		// temporary folders of tests are longer than that.
+		// Disable Unix sockets, because temporary paths can exceed their 107-byte limit.
 		"unix_socket_directories=",
 		"max_connections=200",
 	}
@@ -177,7 +168,7 @@ func (s *Server) args() []string {
 	return args
 }
 
-// awaitReady asks until the server answers, has ended, or readyWait is over.
+// awaitReady polls until the server responds or exits, for at most readyWait.
 func (s *Server) awaitReady(ctx context.Context, main *postmaster) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
@@ -198,8 +189,7 @@ func (s *Server) awaitReady(ctx context.Context, main *postmaster) error {
 	}
 }
 
-// ask is an error while the server does not answer. Another server's answer
-// on the same port does not count.
+// ping checks that this server, and not another one on the same port, responds to a query.
 func (s *Server) ask(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
@@ -229,12 +219,12 @@ func freePort(ctx context.Context) (int, error) {
 	return 0, fmt.Errorf("find a free port: %w", err)
 }
 
-// lastWords are how it ended and what it said before; ended is closed.
+// exitReport returns the exit status and the end of the log. The process must have exited.
 func (m *postmaster) lastWords() string {
 	return fmt.Sprintf("%v; its log ends with:\n%s", m.cmd.ProcessState, m.logTail())
 }
 
-// logTail is the end of what the server said since it was started.
+// logTail returns the last log lines of this run.
 func (m *postmaster) logTail() string {
 	info, err := m.log.Stat()
 	if err != nil {
@@ -242,7 +232,7 @@ func (m *postmaster) logTail() string {
 	}
 	from := max(m.from, info.Size()-logBytes)
 	said := make([]byte, info.Size()-from)
-	n, _ := m.log.ReadAt(said, from) // as much as there is
+	n, _ := m.log.ReadAt(said, from) // a short read is acceptable
 	return lastLines(said[:n])
 }
 

@@ -19,35 +19,32 @@ import (
 // versionMin is the oldest PostgreSQL that the project supports.
 const versionMin = 15
 
-// versionWait bounds the question which version a program is.
+// versionWait is the timeout of "postgres --version".
 const versionWait = 10 * time.Second
 
-// installed is where Debian puts the programs of each version; they are not in
-// PATH there.
+// debianBinDirs matches Debian's PostgreSQL directories, which are not in PATH.
 const installed = "/usr/lib/postgresql/*/bin"
 
-// accounts are who root lends the server to: PostgreSQL refuses to run as root.
+// accounts are the users to try under root, because PostgreSQL refuses to run as root.
 var accounts = []string{"postgres", "nobody"}
 
-// errMissing says what to do about it.
 var errMissing = fmt.Errorf("no PostgreSQL %d or newer: run .ci/install postgres, or install the Debian package postgresql",
 	versionMin)
 
-// programs are the two that a server needs, of one version.
+// programs holds the executable paths of one PostgreSQL installation.
 type programs struct {
 	postgres, initdb string
-	version          int // 15
+	version          int // major version
 }
 
-// findPrograms returns the newest in the folders of pattern and in the one that
-// lookPath finds postgres in.
+// findPrograms returns the newest installation in the directories that match pattern, or in PATH.
 func findPrograms(ctx context.Context, pattern string, lookPath func(string) (string, error)) (programs, error) {
 	folders, err := filepath.Glob(pattern)
 	if err != nil {
 		return programs{}, fmt.Errorf("find PostgreSQL: %w", err)
 	}
 	if inPath, err := lookPath("postgres"); err == nil {
-		// Elsewhere PATH often has links; initdb is beside what they lead to.
+		// The PATH entry may be a symlink, and initdb is next to its target.
 		if inPath, err = filepath.EvalSymlinks(inPath); err == nil {
 			folders = append(folders, filepath.Dir(inPath))
 		}
@@ -67,14 +64,14 @@ func findPrograms(ctx context.Context, pattern string, lookPath func(string) (st
 
 var versionLine = regexp.MustCompile(`\(PostgreSQL\) (\d+)`)
 
-// version is the major one, and an error when one of the two is not there.
+// version returns the major version, or an error if either program is missing.
 func version(ctx context.Context, p programs) (int, error) {
 	if _, err := exec.LookPath(p.initdb); err != nil {
 		return 0, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, versionWait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, p.postgres, "--version") //nolint:gosec // G204: found above, in folders of programs
+	cmd := exec.CommandContext(ctx, p.postgres, "--version") //nolint:gosec // G204: the path comes from findPrograms
 	cmd.Env = environment()
 	said, err := cmd.Output()
 	if err != nil {
@@ -87,20 +84,18 @@ func version(ctx context.Context, p programs) (int, error) {
 	return strconv.Atoi(string(match[1]))
 }
 
-// environment is all that a program of ours gets: no setting of the caller
-// (PGDATA, PGPORT, a language for messages) changes what a test sees.
+// environment is fixed, so that the caller's PGDATA, PGPORT or locale cannot affect a test.
 func environment() []string {
 	return []string{"PATH=/usr/local/bin:/usr/bin:/bin", "LC_ALL=" + systemLocale, "TZ=UTC"}
 }
 
-// account is who runs the server.
+// account is the OS user that runs the server.
 type account struct {
 	name       string
-	credential *syscall.Credential // nil: who runs this process
+	credential *syscall.Credential // nil for the current user
 }
 
-// serverAccount is the first of names that exists when euid is root's, and
-// this process's own otherwise.
+// serverAccount returns the current user, or under root the first of names that exists.
 func serverAccount(euid int, names []string) (account, error) {
 	if euid != 0 {
 		return account{}, nil
@@ -126,7 +121,6 @@ func serverAccount(euid int, names []string) (account, error) {
 	return account{}, fmt.Errorf("PostgreSQL does not run as root, and there is none of the users %q", names)
 }
 
-// own gives a file to the account.
 func (a account) own(path string) error {
 	if a.credential == nil {
 		return nil
@@ -134,9 +128,8 @@ func (a account) own(path string) error {
 	return os.Chown(path, int(a.credential.Uid), int(a.credential.Gid))
 }
 
-// command is a program that the account runs in folder dir. It is the leader
-// of a session: what a terminal or a test runner sends to this process's group
-// does not reach it.
+// command prepares a program to run as the account in dir. It starts a new session, so that signals
+// to this process's group do not reach it.
 func (a account) command(ctx context.Context, dir, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir, cmd.Env = dir, environment()
@@ -144,8 +137,8 @@ func (a account) command(ctx context.Context, dir, program string, args ...strin
 	return cmd
 }
 
-// mustEnter is an error when the account cannot get into dir, which would come
-// out of exec as a program that may not be run.
+// checkAccess verifies that the account can enter dir. exec would misreport that failure as a
+// permission error on the program.
 func (a account) mustEnter(ctx context.Context, dir string) error {
 	if a.credential == nil {
 		return nil
