@@ -18,16 +18,16 @@ func CheckLabels(labels []string) error {
 	if n := len(labels); n > LabelsMax {
 		return fmt.Errorf("found %d labels; the limit is %d", n, LabelsMax)
 	}
-	var faults []error
+	var errs []error
 	for i, label := range labels {
 		if !validLabel(label) {
-			faults = append(faults, fmt.Errorf("labels[%d] must be 1-%d characters from [a-z0-9._-] and start with a letter or digit",
+			errs = append(errs, fmt.Errorf("labels[%d] must be 1-%d characters from [a-z0-9._-] and start with a letter or digit",
 				i, LabelCharsMax))
 		} else if first := slices.Index(labels, label); first != i {
-			faults = append(faults, fmt.Errorf("labels[%d] repeats labels[%d]", i, first))
+			errs = append(errs, fmt.Errorf("labels[%d] repeats labels[%d]", i, first))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // SortedLabels returns a sorted copy of labels, as rows store them, or nil if there are none.

@@ -27,11 +27,11 @@ func (c *Change) Prepare() (*Prepared, error) {
 	if c.ID == (ID{}) {
 		return nil, invalid("change.id", "is missing")
 	}
-	size, err := p.rows(c)
+	size, err := p.addRows(c)
 	if err != nil {
 		return nil, err
 	}
-	n, err := p.audit(c.Audit)
+	n, err := p.addAudit(c.Audit)
 	if err != nil {
 		return nil, err
 	}
@@ -42,11 +42,11 @@ func (c *Change) Prepare() (*Prepared, error) {
 }
 
 // addRows encodes all writes and sorts them by Ref.
-func (p *Prepared) rows(c *Change) (size int, err error) {
+func (p *Prepared) addRows(c *Change) (size int, err error) {
 	err = first(
-		take(p, c.Tenants, func(t *Tenant) row { return t }), take(p, c.Consumers, func(v *Consumer) row { return v }),
-		take(p, c.Keys, func(k *Key) row { return k }), take(p, c.Findings, func(f *Finding) row { return f }),
-		take(p, c.Jobs, func(j *Job) row { return j }),
+		addWrites(p, c.Tenants, func(t *Tenant) row { return t }), addWrites(p, c.Consumers, func(v *Consumer) row { return v }),
+		addWrites(p, c.Keys, func(k *Key) row { return k }), addWrites(p, c.Findings, func(f *Finding) row { return f }),
+		addWrites(p, c.Jobs, func(j *Job) row { return j }),
 	)
 	if err != nil {
 		return 0, err
@@ -60,7 +60,7 @@ func (p *Prepared) rows(c *Change) (size int, err error) {
 	return size, nil
 }
 
-func take[R any](p *Prepared, writes []Write[R], as func(*R) row) error {
+func addWrites[R any](p *Prepared, writes []Write[R], as func(*R) row) error {
 	for i := range writes {
 		r := as(&writes[i].Row)
 		w := write{Stored: r.stored(), delete: writes[i].Delete}
@@ -93,7 +93,7 @@ func checkWrite(r row, w *write) error {
 	return r.check()
 }
 
-func (p *Prepared) audit(entries []AuditEntry) (size int, err error) {
+func (p *Prepared) addAudit(entries []AuditEntry) (size int, err error) {
 	if len(entries) > ChangeAuditMax {
 		return 0, invalid("change.audit", "has %d entries; the limit is %d", len(entries), ChangeAuditMax)
 	}
@@ -189,11 +189,11 @@ func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 	if w.Proof != nil {
 		return nil, w.Proof, nil
 	}
-	if made, ok := p.madeBefore(w); ok {
-		return nil, made, nil
+	if applied, ok := p.alreadyApplied(w); ok {
+		return nil, applied, nil
 	}
 	for i := range p.writes {
-		n, err := p.next(&p.writes[i], w)
+		n, err := p.planWrite(&p.writes[i], w)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -204,7 +204,7 @@ func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 
 // alreadyApplied recognizes a resent change that has no audit entry. A change is atomic, so one row
 // with its ID is enough.
-func (p *Prepared) madeBefore(w *World) (*Applied, bool) {
+func (p *Prepared) alreadyApplied(w *World) (*Applied, bool) {
 	if len(p.Audit) > 0 {
 		return nil, false
 	}
@@ -216,16 +216,16 @@ func (p *Prepared) madeBefore(w *World) (*Applied, bool) {
 	return nil, false
 }
 
-func (p *Prepared) next(v *write, w *World) (Next, error) {
+func (p *Prepared) planWrite(v *write, w *World) (Next, error) {
 	n := Next{Stored: v.Stored}
 	old, exists := w.Rows[v.Ref]
 	if exists {
 		n.Old = &old
 	}
 	live := exists && !old.Deleted
-	lost := live && old.unreadable() != nil
+	unreadable := live && old.decodeError() != nil
 	switch {
-	case lost && !v.ends():
+	case unreadable && !v.removes():
 		return n, invalid(v.Ref.String(),
 			"is stored in a format that this version cannot read, so it cannot be overwritten; delete it, "+
 				"or use the version that wrote it")
@@ -244,7 +244,7 @@ func (p *Prepared) next(v *write, w *World) (Next, error) {
 		n.Deleted, n.Label, n.State, n.Doc = true, "", 0, nil
 		n.Drop = !v.Ref.Kind.Loaded()
 	}
-	if lost {
+	if unreadable {
 		return n, nil // deleting an unreadable row also discards any data keys in it
 	}
 	return n, KeepsDataKeys(n.Old, &n.Stored)
@@ -252,7 +252,7 @@ func (p *Prepared) next(v *write, w *World) (Next, error) {
 
 // removes reports whether the write deletes its row or marks a tenant for deletion. A tenant's row
 // remains until its records are purged.
-func (v *write) ends() bool {
+func (v *write) removes() bool {
 	return v.delete || v.Ref.Kind == KindTenant && v.State >= int16(TenantDeleting)
 }
 
@@ -267,13 +267,13 @@ func (p *Prepared) guard(v *write, old *Stored, w *World) error {
 		return nil
 	}
 	t, ok := w.Rows[TenantRef(v.Tenant)]
-	state, there := t.State, ok && !t.Deleted
+	state, exists := t.State, ok && !t.Deleted
 	for i := range p.writes {
 		if o := &p.writes[i]; o.Ref == TenantRef(v.Tenant) {
-			state, there = o.State, !o.delete
+			state, exists = o.State, !o.delete
 		}
 	}
-	if !there || state == int16(TenantDeleted) {
+	if !exists || state == int16(TenantDeleted) {
 		return &ConflictError{TenantRef(v.Tenant)}
 	}
 	return nil

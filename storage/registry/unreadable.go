@@ -27,34 +27,34 @@ func (c *Changes) Decode(s *Stored) {
 	var err error
 	switch s.Ref.Kind {
 	case KindTenant:
-		err = add(&c.Tenants, s, Tenant{ID: s.Tenant}, func(t *Tenant) row { return t })
+		err = appendDecoded(&c.Tenants, s, Tenant{ID: s.Tenant}, func(t *Tenant) row { return t })
 	case KindConsumer:
 		_, name, _ := s.Ref.Parts()
-		err = add(&c.Consumers, s, Consumer{Tenant: s.Tenant, Name: name}, func(v *Consumer) row { return v })
+		err = appendDecoded(&c.Consumers, s, Consumer{Tenant: s.Tenant, Name: name}, func(v *Consumer) row { return v })
 	case KindKey:
-		err = add(&c.Keys, s, Key{ID: s.Ref.Name, Tenant: s.Tenant}, func(k *Key) row { return k })
+		err = appendDecoded(&c.Keys, s, Key{ID: s.Ref.Name, Tenant: s.Tenant}, func(k *Key) row { return k })
 	case KindFinding, KindJob:
 		return // Load does not return these
 	}
-	note(&c.Unreadable, s, err)
+	appendFault(&c.Unreadable, s, err)
 }
 
 // Decode appends a stored row to p.Findings, or to p.Unreadable.
 func (p *FindingPage) Decode(s *Stored) {
-	note(&p.Unreadable, s, add(&p.Findings, s, Finding{}, func(f *Finding) row { return f }))
+	appendFault(&p.Unreadable, s, appendDecoded(&p.Findings, s, Finding{}, func(f *Finding) row { return f }))
 }
 
 // Decode appends a stored row to p.Jobs, or to p.Unreadable.
 func (p *JobPage) Decode(s *Stored) {
-	note(&p.Unreadable, s, add(&p.Jobs, s, Job{}, func(j *Job) row { return j }))
+	appendFault(&p.Unreadable, s, appendDecoded(&p.Jobs, s, Job{}, func(j *Job) row { return j }))
 }
 
 // appendDecoded decodes s and appends it. A deleted row has no document, so its identity comes from
 // tombstone.
-func add[R any](to *[]R, s *Stored, gone R, as func(*R) row) error {
+func appendDecoded[R any](to *[]R, s *Stored, tombstone R, as func(*R) row) error {
 	var r R
 	if s.Deleted {
-		r = gone
+		r = tombstone
 	}
 	if err := decode(s, as(&r)); err != nil {
 		return err
@@ -63,7 +63,7 @@ func add[R any](to *[]R, s *Stored, gone R, as func(*R) row) error {
 	return nil
 }
 
-func note(faults *[]Fault, s *Stored, err error) {
+func appendFault(faults *[]Fault, s *Stored, err error) {
 	if err == nil {
 		return
 	}
@@ -73,7 +73,7 @@ func note(faults *[]Fault, s *Stored, err error) {
 }
 
 // decodeError returns nil if the row's document can be decoded.
-func (s *Stored) unreadable() error {
+func (s *Stored) decodeError() error {
 	switch s.Ref.Kind {
 	case KindTenant:
 		return decode(s, &Tenant{})

@@ -31,35 +31,35 @@ var (
 	ErrKeysFull = fmt.Errorf("the limit of %d data keys is reached; shred old keys first", KeysMax)
 )
 
-var errAgain = errors.New("concurrent updates keep changing the row")
+var errTooManyConflicts = errors.New("concurrent updates keep changing the row")
 
 // createFirstKey creates a data key for a consumer that has none, unless another server does so
 // first. After a failure it backs off for RetryAfter.
-func (r *Ring) first(ctx context.Context, tenant claim.TenantID, consumer string) error {
+func (r *Ring) createFirstKey(ctx context.Context, tenant claim.TenantID, consumer string) error {
 	none := secretID{owner{tenant, consumer}, 0}
-	if r.rests(none, r.cfg.KEKs[0].ID()) {
-		return errResting
+	if r.inBackoff(none, r.cfg.KEKs[0].ID()) {
+		return errBackoff
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	err := r.tryFirst(ctx, tenant, consumer)
+	err := r.tryCreateFirstKey(ctx, tenant, consumer)
 	if err != nil {
-		r.rest(none, "", false)
+		r.startBackoff(none, "", false)
 		r.cfg.Logger.WarnContext(ctx, "cannot create a data key, so results cannot be stored",
 			slog.String("owner", none.String()), slog.Any("error", err))
 	}
 	return err
 }
 
-func (r *Ring) tryFirst(ctx context.Context, tenant claim.TenantID, consumer string) error {
-	why := registry.AuditEntry{Actor: "warifu", Action: "data_key.create", Reason: "a result is sealed"}
+func (r *Ring) tryCreateFirstKey(ctx context.Context, tenant claim.TenantID, consumer string) error {
+	audit := registry.AuditEntry{Actor: "warifu", Action: "data_key.create", Reason: "a result is sealed"}
 	for range conflictsMax {
-		o, keys, ok := r.table.Load().writer(tenant, consumer)
+		o, keys, ok := r.cache.Load().keysForWrite(tenant, consumer)
 		if !ok || len(keys) == 0 { // the cache may be stale
-			if err := r.look(ctx); err != nil {
+			if err := r.refresh(ctx); err != nil {
 				return err
 			}
-			o, keys, ok = r.table.Load().writer(tenant, consumer)
+			o, keys, ok = r.cache.Load().keysForWrite(tenant, consumer)
 		}
 		if !ok {
 			return fmt.Errorf("%w: tenant %d", ErrNoRow, tenant)
@@ -67,27 +67,27 @@ func (r *Ring) tryFirst(ctx context.Context, tenant claim.TenantID, consumer str
 		if _, live := newest(keys); live {
 			return nil
 		}
-		if _, err := r.add(ctx, o, why); !errors.Is(err, registry.ErrConflict) {
+		if _, err := r.addKey(ctx, o, audit); !errors.Is(err, registry.ErrConflict) {
 			return err
 		}
-		if err := r.look(ctx); err != nil {
+		if err := r.refresh(ctx); err != nil {
 			return err
 		}
 	}
-	return errAgain
+	return errTooManyConflicts
 }
 
 // Rotate creates a key for a consumer's future results and returns its ID. An empty consumer means
 // the tenant's key, which undeclared consumers share. Existing results keep their keys. A retry
 // with the same audit.Change creates no second key.
-func (r *Ring) Rotate(ctx context.Context, tenant claim.TenantID, consumer string, why registry.AuditEntry) (uint32, error) {
-	why = named(why, "data_key.rotate")
+func (r *Ring) Rotate(ctx context.Context, tenant claim.TenantID, consumer string, audit registry.AuditEntry) (uint32, error) {
+	audit = withAuditDefaults(audit, "data_key.rotate")
 	o := owner{tenant, consumer}
 	for range conflictsMax {
-		if err := r.look(ctx); err != nil {
+		if err := r.refresh(ctx); err != nil {
 			return 0, fmt.Errorf("rotate a data key: %w", err)
 		}
-		id, err := r.add(ctx, o, why)
+		id, err := r.addKey(ctx, o, audit)
 		if err == nil {
 			return id, nil
 		}
@@ -95,22 +95,22 @@ func (r *Ring) Rotate(ctx context.Context, tenant claim.TenantID, consumer strin
 			return 0, fmt.Errorf("rotate a data key: %w", err)
 		}
 	}
-	return 0, fmt.Errorf("rotate a data key: %w: %w", registry.ErrConflict, errAgain)
+	return 0, fmt.Errorf("rotate a data key: %w: %w", registry.ErrConflict, errTooManyConflicts)
 }
 
 // addKey appends a new key to the cached row, writes the row and refreshes the cache.
-func (r *Ring) add(ctx context.Context, o owner, why registry.AuditEntry) (uint32, error) {
-	why = named(why, why.Action)
-	t := r.table.Load()
+func (r *Ring) addKey(ctx context.Context, o owner, audit registry.AuditEntry) (uint32, error) {
+	audit = withAuditDefaults(audit, audit.Action)
+	t := r.cache.Load()
 	keys, ok := t.keys(o)
 	if !ok {
 		return 0, fmt.Errorf("%w: %s", ErrNoRow, o)
 	}
-	id := idOf(why.Change)
+	id := keyIDForChange(audit.Change)
 	if indexOf(keys, id) >= 0 {
 		return id, nil // an earlier send of this change created it
 	}
-	keys, err := room(keys)
+	keys, err := makeRoom(keys)
 	if err != nil {
 		return 0, err
 	}
@@ -119,14 +119,14 @@ func (r *Ring) add(ctx context.Context, o owner, why registry.AuditEntry) (uint3
 	if err != nil {
 		return 0, err
 	}
-	if err := r.write(ctx, t, o, append(keys, k), why, 0); err != nil {
+	if err := r.writeKeys(ctx, t, o, append(keys, k), audit, 0); err != nil {
 		return 0, err
 	}
 	return id, nil
 }
 
 // makeRoom returns a copy of keys with space for one more.
-func room(keys []registry.DataKey) ([]registry.DataKey, error) {
+func makeRoom(keys []registry.DataKey) ([]registry.DataKey, error) {
 	live := 0
 	for _, k := range keys {
 		if k.Shredded == 0 {
@@ -136,13 +136,13 @@ func room(keys []registry.DataKey) ([]registry.DataKey, error) {
 	if live >= KeysMax {
 		return nil, ErrKeysFull
 	}
-	return pruned(keys, registry.DataKeysMax-1)
+	return pruneTombstones(keys, registry.DataKeysMax-1)
 }
 
 // pruneTombstones returns a copy of keys, reduced to n by dropping the oldest tombstones. That is
 // safe, because a missing key also counts as shredded. A consumer's tombstones for tenant keys
 // (empty KEK) must stay, or its results under those keys would become readable again.
-func pruned(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
+func pruneTombstones(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
 	keys = slices.Clone(keys)
 	for len(keys) > n {
 		at := slices.IndexFunc(keys, func(k registry.DataKey) bool { return k.Shredded != 0 && k.KEK != "" })
@@ -155,50 +155,50 @@ func pruned(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
 }
 
 // keyIDForChange derives the key ID from the change ID, so that a resend creates the same key.
-func idOf(change registry.ID) uint32 {
+func keyIDForChange(change registry.ID) uint32 {
 	sum := sha256.Sum256(append([]byte("warifu data key"), change[:]...))
 	return max(1, binary.BigEndian.Uint32(sum[:]))
 }
 
 // withAuditDefaults fills in a missing action, actor and change ID.
-func named(why registry.AuditEntry, action string) registry.AuditEntry {
-	if why.Action == "" {
-		why.Action = action
+func withAuditDefaults(audit registry.AuditEntry, action string) registry.AuditEntry {
+	if audit.Action == "" {
+		audit.Action = action
 	}
-	if why.Actor == "" {
-		why.Actor = "warifu"
+	if audit.Actor == "" {
+		audit.Actor = "warifu"
 	}
-	if why.Change == (registry.ID{}) {
-		_, _ = rand.Read(why.Change[:]) // crypto/rand never returns an error
+	if audit.Change == (registry.ID{}) {
+		_, _ = rand.Read(audit.Change[:]) // crypto/rand never returns an error
 	}
-	return why
+	return audit
 }
 
 // writeKeys stores a row's keys and refreshes the cache. version is the row's expected version, or
 // 0 for the one in t.
-func (r *Ring) write(ctx context.Context, t *table, o owner, keys []registry.DataKey, why registry.AuditEntry, version int64) error {
-	c := registry.Change{ID: why.Change}
-	if err := t.into(&c, o, keys, why, version); err != nil {
+func (r *Ring) writeKeys(ctx context.Context, t *snapshot, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
+	c := registry.Change{ID: audit.Change}
+	if err := t.appendWrite(&c, o, keys, audit, version); err != nil {
 		return err
 	}
 	if err := r.apply(ctx, c); err != nil {
 		return err
 	}
-	return r.look(ctx)
+	return r.refresh(ctx)
 }
 
 // appendWrite adds the updated row to c, with an audit entry that omits the key material.
-func (t *table) into(c *registry.Change, o owner, keys []registry.DataKey, why registry.AuditEntry, version int64) error {
+func (t *snapshot) appendWrite(c *registry.Change, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
 	before, _ := t.keys(o)
-	why.Tenant = o.tenant
-	if why.Target == "" {
-		why.Target = o.String()
+	audit.Tenant = o.tenant
+	if audit.Target == "" {
+		audit.Target = o.String()
 	}
 	var err error
-	if why.Before, err = json.Marshal(registry.AuditedKeys(before)); err != nil {
+	if audit.Before, err = json.Marshal(registry.AuditedKeys(before)); err != nil {
 		return fmt.Errorf("audit data keys: %w", err)
 	}
-	if why.After, err = json.Marshal(registry.AuditedKeys(keys)); err != nil {
+	if audit.After, err = json.Marshal(registry.AuditedKeys(keys)); err != nil {
 		return fmt.Errorf("audit data keys: %w", err)
 	}
 	if o.consumer != "" {
@@ -216,15 +216,15 @@ func (t *table) into(c *registry.Change, o owner, keys []registry.DataKey, why r
 		}
 		c.Tenants = append(c.Tenants, registry.Put(row))
 	}
-	c.Audit = append(c.Audit, why)
+	c.Audit = append(c.Audit, audit)
 	return nil
 }
 
 // apply sends a change, and resends it while the outcome is unknown.
 func (r *Ring) apply(ctx context.Context, c registry.Change) (err error) {
 	for range unknownsMax {
-		sent, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
-		_, err = r.cfg.Registry.Apply(sent, c)
+		callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
+		_, err = r.cfg.Registry.Apply(callCtx, c)
 		cancel()
 		if !errors.Is(err, storage.ErrUnknown) {
 			break

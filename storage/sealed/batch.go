@@ -10,35 +10,35 @@ import (
 )
 
 // batchMethod adapts a store method with item type I to runBatch.
-type kind[I any] struct {
+type batchMethod[I any] struct {
 	key func(*I) *claim.Key
 	// completion returns the completion that the item may write, or nil, and its binding.
-	given func(*I) (*claim.Completion, bind)
+	completion func(*I) (*claim.Completion, binding)
 	// withCompletion returns a copy of the item with another completion. It must not modify the
 	// caller's data.
-	with func(I, *claim.Completion) I
-	call func(context.Context, []I) ([]storage.Found, error)
+	withCompletion func(I, *claim.Completion) I
+	call           func(context.Context, []I) ([]storage.Found, error)
 }
 
 // runBatch encrypts the items' results, calls the inner store and decrypts the returned records.
 // Items that sealAll fails are not sent.
-func each[I any](ctx context.Context, s *Store, items []I, k kind[I]) ([]storage.Found, error) {
-	send, wrote, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, bind) {
-		c, b := k.given(&items[i])
+func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I]) ([]storage.Found, error) {
+	send, stored, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, binding) {
+		c, b := k.completion(&items[i])
 		return k.key(&items[i]), c, b
 	})
-	held := out != nil
-	if held { // the inner store sees only part of the batch, so validate all of it here
+	someFailed := out != nil
+	if someFailed { // the inner store sees only part of the batch, so validate all of it here
 		if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *k.key(&items[i]) }); err != nil {
 			return nil, err
 		}
 	}
 	sent := items // avoid a copy if no item changes
-	if held || wrote != nil {
+	if someFailed || stored != nil {
 		sent = make([]I, len(send))
 		for j, i := range send {
-			if sent[j] = items[i]; wrote[i] != nil {
-				sent[j] = k.with(items[i], wrote[i])
+			if sent[j] = items[i]; stored[i] != nil {
+				sent[j] = k.withCompletion(items[i], stored[i])
 			}
 		}
 	}
@@ -52,21 +52,21 @@ func each[I any](ctx context.Context, s *Store, items []I, k kind[I]) ([]storage
 	if len(found) != len(sent) {
 		return nil, fmt.Errorf("%w: the store returned %d of %d items", storage.ErrUnknown, len(found), len(sent))
 	}
-	if !held {
+	if !someFailed {
 		out = found
 	}
 	for j := range found {
 		i := j
-		if held {
+		if someFailed {
 			i = send[j]
 			out[i] = found[j]
 		}
-		c, _ := k.given(&items[i])
+		c, _ := k.completion(&items[i])
 		var w *claim.Completion
-		if wrote != nil {
-			w = wrote[i]
+		if stored != nil {
+			w = stored[i]
 		}
-		s.reveal(ctx, &out[i], c, w)
+		s.decryptFound(ctx, &out[i], c, w)
 	}
 	return out, nil
 }
@@ -76,31 +76,31 @@ func each[I any](ctx context.Context, s *Store, items []I, k kind[I]) ([]storage
 //
 // If no key is available, a worker's completion is stored without its body, because rejecting it
 // would rerun the event. An operator's completion fails instead, since the operator can retry.
-func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, *claim.Completion, bind)) (send []int, wrote []*claim.Completion, out []storage.Found) {
+func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, *claim.Completion, binding)) (send []int, stored []*claim.Completion, out []storage.Found) {
 	for i := range n {
 		key, c, b := item(i)
-		if c == nil || !s.changes(c) {
+		if c == nil || !s.needsRewrite(c) {
 			continue
 		}
-		if wrote == nil {
-			wrote = make([]*claim.Completion, n)
+		if stored == nil {
+			stored = make([]*claim.Completion, n)
 		}
 		w, err := s.seal(ctx, key, c, b)
 		switch {
 		case err == nil:
-			wrote[i] = w
-		case b.operator():
+			stored[i] = w
+		case b.isOperator():
 			s.count.unavailable.Add(1)
 			if out == nil {
 				out = make([]storage.Found, n)
 			}
 			out[i].Err = err
 		default:
-			s.notices.note(ctx, unkept, key, err)
-			wrote[i] = withoutKey(c)
+			s.omissions.report(ctx, causeNotStored, key, err)
+			stored[i] = withoutKey(c)
 		}
 	}
-	if wrote == nil {
+	if stored == nil {
 		return nil, nil, nil
 	}
 	for i := range n {
@@ -108,16 +108,16 @@ func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, 
 			send = append(send, i)
 		}
 	}
-	return send, wrote, out
+	return send, stored, out
 }
 
 // needsRewrite reports whether c must be encrypted or escaped.
-func (s *Store) changes(c *claim.Completion) bool {
-	return len(c.Body) > 0 && !s.plain || reserved(c.ContentType)
+func (s *Store) needsRewrite(c *claim.Completion) bool {
+	return len(c.Body) > 0 && !s.plain || hasReservedPrefix(c.ContentType)
 }
 
 // seal returns the stored form of a completion.
-func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b bind) (*claim.Completion, error) {
+func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b binding) (*claim.Completion, error) {
 	if len(c.Body) == 0 || s.plain {
 		w := *c
 		w.ContentType = escape(c.ContentType)
@@ -125,7 +125,7 @@ func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b
 	}
 	dk, err := s.keys.DataKey(ctx, key.Tenant, key.Consumer)
 	if err != nil {
-		return nil, noKey("encrypt a result", err)
+		return nil, keyUnavailable("encrypt a result", err)
 	}
 	w, err := sealCompletion(dk, key, b, c)
 	if err != nil {
@@ -138,7 +138,7 @@ func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b
 }
 
 // keyUnavailable wraps err in storage.ErrUnavailable, because the item was never sent to the store.
-func noKey(action string, err error) error {
+func keyUnavailable(action string, err error) error {
 	if errors.Is(err, storage.ErrUnavailable) {
 		return fmt.Errorf("%s: %w", action, err)
 	}

@@ -22,13 +22,13 @@ var (
 	markerLen = len(sealedPrefix) + sumText.EncodedLen(Overhead+sha256.Size)
 )
 
-func reserved(contentType string) bool { return strings.HasPrefix(contentType, reservedByte) }
+func hasReservedPrefix(contentType string) bool { return strings.HasPrefix(contentType, reservedByte) }
 
 // isSealed reports whether a stored content type marks its body as encrypted.
 func isSealed(contentType string) bool { return strings.HasPrefix(contentType, sealedPrefix) }
 
 func escape(contentType string) string {
-	if reserved(contentType) {
+	if hasReservedPrefix(contentType) {
 		return escapedPrefix + contentType
 	}
 	return contentType
@@ -37,7 +37,7 @@ func escape(contentType string) string {
 func unescape(contentType string) string { return strings.TrimPrefix(contentType, escapedPrefix) }
 
 // originalContentType strips this package's prefix from a stored content type.
-func original(contentType string) string {
+func originalContentType(contentType string) string {
 	if isSealed(contentType) {
 		return contentType[min(markerLen, len(contentType)):]
 	}
@@ -45,7 +45,7 @@ func original(contentType string) string {
 }
 
 // digestEnvelope extracts the encrypted digest from a stored content type.
-func marked(contentType string) ([]byte, error) {
+func digestEnvelope(contentType string) ([]byte, error) {
 	if len(contentType) < markerLen {
 		return nil, fmt.Errorf("%w: an encrypted result's header is truncated", storage.ErrDamaged)
 	}
@@ -57,8 +57,8 @@ func marked(contentType string) ([]byte, error) {
 }
 
 // dataKeyID extracts the data key's ID from a stored content type.
-func markedID(contentType string) (uint32, error) {
-	b, err := marked(contentType)
+func dataKeyID(contentType string) (uint32, error) {
+	b, err := digestEnvelope(contentType)
 	if err != nil {
 		return 0, err
 	}
@@ -67,22 +67,22 @@ func markedID(contentType string) (uint32, error) {
 }
 
 // sealCompletion returns an encrypted copy of c, which must have a body.
-func sealCompletion(dk DataKey, key *claim.Key, b bind, c *claim.Completion) (*claim.Completion, error) {
-	r, err := newRow(dk, key, b, c, c.ContentType)
+func sealCompletion(dk DataKey, key *claim.Key, b binding, c *claim.Completion) (*claim.Completion, error) {
+	r, err := newRecordCipher(dk, key, b, c, c.ContentType)
 	if err != nil {
 		return nil, err
 	}
-	plain, flags := shrink(c.Body), b.flag()
+	plain, flags := compress(c.Body), b.flag()
 	if plain == nil {
 		plain = c.Body
 	} else {
 		flags |= flagZstd
 	}
 	w := *c
-	w.Body = r.seal(make([]byte, 0, Overhead+len(plain)), flags, holdsBody, plain, c.Sum[:])
+	w.Body = r.seal(make([]byte, 0, Overhead+len(plain)), flags, payloadBody, plain, c.Sum[:])
 	w.Sum = sha256.Sum256(w.Body)
 	var buf [Overhead + sha256.Size]byte
-	mark := r.seal(buf[:0], b.flag(), holdsSum, c.Sum[:], nil)
+	mark := r.seal(buf[:0], b.flag(), payloadSum, c.Sum[:], nil)
 	text := make([]byte, 0, markerLen+len(c.ContentType))
 	text = sumText.AppendEncode(append(text, sealedPrefix...), mark)
 	w.ContentType = string(append(text, c.ContentType...))
@@ -93,7 +93,7 @@ func sealCompletion(dk DataKey, key *claim.Key, b bind, c *claim.Completion) (*c
 // decrypts only the digest.
 func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	c := *rec.Completion
-	b, err := marked(c.ContentType)
+	b, err := digestEnvelope(c.ContentType)
 	if err != nil {
 		return nil, err
 	}
@@ -101,12 +101,12 @@ func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.ContentType = original(c.ContentType)
-	r, err := newRow(dk, &rec.Key, bindOf(rec, mark.flags), &c, c.ContentType)
+	c.ContentType = originalContentType(c.ContentType)
+	r, err := newRecordCipher(dk, &rec.Key, bindingOf(rec, mark.flags), &c, c.ContentType)
 	if err != nil {
 		return nil, err
 	}
-	sum, err := r.open(&mark, holdsSum, nil)
+	sum, err := r.open(&mark, payloadSum, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	return &c, err
 }
 
-func openBody(r *row, mark *envelope, stored, sum []byte) ([]byte, error) {
+func openBody(r *recordCipher, mark *envelope, stored, sum []byte) ([]byte, error) {
 	e, err := parseEnvelope(stored)
 	if err != nil {
 		return nil, err
@@ -127,9 +127,9 @@ func openBody(r *row, mark *envelope, stored, sum []byte) ([]byte, error) {
 	if e.id != mark.id || (e.flags^mark.flags)&flagByFence != 0 {
 		return nil, fmt.Errorf("%w: a result and its digest have different encryption headers", storage.ErrDamaged)
 	}
-	plain, err := r.open(&e, holdsBody, sum)
+	plain, err := r.open(&e, payloadBody, sum)
 	if err != nil || e.flags&flagZstd == 0 {
 		return plain, err
 	}
-	return grow(plain)
+	return decompress(plain)
 }

@@ -39,8 +39,8 @@ const (
 
 // The payload types. The type is authenticated, so a digest cannot be substituted for a body.
 const (
-	holdsBody = 'b'
-	holdsSum  = 's'
+	payloadBody = 'b'
+	payloadSum  = 's'
 )
 
 var errEnvelope = errors.New("unrecognized encryption envelope format")
@@ -70,16 +70,16 @@ func parseEnvelope(b []byte) (envelope, error) {
 }
 
 // binding ties a ciphertext to one grant of an event.
-type bind struct {
+type binding struct {
 	attempt claim.AttemptID
 	fence   claim.Fence
 	byFence bool // bind to the fence instead of the attempt ID
 }
 
 // isOperator reports whether an operator, rather than a worker, writes the result.
-func (b bind) operator() bool { return b.byFence }
+func (b binding) isOperator() bool { return b.byFence }
 
-func (b bind) flag() byte {
+func (b binding) flag() byte {
 	if b.byFence {
 		return flagByFence
 	}
@@ -87,32 +87,32 @@ func (b bind) flag() byte {
 }
 
 // bindingOf returns the binding of a record's envelope, given the envelope's flags.
-func bindOf(rec *claim.Record, flags byte) bind {
-	return bind{attempt: rec.AttemptID, fence: rec.Fence, byFence: flags&flagByFence != 0}
+func bindingOf(rec *claim.Record, flags byte) binding {
+	return binding{attempt: rec.AttemptID, fence: rec.Fence, byFence: flags&flagByFence != 0}
 }
 
 // recordCipher encrypts and decrypts the envelopes of one record.
-type row struct {
+type recordCipher struct {
 	gcm   cipher.AEAD
 	id    uint32
-	about []byte // the encoded outcome, content type and metadata, which are authenticated
+	attrs []byte // the encoded outcome, content type and metadata, which are authenticated
 }
 
-func newRow(dk DataKey, key *claim.Key, b bind, c *claim.Completion, contentType string) (*row, error) {
+func newRecordCipher(dk DataKey, key *claim.Key, b binding, c *claim.Completion, contentType string) (*recordCipher, error) {
 	mac := hmac.New(sha256.New, dk.secret[:])
-	place := make([]byte, 0, 192)
-	place = append(place, "warifu result\x00"...)
-	place = binary.BigEndian.AppendUint64(place, uint64(key.Tenant)) //nolint:gosec // only the bit pattern matters
-	place = codec.AppendBytes(place, key.Consumer)
-	place = codec.AppendBytes(place, key.EventID)
+	identity := make([]byte, 0, 192)
+	identity = append(identity, "warifu result\x00"...)
+	identity = binary.BigEndian.AppendUint64(identity, uint64(key.Tenant)) //nolint:gosec // only the bit pattern matters
+	identity = codec.AppendBytes(identity, key.Consumer)
+	identity = codec.AppendBytes(identity, key.EventID)
 	if b.byFence {
-		place = append(place, 'f')
-		place = binary.BigEndian.AppendUint64(place, uint64(b.fence)) //nolint:gosec // only the bit pattern matters
+		identity = append(identity, 'f')
+		identity = binary.BigEndian.AppendUint64(identity, uint64(b.fence)) //nolint:gosec // only the bit pattern matters
 	} else {
-		place = append(place, 'a')
-		place = append(place, b.attempt[:]...)
+		identity = append(identity, 'a')
+		identity = append(identity, b.attempt[:]...)
 	}
-	_, _ = mac.Write(place) // a hash never fails
+	_, _ = mac.Write(identity) // a hash never fails
 	var secret [32]byte
 	block, err := aes.NewCipher(mac.Sum(secret[:0]))
 	if err != nil {
@@ -122,34 +122,34 @@ func newRow(dk DataKey, key *claim.Key, b bind, c *claim.Completion, contentType
 	if err != nil {
 		return nil, err
 	}
-	about := append(make([]byte, 0, 64), byte(c.Outcome))
-	about = codec.AppendBytes(about, contentType)
-	about = codec.AppendMetadata(about, c.Metadata)
-	return &row{gcm: gcm, id: dk.ID, about: about}, nil
+	attrs := append(make([]byte, 0, 64), byte(c.Outcome))
+	attrs = codec.AppendBytes(attrs, contentType)
+	attrs = codec.AppendMetadata(attrs, c.Metadata)
+	return &recordCipher{gcm: gcm, id: dk.ID, attrs: attrs}, nil
 }
 
 // aad returns the additional authenticated data. sum is the plaintext digest for a body, and nil
 // otherwise.
-func (r *row) aad(head []byte, holds byte, sum []byte) []byte {
-	aad := make([]byte, 0, len(head)+1+len(sum)+len(r.about))
-	aad = append(append(aad, head...), holds)
-	return append(append(aad, sum...), r.about...)
+func (r *recordCipher) aad(head []byte, payloadType byte, sum []byte) []byte {
+	aad := make([]byte, 0, len(head)+1+len(sum)+len(r.attrs))
+	aad = append(append(aad, head...), payloadType)
+	return append(append(aad, sum...), r.attrs...)
 }
 
 // seal appends an envelope to dst.
-func (r *row) seal(dst []byte, flags, holds byte, plain, sum []byte) []byte {
+func (r *recordCipher) seal(dst []byte, flags, payloadType byte, plain, sum []byte) []byte {
 	at := len(dst)
 	dst = append(dst, envelopeVersion, flags)
 	dst = binary.BigEndian.AppendUint32(dst, r.id)
 	var nonce [nonceLen]byte
 	_, _ = rand.Read(nonce[:]) // crypto/rand never returns an error
 	dst = append(dst, nonce[:]...)
-	return r.gcm.Seal(dst, nonce[:], plain, r.aad(dst[at:at+headLen], holds, sum))
+	return r.gcm.Seal(dst, nonce[:], plain, r.aad(dst[at:at+headLen], payloadType, sum))
 }
 
 // open authenticates and decrypts an envelope.
-func (r *row) open(e *envelope, holds byte, sum []byte) ([]byte, error) {
-	plain, err := r.gcm.Open(nil, e.nonce, e.ciphertext, r.aad(e.head, holds, sum))
+func (r *recordCipher) open(e *envelope, payloadType byte, sum []byte) ([]byte, error) {
+	plain, err := r.gcm.Open(nil, e.nonce, e.ciphertext, r.aad(e.head, payloadType, sum))
 	if err != nil {
 		return nil, fmt.Errorf("%w: a result failed authentication; it was modified or belongs to another record", storage.ErrDamaged)
 	}

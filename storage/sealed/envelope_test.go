@@ -66,15 +66,15 @@ func TestCompression(t *testing.T) {
 		body  []byte
 		small bool
 	}{
-		{"one below the limit", make([]byte, zipMin-1), false},
-		{"at the limit", make([]byte, zipMin), true},
+		{"one below the limit", make([]byte, compressBytesMin-1), false},
+		{"at the limit", make([]byte, compressBytesMin), true},
 		{"random", random[:4096], false},
 		{"by less than it is worth", mixed, false},
 		{"the largest", make([]byte, claim.ResultBytesMax), true},
 		{"the largest, text", []byte(strings.Repeat("0123456789abcdef", claim.ResultBytesMax/16)), true},
 		{"the largest, random", random, false},
 	} {
-		small := shrink(c.body)
+		small := compress(c.body)
 		if (small != nil) != c.small {
 			t.Errorf("%s: %d bytes become %d", c.name, len(c.body), len(small))
 			continue
@@ -82,7 +82,7 @@ func TestCompression(t *testing.T) {
 		if small == nil {
 			continue
 		}
-		if back, err := grow(small); err != nil || !bytes.Equal(back, c.body) {
+		if back, err := decompress(small); err != nil || !bytes.Equal(back, c.body) {
 			t.Errorf("%s: %v, %d bytes", c.name, err, len(back))
 		}
 	}
@@ -110,7 +110,7 @@ func TestBombs(t *testing.T) {
 	for name, bomb := range map[string][]byte{
 		"64 MiB": enc.EncodeAll(big, nil), "64 MiB, unsaid": streamed.Bytes(), "one byte more": enc.EncodeAll(one, nil), "no frame": []byte("hello, world"),
 	} {
-		if body, err := grow(bomb); !errors.Is(err, storage.ErrDamaged) {
+		if body, err := decompress(bomb); !errors.Is(err, storage.ErrDamaged) {
 			t.Errorf("%s: %v, %d bytes", name, err, len(body))
 		}
 	}
@@ -122,7 +122,7 @@ func TestNoncesDiffer(t *testing.T) {
 	seen := map[string]bool{}
 	k, c := key(1, "own", "e"), result("a result")
 	for range 100 {
-		w, err := sealCompletion(anyKey(1, "own", 7), &k, bind{attempt: attempt(1)}, c)
+		w, err := sealCompletion(anyKey(1, "own", 7), &k, binding{attempt: attempt(1)}, c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func FuzzEnvelope(f *testing.F) {
 		if e, err := parseEnvelope(body); err == nil && len(e.head)+len(e.nonce)+len(e.ciphertext) != len(body) || err != nil && !errors.Is(err, storage.ErrDamaged) {
 			t.Fatalf("%v, %+v", err, e)
 		}
-		_ = original(contentType)
+		_ = originalContentType(contentType)
 		if got := unescape(escape(contentType)); got != contentType {
 			t.Fatalf("%q became %q", contentType, got)
 		}

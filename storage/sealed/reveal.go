@@ -10,18 +10,18 @@ import (
 
 // decryptFound replaces f's completion with its plaintext. given is the completion that the caller
 // supplied, and stored is the form in which it was sent to the store.
-func (s *Store) reveal(ctx context.Context, f *storage.Found, given, wrote *claim.Completion) {
+func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, stored *claim.Completion) {
 	rec := &f.Record
 	if f.Err != nil || rec.Completion == nil {
 		return
 	}
 	// InsertOrGet never sets Applied, so recognize this call's insert by its timestamp.
-	if wrote != nil && isUnkept(wrote) && isUnkept(rec.Completion) && (f.Applied || rec.EndedAt == f.Now) {
+	if stored != nil && storedWithoutKey(stored) && storedWithoutKey(rec.Completion) && (f.Applied || rec.EndedAt == f.Now) {
 		s.count.unkept.Add(1)
 	}
 	// Reuse the plaintext of this call's own write, so that it cannot fail for lack of a key.
 	// Encrypted content types contain a nonce, so they identify the write.
-	if wrote != nil && isSealed(wrote.ContentType) && wrote.ContentType == rec.Completion.ContentType {
+	if stored != nil && isSealed(stored.ContentType) && stored.ContentType == rec.Completion.ContentType {
 		plain := *given
 		if plain.Omitted = rec.Completion.Omitted; len(rec.Completion.Body) == 0 {
 			plain.Body = nil
@@ -29,17 +29,17 @@ func (s *Store) reveal(ctx context.Context, f *storage.Found, given, wrote *clai
 		rec.Completion = &plain
 		return
 	}
-	rec.Completion = s.openOr(ctx, rec, given)
+	rec.Completion = s.openOrOmit(ctx, rec, given)
 }
 
 // openOrOmit decrypts a record's completion. On failure it returns the completion without its body,
 // so that the event still counts as completed. given may be nil.
-func (s *Store) openOr(ctx context.Context, rec *claim.Record, given *claim.Completion) *claim.Completion {
+func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.Completion) *claim.Completion {
 	stored := rec.Completion
 	switch {
-	case isUnkept(stored):
-		return without(stored, claim.Unreadable, given)
-	case !reserved(stored.ContentType):
+	case storedWithoutKey(stored):
+		return omitBody(stored, claim.Unreadable, given)
+	case !hasReservedPrefix(stored.ContentType):
 		return stored
 	}
 	c, err := s.open(ctx, rec)
@@ -48,18 +48,18 @@ func (s *Store) openOr(ctx context.Context, rec *claim.Record, given *claim.Comp
 		return c
 	case errors.Is(err, ErrShredded):
 		s.count.shredded.Add(1)
-		return without(stored, claim.Shredded, given)
+		return omitBody(stored, claim.Shredded, given)
 	case errors.Is(err, storage.ErrDamaged):
 		s.count.damaged.Add(1)
-		s.notices.note(ctx, damaged, &rec.Key, err)
+		s.omissions.report(ctx, causeCorrupt, &rec.Key, err)
 	default:
 		s.count.unavailable.Add(1)
-		s.notices.note(ctx, unavailable, &rec.Key, err)
+		s.omissions.report(ctx, causeUnavailable, &rec.Key, err)
 	}
 	if c != nil { // only the body is corrupt; the digest authenticated the other fields
 		return c.Without(claim.Unreadable)
 	}
-	return without(stored, claim.Unreadable, given)
+	return omitBody(stored, claim.Unreadable, given)
 }
 
 // open decrypts a record's completion. If only the body is corrupt, it returns the rest along with
@@ -70,7 +70,7 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 		c.ContentType = unescape(c.ContentType)
 		return &c, nil
 	}
-	id, err := markedID(rec.Completion.ContentType)
+	id, err := dataKeyID(rec.Completion.ContentType)
 	if err != nil {
 		return nil, err
 	}
@@ -87,11 +87,11 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 
 // omitBody returns a completion whose body and digest are unavailable. A resend cannot be compared
 // with it, so it takes the digest of given, and the owner's resend counts as the same result.
-func without(stored *claim.Completion, why claim.Omission, given *claim.Completion) *claim.Completion {
+func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
-	c.ContentType, c.Sum, c.Body = original(c.ContentType), [32]byte{}, nil
+	c.ContentType, c.Sum, c.Body = originalContentType(c.ContentType), [32]byte{}, nil
 	if c.Omitted == claim.NotOmitted {
-		c.Omitted = why
+		c.Omitted = reason
 	}
 	if given != nil {
 		c.Sum = given.Sum
@@ -107,6 +107,6 @@ func withoutKey(c *claim.Completion) *claim.Completion {
 }
 
 // storedWithoutKey reports whether withoutKey produced c.
-func isUnkept(c *claim.Completion) bool {
+func storedWithoutKey(c *claim.Completion) bool {
 	return c.Omitted == claim.Unreadable && c.Sum == [32]byte{} && !isSealed(c.ContentType)
 }

@@ -59,10 +59,10 @@ type Ring struct {
 	cfg  RingConfig
 	keks map[string]KEK
 
-	table   atomic.Pointer[table]
-	loading loading
-	making  flights[owner]
-	opening flights[secretID]
+	cache      atomic.Pointer[snapshot]
+	refreshes  refreshState
+	creating   singleflight[owner]
+	unwrapping singleflight[secretID]
 
 	mu struct {
 		sync.RWMutex
@@ -96,10 +96,10 @@ type secretID struct {
 
 // NewRing returns a ring with an empty cache.
 func NewRing(c RingConfig) (*Ring, error) {
-	var faults []error
+	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
-			faults = append(faults, fmt.Errorf("sealed: "+format, args...))
+			errs = append(errs, fmt.Errorf("sealed: "+format, args...))
 		}
 	}
 	if c.CallTimeout == 0 {
@@ -121,10 +121,10 @@ func NewRing(c RingConfig) (*Ring, error) {
 		check(r.keks[k.ID()] == nil, "two KEKs have the ID %q", k.ID())
 		r.keks[k.ID()] = k
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	r.table.Store(newTable())
+	r.cache.Store(newSnapshot())
 	r.mu.secrets, r.mu.gone = map[secretID]DataKey{}, map[secretID]struct{}{}
 	r.mu.failed, r.mu.down = map[secretID]time.Time{}, map[string]time.Time{}
 	return r, nil
@@ -134,11 +134,11 @@ func NewRing(c RingConfig) (*Ring, error) {
 // stored. Servers that race to create it all end up with the same key.
 func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer string) (DataKey, error) {
 	for range conflictsMax {
-		o, keys, ok := r.table.Load().writer(tenant, consumer)
+		o, keys, ok := r.cache.Load().keysForWrite(tenant, consumer)
 		if k, live := newest(keys); ok && live {
 			return r.secret(ctx, o, k)
 		}
-		if err := r.making.do(ctx, o, func() error { return r.first(context.WithoutCancel(ctx), tenant, consumer) }); err != nil {
+		if err := r.creating.do(ctx, o, func() error { return r.createFirstKey(context.WithoutCancel(ctx), tenant, consumer) }); err != nil {
 			return DataKey{}, fmt.Errorf("create a data key: %w: %v",
 				storage.ErrUnavailable, err) //nolint:errorlint // no result was written, even if the key's outcome is unknown
 		}
@@ -148,21 +148,21 @@ func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer stri
 
 // Open implements KeyRing.
 func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string, id uint32) (DataKey, error) {
-	o, k, ok := r.table.Load().find(tenant, consumer, id)
+	o, k, ok := r.cache.Load().find(tenant, consumer, id)
 	if !ok {
-		asked := secretID{owner{tenant, consumer}, id}
-		if r.isGone(asked) {
+		wanted := secretID{owner{tenant, consumer}, id}
+		if r.isGone(wanted) {
 			return DataKey{}, ErrShredded
 		}
-		if err := r.lookFor(ctx, asked); err != nil {
+		if err := r.refreshForKey(ctx, wanted); err != nil {
 			return DataKey{}, fmt.Errorf("look up a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // a failed read must match only ErrUnavailable
 		}
-		known := r.table.Load()
-		if o, k, ok = known.find(tenant, consumer, id); !ok && known.doubtful(tenant, consumer) {
+		known := r.cache.Load()
+		if o, k, ok = known.find(tenant, consumer, id); !ok && known.hasUnreadableRow(tenant, consumer) {
 			return DataKey{}, fmt.Errorf("a row with data keys cannot be read: %w", storage.ErrUnavailable)
 		}
 		if !ok {
-			r.noteGone(asked)
+			r.markGone(wanted)
 			r.cfg.Logger.WarnContext(ctx, "results are encrypted with a data key that no longer exists",
 				slog.Int64("tenant", int64(tenant)), slog.String("consumer", consumer), slog.Int64("data_key", int64(id)))
 			return DataKey{}, ErrShredded
@@ -175,13 +175,13 @@ func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string,
 }
 
 // refreshForKey reloads the registry to find a key, and backs off after a failure.
-func (r *Ring) lookFor(ctx context.Context, id secretID) error {
-	if r.rests(id, "") {
-		return errResting
+func (r *Ring) refreshForKey(ctx context.Context, id secretID) error {
+	if r.inBackoff(id, "") {
+		return errBackoff
 	}
-	err := r.look(ctx)
+	err := r.refresh(ctx)
 	if err != nil {
-		r.rest(id, "", false)
+		r.startBackoff(id, "", false)
 	}
 	return err
 }
@@ -194,7 +194,7 @@ func (r *Ring) isGone(id secretID) bool {
 }
 
 // markGone caches a missing key. The entry needs no expiry, because key IDs are never reused.
-func (r *Ring) noteGone(id secretID) {
+func (r *Ring) markGone(id secretID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.mu.gone) >= SecretsMax {

@@ -243,11 +243,11 @@ func TestWrappedKeysDoNotMove(t *testing.T) {
 	b.completed(b.Store, key(1, "own", "e"), result("a result"))
 	_, own := b.rows(1)
 	here := owner{1, "own"}
-	if _, err := b.kms.Unwrap(t.Context(), own[0].Wrapped, here.place(own[0].ID)); err != nil {
+	if _, err := b.kms.Unwrap(t.Context(), own[0].Wrapped, here.wrapAAD(own[0].ID)); err != nil {
 		t.Fatal(err)
 	}
 	for _, elsewhere := range [][]byte{
-		owner{2, "own"}.place(own[0].ID), owner{1, "x"}.place(own[0].ID), owner{tenant: 1}.place(own[0].ID), here.place(own[0].ID + 1),
+		owner{2, "own"}.wrapAAD(own[0].ID), owner{1, "x"}.wrapAAD(own[0].ID), owner{tenant: 1}.wrapAAD(own[0].ID), here.wrapAAD(own[0].ID + 1),
 	} {
 		if _, err := b.kms.Unwrap(t.Context(), own[0].Wrapped, elsewhere); err == nil {
 			t.Errorf("unwraps at %q", elsewhere)

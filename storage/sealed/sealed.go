@@ -80,9 +80,9 @@ type Config struct {
 // Store encrypts the results in the store that it wraps. It is safe for concurrent use.
 type Store struct {
 	storage.Store
-	keys    KeyRing
-	plain   bool
-	notices notices
+	keys      KeyRing
+	plain     bool
+	omissions omissionLog
 
 	count struct{ sealed, opened, plainBytes, storedBytes, shredded, unavailable, damaged, unkept atomic.Int64 }
 }
@@ -91,17 +91,17 @@ var _ storage.Store = (*Store)(nil)
 
 // New returns a decorator of c.Store.
 func New(c Config) (*Store, error) {
-	var faults []error
+	var errs []error
 	if c.Store == nil {
-		faults = append(faults, errors.New("sealed: Store is required"))
+		errs = append(errs, errors.New("sealed: Store is required"))
 	}
 	if c.Keys == nil && !c.WritePlain {
-		faults = append(faults, errors.New("sealed: Keys is required unless WritePlain is set"))
+		errs = append(errs, errors.New("sealed: Keys is required unless WritePlain is set"))
 	}
 	if c.Logger != nil && c.Clock == nil {
-		faults = append(faults, errors.New("sealed: Clock is required with Logger"))
+		errs = append(errs, errors.New("sealed: Clock is required with Logger"))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	if c.Keys == nil {
@@ -110,7 +110,7 @@ func New(c Config) (*Store, error) {
 	if ring, ok := c.Keys.(*Ring); ok && c.Logger == nil {
 		c.Logger, c.Clock = ring.cfg.Logger, ring.cfg.Clock
 	}
-	return &Store{Store: c.Store, keys: c.Keys, plain: c.WritePlain, notices: notices{logger: c.Logger, clock: c.Clock}}, nil
+	return &Store{Store: c.Store, keys: c.Keys, plain: c.WritePlain, omissions: omissionLog{logger: c.Logger, clock: c.Clock}}, nil
 }
 
 // Stats are counters since New.
@@ -134,48 +134,48 @@ func (s *Store) SealStats() Stats {
 
 // InsertOrGet implements storage.Store.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	return each(ctx, s, reqs, kind[claim.Request]{
+	return runBatch(ctx, s, reqs, batchMethod[claim.Request]{
 		key: func(r *claim.Request) *claim.Key { return &r.Key },
-		given: func(r *claim.Request) (*claim.Completion, bind) {
-			return r.Record, bind{attempt: r.Attempt}
+		completion: func(r *claim.Request) (*claim.Completion, binding) {
+			return r.Record, binding{attempt: r.Attempt}
 		},
-		with: func(r claim.Request, c *claim.Completion) claim.Request { r.Record = c; return r },
-		call: s.Store.InsertOrGet,
+		withCompletion: func(r claim.Request, c *claim.Completion) claim.Request { r.Record = c; return r },
+		call:           s.Store.InsertOrGet,
 	})
 }
 
 // Get implements storage.Store.
 func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
-	return each(ctx, s, keys, kind[claim.Key]{
-		key:   func(k *claim.Key) *claim.Key { return k },
-		given: func(*claim.Key) (*claim.Completion, bind) { return nil, bind{} },
-		call:  s.Store.Get,
+	return runBatch(ctx, s, keys, batchMethod[claim.Key]{
+		key:        func(k *claim.Key) *claim.Key { return k },
+		completion: func(*claim.Key) (*claim.Completion, binding) { return nil, binding{} },
+		call:       s.Store.Get,
 	})
 }
 
 // Transition implements storage.Store.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	return each(ctx, s, ts, kind[claim.Transition]{
+	return runBatch(ctx, s, ts, batchMethod[claim.Transition]{
 		key: func(t *claim.Transition) *claim.Key { return &t.Key },
-		given: func(t *claim.Transition) (*claim.Completion, bind) {
-			return t.Completion, bind{attempt: t.Attempt}
+		completion: func(t *claim.Transition) (*claim.Completion, binding) {
+			return t.Completion, binding{attempt: t.Attempt}
 		},
-		with: func(t claim.Transition, c *claim.Completion) claim.Transition { t.Completion = c; return t },
-		call: s.Store.Transition,
+		withCompletion: func(t claim.Transition, c *claim.Completion) claim.Transition { t.Completion = c; return t },
+		call:           s.Store.Transition,
 	})
 }
 
 // Replace implements storage.Store.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	return each(ctx, s, swaps, kind[claim.Swap]{
+	return runBatch(ctx, s, swaps, batchMethod[claim.Swap]{
 		key: func(w *claim.Swap) *claim.Key { return &w.Key },
-		given: func(w *claim.Swap) (*claim.Completion, bind) {
+		completion: func(w *claim.Swap) (*claim.Completion, binding) {
 			if w.Request != nil && w.Request.Record != nil {
-				return w.Request.Record, bind{attempt: w.Request.Attempt}
+				return w.Request.Record, binding{attempt: w.Request.Attempt}
 			}
-			return w.Result, bind{byFence: true, fence: w.Fence}
+			return w.Result, binding{byFence: true, fence: w.Fence}
 		},
-		with: func(w claim.Swap, c *claim.Completion) claim.Swap {
+		withCompletion: func(w claim.Swap, c *claim.Completion) claim.Swap {
 			if w.Request == nil || w.Request.Record == nil {
 				w.Result = c
 				return w
@@ -193,7 +193,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	page, err := s.Store.List(ctx, l)
 	for i := range page.Records {
 		if rec := &page.Records[i]; rec.Completion != nil {
-			rec.Completion = s.openOr(ctx, rec, nil)
+			rec.Completion = s.openOrOmit(ctx, rec, nil)
 		}
 	}
 	return page, err

@@ -91,7 +91,7 @@ func TestNothingMoves(t *testing.T) {
 		"only the body":            func(r *claim.Record) { r.Completion.Body = from(key(1, "own", "body")).Body },
 		"only the digest":          func(r *claim.Record) { r.Completion.ContentType = from(key(1, "own", "digest")).ContentType },
 		"to another attempt":       func(r *claim.Record) { r.AttemptID = attempt(2) },
-		"the digest as the body":   func(r *claim.Record) { r.Completion.Body, _ = marked(r.Completion.ContentType) },
+		"the digest as the body":   func(r *claim.Record) { r.Completion.Body, _ = digestEnvelope(r.Completion.ContentType) },
 		"plain beside a digest":    func(r *claim.Record) { r.Completion.Body = later.Body },
 		"the outcome":              func(r *claim.Record) { r.Completion.Outcome = claim.Rejected },
 		"the content type":         func(r *claim.Record) { r.Completion.ContentType += "x" },

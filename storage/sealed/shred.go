@@ -21,30 +21,30 @@ import (
 //
 // Wrapped keys remain in the store's files until compaction, and in backups until those are
 // deleted. To invalidate them at once, call Rewrap and destroy the old key-encryption key.
-func (r *Ring) Shred(ctx context.Context, tenant claim.TenantID, consumer string, version int64, why registry.AuditEntry) error {
-	if why.Reason == "" {
+func (r *Ring) Shred(ctx context.Context, tenant claim.TenantID, consumer string, version int64, audit registry.AuditEntry) error {
+	if audit.Reason == "" {
 		return fmt.Errorf("shred: %w", &registry.InvalidError{Field: "reason", Rule: "is missing"})
 	}
-	why = named(why, "data_key.shred")
+	audit = withAuditDefaults(audit, "data_key.shred")
 	o := owner{tenant, consumer}
-	if err := r.shredRow(ctx, o, version, why); err != nil {
+	if err := r.shredRow(ctx, o, version, audit); err != nil {
 		return fmt.Errorf("shred: %w", err)
 	}
 	if consumer != "" {
 		return nil
 	}
-	if err := r.shredConsumers(ctx, tenant, why); err != nil {
+	if err := r.shredConsumers(ctx, tenant, audit); err != nil {
 		return fmt.Errorf("shred: %w", err)
 	}
 	return nil
 }
 
-func (r *Ring) shredRow(ctx context.Context, o owner, version int64, why registry.AuditEntry) error {
+func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit registry.AuditEntry) error {
 	for range conflictsMax {
-		if err := r.look(ctx); err != nil {
+		if err := r.refresh(ctx); err != nil {
 			return err
 		}
-		t := r.table.Load()
+		t := r.cache.Load()
 		if _, ok := t.keys(o); !ok {
 			return fmt.Errorf("%w: %s", ErrNoRow, o)
 		}
@@ -52,20 +52,20 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, why registr
 		if err != nil {
 			return err
 		}
-		err = r.write(ctx, t, o, keys, why, version)
+		err = r.writeKeys(ctx, t, o, keys, audit, version)
 		if version != 0 || !errors.Is(err, registry.ErrConflict) {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: %w", registry.ErrConflict, errAgain)
+	return fmt.Errorf("%w: %w", registry.ErrConflict, errTooManyConflicts)
 }
 
 // shredConsumers shreds the current keys of the tenant's consumers. Keys created meanwhile encrypt
 // only later results, and are kept.
-func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, why registry.AuditEntry) error {
-	left := r.table.Load().liveOf(tenant)
+func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit registry.AuditEntry) error {
+	left := r.cache.Load().liveConsumerKeys(tenant)
 	for conflicts := 0; len(left) > 0; {
-		t := r.table.Load()
+		t := r.cache.Load()
 		left = slices.DeleteFunc(left, func(id secretID) bool { return !t.live(id) })
 		var owners []owner
 		for _, id := range left {
@@ -76,26 +76,26 @@ func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, why re
 		if len(owners) == 0 {
 			return nil
 		}
-		err := r.shredSome(ctx, t, owners, left, why)
+		err := r.shredSome(ctx, t, owners, left, audit)
 		if err != nil && !errors.Is(err, registry.ErrConflict) {
 			return err
 		}
 		if err != nil {
 			if conflicts++; conflicts == conflictsMax {
-				return fmt.Errorf("%w: %w", registry.ErrConflict, errAgain)
+				return fmt.Errorf("%w: %w", registry.ErrConflict, errTooManyConflicts)
 			}
 		}
-		if err := r.look(ctx); err != nil {
+		if err := r.refresh(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *Ring) shredSome(ctx context.Context, t *table, owners []owner, ids []secretID, why registry.AuditEntry) error {
-	why.Change, why.Target = registry.ID{}, "" // these belonged to the change of the tenant's row
-	why = named(why, why.Action)
-	c := registry.Change{ID: why.Change}
+func (r *Ring) shredSome(ctx context.Context, t *snapshot, owners []owner, ids []secretID, audit registry.AuditEntry) error {
+	audit.Change, audit.Target = registry.ID{}, "" // these belonged to the change of the tenant's row
+	audit = withAuditDefaults(audit, audit.Action)
+	c := registry.Change{ID: audit.Change}
 	now := claim.FromTime(r.cfg.Clock())
 	for _, o := range owners {
 		keys, _ := t.keys(o)
@@ -105,7 +105,7 @@ func (r *Ring) shredSome(ctx context.Context, t *table, owners []owner, ids []se
 				keys[i].Wrapped, keys[i].Shredded = nil, now
 			}
 		}
-		if err := t.into(&c, o, keys, why, 0); err != nil {
+		if err := t.appendWrite(&c, o, keys, audit, 0); err != nil {
 			return err
 		}
 	}
@@ -114,7 +114,7 @@ func (r *Ring) shredSome(ctx context.Context, t *table, owners []owner, ids []se
 
 // tombstones returns a row's keys after shredding. For a consumer it adds tombstones for the
 // tenant's live keys.
-func (t *table) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
+func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
 	own, _ := t.keys(o)
 	keys := slices.Clone(own)
 	for i := range keys {
@@ -135,11 +135,11 @@ func (t *table) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) 
 			keys = append(keys, registry.DataKey{ID: k.ID, Created: k.Created, Shredded: now})
 		}
 	}
-	return pruned(keys, registry.DataKeysMax)
+	return pruneTombstones(keys, registry.DataKeysMax)
 }
 
-// liveOf returns the keys of a tenant's consumers that were not shredded.
-func (t *table) liveOf(tenant claim.TenantID) []secretID {
+// liveConsumerKeys returns the keys of a tenant's consumers that were not shredded.
+func (t *snapshot) liveConsumerKeys(tenant claim.TenantID) []secretID {
 	var ids []secretID
 	for o, c := range t.consumers {
 		for _, k := range c.DataKeys {
@@ -156,20 +156,20 @@ type Rewrapped struct{ Rows, Keys int }
 
 // Rewrap re-encrypts all data keys with the given key-encryption key, so that the others can be
 // retired. It does not touch results. Rows that fail are reported and left for the next call.
-func (r *Ring) Rewrap(ctx context.Context, kek string, why registry.AuditEntry) (done Rewrapped, err error) {
+func (r *Ring) Rewrap(ctx context.Context, kek string, audit registry.AuditEntry) (done Rewrapped, err error) {
 	to := r.keks[kek]
 	if to == nil {
 		return done, fmt.Errorf("rewrap: %w", &registry.InvalidError{Field: "kek", Rule: fmt.Sprintf("%q is not configured", kek)})
 	}
-	if err := r.look(ctx); err != nil {
+	if err := r.refresh(ctx); err != nil {
 		return done, fmt.Errorf("rewrap: %w", err)
 	}
 	var failed []error
-	for _, o := range r.table.Load().wrappedOtherwise(kek) {
+	for _, o := range r.cache.Load().needingRewrap(kek) {
 		if err := ctx.Err(); err != nil {
 			return done, errors.Join(append(failed, fmt.Errorf("rewrap: %w", err))...)
 		}
-		n, err := r.rewrapRow(ctx, to, o, why)
+		n, err := r.rewrapRow(ctx, to, o, audit)
 		if err != nil {
 			failed = append(failed, fmt.Errorf("rewrap: %s: %w", o, err))
 			continue
@@ -180,10 +180,10 @@ func (r *Ring) Rewrap(ctx context.Context, kek string, why registry.AuditEntry) 
 	return done, errors.Join(failed...)
 }
 
-func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, why registry.AuditEntry) (n int, err error) {
-	why.Change = registry.ID{} // each row gets a separate change ID
+func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, audit registry.AuditEntry) (n int, err error) {
+	audit.Change = registry.ID{} // each row gets a separate change ID
 	for range conflictsMax {
-		t := r.table.Load()
+		t := r.cache.Load()
 		old, _ := t.keys(o)
 		keys := slices.Clone(old)
 		n = 0
@@ -203,19 +203,19 @@ func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, why registry.Audi
 		if n == 0 {
 			return 0, nil
 		}
-		err = r.write(ctx, t, o, keys, named(why, "data_key.rewrap"), 0)
+		err = r.writeKeys(ctx, t, o, keys, withAuditDefaults(audit, "data_key.rewrap"), 0)
 		if !errors.Is(err, registry.ErrConflict) {
 			return n, err
 		}
-		if err := r.look(ctx); err != nil {
+		if err := r.refresh(ctx); err != nil {
 			return 0, err
 		}
 	}
-	return 0, fmt.Errorf("%w: %w", registry.ErrConflict, errAgain)
+	return 0, fmt.Errorf("%w: %w", registry.ErrConflict, errTooManyConflicts)
 }
 
-// wrappedOtherwise returns the owners of live keys that another KEK has wrapped.
-func (t *table) wrappedOtherwise(kek string) []owner {
+// needingRewrap returns the owners of live keys that another KEK has wrapped.
+func (t *snapshot) needingRewrap(kek string) []owner {
 	var owners []owner
 	other := func(k registry.DataKey) bool { return k.Shredded == 0 && k.KEK != kek }
 	for id, row := range t.tenants {

@@ -14,30 +14,30 @@ import (
 
 // snapshot is an immutable cache of the tenant and consumer rows. It keeps tombstones, so that a
 // stale update cannot revive a deleted row.
-type table struct {
+type snapshot struct {
 	revision  registry.Revision // all changes up to this revision are included
 	tenants   map[claim.TenantID]registry.Tenant
 	consumers map[owner]registry.Consumer
 	// unreadable lists the rows that cannot be decoded. Their cached keys stay in use, and a key
 	// missing from them does not count as shredded.
-	unread map[owner]struct{}
+	unreadable map[owner]struct{}
 }
 
-func newTable() *table {
-	return &table{
-		tenants: map[claim.TenantID]registry.Tenant{}, consumers: map[owner]registry.Consumer{}, unread: map[owner]struct{}{},
+func newSnapshot() *snapshot {
+	return &snapshot{
+		tenants: map[claim.TenantID]registry.Tenant{}, consumers: map[owner]registry.Consumer{}, unreadable: map[owner]struct{}{},
 	}
 }
 
 // hasUnreadableRow reports whether find may have missed a key because its row cannot be decoded.
-func (t *table) doubtful(tenant claim.TenantID, consumer string) bool {
-	_, own := t.unread[owner{tenant, consumer}]
-	_, shared := t.unread[owner{tenant: tenant}]
+func (t *snapshot) hasUnreadableRow(tenant claim.TenantID, consumer string) bool {
+	_, own := t.unreadable[owner{tenant, consumer}]
+	_, shared := t.unreadable[owner{tenant: tenant}]
 	return own || shared
 }
 
 // keysForWrite returns the row whose keys encrypt a consumer's new results, and whether it exists.
-func (t *table) writer(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
+func (t *snapshot) keysForWrite(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
 	o = owner{tenant, consumer}
 	if c, ok := t.consumers[o]; ok && !c.Deleted {
 		return o, c.DataKeys, true
@@ -47,7 +47,7 @@ func (t *table) writer(tenant claim.TenantID, consumer string) (o owner, keys []
 }
 
 // keys returns an owner's keys, and whether its row exists.
-func (t *table) keys(o owner) ([]registry.DataKey, bool) {
+func (t *snapshot) keys(o owner) ([]registry.DataKey, bool) {
 	if o.consumer != "" {
 		c, ok := t.consumers[o]
 		return c.DataKeys, ok && !c.Deleted
@@ -58,7 +58,7 @@ func (t *table) keys(o owner) ([]registry.DataKey, bool) {
 
 // find looks up a key by ID. It checks the consumer's row first, because a tombstone there
 // overrides the tenant's key.
-func (t *table) find(tenant claim.TenantID, consumer string, id uint32) (owner, registry.DataKey, bool) {
+func (t *snapshot) find(tenant claim.TenantID, consumer string, id uint32) (owner, registry.DataKey, bool) {
 	for _, o := range [...]owner{{tenant, consumer}, {tenant: tenant}} {
 		keys, _ := t.keys(o)
 		if i := indexOf(keys, id); i >= 0 {
@@ -69,7 +69,7 @@ func (t *table) find(tenant claim.TenantID, consumer string, id uint32) (owner, 
 }
 
 // live reports whether a key is there and was not shredded.
-func (t *table) live(id secretID) bool {
+func (t *snapshot) live(id secretID) bool {
 	keys, _ := t.keys(id.owner)
 	i := indexOf(keys, id.id)
 	return i >= 0 && keys[i].Shredded == 0
@@ -96,19 +96,19 @@ func newest(keys []registry.DataKey) (registry.DataKey, bool) {
 func (r *Ring) Update(c registry.Changes) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	back := c.Full && c.Revision < r.mu.updated
+	restored := c.Full && c.Revision < r.mu.updated
 	r.mu.updated = c.Revision
 	if c.Full || len(c.Tenants)+len(c.Consumers) > 0 {
-		r.merge(c, r.table.Load().revision, back)
+		r.merge(c, r.cache.Load().revision, restored)
 	}
 }
 
 // merge installs a new snapshot at revision known, which a full load may raise. restored discards
 // the old snapshot. The caller holds r.mu.
-func (r *Ring) merge(c registry.Changes, known registry.Revision, back bool) {
-	old, next := r.table.Load(), newTable()
-	if back {
-		old, known = newTable(), 0
+func (r *Ring) merge(c registry.Changes, known registry.Revision, restored bool) {
+	old, next := r.cache.Load(), newSnapshot()
+	if restored {
+		old, known = newSnapshot(), 0
 	}
 	next.tenants, next.consumers = maps.Clone(old.tenants), maps.Clone(old.consumers)
 	if c.Full { // drop the rows that a full load omits, unless they are newer than it
@@ -131,37 +131,37 @@ func (r *Ring) merge(c registry.Changes, known registry.Revision, back bool) {
 		}
 		next.consumers[o] = row
 	}
-	next.leaveUnread(old, &c)
+	next.trackUnreadable(old, &c)
 	for id := range r.mu.secrets {
 		if !next.live(id) {
 			delete(r.mu.secrets, id)
 		}
 	}
-	r.table.Store(next)
+	r.cache.Store(next)
 }
 
 // trackUnreadable records the unreadable rows of c, and keeps their cached versions from old.
-func (t *table) leaveUnread(old *table, c *registry.Changes) {
+func (t *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
 	if !c.Full {
-		maps.Copy(t.unread, old.unread)
+		maps.Copy(t.unreadable, old.unreadable)
 		for _, row := range c.Tenants {
-			delete(t.unread, owner{tenant: row.ID})
+			delete(t.unreadable, owner{tenant: row.ID})
 		}
 		for _, row := range c.Consumers {
-			delete(t.unread, owner{row.Tenant, row.Name})
+			delete(t.unreadable, owner{row.Tenant, row.Name})
 		}
 	}
 	for _, f := range c.Unreadable {
 		switch f.Ref.Kind {
 		case registry.KindTenant:
-			t.unread[owner{tenant: f.Tenant}] = struct{}{}
+			t.unreadable[owner{tenant: f.Tenant}] = struct{}{}
 			if row, known := old.tenants[f.Tenant]; known {
 				t.tenants[f.Tenant] = row
 			}
 		case registry.KindConsumer:
 			_, name, _ := f.Ref.Parts()
 			o := owner{f.Tenant, name}
-			t.unread[o] = struct{}{}
+			t.unreadable[o] = struct{}{}
 			if row, known := old.consumers[o]; known {
 				t.consumers[o] = row
 			}
@@ -171,44 +171,44 @@ func (t *table) leaveUnread(old *table, c *registry.Changes) {
 }
 
 // refreshState serializes refreshes. Callers that arrive during one share the next.
-type loading struct {
+type refreshState struct {
 	sync.Mutex
-	begun atomic.Int64
-	err   error // result of the latest refresh
+	started atomic.Int64
+	err     error // result of the latest refresh
 }
 
 // refresh loads changes from the registry. On success, the cache is at least as recent as the call.
-func (r *Ring) look(ctx context.Context) error {
-	l := &r.loading
-	before := l.begun.Load()
+func (r *Ring) refresh(ctx context.Context) error {
+	l := &r.refreshes
+	before := l.started.Load()
 	l.Lock()
 	defer l.Unlock()
-	if l.begun.Load() > before {
+	if l.started.Load() > before {
 		return l.err // share the refresh that started after this call
 	}
-	l.begun.Add(1)
+	l.started.Add(1)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.CallTimeout)
 	defer cancel()
-	since := r.table.Load().revision
+	since := r.cache.Load().revision
 	c, err := r.cfg.Registry.Load(ctx, since)
 	if err != nil {
 		l.err = fmt.Errorf("load data keys: %w", err)
 		return l.err
 	}
 	l.err = nil
-	r.found(c, since)
+	r.mergeRefresh(c, since)
 	return nil
 }
 
 // mergeRefresh merges a refresh's result. A full load older than both since and the cache indicates
 // a restore that has not been handled yet.
-func (r *Ring) found(c registry.Changes, since registry.Revision) {
+func (r *Ring) mergeRefresh(c registry.Changes, since registry.Revision) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	known := r.table.Load().revision
-	back := c.Full && c.Revision < min(since, known)
-	if back {
+	known := r.cache.Load().revision
+	restored := c.Full && c.Revision < min(since, known)
+	if restored {
 		r.mu.updated = 0 // so that Update does not discard the cache again for the same restore
 	}
-	r.merge(c, max(known, c.Revision), back)
+	r.merge(c, max(known, c.Revision), restored)
 }

@@ -33,7 +33,7 @@ func TestUpdateKeepsTheNewer(t *testing.T) {
 			b.completed(b.Store, k, c)
 			sealedOnce := b.load(0)
 			late(first)
-			if _, own, ok := b.ring.table.Load().writer(1, "own"); !ok || len(own) != 1 {
+			if _, own, ok := b.ring.cache.Load().keysForWrite(1, "own"); !ok || len(own) != 1 {
 				t.Errorf("the first key is forgotten: %+v", own)
 			}
 			if err := b.ring.Shred(t.Context(), 1, "own", 0, why()); err != nil {
@@ -59,20 +59,20 @@ func TestLateUpdateRevivesNobody(t *testing.T) {
 	b := setup(t)
 	b.completed(b.Store, key(1, "own", "e"), result("a result"))
 	late := b.load(0)
-	row := b.ring.table.Load().consumers[owner{1, "own"}]
+	row := b.ring.cache.Load().consumers[owner{1, "own"}]
 	b.apply(registry.Change{
 		ID: registry.ID{2}, Audit: []registry.AuditEntry{{Actor: "test", Action: "change"}},
 		Consumers: []registry.Write[registry.Consumer]{registry.Delete(row), registry.Put(registry.Consumer{Tenant: 1, Name: "new"})},
 	})
-	if err := b.ring.look(t.Context()); err != nil {
+	if err := b.ring.refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	b.ring.Update(late)
-	table := b.ring.table.Load()
+	table := b.ring.cache.Load()
 	if _, ok := table.keys(owner{1, "own"}); ok {
 		t.Error("a deleted consumer is back")
 	}
-	if o, _, ok := table.writer(1, "own"); !ok || o != (owner{tenant: 1}) {
+	if o, _, ok := table.keysForWrite(1, "own"); !ok || o != (owner{tenant: 1}) {
 		t.Errorf("its results are sealed with the keys of %s", o)
 	}
 	if _, ok := table.keys(owner{1, "new"}); !ok {
@@ -80,7 +80,7 @@ func TestLateUpdateRevivesNobody(t *testing.T) {
 	}
 	// Everything, as of now, has no tombstones, and none is kept for it.
 	b.ring.Update(b.load(0))
-	if n := len(b.ring.table.Load().consumers); n != 2+1-1 {
+	if n := len(b.ring.cache.Load().consumers); n != 2+1-1 {
 		t.Errorf("%d rows are kept", n)
 	}
 }
@@ -91,7 +91,7 @@ func TestTheRegistryGoesBack(t *testing.T) {
 	t.Parallel()
 	look := func(b *bench) {
 		b.t.Helper()
-		if err := b.ring.look(b.t.Context()); err != nil {
+		if err := b.ring.refresh(b.t.Context()); err != nil {
 			b.t.Fatal(err)
 		}
 	}
@@ -118,18 +118,18 @@ func TestTheRegistryGoesBack(t *testing.T) {
 				t.Fatalf("%+v did not go back from %d", back, now.Revision)
 			}
 			find(b, back)
-			table := b.ring.table.Load()
-			if _, own, ok := table.writer(1, "own"); !ok || len(own) != 0 {
+			table := b.ring.cache.Load()
+			if _, own, ok := table.keysForWrite(1, "own"); !ok || len(own) != 0 {
 				t.Errorf("a consumer still has %+v", own)
 			}
-			if _, shared, ok := table.writer(1, "x"); !ok || len(shared) != 0 || table.revision >= now.Revision {
+			if _, shared, ok := table.keysForWrite(1, "x"); !ok || len(shared) != 0 || table.revision >= now.Revision {
 				t.Errorf("a tenant still has %+v, at revision %d", shared, table.revision)
 			}
 			k, c := key(1, "own", "after"), result("a result") // with a key that is stored where the registry is now
 			b.completed(b.Store, k, c)
 			b.want(b.over(b.newRing(b.kms)), k, c)
 			if b.ring.Update(back); name != "the loop" { // which is one, and hears of it once
-				if _, own, _ := b.ring.table.Load().writer(1, "own"); len(own) != 1 {
+				if _, own, _ := b.ring.cache.Load().keysForWrite(1, "own"); len(own) != 1 {
 					t.Errorf("what was found before the loop had heard of it is lost: %+v", own)
 				}
 			}
@@ -145,9 +145,9 @@ type switchable struct{ registry.Registry }
 func TestTenantsThatGo(t *testing.T) {
 	t.Parallel()
 	b := setup(t)
-	at := b.ring.table.Load().revision + 1
+	at := b.ring.cache.Load().revision + 1
 	b.ring.Update(registry.Changes{Revision: at, Tenants: []registry.Tenant{{Head: registry.Head{Revision: at, Deleted: true}, ID: 2}}})
-	if _, _, ok := b.ring.table.Load().writer(2, "x"); ok {
+	if _, _, ok := b.ring.cache.Load().keysForWrite(2, "x"); ok {
 		t.Error("there is still somebody to make a key for")
 	}
 	shot := request(key(2, "x", "e"), 1)
@@ -182,11 +182,11 @@ func TestUnreadableRow(t *testing.T) {
 	}
 	b.ring.Update(damaged)
 	b.want(b.Store, k, c)
-	if !b.ring.table.Load().doubtful(1, "own") {
+	if !b.ring.cache.Load().hasUnreadableRow(1, "own") {
 		t.Error("a key that is not known is said to be gone")
 	}
 	b.ring.Update(all)
-	if b.ring.table.Load().doubtful(1, "own") {
+	if b.ring.cache.Load().hasUnreadableRow(1, "own") {
 		t.Error("the row can be read again, and is still doubted")
 	}
 	b.want(b.Store, k, c)

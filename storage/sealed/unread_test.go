@@ -296,7 +296,7 @@ func TestNoticesAreFew(t *testing.T) {
 	}
 	broken := b.over(b.ring)
 	broken.Store = edited{b.inner, func(r *claim.Record) { r.Completion.Body[Overhead] ^= 1 }}
-	broken.notices.logger, broken.notices.clock = s.notices.logger, s.notices.clock
+	broken.omissions.logger, broken.omissions.clock = s.omissions.logger, s.omissions.clock
 	for round := range 2 {
 		for i := range 10 {
 			b.get(s, key(1, "own", fmt.Sprint("done-", i)))
@@ -310,7 +310,7 @@ func TestNoticesAreFew(t *testing.T) {
 		b.clock.Advance(time.Microsecond)
 	}
 	text := log.String()
-	for message, level := range map[string]string{textUnavailable: "WARN", textDamaged: "ERROR", textUnkept: "ERROR"} {
+	for message, level := range map[string]string{textUnavailable: "WARN", textDamaged: "ERROR", textNotStored: "ERROR"} {
 		if n := strings.Count(text, message); n != 2 || !strings.Contains(text, "level="+level+` msg="`+message) {
 			t.Errorf("%q is logged %d times:\n%s", message, n, text)
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // wrapAAD binds a wrapped data key to its row and ID, so that it cannot be unwrapped elsewhere.
-func (o owner) place(id uint32) []byte {
+func (o owner) wrapAAD(id uint32) []byte {
 	aad := append([]byte(nil), "warifu data key\x00"...)
 	aad = binary.BigEndian.AppendUint64(aad, uint64(o.tenant)) //nolint:gosec // only the bit pattern matters
 	aad = binary.BigEndian.AppendUint32(aad, id)
@@ -31,7 +31,7 @@ func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey
 	if ok {
 		return dk, nil
 	}
-	err := r.opening.do(ctx, id, func() error { return r.unwrap(context.WithoutCancel(ctx), id, k) })
+	err := r.unwrapping.do(ctx, id, func() error { return r.unwrap(context.WithoutCancel(ctx), id, k) })
 	if err != nil {
 		return DataKey{}, fmt.Errorf("unwrap a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // a failed read must match only ErrUnavailable
 	}
@@ -43,38 +43,38 @@ func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey
 	return dk, nil
 }
 
-var errResting = errors.New("a recent attempt failed; waiting before the next retry")
+var errBackoff = errors.New("a recent attempt failed; waiting before the next retry")
 
 func (r *Ring) unwrap(ctx context.Context, id secretID, k registry.DataKey) error {
 	kek := r.keks[k.KEK]
 	if kek == nil {
 		return fmt.Errorf("the key-encryption key %q is not configured", k.KEK)
 	}
-	if r.rests(id, k.KEK) {
-		return errResting
+	if r.inBackoff(id, k.KEK) {
+		return errBackoff
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	plain, err := kek.Unwrap(ctx, k.Wrapped, id.place(k.ID))
+	plain, err := kek.Unwrap(ctx, k.Wrapped, id.wrapAAD(k.ID))
 	dk := DataKey{ID: k.ID}
 	if err == nil && (len(plain) != len(dk.secret) || copy(dk.secret[:], plain) != len(plain)) {
 		err = fmt.Errorf("the data key has an invalid length of %d bytes", len(plain))
 	}
 	if err != nil {
-		r.rest(id, k.KEK, ctx.Err() != nil)
+		r.startBackoff(id, k.KEK, ctx.Err() != nil)
 		r.cfg.Logger.WarnContext(ctx, "cannot unwrap a data key",
 			slog.String("kek", k.KEK), slog.String("owner", id.String()), slog.Any("error", err))
 		return err
 	}
-	r.keepSecret(id, dk)
+	r.cacheSecret(id, dk)
 	return nil
 }
 
 // cacheSecret caches an unwrapped key, unless it has been shredded meanwhile.
-func (r *Ring) keepSecret(id secretID, dk DataKey) {
+func (r *Ring) cacheSecret(id secretID, dk DataKey) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.table.Load().live(id) {
+	if !r.cache.Load().live(id) {
 		return
 	}
 	if len(r.mu.secrets) >= SecretsMax {
@@ -84,7 +84,7 @@ func (r *Ring) keepSecret(id secretID, dk DataKey) {
 }
 
 // inBackoff reports whether the key or its KEK failed recently.
-func (r *Ring) rests(id secretID, kek string) bool {
+func (r *Ring) inBackoff(id secretID, kek string) bool {
 	now := r.cfg.Clock()
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -93,11 +93,11 @@ func (r *Ring) rests(id secretID, kek string) bool {
 
 // startBackoff suspends calls for a key. After a timeout it suspends the whole KEK, or a batch
 // would wait once per key. Other errors may be specific to this key.
-func (r *Ring) rest(id secretID, kek string, silent bool) {
+func (r *Ring) startBackoff(id secretID, kek string, timedOut bool) {
 	until := r.cfg.Clock().Add(r.cfg.RetryAfter)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if silent {
+	if timedOut {
 		r.mu.down[kek] = until
 		return
 	}
@@ -111,10 +111,10 @@ func (r *Ring) rest(id secretID, kek string, silent bool) {
 func (r *Ring) wrap(ctx context.Context, kek KEK, o owner, dk DataKey, created claim.Time) (registry.DataKey, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	wrapped, err := kek.Wrap(ctx, dk.secret[:], o.place(dk.ID))
+	wrapped, err := kek.Wrap(ctx, dk.secret[:], o.wrapAAD(dk.ID))
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			r.rest(secretID{}, kek.ID(), true)
+			r.startBackoff(secretID{}, kek.ID(), true)
 		}
 		return registry.DataKey{}, fmt.Errorf("wrap a data key with %q: %w: %v", kek.ID(), storage.ErrUnavailable, err) //nolint:errorlint // nothing was applied
 	}
@@ -122,9 +122,9 @@ func (r *Ring) wrap(ctx context.Context, kek KEK, o owner, dk DataKey, created c
 }
 
 // singleflight merges concurrent calls that have the same key.
-type flights[K comparable] struct {
-	mu     sync.Mutex
-	flying map[K]*flight
+type singleflight[K comparable] struct {
+	mu       sync.Mutex
+	inFlight map[K]*flight
 }
 
 type flight struct {
@@ -134,12 +134,12 @@ type flight struct {
 
 // do calls run, or waits for the call in flight for key. ctx bounds only the wait, so run needs a
 // timeout.
-func (f *flights[K]) do(ctx context.Context, key K, run func() error) error {
+func (f *singleflight[K]) do(ctx context.Context, key K, run func() error) error {
 	f.mu.Lock()
-	if f.flying == nil {
-		f.flying = map[K]*flight{}
+	if f.inFlight == nil {
+		f.inFlight = map[K]*flight{}
 	}
-	if other, ok := f.flying[key]; ok {
+	if other, ok := f.inFlight[key]; ok {
 		f.mu.Unlock()
 		select {
 		case <-other.done:
@@ -148,15 +148,15 @@ func (f *flights[K]) do(ctx context.Context, key K, run func() error) error {
 			return context.Cause(ctx)
 		}
 	}
-	mine := &flight{done: make(chan struct{}), err: errors.New("the concurrent call for this key was aborted")}
-	f.flying[key] = mine
+	call := &flight{done: make(chan struct{}), err: errors.New("the concurrent call for this key was aborted")}
+	f.inFlight[key] = call
 	f.mu.Unlock()
 	defer func() {
 		f.mu.Lock()
-		delete(f.flying, key)
+		delete(f.inFlight, key)
 		f.mu.Unlock()
-		close(mine.done)
+		close(call.done)
 	}()
-	mine.err = run()
-	return mine.err
+	call.err = run()
+	return call.err
 }

@@ -44,15 +44,15 @@ func (s Step) statement() string {
 // addColumn waits up to WaitMax for the transactions that use the step's table.
 func (m *Migrator) addColumn(ctx context.Context, s Step) error {
 	const lockNotAvailable = "55P03"
-	patience := time.NewTimer(m.cfg.WaitMax)
-	defer patience.Stop()
+	timeout := time.NewTimer(m.cfg.WaitMax)
+	defer timeout.Stop()
 	for {
 		err := m.exec(ctx, "run", s.statement())
-		if code(err) != lockNotAvailable || ctx.Err() != nil {
+		if sqlState(err) != lockNotAvailable || ctx.Err() != nil {
 			return err
 		}
 		select {
-		case <-patience.C:
+		case <-timeout.C:
 			return fmt.Errorf("another transaction is using the table; end it, then migrate again: %w", err)
 		default:
 			m.cfg.Logger.InfoContext(ctx, "waiting for a transaction that uses the table; writes continue", slog.String("step", s.ID()))

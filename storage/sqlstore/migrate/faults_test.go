@@ -257,13 +257,13 @@ func TestPasses(t *testing.T) {
 		{ErrLeaseLost, false},
 		{pgx.ErrNoRows, false},
 	} {
-		if got := passes(c.err); got != c.want {
+		if got := isTransient(c.err); got != c.want {
 			t.Errorf("%v: %t", c.err, got)
 		}
 	}
 	// An address that nobody listens on.
 	_, err := pgconn.Connect(t.Context(), "postgres://127.0.0.1:1/none")
-	if err == nil || !passes(err) {
+	if err == nil || !isTransient(err) {
 		t.Errorf("%v: does not pass", err)
 	}
 }

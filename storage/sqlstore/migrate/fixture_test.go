@@ -160,7 +160,7 @@ func until(t *testing.T, what string, ok func() bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	for !ok() {
-		if pause(ctx, 5*time.Millisecond) != nil {
+		if sleepJittered(ctx, 5*time.Millisecond) != nil {
 			t.Fatalf("waited in vain until %s", what)
 		}
 	}

@@ -90,7 +90,7 @@ func TestInterruptedIndexBuildIsRepaired(t *testing.T) {
 			pool, url, steps := beforeIndex(t)
 			tx := openWrite(t, url)
 			for _, sql := range []string{createConcurrently, "REINDEX INDEX CONCURRENTLY things_id_idx"} {
-				if _, err := pool.Exec(t.Context(), sql); code(err) != "55P03" {
+				if _, err := pool.Exec(t.Context(), sql); sqlState(err) != "55P03" {
 					t.Fatalf("%s: %v, want a lock timeout", sql, err)
 				}
 			}

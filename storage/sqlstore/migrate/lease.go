@@ -43,35 +43,35 @@ type lease struct {
 }
 
 // acquireLease waits for the lease. It returns nil, nil if no steps are pending.
-func (m *Migrator) take(ctx context.Context) (*lease, error) {
+func (m *Migrator) acquireLease(ctx context.Context) (*lease, error) {
 	owner := m.cfg.Owner + " " + rand.Text() // distinguishes concurrent calls in one process
 	waiting, cancel := context.WithTimeout(ctx, m.cfg.WaitMax)
 	defer cancel()
 	var holder string // the latest holder that this call waited for
 	for {
-		now, err := m.look(waiting)
-		if err == nil && len(now.pending) == 0 {
-			if now.newer {
-				m.cfg.Logger.WarnContext(ctx, "schema is newer than this binary", slog.Int64("version", now.at.version))
+		cur, err := m.readState(waiting)
+		if err == nil && len(cur.pending) == 0 {
+			if cur.newer {
+				m.cfg.Logger.WarnContext(ctx, "schema is newer than this binary", slog.Int64("version", cur.at.version))
 			}
 			return nil, nil
 		}
-		l := &lease{m: m, owner: owner, fence: now.fence + 1}
+		l := &lease{m: m, owner: owner, fence: cur.fence + 1}
 		switch {
 		case err != nil:
-		case !now.exists:
-			err = m.prepare(waiting)
-		case !now.held:
-			var mine bool
-			if mine, err = l.take(waiting); mine {
+		case !cur.exists:
+			err = m.createBookkeeping(waiting)
+		case !cur.held:
+			var acquired bool
+			if acquired, err = l.tryAcquire(waiting); acquired {
 				return l, nil
 			}
-		case holder != now.owner:
-			holder = now.owner
+		case holder != cur.owner:
+			holder = cur.owner
 			m.cfg.Logger.InfoContext(ctx, "waiting for another migration", slog.String("holder", holder))
 		}
-		if err == nil && now.exists {
-			err = pause(waiting, min(m.cfg.Lease/10, pollMax))
+		if err == nil && cur.exists {
+			err = sleepJittered(waiting, min(m.cfg.Lease/10, pollMax))
 		}
 		if err != nil && waiting.Err() != nil && ctx.Err() == nil && holder != "" {
 			return nil, fmt.Errorf("%w by %q; gave up after %s", ErrHeld, holder, m.cfg.WaitMax)
@@ -84,7 +84,7 @@ func (m *Migrator) take(ctx context.Context) (*lease, error) {
 
 // createBookkeeping creates the tables that the lease needs. It inserts the row last, so that the
 // row's presence implies that both tables exist.
-func (m *Migrator) prepare(ctx context.Context) error {
+func (m *Migrator) createBookkeeping(ctx context.Context) error {
 	for _, sql := range []string{createSteps, createSchema, insertRow} {
 		if err := m.exec(ctx, "prepare", sql); err != nil {
 			return err
@@ -94,8 +94,8 @@ func (m *Migrator) prepare(ctx context.Context) error {
 }
 
 // tryAcquire returns false if another process has acquired the lease since its fence was read.
-func (l *lease) take(ctx context.Context) (bool, error) {
-	err := l.set(ctx, "take", l.isOf, takeLease, l.owner, l.fence-1, l.m.cfg.Lease)
+func (l *lease) tryAcquire(ctx context.Context) (bool, error) {
+	err := l.compareAndSet(ctx, "take", l.owns, takeLease, l.owner, l.fence-1, l.m.cfg.Lease)
 	if errors.Is(err, ErrLeaseLost) {
 		return false, nil
 	}
@@ -103,15 +103,15 @@ func (l *lease) take(ctx context.Context) (bool, error) {
 }
 
 func (l *lease) renew(ctx context.Context) error {
-	never := func(row) bool { return false }
-	return l.set(ctx, "renew the lease", never, renewLease, l.owner, l.fence, l.m.cfg.Lease)
+	never := func(schemaRow) bool { return false }
+	return l.compareAndSet(ctx, "renew the lease", never, renewLease, l.owner, l.fence, l.m.cfg.Lease)
 }
 
 // record marks s as applied.
 func (l *lease) record(ctx context.Context, s Step) error {
 	from, to := before(s), after(s)
-	done := func(now row) bool { return l.isOf(now) && now.at == to }
-	return l.set(ctx, "record", done, recordStep, to.version, to.statement, from.version, from.statement,
+	done := func(cur schemaRow) bool { return l.owns(cur) && cur.at == to }
+	return l.compareAndSet(ctx, "record", done, recordStep, to.version, to.statement, from.version, from.statement,
 		l.owner, l.fence, s.Version, s.Statement, s.File, s.SHA256[:])
 }
 
@@ -119,17 +119,17 @@ func (l *lease) record(ctx context.Context, s Step) error {
 func (l *lease) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callMax)
 	defer cancel()
-	released := func(now row) bool { return !l.isOf(now) }
-	if err := l.set(ctx, "release the lease", released, releaseLease, l.owner, l.fence); err != nil {
+	released := func(cur schemaRow) bool { return !l.owns(cur) }
+	if err := l.compareAndSet(ctx, "release the lease", released, releaseLease, l.owner, l.fence); err != nil {
 		l.m.cfg.Logger.WarnContext(ctx, "cannot release the migration lease; it will expire", slog.Any("error", err))
 	}
 }
 
-func (l *lease) isOf(now row) bool { return now.owner == l.owner && now.fence == l.fence }
+func (l *lease) owns(cur schemaRow) bool { return cur.owner == l.owner && cur.fence == l.fence }
 
 // compareAndSet runs a guarded update. If no row changes, done checks whether an earlier try
 // succeeded and only its response was lost.
-func (l *lease) set(ctx context.Context, action string, done func(now row) bool, sql string, args ...any) error {
+func (l *lease) compareAndSet(ctx context.Context, action string, done func(cur schemaRow) bool, sql string, args ...any) error {
 	return retry(ctx, action, func() error {
 		ctx, cancel := context.WithTimeout(ctx, callMax)
 		defer cancel()
@@ -137,11 +137,11 @@ func (l *lease) set(ctx context.Context, action string, done func(now row) bool,
 		if err != nil || tag.RowsAffected() > 0 {
 			return err
 		}
-		now, err := readRow(ctx, l.m.cfg.DB)
+		cur, err := readRow(ctx, l.m.cfg.DB)
 		if err != nil {
 			return err
 		}
-		if !done(now) {
+		if !done(cur) {
 			return ErrLeaseLost
 		}
 		return nil
@@ -151,14 +151,14 @@ func (l *lease) set(ctx context.Context, action string, done func(now row) bool,
 // keepAlive renews the lease until stop is called, which waits for the renewer to exit. It cancels
 // the returned context with ErrLeaseLost if the lease is taken over or expires. The expiry timer
 // starts before each renewal is sent, so it never fires later than the database's expiry.
-func (l *lease) hold(ctx context.Context) (held context.Context, stop func(), err error) {
+func (l *lease) keepAlive(ctx context.Context) (held context.Context, stop func(), err error) {
 	held, cancel := context.WithCancelCause(ctx)
-	lapse := func() *time.Timer {
+	startExpiry := func() *time.Timer {
 		return time.AfterFunc(l.m.cfg.Lease, func() { cancel(fmt.Errorf("%w: not renewed for %s", ErrLeaseLost, l.m.cfg.Lease)) })
 	}
-	end := lapse()
+	expiry := startExpiry()
 	if err := l.renew(held); err != nil {
-		end.Stop()
+		expiry.Stop()
 		cancel(nil)
 		return nil, nil, err
 	}
@@ -169,20 +169,20 @@ func (l *lease) hold(ctx context.Context) (held context.Context, stop func(), er
 		for {
 			select {
 			case <-held.Done():
-				end.Stop()
+				expiry.Stop()
 				return
 			case <-ticker.C:
 			}
-			later := lapse()
+			nextExpiry := startExpiry()
 			if err := l.renew(held); err != nil {
-				later.Stop()
+				nextExpiry.Stop()
 				if errors.Is(err, ErrLeaseLost) {
 					cancel(err)
 				}
 				continue // keep trying until the expiry timer fires
 			}
-			end.Stop()
-			end = later
+			expiry.Stop()
+			expiry = nextExpiry
 		}
 	})
 	return held, func() { cancel(nil); renewals.Wait() }, nil

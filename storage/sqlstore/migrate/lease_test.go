@@ -216,7 +216,7 @@ func TestRecordsUntilTaken(t *testing.T) {
 	t.Parallel()
 	pool, _ := setup(t)
 	m := newMigrator(t, Config{DB: pool, Steps: load(t, Postgres, nil)})
-	if err := m.prepare(t.Context()); err != nil {
+	if err := m.createBookkeeping(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	first := mustTake(t, &lease{m: m, owner: "first", fence: 1})
@@ -237,12 +237,12 @@ func TestLeaseRaces(t *testing.T) {
 	t.Parallel()
 	pool, _ := setup(t)
 	m := newMigrator(t, Config{DB: pool})
-	if err := m.prepare(t.Context()); err != nil {
+	if err := m.createBookkeeping(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	first := mustTake(t, &lease{m: m, owner: "first", fence: 1})
 	second := &lease{m: m, owner: "second", fence: 2}
-	if mine, err := second.take(t.Context()); mine || err != nil { // it saw the lease free
+	if mine, err := second.tryAcquire(t.Context()); mine || err != nil { // it saw the lease free
 		t.Fatalf("taken while it was held: %t, %v", mine, err)
 	}
 	lapse(t, pool)
@@ -267,7 +267,7 @@ func TestLeaseRaces(t *testing.T) {
 
 func mustTake(t *testing.T, l *lease) *lease {
 	t.Helper()
-	if mine, err := l.take(t.Context()); !mine {
+	if mine, err := l.tryAcquire(t.Context()); !mine {
 		t.Fatalf("not taken: %v", err)
 	}
 	return l

@@ -87,29 +87,29 @@ type Migrator struct{ cfg Config }
 
 // New checks c. It does not touch the database.
 func New(c Config) (*Migrator, error) {
-	var faults []error
+	var errs []error
 	if c.DB == nil {
-		faults = append(faults, errors.New("DB is required"))
+		errs = append(errs, errors.New("DB is required"))
 	}
 	if len(c.Steps) == 0 {
-		faults = append(faults, errors.New("at least one step is required"))
+		errs = append(errs, errors.New("at least one step is required"))
 	}
 	for i, s := range c.Steps {
 		if i > 0 && after(c.Steps[i-1]) != before(s) || i == 0 && before(s) != (position{}) {
-			faults = append(faults, fmt.Errorf("step %s does not follow the one before it", s.ID()))
+			errs = append(errs, fmt.Errorf("step %s does not follow the one before it", s.ID()))
 		}
 	}
 	if c.Lease == 0 {
 		c.Lease = LeaseDefault
 	}
 	if c.Lease < leaseMin {
-		faults = append(faults, fmt.Errorf("a Lease of %s is shorter than the minimum of %s", c.Lease, leaseMin))
+		errs = append(errs, fmt.Errorf("a Lease of %s is shorter than the minimum of %s", c.Lease, leaseMin))
 	}
 	if c.WaitMax == 0 {
 		c.WaitMax = WaitMaxDefault
 	}
 	if c.WaitMax < 0 {
-		faults = append(faults, fmt.Errorf("WaitMax is %s; it must not be negative", c.WaitMax))
+		errs = append(errs, fmt.Errorf("WaitMax is %s; it must not be negative", c.WaitMax))
 	}
 	if c.Owner == "" {
 		c.Owner = "warifu"
@@ -117,7 +117,7 @@ func New(c Config) (*Migrator, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("migrate: %w", err)
 	}
 	return &Migrator{cfg: c}, nil
@@ -130,7 +130,7 @@ func New(c Config) (*Migrator, error) {
 // It may fail with ErrChanged, ErrHeld, ErrLeaseLost, ErrHalfApplied or a database error. Calling
 // it again is always safe.
 func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
-	l, err := m.take(ctx)
+	l, err := m.acquireLease(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("migrate: %w", err)
 	}
@@ -139,7 +139,7 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 	}
 	defer l.release(ctx)
 	// Read again, because the previous holder may have recorded more steps.
-	found, err := m.look(ctx)
+	found, err := m.readState(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("migrate: %w", err)
 	}
@@ -157,7 +157,7 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 // apply runs and records one step while renewing the lease. unused means that the schema was empty
 // when Up started.
 func (m *Migrator) apply(ctx context.Context, l *lease, s Step, unused bool) error {
-	ctx, stop, err := l.hold(ctx)
+	ctx, stop, err := l.keepAlive(ctx)
 	if err != nil {
 		return err
 	}

@@ -29,33 +29,33 @@ func retry(ctx context.Context, action string, try func() error) error {
 	var err error
 	for n := range triesMax {
 		if n > 1 {
-			if pause(ctx, backoffMin<<(n-2)) != nil {
+			if sleepJittered(ctx, backoffMin<<(n-2)) != nil {
 				break
 			}
 		}
 		if err = try(); err == nil {
 			return nil
 		}
-		if ctx.Err() != nil || !passes(err) {
+		if ctx.Err() != nil || !isTransient(err) {
 			break
 		}
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
 		return fmt.Errorf("%s: %w (%w)", action, cause, err)
 	}
-	if code(err) == "XXA00" {
+	if sqlState(err) == "XXA00" {
 		return fmt.Errorf("%s: %w: %w", action, ErrHalfApplied, err)
 	}
 	return fmt.Errorf("%s: %w", action, err)
 }
 
 // sleepJittered waits for d ± 25%, so that waiting processes do not retry in lockstep.
-func pause(ctx context.Context, d time.Duration) error {
+func sleepJittered(ctx context.Context, d time.Duration) error {
 	return backoff.Sleep(ctx, backoff.Jitter(d-d/4, d+d/4, rand.Float64()))
 }
 
-// passing are the SQLSTATEs after which the same statement may succeed.
-var passing = []string{
+// transientCodes are the SQLSTATEs after which the same statement may succeed.
+var transientCodes = []string{
 	"40001", "40003", "40P01", // serialization failure, ambiguous result, deadlock
 	"57P01", "57P02", "57P03", // a server shuts down or starts
 	"58C00", "58C01", // CockroachDB: a range or node is unreachable
@@ -65,30 +65,30 @@ var passing = []string{
 	"42P07", "42701", "42710", "42704", // a race between IF [NOT] EXISTS statements
 }
 
-func passes(err error) bool {
-	var refused *pgconn.PgError
-	if errors.As(err, &refused) {
+func isTransient(err error) bool {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
 		switch {
-		case strings.HasPrefix(refused.Code, "08"), slices.Contains(passing, refused.Code):
+		case strings.HasPrefix(pgErr.Code, "08"), slices.Contains(transientCodes, pgErr.Code):
 			return true
-		case refused.Code == "23505": // PostgreSQL: concurrent CREATE IF NOT EXISTS statements collided in the catalog
-			return strings.HasPrefix(refused.ConstraintName, "pg_")
+		case pgErr.Code == "23505": // PostgreSQL: concurrent CREATE IF NOT EXISTS statements collided in the catalog
+			return strings.HasPrefix(pgErr.ConstraintName, "pg_")
 		}
 		// PostgreSQL: two sessions changed the same catalog row.
-		return refused.Code == "XX000" && strings.HasPrefix(refused.Message, "tuple concurrently ")
+		return pgErr.Code == "XX000" && strings.HasPrefix(pgErr.Message, "tuple concurrently ")
 	}
-	var broken net.Error
-	var unconnected *pgconn.ConnectError
-	return pgconn.SafeToRetry(err) || errors.As(err, &broken) || errors.As(err, &unconnected) ||
+	var netErr net.Error
+	var connectErr *pgconn.ConnectError
+	return pgconn.SafeToRetry(err) || errors.As(err, &netErr) || errors.As(err, &connectErr) ||
 		errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, context.DeadlineExceeded) // the try's own timeout; retry has already checked the caller's context
 }
 
 // sqlState returns the SQLSTATE of err, or "".
-func code(err error) string {
-	var refused *pgconn.PgError
-	if errors.As(err, &refused) {
-		return refused.Code
+func sqlState(err error) string {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
+		return pgErr.Code
 	}
 	return ""
 }

@@ -33,11 +33,11 @@ type Status struct {
 
 // Status reads the migration state. The result is also valid if the error is ErrChanged.
 func (m *Migrator) Status(ctx context.Context) (Status, error) {
-	found, err := m.look(ctx)
+	found, err := m.readState(ctx)
 	if err != nil && !errors.Is(err, ErrChanged) {
 		return Status{}, fmt.Errorf("migration status: %w", err)
 	}
-	s := Status{Version: found.at.version, Known: m.known(), Pending: found.pending, Newer: found.newer}
+	s := Status{Version: found.at.version, Known: m.latestVersion(), Pending: found.pending, Newer: found.newer}
 	if found.held {
 		s.Holder, s.HeldUntil = found.owner, found.until
 	}
@@ -50,24 +50,24 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 // Check returns ErrOld if the schema's version is below need. A newer schema passes, because
 // migrations are backward compatible. It needs only the privilege to read warifu_schema.
 func Check(ctx context.Context, db DB, need int64) error {
-	var now row
+	var cur schemaRow
 	err := retry(ctx, "read", func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, callMax)
 		defer cancel()
-		now, err = readRow(ctx, db)
+		cur, err = readRow(ctx, db)
 		return err
 	})
 	switch {
 	case err != nil:
 		return fmt.Errorf("check the schema: %w", err)
-	case now.at.version < need:
-		return fmt.Errorf("check the schema: %w: it has version %d and this binary needs %d; run `warifu migrate up`", ErrOld, now.at.version, need)
+	case cur.at.version < need:
+		return fmt.Errorf("check the schema: %w: it has version %d and this binary needs %d; run `warifu migrate up`", ErrOld, cur.at.version, need)
 	}
 	return nil
 }
 
 // schemaRow is the single row of warifu_schema. It is zero for an empty database.
-type row struct {
+type schemaRow struct {
 	exists bool
 	at     position
 	owner  string
@@ -77,40 +77,40 @@ type row struct {
 }
 
 // schemaState compares the schema row with this binary's steps.
-type found struct {
-	row
+type schemaState struct {
+	schemaRow
 	pending []Step
 	newer   bool
 }
 
 // readState reads the row before the applied steps, so that they include every step that the row
 // counts. The result is also valid if the error is ErrChanged.
-func (m *Migrator) look(ctx context.Context) (found, error) {
-	var now row
+func (m *Migrator) readState(ctx context.Context) (schemaState, error) {
+	var cur schemaRow
 	var ran []Step
 	err := retry(ctx, "read", func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, callMax)
 		defer cancel()
-		now, err = readRow(ctx, m.cfg.DB)
-		if err != nil || !now.exists {
+		cur, err = readRow(ctx, m.cfg.DB)
+		if err != nil || !cur.exists {
 			return err
 		}
 		ran, err = readSteps(ctx, m.cfg.DB)
 		return err
 	})
 	if err != nil {
-		return found{}, err
+		return schemaState{}, err
 	}
-	f := found{row: now, newer: now.at.version > m.known() || now.at.version == m.known() && now.at.statement > 0}
+	f := schemaState{schemaRow: cur, newer: cur.at.version > m.latestVersion() || cur.at.version == m.latestVersion() && cur.at.statement > 0}
 	for _, s := range m.cfg.Steps {
-		if !now.at.covers(s) {
+		if !cur.at.covers(s) {
 			f.pending = append(f.pending, s)
 		}
 	}
-	return f, m.compare(now.at, ran)
+	return f, m.compare(cur.at, ran)
 }
 
-func (m *Migrator) known() int64 { return m.cfg.Steps[len(m.cfg.Steps)-1].Version }
+func (m *Migrator) latestVersion() int64 { return m.cfg.Steps[len(m.cfg.Steps)-1].Version }
 
 // compare returns ErrChanged for the first applied step that differs from this binary's.
 func (m *Migrator) compare(at position, ran []Step) error {
@@ -129,7 +129,7 @@ func (m *Migrator) compare(at position, ran []Step) error {
 		delete(stored, s.ID())
 	}
 	for _, was := range ran {
-		if _, left := stored[was.ID()]; left && was.Version <= m.known() {
+		if _, left := stored[was.ID()]; left && was.Version <= m.latestVersion() {
 			return fmt.Errorf("%w: statement %d of %s was applied but is no longer in the file", ErrChanged, was.Statement, was.File)
 		}
 	}
@@ -138,25 +138,25 @@ func (m *Migrator) compare(at position, ran []Step) error {
 
 // readRow returns the zero row where there is none yet. A copy locks a store by
 // negating its version, which every release then refuses to serve or migrate.
-func readRow(ctx context.Context, db DB) (row, error) {
+func readRow(ctx context.Context, db DB) (schemaRow, error) {
 	rows, err := db.Query(ctx, readRowSQL)
 	if err == nil {
-		var now row
-		now, err = pgx.CollectExactlyOneRow(rows, func(r pgx.CollectableRow) (row, error) {
-			now := row{exists: true}
-			return now, r.Scan(&now.at.version, &now.at.statement, &now.owner, &now.fence, &now.until, &now.held)
+		var cur schemaRow
+		cur, err = pgx.CollectExactlyOneRow(rows, func(r pgx.CollectableRow) (schemaRow, error) {
+			cur := schemaRow{exists: true}
+			return cur, r.Scan(&cur.at.version, &cur.at.statement, &cur.owner, &cur.fence, &cur.until, &cur.held)
 		})
-		if err == nil && now.at.version < 0 {
-			return row{}, storage.ErrCopyLock
+		if err == nil && cur.at.version < 0 {
+			return schemaRow{}, storage.ErrCopyLock
 		}
 		if err == nil {
-			return now, nil
+			return cur, nil
 		}
 	}
-	if code(err) == undefinedTable || errors.Is(err, pgx.ErrNoRows) {
-		return row{}, nil
+	if sqlState(err) == undefinedTable || errors.Is(err, pgx.ErrNoRows) {
+		return schemaRow{}, nil
 	}
-	return row{}, err
+	return schemaRow{}, err
 }
 
 func readSteps(ctx context.Context, db DB) ([]Step, error) {

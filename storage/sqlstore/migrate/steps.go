@@ -64,10 +64,10 @@ func Load(files fs.FS, dialect Dialect) ([]Step, error) {
 		return nil, fmt.Errorf("load migrations: %w", err)
 	}
 	var steps []Step
-	var faults []error
+	var errs []error
 	for i, group := range versions {
 		if err := checkGroup(group); err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			continue
 		}
 		statements, name := []string{""}, group[0].name
@@ -77,7 +77,7 @@ func Load(files fs.FS, dialect Dialect) ([]Step, error) {
 				err = errors.New("CONCURRENTLY belongs in a .postgres.sql file")
 			}
 			if err != nil {
-				faults = append(faults, fmt.Errorf("%s: %w", f.name, err))
+				errs = append(errs, fmt.Errorf("%s: %w", f.name, err))
 			}
 			if f.dialect == "" || f.dialect == dialect {
 				statements, name = found, f.name
@@ -90,7 +90,7 @@ func Load(files fs.FS, dialect Dialect) ([]Step, error) {
 			})
 		}
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("load migrations: %w", err)
 	}
 	return steps, nil
@@ -173,7 +173,7 @@ func parse(text string) ([]string, error) {
 	}
 	var ddl, data int
 	for _, sql := range statements {
-		isData, err := check(sql)
+		isData, err := checkIdempotent(sql)
 		if err != nil {
 			return nil, err
 		}
@@ -200,7 +200,7 @@ var (
 
 // checkIdempotent rejects a statement that is clearly unsafe to run twice. isData reports that it
 // changes rows rather than the schema.
-func check(sql string) (isData bool, err error) {
+func checkIdempotent(sql string) (isData bool, err error) {
 	words := strings.Join(strings.Fields(strings.ToUpper(sql)), " ")
 	head := words[:min(len(words), 40)]
 	switch {

@@ -30,15 +30,15 @@ func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 		if err != nil {
 			continue // one connection failed, not the listener
 		}
-		s, ok := p.admit(client)
+		s, ok := p.register(client)
 		if !ok {
 			closeQuietly(client)
 			continue
 		}
 		p.running.Go(func() {
-			defer p.dismiss(s)
-			defer s.end()
-			if ready, err := s.greet(ctx); err == nil && ready {
+			defer p.unregister(s)
+			defer s.close()
+			if ready, err := s.handshake(ctx); err == nil && ready {
 				s.serve()
 			}
 		})
@@ -46,20 +46,20 @@ func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 }
 
 // register tracks a connection for Cut and Close.
-func (p *Proxy) admit(client net.Conn) (*session, bool) {
+func (p *Proxy) register(client net.Conn) (*session, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.refusing || p.mu.closed {
 		return nil, false
 	}
-	s := &session{proxy: p, client: client, in: bufio.NewReader(client), dead: make(chan struct{})}
+	s := &session{proxy: p, client: client, fromClient: bufio.NewReader(client), dead: make(chan struct{})}
 	s.out.w = bufio.NewWriter(client)
 	s.names = names{statements: map[string]*statement{}, portals: map[string]string{}}
 	p.mu.sessions[s] = struct{}{}
 	return s, true
 }
 
-func (p *Proxy) dismiss(s *session) {
+func (p *Proxy) unregister(s *session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.mu.sessions, s)
@@ -76,9 +76,9 @@ func dial(ctx context.Context, upstream string) (net.Conn, error) {
 }
 
 // handshake handles the connection's startup. It returns false for a CancelRequest connection.
-func (s *session) greet(ctx context.Context) (bool, error) {
+func (s *session) handshake(ctx context.Context) (bool, error) {
 	for range offersMax + 1 {
-		code, body, err := readStartup(s.in)
+		code, body, err := readStartup(s.fromClient)
 		if err != nil {
 			return false, err
 		}
@@ -91,7 +91,7 @@ func (s *session) greet(ctx context.Context) (bool, error) {
 			s.proxy.count(func(st *Stats) { st.Cancels++ })
 			return false, s.forwardCancel(ctx, body)
 		default:
-			return true, s.begins(ctx, body)
+			return true, s.forwardStartup(ctx, body)
 		}
 	}
 	return false, errors.New("the client goes on asking for encryption")
@@ -105,7 +105,7 @@ func (s *session) forwardCancel(ctx context.Context, body []byte) error {
 	if err := s.connect(ctx); err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, s.end)()
+	defer context.AfterFunc(ctx, s.close)()
 	if _, err := s.server.Write(withLength(body)); err != nil {
 		return fmt.Errorf("forward a cancel: %w", err)
 	}
@@ -127,7 +127,7 @@ func (s *session) connect(ctx context.Context) error {
 	s.mu.Lock()
 	s.server = server
 	s.mu.Unlock()
-	s.back = bufio.NewReader(server)
+	s.fromServer = bufio.NewReader(server)
 	select {
 	case <-s.dead: // close may have run before s.server was set
 		closeQuietly(server)
@@ -139,7 +139,7 @@ func (s *session) connect(ctx context.Context) error {
 
 // forwardStartup connects to the database, and relays startup and authentication until
 // ReadyForQuery.
-func (s *session) begins(ctx context.Context, body []byte) error {
+func (s *session) forwardStartup(ctx context.Context, body []byte) error {
 	s.number = s.proxy.connected()
 	s.startup = &pgproto3.StartupMessage{}
 	if err := s.startup.Decode(body); err != nil {
@@ -155,7 +155,7 @@ func (s *session) begins(ctx context.Context, body []byte) error {
 		return fmt.Errorf("forward the startup message: %w", err)
 	}
 	for {
-		f, err := readFrame(s.back)
+		f, err := readFrame(s.fromServer)
 		if err != nil {
 			return err
 		}
@@ -166,21 +166,21 @@ func (s *session) begins(ctx context.Context, body []byte) error {
 		if err := s.write(f); err != nil {
 			return err
 		}
-		if !asksForProof(f) {
+		if !isAuthChallenge(f) {
 			continue
 		}
-		proof, err := readFrame(s.in)
+		credentials, err := readFrame(s.fromClient)
 		if err != nil {
 			return err
 		}
-		if _, err := s.server.Write(proof); err != nil {
+		if _, err := s.server.Write(credentials); err != nil {
 			return fmt.Errorf("forward the authentication: %w", err)
 		}
 	}
 }
 
 // isAuthChallenge reports whether f is an authentication message that needs a response.
-func asksForProof(f frame) bool {
+func isAuthChallenge(f frame) bool {
 	if f.kind() != toClientAuthentication || len(f.body()) < 4 {
 		return false
 	}

@@ -14,11 +14,11 @@ import (
 const duplicatesMax = 10_000
 
 // deferredTrips tracks the trips that run without the client's knowledge.
-type behind struct {
-	pending  int   // trips that await Decide, or their Late or Twice execution
-	executed int   // deferred trips that have run
-	lost     error // errors of the deferred trips that could not run
-	again    []duplicate
+type deferredTrips struct {
+	pending    int   // trips that await Decide, or their Late or Twice execution
+	executed   int   // deferred trips that have run
+	err        error // errors of the deferred trips that could not run
+	duplicates []duplicate
 }
 
 // duplicate is a trip that is to be delivered once more.
@@ -32,10 +32,10 @@ type duplicate struct {
 // Twice. It returns how many have run since Reset. A Late trip runs only after its client gives up.
 // Late fails if ctx is done or a trip lost its database connection. A SQL error counts as executed.
 func (p *Proxy) Late(ctx context.Context) (int, error) {
-	err := p.wait(ctx, func() bool { return p.mu.behind.pending == 0 })
+	err := p.wait(ctx, func() bool { return p.mu.deferred.pending == 0 })
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.behind.executed, errors.Join(err, p.mu.behind.lost)
+	return p.mu.deferred.executed, errors.Join(err, p.mu.deferred.err)
 }
 
 // Redeliver replays the recorded TwiceLate trips in order and returns their number, ignoring SQL
@@ -44,8 +44,8 @@ func (p *Proxy) Late(ctx context.Context) (int, error) {
 // password.
 func (p *Proxy) Redeliver(ctx context.Context) (int, error) {
 	p.mu.Lock()
-	again := p.mu.behind.again
-	p.mu.behind.again = nil
+	again := p.mu.deferred.duplicates
+	p.mu.deferred.duplicates = nil
 	p.mu.Unlock()
 	for i, d := range again {
 		if err := p.redeliver(ctx, d); err != nil {
@@ -55,14 +55,14 @@ func (p *Proxy) Redeliver(ctx context.Context) (int, error) {
 	return len(again), nil
 }
 
-// keep stores a trip for Redeliver.
-func (p *Proxy) keep(startup *pgproto3.StartupMessage, t *trip) error {
+// saveDuplicate stores a trip for Redeliver.
+func (p *Proxy) saveDuplicate(startup *pgproto3.StartupMessage, t *trip) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.mu.behind.again) >= duplicatesMax {
+	if len(p.mu.deferred.duplicates) >= duplicatesMax {
 		return errors.New("too many trips wait for Redeliver")
 	}
-	p.mu.behind.again = append(p.mu.behind.again, duplicate{startup, slices.Clone(t.needs), t.raw})
+	p.mu.deferred.duplicates = append(p.mu.deferred.duplicates, duplicate{startup, slices.Clone(t.needs), t.raw})
 	return nil
 }
 
@@ -78,7 +78,7 @@ func (p *Proxy) redeliver(ctx context.Context, d duplicate) error {
 		prepare = append(prepare, st.parse...)
 	}
 	prepare = append(prepare, encode(&pgproto3.Sync{})...)
-	back := bufio.NewReader(server)
+	fromServer := bufio.NewReader(server)
 	for _, step := range []struct {
 		action    string
 		raw       []byte
@@ -91,7 +91,7 @@ func (p *Proxy) redeliver(ctx context.Context, d duplicate) error {
 		if _, err := server.Write(step.raw); err != nil {
 			return fmt.Errorf("%s: %w", step.action, err)
 		}
-		if err := untilReady(back, step.mayRefuse); err != nil {
+		if err := discardReply(fromServer, step.mayRefuse); err != nil {
 			return fmt.Errorf("%s: %w", step.action, err)
 		}
 	}
@@ -100,16 +100,16 @@ func (p *Proxy) redeliver(ctx context.Context, d duplicate) error {
 }
 
 // discardReply reads up to ReadyForQuery.
-func untilReady(back *bufio.Reader, mayRefuse bool) error {
+func discardReply(fromServer *bufio.Reader, mayRefuse bool) error {
 	for {
-		f, err := readFrame(back)
+		f, err := readFrame(fromServer)
 		if err != nil {
 			return err
 		}
 		switch {
 		case f.kind() == toClientReady:
 			return nil
-		case asksForProof(f):
+		case isAuthChallenge(f):
 			return errors.New("the database asks for a password")
 		case f.kind() == toClientError && !mayRefuse:
 			var e pgproto3.ErrorResponse
@@ -137,7 +137,7 @@ func (s *session) late(t *trip) error {
 		closeQuietly(s.client)
 		_, err = s.exec(t, false)
 	}
-	s.proxy.executed(err)
+	s.proxy.finishDeferred(err)
 	return errors.Join(errDropped, err)
 }
 
@@ -145,12 +145,12 @@ func (s *session) late(t *trip) error {
 func (s *session) twice(t *trip) error {
 	t.record = true
 	if err := s.pass(t); err != nil {
-		s.proxy.executed(err)
+		s.proxy.finishDeferred(err)
 		return err
 	}
 	t.sent, t.record, t.replay = 0, false, true
 	_, err := s.exec(t, false)
-	s.proxy.executed(err)
+	s.proxy.finishDeferred(err)
 	return err
 }
 
@@ -162,21 +162,21 @@ func (s *session) twiceLate(t *trip) error {
 	if err != nil {
 		return err
 	}
-	if err := s.proxy.keep(s.startup, t); err != nil {
+	if err := s.proxy.saveDuplicate(s.startup, t); err != nil {
 		return err
 	}
 	return s.write(r.all())
 }
 
 // finishDeferred records the result of a pending trip.
-func (p *Proxy) executed(err error) {
+func (p *Proxy) finishDeferred(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.behind.pending--
+	p.mu.deferred.pending--
 	if err != nil {
-		p.mu.behind.lost = errors.Join(p.mu.behind.lost, err)
+		p.mu.deferred.err = errors.Join(p.mu.deferred.err, err)
 	} else {
-		p.mu.behind.executed++
+		p.mu.deferred.executed++
 	}
 	p.broadcastLocked()
 }
@@ -217,10 +217,10 @@ func (p *Proxy) hold(dead <-chan struct{}) bool {
 }
 
 // wait blocks until cond returns true. It calls cond with p.mu held.
-func (p *Proxy) wait(ctx context.Context, holds func() bool) error {
+func (p *Proxy) wait(ctx context.Context, cond func() bool) error {
 	for {
 		p.mu.Lock()
-		ok, changed := holds(), p.mu.changed
+		ok, changed := cond(), p.mu.changed
 		p.mu.Unlock()
 		if ok {
 			return nil

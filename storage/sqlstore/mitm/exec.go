@@ -148,7 +148,7 @@ func (s *session) exec(t *trip, stream bool) (*reply, error) {
 
 // send forwards bytes and waits for ReadyForQuery.
 func (s *session) send(t *trip, raw []byte, stream bool) (*reply, error) {
-	r, err := s.open(stream, t.replay)
+	r, err := s.expectReply(stream, t.replay)
 	if err != nil {
 		return nil, err
 	}

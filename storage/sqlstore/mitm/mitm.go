@@ -62,7 +62,7 @@ type Proxy struct {
 		numbers  int // connections so far, for Trip.Conn; never reset
 		stats    Stats
 		trips    []Trip
-		behind   behind
+		deferred deferredTrips
 		gate     chan struct{} // closed by Release
 		held     int
 		changed  chan struct{} // closed and replaced when anything here changes
@@ -71,17 +71,17 @@ type Proxy struct {
 
 // New checks the configuration and starts nothing.
 func New(config Config) (*Proxy, error) {
-	var faults []error
+	var errs []error
 	if _, _, err := net.SplitHostPort(config.Upstream); err != nil {
-		faults = append(faults, fmt.Errorf("the upstream is not host:port: %w", err))
+		errs = append(errs, fmt.Errorf("the upstream is not host:port: %w", err))
 	}
 	if config.Listen == "" {
 		config.Listen = "127.0.0.1:0"
 	}
 	if _, _, err := net.SplitHostPort(config.Listen); err != nil {
-		faults = append(faults, fmt.Errorf("the address to listen on is not host:port: %w", err))
+		errs = append(errs, fmt.Errorf("the address to listen on is not host:port: %w", err))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	if config.Decide == nil {
@@ -172,7 +172,7 @@ func (p *Proxy) Cut() {
 	}
 	p.mu.Unlock()
 	for _, s := range sessions {
-		s.end()
+		s.close()
 	}
 }
 

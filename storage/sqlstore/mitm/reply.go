@@ -24,7 +24,7 @@ type reply struct {
 }
 
 // add records a message and reports whether to relay it to the client now.
-func (r *reply) take(f frame) (toClient bool, err error) {
+func (r *reply) add(f frame) (toClient bool, err error) {
 	switch f.kind() {
 	case toClientParameterStatus, toClientNotification:
 		// They belong to the session and not to the trip.
@@ -84,7 +84,7 @@ func (r *reply) withError(other *pgproto3.ErrorResponse) []byte {
 	var out []byte
 	for _, f := range r.frames {
 		var e pgproto3.ErrorResponse
-		if f.kind() == toClientError && e.Decode(f.body()) == nil && provoked(&e) {
+		if f.kind() == toClientError && e.Decode(f.body()) == nil && causedByAbort(&e) {
 			f = encode(other)
 		}
 		out = append(out, f...)
@@ -100,6 +100,6 @@ func abort() []byte {
 	return encode(&pgproto3.Bind{DestinationPortal: noSuchStatement, PreparedStatement: noSuchStatement}, &pgproto3.Sync{})
 }
 
-func provoked(e *pgproto3.ErrorResponse) bool {
+func causedByAbort(e *pgproto3.ErrorResponse) bool {
 	return e.Code == "26000" && e.Message == `prepared statement "`+noSuchStatement+`" does not exist`
 }

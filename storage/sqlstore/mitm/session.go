@@ -20,15 +20,15 @@ type session struct {
 	once   sync.Once
 	gone   atomic.Bool // the client gave up: nothing is written to it any more
 
-	client net.Conn
-	in     *bufio.Reader
-	out    struct {
+	client     net.Conn
+	fromClient *bufio.Reader
+	out        struct {
 		sync.Mutex
 		w *bufio.Writer
 	}
-	server  net.Conn
-	back    *bufio.Reader
-	startup *pgproto3.StartupMessage // as it was forwarded
+	server     net.Conn
+	fromServer *bufio.Reader
+	startup    *pgproto3.StartupMessage // as it was forwarded
 
 	// Only serve uses these.
 	names  names
@@ -47,7 +47,7 @@ type session struct {
 var errDropped = errors.New("the connection is dropped")
 
 // close closes both connections. It is idempotent.
-func (s *session) end() {
+func (s *session) close() {
 	s.once.Do(func() {
 		close(s.dead)
 		closeQuietly(s.client)
@@ -68,7 +68,7 @@ func (s *session) serve() {
 	var pumping sync.WaitGroup
 	pumping.Go(s.pump)
 	defer pumping.Wait()
-	defer s.end()
+	defer s.close()
 	for {
 		t, err := s.readTrip()
 		if errors.Is(err, errTerminated) {
@@ -107,7 +107,7 @@ func (s *session) readTrip() (*trip, error) {
 				return nil, err
 			}
 		}
-		if ends(f.kind()) {
+		if endsTrip(f.kind()) {
 			t.Conn, t.InTransaction = s.number, s.status != 'I'
 			return t, nil
 		}
@@ -119,12 +119,12 @@ func (s *session) read() (frame, error) {
 		s.unread = nil
 		return f, nil
 	}
-	return readFrame(s.in)
+	return readFrame(s.fromClient)
 }
 
 // flush forwards the trip's unsent messages.
 func (s *session) flush(t *trip) error {
-	if _, err := s.open(true, false); err != nil {
+	if _, err := s.expectReply(true, false); err != nil {
 		return err
 	}
 	if _, err := s.server.Write(t.raw[t.sent:]); err != nil {
@@ -149,7 +149,7 @@ func (s *session) write(b []byte) error {
 
 // expectReply starts collecting a reply. If a Flush already started one, it only updates the
 // options.
-func (s *session) open(stream, replay bool) (*reply, error) {
+func (s *session) expectReply(stream, replay bool) (*reply, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.ended != nil {
@@ -164,9 +164,9 @@ func (s *session) open(stream, replay bool) (*reply, error) {
 
 // pump dispatches the database's messages until the connection closes.
 func (s *session) pump() {
-	defer s.end()
+	defer s.close()
 	for {
-		f, err := readFrame(s.back)
+		f, err := readFrame(s.fromServer)
 		if err == nil {
 			err = s.deliver(f)
 		}
@@ -190,7 +190,7 @@ func (s *session) deliver(f frame) error {
 	r, toClient := s.mu.reply, true
 	var err error
 	if r != nil {
-		toClient, err = r.take(f)
+		toClient, err = r.add(f)
 	}
 	s.mu.Unlock()
 	if err != nil {
@@ -217,7 +217,7 @@ func (s *session) relay(f frame) error {
 	if _, err := s.out.w.Write(f); err != nil {
 		return err
 	}
-	if s.back.Buffered() >= frameHeadBytes && f.kind() != toClientReady {
+	if s.fromServer.Buffered() >= frameHeadBytes && f.kind() != toClientReady {
 		return nil
 	}
 	return s.out.w.Flush()

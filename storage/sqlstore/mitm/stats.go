@@ -48,7 +48,7 @@ func (p *Proxy) Reset() {
 	defer p.mu.Unlock()
 	p.mu.stats = Stats{}
 	p.mu.trips = nil
-	p.mu.behind = behind{pending: p.mu.behind.pending}
+	p.mu.deferred = deferredTrips{pending: p.mu.deferred.pending}
 }
 
 func (p *Proxy) count(with func(*Stats)) {
@@ -78,12 +78,12 @@ func (p *Proxy) decide(t *Trip) Fault {
 		p.mu.trips = append(p.mu.trips, *t)
 	}
 	// The trip is pending until it is decided: a test that sees it may call Late at once.
-	p.mu.behind.pending++
+	p.mu.deferred.pending++
 	p.mu.Unlock()
 	f := p.config.Decide(*t)
 	if f.Kind != Late && f.Kind != Twice {
 		p.mu.Lock()
-		p.mu.behind.pending--
+		p.mu.deferred.pending--
 		p.broadcastLocked()
 		p.mu.Unlock()
 	}

@@ -104,7 +104,7 @@ func (t *trip) add(f frame, known *names) (err error) {
 	return nil
 }
 
-func ends(kind byte) bool {
+func endsTrip(kind byte) bool {
 	return kind == toServerSync || kind == toServerQuery || kind == toServerFunctionCall
 }
 

@@ -12,7 +12,7 @@ import (
 // Schema creates an empty, uniquely named schema and returns a URL with it as the search path. drop
 // removes the schema and its contents. It is optional and idempotent.
 func (s *Server) Schema(ctx context.Context) (schemaURL string, drop func(context.Context) error, err error) {
-	name := s.name("schema")
+	name := s.uniqueName("schema")
 	if err := s.execIn(ctx, s.database, "CREATE SCHEMA "+name); err != nil {
 		return "", nil, fmt.Errorf("create a schema: %w", err)
 	}
@@ -28,7 +28,7 @@ func (s *Server) Schema(ctx context.Context) (schemaURL string, drop func(contex
 // Database creates an empty, uniquely named database and returns its URL. drop disconnects its
 // clients and removes it. It is optional and idempotent.
 func (s *Server) Database(ctx context.Context) (databaseURL string, drop func(context.Context) error, err error) {
-	name := s.name(s.database)
+	name := s.uniqueName(s.database)
 	if err := s.execIn(ctx, s.adminDatabase(), "CREATE DATABASE "+name); err != nil {
 		return "", nil, fmt.Errorf("create a database: %w", err)
 	}
@@ -50,7 +50,7 @@ func (s *Server) adminDatabase() string {
 }
 
 // uniqueName returns a new identifier that needs no quoting.
-func (s *Server) name(kind string) string { return fmt.Sprintf("%s_%d", kind, s.names.Add(1)) }
+func (s *Server) uniqueName(kind string) string { return fmt.Sprintf("%s_%d", kind, s.names.Add(1)) }
 
 // execIn runs one statement in a database.
 func (s *Server) execIn(ctx context.Context, database, statement string) error {

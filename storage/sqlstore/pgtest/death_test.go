@@ -27,8 +27,8 @@ func child(stage, dir string) {
 		fmt.Println(err)
 		os.Exit(1)
 	}
-	all, err := s.mu.main.family()
-	told := []int{s.keeper.cmd.Process.Pid}
+	all, err := s.mu.main.processes()
+	told := []int{s.watchdog.cmd.Process.Pid}
 	for _, p := range all {
 		told = append(told, p.pid)
 	}
@@ -157,16 +157,16 @@ func TestCloseLeavesNothing(t *testing.T) {
 		},
 		"paused":  func(t *testing.T, s *Server) { t.Helper(); mustNil(t, s.Pause()) },
 		"stopped": func(t *testing.T, s *Server) { t.Helper(); mustNil(t, s.Stop()) },
-		"its keeper was killed": func(t *testing.T, s *Server) {
+		"its watchdog was killed": func(t *testing.T, s *Server) {
 			t.Helper()
-			signalled(t, s.keeper.cmd.Process.Pid, syscall.SIGKILL)
-			<-s.keeper.ended
+			signalled(t, s.watchdog.cmd.Process.Pid, syscall.SIGKILL)
+			<-s.watchdog.exited
 		},
 		"frozen in its end": func(t *testing.T, s *Server) {
 			t.Helper()
 			// A transaction under way, and a backend that does not notice.
 			run(t, dial(t, s.URL()), "BEGIN")
-			all, err := s.mu.main.family()
+			all, err := s.mu.main.processes()
 			mustNil(t, err)
 			signalled(t, all[len(all)-1].pid, syscall.SIGSTOP)
 		},

@@ -15,9 +15,9 @@ import (
 // a child that was just forked. freezePollsMax bounds the wait for a process that cannot stop at
 // once, such as one in fsync.
 const (
-	freezeQuiet = 2
-	freezeLooks = 5000
-	freezePoll  = 2 * time.Millisecond
+	freezeQuiet    = 2
+	freezePollsMax = 5000
+	freezePoll     = 2 * time.Millisecond
 )
 
 // process is the postmaster or one of its children.
@@ -31,44 +31,44 @@ func (m *postmaster) freeze() error {
 	ticker := time.NewTicker(freezePoll)
 	defer ticker.Stop()
 	quiet := 0
-	for range freezeLooks {
-		moving, err := m.stopMoving()
+	for range freezePollsMax {
+		running, err := m.stopRunning()
 		if err != nil {
 			return err
 		}
-		if quiet++; moving > 0 {
+		if quiet++; running > 0 {
 			quiet = 0
 		}
 		if quiet == freezeQuiet {
 			return nil
 		}
 		select {
-		case <-m.ended:
-			return fmt.Errorf("the server ended: %s", m.lastWords())
+		case <-m.exited:
+			return fmt.Errorf("the server ended: %s", m.exitReport())
 		case <-ticker.C:
 		}
 	}
-	return fmt.Errorf("processes of the server still move after %v", freezeLooks*freezePoll)
+	return fmt.Errorf("processes of the server still move after %v", freezePollsMax*freezePoll)
 }
 
 // stopRunning sends SIGSTOP to the processes that are still running, and returns their number.
-func (m *postmaster) stopMoving() (int, error) {
+func (m *postmaster) stopRunning() (int, error) {
 	// Stop the postmaster first, so that it forks no more children.
 	if err := m.signal(syscall.SIGSTOP); err != nil {
 		return 0, err
 	}
-	all, err := m.family()
+	all, err := m.processes()
 	if err != nil {
 		return 0, err
 	}
-	moving := 0
+	running := 0
 	for _, p := range all {
 		if p.state != 'T' {
-			moving++
+			running++
 			err = errors.Join(err, p.signal(syscall.SIGSTOP))
 		}
 	}
-	return moving, err
+	return running, err
 }
 
 // signal signals only the postmaster.
@@ -82,7 +82,7 @@ func (m *postmaster) signal(sig syscall.Signal) error {
 // signalAll signals the children before the postmaster, so that a stopped postmaster cannot replace
 // a child in between.
 func (m *postmaster) signalAll(sig syscall.Signal) error {
-	all, err := m.family()
+	all, err := m.processes()
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (p process) signal(sig syscall.Signal) error {
 }
 
 // processes lists the postmaster and its children. There are no grandchildren.
-func (m *postmaster) family() ([]process, error) {
+func (m *postmaster) processes() ([]process, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
 		return nil, err

@@ -9,16 +9,16 @@ import (
 )
 
 // shutdownTimeout allows for the checkpoint of a fast shutdown.
-const endWait = time.Minute
+const shutdownTimeout = time.Minute
 
 // Kill simulates a crash, so the next Start recovers from the WAL. A paused server exits without
 // doing more work. Kill returns nil if the server is stopped, and an error if it had exited
 // unexpectedly.
-func (s *Server) Kill() error { return s.endLocked("kill", syscall.SIGQUIT) }
+func (s *Server) Kill() error { return s.shutdown("kill", syscall.SIGQUIT) }
 
 // Stop shuts the server down cleanly, rolling back open transactions. It resumes a paused server
 // first, and returns nil for a stopped one. After a timeout, only Kill and Close are usable.
-func (s *Server) Stop() error { return s.endLocked("stop", syscall.SIGINT) }
+func (s *Server) Stop() error { return s.shutdown("stop", syscall.SIGINT) }
 
 // Start restarts the server after Kill or Stop, with the same port and data, and waits until it
 // accepts queries. After an error the server is not running.
@@ -81,7 +81,7 @@ func (s *Server) running() (*postmaster, error) {
 	return s.mu.main, nil
 }
 
-func (s *Server) endLocked(action string, sig syscall.Signal) error {
+func (s *Server) shutdown(action string, sig syscall.Signal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
@@ -90,31 +90,31 @@ func (s *Server) endLocked(action string, sig syscall.Signal) error {
 	if s.external != nil {
 		return fmt.Errorf("%s: %w", action, ErrAttached)
 	}
-	if err := s.end(sig); err != nil {
+	if err := s.shutdownLocked(sig); err != nil {
 		return fmt.Errorf("%s: %w", action, err)
 	}
 	return nil
 }
 
 // shutdownLocked signals the postmaster and waits for it to exit. The caller holds s.mu.
-func (s *Server) end(sig syscall.Signal) error {
+func (s *Server) shutdownLocked(sig syscall.Signal) error {
 	main := s.mu.main
 	if main == nil {
 		return nil
 	}
 	select {
-	case <-main.ended:
+	case <-main.exited:
 		s.mu.main = nil
-		return errors.Join(fmt.Errorf("the server had ended by itself: %s", main.lastWords()), main.log.Close())
+		return errors.Join(fmt.Errorf("the server had ended by itself: %s", main.exitReport()), main.log.Close())
 	default:
 	}
-	if err := s.signalEnd(main, sig); err != nil {
+	if err := s.signalShutdown(main, sig); err != nil {
 		return err
 	}
 	select {
-	case <-main.ended:
-	case <-time.After(endWait):
-		err := fmt.Errorf("the server did not end within %v; its log ends with:\n%s", endWait, main.logTail())
+	case <-main.exited:
+	case <-time.After(shutdownTimeout):
+		err := fmt.Errorf("the server did not end within %v; its log ends with:\n%s", shutdownTimeout, main.logTail())
 		if sig != syscall.SIGQUIT {
 			return err
 		}
@@ -124,13 +124,13 @@ func (s *Server) end(sig syscall.Signal) error {
 	s.mu.main = nil
 	var err error
 	if sig == syscall.SIGINT && !main.cmd.ProcessState.Success() {
-		err = fmt.Errorf("the server did not end well: %s", main.lastWords())
+		err = fmt.Errorf("the server did not end well: %s", main.exitReport())
 	}
 	return errors.Join(err, main.log.Close())
 }
 
 // signalShutdown sends sig, and resumes a paused server so that it can react.
-func (s *Server) signalEnd(main *postmaster, sig syscall.Signal) error {
+func (s *Server) signalShutdown(main *postmaster, sig syscall.Signal) error {
 	if err := main.signal(sig); err != nil {
 		return err
 	}

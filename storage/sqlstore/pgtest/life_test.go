@@ -76,7 +76,7 @@ func TestPause(t *testing.T) {
 	waiting, timed := dial(t, s.URL()), dial(t, s.URL())
 	mustNil(t, s.Pause())
 	mustNil(t, s.Pause())
-	all, err := s.mu.main.family()
+	all, err := s.mu.main.processes()
 	mustNil(t, err)
 	if len(all) < 3 {
 		t.Fatalf("the family is %v, with two connections", all)
@@ -127,7 +127,7 @@ func TestPauseBusy(t *testing.T) {
 	defer cancel()
 	for range 20 {
 		mustNil(t, s.Pause())
-		all, err := s.mu.main.family()
+		all, err := s.mu.main.processes()
 		mustNil(t, err)
 		for _, p := range all {
 			if p.state != 'T' {
@@ -204,7 +204,7 @@ func TestEndedByItself(t *testing.T) {
 	s := setup(t, Config{})
 	main := s.mu.main
 	signalled(t, main.cmd.Process.Pid, syscall.SIGINT)
-	<-main.ended
+	<-main.exited
 	for i, want := range []string{"ended by itself", ""} {
 		if err := s.Stop(); (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("Stop number %d: %v", i+1, err)

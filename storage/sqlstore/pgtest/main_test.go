@@ -93,10 +93,10 @@ func openDir(t *testing.T) string {
 	return dir
 }
 
-// pids are those of all processes of a server, its keeper's last.
+// pids are those of all processes of a server, its watchdog's last.
 func pids(t *testing.T, s *Server) []int {
 	t.Helper()
-	all, err := s.mu.main.family()
+	all, err := s.mu.main.processes()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func pids(t *testing.T, s *Server) []int {
 	for _, p := range all {
 		ids = append(ids, p.pid)
 	}
-	return append(ids, s.keeper.cmd.Process.Pid)
+	return append(ids, s.watchdog.cmd.Process.Pid)
 }
 
 // lives says whether a process does anything. One that is dead and was not

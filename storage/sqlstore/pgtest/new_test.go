@@ -166,7 +166,7 @@ func TestNewCancelledBeforeInitdb(t *testing.T) {
 		t.Errorf("New: %v, want a cancellation", err)
 	}
 	other := account{name: "other", credential: &syscall.Credential{}}
-	if err := other.mustEnter(ctx, dir); !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "Config.Dir") {
+	if err := other.checkAccess(ctx, dir); !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "Config.Dir") {
 		t.Errorf("mustEnter: %v, want a cancellation that does not blame the directory", err)
 	}
 	if left := leftovers(t, nil, dir); left != "" {

@@ -57,17 +57,17 @@ type Config struct {
 }
 
 // reservedSettings determine the server's files and address, which New must control.
-var ownSettings = []string{"config_file", "data_directory", "listen_addresses", "port", "unix_socket_directories"}
+var reservedSettings = []string{"config_file", "data_directory", "listen_addresses", "port", "unix_socket_directories"}
 
 // Server is a PostgreSQL server. It is safe for concurrent use, and serializes lifecycle changes.
 type Server struct {
 	cfg      Config
 	programs programs
 	account  account
-	folder   string // holds the data directory and the log
+	dir      string // holds the data directory and the log
 	port     int
 	freePort func(context.Context) (int, error) // tests override it to return ports in use
-	keeper   *keeper
+	watchdog *watchdog
 	names    atomic.Int64 // schemas and databases created so far
 	database string       // the database in URL
 	external *url.URL     // set by Attach
@@ -118,10 +118,10 @@ func (s *Server) Close() error {
 		s.mu.err = s.dropDatabases()
 		return s.mu.err
 	}
-	ended := s.end(syscall.SIGQUIT)
-	released := s.keeper.release()
+	ended := s.shutdownLocked(syscall.SIGQUIT)
+	released := s.watchdog.release()
 	// The watchdog cannot remove the directory itself if root owns its parent.
-	s.mu.err = errors.Join(ended, released, os.RemoveAll(s.folder))
+	s.mu.err = errors.Join(ended, released, os.RemoveAll(s.dir))
 	if s.mu.err != nil {
 		s.mu.err = fmt.Errorf("close PostgreSQL server: %w", s.mu.err)
 	}
@@ -136,21 +136,21 @@ func prepare(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	found, err := findPrograms(ctx, installed, exec.LookPath)
+	found, err := findPrograms(ctx, debianBinDirs, exec.LookPath)
 	if err != nil {
 		return nil, err
 	}
-	who, err := serverAccount(os.Geteuid(), accounts)
+	owner, err := serverAccount(os.Geteuid(), accounts)
 	if err != nil {
 		return nil, err
 	}
-	folder, err := makeFolder(cfg.Dir, who)
+	dir, err := makeDir(cfg.Dir, owner)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg, programs: found, account: who, folder: folder, freePort: freePort, database: role}
-	if s.keeper, err = startKeeper(ctx, s.dataDir(), found, who); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(folder))
+	s := &Server{cfg: cfg, programs: found, account: owner, dir: dir, freePort: freePort, database: role}
+	if s.watchdog, err = startWatchdog(ctx, s.dataDir(), found, owner); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return s, nil
 }
@@ -158,7 +158,7 @@ func prepare(ctx context.Context, cfg Config) (*Server, error) {
 func (c Config) validate() error {
 	var errs []error
 	for name := range c.Settings {
-		if slices.Contains(ownSettings, strings.ReplaceAll(strings.ToLower(name), "-", "_")) {
+		if slices.Contains(reservedSettings, strings.ReplaceAll(strings.ToLower(name), "-", "_")) {
 			errs = append(errs, fmt.Errorf("setting %s is chosen by New: leave it out", name))
 		}
 		if name == "" || strings.ContainsRune(name, '=') {
@@ -169,32 +169,32 @@ func (c Config) validate() error {
 }
 
 // makeDir creates a temporary directory with a data subdirectory, both owned by the account.
-func makeFolder(parent string, who account) (folder string, err error) {
-	folder, err = os.MkdirTemp(parent, "pgtest-")
+func makeDir(parent string, owner account) (dir string, err error) {
+	dir, err = os.MkdirTemp(parent, "pgtest-")
 	if err != nil {
 		return "", fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("make a folder: %w", errors.Join(err, os.RemoveAll(folder)))
+			err = fmt.Errorf("make a folder: %w", errors.Join(err, os.RemoveAll(dir)))
 		}
 	}()
-	if folder, err = filepath.Abs(folder); err != nil {
+	if dir, err = filepath.Abs(dir); err != nil {
 		return "", err
 	}
-	data := filepath.Join(folder, "data")
+	data := filepath.Join(dir, "data")
 	if err := os.Mkdir(data, 0o700); err != nil {
 		return "", err
 	}
-	if err := errors.Join(who.own(data), who.own(folder)); err != nil {
+	if err := errors.Join(owner.chown(data), owner.chown(dir)); err != nil {
 		return "", err
 	}
-	return folder, nil
+	return dir, nil
 }
 
-func (s *Server) dataDir() string { return filepath.Join(s.folder, "data") }
+func (s *Server) dataDir() string { return filepath.Join(s.dir, "data") }
 
-func (s *Server) logFile() string { return filepath.Join(s.folder, "log") }
+func (s *Server) logFile() string { return filepath.Join(s.dir, "log") }
 
 // url returns the URL of a database, with extra runtime parameters.
 func (s *Server) url(database string, parameters url.Values) string {

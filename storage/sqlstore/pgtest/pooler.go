@@ -64,7 +64,7 @@ func (s *Server) NewPooler(ctx context.Context, settings ...string) (*Pooler, er
 		return nil, err
 	}
 	p.console = p.URL(s.url("pgbouncer", nil))
-	if p.dir, err = makeFolder(s.folder, s.account); err != nil { // removed with the server
+	if p.dir, err = makeDir(s.dir, s.account); err != nil { // removed with the server
 		return nil, err
 	}
 	if err := p.configure(s); err != nil {

@@ -21,10 +21,10 @@ import (
 
 // Startup limits. readyWait allows for crash recovery on a busy machine.
 const (
-	initWait  = 2 * time.Minute
-	readyWait = 2 * time.Minute
-	readyPoll = 20 * time.Millisecond
-	askWait   = 5 * time.Second // for one connection and its query
+	initWait    = 2 * time.Minute
+	readyWait   = 2 * time.Minute
+	readyPoll   = 20 * time.Millisecond
+	pingTimeout = 5 * time.Second // for one connection and its query
 
 	portTries = 20
 	logLines  = 20 // log lines to include in errors
@@ -50,10 +50,10 @@ var errPortTaken = errors.New("the port is taken")
 
 // postmaster is the server's main process, for one run.
 type postmaster struct {
-	cmd   *exec.Cmd
-	log   *os.File
-	from  int64         // log offset at which this run starts
-	ended chan struct{} // closed once cmd.ProcessState is set
+	cmd    *exec.Cmd
+	log    *os.File
+	from   int64         // log offset at which this run starts
+	exited chan struct{} // closed once cmd.ProcessState is set
 }
 
 // create runs initdb, starts the server on a free port and creates the database.
@@ -89,9 +89,9 @@ func (s *Server) initdb(ctx context.Context) error {
 	if !s.cfg.Durable {
 		args = append(args, "--no-sync")
 	}
-	said, err := s.account.command(ctx, s.dataDir(), s.programs.initdb, args...).CombinedOutput()
+	output, err := s.account.command(ctx, s.dataDir(), s.programs.initdb, args...).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("initdb: %w; it said:\n%s", err, lastLines(said))
+		return fmt.Errorf("initdb: %w; it said:\n%s", err, lastLines(output))
 	}
 	return nil
 }
@@ -108,15 +108,15 @@ func (s *Server) start(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	if said := main.logTail(); strings.Contains(said, "Address already in use") {
+	if output := main.logTail(); strings.Contains(output, "Address already in use") {
 		err = fmt.Errorf("%w: %w", errPortTaken, err)
 	}
 	select {
-	case <-main.ended: // err already reports the exit
+	case <-main.exited: // err already reports the exit
 		s.mu.main = nil
 		err = errors.Join(err, main.log.Close())
 	default:
-		err = errors.Join(err, s.end(syscall.SIGQUIT))
+		err = errors.Join(err, s.shutdownLocked(syscall.SIGQUIT))
 	}
 	return fmt.Errorf("start the server on port %d: %w", s.port, err)
 }
@@ -126,7 +126,7 @@ func (s *Server) launch(ctx context.Context) (*postmaster, error) {
 	if err != nil {
 		return nil, err
 	}
-	main := &postmaster{log: log, ended: make(chan struct{})}
+	main := &postmaster{log: log, exited: make(chan struct{})}
 	if main.from, err = log.Seek(0, io.SeekEnd); err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
@@ -137,7 +137,7 @@ func (s *Server) launch(ctx context.Context) (*postmaster, error) {
 		return nil, errors.Join(err, log.Close())
 	}
 	go func() {
-		defer close(main.ended)
+		defer close(main.exited)
 		_ = main.cmd.Wait() // its result is in ProcessState too
 	}()
 	return main, nil
@@ -175,13 +175,13 @@ func (s *Server) awaitReady(ctx context.Context, main *postmaster) error {
 	ticker := time.NewTicker(readyPoll)
 	defer ticker.Stop()
 	for {
-		err := s.ask(ctx)
+		err := s.ping(ctx)
 		if err == nil {
 			return nil
 		}
 		select {
-		case <-main.ended:
-			return fmt.Errorf("it ended: %s", main.lastWords())
+		case <-main.exited:
+			return fmt.Errorf("it ended: %s", main.exitReport())
 		case <-ctx.Done():
 			return fmt.Errorf("it does not answer: %w: %w; its log ends with:\n%s", ctx.Err(), err, main.logTail())
 		case <-ticker.C:
@@ -190,8 +190,8 @@ func (s *Server) awaitReady(ctx context.Context, main *postmaster) error {
 }
 
 // ping checks that this server, and not another one on the same port, responds to a query.
-func (s *Server) ask(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
+func (s *Server) ping(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, s.url("postgres", nil))
 	if err != nil {
@@ -220,7 +220,7 @@ func freePort(ctx context.Context) (int, error) {
 }
 
 // exitReport returns the exit status and the end of the log. The process must have exited.
-func (m *postmaster) lastWords() string {
+func (m *postmaster) exitReport() string {
 	return fmt.Sprintf("%v; its log ends with:\n%s", m.cmd.ProcessState, m.logTail())
 }
 
@@ -231,12 +231,12 @@ func (m *postmaster) logTail() string {
 		return err.Error()
 	}
 	from := max(m.from, info.Size()-logBytes)
-	said := make([]byte, info.Size()-from)
-	n, _ := m.log.ReadAt(said, from) // a short read is acceptable
-	return lastLines(said[:n])
+	output := make([]byte, info.Size()-from)
+	n, _ := m.log.ReadAt(output, from) // a short read is acceptable
+	return lastLines(output[:n])
 }
 
-func lastLines(said []byte) string {
-	lines := bytes.Split(bytes.TrimSpace(said), []byte("\n"))
+func lastLines(output []byte) string {
+	lines := bytes.Split(bytes.TrimSpace(output), []byte("\n"))
 	return string(bytes.Join(lines[max(0, len(lines)-logLines):], []byte("\n")))
 }

@@ -23,7 +23,7 @@ const versionMin = 15
 const versionWait = 10 * time.Second
 
 // debianBinDirs matches Debian's PostgreSQL directories, which are not in PATH.
-const installed = "/usr/lib/postgresql/*/bin"
+const debianBinDirs = "/usr/lib/postgresql/*/bin"
 
 // accounts are the users to try under root, because PostgreSQL refuses to run as root.
 var accounts = []string{"postgres", "nobody"}
@@ -39,19 +39,19 @@ type programs struct {
 
 // findPrograms returns the newest installation in the directories that match pattern, or in PATH.
 func findPrograms(ctx context.Context, pattern string, lookPath func(string) (string, error)) (programs, error) {
-	folders, err := filepath.Glob(pattern)
+	dirs, err := filepath.Glob(pattern)
 	if err != nil {
 		return programs{}, fmt.Errorf("find PostgreSQL: %w", err)
 	}
 	if inPath, err := lookPath("postgres"); err == nil {
 		// The PATH entry may be a symlink, and initdb is next to its target.
 		if inPath, err = filepath.EvalSymlinks(inPath); err == nil {
-			folders = append(folders, filepath.Dir(inPath))
+			dirs = append(dirs, filepath.Dir(inPath))
 		}
 	}
 	var all []programs
-	for _, folder := range folders {
-		p := programs{postgres: filepath.Join(folder, "postgres"), initdb: filepath.Join(folder, "initdb")}
+	for _, dir := range dirs {
+		p := programs{postgres: filepath.Join(dir, "postgres"), initdb: filepath.Join(dir, "initdb")}
 		if p.version, err = version(ctx, p); err == nil && p.version >= versionMin {
 			all = append(all, p)
 		}
@@ -73,13 +73,13 @@ func version(ctx context.Context, p programs) (int, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, p.postgres, "--version") //nolint:gosec // G204: the path comes from findPrograms
 	cmd.Env = environment()
-	said, err := cmd.Output()
+	output, err := cmd.Output()
 	if err != nil {
 		return 0, fmt.Errorf("%s --version: %w", p.postgres, err)
 	}
-	match := versionLine.FindSubmatch(said)
+	match := versionLine.FindSubmatch(output)
 	if match == nil {
-		return 0, fmt.Errorf("%s --version: cannot read %q", p.postgres, said)
+		return 0, fmt.Errorf("%s --version: cannot read %q", p.postgres, output)
 	}
 	return strconv.Atoi(string(match[1]))
 }
@@ -121,7 +121,7 @@ func serverAccount(euid int, names []string) (account, error) {
 	return account{}, fmt.Errorf("PostgreSQL does not run as root, and there is none of the users %q", names)
 }
 
-func (a account) own(path string) error {
+func (a account) chown(path string) error {
 	if a.credential == nil {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (a account) command(ctx context.Context, dir, program string, args ...strin
 
 // checkAccess verifies that the account can enter dir. exec would misreport that failure as a
 // permission error on the program.
-func (a account) mustEnter(ctx context.Context, dir string) error {
+func (a account) checkAccess(ctx context.Context, dir string) error {
 	if a.credential == nil {
 		return nil
 	}
