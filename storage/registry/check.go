@@ -2,6 +2,7 @@ package registry
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -25,7 +26,7 @@ func (t *Tenant) check() error {
 			return invalid("tenant.limits", "must not be negative, got %d", n)
 		}
 	}
-	return first(
+	return cmp.Or(
 		checkTenant("tenant.id", t.ID, 1), checkName("tenant.name", t.Name), checkText("tenant.note", t.Note, TextBytesMax),
 		checkDataKeys("tenant.data_keys", t.DataKeys),
 	)
@@ -51,7 +52,7 @@ func (c *Consumer) check() error {
 	if !slices.IsSorted(c.Labels) {
 		return invalid("consumer.labels", "must be sorted")
 	}
-	return first(
+	return cmp.Or(
 		checkTenant("consumer.tenant", c.Tenant, 1), checkName("consumer.name", c.Name), checkText("consumer.note", c.Note, TextBytesMax),
 		checkDataKeys("consumer.data_keys", c.DataKeys),
 	)
@@ -132,7 +133,7 @@ func (k *Key) check() error {
 			return err
 		}
 	}
-	return first(
+	return cmp.Or(
 		checkName("key.id", k.ID), checkTenant("key.tenant", k.Tenant, 0),
 		checkText("key.consumer_prefix", k.ConsumerPrefix, NameCharsMax), checkText("key.note", k.Note, TextBytesMax),
 	)
@@ -145,7 +146,7 @@ func (f *Finding) check() error {
 	if f.ID == (ID{}) {
 		return invalid("finding.id", "is missing")
 	}
-	return first(
+	return cmp.Or(
 		checkTenant("finding.tenant", f.Tenant, 0), checkKind("finding.kind", f.Kind),
 		checkText("finding.consumer", f.Consumer, NameCharsMax), checkText("finding.event_id", f.EventID, eventIDBytesMax),
 		checkText("finding.assignee", f.Assignee, TextBytesMax), checkJSON("finding.details", f.Details),
@@ -159,7 +160,7 @@ func (j *Job) check() error {
 	if j.ID == (ID{}) {
 		return invalid("job.id", "is missing")
 	}
-	return first(
+	return cmp.Or(
 		checkTenant("job.tenant", j.Tenant, 0), checkKind("job.kind", j.Kind),
 		checkText("job.error", j.Error, TextBytesMax), checkJSON("job.params", j.Params),
 	)
@@ -176,7 +177,7 @@ func (e *AuditEntry) check() error {
 			return err
 		}
 	}
-	return first(
+	return cmp.Or(
 		checkTenant("audit.tenant", e.Tenant, 0), checkJSON("audit.before", e.Before), checkJSON("audit.after", e.After),
 		checkAudited("audit.before", e.Before), checkAudited("audit.after", e.After),
 	)

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -90,7 +91,7 @@ func CheckLease(name, owner string, ttl time.Duration) error {
 	if ttl < LeaseMin || ttl > LeaseMax {
 		return invalid("lease.ttl", "is %v; it must be between %v and %v", ttl, LeaseMin, LeaseMax)
 	}
-	return first(checkName("lease.name", name), checkName("lease.owner", owner))
+	return cmp.Or(checkName("lease.name", name), checkName("lease.owner", owner))
 }
 
 // CheckLeaseName validates a lease name.
@@ -111,16 +112,6 @@ func IsKeyID(id string) bool { return checkName("key.id", id) == nil }
 func CheckSeen(n int) error {
 	if n > SeenMax {
 		return invalid("keys", "has %d entries; the limit is %d", n, SeenMax)
-	}
-	return nil
-}
-
-// first returns the first error.
-func first(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
 	}
 	return nil
 }

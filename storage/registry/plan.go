@@ -43,7 +43,7 @@ func (c *Change) Prepare() (*Prepared, error) {
 
 // addRows encodes all writes and sorts them by Ref.
 func (p *Prepared) addRows(c *Change) (size int, err error) {
-	err = first(
+	err = cmp.Or(
 		addWrites(p, c.Tenants, func(t *Tenant) row { return t }), addWrites(p, c.Consumers, func(v *Consumer) row { return v }),
 		addWrites(p, c.Keys, func(k *Key) row { return k }), addWrites(p, c.Findings, func(f *Finding) row { return f }),
 		addWrites(p, c.Jobs, func(j *Job) row { return j }),
