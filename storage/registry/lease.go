@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"context"
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
@@ -23,4 +24,21 @@ func (l Lease) Taken(name, owner string, ttl time.Duration, now claim.Time) (Lea
 	}
 	l.Name, l.Owner, l.Until = name, owner, until
 	return l, true
+}
+
+// EndLeases ends every live lease and keeps its cursor. After store time has moved
+// back, the lease of a stopped server would otherwise last for the length of the jump.
+func EndLeases(ctx context.Context, r Registry) error {
+	all, err := r.Leases(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range all.Leases {
+		if l := &all.Leases[i]; l.Until > all.Now {
+			if err := r.Unlease(ctx, l.Name, l.Fence); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

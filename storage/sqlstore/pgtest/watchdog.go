@@ -12,7 +12,7 @@ import (
 // watchdogTimeout covers the script's two ten-second waits and the removal of the directory.
 const watchdogTimeout = 60 * time.Second
 
-//go:embed keeper.sh
+//go:embed watchdog.sh
 var watchdogScript string
 
 // watchdog is a process that stops the server and removes its directory when a pipe closes. The
