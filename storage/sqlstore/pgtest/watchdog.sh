@@ -1,14 +1,14 @@
-# Ends a server and removes its folder as soon as standard input ends, which it
-# does when the process at its other end does, however that came about.
+# Stops a server and removes its directory when standard input closes, which
+# happens however the parent process exits.
 #
-#   $1 the data folder   $2 the program postgres   $3 the program initdb
+# Usage: watchdog DATA_DIR POSTGRES_PATH INITDB_PATH
 #
-# A server's processes are those of its programs that work in its data folder.
-# That also finds those that lost their parent, and those of an initdb.
+# Processes are matched by executable and working directory, which also finds
+# orphans and a running initdb.
 data=$1
 folder=${data%/*}
 
-# signal sends one to all of them, and fails when there are none.
+# signal signals all of the server's processes, and fails if there are none.
 signal() {
   found=1
   for process in /proc/[0-9]*; do
@@ -19,11 +19,11 @@ signal() {
   return $found
 }
 
-# Nobody writes: this returns at the end.
+# Block until standard input closes.
 read -r _
 
-# QUIT has a server give its shared memory back, which KILL leaves behind.
-# Those that are stopped have to go on to notice either.
+# QUIT lets the server release its shared memory, which KILL leaves behind.
+# Paused processes need CONT to handle the signal.
 for how in QUIT KILL; do
   signal "$how" "$2" "$3"
   polls=200

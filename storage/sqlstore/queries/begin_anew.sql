@@ -1,5 +1,5 @@
--- A new life on a forgotten or expired record. What is in doubt never expires,
--- and neither does a live lease. The fence goes on from the old life's.
+-- Starts a new generation on a forgotten or expired record, with a larger fence. Records in doubt
+-- and live leases never expire.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END, takeover = 0, attempt = 1,

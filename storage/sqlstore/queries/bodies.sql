@@ -1,6 +1,5 @@
--- Bodies above the inline limit are read on their own: an answer of hundreds of
--- keys stays small enough for the server to keep it until it has committed.
--- The fence belongs to the key: a body of another grant is never found.
+-- Reads out-of-line bodies. A separate read keeps a batch's response small enough for the database
+-- to buffer until the commit. Matching the fence excludes other grants' bodies.
 SELECT i.n, r.body
 FROM
   unnest($1::INT2[], $2::INT2[], $3::INT8[], $4::TEXT[], $5::TEXT[], $6::INT8[]) AS i (n, shard, tenant_id, consumer, event_id, fence)

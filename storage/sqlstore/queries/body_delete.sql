@@ -1,4 +1,4 @@
--- Bodies go with the grant they belong to: none is left that no record names.
+-- Deletes the out-of-line bodies that their record no longer refers to.
 DELETE FROM claim_results AS r
 USING unnest($1::INT2[], $2::INT8[], $3::TEXT[], $4::TEXT[]) AS i (shard, tenant_id, consumer, event_id)
 WHERE r.shard = i.shard AND r.tenant_id = i.tenant_id AND r.consumer = i.consumer AND r.event_id = i.event_id

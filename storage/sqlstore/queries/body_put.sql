@@ -1,6 +1,5 @@
--- A body goes in beside the record that has just been completed with it, and
--- only there: the record says which bytes they are, by their sum. What was completed
--- before has its body, or is being forgotten by somebody else right now.
+-- Stores an out-of-line body, only if its record has just been completed with the same checksum. A
+-- record that was completed earlier already has its body, or is being forgotten concurrently.
 INSERT INTO claim_results (shard, tenant_id, consumer, event_id, fence, body)
 SELECT c.shard, c.tenant_id, c.consumer, c.event_id, c.fence, i.body
 FROM

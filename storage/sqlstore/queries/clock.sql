@@ -1,2 +1,2 @@
--- The store's time is the database's.
+-- Reads the database's clock, from which store time is derived.
 SELECT now()

@@ -1,6 +1,5 @@
--- The owner knows best: a late completion whose fence is still current beats a
--- rerun, also when the record is in doubt or released.
--- It returns the record without the completion, which the caller has.
+-- Completes claims whose fence is current, even if they are in doubt or released, which avoids a
+-- rerun. Returns each record without the completion, which the caller has.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = 4, ended_at = t.dated,

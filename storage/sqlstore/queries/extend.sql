@@ -1,5 +1,5 @@
--- Only a live lease is extended, never beyond its hold, and never made shorter.
--- The hold restarts while the clock is ahead, because it may predate the jump.
+-- Extends a live lease up to hold_until, and never shortens it. hold_until restarts while the
+-- clock is ahead, because it may predate the jump.
 UPDATE claims AS c
 SET
   version = c.version + 1, hold_until = greatest(c.hold_until, CASE WHEN t.dated > t.at THEN t.dated + c.hold_max END),

@@ -1,5 +1,5 @@
--- Content and result go; fence and last attempt stay, so that a late packet of
--- that attempt resurrects nothing.
+-- Drops the digests and the result. Keeps the fence and attempt ID, so that a delayed request from
+-- that attempt cannot recreate the record.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = 5, ended_at = t.dated,

@@ -1,5 +1,4 @@
--- Every key asked for has its row, also when nothing is stored: the database's
--- time is part of every answer.
+-- Returns one row per key, even an absent one, because every result needs the database's time.
 SELECT
   i.n, now(),
   c.version, c.state, c.takeover, c.attempt, c.attempt_id, c.fence, c.digests, c.event_time,

@@ -1,6 +1,5 @@
--- A first claim takes its key by the primary key alone: of any number of
--- callers one inserts, and the others change nothing and read what is there.
--- In the order of the keys, so that two batches never wait for each other.
+-- Inserts first claims. The primary key lets exactly one concurrent caller succeed. Rows are
+-- inserted in key order, so that batches cannot deadlock.
 INSERT INTO claims (
   shard, tenant_id, consumer, event_id, version, state, takeover, attempt, attempt_id, fence, digests, event_time,
   claimed_at, granted_at, lease_until, hold_until, expires_at, expiry_shard, ended_at,

@@ -1,11 +1,9 @@
--- First claims of one consumer under one policy, without one-shot results: what
--- they share is said once. Whoever inserts is told of the keys that it has inserted,
--- and of all others gets what is stored: a batch of fresh keys reads nothing back.
--- A key may be in neither: its row was committed after this statement began. Then
--- it is looked at again.
--- In the order of the keys, so that two batches never wait for each other. Arrays
--- of times are empty where no event has any. What is looked up stands in a table of
--- its own with the whole key, or PostgreSQL has plans for tenant and consumer alone.
+-- Inserts a uniform batch: one consumer and policy, and no one-shot results. Shared values are
+-- sent once. Returns the inserted keys, and the stored records of the others. A key committed
+-- after this statement started is in neither set, and the caller retries. Rows are inserted in key
+-- order, so that batches cannot deadlock. The time arrays are empty if no event has a time.
+-- Lookups use a separate relation with the full key, or PostgreSQL may search by tenant and
+-- consumer alone.
 WITH
   t AS MATERIALIZED (
     SELECT

@@ -1,9 +1,7 @@
--- First claims of one consumer, as in insert_alike, none of which has been made: one
--- that has fails them all. A conflict that is provided for is looked for before each
--- insert, which is a quarter of what the database does for a claim.
+-- The optimistic form of insert_alike: one existing key fails the whole statement. Omitting ON
+-- CONFLICT saves a quarter of the database's work per claim. Unnesting the arrays side by side
+-- keeps their key order without an intermediate table, which saves another tenth.
 -- only: the gain was measured on PostgreSQL alone.
--- In the order of the keys, as they are given: lists of one length that are unnested
--- side by side keep it, and need no table in between, which is a tenth of the work.
 WITH
   t AS MATERIALIZED (
     SELECT

@@ -1,4 +1,4 @@
--- Expired leases of one shard that end in doubt, from behind a cursor. The CASE is the
+-- Reads one shard's expired leases that should be put in doubt, after a cursor. The CASE is the
 -- predicate of claims_overdue_idx.
 SELECT
   c.tenant_id, c.consumer, c.event_id,

@@ -1,6 +1,5 @@
--- A page of one shard: one short range of the primary key, and of what is in it
--- the states asked for, as decisions see them. Plain, and a statement for each shard:
--- CockroachDB turns a join of ranges with a limit into a scan of everything
+-- Reads a short primary key range of one shard, filtered by effective state. Each shard has a
+-- separate statement, because CockroachDB plans a join of limited ranges as a full scan
 -- (cockroachdb/cockroach issue 165983).
 SELECT
   l.consumer, l.event_id,

@@ -1,4 +1,4 @@
--- The last key of one shard that a page has looked at, if that was not all.
+-- Returns the last key that a page examines in one shard, or no row if the range ends first.
 SELECT c.consumer, c.event_id
 FROM claims AS c
 WHERE c.shard = $1::INT2 AND c.tenant_id = $2::INT8

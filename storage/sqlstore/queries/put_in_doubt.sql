@@ -1,6 +1,5 @@
--- A lapsed lease under HOLD, or at the attempt cap: nobody knows whether the
--- effect happened. Worded by CASE: from an OR PostgreSQL concludes that the index of
--- leases has all such rows, and looks through that instead of looking keys up.
+-- Puts an expired lease in doubt, under HOLD or at the attempt cap. The guard uses CASE, because
+-- with OR PostgreSQL scans the lease index instead of looking up the keys.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = 3, ended_at = t.at,

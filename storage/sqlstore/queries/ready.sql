@@ -1,2 +1,2 @@
--- Whether a write would be taken.
+-- Reports whether the database is read-only.
 SELECT current_setting('transaction_read_only')

@@ -1,5 +1,5 @@
--- A lease that was dated by a clock that was ahead restarts now: see claim.Redate.
--- IS TRUE keeps the plan on the primary key.
+-- Restarts a lease that was granted while the clock was ahead: see claim.Redate. IS TRUE keeps the
+-- plan on the primary key.
 UPDATE claims AS c
 SET
   version = c.version + 1, hold_until = t.at + greatest(c.hold_max, CASE WHEN c.lease_until = c.hold_until THEN INTERVAL '24 hours' END),

@@ -1,4 +1,4 @@
--- A page of one tenant, along the index from the newest on.
+-- Reads a page of one tenant's audit log, newest first.
 SELECT a.change_id, a.n, a.tenant_id, a.at, a.revision, a.doc
 FROM registry_audit AS a
 WHERE a.tenant_id = $1::INT8 AND a.at >= $2::TIMESTAMPTZ AND a.at < $3::TIMESTAMPTZ

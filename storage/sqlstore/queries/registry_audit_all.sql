@@ -1,4 +1,4 @@
--- As registry_audit.sql, of all tenants and of the platform itself.
+-- Like registry_audit.sql, for all tenants and the platform.
 SELECT a.change_id, a.n, a.tenant_id, a.at, a.revision, a.doc
 FROM registry_audit AS a
 WHERE a.at >= $1::TIMESTAMPTZ AND a.at < $2::TIMESTAMPTZ

@@ -1,5 +1,5 @@
--- Who has these names now, and the last tenant: tombstones stay, so it is the
--- largest number that was ever used.
+-- Returns the tenants that have these names, and the largest tenant ID ever used, including
+-- tombstones.
 SELECT r.label, r.name, true
 FROM registry_rows AS r
 WHERE r.kind = 1 AND r.label = ANY ($1::TEXT[])

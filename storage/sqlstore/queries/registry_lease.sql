@@ -1,5 +1,5 @@
--- A lease goes to whoever comes when it is free, or over, or their own. The owner
--- of a live one keeps its fence; every other grant has a larger one.
+-- Acquires a free or expired lease with a larger fence, or renews the owner's live lease with the
+-- same fence.
 INSERT INTO registry_leases AS l (name, owner, fence, lease_until, cursor)
 SELECT $3::TEXT, $4::TEXT, (extract(epoch FROM t.at) * 1000000)::INT8, t.at + $5::INTERVAL, ''::BYTEA
 FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t

@@ -1,4 +1,4 @@
--- As registry_list.sql, of all tenants and of the platform itself.
+-- Like registry_list.sql, for all tenants and the platform.
 SELECT r.kind, r.name, r.tenant_id, r.version, r.revision, r.change_id, r.created_at, r.updated_at, r.deleted, r.state, r.label, r.doc
 FROM registry_rows AS r
 WHERE r.kind = $1::INT2 AND (r.created_at, r.name) < ($2::TIMESTAMPTZ, $3::TEXT) AND r.state = ANY ($4::INT2[])

@@ -1,6 +1,6 @@
--- One statement sees one moment under every isolation level, so rows and revision
--- belong together. Without a change it reads one row of registry_meta, and where
--- nothing follows in the index. A full load leaves tombstones out.
+-- Reads the revision and the changed rows in one statement, so that they are consistent at any
+-- isolation level. Without changes it reads only registry_meta and an empty index range. A full
+-- load omits tombstones.
 SELECT m.revision, (SELECT coalesce(max(t.name), '') FROM registry_rows AS t WHERE t.kind = 1),
   r.kind, r.name, r.tenant_id, r.version, r.revision, r.change_id, r.created_at, r.updated_at, r.deleted, r.state, r.label, r.doc
 FROM

@@ -1,2 +1,2 @@
--- A note ends before its time.
+-- Deletes a note.
 DELETE FROM registry_notes AS n WHERE n.name = $1::TEXT

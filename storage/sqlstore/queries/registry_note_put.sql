@@ -1,4 +1,4 @@
--- A note, or another one in its place.
+-- Creates or replaces a note.
 INSERT INTO registry_notes AS n (name, doc, until_at)
 SELECT $3::TEXT, $4::BYTEA, t.at + $5::INTERVAL
 FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t

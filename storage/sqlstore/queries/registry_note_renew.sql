@@ -1,4 +1,4 @@
--- A live note lasts longer. What is over stays over.
+-- Extends a note, unless it has expired.
 UPDATE registry_notes AS n
 SET until_at = greatest(n.until_at, t.at + $4::INTERVAL)
 FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t

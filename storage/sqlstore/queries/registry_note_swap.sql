@@ -1,5 +1,5 @@
--- A live note says something else, if it says what it did. The second document is for
--- whoever asks again, because no answer came.
+-- Compares and sets a live note's document. It also matches the new document, so that a retry
+-- after a lost response succeeds.
 UPDATE registry_notes AS n
 SET doc = $5::BYTEA, until_at = greatest(n.until_at, t.at + $6::INTERVAL)
 FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at) AS t

@@ -1,4 +1,4 @@
--- The live notes of a range of names, and the time: also where there is none.
+-- Reads the live notes in a name range, and the time. Returns a row even if none match.
 SELECT c.at, n.name, n.doc, n.until_at
 FROM (SELECT now() AS at) AS c LEFT JOIN (
   SELECT o.name, o.doc, o.until_at

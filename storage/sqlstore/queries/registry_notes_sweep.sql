@@ -1,4 +1,4 @@
--- Some notes that are over, and are nobody's any more.
+-- Deletes a bounded number of expired notes.
 DELETE FROM registry_notes AS n
 WHERE n.name IN (
   SELECT o.name

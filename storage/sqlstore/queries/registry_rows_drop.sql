@@ -1,4 +1,4 @@
--- Findings and jobs leave nothing behind: their IDs do not come back.
+-- Deletes findings and jobs. They need no tombstones, because their IDs are not reused.
 DELETE FROM registry_rows AS r
 WHERE (r.kind, r.name, r.version) IN (
     SELECT i.kind, i.name, i.version

@@ -1,5 +1,5 @@
--- The rules were asked with these rows in sight and no other writer; the version
--- is compared once more, and whoever sends this counts what was changed.
+-- Writes the planned rows. As a safeguard it compares versions again, and the caller checks the
+-- row count.
 INSERT INTO registry_rows AS r (
   kind, name, tenant_id, version, revision, change_id, created_at, updated_at, deleted, state, label, doc
 )

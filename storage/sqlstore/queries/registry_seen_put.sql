@@ -1,5 +1,5 @@
--- Notes when keys were last used, once in a while: a busy key must not be a busy
--- row. Not in the future, and not of keys that do not exist.
+-- Records the last use of API keys, coarsely, so that a busy key does not create a hot row. It
+-- stores no future times and ignores unknown keys.
 INSERT INTO registry_seen AS s (key_id, seen_at)
 SELECT i.key_id, least(i.seen_at, t.at)
 FROM

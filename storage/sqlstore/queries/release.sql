@@ -1,4 +1,4 @@
--- What was not done is given back, in doubt or not.
+-- Releases the owner's unfinished claim, even if it is in doubt.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = 2, ended_at = t.dated,

@@ -1,4 +1,4 @@
--- The same grant again, after its own lapsed lease: nobody took it meanwhile.
+-- Gives an attempt a new lease after its lease expired, if no other attempt has taken over.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END,

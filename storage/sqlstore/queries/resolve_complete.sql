@@ -1,5 +1,5 @@
--- An operator knows that it happened. A lease lapsed under HOLD is in doubt
--- before the lease monitor has written so.
+-- An operator completes a claim in doubt. An expired lease under HOLD counts as in doubt even
+-- before the lease monitor stores that state.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = 4, ended_at = t.dated,

@@ -1,5 +1,5 @@
--- An operator wants it to run again. The old owner's late completion still
--- wins until the next grant.
+-- An operator releases a claim so that it runs again. The old owner can still complete it until
+-- the next grant.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = 2, ended_at = t.dated,

@@ -1,7 +1,6 @@
--- A record follows another window and retention: its expiry moves by as much as the
--- retention does, a tombstone's never back, and never to less than a window from now.
--- What is expired stays so. IS TRUE keeps plans for an empty table from the index of
--- expiries: records are looked up by their keys.
+-- Applies a new window and retention to an unexpired record. The expiry shifts by the change in
+-- retention, but stays at least one window from now, and never moves back for a tombstone. IS TRUE
+-- keeps the plan on the primary key while the table is empty.
 UPDATE claims AS c
 SET
   version = c.version + 1, redelivery_window = i.redelivery_window, retention = i.retention,

@@ -1,6 +1,5 @@
--- A duplicate of a consumer that slides: what is completed is remembered for its
--- retention from now on, and never for less than it was. IS TRUE keeps plans for
--- an empty table from the index of expiries: it is looked up by its key.
+-- Restarts the retention of a completed record, and never shortens it. IS TRUE keeps the plan on
+-- the primary key while the table is empty.
 UPDATE claims AS c
 SET
   version = c.version + 1,

@@ -1,4 +1,4 @@
--- The earliest expiry of one shard whose grace has not passed: that is left.
+-- Returns one shard's earliest expiry that is still within the grace period.
 SELECT min(c.expires_at)
 FROM claims AS c
 WHERE c.expiry_shard = $1::INT2 AND c.expires_at > $2::TIMESTAMPTZ AND c.expires_at <= $3::TIMESTAMPTZ

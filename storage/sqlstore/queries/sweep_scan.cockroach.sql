@@ -1,7 +1,6 @@
--- Candidates of one shard in the order of their expiry, from behind a cursor:
--- what was deleted before is not stepped over again. Under its grace a lapsed lease
--- needs no look at its time: expiries are later than leases.
--- Read ten seconds ago, where it conflicts with nobody: deleting asks again.
+-- Reads one shard's sweep candidates in expiry order. The cursor skips the index entries of
+-- deleted rows. Leases need no check, because a record always expires after its lease. Reading ten
+-- seconds in the past avoids conflicts, and the delete checks each row again.
 SELECT c.expires_at, c.tenant_id, c.consumer, c.event_id
 FROM claims AS c AS OF SYSTEM TIME '-10s'
 WHERE c.expiry_shard = $1::INT2 AND c.expires_at <= $2::TIMESTAMPTZ AND c.expires_at >= $3::TIMESTAMPTZ

@@ -1,5 +1,5 @@
--- The next attempt of the same life, after a release or a lapsed lease. Policy,
--- first claim and event time stay as the first attempt brought them.
+-- Grants the next attempt after a release or lease expiry. Keeps the policy, the first claim's
+-- time and the event time.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END,

@@ -1,5 +1,5 @@
--- One row says where the schema is and who may move it. lease_fence counts the
--- holders, so that one whose lease lapsed is told from the next of the same name.
+-- One row holds the schema version and the migration lease. lease_fence increases with each
+-- holder, which distinguishes holders with the same name.
 CREATE TABLE IF NOT EXISTS warifu_schema (
   id          INT2        NOT NULL PRIMARY KEY CHECK (id = 1),
   version     INT8        NOT NULL,

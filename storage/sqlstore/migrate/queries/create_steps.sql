@@ -1,4 +1,4 @@
--- What ran, with its hash, so that a file that was edited afterwards is noticed.
+-- Records each applied step with its hash, to detect later edits.
 CREATE TABLE IF NOT EXISTS warifu_schema_steps (
   version    INT8        NOT NULL,
   statement  INT8        NOT NULL,

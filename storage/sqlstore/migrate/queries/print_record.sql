@@ -1,5 +1,4 @@
--- As record_step, for a script without a lease: where the schema already is
--- further, nothing is recorded twice.
+-- Like record_step, for a script without a lease. It skips steps that are already recorded.
 WITH moved AS (
   UPDATE warifu_schema
   SET version = $1::INT8, statement = $2::INT8

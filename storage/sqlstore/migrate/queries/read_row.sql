@@ -1,4 +1,4 @@
--- Whether the lease is held is the database's judgement: no two clocks are compared.
+-- The database's clock alone decides whether the lease is live.
 SELECT version, statement, lease_owner, lease_fence, lease_until,
        lease_owner <> '' AND lease_until > now() AS held
 FROM warifu_schema

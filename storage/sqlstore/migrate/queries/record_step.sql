@@ -1,5 +1,5 @@
--- Moves the schema by one step and says which, as one: a holder that was
--- replaced moves nothing, and a second try of a first that was committed neither.
+-- Atomically advances the version and records the step. It does nothing for a replaced lease
+-- holder, or for a retry after a commit.
 WITH moved AS (
   UPDATE warifu_schema
   SET version = $1::INT8, statement = $2::INT8
