@@ -88,7 +88,7 @@ func Of(o *Observation) Advice {
 		P50: o.Ages.Quantile(0.5), P99: o.Ages.Quantile(0.99), P999: o.Ages.Quantile(0.999),
 	}
 	switch {
-	case o.outgrown():
+	case o.exceedsWindow():
 		a.lengthen(o)
 	case o.Ages.Total() < SamplesMin:
 		a.Verdict = NotEnough
@@ -111,8 +111,8 @@ func Of(o *Observation) Advice {
 	return a
 }
 
-// outgrown reports whether more comes than the window allows for.
-func (o *Observation) outgrown() bool {
+// exceedsWindow reports whether more comes than the window allows for.
+func (o *Observation) exceedsWindow() bool {
 	return o.Late > 0 || o.TooOld.Total() > 0 || o.Upstream > o.Window
 }
 
@@ -145,7 +145,7 @@ func (a *Advice) lengthen(o *Observation) {
 			"the observed delays need a window of %s, but the maximum is %s; investigate why events arrive so late",
 			window.Text(need.Truncate(time.Second)), window.Text(claim.WindowMax)))
 	}
-	a.Retention = max(o.Retention, retain(a.Window))
+	a.Retention = max(o.Retention, defaultRetention(a.Window))
 }
 
 // shorten recommends less where that is worth it: never less than what was seen.
@@ -156,14 +156,14 @@ func (a *Advice) shorten(o *Observation) {
 			window.Text(o.Ages.Max.Truncate(time.Second)), window.Text(a.P999.Truncate(time.Second)))
 		return
 	}
-	a.Verdict, a.Window, a.Retention = Shorten, enough, retain(enough)
+	a.Verdict, a.Window, a.Retention = Shorten, enough, defaultRetention(enough)
 	a.Why = fmt.Sprintf("99.9 %% of redeliveries arrived within %s and the latest after %s; "+
 		"the recommended window covers the latest and %d times the 99.9th percentile",
 		window.Text(a.P999.Truncate(time.Second)), window.Text(o.Ages.Max.Truncate(time.Second)), Headroom)
 }
 
-// retain is the retention that goes with a window.
-func retain(w time.Duration) time.Duration {
+// defaultRetention is the retention that goes with a window.
+func defaultRetention(w time.Duration) time.Duration {
 	r, _ := window.Retain(w, 0) // refuses only what somebody wants
 	return r.Value
 }

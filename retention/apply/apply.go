@@ -70,7 +70,7 @@ func (t *Target) Preview(ctx context.Context, s Store, cursor []byte) (Step, err
 // after records were read and before they are written, each time: whoever raises
 // retention counts on it that what is claimed from then on is kept for as long, and a
 // record that is claimed after the answer is not among those that were read before.
-func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, inForce func(context.Context) error) (Step, error) {
+func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, checkCurrent func(context.Context) error) (Step, error) {
 	page, err := t.page(ctx, s, cursor)
 	if err != nil {
 		return Step{}, err
@@ -80,11 +80,11 @@ func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, inForce func
 	for i := range page.Records {
 		rec := &page.Records[i]
 		out.Effect.count(t, rec, page.Now)
-		if _, changes := t.after(rec, page.Now); changes {
+		if _, changes := t.updated(rec, page.Now); changes {
 			swaps = append(swaps, claim.NewRetain(rec, t.Window, t.Retention))
 		}
 	}
-	if err := inForce(ctx); err != nil || len(swaps) == 0 {
+	if err := checkCurrent(ctx); err != nil || len(swaps) == 0 {
 		return out, err
 	}
 	for try := 1; ; try++ {
@@ -94,7 +94,7 @@ func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, inForce func
 		if try == triesMax {
 			return out, ErrMoving
 		}
-		if err := inForce(ctx); err != nil {
+		if err := checkCurrent(ctx); err != nil {
 			return out, err
 		}
 	}
@@ -102,23 +102,23 @@ func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, inForce func
 
 // write sends swaps, and returns those of records that have changed since they were
 // read and do not follow yet.
-func (t *Target) write(ctx context.Context, s Store, swaps []claim.Swap, out *Step) (again []claim.Swap, err error) {
+func (t *Target) write(ctx context.Context, s Store, swaps []claim.Swap, out *Step) (retry []claim.Swap, err error) {
 	found, err := s.Replace(ctx, swaps)
 	if err != nil {
 		return nil, fmt.Errorf("apply retention: %w", err)
 	}
 	for i := range found {
 		f := &found[i]
-		switch _, changes := t.after(&f.Record, f.Now); {
+		switch _, changes := t.updated(&f.Record, f.Now); {
 		case f.Err != nil:
 			return nil, fmt.Errorf("apply retention: %w", f.Err)
 		case f.Applied:
 			out.Changed++
 		case changes:
-			again = append(again, claim.NewRetain(&f.Record, t.Window, t.Retention))
+			retry = append(retry, claim.NewRetain(&f.Record, t.Window, t.Retention))
 		}
 	}
-	return again, nil
+	return retry, nil
 }
 
 func (t *Target) page(ctx context.Context, s Store, cursor []byte) (storage.Page, error) {
@@ -129,8 +129,8 @@ func (t *Target) page(ctx context.Context, s Store, cursor []byte) (storage.Page
 	return page, nil
 }
 
-// after is what a record becomes; false where it stays as it is.
-func (t *Target) after(rec *claim.Record, now claim.Time) (claim.Record, bool) {
+// updated is what a record becomes; false where it stays as it is.
+func (t *Target) updated(rec *claim.Record, now claim.Time) (claim.Record, bool) {
 	s := claim.NewRetain(rec, t.Window, t.Retention)
 	return s.Apply(rec, now, 0)
 }

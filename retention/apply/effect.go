@@ -30,7 +30,7 @@ type Shift struct{ Longer, Shorter int64 }
 // count adds what t does to one record.
 func (e *Effect) count(t *Target, rec *claim.Record, now claim.Time) {
 	e.Looked++
-	next, changes := t.after(rec, now)
+	next, changes := t.updated(rec, now)
 	by := next.ExpiresAt.Sub(rec.ExpiresAt)
 	class := 0
 	for class < len(Bounds) && by.Abs() > Bounds[class] {

@@ -68,20 +68,20 @@ type Plan struct {
 	Cluster *model.Cluster `json:"cluster,omitempty"`
 }
 
-// draft is a plan under way.
-type draft struct {
+// planner is a plan under way.
+type planner struct {
 	Plan
 	d   *Demand
 	raw Demand // as it was given
 	m   *Measurement
 	// average is claims a second on average, fresh of them new events.
-	average, fresh float64
-	result         float64
-	cost           model.Cost
-	batch          float64 // claims to a batch, as planned
-	serving        int     // servers that carry the peak, when the spare ones are gone
-	busiest        float64 // claims a second of each of them
-	grown          bool    // beyond the size that was given
+	average, newEvents float64
+	result             float64
+	cost               model.Cost
+	batch              float64 // claims to a batch, as planned
+	serving            int     // servers that carry the peak, when the spare ones are gone
+	busiest            float64 // claims a second of each of them
+	grown              bool    // beyond the size that was given
 }
 
 // Of makes a plan. Its error names every setting that is missing or wrong, as
@@ -91,7 +91,7 @@ func Of(given Demand, m *Measurement) (*Plan, error) {
 	if err := d.check(m); err != nil {
 		return nil, err
 	}
-	p := &draft{Plan: Plan{Demand: d, From: m}, raw: given, m: m}
+	p := &planner{Plan: Plan{Demand: d, From: m}, raw: given, m: m}
 	p.d = &p.Demand
 	for _, part := range []func() error{p.traffic, p.servers, p.storage, p.memory, p.database} {
 		if err := part(); err != nil {
@@ -99,11 +99,11 @@ func Of(given Demand, m *Measurement) (*Plan, error) {
 		}
 	}
 	p.warn()
-	return &p.Plan, p.finite()
+	return &p.Plan, p.checkFinite()
 }
 
-// finite refuses what no plan can say: measurements that are none lead there.
-func (p *draft) finite() error {
+// checkFinite refuses what no plan can say: measurements that are none lead there.
+func (p *planner) checkFinite() error {
 	for _, s := range p.Sections {
 		for _, f := range s.Figures {
 			if !(f.Value >= 0 && f.Value <= math.MaxFloat64) {
@@ -114,7 +114,7 @@ func (p *draft) finite() error {
 	return nil
 }
 
-func (p *draft) add(section string, figures ...Figure) {
+func (p *planner) add(section string, figures ...Figure) {
 	for i := range p.Sections {
 		if p.Sections[i].Name == section {
 			p.Sections[i].Figures = append(p.Sections[i].Figures, figures...)
@@ -134,32 +134,32 @@ const (
 	unitMicro size.Unit = "µs"
 )
 
-// rated is measured up to the highest rate that was, on the store that is planned,
+// rateBasis is measured up to the highest rate that was, on the store that is planned,
 // and extrapolated beyond.
-func (p *draft) rated(rate float64) Basis {
+func (p *planner) rateBasis(rate float64) Basis {
 	if rate > p.m.RateMost*tolerance || p.m.Store != p.d.Store {
 		return Extrapolated
 	}
 	return Measured
 }
 
-// sized is measured for servers that are no larger than the one that was.
-func (p *draft) sized() Basis {
+// sizeBasis is measured for servers that are no larger than the one that was.
+func (p *planner) sizeBasis() Basis {
 	if p.d.VCPUsPerReplica > p.m.Cores {
 		return Extrapolated
 	}
 	return Measured
 }
 
-// everyday is what a claim costs with all servers there, of which each does less
+// normalLevel is what a claim costs with all servers there, of which each does less
 // than when some are gone, and shares less.
-func (p *draft) everyday() (Level, Basis) {
+func (p *planner) normalLevel() (Level, Basis) {
 	each := p.d.Peak / float64(p.Replicas)
 	l := p.m.level(each)
 	if l.Rate > each*tolerance {
 		return l, Extrapolated
 	}
-	return l, p.rated(each)
+	return l, p.rateBasis(each)
 }
 
 // worse is the weaker of two bases of which one may be an extrapolation.
@@ -170,15 +170,15 @@ func worse(a, b Basis) Basis {
 	return a
 }
 
-// given is of a setting that has a default.
-func given(was bool) Basis {
-	if was {
+// settingBasis is of a setting that has a default.
+func settingBasis(supplied bool) Basis {
+	if supplied {
 		return Given
 	}
 	return Rule
 }
 
-func (p *draft) traffic() error {
+func (p *planner) traffic() error {
 	d := p.d
 	share, basis := p.m.Duplicates, Measured
 	if d.Duplicates != nil {
@@ -190,13 +190,13 @@ func (p *draft) traffic() error {
 		p.result, resultBasis = *d.ResultBytes, Given
 	}
 	p.average = d.Peak / d.PeakFactor
-	p.fresh = p.average * (1 - share)
+	p.newEvents = p.average * (1 - share)
 	p.add("Traffic",
 		figure("peak_per_second", d.Peak, size.UnitPerSecond, Given, "as given", "claims per second at peak, including duplicates"),
-		figure("average_per_second", p.average, size.UnitPerSecond, given(p.raw.PeakFactor != 0), "as given, or 3", "%.0f ÷ %.4g, the peak factor", d.Peak, d.PeakFactor),
+		figure("average_per_second", p.average, size.UnitPerSecond, settingBasis(p.raw.PeakFactor != 0), "as given, or 3", "%.0f ÷ %.4g, the peak factor", d.Peak, d.PeakFactor),
 		figure("duplicates", share, size.UnitCount, basis, "as given, or as measured in the load test",
 			"fraction of claims that are redeliveries"),
-		figure("events_per_second", p.fresh, size.UnitPerSecond, worse(given(p.raw.PeakFactor != 0), basis), "",
+		figure("events_per_second", p.newEvents, size.UnitPerSecond, worse(settingBasis(p.raw.PeakFactor != 0), basis), "",
 			"%.0f × (1 − %.3g); only new events are stored", p.average, share),
 		figure("result_bytes", p.result, size.UnitBytes, resultBasis, "as given, or from the scenario", "average size of a stored result"),
 	)

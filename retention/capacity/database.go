@@ -9,7 +9,7 @@ import (
 )
 
 // database sizes what stands behind the servers.
-func (p *draft) database() error {
+func (p *planner) database() error {
 	if p.d.Store == StoreEmbedded {
 		return nil
 	}
@@ -17,7 +17,7 @@ func (p *draft) database() error {
 		return err
 	}
 	cpu, basis, source := p.d.DatabaseCPU, Given, "as given"
-	if l, measured := p.everyday(); cpu == 0 {
+	if l, measured := p.normalLevel(); cpu == 0 {
 		cpu, basis, source = l.DatabaseCPU, measured, p.m.About
 	}
 	if cpu == 0 {
@@ -29,7 +29,7 @@ func (p *draft) database() error {
 	// was not measured.
 	cores := p.d.Peak * cpu * float64(max(1, p.d.Copies))
 	p.add("Database", figure("database_cores", cores, unitCores, basis, source, "%.0f claims/s × %.1f µs × %s",
-		p.d.Peak, cpu*1e6, counted(max(1, p.d.Copies), "copy", "copies")))
+		p.d.Peak, cpu*1e6, plural(max(1, p.d.Copies), "copy", "copies")))
 	if p.d.Store == StorePostgreSQL {
 		p.add("Database", figure("database_vcpus", math.Ceil(cores/p.d.Utilisation), unitCores, basis, "", "%.2f ÷ %.2f", cores, p.d.Utilisation))
 		return nil
@@ -37,11 +37,11 @@ func (p *draft) database() error {
 	return p.cluster(cores)
 }
 
-func (p *draft) cluster(cores float64) error {
+func (p *planner) cluster(cores float64) error {
 	ratios := model.CockroachDB()
 	c, err := ratios.Cluster(cores, p.Disk, p.d.Copies, p.d.VCPUsPerNode)
 	if err != nil {
-		return refused(err)
+		return demandError(err)
 	}
 	p.Cluster = &c
 	p.IOPS = c.IOPS
@@ -73,8 +73,8 @@ func (p *draft) cluster(cores float64) error {
 }
 
 // connections are as many as carry the peak while the spare servers are gone.
-func (p *draft) connections() error {
-	l, basis := p.everyday()
+func (p *planner) connections() error {
+	l, basis := p.normalLevel()
 	took := p.d.TripTime
 	if took == 0 {
 		took = l.TripTime
@@ -85,15 +85,15 @@ func (p *draft) connections() error {
 	pool := model.Pool{TripsPerSecond: p.d.Peak * l.Trips, TripTime: took}
 	n, err := pool.Connections()
 	if err != nil {
-		return refused(err)
+		return demandError(err)
 	}
 	text, err := pool.Arithmetic()
 	if err != nil {
-		return refused(err)
+		return demandError(err)
 	}
 	each := int(math.Ceil(float64(n) / float64(p.serving)))
 	p.Connections = each * p.Replicas
 	p.add("Database", figure("connections", float64(p.Connections), size.UnitCount, basis, "Little 1961",
-		"%s, carried by %d of %s, so %d per server", text, p.serving, counted(p.Replicas, "server", "servers"), each))
+		"%s, carried by %d of %s, so %d per server", text, p.serving, plural(p.Replicas, "server", "servers"), each))
 	return nil
 }

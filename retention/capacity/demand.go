@@ -26,8 +26,8 @@ const (
 	UtilisationDefault = 0.6
 	SpareDefault       = 1
 	VCPUsDefault       = 4
-	// vCPUsMost is the largest server that a plan is made of.
-	vCPUsMost = 512
+	// vCPUsMax is the largest server that a plan is made of.
+	vCPUsMax = 512
 )
 
 // Demand is what is wanted. Zero values are the documented defaults.
@@ -90,35 +90,35 @@ func (d Demand) withDefaults(m *Measurement) Demand {
 }
 
 func (d *Demand) check(m *Measurement) error {
-	var faults []error
+	var errs []error
 	// Conditions say what is right, so that NaN, which is neither, is refused.
-	demand := func(right bool, setting, format string, args ...any) {
-		if !right {
-			faults = append(faults, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
+	require := func(ok bool, setting, format string, args ...any) {
+		if !ok {
+			errs = append(errs, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 		}
 	}
-	demand(m != nil && len(m.Points) > 0 && len(m.Levels) > 0, "from", "missing; give a load test measurement")
-	demand(d.Peak >= 1 && d.Peak <= 1e8, "peak", "%v claims per second is not within 1-100,000,000", d.Peak)
-	demand(d.PeakFactor >= 1 && d.PeakFactor <= 1000, "peak_factor", "%v is not within 1-1000", d.PeakFactor)
+	require(m != nil && len(m.Points) > 0 && len(m.Levels) > 0, "from", "missing; give a load test measurement")
+	require(d.Peak >= 1 && d.Peak <= 1e8, "peak", "%v claims per second is not within 1-100,000,000", d.Peak)
+	require(d.PeakFactor >= 1 && d.PeakFactor <= 1000, "peak_factor", "%v is not within 1-1000", d.PeakFactor)
 	if d.Duplicates != nil {
-		demand(*d.Duplicates >= 0 && *d.Duplicates < 1, "duplicates",
+		require(*d.Duplicates >= 0 && *d.Duplicates < 1, "duplicates",
 			"%v is out of range; give a fraction that is at least 0 and below 1", *d.Duplicates)
 	} else {
-		demand(m == nil || m.Duplicates >= 0 && m.Duplicates < 1, "duplicates",
+		require(m == nil || m.Duplicates >= 0 && m.Duplicates < 1, "duplicates",
 			"the load test contained only duplicates; give the fraction that you expect")
 	}
-	demand(slices.Contains([]string{StoreEmbedded, StorePostgreSQL, StoreCockroachDB}, d.Store), "store", "%q is not one of embedded, postgresql, cockroachdb", d.Store)
-	demand(d.VCPUsPerReplica >= 0.5 && d.VCPUsPerReplica <= vCPUsMost, "vcpus_per_replica", "%v is not within 0.5-%d",
-		d.VCPUsPerReplica, vCPUsMost)
-	demand(d.Utilisation >= 0.05 && d.Utilisation <= 0.95, "utilisation", "%v is not within 0.05-0.95", d.Utilisation)
-	demand(*d.Spare >= 0 && *d.Spare <= 100, "spare", "%d is not within 0-100", *d.Spare)
-	demand(d.Store != StoreEmbedded || *d.Spare == 0, "spare", "the embedded store has one server, so the value must be 0")
-	demand(d.DatabaseCPU >= 0 && d.DatabaseCPU <= 1, "database_cpu", "%v µs per claim is not within 0-1,000,000", d.DatabaseCPU*1e6)
-	demand(d.TripTime >= 0 && d.TripTime <= time.Minute, "trip_time", "%s is not within 0-1m", window.Text(d.TripTime))
+	require(slices.Contains([]string{StoreEmbedded, StorePostgreSQL, StoreCockroachDB}, d.Store), "store", "%q is not one of embedded, postgresql, cockroachdb", d.Store)
+	require(d.VCPUsPerReplica >= 0.5 && d.VCPUsPerReplica <= vCPUsMax, "vcpus_per_replica", "%v is not within 0.5-%d",
+		d.VCPUsPerReplica, vCPUsMax)
+	require(d.Utilisation >= 0.05 && d.Utilisation <= 0.95, "utilisation", "%v is not within 0.05-0.95", d.Utilisation)
+	require(*d.Spare >= 0 && *d.Spare <= 100, "spare", "%d is not within 0-100", *d.Spare)
+	require(d.Store != StoreEmbedded || *d.Spare == 0, "spare", "the embedded store has one server, so the value must be 0")
+	require(d.DatabaseCPU >= 0 && d.DatabaseCPU <= 1, "database_cpu", "%v µs per claim is not within 0-1,000,000", d.DatabaseCPU*1e6)
+	require(d.TripTime >= 0 && d.TripTime <= time.Minute, "trip_time", "%s is not within 0-1m", window.Text(d.TripTime))
 	if err := d.checkStored(); err != nil {
-		faults = append(faults, err...)
+		errs = append(errs, err...)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // checkStored asks size about what is its own, with a rate that is right: so that
@@ -136,11 +136,11 @@ func (d *Demand) checkStored() []error {
 		EventsPerSecond: 1e-6, Retention: d.Retention, SweepGrace: d.SweepGrace, Record: record, ResultBytes: result,
 		Replication: d.Copies, Overhead: d.Overhead, FalsePositives: d.FalsePositives,
 	})
-	return settings(err)
+	return renameSettings(err)
 }
 
-// settings are the refusals of other packages, by the names that a Demand has.
-func settings(err error) []error {
+// renameSettings are the refusals of other packages, by the names that a Demand has.
+func renameSettings(err error) []error {
 	if err == nil {
 		return nil
 	}
@@ -157,5 +157,5 @@ func settings(err error) []error {
 	return all
 }
 
-// refused is settings in one.
-func refused(err error) error { return errors.Join(settings(err)...) }
+// demandError is settings in one.
+func demandError(err error) error { return errors.Join(renameSettings(err)...) }

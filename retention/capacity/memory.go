@@ -11,12 +11,12 @@ const (
 	serverMemory = 512 << 20
 	// embeddedMemory is what a server with the embedded store takes once its caches are full.
 	embeddedMemory = 1 << 30
-	// memoryRoom is for a filter that is built anew beside the old one, and for bursts.
-	memoryRoom = 1.5
+	// memoryHeadroom is for a filter that is built anew beside the old one, and for bursts.
+	memoryHeadroom = 1.5
 )
 
 // process is the memory of a server without its filter.
-func (p *draft) process() Figure {
+func (p *planner) process() Figure {
 	const name = "process_bytes"
 	measured, embedded := math.Max(0, p.m.MemoryMost-p.m.Filter), p.d.Store == StoreEmbedded
 	switch {
@@ -24,21 +24,21 @@ func (p *draft) process() Figure {
 		return figure(name, embeddedMemory, size.UnitBytes, Rule, "",
 			"a server with full caches; the load test used %s, but stored only %s records", bytesText(measured), number(p.m.RecordsMost))
 	case p.m.MemoryMost > 0:
-		return figure(name, measured, size.UnitBytes, p.rated(p.busiest), p.m.About, "peak memory of the server process without its filter")
+		return figure(name, measured, size.UnitBytes, p.rateBasis(p.busiest), p.m.About, "peak memory of the server process without its filter")
 	case embedded:
 		return figure(name, embeddedMemory, size.UnitBytes, Rule, "", "a server with full caches; memory was not measured")
 	}
 	return figure(name, serverMemory, size.UnitBytes, Rule, "", "a server without its filter; memory was not measured")
 }
 
-func (p *draft) memory() error {
+func (p *planner) memory() error {
 	process := p.process()
-	p.MemoryPerServer = (process.Value + p.FilterBytes) * memoryRoom
+	p.MemoryPerServer = (process.Value + p.FilterBytes) * memoryHeadroom
 	p.add("Memory", process,
 		figure("memory_bytes", p.MemoryPerServer, size.UnitBytes, Extrapolated, "",
-			"(process + filter) × %.1f, which leaves memory for filter rebuilds and bursts", memoryRoom),
+			"(process + filter) × %.1f, which leaves memory for filter rebuilds and bursts", memoryHeadroom),
 	)
-	l, basis := p.everyday()
+	l, basis := p.normalLevel()
 	if l.NetworkIn > 0 || l.NetworkOut > 0 {
 		p.add("Network",
 			figure("network_in", p.d.Peak*l.NetworkIn*8, "bit/s", basis, p.m.About,

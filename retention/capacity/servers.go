@@ -13,20 +13,20 @@ import (
 // perServer is the rate that one server of the planned size is given: where its CPU
 // is as busy as it may be, with so many claims to a batch, and no more than that
 // share of a knee that a ramp has reached, whatever the bottleneck was.
-func (p *draft) perServer(batch float64) float64 {
+func (p *planner) perServer(batch float64) float64 {
 	cpu := p.perCPU(batch)
-	if found := p.foundKnee(); found > 0 {
+	if found := p.scaledKnee(); found > 0 {
 		return min(cpu, found)
 	}
 	return cpu
 }
 
-func (p *draft) perCPU(batch float64) float64 {
+func (p *planner) perCPU(batch float64) float64 {
 	return (p.d.VCPUsPerReplica*p.d.Utilisation - p.cost.Idle) / p.perClaim(batch)
 }
 
-// foundKnee scales a reached knee to the planned cores and utilisation. It is 0 without one.
-func (p *draft) foundKnee() float64 {
+// scaledKnee scales a reached knee to the planned cores and utilisation. It is 0 without one.
+func (p *planner) scaledKnee() float64 {
 	if p.m.Cores <= 0 {
 		return 0
 	}
@@ -34,7 +34,7 @@ func (p *draft) foundKnee() float64 {
 }
 
 // perClaim is core-seconds.
-func (p *draft) perClaim(batch float64) float64 {
+func (p *planner) perClaim(batch float64) float64 {
 	if batch == 0 {
 		return p.cost.Claim
 	}
@@ -43,7 +43,7 @@ func (p *draft) perClaim(batch float64) float64 {
 
 // batch is how many claims share one at the highest measured rate that such a
 // server reaches with it: plans take no larger ones for granted. 0: none do.
-func (p *draft) gathered() float64 {
+func (p *planner) batchSize() float64 {
 	var points []model.Point
 	for _, x := range p.m.Points {
 		if x.Rate > 0 && p.batches(&x) > 0 {
@@ -61,7 +61,7 @@ func (p *draft) gathered() float64 {
 	return found
 }
 
-func (p *draft) batches(x *model.Point) float64 {
+func (p *planner) batches(x *model.Point) float64 {
 	switch p.cost.By {
 	case model.BatchCalls:
 		return x.Calls
@@ -72,13 +72,13 @@ func (p *draft) batches(x *model.Point) float64 {
 	return 0
 }
 
-func (p *draft) servers() error {
+func (p *planner) servers() error {
 	cost, err := model.FitCost(p.m.Points, p.m.Rest, "")
 	if err != nil {
-		return refused(err)
+		return demandError(err)
 	}
 	p.cost, p.batch = cost, 0
-	p.batch = p.gathered()
+	p.batch = p.batchSize()
 	d := p.d
 	if d.Store == StoreEmbedded {
 		p.grow()
@@ -92,9 +92,9 @@ func (p *draft) servers() error {
 	if d.Store == StoreEmbedded && serving > 1 {
 		return &size.SettingError{Setting: "peak", Why: fmt.Sprintf(
 			"one server with %d vCPU handles %.0f claims/s, and the embedded store supports only one server; "+
-				"split tenants across installations, or use a database", vCPUsMost, each)}
+				"split tenants across installations, or use a database", vCPUsMax, each)}
 	}
-	if serving > serversMost {
+	if serving > serversMax {
 		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf(
 			"the plan needs %.0f servers of this size; choose larger servers", serving)}
 	}
@@ -104,19 +104,19 @@ func (p *draft) servers() error {
 	return p.knee()
 }
 
-// serversMost bounds a plan: more than so many are a wrong size.
-const serversMost = 100_000
+// serversMax bounds a plan: more than so many are a wrong size.
+const serversMax = 100_000
 
 // grow gives the one server of the embedded store as many cores as the peak takes.
-func (p *draft) grow() {
-	for p.perServer(p.batch) < p.d.Peak && p.d.VCPUsPerReplica < vCPUsMost {
-		p.d.VCPUsPerReplica = min(2*p.d.VCPUsPerReplica, vCPUsMost)
-		p.batch = p.gathered()
+func (p *planner) grow() {
+	for p.perServer(p.batch) < p.d.Peak && p.d.VCPUsPerReplica < vCPUsMax {
+		p.d.VCPUsPerReplica = min(2*p.d.VCPUsPerReplica, vCPUsMax)
+		p.batch = p.batchSize()
 		p.grown = true
 	}
 }
 
-func (p *draft) serverFigures(each float64) {
+func (p *planner) serverFigures(each float64) {
 	d, cost, micro := p.d, &p.cost, p.perClaim(p.batch)*1e6
 	shared, spread := "", ""
 	if p.batch > 0 {
@@ -133,30 +133,30 @@ func (p *draft) serverFigures(each float64) {
 	if p.grown {
 		grown = ", doubled until one server handles the peak"
 	}
-	size1 := worse(p.rated(each), p.sized())
+	perServerBasis := worse(p.rateBasis(each), p.sizeBasis())
 	p.add("Servers",
-		figure("claim_cpu", micro, unitMicro, p.rated(0), p.m.About, "server CPU per claim%s: %.2f µs%s%s",
+		figure("claim_cpu", micro, unitMicro, p.rateBasis(0), p.m.About, "server CPU per claim%s: %.2f µs%s%s",
 			withCompletion(p.m), cost.Claim*1e6, shared, spread),
-		figure("rest_cpu", cost.Idle, unitCores, worse(rest, p.rated(0)), source, "CPU used by an idle server"),
-		figure("utilisation", d.Utilisation, size.UnitCount, given(p.raw.Utilisation != 0), "as given, or 0.6",
+		figure("rest_cpu", cost.Idle, unitCores, worse(rest, p.rateBasis(0)), source, "CPU used by an idle server"),
+		figure("utilisation", d.Utilisation, size.UnitCount, settingBasis(p.raw.Utilisation != 0), "as given, or 0.6",
 			"target CPU utilisation at peak; servers down: %d", *d.Spare),
-		figure("vcpus_per_server", d.VCPUsPerReplica, unitCores, given(p.raw.VCPUsPerReplica != 0 && !p.grown), "as given, or 4",
+		figure("vcpus_per_server", d.VCPUsPerReplica, unitCores, settingBasis(p.raw.VCPUsPerReplica != 0 && !p.grown), "as given, or 4",
 			"vCPUs per server%s", grown),
-		figure("claims_per_server", each, size.UnitPerSecond, size1, "", "%s", p.whyEach(micro)),
-		figure("servers", float64(p.Replicas), size.UnitCount, p.rated(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, plus %d spare",
+		figure("claims_per_server", each, size.UnitPerSecond, perServerBasis, "", "%s", p.explainPerServer(micro)),
+		figure("servers", float64(p.Replicas), size.UnitCount, p.rateBasis(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, plus %d spare",
 			d.Peak, each, p.serving, *d.Spare),
-		figure("vcpus", p.VCPUs, unitCores, worse(p.rated(p.busiest), p.sized()), "", "%s × %.4g",
-			counted(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
+		figure("vcpus", p.VCPUs, unitCores, worse(p.rateBasis(p.busiest), p.sizeBasis()), "", "%s × %.4g",
+			plural(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
 	)
-	l, basis := p.everyday()
+	l, basis := p.normalLevel()
 	p.add("Servers", figure("claims_in_flight", d.Peak*l.P50.Seconds(), size.UnitCount, basis, "Little 1961",
 		"%.0f claims/s × %v, the median intended latency at %.0f/s (used in place of the mean)", d.Peak, l.P50.Round(time.Microsecond), l.Rate))
 }
 
-func (p *draft) whyEach(micro float64) string {
+func (p *planner) explainPerServer(micro float64) string {
 	d := p.d
 	cpu := fmt.Sprintf("(%.4g vCPU × %.2f − %.3f idle) ÷ %.2f µs", d.VCPUsPerReplica, d.Utilisation, p.cost.Idle, micro)
-	if found := p.foundKnee(); found > 0 && found < p.perCPU(p.batch) {
+	if found := p.scaledKnee(); found > 0 && found < p.perCPU(p.batch) {
 		return fmt.Sprintf("%.0f/s (the knee measured with %.4g vCPU) × %.4g ÷ %.4g × %.2f; CPU alone would allow %s = %.0f/s",
 			p.m.Knee, p.m.Cores, d.VCPUsPerReplica, p.m.Cores, d.Utilisation, cpu, p.perCPU(p.batch))
 	}
@@ -171,10 +171,10 @@ func withCompletion(m *Measurement) string {
 }
 
 // knee is where one server of the planned size ends.
-func (p *draft) knee() error {
+func (p *planner) knee() error {
 	k, err := Knee(p.m, p.d.VCPUsPerReplica)
 	if err != nil {
-		return refused(err)
+		return demandError(err)
 	}
 	p.Knee = k
 	filled := ""
@@ -186,16 +186,16 @@ func (p *draft) knee() error {
 	}
 	switch {
 	case p.m.reachedKnee() > 0:
-		p.add("Servers", figure("knee_measured", p.m.Knee, size.UnitPerSecond, p.rated(0), p.m.About,
+		p.add("Servers", figure("knee_measured", p.m.Knee, size.UnitPerSecond, p.rateBasis(0), p.m.About,
 			"the highest rate sustained during the ramp, with %.0f cores", p.m.Cores))
 	case p.m.Knee > 0:
-		p.add("Servers", figure("knee_lower_bound", p.m.Knee, size.UnitPerSecond, p.rated(0), p.m.About,
+		p.add("Servers", figure("knee_lower_bound", p.m.Knee, size.UnitPerSecond, p.rateBasis(0), p.m.About,
 			"the highest rate sustained with %.0f cores; the ramp did not reach the knee", p.m.Cores))
 	}
 	p.add("Servers",
-		figure("knee_per_server", k.Rate, size.UnitPerSecond, worse(p.rated(k.Rate), p.sized()), "", "%s%s; considers only CPU",
+		figure("knee_per_server", k.Rate, size.UnitPerSecond, worse(p.rateBasis(k.Rate), p.sizeBasis()), "", "%s%s; considers only CPU",
 			k.Arithmetic(), filled),
-		figure("peak_of_knee", p.busiest/k.Rate, size.UnitCount, worse(p.rated(k.Rate), p.sized()), "",
+		figure("peak_of_knee", p.busiest/k.Rate, size.UnitCount, worse(p.rateBasis(k.Rate), p.sizeBasis()), "",
 			"%.0f ÷ %.0f, peak load as a fraction of the knee; servers down: %d", p.busiest, k.Rate, *p.d.Spare),
 	)
 	return nil

@@ -9,7 +9,7 @@ import (
 )
 
 // record is what a record takes, results left out, and what that rests on.
-func (p *draft) record() (size.Measured, Basis) {
+func (p *planner) record() (size.Measured, Basis) {
 	d := p.d
 	switch {
 	case d.RecordBytes > 0:
@@ -31,15 +31,15 @@ func (p *draft) record() (size.Measured, Basis) {
 	return size.CockroachDB(), Extrapolated
 }
 
-func (p *draft) storage() error {
+func (p *planner) storage() error {
 	d := p.d
 	record, basis := p.record()
 	s, err := size.Of(size.Load{
-		EventsPerSecond: p.fresh, Retention: d.Retention, SweepGrace: d.SweepGrace, Record: record, ResultBytes: p.result,
+		EventsPerSecond: p.newEvents, Retention: d.Retention, SweepGrace: d.SweepGrace, Record: record, ResultBytes: p.result,
 		Replication: d.Copies, Overhead: d.Overhead, FalsePositives: d.FalsePositives,
 	})
 	if err != nil {
-		return refused(err)
+		return demandError(err)
 	}
 	p.Disk, p.SweepPerSecond = float64(s.Bytes), s.SweepPerSecond
 	beyond := Extrapolated
@@ -47,18 +47,18 @@ func (p *draft) storage() error {
 		beyond = Measured
 	}
 	p.add("Storage",
-		figure("keys", float64(s.Keys), size.UnitCount, given(p.raw.PeakFactor != 0), "docs/retention.md#sizing",
-			"%.0f events/s × (%s + %s sweep grace) = %d keys", p.fresh, window.Text(s.Load.Retention), window.Text(s.Load.SweepGrace), s.Keys),
+		figure("keys", float64(s.Keys), size.UnitCount, settingBasis(p.raw.PeakFactor != 0), "docs/retention.md#sizing",
+			"%.0f events/s × (%s + %s sweep grace) = %d keys", p.newEvents, window.Text(s.Load.Retention), window.Text(s.Load.SweepGrace), s.Keys),
 		figure("record_bytes", record.Bytes, size.UnitBytes, basis, record.Source, "size of one record without its result; store: %s",
 			record.Store),
 		figure("disk_bytes", p.Disk, size.UnitBytes, beyond, "docs/retention.md#sizing",
 			"%s keys × (%s + %s) × %s × %.3g overhead for uncompacted data", number(float64(s.Keys)),
-			bytesText(record.Bytes), bytesText(p.result), counted(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
+			bytesText(record.Bytes), bytesText(p.result), plural(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
 		figure("sweep_per_second", s.SweepPerSecond, size.UnitPerSecond, Rule, "docs/retention.md",
 			"1.5 × the expiry rate, so that a delayed sweep catches up"),
 	)
 	if p.m.LogMost > 0 && p.m.Store == d.Store {
-		p.add("Storage", figure("log_bytes", p.m.LogMost, size.UnitBytes, p.rated(0), p.m.About,
+		p.add("Storage", figure("log_bytes", p.m.LogMost, size.UnitBytes, p.rateBasis(0), p.m.About,
 			"peak size of the write-ahead log; it adds to disk_bytes and does not grow with the number of keys"))
 	}
 	p.filter(s.Filter, s.Keys)
@@ -73,7 +73,7 @@ const embeddedFilterBits = 16
 // generations with a false positive rate of 0.05 % each.
 const sqlFilterBits = 32
 
-func (p *draft) filter(f size.Filter, keys int64) {
+func (p *planner) filter(f size.Filter, keys int64) {
 	p.FilterBytes = float64(f.Bytes)
 	why := fmt.Sprintf("−keys × ln p ÷ (ln 2)² ÷ 8, the theoretical size; a server runs without this optional filter "+
 		"unless filter_memory is at least %s (%d bits per key)", bytesText(float64(keys)*sqlFilterBits/8), sqlFilterBits)
@@ -85,8 +85,8 @@ func (p *draft) filter(f size.Filter, keys int64) {
 }
 
 // disk is what the disk of the store has to do at peak.
-func (p *draft) disk() error {
-	l, basis := p.everyday()
+func (p *planner) disk() error {
+	l, basis := p.normalLevel()
 	if l.Written > 0 {
 		p.add("Storage", figure("written_bytes_per_second", p.d.Peak*l.Written, "B/s", basis, p.m.About,
 			"%.0f claims/s × %s written per claim (measured at %.0f/s), including compactions", p.d.Peak, bytesText(l.Written), l.Rate))

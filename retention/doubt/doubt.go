@@ -109,32 +109,32 @@ type Config struct {
 }
 
 func (c *Config) validate() error {
-	var faults []error
-	refuse := func(wrong bool, format string, args ...any) {
+	var errs []error
+	rejectIf := func(wrong bool, format string, args ...any) {
 		if wrong {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Store == nil, "Store is missing")
-	refuse(c.Registry == nil, "Registry is missing")
-	refuse(c.Clock == nil, "Clock is missing")
-	refuse(c.Pause == nil, "Pause is missing")
-	refuse(c.Hash == nil, "Hash is missing")
-	refuse(c.TenantName == nil, "TenantName is missing")
+	rejectIf(c.Store == nil, "Store is missing")
+	rejectIf(c.Registry == nil, "Registry is missing")
+	rejectIf(c.Clock == nil, "Clock is missing")
+	rejectIf(c.Pause == nil, "Pause is missing")
+	rejectIf(c.Hash == nil, "Hash is missing")
+	rejectIf(c.TenantName == nil, "TenantName is missing")
 	if err := registry.CheckLease(leaseName(0), c.Owner, leasejob.ShardTTL); err != nil {
-		refuse(true, "Owner: %w", err)
+		rejectIf(true, "Owner: %w", err)
 	}
 	if c.Period == 0 {
 		c.Period = PeriodDefault
 	}
-	refuse(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
+	rejectIf(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
 	if c.OnPut == nil {
 		c.OnPut = func(claim.TenantID, int64) {}
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Monitor puts claims in doubt. Counters may be called by anybody.
@@ -143,15 +143,15 @@ type Monitor struct {
 	once sync.Once
 
 	// What follows belongs to Run.
-	watches  []*watch // by shard; nil: another's
-	lookedAt time.Time
-	ledger   ledger
+	shards     []*shardMonitor // by shard; nil: another's
+	acquiredAt time.Time
+	findings   findingWriter
 
 	mu struct {
 		sync.Mutex
 		counters Counters
-		marks    []mark
-		settled  []settled // by the courier, and not yet written down
+		lags     []lagSample
+		finished []deliveryResult // by the courier, and not yet written down
 	}
 }
 
@@ -161,7 +161,7 @@ func New(cfg Config) (*Monitor, error) {
 		return nil, fmt.Errorf("lease monitor: %w", err)
 	}
 	m := &Monitor{cfg: cfg}
-	m.ledger = ledger{registry: cfg.Registry, clock: cfg.Clock, pause: cfg.Pause, entries: map[cause]*entry{}}
+	m.findings = findingWriter{registry: cfg.Registry, clock: cfg.Clock, pause: cfg.Pause, entries: map[findingKey]*cachedFinding{}}
 	return m, nil
 }
 
@@ -173,10 +173,10 @@ func (m *Monitor) Run(ctx context.Context) error {
 	if !first {
 		return errors.New("lease monitor: Run was already called")
 	}
-	defer m.end(ctx)
+	defer m.shutdown(ctx)
 	fails := 0
 	return leasejob.Run(ctx, m.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
-		switch err := m.look(ctx); {
+		switch err := m.scan(ctx); {
 		case ctx.Err() != nil, errors.Is(err, storage.ErrClosed):
 			return 0, err
 		case err == nil:

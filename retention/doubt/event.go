@@ -24,7 +24,7 @@ const (
 	AtCap     Why = "ATTEMPTS_USED" // its lease lapsed in the last attempt
 )
 
-func why(r *claim.Record) Why {
+func doubtReason(r *claim.Record) Why {
 	if r.Policy.Hold {
 		return LeaseLost
 	}
@@ -58,7 +58,7 @@ func (m *Monitor) message(r *claim.Record) webhook.Message {
 	e := Event{Type: EventType, Timestamp: r.EndedAt.Std(), Data: Data{
 		Tenant: m.cfg.TenantName(r.Key.Tenant), TenantID: strconv.FormatInt(int64(r.Key.Tenant), 10), Consumer: r.Key.Consumer,
 		EventHash: m.cfg.Hash(r.Key.EventID), Fence: strconv.FormatInt(int64(r.Fence), 10), Attempt: r.Attempt,
-		LeaseUntil: r.LeaseUntil.Std(), Why: why(r),
+		LeaseUntil: r.LeaseUntil.Std(), Why: doubtReason(r),
 	}}
 	if m.cfg.EventIDs {
 		e.Data.EventID = r.Key.EventID

@@ -23,27 +23,27 @@ const (
 )
 
 const (
-	// findEvery is how often an open finding is brought up to date.
-	findEvery = 30 * time.Second
-	// findTriesMax bounds how often a finding is written that others write too.
-	findTriesMax = 3
-	// findRest is for how long no finding is written behind one that the registry did
+	// findingUpdateInterval is how often an open finding is brought up to date.
+	findingUpdateInterval = 30 * time.Second
+	// findingTriesMax bounds how often a finding is written that others write too.
+	findingTriesMax = 3
+	// findingBackoff is for how long no finding is written behind one that the registry did
 	// not take: each would be waited for, and claims come first.
-	findRest = 5 * time.Second
-	// causesMax bounds how many findings are remembered; findingPagesMax how many
+	findingBackoff = 5 * time.Second
+	// cachedFindingsMax bounds how many findings are remembered; findingPagesMax how many
 	// pages of them are looked through for one.
-	causesMax       = 10_000
-	findingPagesMax = 100
+	cachedFindingsMax = 10_000
+	findingPagesMax   = 100
 )
 
-// cause is what there is one finding of, for as long as it is open.
-type cause struct {
+// findingKey is what there is one finding of, for as long as it is open.
+type findingKey struct {
 	kind     string
 	tenant   claim.TenantID
 	consumer string
 }
 
-func (c cause) id() registry.ID {
+func (c findingKey) id() registry.ID {
 	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/doubt/finding/%s/%d/%s", c.kind, c.tenant, c.consumer))
 	return registry.ID(sum[:16])
 }
@@ -69,50 +69,50 @@ func (d details) plus(o details) details {
 	return d
 }
 
-// entry is a finding as it was last seen, and what it does not say yet.
-type entry struct {
+// cachedFinding is a finding as it was last seen, and what it does not say yet.
+type cachedFinding struct {
 	registry.Head
-	state   registry.FindingState // 0: none was seen
-	who     string
-	written details
-	pending details
-	at      time.Time // by the process's clock, when it was last written
+	state     registry.FindingState // 0: none was seen
+	assignee  string
+	written   details
+	pending   details
+	writtenAt time.Time // by the process's clock, when it was last written
 }
 
 // open reports whether people have the finding before them.
-func (e *entry) open() bool {
+func (e *cachedFinding) open() bool {
 	return e.state == registry.FindingOpen || e.state == registry.FindingAssigned
 }
 
-// ledger keeps findings. It belongs to Run.
-type ledger struct {
+// findingWriter keeps findings. It belongs to Run.
+type findingWriter struct {
 	registry Registry
 	clock    func() time.Time
 	pause    func(context.Context, time.Duration) error
-	entries  map[cause]*entry
-	rests    time.Time // until then nothing is written
+	entries  map[findingKey]*cachedFinding
+	retryAt  time.Time // until then nothing is written
 }
 
 // add counts in a finding. One that is not open is opened at once; an open one is
 // brought up to date before long.
-func (l *ledger) add(ctx context.Context, c cause, d details, now time.Time) error {
+func (l *findingWriter) add(ctx context.Context, c findingKey, d details, now time.Time) error {
 	e := l.entries[c]
 	if e == nil {
-		l.makeRoom()
-		e = &entry{}
+		l.evict()
+		e = &cachedFinding{}
 		l.entries[c] = e
 	}
 	e.pending = e.pending.plus(d)
-	if e.open() && now.Sub(e.at) < findEvery || now.Before(l.rests) {
+	if e.open() && now.Sub(e.writtenAt) < findingUpdateInterval || now.Before(l.retryAt) {
 		return nil
 	}
 	return l.write(ctx, c, e, now)
 }
 
-// makeRoom forgets findings about which there is nothing left to say: they are read
+// evict forgets findings about which there is nothing left to say: they are read
 // again when they are needed.
-func (l *ledger) makeRoom() {
-	if len(l.entries) < causesMax {
+func (l *findingWriter) evict() {
+	if len(l.entries) < cachedFindingsMax {
 		return
 	}
 	for c, e := range l.entries {
@@ -123,59 +123,59 @@ func (l *ledger) makeRoom() {
 }
 
 // flush brings those up to date whose time has come.
-func (l *ledger) flush(ctx context.Context, now time.Time) error {
-	if now.Before(l.rests) {
+func (l *findingWriter) flush(ctx context.Context, now time.Time) error {
+	if now.Before(l.retryAt) {
 		return nil
 	}
-	return l.writeAll(ctx, now, func(e *entry) bool { return !e.open() || now.Sub(e.at) >= findEvery })
+	return l.writeAll(ctx, now, func(e *cachedFinding) bool { return !e.open() || now.Sub(e.writtenAt) >= findingUpdateInterval })
 }
 
 // flushAll brings all up to date.
-func (l *ledger) flushAll(ctx context.Context, now time.Time) error {
-	return l.writeAll(ctx, now, func(*entry) bool { return true })
+func (l *findingWriter) flushAll(ctx context.Context, now time.Time) error {
+	return l.writeAll(ctx, now, func(*cachedFinding) bool { return true })
 }
 
 // writeAll writes those that are due, up to the first that the registry does not
 // answer for.
-func (l *ledger) writeAll(ctx context.Context, now time.Time, due func(*entry) bool) error {
-	var faults []error
+func (l *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
+	var errs []error
 	for c, e := range l.entries {
 		if e.pending == (details{}) || !due(e) {
 			continue
 		}
 		err := l.write(ctx, c, e, now)
-		if faults = append(faults, err); away(err) {
+		if errs = append(errs, err); isOutage(err) {
 			break
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// away reports whether it is the registry that does not answer, whatever it is asked.
-func away(err error) bool {
+// isOutage reports whether it is the registry that does not answer, whatever it is asked.
+func isOutage(err error) bool {
 	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown)
 }
 
 // write writes a finding, and has all of them rest where the registry is away.
-func (l *ledger) write(ctx context.Context, c cause, e *entry, now time.Time) error {
-	err := l.put(ctx, c, e, now)
-	if away(err) {
-		l.rests = l.clock().Add(findRest)
+func (l *findingWriter) write(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
+	err := l.upsert(ctx, c, e, now)
+	if isOutage(err) {
+		l.retryAt = l.clock().Add(findingBackoff)
 	}
 	return err
 }
 
-// put writes a finding: a new one, a resolved one that is opened again, or an
+// upsert writes a finding: a new one, a resolved one that is opened again, or an
 // open one with more. A tenant that is gone has none.
-func (l *ledger) put(ctx context.Context, c cause, e *entry, now time.Time) error {
+func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
 	var err error
-	for range findTriesMax {
+	for range findingTriesMax {
 		row, next := e.row(c)
 		_, err = leasejob.Apply(ctx, l.registry, l.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
 			e.Version++
-			e.state, e.who, e.written, e.pending, e.at = row.State, row.Assignee, next, details{}, now
+			e.state, e.assignee, e.written, e.pending, e.writtenAt = row.State, row.Assignee, next, details{}, now
 			return nil
 		case errors.Is(err, registry.ErrInvalid): // it cannot be read: whoever deletes it has the next
 			delete(l.entries, c)
@@ -192,17 +192,17 @@ func (l *ledger) put(ctx context.Context, c cause, e *entry, now time.Time) erro
 			delete(l.entries, c)
 			return nil
 		}
-		e.saw(found)
+		e.setStored(found)
 	}
 	return fmt.Errorf("write a finding: %w", err)
 }
 
 // row is the finding to write, and what it says.
-func (e *entry) row(c cause) (registry.Finding, details) {
+func (e *cachedFinding) row(c findingKey) (registry.Finding, details) {
 	f := registry.Finding{Head: e.Head, ID: c.id(), Tenant: c.tenant, Kind: c.kind, Consumer: c.consumer, State: registry.FindingOpen}
 	next := e.pending
 	if e.open() {
-		f.State, f.Assignee, next = e.state, e.who, e.written.plus(e.pending)
+		f.State, f.Assignee, next = e.state, e.assignee, e.written.plus(e.pending)
 	}
 	doc, err := json.Marshal(next)
 	if err == nil { // numbers and text
@@ -211,20 +211,20 @@ func (e *entry) row(c cause) (registry.Finding, details) {
 	return f, next
 }
 
-// saw takes a finding over as it is stored; nil: there is none.
-func (e *entry) saw(f *registry.Finding) {
+// setStored takes a finding over as it is stored; nil: there is none.
+func (e *cachedFinding) setStored(f *registry.Finding) {
 	if f == nil {
 		e.Head, e.state = registry.Head{}, 0
 		return
 	}
-	e.Head, e.state, e.who, e.written = f.Head, f.State, f.Assignee, details{}
+	e.Head, e.state, e.assignee, e.written = f.Head, f.State, f.Assignee, details{}
 	if json.Unmarshal(f.Details, &e.written) != nil {
 		e.written = details{} // of another version
 	}
 }
 
 // find looks for a finding; nil: there is none.
-func (l *ledger) find(ctx context.Context, c cause) (*registry.Finding, error) {
+func (l *findingWriter) find(ctx context.Context, c findingKey) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax}
 	if c.tenant != 0 {
 		q.Scope = registry.Of(c.tenant)

@@ -42,7 +42,7 @@ var errOutboxFull = errors.New("the webhook outbox is full")
 type outbox struct {
 	slots [slotsMax]slot
 	// unsure: a batch was announced, and it is not known what became of it.
-	unsure bool
+	needsRecovery bool
 }
 
 // slot is one row.
@@ -55,8 +55,8 @@ type slot struct {
 	waiting *sync.Map      // IDs of the tenants with undelivered messages; the courier removes them
 }
 
-// free returns a slot that is; nil: none is.
-func (o *outbox) free() *slot {
+// freeSlot returns a slot that is; nil: none is.
+func (o *outbox) freeSlot() *slot {
 	for i := range o.slots {
 		if o.slots[i].n = i; !o.slots[i].full {
 			return &o.slots[i]
@@ -102,8 +102,8 @@ func slotID(shard, n int) registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// fill writes a slot's row.
-func (w *watch) fill(ctx context.Context, s *slot, params []byte) error {
+// fillSlot writes a slot's row.
+func (w *shardMonitor) fillSlot(ctx context.Context, s *slot, params []byte) error {
 	if err := w.writeSlot(ctx, s, registry.JobRunning, params); err != nil {
 		return fmt.Errorf("write to the webhook outbox: %w", err)
 	}
@@ -111,8 +111,8 @@ func (w *watch) fill(ctx context.Context, s *slot, params []byte) error {
 	return nil
 }
 
-// empty frees a slot.
-func (w *watch) empty(ctx context.Context, s *slot) error {
+// clearSlot frees a slot.
+func (w *shardMonitor) clearSlot(ctx context.Context, s *slot) error {
 	if err := w.writeSlot(ctx, s, registry.JobDone, nil); err != nil {
 		return fmt.Errorf("remove messages from the webhook outbox: %w", err)
 	}
@@ -120,11 +120,11 @@ func (w *watch) empty(ctx context.Context, s *slot) error {
 	return nil
 }
 
-func (w *watch) writeSlot(ctx context.Context, s *slot, state registry.JobState, params []byte) error {
+func (w *shardMonitor) writeSlot(ctx context.Context, s *slot, state registry.JobState, params []byte) error {
 	row := registry.Job{Head: s.Head, ID: slotID(w.shard, s.n), Kind: jobKind, State: state, Params: params}
 	_, err := leasejob.Apply(ctx, w.cfg.Registry, w.cfg.Pause, registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(row)}})
 	if errors.Is(err, registry.ErrConflict) {
-		return errors.Join(errLost, err)
+		return errors.Join(errLeaseLost, err)
 	}
 	if err == nil {
 		s.Version++
@@ -132,8 +132,8 @@ func (w *watch) writeSlot(ctx context.Context, s *slot, state registry.JobState,
 	return err
 }
 
-// tell hands what is in doubt to the courier.
-func (w *watch) tell(s *slot, written []claim.Record) {
+// dispatch hands what is in doubt to the courier.
+func (w *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	if s == nil {
 		return
 	}
@@ -142,7 +142,7 @@ func (w *watch) tell(s *slot, written []claim.Record) {
 }
 
 // offer hands a slot to the courier, now or with a later look.
-func (w *watch) offer(s *slot) {
+func (w *shardMonitor) offer(s *slot) {
 	b := webhook.Batch{Messages: make([]webhook.Message, len(s.batch))}
 	waiting := &sync.Map{}
 	for i := range s.batch {
@@ -151,12 +151,12 @@ func (w *watch) offer(s *slot) {
 	}
 	s.waiting = waiting
 	b.GroupDone = func(tenant int64) { waiting.Delete(claim.TenantID(tenant)) }
-	m, to := w.Monitor, settled{shard: w.shard, slot: s.n, version: s.Version}
+	m, to := w.Monitor, deliveryResult{shard: w.shard, slot: s.n, version: s.Version}
 	b.Done = func(o webhook.Outcome) {
 		to.Outcome = o
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.mu.settled = append(m.mu.settled, to)
+		m.mu.finished = append(m.mu.finished, to)
 	}
 	s.offered = true
 	if len(b.Messages) == 0 { // all had moved on
@@ -166,38 +166,38 @@ func (w *watch) offer(s *slot) {
 	}
 }
 
-// settled is a slot whose messages were delivered or given up.
-type settled struct {
+// deliveryResult is a slot whose messages were delivered or given up.
+type deliveryResult struct {
 	shard, slot int
 	version     int64 // of the row; with another one it is somebody else's
 	webhook.Outcome
 }
 
-// settle frees the slots that the courier is done with, and offers again what it
+// processDeliveries frees the slots that the courier is done with, and offers again what it
 // had no room for. What fails is done with the next look.
-func (m *Monitor) settle(ctx context.Context) {
+func (m *Monitor) processDeliveries(ctx context.Context) {
 	m.mu.Lock()
-	done := m.mu.settled
-	m.mu.settled = nil
+	done := m.mu.finished
+	m.mu.finished = nil
 	m.mu.Unlock()
 	for i := range done {
-		err := m.free(ctx, &done[i])
+		err := m.finishDelivery(ctx, &done[i])
 		if err == nil {
 			continue
 		}
-		m.failed(ctx, "clear the webhook outbox", err)
-		again := done[i : i+1]
-		if away(err) { // each would be waited for: claims come first
-			again = done[i:]
+		m.logFailure(ctx, "clear the webhook outbox", err)
+		retry := done[i : i+1]
+		if isOutage(err) { // each would be waited for: claims come first
+			retry = done[i:]
 		}
 		m.mu.Lock()
-		m.mu.settled = append(m.mu.settled, again...)
+		m.mu.finished = append(m.mu.finished, retry...)
 		m.mu.Unlock()
-		if away(err) {
+		if isOutage(err) {
 			break
 		}
 	}
-	for _, w := range m.watches {
+	for _, w := range m.shards {
 		if w == nil {
 			continue
 		}
@@ -209,48 +209,48 @@ func (m *Monitor) settle(ctx context.Context) {
 	}
 }
 
-// free frees the slot of messages that are settled.
-func (m *Monitor) free(ctx context.Context, d *settled) error {
+// finishDelivery frees the slot of messages that are settled.
+func (m *Monitor) finishDelivery(ctx context.Context, d *deliveryResult) error {
 	if d.Failed > 0 {
-		m.untold(ctx, int64(d.Failed), d.Err)
+		m.recordUndelivered(ctx, int64(d.Failed), d.Err)
 		d.Failed = 0
 	}
-	if d.shard >= len(m.watches) || m.watches[d.shard] == nil {
+	if d.shard >= len(m.shards) || m.shards[d.shard] == nil {
 		return nil
 	}
-	w := m.watches[d.shard]
+	w := m.shards[d.shard]
 	s := &w.outbox.slots[d.slot]
 	if s.Version != d.version {
 		return nil
 	}
-	err := w.empty(ctx, s)
+	err := w.clearSlot(ctx, s)
 	switch {
-	case errors.Is(err, errLost):
-		m.watches[d.shard], err = nil, nil
+	case errors.Is(err, errLeaseLost):
+		m.shards[d.shard], err = nil, nil
 	case errors.Is(err, registry.ErrInvalid): // it cannot be read any more, and stays as it is
-		m.failed(ctx, "clear the webhook outbox", err)
+		m.logFailure(ctx, "clear the webhook outbox", err)
 		err = nil
 	}
 	return err
 }
 
-// untold says that the webhook was not told of n claims.
-func (m *Monitor) untold(ctx context.Context, n int64, reason error) {
+// recordUndelivered says that the webhook was not told of n claims.
+func (m *Monitor) recordUndelivered(ctx context.Context, n int64, reason error) {
 	m.count(func(c *Counters) { c.Untold += n })
 	d := details{Count: n}
 	if reason != nil {
 		d.Error = reason.Error() // bounded: it is the courier's, or ours
 	}
-	if err := m.ledger.add(ctx, cause{kind: kindWebhook}, d, m.cfg.Clock()); err != nil {
-		m.failed(ctx, "raise a finding", err)
+	if err := m.findings.add(ctx, findingKey{kind: kindWebhook}, d, m.cfg.Clock()); err != nil {
+		m.logFailure(ctx, "raise a finding", err)
 	}
 }
 
-// recover reads the outbox of a shard that was taken over, or of which it is not
+// recoverOutbox reads the outbox of a shard that was taken over, or of which it is not
 // known what became, finishes what was announced, and sends what is in doubt.
-func (w *watch) recover(ctx context.Context) error {
+func (w *shardMonitor) recoverOutbox(ctx context.Context) error {
 	if w.cfg.Courier == nil {
-		w.outbox.unsure = false
+		w.outbox.needsRecovery = false
 		return nil
 	}
 	rows, err := w.readSlots(ctx)
@@ -271,18 +271,18 @@ func (w *watch) recover(ctx context.Context) error {
 		if row.State != registry.JobRunning {
 			continue
 		}
-		batch, err := w.finish(ctx, row)
+		batch, err := w.replaySlot(ctx, row)
 		if err != nil {
 			return err
 		}
-		w.tell(s, batch)
+		w.dispatch(s, batch)
 	}
-	w.outbox.unsure = false
+	w.outbox.needsRecovery = false
 	return nil
 }
 
 // readSlots reads the rows of all shards. Those that cannot be read have no state.
-func (w *watch) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, error) {
+func (w *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, error) {
 	rows := map[registry.ID]*registry.Job{}
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning, registry.JobDone}, Limit: registry.PageMax}
 	for range jobPagesMax {
@@ -308,8 +308,8 @@ func (w *watch) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, e
 	return nil, errors.New("read the webhook outbox: too many jobs to scan")
 }
 
-// finish puts in doubt what a row announces and was not put, and returns what is.
-func (w *watch) finish(ctx context.Context, row *registry.Job) (batch []claim.Record, err error) {
+// replaySlot puts in doubt what a row announces and was not put, and returns what is.
+func (w *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch []claim.Record, err error) {
 	var p slotParams
 	if err := json.Unmarshal(row.Params, &p); err != nil || len(p.Claims) == 0 || len(p.Claims) > claim.BatchItemsMax {
 		return nil, nil //nolint:nilerr // of another version: nobody is told of its claims
@@ -329,15 +329,15 @@ func (w *watch) finish(ctx context.Context, row *registry.Job) (batch []claim.Re
 		switch fence := fences[keys[i]]; {
 		case f.Err != nil:
 			return nil, fmt.Errorf("read the claims in the webhook outbox: %w", f.Err)
-		case same(f, fence):
+		case inDoubtWithFence(f, fence):
 			batch = append(batch, f.Record)
-		case f.Record.Fence == fence && take(&f.Record, f.Now):
+		case f.Record.Fence == fence && shouldMark(&f.Record, f.Now):
 			due = append(due, f.Record)
 		}
 	}
 	if len(due) == 0 {
 		return batch, nil
 	}
-	written, err := w.write(ctx, due)
+	written, err := w.markInDoubt(ctx, due)
 	return append(batch, written...), err
 }

@@ -8,32 +8,32 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// kind is one of the three rounds through a shard.
-type kind int
+// roundKind is one of the three rounds through a shard.
+type roundKind int
 
 const (
-	// near begins with every look, where the one before began.
-	near kind = iota
-	// back goes over the last minutes again: for leases of last attempts, whose grace
+	// incremental begins with every look, where the one before began.
+	incremental roundKind = iota
+	// lookback goes over the last minutes again: for leases of last attempts, whose grace
 	// was not over, and for records that were written late, or while a clock went
 	// back a little.
-	back
+	lookback
 	// full goes over everything: what was there when nobody watched. It is rare,
 	// because every lease that ended leaves a tombstone in a database's index.
 	full
-	kinds
+	roundKinds
 )
 
-// plans say how each goes.
-var plans = [kinds]struct {
+// schedules say how each goes.
+var schedules = [roundKinds]struct {
 	every   time.Duration // from the beginning of one to that of the next
 	overlap time.Duration // how much further back than the last one it begins
 	all     bool          // it begins at the very beginning
 	steps   int           // of a shard and a look, at the most; then the others have their turn
 }{
-	near: {steps: 100},
-	back: {every: time.Minute, overlap: CapGrace + 30*time.Second, steps: 20},
-	full: {every: 24 * time.Hour, all: true, steps: 20},
+	incremental: {steps: 100},
+	lookback:    {every: time.Minute, overlap: CapGrace + 30*time.Second, steps: 20},
+	full:        {every: 24 * time.Hour, all: true, steps: 20},
 }
 
 // round is how far one of them is. Instants are the store's.
@@ -48,20 +48,20 @@ type round struct {
 
 // due reports whether there is something to do at now. A clock that went back does
 // not put it off.
-func (r *round) due(k kind, now claim.Time) bool {
-	return r.Cursor != nil || r.Mark == 0 || now < r.Mark || now >= r.Mark.Add(plans[k].every)
+func (r *round) due(k roundKind, now claim.Time) bool {
+	return r.Cursor != nil || r.Mark == 0 || now < r.Mark || now >= r.Mark.Add(schedules[k].every)
 }
 
 // after is the end of the earliest lease that it looks at.
-func (r *round) after(k kind) claim.Time {
-	if plans[k].all {
+func (r *round) after(k roundKind) claim.Time {
+	if schedules[k].all {
 		return 0
 	}
-	return max(r.Mark.Add(-plans[k].overlap), 0)
+	return max(r.Mark.Add(-schedules[k].overlap), 0)
 }
 
-// took notes a step that was made at now and has written what it found.
-func (r *round) took(cursor []byte, now claim.Time) {
+// advance notes a step that was made at now and has written what it found.
+func (r *round) advance(cursor []byte, now claim.Time) {
 	if r.Cursor == nil {
 		r.Began = now
 	}
@@ -71,12 +71,12 @@ func (r *round) took(cursor []byte, now claim.Time) {
 }
 
 // progress is how far one shard is: the cursor of its lease, as JSON.
-type progress [kinds]round
+type progress [roundKinds]round
 
-// fresh is the progress of a shard that nobody watched before: all that is there is
+// initialProgress is the progress of a shard that nobody watched before: all that is there is
 // for the full round, which is due at once, and what comes for the others.
-func fresh(now claim.Time) (p progress) {
-	p[near].Mark, p[back].Mark = now, now
+func initialProgress(now claim.Time) (p progress) {
+	p[incremental].Mark, p[lookback].Mark = now, now
 	return p
 }
 
@@ -84,8 +84,8 @@ func fresh(now claim.Time) (p progress) {
 // nothing at all, is a shard that nobody watched before.
 func decode(cursor []byte, now claim.Time) progress {
 	var p progress
-	if json.Unmarshal(cursor, &p) != nil || p[near].Mark == 0 {
-		return fresh(now)
+	if json.Unmarshal(cursor, &p) != nil || p[incremental].Mark == 0 {
+		return initialProgress(now)
 	}
 	return p
 }
@@ -98,7 +98,7 @@ func (p *progress) encode() []byte {
 	return doc
 }
 
-// take reports whether a record that was found is to be put in doubt now.
-func take(r *claim.Record, now claim.Time) bool {
+// shouldMark reports whether a record that was found is to be put in doubt now.
+func shouldMark(r *claim.Record, now claim.Time) bool {
 	return r.Overdue(now) && (r.Policy.Hold || now >= r.LeaseUntil.Add(CapGrace))
 }

@@ -32,8 +32,8 @@ type Counters struct {
 	ClockSuspect bool
 }
 
-// mark is how far a shard was when this process last heard of it.
-type mark struct {
+// lagSample is how far a shard was when this process last heard of it.
+type lagSample struct {
 	lag time.Duration
 	at  time.Time // by the process's clock
 }
@@ -44,27 +44,27 @@ func (m *Monitor) Counters() Counters {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := m.mu.counters
-	for _, k := range m.mu.marks {
+	for _, k := range m.mu.lags {
 		c.Lag = max(c.Lag, k.lag+max(now.Sub(k.at), 0))
 	}
 	return c
 }
 
-// marked notes how far a shard was at now, the store's time.
-func (m *Monitor) marked(shard int, p progress, now claim.Time) {
+// observeLag notes how far a shard was at now, the store's time.
+func (m *Monitor) observeLag(shard int, p progress, now claim.Time) {
 	at := m.cfg.Clock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for len(m.mu.marks) <= shard {
-		m.mu.marks = append(m.mu.marks, mark{at: at})
+	for len(m.mu.lags) <= shard {
+		m.mu.lags = append(m.mu.lags, lagSample{at: at})
 	}
-	m.mu.marks[shard] = mark{max(now.Sub(p[near].Mark), 0), at}
+	m.mu.lags[shard] = lagSample{max(now.Sub(p[incremental].Mark), 0), at}
 }
 
-// looked notes how a look ended.
-func (m *Monitor) looked(err error) {
+// observeScan notes how a look ended.
+func (m *Monitor) observeScan(err error) {
 	shards := 0
-	for _, w := range m.watches {
+	for _, w := range m.shards {
 		if w != nil {
 			shards++
 		}
@@ -77,8 +77,8 @@ func (m *Monitor) looked(err error) {
 	})
 }
 
-// failed notes what goes wrong and holds nothing up.
-func (m *Monitor) failed(ctx context.Context, action string, err error) {
+// logFailure notes what goes wrong and holds nothing up.
+func (m *Monitor) logFailure(ctx context.Context, action string, err error) {
 	m.count(func(c *Counters) { c.Failures++ })
 	m.cfg.Logger.WarnContext(ctx, "lease monitor action failed; continuing", "action", action, "error", err)
 }

@@ -113,40 +113,40 @@ func (l Load) withDefaults() Load {
 }
 
 func (l Load) validate() error {
-	var faults []error
+	var errs []error
 	// Conditions say what is right, so that NaN, which is neither, is refused.
-	demand := func(right bool, setting, format string, args ...any) {
-		if !right {
-			faults = append(faults, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
+	require := func(ok bool, setting, format string, args ...any) {
+		if !ok {
+			errs = append(errs, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 		}
 	}
-	demand(l.EventsPerSecond > 0 && l.EventsPerSecond <= rateMax, "events_per_second",
+	require(l.EventsPerSecond > 0 && l.EventsPerSecond <= rateMax, "events_per_second",
 		"%v is not within the allowed range; give a value above 0 and at most %.0f", l.EventsPerSecond, rateMax)
-	demand(l.Retention > 0 && l.Retention <= retentionMax, "retention",
+	require(l.Retention > 0 && l.Retention <= retentionMax, "retention",
 		"%v is not within the allowed range; give a value above 0 and at most %v", l.Retention, retentionMax)
-	demand(l.SweepGrace >= 0 && l.SweepGrace <= claim.WindowMax, "sweep_grace", "%v is not within 0-%v", l.SweepGrace, claim.WindowMax)
-	demand(l.Record.Bytes > 0 && l.Record.Bytes <= recordBytesMax, "record_bytes",
+	require(l.SweepGrace >= 0 && l.SweepGrace <= claim.WindowMax, "sweep_grace", "%v is not within 0-%v", l.SweepGrace, claim.WindowMax)
+	require(l.Record.Bytes > 0 && l.Record.Bytes <= recordBytesMax, "record_bytes",
 		"%v is not within the allowed range; give a value above 0 and at most %d, or choose a store", l.Record.Bytes, recordBytesMax)
-	demand(l.ResultBytes >= 0 && l.ResultBytes <= claim.ResultBytesMax, "result_bytes", "%v is not within 0-%d", l.ResultBytes, claim.ResultBytesMax)
-	demand(l.Replication >= 1 && l.Replication <= replicationMax, "replication", "%d is not within 1-%d", l.Replication, replicationMax)
-	demand(l.Overhead >= 1 && l.Overhead <= overheadMax, "overhead", "%v is not within 1-%d", l.Overhead, overheadMax)
-	demand(l.FalsePositives >= 1e-9 && l.FalsePositives <= 0.5, "false_positives", "%v is not between 1e-9 and 0.5", l.FalsePositives)
-	return errors.Join(faults...)
+	require(l.ResultBytes >= 0 && l.ResultBytes <= claim.ResultBytesMax, "result_bytes", "%v is not within 0-%d", l.ResultBytes, claim.ResultBytesMax)
+	require(l.Replication >= 1 && l.Replication <= replicationMax, "replication", "%d is not within 1-%d", l.Replication, replicationMax)
+	require(l.Overhead >= 1 && l.Overhead <= overheadMax, "overhead", "%v is not within 1-%d", l.Overhead, overheadMax)
+	require(l.FalsePositives >= 1e-9 && l.FalsePositives <= 0.5, "false_positives", "%v is not between 1e-9 and 0.5", l.FalsePositives)
+	return errors.Join(errs...)
 }
 
 // Keys is how many are stored at once in the long run: what came within the time
 // that each of them stays.
 func Keys(perSecond float64, retention, grace time.Duration) (int64, error) {
-	return whole("events_per_second", "keys", perSecond*(retention.Seconds()+grace.Seconds()))
+	return ceilExact("events_per_second", "keys", perSecond*(retention.Seconds()+grace.Seconds()))
 }
 
 // Bytes is what that many records take, in all copies.
 func Bytes(keys int64, perRecord float64, replication int, overhead float64) (int64, error) {
-	return whole("record_bytes", "bytes", float64(keys)*perRecord*float64(replication)*overhead)
+	return ceilExact("record_bytes", "bytes", float64(keys)*perRecord*float64(replication)*overhead)
 }
 
-// whole rounds up, and refuses what cannot be said exactly.
-func whole(setting, what string, n float64) (int64, error) {
+// ceilExact rounds up, and refuses what cannot be said exactly.
+func ceilExact(setting, what string, n float64) (int64, error) {
 	if !(n >= 0 && n <= exactMax) {
 		return 0, &SettingError{Setting: setting, Why: fmt.Sprintf("results in more %s than can be counted exactly (the limit is %d)",
 			what, int64(exactMax))}
@@ -183,7 +183,7 @@ type Backlog struct {
 // Waiting is how many messages wait at the end, and how many bytes they take. It
 // is nothing where more goes out than comes in.
 func (b Backlog) Waiting() (messages, bytes int64, err error) {
-	var faults []error
+	var errs []error
 	for _, in := range []struct {
 		setting string
 		value   float64
@@ -193,15 +193,15 @@ func (b Backlog) Waiting() (messages, bytes int64, err error) {
 		{"duration", b.For.Seconds(), claim.WindowMax.Seconds()}, {"message_bytes", b.MessageBytes, 1 << 30},
 	} {
 		if !(in.value >= 0 && in.value <= in.most) {
-			faults = append(faults, &SettingError{Setting: in.setting, Why: fmt.Sprintf("%v is not within 0-%.0f", in.value, in.most)})
+			errs = append(errs, &SettingError{Setting: in.setting, Why: fmt.Sprintf("%v is not within 0-%.0f", in.value, in.most)})
 		}
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return 0, 0, err
 	}
-	if messages, err = whole("in_per_second", "messages", max(0, b.InPerSecond-b.OutPerSecond)*b.For.Seconds()); err != nil {
+	if messages, err = ceilExact("in_per_second", "messages", max(0, b.InPerSecond-b.OutPerSecond)*b.For.Seconds()); err != nil {
 		return 0, 0, err
 	}
-	bytes, err = whole("message_bytes", "bytes", float64(messages)*b.MessageBytes)
+	bytes, err = ceilExact("message_bytes", "bytes", float64(messages)*b.MessageBytes)
 	return messages, bytes, err
 }

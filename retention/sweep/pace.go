@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// keepUp is how much faster than keys expire they are deleted: what lies
+	// keepUpFactor is how much faster than keys expire they are deleted: what lies
 	// behind shrinks while nothing is in the way.
-	keepUp = 1.5
+	keepUpFactor = 1.5
 	// rateMin, in rows per second, is the least rate whatever the traffic: rows
 	// come to lie about for ever otherwise. rateFree is the least while there is
 	// nothing to yield to.
-	rateMin, rateFree = 100, 1000
+	rateMin, rateMinIdle = 100, 1000
 	// catchUp is the time in which a backlog is cleared while traffic has room.
 	// clearingMax, in rows per second, bounds what a backlog adds to the rate.
 	catchUp, clearingMax = 2 * time.Hour, 50_000
@@ -22,17 +22,17 @@ const (
 	// takes no longer than stepFast, and is halved when it takes longer than
 	// stepSlow: a step holds locks, or a writer's turn, for that long.
 	stepMin, stepMax   = 100, storage.SweepLimitMax
-	stepMore           = 100
+	stepIncrement      = 100
 	stepFast, stepSlow = 50 * time.Millisecond, 250 * time.Millisecond
 	// waitMax bounds the wait behind a step, so that a change of the load is
 	// noticed.
 	waitMax = time.Second
 	// lateMax bounds the burst that makes up for lost time.
 	lateMax = time.Second
-	// failMin is the wait behind a step that failed; it doubles with each that
+	// backoffMin is the wait behind a step that failed; it doubles with each that
 	// follows, up to failMax. After failsMax of them the shard is left alone.
-	failMin, failMax = time.Second, 16 * time.Second
-	failsMax         = 5
+	backoffMin, backoffMax = time.Second, 16 * time.Second
+	failsMax               = 5
 )
 
 // load is what a rate is derived from.
@@ -65,7 +65,7 @@ func (l *load) rate() float64 {
 		return max(min(l.backlog()/l.window.Seconds(), l.expiring+clearingMax), rateMin)
 	}
 	clearing := min(l.backlog()/min(l.window, catchUp).Seconds(), clearingMax)
-	return max(keepUp*l.expiring, l.expiring+clearing, rateFree)
+	return max(keepUpFactor*l.expiring, l.expiring+clearing, rateMinIdle)
 }
 
 // pace is how a sweep goes on. Its zero value begins small.
@@ -91,7 +91,7 @@ func (p pace) succeeded(n int, took time.Duration, rate float64) (next pace, wai
 	case took > stepSlow:
 		p.size = max(p.size/2, stepMin)
 	case took <= stepFast:
-		p.size = min(p.size+stepMore, stepMax)
+		p.size = min(p.size+stepIncrement, stepMax)
 	}
 	due := time.Duration(float64(n) / rate * float64(time.Second))
 	wait = due - max(took, 0) - p.late
@@ -103,7 +103,7 @@ func (p pace) succeeded(n int, took time.Duration, rate float64) (next pace, wai
 // false where the shard is to be left alone for now.
 func (p pace) failed() (next pace, wait time.Duration, more bool) {
 	p.size = max(p.size/2, stepMin)
-	wait = backoff.Exponential(failMin, failMax, p.fails)
+	wait = backoff.Exponential(backoffMin, backoffMax, p.fails)
 	if p.fails++; p.fails >= failsMax {
 		p.fails = 0
 		return p, 0, false

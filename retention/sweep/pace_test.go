@@ -15,10 +15,10 @@ func TestRate(t *testing.T) {
 		load load
 		want float64
 	}{
-		"nothing is known":                            {load{stored: -1, window: day}, rateFree},
+		"nothing is known":                            {load{stored: -1, window: day}, rateMinIdle},
 		"nothing is known, busy":                      {load{stored: -1, window: day, busy: true}, rateMin},
 		"keeps up with half as much to spare":         {load{expiring: 4000, window: day}, 6000},
-		"few keys":                                    {load{expiring: 10, window: day}, rateFree},
+		"few keys":                                    {load{expiring: 10, window: day}, rateMinIdle},
 		"few keys, busy":                              {load{expiring: 10, window: day, busy: true}, rateMin},
 		"half an hour behind":                         {load{expiring: 4000, lag: hour / 2, window: day}, 6000},
 		"six hours behind":                            {load{expiring: 4000, lag: 6 * hour, window: day}, 4000 + 3*4000},
@@ -28,7 +28,7 @@ func TestRate(t *testing.T) {
 		"busy, two windows behind":                    {load{expiring: 4000, lag: 2 * day, window: day, busy: true}, 8000},
 		"all that is stored may be due, busy":         {load{lag: hour, stored: 86_400_000, window: day, busy: true}, 1000},
 		"all that is stored may be due":               {load{lag: hour, stored: 72_000_000, window: day}, 10_000},
-		"nothing is due, much is stored":              {load{stored: 864_000_000, window: day}, rateFree},
+		"nothing is due, much is stored":              {load{stored: 864_000_000, window: day}, rateMinIdle},
 		"a short window":                              {load{expiring: 1000, lag: time.Minute, window: 2 * time.Second}, 31_000},
 		"keeps up with any rate":                      {load{expiring: 200_000, lag: day, window: hour}, 300_000},
 		"busy, far behind: it keeps up with any rate": {load{expiring: 200_000, lag: day, window: hour, busy: true}, 200_000 + clearingMax},
@@ -129,7 +129,7 @@ func TestPaceIsBounded(t *testing.T) {
 		}
 		rate := l.rate()
 		limit := p.limit(rate)
-		if limit < stepMin || limit > stepMax || rate < rateMin || rate > keepUp*l.expiring+clearingMax {
+		if limit < stepMin || limit > stepMax || rate < rateMin || rate > keepUpFactor*l.expiring+clearingMax {
 			t.Fatalf("%+v, %+v: steps of %d, %v rows/s", p, l, limit, rate)
 		}
 		var wait time.Duration
@@ -138,7 +138,7 @@ func TestPaceIsBounded(t *testing.T) {
 		} else {
 			p, wait = p.succeeded(r.IntN(limit+1), time.Duration(r.Int64N(int64(time.Second))), rate)
 		}
-		if wait < 0 || wait > failMax || p.size < stepMin || p.size > stepMax {
+		if wait < 0 || wait > backoffMax || p.size < stepMin || p.size > stepMax {
 			t.Fatalf("wait %v, %+v", wait, p)
 		}
 	}

@@ -31,9 +31,9 @@ type pauseParams struct {
 // Where they are paused already nothing changes. Nothing that is expired comes
 // back by it: answers do not depend on sweeps.
 func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, error) {
-	held, err := s.paused(ctx)
-	if err != nil || held.any() {
-		return held.pausing(), err
+	active, err := s.readPauses(ctx)
+	if err != nil || active.any() {
+		return active.pausing(), err
 	}
 	params, err := json.Marshal(pauseParams{Actor: by.Actor, Reason: by.Reason})
 	if err != nil {
@@ -47,48 +47,48 @@ func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, 
 		return nil, fmt.Errorf("pause sweeps: %w", err)
 	}
 	job.Created = applied.At
-	s.passed(ErrPaused)
-	return (&holds{jobs: []registry.Job{job}}).pausing(), nil
+	s.observePass(ErrPaused)
+	return (&pauses{jobs: []registry.Job{job}}).pausing(), nil
 }
 
 // Resume lets them go on, with each server's next look. A job that cannot be read,
 // and so may be a pause, is deleted: whoever resumes has been told of it. Where they
 // are not paused nothing changes.
 func (s *Sweeper) Resume(ctx context.Context, by registry.AuditEntry) error {
-	held, err := s.paused(ctx)
-	if err != nil || !held.any() {
+	active, err := s.readPauses(ctx)
+	if err != nil || !active.any() {
 		return err
 	}
 	by.Action = resumeKind
 	change := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{by}}
-	if change.Jobs, err = held.ended(); err != nil {
+	if change.Jobs, err = active.resumeWrites(); err != nil {
 		return err
 	}
 	_, err = leasejob.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
 	if errors.Is(err, registry.ErrConflict) { // somebody else resumed
-		if held, again := s.paused(ctx); again == nil && !held.any() {
+		if active, again := s.readPauses(ctx); again == nil && !active.any() {
 			err = nil
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("resume sweeps: %w", err)
 	}
-	s.passed(nil)
+	s.observePass(nil)
 	return nil
 }
 
-// holds is what pauses sweeps. A running job that cannot be read, of a later version
+// pauses is what pauses sweeps. A running job that cannot be read, of a later version
 // perhaps or damaged, may be a pause unless it is a tenant's or marks a restore: what somebody has paused
 // does not begin again because the row that says so is spoilt.
-type holds struct {
+type pauses struct {
 	jobs       []registry.Job
 	unreadable []registry.Fault
 }
 
-func (h *holds) any() bool { return len(h.jobs)+len(h.unreadable) > 0 }
+func (h *pauses) any() bool { return len(h.jobs)+len(h.unreadable) > 0 }
 
-// take adds what one page has.
-func (h *holds) take(page *registry.JobPage) {
+// addPage adds what one page has.
+func (h *pauses) addPage(page *registry.JobPage) {
 	for _, j := range page.Jobs {
 		if j.Kind == pauseKind {
 			h.jobs = append(h.jobs, j)
@@ -101,8 +101,8 @@ func (h *holds) take(page *registry.JobPage) {
 	}
 }
 
-// ended is what ends all of it, or as much as one change can.
-func (h *holds) ended() (writes []registry.Write[registry.Job], err error) {
+// resumeWrites is what ends all of it, or as much as one change can.
+func (h *pauses) resumeWrites() (writes []registry.Write[registry.Job], err error) {
 	for _, j := range h.jobs {
 		j.State = registry.JobDone
 		writes = append(writes, registry.Put(j))
@@ -118,18 +118,18 @@ func (h *holds) ended() (writes []registry.Write[registry.Job], err error) {
 	return writes[:min(len(writes), registry.ChangeRowsMax)], nil
 }
 
-// paused returns what pauses sweeps.
-func (s *Sweeper) paused(ctx context.Context) (*holds, error) {
+// readPauses returns what pauses sweeps.
+func (s *Sweeper) readPauses(ctx context.Context) (*pauses, error) {
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}, Limit: registry.PageMax}
-	var held holds
+	var active pauses
 	for range pausePagesMax {
 		page, err := s.cfg.Registry.Jobs(ctx, q)
 		if err != nil {
 			return nil, fmt.Errorf("check whether sweeps are paused: %w", err)
 		}
-		held.take(&page)
+		active.addPage(&page)
 		if q.Cursor = page.Cursor; q.Cursor == nil {
-			return &held, nil
+			return &active, nil
 		}
 	}
 	return nil, errors.New("check whether sweeps are paused: too many running jobs to scan")
@@ -137,7 +137,7 @@ func (s *Sweeper) paused(ctx context.Context) (*holds, error) {
 
 // pausing is what the oldest of the jobs, which are newest first, says; nil where
 // nothing pauses.
-func (h *holds) pausing() *Pausing {
+func (h *pauses) pausing() *Pausing {
 	switch {
 	case !h.any():
 		return nil

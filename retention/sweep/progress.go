@@ -16,7 +16,7 @@ import (
 type progress struct {
 	// Cursor is where the run goes on; nil: it is at its end.
 	Cursor []byte `json:"cursor,omitempty"`
-	resume
+	startPoint
 	// Began is when the last run began, Saved when its last step was made, and
 	// Done when a run last came to its end.
 	Began claim.Time `json:"began_us,omitempty"`
@@ -56,8 +56,8 @@ func (p *progress) encode() []byte {
 	return doc
 }
 
-// note takes in what a step did.
-func (p *progress) note(s *storage.Swept) {
+// addStep takes in what a step did.
+func (p *progress) addStep(s *storage.Swept) {
 	if p.Began == 0 {
 		p.Began = s.Now
 	}
@@ -97,8 +97,8 @@ func (p *progress) lag(now claim.Time, grace time.Duration) time.Duration {
 // errorBytesMax keeps the reason of a failure a line.
 const errorBytesMax = 200
 
-// describe is what is kept of why a turn ended.
-func describe(err error) string {
+// errorSummary is what is kept of why a turn ended.
+func errorSummary(err error) string {
 	if err == nil || errors.Is(err, ErrPaused) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return ""
 	}

@@ -16,14 +16,14 @@ const (
 	headEvery, headRetry = 24 * time.Hour, time.Hour
 )
 
-// resume is where a shard's runs start. Deleted records leave tombstones at the
+// startPoint is where a shard's runs start. Deleted records leave tombstones at the
 // head of the expiry index, so a run starts where the previous one ended.
 //
 // No write puts a record behind that point, because every write keeps a record
 // for at least one more window. Only an import or a step of the clock can, and a
 // daily run from the head finds those records. The zero value starts at the head.
 // Servers of earlier releases drop these fields, which is therefore safe.
-type resume struct {
+type startPoint struct {
 	// After is storage.Sweep.After of the current run.
 	After claim.Time `json:"after_us,omitempty"`
 	// Reached is the expiry before which the current run leaves nothing due.
@@ -37,12 +37,12 @@ type resume struct {
 
 // headDue reports whether the daily run is due. A clock that stepped back does
 // not put it off.
-func (r *resume) headDue(now claim.Time) bool {
+func (r *startPoint) headDue(now claim.Time) bool {
 	return now >= r.HeadAt || r.HeadAt > now.Add(headEvery+overlap)
 }
 
 // start begins a run, at the head or where the previous one ended.
-func (r *resume) start(now claim.Time, head bool) {
+func (r *startPoint) start(now claim.Time, head bool) {
 	r.After, r.Reached = r.From, claim.Never
 	if head {
 		r.After, r.HeadAt = 0, now.Add(headRetry)
@@ -51,7 +51,7 @@ func (r *resume) start(now claim.Time, head bool) {
 
 // advance takes in a step. The next run returns to records that were due but not
 // deleted, such as locked rows.
-func (r *resume) advance(s *storage.Swept, grace time.Duration) {
+func (r *startPoint) advance(s *storage.Swept, grace time.Duration) {
 	r.Reached = min(r.Reached, max(s.Now.Add(-grace-overlap), 0))
 	if s.Deleted < s.Due {
 		r.Reached = min(r.Reached, s.OldestDue)

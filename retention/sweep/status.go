@@ -64,11 +64,11 @@ type Status struct {
 
 // Status reads how far all shards are, whoever sweeps them.
 func (s *Sweeper) Status(ctx context.Context) (Status, error) {
-	stats, leases, now, err := s.look(ctx)
+	stats, leases, now, err := s.loadShards(ctx)
 	if err != nil {
 		return Status{}, err
 	}
-	held, err := s.paused(ctx)
+	held, err := s.readPauses(ctx)
 	if err != nil {
 		return Status{}, err
 	}
@@ -125,8 +125,8 @@ type Counters struct {
 	Paused, ClockSuspect             bool
 }
 
-// seen is what the counters are made of.
-type seen struct {
+// shardSnapshot is what the counters are made of.
+type shardSnapshot struct {
 	shards []progress
 	now    claim.Time // the store's, when something was last heard of it
 	grace  time.Duration
@@ -146,19 +146,19 @@ func (s *Sweeper) Counters() Counters {
 	return c
 }
 
-// looked notes how far all shards are.
-func (s *Sweeper) looked(leases []registry.Lease, now claim.Time, grace time.Duration) {
+// observeShards notes how far all shards are.
+func (s *Sweeper) observeShards(leases []registry.Lease, now claim.Time, grace time.Duration) {
 	shards := make([]progress, len(leases))
 	for i := range leases {
 		shards[i] = decode(leases[i].Cursor)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.seen = seen{shards, now, grace}
+	s.mu.seen = shardSnapshot{shards, now, grace}
 }
 
-// count notes a step, after which its shard is as p says.
-func (s *Sweeper) count(shard int, p *progress, swept *storage.Swept) {
+// observeStep notes a step, after which its shard is as p says.
+func (s *Sweeper) observeStep(shard int, p *progress, swept *storage.Swept) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.counters.Steps++
@@ -170,15 +170,15 @@ func (s *Sweeper) count(shard int, p *progress, swept *storage.Swept) {
 	}
 }
 
-// failed notes a step that failed and is made again.
-func (s *Sweeper) failed() {
+// observeFailure notes a step that failed and is made again.
+func (s *Sweeper) observeFailure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.counters.Failures++
 }
 
-// passed notes how a pass ended.
-func (s *Sweeper) passed(err error) {
+// observePass notes how a pass ended.
+func (s *Sweeper) observePass(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.counters.Paused = errors.Is(err, ErrPaused)

@@ -99,27 +99,27 @@ type Config struct {
 }
 
 func (c *Config) validate() error {
-	var faults []error
-	refuse := func(wrong bool, format string, args ...any) {
+	var errs []error
+	rejectIf := func(wrong bool, format string, args ...any) {
 		if wrong {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Store == nil, "Store is missing")
-	refuse(c.Registry == nil, "Registry is missing")
-	refuse(c.Clock == nil, "Clock is missing")
-	refuse(c.Pause == nil, "Pause is missing")
+	rejectIf(c.Store == nil, "Store is missing")
+	rejectIf(c.Registry == nil, "Registry is missing")
+	rejectIf(c.Clock == nil, "Clock is missing")
+	rejectIf(c.Pause == nil, "Pause is missing")
 	if err := registry.CheckLease(leaseName(0), c.Owner, leasejob.ShardTTL); err != nil {
-		refuse(true, "Owner: %w", err)
+		rejectIf(true, "Owner: %w", err)
 	}
 	if c.Period == 0 {
 		c.Period = PeriodDefault
 	}
-	refuse(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
+	rejectIf(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
 	if c.Window == 0 {
 		c.Window = claim.WindowDefault
 	}
-	refuse(c.Window < WindowMin, "Window is %v; it must be at least %v", c.Window, WindowMin)
+	rejectIf(c.Window < WindowMin, "Window is %v; it must be at least %v", c.Window, WindowMin)
 	if c.ClaimRate == nil {
 		c.ClaimRate = func() float64 { return -1 }
 	}
@@ -129,20 +129,20 @@ func (c *Config) validate() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Sweeper sweeps all shards of a store, turn by turn. It is safe for concurrent
 // use.
 type Sweeper struct {
-	cfg  Config
-	turn chan struct{} // held by the one pass that goes on
-	pace pace          // belongs to whoever has the turn
+	cfg      Config
+	passLock chan struct{} // held by the one pass that goes on
+	pace     pace          // belongs to whoever has the turn
 
 	mu struct {
 		sync.Mutex
 		counters Counters
-		seen     seen
+		seen     shardSnapshot
 	}
 }
 
@@ -151,7 +151,7 @@ func New(cfg Config) (*Sweeper, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("sweep: %w", err)
 	}
-	return &Sweeper{cfg: cfg, turn: make(chan struct{}, 1)}, nil
+	return &Sweeper{cfg: cfg, passLock: make(chan struct{}, 1)}, nil
 }
 
 // Run sweeps until ctx ends, or until the store is closed, which is an error.

@@ -10,45 +10,45 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// tenure is a shard while this server has its lease.
-type tenure struct {
+// shardRun is a shard while this server has its lease.
+type shardRun struct {
 	*pass
 	lease *leasejob.Lease
 	shard int
 	progress
 	began, saved time.Time // by the process's clock
 	// again: the cursor was refused once, and the shard begun anew.
-	again bool
+	cursorReset bool
 }
 
-// begin continues the saved run or starts a new one. Shards take their daily run
+// chooseStart continues the saved run or starts a new one. Shards take their daily run
 // from the head in different passes. If that run fails, it gives way to the others.
-func (t *tenure) begin() {
+func (t *shardRun) chooseStart() {
 	if t.Cursor == nil {
 		t.Began, t.Run = 0, 0
 	}
 	now := t.now.Add(t.cfg.Clock().Sub(t.started))
 	headFailed := t.Error != "" && t.After == 0 && t.From != 0
 	switch {
-	case t.byHand, now.Add(overlap) < t.Saved: // or the clock stepped back
+	case t.manual, now.Add(overlap) < t.Saved: // or the clock stepped back
 		t.restart(now, true)
 	case t.Cursor != nil && !headFailed:
-	case t.From != 0 && !t.daily && t.headDue(now):
-		t.daily = true
+	case t.From != 0 && !t.fullScanStarted && t.headDue(now):
+		t.fullScanStarted = true
 		t.restart(now, true)
 	default:
 		t.restart(now, false)
 	}
 }
 
-func (t *tenure) restart(now claim.Time, head bool) {
+func (t *shardRun) restart(now claim.Time, head bool) {
 	t.Cursor = nil
 	t.start(now, head)
 }
 
-// steps sweeps until nothing is due, the turn is over, or something fails.
-func (t *tenure) steps(ctx context.Context) error {
-	t.begin()
+// runSteps sweeps until nothing is due, the turn is over, or something fails.
+func (t *shardRun) runSteps(ctx context.Context) error {
+	t.chooseStart()
 	for {
 		load := t.load()
 		rate := load.rate()
@@ -57,12 +57,12 @@ func (t *tenure) steps(ctx context.Context) error {
 			return err
 		}
 		now := t.cfg.Clock()
-		if !t.byHand && now.Sub(t.began) >= turnMax {
-			t.done.Complete = false
+		if !t.manual && now.Sub(t.began) >= turnMax {
+			t.result.Complete = false
 			return nil
 		}
 		if now.Sub(t.saved) >= leasejob.ShardRenewInterval {
-			if held, err := t.prolong(ctx); err != nil || !held {
+			if held, err := t.renewLease(ctx); err != nil || !held {
 				return err
 			}
 			t.saved = now
@@ -75,7 +75,7 @@ func (t *tenure) steps(ctx context.Context) error {
 }
 
 // load is what the shard's rate follows from.
-func (t *tenure) load() load {
+func (t *shardRun) load() load {
 	return load{
 		expiring: max(t.cfg.ClaimRate(), t.expiring, 0), lag: t.lag(t.Saved, t.stats.SweepGrace),
 		stored: t.stats.RecordsEstimate, window: t.cfg.Window, busy: t.cfg.Busy(),
@@ -84,7 +84,7 @@ func (t *tenure) load() load {
 
 // step makes one step, and says whether it was the last, and how long to wait
 // before the next one.
-func (t *tenure) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
+func (t *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
 	began := t.cfg.Clock()
 	limit := t.pace.limit(rate)
 	if busy { // short steps, unless the backlog needs more than they can delete
@@ -94,18 +94,18 @@ func (t *tenure) step(ctx context.Context, rate float64, busy bool) (wait time.D
 	took := t.cfg.Clock().Sub(began)
 	switch {
 	case err == nil:
-		t.took(&swept)
-		if t.pace, wait = t.pace.succeeded(swept.Looked, took, rate); t.byHand && !busy {
+		t.recordStep(&swept)
+		if t.pace, wait = t.pace.succeeded(swept.Looked, took, rate); t.manual && !busy {
 			wait = 0
 		}
 		return wait, swept.Cursor == nil, nil
-	case errors.Is(err, storage.ErrCursor) && t.Cursor != nil && !t.again:
+	case errors.Is(err, storage.ErrCursor) && t.Cursor != nil && !t.cursorReset:
 		// Of another version, or of a store that was restored since.
-		t.again = true
+		t.cursorReset = true
 		t.restart(t.now, true)
 		return 0, false, nil
 	case errors.Is(err, storage.ErrUnavailable), errors.Is(err, storage.ErrUnknown):
-		t.failed()
+		t.observeFailure()
 		var more bool
 		if t.pace, wait, more = t.pace.failed(); more && ctx.Err() == nil {
 			return wait, false, nil
@@ -114,19 +114,19 @@ func (t *tenure) step(ctx context.Context, rate float64, busy bool) (wait time.D
 	return 0, false, err
 }
 
-// took notes what a step did.
-func (t *tenure) took(swept *storage.Swept) {
-	t.done.Looked += int64(swept.Looked)
-	t.done.Deleted += int64(swept.Deleted)
-	t.note(swept)
+// recordStep notes what a step did.
+func (t *shardRun) recordStep(swept *storage.Swept) {
+	t.result.Looked += int64(swept.Looked)
+	t.result.Deleted += int64(swept.Deleted)
+	t.addStep(swept)
 	t.advance(swept, t.stats.SweepGrace)
-	t.count(t.shard, &t.progress, swept)
+	t.observeStep(t.shard, &t.progress, swept)
 }
 
-// prolong keeps the lease, with how far the shard is. It reports false where the
+// renewLease keeps the lease, with how far the shard is. It reports false where the
 // shard has become another server's.
-func (t *tenure) prolong(ctx context.Context) (bool, error) {
-	if err := t.mayGoOn(ctx); err != nil {
+func (t *shardRun) renewLease(ctx context.Context) (bool, error) {
+	if err := t.checkNotPaused(ctx); err != nil {
 		return false, err
 	}
 	state, err := t.lease.Acquire(ctx)
@@ -134,7 +134,7 @@ func (t *tenure) prolong(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if !state.Held {
-		t.done.Complete = false
+		t.result.Complete = false
 		return false, nil
 	}
 	if state.New {
@@ -143,8 +143,8 @@ func (t *tenure) prolong(ctx context.Context) (bool, error) {
 	return t.lease.Save(ctx, t.encode())
 }
 
-// end gives the lease back, with why the turn is over.
-func (t *tenure) end(ctx context.Context, cause error) error {
-	t.Error = describe(cause)
+// releaseLease gives the lease back, with why the turn is over.
+func (t *shardRun) releaseLease(ctx context.Context, cause error) error {
+	t.Error = errorSummary(cause)
 	return t.lease.SaveAndRelease(ctx, t.encode())
 }

@@ -98,14 +98,14 @@ type Counters struct {
 
 // NewCourier checks the configuration and starts nothing.
 func NewCourier(cfg CourierConfig) (*Courier, error) {
-	var faults []error
+	var errs []error
 	if cfg.Send == nil {
-		faults = append(faults, errors.New("the Send function is missing"))
+		errs = append(errs, errors.New("the Send function is missing"))
 	}
 	if cfg.Pause == nil {
-		faults = append(faults, errors.New("the Pause function is missing"))
+		errs = append(errs, errors.New("the Pause function is missing"))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("webhook dispatcher: %w", err)
 	}
 	if cfg.Rand == nil {
@@ -231,7 +231,7 @@ func (c *Courier) round(ctx context.Context, messages []Message) (left []Message
 		if ctx.Err() != nil {
 			return append(left, messages[i:]...), 0, last
 		}
-		c.noticed(ctx, err)
+		c.recordAttempt(ctx, err)
 		if err == nil {
 			fails = 0
 			continue
@@ -261,8 +261,8 @@ func rejectsContent(status int) bool {
 	return status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity
 }
 
-// noticed counts a try, and logs the first of a kind.
-func (c *Courier) noticed(ctx context.Context, err error) {
+// recordAttempt counts a try, and logs the first of a kind.
+func (c *Courier) recordAttempt(ctx context.Context, err error) {
 	c.count(func(n *Counters) {
 		if err != nil {
 			n.Failures++

@@ -18,8 +18,8 @@ var ErrPrivate = errors.New("webhook host resolves to an address that is not all
 // addressesMax bounds how many addresses of one name are tried.
 const addressesMax = 4
 
-// local reports whether a URL's host is this machine by its very name.
-func local(host string) bool {
+// isLocalHost reports whether a URL's host is this machine by its very name.
+func isLocalHost(host string) bool {
 	addr, err := netip.ParseAddr(host)
 	return strings.EqualFold(host, "localhost") || err == nil && addr.Unmap().IsLoopback()
 }
@@ -36,15 +36,15 @@ func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, e
 		return nil, err
 	}
 	dialer := net.Dialer{Timeout: TryMax / 2, KeepAlive: 30 * time.Second}
-	var faults []error
+	var errs []error
 	for _, addr := range addrs {
 		conn, err := dialer.DialContext(ctx, network, net.JoinHostPort(addr.String(), port))
 		if err == nil {
 			return conn, nil
 		}
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	return nil, errors.Join(faults...)
+	return nil, errors.Join(errs...)
 }
 
 // addresses are where a host may be reached. One that is not allowed refuses all:
@@ -59,9 +59,9 @@ func (s *Sender) addresses(ctx context.Context, host string) ([]netip.Addr, erro
 		addr = addr.Unmap().WithZone("")
 		addrs[i] = addr
 		switch {
-		case local(host) && !addr.IsLoopback(): // http is for this machine alone
+		case isLocalHost(host) && !addr.IsLoopback(): // http is for this machine alone
 			return nil, fmt.Errorf("%w: %s must resolve to a loopback address", ErrPrivate, host)
-		case !local(host) && !allowed && !public(addr):
+		case !isLocalHost(host) && !allowed && !isPublic(addr):
 			return nil, fmt.Errorf("%w: %s has a private address and is not in webhook_allow_hosts", ErrPrivate, host)
 		}
 	}
@@ -95,8 +95,8 @@ var reserved = []netip.Prefix{
 	netip.MustParsePrefix("168.63.129.16/32"), // Azure's, of all of its networks
 }
 
-// public reports whether an address is one of the open Internet.
-func public(addr netip.Addr) bool {
+// isPublic reports whether an address is one of the open Internet.
+func isPublic(addr netip.Addr) bool {
 	addr = addr.Unmap()
 	return addr.IsGlobalUnicast() && !addr.IsPrivate() &&
 		!slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(addr) })

@@ -42,9 +42,9 @@ const (
 	SecretsMax = 2
 	// TryMax bounds one try, from the name to the answer.
 	TryMax = 10 * time.Second
-	// answerMax is how much of an answer is read, so that its connection is used
+	// responseBytesMax is how much of an answer is read, so that its connection is used
 	// again. Nothing in it is looked at.
-	answerMax = 4 << 10
+	responseBytesMax = 4 << 10
 )
 
 // Config is what New needs. What is not said to have a default is required.
@@ -72,24 +72,24 @@ type Sender struct {
 // New checks the configuration and connects to nothing.
 func New(cfg Config) (*Sender, error) {
 	u, err := parseURL(cfg.URL)
-	faults := []error{err}
+	errs := []error{err}
 	if n := len(cfg.Secrets); n < 1 || n > SecretsMax {
-		faults = append(faults, fmt.Errorf("found %d secrets; give 1 to %d", n, SecretsMax))
+		errs = append(errs, fmt.Errorf("found %d secrets; give 1 to %d", n, SecretsMax))
 	}
 	for i := range cfg.Secrets {
 		if len(cfg.Secrets[i].key) == 0 {
-			faults = append(faults, errors.New("a secret is empty; create secrets with ParseSecret"))
+			errs = append(errs, errors.New("a secret is empty; create secrets with ParseSecret"))
 		}
 	}
 	for _, host := range cfg.Allow {
 		if host == "" || strings.ContainsAny(host, "/*: ") && net.ParseIP(host) == nil {
-			faults = append(faults, fmt.Errorf("%q is not a valid host name; write it as in the URL, without scheme or port", host))
+			errs = append(errs, fmt.Errorf("%q is not a valid host name; write it as in the URL, without scheme or port", host))
 		}
 	}
 	if cfg.Clock == nil {
-		faults = append(faults, errors.New("the Clock is missing"))
+		errs = append(errs, errors.New("the Clock is missing"))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("webhook: %w", err)
 	}
 	if cfg.Resolve == nil {
@@ -119,7 +119,7 @@ func parseURL(raw string) (*url.URL, error) {
 		return nil, errors.New("the URL must not contain a user or password; the receiver authenticates requests by their signature")
 	case u.Fragment != "":
 		return nil, errors.New("the URL must not contain a fragment")
-	case u.Scheme != "https" && (u.Scheme != "http" || !local(u.Hostname())):
+	case u.Scheme != "https" && (u.Scheme != "http" || !isLocalHost(u.Hostname())):
 		return nil, fmt.Errorf("the URL must use https; http is allowed only for %q, 127.0.0.1 and ::1", "localhost")
 	}
 	return u, nil
@@ -144,22 +144,22 @@ func (f *FailureError) Error() string {
 	return fmt.Sprintf("the receiver responded with status %d", f.Status)
 }
 
-// unreachedError is that there was no answer. Its cause may repeat what the receiver
+// transportError is that there was no answer. Its cause may repeat what the receiver
 // said instead of one, kilobytes of it: that is cut, for logs and findings.
-type unreachedError struct{ cause error }
+type transportError struct{ cause error }
 
-// unreachedBytesMax bounds the text of a cause.
-const unreachedBytesMax = 300
+// errorBytesMax bounds the text of a cause.
+const errorBytesMax = 300
 
-func (u *unreachedError) Error() string {
+func (u *transportError) Error() string {
 	text := u.cause.Error()
-	if len(text) > unreachedBytesMax {
-		text = strings.ToValidUTF8(text[:unreachedBytesMax], "") + " ..."
+	if len(text) > errorBytesMax {
+		text = strings.ToValidUTF8(text[:errorBytesMax], "") + " ..."
 	}
 	return "cannot reach the receiver: " + text
 }
 
-func (u *unreachedError) Unwrap() error { return u.cause }
+func (u *transportError) Unwrap() error { return u.cause }
 
 // Send makes one try. The ID is the same for all tries of one message: a receiver
 // that has seen it answers 2xx and does nothing. The error is a *FailureError where there
@@ -180,10 +180,10 @@ func (s *Sender) Send(ctx context.Context, m Message) error {
 		if named := (*url.Error)(nil); errors.As(err, &named) {
 			err = named.Err // without the URL
 		}
-		return &unreachedError{err}
+		return &transportError{err}
 	}
-	defer res.Body.Close()                                          //nolint:errcheck // it is only read
-	_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, answerMax)) // a short answer is an answer
+	defer res.Body.Close()                                                 //nolint:errcheck // it is only read
+	_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, responseBytesMax)) // a short answer is an answer
 	if res.StatusCode/100 == 2 {
 		return nil
 	}

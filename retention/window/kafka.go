@@ -47,81 +47,81 @@ const (
 	kafkaBrokerAt   = "https://kafka.apache.org/documentation/#brokerconfigs"
 )
 
-func (k Kafka) terms(d *draft) {
+func (k Kafka) terms(d *builder) {
 	d.Upstream = "Kafka"
 	k.MaxPollInterval = d.orDefault("max_poll_interval", k.MaxPollInterval, kafkaPollDefault)
-	k.log(d)
-	d.count("processing time", k.MaxPollInterval, kafkaConsumerAt,
+	k.addReplayTerms(d)
+	d.addTerm("processing time", k.MaxPollInterval, kafkaConsumerAt,
 		"the consumer may claim a record up to max.poll.interval.ms after it polled the record")
 	if k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 {
 		d.warn("the window does not cover manual offset rewinds; set replay_horizon to the furthest rewind that you allow")
 	}
 }
 
-func (k Kafka) check(d *draft) {
-	d.optional("segment", k.Segment, time.Millisecond, durationMax)
-	d.optional("max_poll_interval", k.MaxPollInterval, time.Millisecond, durationMax)
-	d.optional("lag_max", k.LagMax, time.Second, durationMax)
-	d.optional("replay_horizon", k.ReplayHorizon, time.Second, durationMax)
+func (k Kafka) check(d *builder) {
+	d.checkOptional("segment", k.Segment, time.Millisecond, durationMax)
+	d.checkOptional("max_poll_interval", k.MaxPollInterval, time.Millisecond, durationMax)
+	d.checkOptional("lag_max", k.LagMax, time.Second, durationMax)
+	d.checkOptional("replay_horizon", k.ReplayHorizon, time.Second, durationMax)
 	if k.Retention > durationMax {
-		d.within("topic_retention", k.Retention, 0, durationMax)
+		d.checkRange("topic_retention", k.Retention, 0, durationMax)
 	}
 	if k.OffsetReset == ResetUnknown || k.OffsetReset > ResetNone {
-		d.refuse("offset_reset",
+		d.reject("offset_reset",
 			"missing; give earliest, latest or none (Java and librdkafka default to latest, franz-go and Warifu's adapters to earliest)")
 	}
 	if k.ReplayHorizon > 0 && k.LagMax > k.ReplayHorizon {
-		d.refuse("replay_horizon", "%s is shorter than lag_max; a group with that much lag receives older records", Text(k.ReplayHorizon))
+		d.reject("replay_horizon", "%s is shorter than lag_max; a group with that much lag receives older records", Text(k.ReplayHorizon))
 	}
 	switch {
 	case k.ReplayHorizon > 0:
 	case k.Compacted:
-		d.refuse("replay_horizon", "missing; a compacted topic keeps the latest record of each key forever, "+
+		d.reject("replay_horizon", "missing; a compacted topic keeps the latest record of each key forever, "+
 			"so give the age of the oldest record that the group may read")
 	case k.Retention <= 0:
-		d.refuse("topic_retention",
+		d.reject("topic_retention",
 			"missing or unlimited; give the topic's retention.ms, or set replay_horizon to the age of the oldest record that "+
 				"the group may read")
 	}
 }
 
-// log counts how old the oldest record is that the group can be given again.
-func (k Kafka) log(d *draft) {
-	life := k.life(d)
+// addReplayTerms counts how old the oldest record is that the group can be given again.
+func (k Kafka) addReplayTerms(d *builder) {
+	life := k.lifetimeTerms(d)
 	why := "topic retention or replay_horizon sets the bound"
 	switch {
 	case k.ReplayHorizon > 0 && (len(life) == 0 || k.ReplayHorizon < sumOf(life)):
-		d.count("replay horizon", k.ReplayHorizon, "declared",
+		d.addTerm("replay horizon", k.ReplayHorizon, "declared",
 			"you guarantee that the group never reads an older record; Kafka does not enforce this")
 		for _, t := range life {
-			d.compare(t.Name, t.Value, t.Source, "replay_horizon is shorter than the time the topic keeps records")
+			d.addUncounted(t.Name, t.Value, t.Source, "replay_horizon is shorter than the time the topic keeps records")
 		}
 	case k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 && k.LagMax > 0 && k.LagMax < sumOf(life):
 		d.warn("lag_max is a bound only if the client does not reset to earliest, which franz-go and Warifu's adapters do by default")
-		d.count("lag", k.LagMax, kafkaConsumerAt,
+		d.addTerm("lag", k.LagMax, kafkaConsumerAt,
 			"a record can be redelivered until the group commits past it, at most this long after it was written")
 		for _, t := range life {
-			d.compare(t.Name, t.Value, t.Source, "lag_max is shorter, and the group never resets to the oldest record automatically")
+			d.addUncounted(t.Name, t.Value, t.Source, "lag_max is shorter, and the group never resets to the oldest record automatically")
 		}
 		return
 	default:
 		for _, t := range life {
-			d.count(t.Name, t.Value, t.Source, "%s", t.Why)
+			d.addTerm(t.Name, t.Value, t.Source, "%s", t.Why)
 		}
 		if k.OffsetReset == ResetEarliest {
 			why = "a group whose offsets are lost or expired restarts at the oldest record (auto.offset.reset=earliest)"
 		}
 	}
 	if k.LagMax > 0 {
-		d.compare("lag", k.LagMax, kafkaConsumerAt, "%s", why)
+		d.addUncounted("lag", k.LagMax, kafkaConsumerAt, "%s", why)
 	}
 }
 
 // bounded is whether the log itself forgets.
 func (k Kafka) bounded() bool { return !k.Compacted && k.Retention > 0 }
 
-// life is how long a record stays readable; nothing where it has no end.
-func (k Kafka) life(d *draft) []Term {
+// lifetimeTerms is how long a record stays readable; nothing where it has no end.
+func (k Kafka) lifetimeTerms(d *builder) []Term {
 	if !k.bounded() {
 		return nil
 	}

@@ -34,7 +34,7 @@ const (
 	natsBackOffAt   = "https://pkg.go.dev/github.com/nats-io/nats.go/jetstream#ConsumerConfig"
 )
 
-func (n NATS) terms(d *draft) {
+func (n NATS) terms(d *builder) {
 	d.Upstream = "NATS JetStream"
 	if len(n.BackOff) == 0 {
 		n.BackOff = []time.Duration{d.orDefault("ack_wait", n.AckWait, natsAckWaitDefault)}
@@ -42,78 +42,78 @@ func (n NATS) terms(d *draft) {
 		d.warn("ack_wait is not counted, because backoff overrides it")
 	}
 	d.warn("InProgress restarts the acknowledgement timer; if the consumer sends it, give the longest total time that one delivery can take")
-	inHand := n.longest()
+	processing := n.longest()
 	scheduled := n.MaxDeliver > 0 && n.LongestWait > 0 && !n.Recreated
 	if scheduled {
 		n.NakDelayMax = d.orDefault("nak_delay_max", n.NakDelayMax, nackDelayDefault)
 	}
-	tries, waits := n.intervals(), times(n.MaxDeliver, add(n.NakDelayMax, n.LongestWait))
-	lengthened := n.lengthened()
-	byAge := add(n.MaxAge, inHand)
+	tries, waits := n.totalAckWait(), times(n.MaxDeliver, add(n.NakDelayMax, n.LongestWait))
+	lengthened := n.extraNakDelay()
+	byAge := add(n.MaxAge, processing)
 	if scheduled && (n.MaxAge == 0 || add(add(tries, waits), lengthened) < byAge) {
-		d.count("deliveries", tries, natsBackOffAt, "%s, including the processing time of the last one", n.words())
-		d.count("waiting", waits, natsConsumersAt, "%d × (at most %s of NAK delay + at most %s until a consumer pulls)",
+		d.addTerm("deliveries", tries, natsBackOffAt, "%s, including the processing time of the last one", n.describeDeliveries())
+		d.addTerm("waiting", waits, natsConsumersAt, "%d × (at most %s of NAK delay + at most %s until a consumer pulls)",
 			n.MaxDeliver, Text(n.NakDelayMax), Text(n.LongestWait))
 		if lengthened > 0 {
-			d.count("backoff on delays", lengthened, natsBackOffAt,
+			d.addTerm("backoff on delays", lengthened, natsBackOffAt,
 				"NATS adds each delivery's backoff, minus the first backoff value, to the consumer's NAK delay")
 		}
 		if n.MaxAge > 0 {
-			d.compare("stream max age", n.MaxAge, natsStreamsAt, "max_deliver is reached first")
+			d.addUncounted("stream max age", n.MaxAge, natsStreamsAt, "max_deliver is reached first")
 		}
 		d.warn("the window does not cover a consumer that is recreated and reads the stream from the start; set recreated if that can happen")
 		return
 	}
-	d.count("stream max age", n.MaxAge, natsStreamsAt, "the stream removes a message this long after it was stored, acknowledged or not")
+	d.addTerm("stream max age", n.MaxAge, natsStreamsAt, "the stream removes a message this long after it was stored, acknowledged or not")
 	d.warn("a message with the header Nats-TTL: never outlives max_age and is not covered; keep the stream's allow_msg_ttl off")
-	d.count("processing time", inHand, natsBackOffAt, "the consumer may claim the last delivery just before its acknowledgement timeout expires")
+	d.addTerm("processing time", processing, natsBackOffAt, "the consumer may claim the last delivery just before its acknowledgement timeout expires")
 	switch {
 	case n.MaxDeliver == 0:
 	case n.Recreated:
-		d.compare("deliveries", tries, natsBackOffAt, "a recreated consumer restarts the delivery count")
+		d.addUncounted("deliveries", tries, natsBackOffAt, "a recreated consumer restarts the delivery count")
 	case n.LongestWait == 0:
-		d.compare("deliveries", tries, natsBackOffAt, "%s are a bound only if the message never waits; set longest_wait to count them", n.words())
+		d.addUncounted("deliveries", tries, natsBackOffAt, "%s are a bound only if the message never waits; set longest_wait to count them", n.describeDeliveries())
 	default:
-		d.compare("deliveries", add(add(tries, waits), lengthened), natsBackOffAt, "the stream's max age is reached first")
+		d.addUncounted("deliveries", add(add(tries, waits), lengthened), natsBackOffAt, "the stream's max age is reached first")
 	}
 }
 
-func (n NATS) check(d *draft) {
-	d.optional("ack_wait", n.AckWait, time.Millisecond, durationMax)
-	d.optional("max_age", n.MaxAge, 100*time.Millisecond, durationMax)
-	d.optional("nak_delay_max", n.NakDelayMax, 0, durationMax)
-	d.optional("longest_wait", n.LongestWait, 0, durationMax)
-	d.atMost("max_deliver", n.MaxDeliver, countMax)
-	d.list("backoff", n.BackOff, time.Millisecond)
+func (n NATS) check(d *builder) {
+	d.checkOptional("ack_wait", n.AckWait, time.Millisecond, durationMax)
+	d.checkOptional("max_age", n.MaxAge, 100*time.Millisecond, durationMax)
+	d.checkOptional("nak_delay_max", n.NakDelayMax, 0, durationMax)
+	d.checkOptional("longest_wait", n.LongestWait, 0, durationMax)
+	d.checkCount("max_deliver", n.MaxDeliver, countMax)
+	d.checkList("backoff", n.BackOff, time.Millisecond)
 	if n.MaxDeliver > 0 && len(n.BackOff) > n.MaxDeliver {
-		d.refuse("max_deliver", "%d is less than the %d values of backoff, which JetStream rejects", n.MaxDeliver, len(n.BackOff))
+		d.reject("max_deliver", "%d is less than the %d values of backoff, which JetStream rejects", n.MaxDeliver, len(n.BackOff))
 	}
 	switch {
 	case n.MaxAge > 0:
 	case n.Recreated:
-		d.refuse("max_age", "missing; without it, a recreated consumer receives messages of any age")
+		d.reject("max_age", "missing; without it, a recreated consumer receives messages of any age")
 	case n.MaxDeliver == 0:
-		d.refuse("max_deliver", "unlimited, and the stream has no max_age; set max_deliver and longest_wait, or set max_age")
+		d.reject("max_deliver", "unlimited, and the stream has no max_age; set max_deliver and longest_wait, or set max_age")
 	case n.LongestWait == 0:
-		d.refuse("longest_wait", "missing; give the longest time that a message waits for a consumer to pull it, or set the stream's max_age")
+		d.reject("longest_wait", "missing; give the longest time that a message waits for a consumer to pull it, or set the stream's max_age")
 	}
 }
 
-// intervals is all the time to acknowledge that MaxDeliver deliveries have.
-func (n NATS) intervals() time.Duration {
+// totalAckWait is all the time to acknowledge that MaxDeliver deliveries have.
+func (n NATS) totalAckWait() time.Duration {
 	if n.MaxDeliver <= len(n.BackOff) {
 		return sum(n.BackOff[:n.MaxDeliver])
 	}
 	return add(sum(n.BackOff), times(n.MaxDeliver-len(n.BackOff), n.BackOff[len(n.BackOff)-1]))
 }
 
-// lengthened is how much BackOff adds to the delayed NAKs of MaxDeliver deliveries.
-func (n NATS) lengthened() time.Duration {
+// extraNakDelay is how much BackOff adds to the delayed NAKs of MaxDeliver deliveries.
+func (n NATS) extraNakDelay() time.Duration {
 	excess := NATS{MaxDeliver: n.MaxDeliver}
 	for _, b := range n.BackOff {
 		excess.BackOff = append(excess.BackOff, max(b-n.BackOff[0], 0))
 	}
-	return excess.intervals()
+	return excess.totalAckWait()
 }
 
 func (n NATS) longest() (most time.Duration) {
@@ -123,7 +123,7 @@ func (n NATS) longest() (most time.Duration) {
 	return most
 }
 
-func (n NATS) words() string {
+func (n NATS) describeDeliveries() string {
 	if len(n.BackOff) == 1 {
 		return plural(n.MaxDeliver, "delivery", "deliveries") + " of " + Text(n.BackOff[0])
 	}

@@ -46,7 +46,7 @@ const (
 	rabbitCycleAt   = "https://www.rabbitmq.com/docs/dlx"
 )
 
-func (r RabbitMQ) terms(d *draft) {
+func (r RabbitMQ) terms(d *builder) {
 	d.Upstream = "RabbitMQ, quorum queue"
 	if r.Classic {
 		d.Upstream = "RabbitMQ, classic queue"
@@ -67,10 +67,10 @@ func (r RabbitMQ) terms(d *draft) {
 		d.warn("queue_ttl (x-expires) is not counted, because it deletes only unused queues and has no effect while a consumer is "+
 			"attached (%s)", rabbitTTLAt)
 	}
-	r.passes(d)
+	r.addQueueTerms(d)
 	if len(r.DeadLetterTTLs) > 0 {
 		round := sum(r.DeadLetterTTLs)
-		d.count("dead-letter queues", times(r.Cycles, round), rabbitCycleAt,
+		d.addTerm("dead-letter queues", times(r.Cycles, round), rabbitCycleAt,
 			"%s × %s, the sum of the dead-letter queues' TTLs", plural(r.Cycles, "round", "rounds"), Text(round))
 		d.warn("the consumer must check x-death and stop after a message is dead-lettered %s; "+
 			"RabbitMQ only breaks cycles that contain no rejection (%s)",
@@ -78,34 +78,34 @@ func (r RabbitMQ) terms(d *draft) {
 	}
 }
 
-func (r RabbitMQ) check(d *draft) {
-	d.optional("consumer_timeout", r.ConsumerTimeout, time.Second, durationMax)
-	d.optional("message_ttl", r.MessageTTL, 0, durationMax)
-	d.optional("queue_ttl", r.QueueTTL, 0, durationMax)
-	d.optional("longest_wait", r.LongestWait, 0, durationMax)
-	d.atMost("delivery_limit", r.DeliveryLimit, countMax)
-	d.atMost("cycles", r.Cycles, rabbitCyclesMax)
+func (r RabbitMQ) check(d *builder) {
+	d.checkOptional("consumer_timeout", r.ConsumerTimeout, time.Second, durationMax)
+	d.checkOptional("message_ttl", r.MessageTTL, 0, durationMax)
+	d.checkOptional("queue_ttl", r.QueueTTL, 0, durationMax)
+	d.checkOptional("longest_wait", r.LongestWait, 0, durationMax)
+	d.checkCount("delivery_limit", r.DeliveryLimit, countMax)
+	d.checkCount("cycles", r.Cycles, rabbitCyclesMax)
 	if r.DeliveryLimit > 0 && (r.Classic || r.NoDeliveryLimit) {
-		d.refuse("delivery_limit", "cannot be set for a classic queue or together with no_delivery_limit")
+		d.reject("delivery_limit", "cannot be set for a classic queue or together with no_delivery_limit")
 	}
 	if slices.Contains(r.DeadLetterTTLs, 0) {
-		d.refuse("dead_letter_ttls", "a queue without a TTL keeps dead letters forever; set x-message-ttl on every queue in the cycle")
+		d.reject("dead_letter_ttls", "a queue without a TTL keeps dead letters forever; set x-message-ttl on every queue in the cycle")
 	}
-	d.list("dead_letter_ttls", r.DeadLetterTTLs, 0)
+	d.checkList("dead_letter_ttls", r.DeadLetterTTLs, 0)
 	if len(r.DeadLetterTTLs) > 0 && r.Cycles == 0 {
-		d.refuse("cycles",
+		d.reject("cycles",
 			"missing; give the number of dead-letter cycles after which the consumer stops retrying (it can count them with x-death)")
 	}
 	if len(r.DeadLetterTTLs) == 0 && r.Cycles > 0 {
-		d.refuse("dead_letter_ttls", "missing; cycles requires the TTLs of the queues that dead letters wait in")
+		d.reject("dead_letter_ttls", "missing; cycles requires the TTLs of the queues that dead letters wait in")
 	}
 	if (r.Classic || r.NoDeliveryLimit || r.LongestWait == 0) && r.MessageTTL == 0 {
-		d.refuse("message_ttl", "missing, so redelivery is unbounded; set it, or set both a delivery limit and longest_wait")
+		d.reject("message_ttl", "missing, so redelivery is unbounded; set it, or set both a delivery limit and longest_wait")
 	}
 }
 
-// passes is the time in the queue itself: once, and once more for each round.
-func (r RabbitMQ) passes(d *draft) {
+// addQueueTerms is the time in the queue itself: once, and once more for each round.
+func (r RabbitMQ) addQueueTerms(d *builder) {
 	n := r.Cycles + 1
 	limit := r.DeliveryLimit
 	limited := !r.Classic && !r.NoDeliveryLimit
@@ -118,20 +118,20 @@ func (r RabbitMQ) passes(d *draft) {
 	const ttlName, limitName = "message TTL", "deliveries"
 	ttlWhy := "%s × (%s TTL, which a requeue does not extend + %s consumer timeout)"
 	if limited && r.LongestWait > 0 && (r.MessageTTL == 0 || byLimit < byTTL) {
-		d.count(limitName, byLimit, rabbitLimitAt, "%s × %d deliveries × (%s unacknowledged + at most %s until delivered)",
+		d.addTerm(limitName, byLimit, rabbitLimitAt, "%s × %d deliveries × (%s unacknowledged + at most %s until delivered)",
 			plural(n, "pass", "passes"), limit+1, Text(r.ConsumerTimeout), Text(r.LongestWait))
 		d.warn("since RabbitMQ 4.3, a nack with requeue does not count toward the delivery limit, "+
 			"so this window does not cover consumers that use it (%s)", rabbitLimitAt)
 		if r.MessageTTL > 0 {
-			d.compare(ttlName, byTTL, rabbitTTLAt, "the delivery limit is reached first")
+			d.addUncounted(ttlName, byTTL, rabbitTTLAt, "the delivery limit is reached first")
 		}
 		return
 	}
-	d.count(ttlName, byTTL, rabbitTTLAt, ttlWhy, plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
+	d.addTerm(ttlName, byTTL, rabbitTTLAt, ttlWhy, plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
 	if limited && r.LongestWait > 0 {
-		d.compare(limitName, byLimit, rabbitLimitAt, "the TTL expires first")
+		d.addUncounted(limitName, byLimit, rabbitLimitAt, "the TTL expires first")
 	} else if limited {
-		d.compare(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitAt,
+		d.addUncounted(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitAt,
 			"%d deliveries of %s are a bound only if the message never waits; set longest_wait to count them", limit+1, Text(r.ConsumerTimeout))
 	}
 }

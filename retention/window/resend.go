@@ -14,15 +14,15 @@ type WithResend struct {
 	Resend time.Duration
 }
 
-func (r WithResend) check(d *draft) {
+func (r WithResend) check(d *builder) {
 	r.Settings.check(d)
-	d.optional("producer_resend", r.Resend, 0, durationMax)
+	d.checkOptional("producer_resend", r.Resend, 0, durationMax)
 }
 
-func (r WithResend) terms(d *draft) {
+func (r WithResend) terms(d *builder) {
 	r.Settings.terms(d)
 	if r.Resend > 0 {
-		d.count("producer resend", r.Resend, "declared", "a producer, such as an outbox relay, can send the event again this long after its first send")
+		d.addTerm("producer resend", r.Resend, "declared", "a producer, such as an outbox relay, can send the event again this long after its first send")
 		return
 	}
 	switch r.Settings.(type) {

@@ -45,36 +45,36 @@ const (
 	sqsQuotasAt     = "https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html"
 )
 
-func (s SQS) terms(d *draft) {
+func (s SQS) terms(d *builder) {
 	d.Upstream = "Amazon SQS, standard queue"
 	if s.FIFO {
 		d.Upstream = "Amazon SQS, FIFO queue"
 	}
 	s.VisibilityTimeout = d.orDefault("visibility_timeout", s.VisibilityTimeout, sqsVisibilityDefault)
-	pass := s.pass(d)
-	s.redrive(d, pass)
-	d.count("processing time", s.VisibilityTimeout, sqsVisibilityAt,
+	pass := s.addQueueTerms(d)
+	s.addRedriveTerms(d, pass)
+	d.addTerm("processing time", s.VisibilityTimeout, sqsVisibilityAt,
 		"the consumer may claim the last delivery just before its visibility timeout expires")
 }
 
-func (s SQS) check(d *draft) {
-	d.optional("visibility_timeout", s.VisibilityTimeout, time.Second, sqsVisibilityMax)
+func (s SQS) check(d *builder) {
+	d.checkOptional("visibility_timeout", s.VisibilityTimeout, time.Second, sqsVisibilityMax)
 	if s.MessageRetention == 0 {
-		d.refuse("message_retention", "missing; give the queue's MessageRetentionPeriod (the SQS default is 4d)")
+		d.reject("message_retention", "missing; give the queue's MessageRetentionPeriod (the SQS default is 4d)")
 	}
-	d.optional("message_retention", s.MessageRetention, sqsRetentionMin, sqsRetentionMax)
-	d.optional("dlq_retention", s.DLQRetention, sqsRetentionMin, sqsRetentionMax)
-	d.optional("longest_wait", s.LongestWait, 0, durationMax)
-	d.atMost("max_receives", s.MaxReceives, sqsReceivesMax)
-	d.atMost("redrives", s.Redrives, sqsRedrivesMax)
-	d.optional("nack_delay_max", s.NackDelayMax, 0, sqsVisibilityMax)
+	d.checkOptional("message_retention", s.MessageRetention, sqsRetentionMin, sqsRetentionMax)
+	d.checkOptional("dlq_retention", s.DLQRetention, sqsRetentionMin, sqsRetentionMax)
+	d.checkOptional("longest_wait", s.LongestWait, 0, durationMax)
+	d.checkCount("max_receives", s.MaxReceives, sqsReceivesMax)
+	d.checkCount("redrives", s.Redrives, sqsRedrivesMax)
+	d.checkOptional("nack_delay_max", s.NackDelayMax, 0, sqsVisibilityMax)
 	if s.Redrives > 0 && s.DLQRetention == 0 {
-		d.refuse("dlq_retention", "missing; redrives requires the dead-letter queue's MessageRetentionPeriod")
+		d.reject("dlq_retention", "missing; redrives requires the dead-letter queue's MessageRetentionPeriod")
 	}
 }
 
-// pass is how long the source queue can deliver one message.
-func (s SQS) pass(d *draft) time.Duration {
+// addQueueTerms is how long the source queue can deliver one message.
+func (s SQS) addQueueTerms(d *builder) time.Duration {
 	const age, receives = "queue retention", "receives"
 	ageWhy := "SQS deletes a message this long after it was sent, regardless of its receive count"
 	if s.MaxReceives > 0 && s.LongestWait > 0 {
@@ -83,20 +83,20 @@ func (s SQS) pass(d *draft) time.Duration {
 	tries := times(s.MaxReceives, add(add(s.VisibilityTimeout, s.NackDelayMax), s.LongestWait))
 	switch {
 	case s.MaxReceives == 0:
-		d.count(age, s.MessageRetention, sqsQuotasAt, "%s; max_receives is not set", ageWhy)
+		d.addTerm(age, s.MessageRetention, sqsQuotasAt, "%s; max_receives is not set", ageWhy)
 	case s.LongestWait == 0:
-		d.count(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
-		d.compare(receives, tries, sqsQueuesAt,
+		d.addTerm(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
+		d.addUncounted(receives, tries, sqsQueuesAt,
 			"%d receives × %s are a bound only if the message never waits; set longest_wait to count them",
 			s.MaxReceives, Text(s.VisibilityTimeout))
 	case tries >= s.MessageRetention:
-		d.count(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
-		d.compare(receives, tries, sqsQueuesAt, "the queue's retention expires first")
+		d.addTerm(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
+		d.addUncounted(receives, tries, sqsQueuesAt, "the queue's retention expires first")
 	default:
-		d.count(receives, tries, sqsQueuesAt,
+		d.addTerm(receives, tries, sqsQueuesAt,
 			"%d receives × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
 			s.MaxReceives, Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
-		d.compare(age, s.MessageRetention, sqsQuotasAt, "max_receives is reached first")
+		d.addUncounted(age, s.MessageRetention, sqsQuotasAt, "max_receives is reached first")
 		if !s.FIFO {
 			d.warn("a standard queue can redeliver a deleted message, which a window based on max_receives does not cover; " +
 				"omit longest_wait to cover it")
@@ -106,24 +106,24 @@ func (s SQS) pass(d *draft) time.Duration {
 	return s.MessageRetention
 }
 
-// redrive is what lies before the last pass. A redrive makes a new message of an
+// addRedriveTerms is what lies before the last pass. A redrive makes a new message of an
 // old one, with a new time of sending, so each begins a pass of its own.
-func (s SQS) redrive(d *draft, pass time.Duration) {
+func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
 	if s.DLQRetention == 0 {
 		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
 		return
 	}
 	n := max(1, s.Redrives)
 	if s.FIFO {
-		d.count("dead-letter queue", times(n, add(pass, s.DLQRetention)), sqsDLQAt,
+		d.addTerm("dead-letter queue", times(n, add(pass, s.DLQRetention)), sqsDLQAt,
 			"%d × (%s in the source queue + %s); moving a message to a FIFO dead-letter queue restarts its retention period",
 			n, Text(pass), Text(s.DLQRetention))
 		if n > 1 && pass < s.MessageRetention { // counted by receives: as many waits as receives
-			d.count("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
+			d.addTerm("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
 				"%d × %s; between two redrives, a message waits before each receive and once more after the last", n-1, Text(s.LongestWait))
 		}
 	} else {
-		d.count("dead-letter queue", times(n, s.DLQRetention), sqsDLQAt,
+		d.addTerm("dead-letter queue", times(n, s.DLQRetention), sqsDLQAt,
 			"%d × %s, including the time in the source queue; a standard dead-letter queue counts from the original send time",
 			n, Text(s.DLQRetention))
 		if s.DLQRetention <= pass {

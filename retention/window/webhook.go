@@ -38,41 +38,41 @@ const (
 	webhookExampleAt = "https://docs.svix.com/retries"
 )
 
-func (w Webhook) terms(d *draft) {
+func (w Webhook) terms(d *builder) {
 	d.Upstream = "HTTP webhook"
 	w.AttemptTimeout = d.orDefault("attempt_timeout", w.AttemptTimeout, webhookTimeoutDefault)
 	delays := w.delays()
 	attempts := len(delays) + 1
-	d.count("delays", sum(delays), webhookAt, "%s between %s", plural(len(delays), "delay", "delays"), plural(attempts, "attempt", "attempts"))
-	d.count("attempts", times(attempts, w.AttemptTimeout), webhookExampleAt,
+	d.addTerm("delays", sum(delays), webhookAt, "%s between %s", plural(len(delays), "delay", "delays"), plural(attempts, "attempt", "attempts"))
+	d.addTerm("attempts", times(attempts, w.AttemptTimeout), webhookExampleAt,
 		"%s × %s; each attempt can run until its timeout before the next delay starts",
 		plural(attempts, "attempt", "attempts"), Text(w.AttemptTimeout))
 	if w.Resend > 0 {
-		d.count("manual resend", w.Resend, "declared", "the latest time of a manual resend, which restarts the retry schedule")
+		d.addTerm("manual resend", w.Resend, "declared", "the latest time of a manual resend, which restarts the retry schedule")
 	} else {
 		d.warn("resend is not set, so the window does not cover manual resends")
 	}
 }
 
-func (w Webhook) check(d *draft) {
-	d.optional("attempt_timeout", w.AttemptTimeout, time.Millisecond, webhookTimeoutMax)
-	d.optional("resend", w.Resend, time.Second, durationMax)
-	d.optional("initial", w.Initial, time.Millisecond, durationMax)
-	d.optional("delay_max", w.DelayMax, time.Millisecond, durationMax)
-	d.atMost("attempts", w.Attempts, webhookAttemptsMax)
-	d.list("delays", w.Delays, 0)
+func (w Webhook) check(d *builder) {
+	d.checkOptional("attempt_timeout", w.AttemptTimeout, time.Millisecond, webhookTimeoutMax)
+	d.checkOptional("resend", w.Resend, time.Second, durationMax)
+	d.checkOptional("initial", w.Initial, time.Millisecond, durationMax)
+	d.checkOptional("delay_max", w.DelayMax, time.Millisecond, durationMax)
+	d.checkCount("attempts", w.Attempts, webhookAttemptsMax)
+	d.checkList("delays", w.Delays, 0)
 	switch formula := w.Initial > 0 || w.Factor != 0 || w.DelayMax > 0 || w.Attempts > 0; {
 	case formula && len(w.Delays) > 0:
-		d.refuse("delays", "cannot be combined with initial, factor, delay_max or attempts")
+		d.reject("delays", "cannot be combined with initial, factor, delay_max or attempts")
 	case !formula && len(w.Delays) == 0:
-		d.refuse("delays", "missing; give the sender's list of delays, or initial and attempts (use attempts 1 for a sender that never retries)")
+		d.reject("delays", "missing; give the sender's list of delays, or initial and attempts (use attempts 1 for a sender that never retries)")
 	case formula && w.Attempts == 0:
-		d.refuse("attempts", "missing; give the total number of attempts, because unlimited retries have no window")
+		d.reject("attempts", "missing; give the total number of attempts, because unlimited retries have no window")
 	case formula && w.Initial == 0 && w.Attempts > 1:
-		d.refuse("initial", "missing; give the delay before the first retry")
+		d.reject("initial", "missing; give the delay before the first retry")
 	}
 	if w.Factor != 0 && !(w.Factor >= 1 && w.Factor <= webhookFactorMax) { // NaN as well
-		d.refuse("factor", "%v is not within 1-%d", w.Factor, webhookFactorMax)
+		d.reject("factor", "%v is not within 1-%d", w.Factor, webhookFactorMax)
 	}
 }
 

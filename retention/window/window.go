@@ -44,10 +44,10 @@ type Window struct {
 // Settings are those of one kind of upstream.
 type Settings interface {
 	// check refuses what is missing, out of its range or without bound.
-	check(d *draft)
+	check(d *builder)
 	// terms names the upstream and adds its terms and warnings, of settings that
 	// were not refused.
-	terms(d *draft)
+	terms(d *builder)
 }
 
 // SettingError is a setting that is missing, out of its range or without bound.
@@ -63,12 +63,12 @@ func (e *SettingError) Error() string { return e.Setting + ": " + e.Why }
 
 // Of works out the window. Every error in it is a *SettingError.
 func Of(s Settings) (Window, error) {
-	d := &draft{}
-	if s.check(d); len(d.refused) == 0 {
+	d := &builder{}
+	if s.check(d); len(d.errs) == 0 {
 		s.terms(d)
 		d.finish()
 	}
-	if err := errors.Join(d.refused...); err != nil {
+	if err := errors.Join(d.errs...); err != nil {
 		return Window{}, err
 	}
 	return d.Window, nil
@@ -77,74 +77,74 @@ func Of(s Settings) (Window, error) {
 // Explicit is a window that somebody knows already.
 type Explicit time.Duration
 
-func (e Explicit) check(d *draft) {
-	d.within("duration", time.Duration(e), claim.WindowMin, claim.WindowMax)
+func (e Explicit) check(d *builder) {
+	d.checkRange("duration", time.Duration(e), claim.WindowMin, claim.WindowMax)
 }
 
-func (e Explicit) terms(d *draft) {
+func (e Explicit) terms(d *builder) {
 	d.Upstream = "explicit duration"
-	d.count("declared window", time.Duration(e), "", "as given")
+	d.addTerm("declared window", time.Duration(e), "", "as given")
 }
 
-// draft is a window under way.
-type draft struct {
+// builder is a window under way.
+type builder struct {
 	Window
-	refused []error
+	errs []error
 }
 
-func (d *draft) refuse(setting, format string, args ...any) {
-	d.refused = append(d.refused, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
+func (d *builder) reject(setting, format string, args ...any) {
+	d.errs = append(d.errs, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 }
 
-func (d *draft) warn(format string, args ...any) {
+func (d *builder) warn(format string, args ...any) {
 	d.Warnings = append(d.Warnings, fmt.Sprintf(format, args...))
 }
 
-func (d *draft) count(name string, value time.Duration, source, format string, args ...any) {
+func (d *builder) addTerm(name string, value time.Duration, source, format string, args ...any) {
 	d.Terms = append(d.Terms, Term{Name: name, Value: value, Counted: true, Why: fmt.Sprintf(format, args...), Source: source})
 }
 
-// compare keeps a term that does not count.
-func (d *draft) compare(name string, value time.Duration, source, format string, args ...any) {
+// addUncounted keeps a term that does not count.
+func (d *builder) addUncounted(name string, value time.Duration, source, format string, args ...any) {
 	d.Terms = append(d.Terms, Term{Name: name, Value: value, Why: "not counted: " + fmt.Sprintf(format, args...), Source: source})
 }
 
-func (d *draft) within(setting string, value, least, most time.Duration) {
+func (d *builder) checkRange(setting string, value, least, most time.Duration) {
 	if value < least || value > most {
-		d.refuse(setting, "%s is not within %s-%s", Text(value), Text(least), Text(most))
+		d.reject(setting, "%s is not within %s-%s", Text(value), Text(least), Text(most))
 	}
 }
 
-// optional is within for a setting that may be left out, as 0.
-func (d *draft) optional(setting string, value, least, most time.Duration) {
+// checkOptional is within for a setting that may be left out, as 0.
+func (d *builder) checkOptional(setting string, value, least, most time.Duration) {
 	if value != 0 {
-		d.within(setting, value, least, most)
+		d.checkRange(setting, value, least, most)
 	}
 }
 
-// list refuses a list once, however long it is and whatever is wrong with it.
-func (d *draft) list(setting string, values []time.Duration, least time.Duration) {
+// checkList refuses a list once, however long it is and whatever is wrong with it.
+func (d *builder) checkList(setting string, values []time.Duration, least time.Duration) {
 	if len(values) > listMax {
-		d.refuse(setting, "has %d values; the limit is %d", len(values), listMax)
+		d.reject(setting, "has %d values; the limit is %d", len(values), listMax)
 		return
 	}
 	for _, v := range values {
 		if v < least || v > durationMax {
-			d.refuse(setting, "%s is not within %s-%s", Text(v), Text(least), Text(durationMax))
+			d.reject(setting, "%s is not within %s-%s", Text(v), Text(least), Text(durationMax))
 			return
 		}
 	}
 }
 
-func (d *draft) atMost(setting string, value, most int) {
+func (d *builder) checkCount(setting string, value, most int) {
 	if value < 0 || value > most {
-		d.refuse(setting, "%d is not within 0-%d", value, most)
+		d.reject(setting, "%d is not within 0-%d", value, most)
 	}
 }
 
 // orDefault is a setting's value, or the broker's own default with a warning:
 // what is not looked up may be set to something else.
-func (d *draft) orDefault(setting string, value, fallback time.Duration) time.Duration {
+func (d *builder) orDefault(setting string, value, fallback time.Duration) time.Duration {
 	if value != 0 {
 		return value
 	}
@@ -153,7 +153,7 @@ func (d *draft) orDefault(setting string, value, fallback time.Duration) time.Du
 }
 
 // finish adds up, and keeps the total within what a consumer may declare.
-func (d *draft) finish() {
+func (d *builder) finish() {
 	largest := Term{}
 	for _, t := range d.Terms {
 		if t.Counted {
@@ -165,11 +165,11 @@ func (d *draft) finish() {
 	}
 	switch {
 	case d.Total > claim.WindowMax:
-		d.refuse("window", "exceeds the maximum of %s; the largest term is %q at %s, so reduce that first",
+		d.reject("window", "exceeds the maximum of %s; the largest term is %q at %s, so reduce that first",
 			Text(claim.WindowMax), largest.Name, Text(largest.Value))
 	case d.Total < claim.WindowMin:
 		d.warn("the settings add up to %s, so the minimum window of %s applies", Text(d.Total), Text(claim.WindowMin))
-		d.count("shortest window", claim.WindowMin-d.Total, "claim.WindowMin", "raises the window to the minimum of %s", Text(claim.WindowMin))
+		d.addTerm("shortest window", claim.WindowMin-d.Total, "claim.WindowMin", "raises the window to the minimum of %s", Text(claim.WindowMin))
 		d.Total = claim.WindowMin
 	}
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// acting is who calls, for whom, and what is stored now.
-type acting struct {
-	*known
+// caller is who calls, for whom, and what is stored now.
+type caller struct {
+	*snapshot
 	call   *interceptor.Call
 	tenant *registry.Tenant // nil: the platform
 }
 
-// id is 0 for the platform.
-func (w *acting) id() claim.TenantID {
+// tenantID is 0 for the platform.
+func (w *caller) tenantID() claim.TenantID {
 	if w.tenant == nil {
 		return 0
 	}
@@ -46,24 +46,24 @@ var errTenantRequired = fault.Invalid("tenant", limitTenantNamed)
 var errConfigured = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this tenant is defined in the server's configuration file and cannot be managed through the API")
 
-// of returns who acts for the tenant that a request names.
-func (a *Admin) of(ctx context.Context, name string) (*acting, error) {
-	w, err := a.maybeOf(ctx, name)
+// tenantCaller returns who acts for the tenant that a request names.
+func (a *Admin) tenantCaller(ctx context.Context, name string) (*caller, error) {
+	w, err := a.resolveCaller(ctx, name)
 	if err == nil && w.tenant == nil {
 		return nil, errTenantRequired
 	}
 	return w, err
 }
 
-// maybeOf is of, where a credential of the platform may name no tenant: then it
+// resolveCaller is of, where a credential of the platform may name no tenant: then it
 // acts for the platform.
-func (a *Admin) maybeOf(ctx context.Context, name string) (*acting, error) {
+func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error) {
 	call := interceptor.CallFrom(ctx)
-	k, err := a.look(ctx)
+	k, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	w := &acting{known: k, call: call}
+	w := &caller{snapshot: k, call: call}
 	own := call.Principal.Tenant
 	switch {
 	case own != nil && own.Version == 0:
@@ -83,20 +83,20 @@ func (a *Admin) maybeOf(ctx context.Context, name string) (*acting, error) {
 	return w, nil
 }
 
-// takesNew refuses new rows of tenants that are being deleted, or have as many as
+// checkCanCreate refuses new rows of tenants that are being deleted, or have as many as
 // they may have.
-func (w *acting) takesNew(have, most int, what string) error {
+func (w *caller) checkCanCreate(count, limit int, what string) error {
 	switch {
 	case w.tenant != nil && w.tenant.State == registry.TenantDeleting:
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted")
-	case have >= most:
-		return fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf("the limit of %d %s has been reached", have, what))
+	case count >= limit:
+		return fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf("the limit of %d %s has been reached", count, what))
 	}
 	return nil
 }
 
 // scope is what lists show.
-func (w *acting) scope() registry.Scope {
+func (w *caller) scope() registry.Scope {
 	if w.tenant == nil {
 		return registry.Platform()
 	}
@@ -105,17 +105,17 @@ func (w *acting) scope() registry.Scope {
 
 // page is what a list was asked for.
 type page struct {
-	limit  int
-	cursor []byte
-	bound  [][]byte
+	limit   int
+	cursor  []byte
+	binding [][]byte
 }
 
-// page checks size and token. The token is bound to the list, to whose it is
+// parsePage checks size and token. The token is bound to the list, to whose it is
 // and to the filter.
-func (a *Admin) page(w *acting, list string, size uint32, token string, filter ...string) (page, error) {
-	p := page{bound: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(w.scope().Mark()))}} //nolint:gosec // its bits
+func (a *Admin) parsePage(w *caller, list string, size uint32, token string, filter ...string) (page, error) {
+	p := page{binding: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(w.scope().Mark()))}} //nolint:gosec // its bits
 	for _, f := range filter {
-		p.bound = append(p.bound, []byte(f))
+		p.binding = append(p.binding, []byte(f))
 	}
 	var ok bool
 	if p.limit, ok = pagetoken.Size(size); !ok {
@@ -124,7 +124,7 @@ func (a *Admin) page(w *acting, list string, size uint32, token string, filter .
 	if token == "" {
 		return p, nil
 	}
-	if p.cursor, ok = a.cfg.Tokens.Open(token, p.bound...); !ok {
+	if p.cursor, ok = a.cfg.Tokens.Open(token, p.binding...); !ok {
 		return p, errPageToken
 	}
 	return p, nil
@@ -133,17 +133,17 @@ func (a *Admin) page(w *acting, list string, size uint32, token string, filter .
 var errPageToken = fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 	"page_token: invalid or issued for a different list; start again without a token")
 
-// next is the token that goes on behind a cursor; none where it is nil.
-func (a *Admin) next(p *page, cursor []byte) string {
+// nextPageToken is the token that goes on behind a cursor; none where it is nil.
+func (a *Admin) nextPageToken(p *page, cursor []byte) string {
 	if cursor == nil {
 		return ""
 	}
-	return a.cfg.Tokens.Seal(cursor, p.bound...)
+	return a.cfg.Tokens.Seal(cursor, p.binding...)
 }
 
-// cut returns the first page of what is left of a list, and the key of its last
+// firstPage returns the first page of what is left of a list, and the key of its last
 // row where there are more.
-func cut[R any](rows []R, limit int, key func(R) string) (on []R, cursor []byte) {
+func firstPage[R any](rows []R, limit int, key func(R) string) (head []R, cursor []byte) {
 	if len(rows) <= limit {
 		return rows, nil
 	}

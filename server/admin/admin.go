@@ -101,22 +101,22 @@ type DataKeys interface {
 
 // Admin serves these services. Make it with New.
 type Admin struct {
-	cfg  Config
-	rows rows
+	cfg   Config
+	cache snapshotCache
 }
 
 // New checks the configuration and starts nothing.
 func New(cfg Config) (*Admin, error) {
-	var faults []error
+	var errs []error
 	for name, missing := range map[string]bool{
 		"Registry": cfg.Registry == nil, "Records": cfg.Records == nil, "Refresh": cfg.Refresh == nil, "Tokens": cfg.Tokens == nil,
 		"Owner": cfg.Owner == "", "Clock": cfg.Clock == nil, "Pause": cfg.Pause == nil,
 	} {
 		if missing {
-			faults = append(faults, fmt.Errorf("%s is missing", name))
+			errs = append(errs, fmt.Errorf("%s is missing", name))
 		}
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("admin: %w", err)
 	}
 	if cfg.Configured == nil {
@@ -131,16 +131,16 @@ func New(cfg Config) (*Admin, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Admin{cfg: cfg, rows: rows{turn: make(chan struct{}, 1)}}, nil
+	return &Admin{cfg: cfg, cache: snapshotCache{lock: make(chan struct{}, 1)}}, nil
 }
 
 // Register has a server answer these services.
 func (a *Admin) Register(s *connect.Server) {
-	warifuv1connect.RegisterTenantAdminServiceHandler(s, &team{a})
-	warifuv1connect.RegisterPlatformAdminServiceHandler(s, &platform{a})
-	warifuv1connect.RegisterRetentionServiceHandler(s, &retention{a})
-	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweeps{a})
-	warifuv1connect.RegisterClockServiceHandler(s, &clocks{a})
+	warifuv1connect.RegisterTenantAdminServiceHandler(s, &tenantService{a})
+	warifuv1connect.RegisterPlatformAdminServiceHandler(s, &platformService{a})
+	warifuv1connect.RegisterRetentionServiceHandler(s, &retentionService{a})
+	warifuv1connect.RegisterRetentionAdminServiceHandler(s, &sweepService{a})
+	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
 }
 
 // Methods says who may call what.
@@ -201,8 +201,8 @@ func Methods() interceptor.Methods {
 	return out
 }
 
-// team serves warifu.v1.TenantAdminService.
-type team struct{ *Admin }
+// tenantService serves warifu.v1.TenantAdminService.
+type tenantService struct{ *Admin }
 
-// platform serves warifu.v1.PlatformAdminService.
-type platform struct{ *Admin }
+// platformService serves warifu.v1.PlatformAdminService.
+type platformService struct{ *Admin }

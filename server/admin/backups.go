@@ -21,8 +21,8 @@ var (
 )
 
 // StartBackup begins a backup.
-func (a *platform) StartBackup(ctx context.Context, m *warifuv1.StartBackupRequest) (*warifuv1.StartBackupResponse, error) {
-	k, w, err := a.keeper(ctx, m)
+func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBackupRequest) (*warifuv1.StartBackupResponse, error) {
+	k, w, err := a.prepareBackupChange(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (a *platform) StartBackup(ctx context.Context, m *warifuv1.StartBackupReque
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.StartBackupResponse{Backup: begun}, nil
 	}
-	if err := a.tell(ctx, w, "backup.start", "backup", m, nil); err != nil {
+	if err := a.writeAuditEntry(ctx, w, "backup.start", "backup", m, nil); err != nil {
 		return nil, err
 	}
 	begun.Name, err = k.Start()
@@ -41,7 +41,7 @@ func (a *platform) StartBackup(ctx context.Context, m *warifuv1.StartBackupReque
 }
 
 // ListBackups names the backups of this server.
-func (a *platform) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*warifuv1.ListBackupsResponse, error) {
+func (a *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*warifuv1.ListBackupsResponse, error) {
 	k := a.cfg.Backups
 	if k == nil {
 		return nil, errNoBackups
@@ -63,8 +63,8 @@ func (a *platform) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*
 }
 
 // DeleteBackup deletes a backup.
-func (a *platform) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBackupRequest) (*warifuv1.DeleteBackupResponse, error) {
-	k, w, err := a.keeper(ctx, m)
+func (a *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBackupRequest) (*warifuv1.DeleteBackupResponse, error) {
+	k, w, err := a.prepareBackupChange(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -87,27 +87,27 @@ func (a *platform) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBackupReq
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteBackupResponse{}, nil
 	}
-	if err := a.tell(ctx, w, "backup.delete", m.GetName(), m, before); err != nil {
+	if err := a.writeAuditEntry(ctx, w, "backup.delete", m.GetName(), m, before); err != nil {
 		return nil, err
 	}
 	return &warifuv1.DeleteBackupResponse{}, backupFault(k.Delete(m.GetName()))
 }
 
-// keeper finds who makes backups, and who calls.
-func (a *platform) keeper(ctx context.Context, m changing) (*backup.Keeper, *acting, error) {
-	if err := why(m.GetChange(), false); err != nil {
+// prepareBackupChange finds who makes backups, and who calls.
+func (a *platformService) prepareBackupChange(ctx context.Context, m changeRequest) (*backup.Keeper, *caller, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, nil, err
 	}
 	if a.cfg.Backups == nil {
 		return nil, nil, errNoBackups
 	}
-	w, err := a.maybeOf(ctx, "")
+	w, err := a.resolveCaller(ctx, "")
 	return a.cfg.Backups, w, err
 }
 
-// tell writes the audit entry of what is not in the registry, before it is done.
-func (a *platform) tell(ctx context.Context, w *acting, action, target string, m changing, before proto.Message) error {
-	entry := w.entry(action, target, m.GetChange(), before, nil)
+// writeAuditEntry writes the audit entry of what is not in the registry, before it is done.
+func (a *platformService) writeAuditEntry(ctx context.Context, w *caller, action, target string, m changeRequest, before proto.Message) error {
+	entry := w.auditEntry(action, target, m.GetChange(), before, nil)
 	if err := a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
 		return writeFault(err)
 	}

@@ -22,23 +22,23 @@ const (
 	// applyTriesMax bounds how often a change whose outcome is unknown is sent
 	// again; applyPause is the first pause between, which doubles.
 	applyTriesMax = 4
-	applyPause    = 50 * time.Millisecond
+	applyBackoff  = 50 * time.Millisecond
 )
 
 const (
-	limitReason   = "1-1024 bytes that explain the change for the audit log"
-	limitChangeID = "a UUID, or empty"
-	limitLook     = "the version that you last read"
+	limitReason          = "1-1024 bytes that explain the change for the audit log"
+	limitChangeID        = "a UUID, or empty"
+	limitExpectedVersion = "the version that you last read"
 )
 
-// why checks what a change says about itself. mustLook: the caller must have
+// validateChange checks what a change says about itself. mustLook: the caller must have
 // looked at what it changes.
-func why(c *warifuv1.Change, mustLook bool) error {
+func validateChange(c *warifuv1.Change, versionRequired bool) error {
 	if n := len(c.GetReason()); n == 0 || n > registry.TextBytesMax {
 		return fault.Invalid("change.reason", limitReason)
 	}
-	if c.GetExpectedVersion() < 0 || mustLook && c.GetExpectedVersion() == 0 {
-		return fault.Invalid("change.expected_version", limitLook)
+	if c.GetExpectedVersion() < 0 || versionRequired && c.GetExpectedVersion() == 0 {
+		return fault.Invalid("change.expected_version", limitExpectedVersion)
 	}
 	if c.GetChangeId() == "" {
 		return nil
@@ -49,8 +49,8 @@ func why(c *warifuv1.Change, mustLook bool) error {
 	return nil
 }
 
-// changing is a request for a change.
-type changing interface {
+// changeRequest is a request for a change.
+type changeRequest interface {
 	proto.Message
 	GetChange() *warifuv1.Change
 }
@@ -59,29 +59,29 @@ type changing interface {
 // none, and else made of the caller's, of whom it acts for, and of all that is
 // asked for. So the same call that is sent again is one change, and the same ID
 // on another call, of this tenant or another, proves nothing.
-func (w *acting) changeID(m changing) registry.ID {
+func (w *caller) changeID(m changeRequest) registry.ID {
 	given := m.GetChange().GetChangeId()
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if given == "" || err != nil { // our own message can be marshalled
 		return registry.NewID()
 	}
 	h := sha256.New()
-	h.Write(fmt.Appendf(nil, "%d %s %s ", w.id(), w.call.Method.Name, given))
+	h.Write(fmt.Appendf(nil, "%d %s %s ", w.tenantID(), w.call.Method.Name, given))
 	h.Write(body)
 	return registry.ID(h.Sum(nil)[:len(registry.ID{})])
 }
 
-// entry is the audit entry of a change. before and after are what the API
+// auditEntry is the audit entry of a change. before and after are what the API
 // shows; nil where there was or is nothing.
-func (w *acting) entry(action, target string, c *warifuv1.Change, before, after proto.Message) registry.AuditEntry {
+func (w *caller) auditEntry(action, target string, c *warifuv1.Change, before, after proto.Message) registry.AuditEntry {
 	return registry.AuditEntry{
-		Tenant: w.id(), Actor: w.call.Actor(), Action: action, Target: target,
-		Reason: c.GetReason(), RequestID: w.call.RequestID, Before: document(before), After: document(after),
+		Tenant: w.tenantID(), Actor: w.call.Actor(), Action: action, Target: target,
+		Reason: c.GetReason(), RequestID: w.call.RequestID, Before: auditJSON(before), After: auditJSON(after),
 	}
 }
 
-// document is a message as JSON; nil where it is nil.
-func document(m proto.Message) []byte {
+// auditJSON is a message as JSON; nil where it is nil.
+func auditJSON(m proto.Message) []byte {
 	if m == nil || !m.ProtoReflect().IsValid() {
 		return nil
 	}
@@ -95,7 +95,7 @@ func document(m proto.Message) []byte {
 // apply makes a change and has this server know it. A change whose outcome is
 // unknown is sent again: its ID makes it one.
 func (a *Admin) apply(ctx context.Context, c registry.Change) error {
-	pause, unknown := applyPause, false
+	pause, unknown := applyBackoff, false
 	for try := 1; ; try++ {
 		_, err := a.cfg.Registry.Apply(ctx, c)
 		if err == nil {
@@ -139,9 +139,9 @@ func writeFault(err error) error {
 var errUnknown = fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN,
 	"the change may or may not have been applied; retry with the same change_id, or check the current state")
 
-// shown is what a change that is made answers with when it cannot be looked at:
+// afterCommit is what a change that is made answers with when it cannot be looked at:
 // nobody is told that nothing was applied.
-func shown[M any](m M, err error) (M, error) {
+func afterCommit[M any](m M, err error) (M, error) {
 	if err == nil {
 		return m, nil
 	}
@@ -149,9 +149,9 @@ func shown[M any](m M, err error) (M, error) {
 	return none, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, "the change was applied, but reading it back failed; check the current state").WithCause(err)
 }
 
-// holds refuses a version that is not the row's. It is for dry runs: what is
+// checkVersion refuses a version that is not the row's. It is for dry runs: what is
 // really applied the registry judges.
-func holds(c *warifuv1.Change, version int64) error {
+func checkVersion(c *warifuv1.Change, version int64) error {
 	if c.GetExpectedVersion() == version {
 		return nil
 	}

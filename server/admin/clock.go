@@ -18,28 +18,28 @@ var (
 	errClockDirection = fault.New(warifuv1.Reason_REASON_PRECONDITION, storetime.ErrDirection.Error())
 )
 
-// clocks implements ClockService.
-type clocks struct{ *Admin }
+// clockService implements ClockService.
+type clockService struct{ *Admin }
 
 // GetClock compares store time with the store's clock.
-func (a *clocks) GetClock(ctx context.Context, _ *warifuv1.GetClockRequest) (*warifuv1.GetClockResponse, error) {
+func (a *clockService) GetClock(ctx context.Context, _ *warifuv1.GetClockRequest) (*warifuv1.GetClockResponse, error) {
 	at, err := a.read(ctx)
 	return &warifuv1.GetClockResponse{Clock: clockMessage(at)}, err
 }
 
 // ConfirmClock moves store time forward to the clock.
-func (a *clocks) ConfirmClock(ctx context.Context, m *warifuv1.ConfirmClockRequest) (*warifuv1.ConfirmClockResponse, error) {
-	before, after, err := a.accept(ctx, m, false)
+func (a *clockService) ConfirmClock(ctx context.Context, m *warifuv1.ConfirmClockRequest) (*warifuv1.ConfirmClockResponse, error) {
+	before, after, err := a.setStoreTime(ctx, m, false)
 	return &warifuv1.ConfirmClockResponse{Clock: clockMessage(after), Consequence: clockConsequence(before)}, err
 }
 
 // RepairClock moves store time back to the clock.
-func (a *clocks) RepairClock(ctx context.Context, m *warifuv1.RepairClockRequest) (*warifuv1.RepairClockResponse, error) {
-	before, after, err := a.accept(ctx, m, true)
+func (a *clockService) RepairClock(ctx context.Context, m *warifuv1.RepairClockRequest) (*warifuv1.RepairClockResponse, error) {
+	before, after, err := a.setStoreTime(ctx, m, true)
 	return &warifuv1.RepairClockResponse{Clock: clockMessage(after), Consequence: clockConsequence(before)}, err
 }
 
-func (a *clocks) read(ctx context.Context) (storetime.Reading, error) {
+func (a *clockService) read(ctx context.Context) (storetime.Reading, error) {
 	if a.cfg.StoreTime == nil {
 		return storetime.Reading{}, errNoClock
 	}
@@ -50,14 +50,14 @@ func (a *clocks) read(ctx context.Context) (storetime.Reading, error) {
 	return at, nil
 }
 
-// accept sets store time to the clock. The audit entry is written first, so that
+// setStoreTime sets store time to the clock. The audit entry is written first, so that
 // a failure cannot leave a change without one.
-func (a *clocks) accept(ctx context.Context, m changing, back bool) (before, after storetime.Reading, err error) {
+func (a *clockService) setStoreTime(ctx context.Context, m changeRequest, back bool) (before, after storetime.Reading, err error) {
 	c := m.GetChange()
-	if err = cmp.Or(why(c, false), holds(c, 0)); err != nil {
+	if err = cmp.Or(validateChange(c, false), checkVersion(c, 0)); err != nil {
 		return before, before, err
 	}
-	w, err := a.maybeOf(ctx, "")
+	w, err := a.resolveCaller(ctx, "")
 	if err == nil {
 		before, err = a.read(ctx)
 	}
@@ -72,7 +72,7 @@ func (a *clocks) accept(ctx context.Context, m changing, back bool) (before, aft
 		action, set = "clock.repair", a.cfg.StoreTime.RepairTime
 	}
 	if before.Suspect() {
-		err = a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.entry(action, "clock", c, clockMessage(before), nil)}})
+		err = a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.auditEntry(action, "clock", c, clockMessage(before), nil)}})
 	}
 	if err == nil {
 		err = set(ctx) // on a trusted clock too, to finish an interrupted repair
@@ -83,7 +83,7 @@ func (a *clocks) accept(ctx context.Context, m changing, back bool) (before, aft
 	case err != nil:
 		return before, before, errUnknown.WithCause(err)
 	}
-	after, err = shown(a.read(ctx))
+	after, err = afterCommit(a.read(ctx))
 	return before, after, err
 }
 
@@ -95,7 +95,7 @@ func clockMessage(at storetime.Reading) *warifuv1.Clock {
 	case at.Offset < 0:
 		state = warifuv1.ClockState_CLOCK_STATE_BEHIND
 	}
-	return &warifuv1.Clock{State: state, StoreTime: instant(at.Now), ClockTime: instant(at.Now.Add(at.Offset))}
+	return &warifuv1.Clock{State: state, StoreTime: optionalTimestamp(at.Now), ClockTime: optionalTimestamp(at.Now.Add(at.Offset))}
 }
 
 func clockConsequence(at storetime.Reading) *warifuv1.Consequence {

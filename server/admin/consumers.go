@@ -32,55 +32,55 @@ var limitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.Cons
 var errNoConsumer = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no consumer with this name is declared")
 
 // PutConsumer declares a consumer, or replaces its policy.
-func (a *team) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) (*warifuv1.PutConsumerResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) (*warifuv1.PutConsumerResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := a.of(ctx, m.GetTenant())
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	if err := w.takesNew(len(w.consumers[w.id()]), consumersMax, "consumers"); err != nil {
+	if err := w.checkCanCreate(len(w.consumers[w.tenantID()]), consumersMax, "consumers"); err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.id()][m.GetName()] // a retired one too
-	row, err := a.policy(m, before)
+	before := w.consumers[w.tenantID()][m.GetName()] // a retired one too
+	row, err := a.parsePolicy(m, before)
 	if err != nil {
 		return nil, err
 	}
 	if err := registry.CheckLabels(m.GetLabels()); err != nil {
 		return nil, fault.InvalidBecause("labels", err.Error())
 	}
-	row.Tenant, row.Name, row.Note, row.Retired = w.id(), m.GetName(), m.GetNote(), false
+	row.Tenant, row.Name, row.Note, row.Retired = w.tenantID(), m.GetName(), m.GetNote(), false
 	row.Labels = registry.SortedLabels(m.GetLabels())
 	if err := tenant.CheckConsumer(&row); err != nil {
 		return nil, fault.InvalidBecause("policy", err.Error())
 	}
-	c := a.consequence(ctx, w.tenant, row.Name, append(notes(before, &row), a.beyond(ctx, before, &row)...))
+	c := a.consequence(ctx, w.tenant, row.Name, append(policyChangeNotes(before, &row), a.windowChangeNotes(ctx, before, &row)...))
 	if m.GetChange().GetDryRun() {
 		version := int64(0)
-		if d := w.declared(w.id(), m.GetName()); d != nil {
+		if d := w.declared(w.tenantID(), m.GetName()); d != nil {
 			version = d.Version
 		}
-		return &warifuv1.PutConsumerResponse{Consumer: a.consumerMessage(&row), Consequence: c}, holds(m.GetChange(), version)
+		return &warifuv1.PutConsumerResponse{Consumer: a.consumerMessage(&row), Consequence: c}, checkVersion(m.GetChange(), version)
 	}
 	if row.Version = m.GetChange().GetExpectedVersion(); row.Version == 0 && before != nil && before.Retired {
 		row.Version = before.Version // for the caller there is none
 	}
 	err = a.apply(ctx, registry.Change{
 		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.entry("consumer.put", row.Name, m.GetChange(), a.consumerMessage(w.declared(row.Tenant, row.Name)), a.consumerMessage(&row))},
+		Audit: []registry.AuditEntry{w.auditEntry("consumer.put", row.Name, m.GetChange(), a.consumerMessage(w.declared(row.Tenant, row.Name)), a.consumerMessage(&row))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	stored, err := a.consumer(ctx, row.Tenant, row.Name)
-	return shown(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c}, err)
+	stored, err := a.readConsumer(ctx, row.Tenant, row.Name)
+	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c}, err)
 }
 
-// policy is what a request declares, with the history and the unknown fields of
+// parsePolicy is what a request declares, with the history and the unknown fields of
 // the row before.
-func (a *Admin) policy(m *warifuv1.PutConsumerRequest, before *registry.Consumer) (registry.Consumer, error) {
+func (a *Admin) parsePolicy(m *warifuv1.PutConsumerRequest, before *registry.Consumer) (registry.Consumer, error) {
 	if !tenant.ValidConsumer(m.GetName()) {
 		return registry.Consumer{}, fault.Invalid("name", limitConsumer)
 	}
@@ -89,7 +89,7 @@ func (a *Admin) policy(m *warifuv1.PutConsumerRequest, before *registry.Consumer
 		row = *before
 	}
 	p := m.GetPolicy()
-	if err := choices(p, &row); err != nil {
+	if err := parsePolicyEnums(p, &row); err != nil {
 		return row, err
 	}
 	if p.GetResultBytesMax() > claim.ResultBytesMax {
@@ -98,7 +98,7 @@ func (a *Admin) policy(m *warifuv1.PutConsumerRequest, before *registry.Consumer
 	row.AcceptHoldFailOpen, row.AttemptsMax, row.ResultBytesMax = p.GetAcceptHoldFailOpen(), p.GetAttemptsMax(), int32(p.GetResultBytesMax()) //nolint:gosec // checked above
 	row.DigestRequired, row.AcceptNoCommonScheme = p.GetDigestRequired(), p.GetAcceptNoCommonScheme()
 	row.Sliding, row.EventTimeRequired = p.GetSliding(), p.GetEventTimeRequired()
-	old := remembered(before)
+	old := previousRetention(before)
 	for field, d := range map[string]struct {
 		from *durationpb.Duration
 		to   *time.Duration
@@ -115,13 +115,13 @@ func (a *Admin) policy(m *warifuv1.PutConsumerRequest, before *registry.Consumer
 	case now > retentionMax:
 		return row, fault.Invalid("policy.retention", fmt.Sprintf("at most %v", retentionMax))
 	case now > old:
-		return row, a.raise(&row, old)
+		return row, a.recordRetentionRaise(&row, old)
 	}
 	return row, nil
 }
 
-// choices reads what a policy says in words.
-func choices(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error {
+// parsePolicyEnums reads what a policy says in words.
+func parsePolicyEnums(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error {
 	switch p.GetOnLeaseLoss() {
 	case warifuv1.OnLeaseLoss_ON_LEASE_LOSS_UNSPECIFIED, warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT:
 		row.Hold = false
@@ -149,19 +149,19 @@ func choices(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error {
 	return nil
 }
 
-// remembered is for how long keys of a consumer have been remembered so far:
+// previousRetention is for how long keys of a consumer have been remembered so far:
 // before it was declared, and after its declaration was taken back, as the
 // default policy says.
-func remembered(before *registry.Consumer) time.Duration {
+func previousRetention(before *registry.Consumer) time.Duration {
 	if before == nil {
 		before = &registry.Consumer{}
 	}
 	return tenant.EffectiveRetention(before)
 }
 
-// raise notes that retention was raised: what was forgotten under the old one
+// recordRetentionRaise notes that retention was raised: what was forgotten under the old one
 // stays forgotten, and the horizon knows.
-func (a *Admin) raise(row *registry.Consumer, from time.Duration) error {
+func (a *Admin) recordRetentionRaise(row *registry.Consumer, from time.Duration) error {
 	at := claim.FromTime(a.cfg.Clock().Add(raiseAllowance))
 	var kept []registry.Raise
 	for _, r := range row.Raises {
@@ -179,8 +179,8 @@ func (a *Admin) raise(row *registry.Consumer, from time.Duration) error {
 	return nil
 }
 
-// notes says what a new policy means for what is stored.
-func notes(before, row *registry.Consumer) []string {
+// policyChangeNotes says what a new policy means for what is stored.
+func policyChangeNotes(before, row *registry.Consumer) []string {
 	if before == nil {
 		return nil
 	}
@@ -214,9 +214,9 @@ func notes(before, row *registry.Consumer) []string {
 	return out
 }
 
-// consumer returns a declared consumer as it is now.
-func (a *Admin) consumer(ctx context.Context, id claim.TenantID, name string) (*warifuv1.Consumer, error) {
-	k, err := a.look(ctx)
+// readConsumer returns a declared consumer as it is now.
+func (a *Admin) readConsumer(ctx context.Context, id claim.TenantID, name string) (*warifuv1.Consumer, error) {
+	k, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
@@ -227,27 +227,27 @@ func (a *Admin) consumer(ctx context.Context, id claim.TenantID, name string) (*
 }
 
 // GetConsumer returns a declared consumer.
-func (a *team) GetConsumer(ctx context.Context, m *warifuv1.GetConsumerRequest) (*warifuv1.GetConsumerResponse, error) {
-	w, err := a.of(ctx, m.GetTenant())
+func (a *tenantService) GetConsumer(ctx context.Context, m *warifuv1.GetConsumerRequest) (*warifuv1.GetConsumerResponse, error) {
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	c, err := a.consumer(ctx, w.id(), m.GetName())
+	c, err := a.readConsumer(ctx, w.tenantID(), m.GetName())
 	return &warifuv1.GetConsumerResponse{Consumer: c}, err
 }
 
 // ListConsumers pages through declared consumers.
-func (a *team) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRequest) (*warifuv1.ListConsumersResponse, error) {
-	w, err := a.of(ctx, m.GetTenant())
+func (a *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRequest) (*warifuv1.ListConsumersResponse, error) {
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "consumers", m.GetPageSize(), m.GetPageToken(), m.GetPrefix())
+	p, err := a.parsePage(w, "consumers", m.GetPageSize(), m.GetPageToken(), m.GetPrefix())
 	if err != nil {
 		return nil, err
 	}
-	rows, cursor := cut(w.consumersOf(w.id(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
-	res := &warifuv1.ListConsumersResponse{NextPageToken: a.next(&p, cursor)}
+	rows, cursor := firstPage(w.consumersOf(w.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
+	res := &warifuv1.ListConsumersResponse{NextPageToken: a.nextPageToken(&p, cursor)}
 	for _, c := range rows {
 		res.Consumers = append(res.Consumers, a.consumerMessage(c))
 	}
@@ -257,15 +257,15 @@ func (a *team) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersReque
 // DeleteConsumer takes a declaration back. The row stays, retired, with the
 // default policy and its history: what was forgotten under a shorter retention
 // is not taken for new, and what was shredded stays so.
-func (a *team) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
-	if err := why(m.GetChange(), true); err != nil {
+func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
+	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := a.of(ctx, m.GetTenant())
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.id()][m.GetName()]
+	before := w.consumers[w.tenantID()][m.GetName()]
 	if before == nil {
 		return nil, errNoConsumer
 	}
@@ -275,20 +275,20 @@ func (a *team) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerReq
 	}
 	c := a.consequence(ctx, w.tenant, m.GetName(), []string{then + "; existing records remain until they expire"})
 	if m.GetChange().GetDryRun() {
-		return &warifuv1.DeleteConsumerResponse{Consequence: c}, holds(m.GetChange(), before.Version)
+		return &warifuv1.DeleteConsumerResponse{Consequence: c}, checkVersion(m.GetChange(), before.Version)
 	}
 	row := registry.Consumer{
 		Head: before.Head, Tenant: before.Tenant, Name: before.Name, Retired: true, Raises: before.Raises, DataKeys: before.DataKeys,
 	}
-	if old := remembered(before); tenant.EffectiveRetention(&row) > old {
-		if err := a.raise(&row, old); err != nil {
+	if old := previousRetention(before); tenant.EffectiveRetention(&row) > old {
+		if err := a.recordRetentionRaise(&row, old); err != nil {
 			return nil, err
 		}
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
 	err = a.apply(ctx, registry.Change{
 		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.entry("consumer.delete", m.GetName(), m.GetChange(), a.consumerMessage(before), nil)},
+		Audit: []registry.AuditEntry{w.auditEntry("consumer.delete", m.GetName(), m.GetChange(), a.consumerMessage(before), nil)},
 	})
 	if err != nil {
 		return nil, writeFault(err)

@@ -15,27 +15,27 @@ import (
 const (
 	// jobPagesMax bounds how many jobs are looked through.
 	jobPagesMax = 1000
-	// jobLease is how long another server waits for one that has died.
-	jobLease = 2 * time.Minute
+	// jobLeaseTTL is how long another server waits for one that has died.
+	jobLeaseTTL = 2 * time.Minute
 )
 
-// labour is one kind of job: how often it is looked for, and what is done with each
+// jobKind is one kind of job: how often it is looked for, and what is done with each
 // for a while; true: the job has more.
-type labour struct {
-	kind  string
-	every time.Duration
-	do    func(context.Context, *leasejob.Lease, *registry.Job) (more bool, err error)
+type jobKind struct {
+	name         string
+	pollInterval time.Duration
+	run          func(context.Context, *leasejob.Lease, *registry.Job) (more bool, err error)
 }
 
 // Run works at jobs until ctx ends: it purges deleted tenants, and has records follow
 // their policies. Any number of servers may run it: one at a time has the lease of a
 // kind, and two would do no harm.
 func (a *Admin) Run(ctx context.Context) error {
-	all := []labour{
-		{purgeKind, purgeEvery, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
+	all := []jobKind{
+		{purgeKind, purgePollInterval, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
 			return false, a.purge(ctx, lease, j)
 		}},
-		{retainKind, retainEvery, a.retain},
+		{retainKind, retainPollInterval, a.retain},
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -43,59 +43,59 @@ func (a *Admin) Run(ctx context.Context) error {
 	for i := range all {
 		go func() {
 			defer cancel() // what ends by itself ends the other
-			ended <- a.work(ctx, &all[i])
+			ended <- a.runKind(ctx, &all[i])
 		}()
 	}
-	var faults []error
+	var errs []error
 	for range all {
-		faults = append(faults, <-ended)
+		errs = append(errs, <-ended)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// work does one kind until ctx ends.
-func (a *Admin) work(ctx context.Context, l *labour) error {
+// runKind does one kind until ctx ends.
+func (a *Admin) runKind(ctx context.Context, kind *jobKind) error {
 	return leasejob.Run(ctx, a.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
-		more, err := a.workOnce(ctx, l)
+		more, err := a.runPending(ctx, kind)
 		if err != nil && ctx.Err() == nil {
-			a.cfg.Logger.WarnContext(ctx, "background job failed; will retry", "kind", l.kind, "error", err)
+			a.cfg.Logger.WarnContext(ctx, "background job failed; will retry", "kind", kind.name, "error", err)
 		}
 		if more && err == nil {
 			return 0, nil
 		}
-		return l.every, nil
+		return kind.pollInterval, nil
 	})
 }
 
-// workOnce gives each job that is there its time, if no other server does it.
-func (a *Admin) workOnce(ctx context.Context, l *labour) (more bool, err error) {
-	jobs, err := a.jobs(ctx, registry.Platform(), l.kind, registry.JobPending, registry.JobRunning)
+// runPending gives each job that is there its time, if no other server does it.
+func (a *Admin) runPending(ctx context.Context, kind *jobKind) (more bool, err error) {
+	jobs, err := a.listJobs(ctx, registry.Platform(), kind.name, registry.JobPending, registry.JobRunning)
 	if err != nil {
 		return false, err
 	}
-	var faults []error
+	var errs []error
 	for _, j := range slices.Backward(jobs) { // the oldest first; one that fails holds up no other
-		again, err := a.workAlone(ctx, l, &j)
+		again, err := a.runLeased(ctx, kind, &j)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("job %s: %w", j.ID, err))
+			errs = append(errs, fmt.Errorf("job %s: %w", j.ID, err))
 		}
 		more = more || again
 	}
-	return more, errors.Join(faults...)
+	return more, errors.Join(errs...)
 }
 
-// workAlone works at one job under the lease; another server may have it.
-func (a *Admin) workAlone(ctx context.Context, l *labour, j *registry.Job) (more bool, err error) {
-	lease := &leasejob.Lease{Registry: a.cfg.Registry, Name: l.kind, Owner: a.cfg.Owner, TTL: jobLease}
+// runLeased works at one job under the lease; another server may have it.
+func (a *Admin) runLeased(ctx context.Context, kind *jobKind, j *registry.Job) (more bool, err error) {
+	lease := &leasejob.Lease{Registry: a.cfg.Registry, Name: kind.name, Owner: a.cfg.Owner, TTL: jobLeaseTTL}
 	if state, err := lease.Acquire(ctx); err != nil || !state.Held {
 		return false, err
 	}
-	more, err = l.do(ctx, lease, j)
+	more, err = kind.run(ctx, lease, j)
 	return more, errors.Join(err, lease.Release(ctx))
 }
 
-// jobs returns the jobs of a kind in these states, newest first.
-func (a *Admin) jobs(ctx context.Context, scope registry.Scope, kind string, states ...registry.JobState) ([]registry.Job, error) {
+// listJobs returns the jobs of a kind in these states, newest first.
+func (a *Admin) listJobs(ctx context.Context, scope registry.Scope, kind string, states ...registry.JobState) ([]registry.Job, error) {
 	q := registry.JobQuery{Scope: scope, States: states, Limit: registry.PageMax}
 	var jobs []registry.Job
 	for range jobPagesMax {
@@ -117,8 +117,8 @@ func (a *Admin) jobs(ctx context.Context, scope registry.Scope, kind string, sta
 
 // storeTime is the time of the registry, by which rows are dated.
 func (a *Admin) storeTime(ctx context.Context) (claim.Time, error) {
-	l, err := a.cfg.Registry.Leases(ctx)
-	return l.Now, err
+	kind, err := a.cfg.Registry.Leases(ctx)
+	return kind.Now, err
 }
 
 // saveJob stores how far a job is, and takes its new version over.

@@ -34,28 +34,28 @@ var errKeyShown = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this change_id already created a key, and its secret is returned only once; revoke that key and create another")
 
 // CreateKey makes an API key.
-func (a *team) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := a.maybeOf(ctx, m.GetTenant())
+	w, err := a.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	if err := w.takesNew(len(w.keysOf(w.id(), "")), keysMax, "keys"); err != nil {
+	if err := w.checkCanCreate(len(w.keysOf(w.tenantID(), "")), keysMax, "keys"); err != nil {
 		return nil, err
 	}
-	row := registry.Key{Tenant: w.id(), Scopes: m.GetScopes(), ConsumerPrefix: m.GetConsumerPrefix(), Note: m.GetNote()}
+	row := registry.Key{Tenant: w.tenantID(), Scopes: m.GetScopes(), ConsumerPrefix: m.GetConsumerPrefix(), Note: m.GetNote()}
 	if m.GetExpiresAt() != nil {
 		if m.GetExpiresAt().CheckValid() != nil || !m.GetExpiresAt().AsTime().After(a.cfg.Clock()) {
 			return nil, fault.Invalid("expires_at", limitExpiry)
 		}
 		row.Expires = claim.FromTime(m.GetExpiresAt().AsTime())
 	}
-	if err := checkRights(&row); err != nil {
+	if err := validateScopes(&row); err != nil {
 		return nil, err
 	}
-	text, err := mint(m.GetEnvironment(), &row)
+	text, err := generateKey(m.GetEnvironment(), &row)
 	if err != nil {
 		return nil, err
 	}
@@ -65,20 +65,20 @@ func (a *team) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*wa
 	}
 	err = a.apply(ctx, registry.Change{
 		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.entry("key.create", row.ID, m.GetChange(), nil, keyMessage(&row, 0))},
+		Audit: []registry.AuditEntry{w.auditEntry("key.create", row.ID, m.GetChange(), nil, keyMessage(&row, 0))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	made, err := a.key(ctx, w.id(), row.ID)
+	created, err := a.readKey(ctx, w.tenantID(), row.ID)
 	if errors.Is(err, errNoKey) {
 		return nil, errKeyShown // an earlier send of this change has made another
 	}
-	return shown(&warifuv1.CreateKeyResponse{Key: made, Secret: text}, err)
+	return afterCommit(&warifuv1.CreateKeyResponse{Key: created, Secret: text}, err)
 }
 
-// checkRights refuses scopes that a key of its kind cannot have.
-func checkRights(k *registry.Key) error {
+// validateScopes refuses scopes that a key of its kind cannot have.
+func validateScopes(k *registry.Key) error {
 	allowed := tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant
 	if k.Tenant == 0 {
 		allowed = tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant | tenant.ScopeAdminPlatform
@@ -103,25 +103,25 @@ func checkRights(k *registry.Key) error {
 	return nil
 }
 
-// mint gives a row an ID and the sum of a new secret, and returns the text.
-func mint(env string, row *registry.Key) (text string, err error) {
+// generateKey gives a row an ID and the sum of a new secret, and returns the text.
+func generateKey(env string, row *registry.Key) (text string, err error) {
 	if env == "" {
 		env = "live"
 	}
 	if !tenant.ValidEnv(env) {
 		return "", fault.Invalid("environment", limitEnv)
 	}
-	text, made := tenant.NewKey(env)
-	row.ID, row.Secret = made.ID, registry.Hash(made.SecretSHA256)
+	text, created := tenant.NewKey(env)
+	row.ID, row.Secret = created.ID, registry.Hash(created.SecretSHA256)
 	return text, nil
 }
 
 // RotateKey makes a key with the same rights, and lets the old one expire.
-func (a *team) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*warifuv1.RotateKeyResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*warifuv1.RotateKeyResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, old, err := a.ownKey(ctx, m.GetTenant(), m.GetId())
+	w, old, err := a.callerKey(ctx, m.GetTenant(), m.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -133,47 +133,47 @@ func (a *team) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*wa
 		return nil, fault.Invalid("overlap", fmt.Sprintf("0s-%v", overlapMax))
 	}
 	row := registry.Key{Tenant: old.Tenant, Scopes: old.Scopes, ConsumerPrefix: old.ConsumerPrefix, Expires: old.Expires, Note: old.Note}
-	text, err := mint(m.GetEnvironment(), &row)
+	text, err := generateKey(m.GetEnvironment(), &row)
 	if err != nil {
 		return nil, err
 	}
 	if old.Revoked != 0 || old.Expires != 0 && old.Expires <= claim.FromTime(a.cfg.Clock()) {
 		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the key is revoked or has expired; create a new key instead")
 	}
-	if err := w.takesNew(len(w.keysOf(w.id(), "")), keysMax, "keys"); err != nil {
+	if err := w.checkCanCreate(len(w.keysOf(w.tenantID(), "")), keysMax, "keys"); err != nil {
 		return nil, err
 	}
-	ends := *old
-	if until := claim.FromTime(a.cfg.Clock().Add(overlap)); ends.Expires == 0 || until < ends.Expires {
-		ends.Expires = until
+	expiring := *old
+	if until := claim.FromTime(a.cfg.Clock().Add(overlap)); expiring.Expires == 0 || until < expiring.Expires {
+		expiring.Expires = until
 	}
 	if m.GetChange().GetDryRun() {
 		row.ID = ""
-		return &warifuv1.RotateKeyResponse{Key: keyMessage(&row, 0), Old: keyMessage(&ends, 0)}, nil
+		return &warifuv1.RotateKeyResponse{Key: keyMessage(&row, 0), Old: keyMessage(&expiring, 0)}, nil
 	}
 	if v := m.GetChange().GetExpectedVersion(); v != 0 {
-		ends.Version = v
+		expiring.Version = v
 	}
 	err = a.apply(ctx, registry.Change{
-		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row), registry.Put(ends)},
-		Audit: []registry.AuditEntry{w.entry("key.rotate", old.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
+		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row), registry.Put(expiring)},
+		Audit: []registry.AuditEntry{w.auditEntry("key.rotate", old.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	made, err := a.key(ctx, w.id(), row.ID)
+	created, err := a.readKey(ctx, w.tenantID(), row.ID)
 	if errors.Is(err, errNoKey) {
 		return nil, errKeyShown
 	}
-	return shown(&warifuv1.RotateKeyResponse{Key: made, Secret: text, Old: keyMessage(&ends, 0)}, err)
+	return afterCommit(&warifuv1.RotateKeyResponse{Key: created, Secret: text, Old: keyMessage(&expiring, 0)}, err)
 }
 
 // RevokeKey ends a key.
-func (a *team) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*warifuv1.RevokeKeyResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*warifuv1.RevokeKeyResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, old, err := a.ownKey(ctx, m.GetTenant(), m.GetId())
+	w, old, err := a.callerKey(ctx, m.GetTenant(), m.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -189,52 +189,52 @@ func (a *team) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*wa
 	}
 	err = a.apply(ctx, registry.Change{
 		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.entry("key.revoke", row.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
+		Audit: []registry.AuditEntry{w.auditEntry("key.revoke", row.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	k, err := a.key(ctx, w.id(), row.ID)
-	return shown(&warifuv1.RevokeKeyResponse{Key: k}, err)
+	k, err := a.readKey(ctx, w.tenantID(), row.ID)
+	return afterCommit(&warifuv1.RevokeKeyResponse{Key: k}, err)
 }
 
-// ownKey returns a key of whom the caller acts for. A credential of the
+// callerKey returns a key of whom the caller acts for. A credential of the
 // platform that names no tenant acts for the platform's own keys.
-func (a *Admin) ownKey(ctx context.Context, tenantName, id string) (*acting, *registry.Key, error) {
-	w, err := a.maybeOf(ctx, tenantName)
+func (a *Admin) callerKey(ctx context.Context, tenantName, id string) (*caller, *registry.Key, error) {
+	w, err := a.resolveCaller(ctx, tenantName)
 	if err != nil {
 		return nil, nil, err
 	}
 	k := w.keys[id]
-	if k == nil || k.Tenant != w.id() {
+	if k == nil || k.Tenant != w.tenantID() {
 		return nil, nil, errNoKey
 	}
 	return w, k, nil
 }
 
-// key returns a key as it is now.
-func (a *Admin) key(ctx context.Context, of claim.TenantID, id string) (*warifuv1.Key, error) {
-	k, err := a.look(ctx)
+// readKey returns a key as it is now.
+func (a *Admin) readKey(ctx context.Context, tenantID claim.TenantID, id string) (*warifuv1.Key, error) {
+	k, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if row := k.keys[id]; row != nil && row.Tenant == of {
+	if row := k.keys[id]; row != nil && row.Tenant == tenantID {
 		return keyMessage(row, 0), nil
 	}
 	return nil, errNoKey
 }
 
 // ListKeys pages through keys.
-func (a *team) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*warifuv1.ListKeysResponse, error) {
-	w, err := a.maybeOf(ctx, m.GetTenant())
+func (a *tenantService) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*warifuv1.ListKeysResponse, error) {
+	w, err := a.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "keys", m.GetPageSize(), m.GetPageToken())
+	p, err := a.parsePage(w, "keys", m.GetPageSize(), m.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
-	rows, cursor := cut(w.keysOf(w.id(), string(p.cursor)), p.limit, func(k *registry.Key) string { return k.ID })
+	rows, cursor := firstPage(w.keysOf(w.tenantID(), string(p.cursor)), p.limit, func(k *registry.Key) string { return k.ID })
 	var ids []string
 	for _, k := range rows {
 		ids = append(ids, k.ID)
@@ -243,7 +243,7 @@ func (a *team) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*wari
 	if err != nil {
 		return nil, readFault(err)
 	}
-	res := &warifuv1.ListKeysResponse{NextPageToken: a.next(&p, cursor)}
+	res := &warifuv1.ListKeysResponse{NextPageToken: a.nextPageToken(&p, cursor)}
 	for _, k := range rows {
 		res.Keys = append(res.Keys, keyMessage(k, used[k.ID]))
 	}

@@ -21,19 +21,19 @@ import (
 var errNoFinding = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such finding")
 
 // ListAudit pages through the audit log.
-func (a *team) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*warifuv1.ListAuditResponse, error) {
-	w, err := a.maybeOf(ctx, m.GetTenant())
+func (a *tenantService) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*warifuv1.ListAuditResponse, error) {
+	w, err := a.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 	q := registry.AuditQuery{Scope: w.scope()}
-	if q.From, err = bound("from", m.GetFrom()); err != nil {
+	if q.From, err = parseTimeBound("from", m.GetFrom()); err != nil {
 		return nil, err
 	}
-	if q.Until, err = bound("until", m.GetUntil()); err != nil {
+	if q.Until, err = parseTimeBound("until", m.GetUntil()); err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "audit", m.GetPageSize(), m.GetPageToken(), strconv.FormatInt(int64(q.From), 10), strconv.FormatInt(int64(q.Until), 10))
+	p, err := a.parsePage(w, "audit", m.GetPageSize(), m.GetPageToken(), strconv.FormatInt(int64(q.From), 10), strconv.FormatInt(int64(q.Until), 10))
 	if err != nil {
 		return nil, err
 	}
@@ -42,15 +42,15 @@ func (a *team) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*wa
 	if err != nil {
 		return nil, listFault(err)
 	}
-	res := &warifuv1.ListAuditResponse{NextPageToken: a.next(&p, found.Cursor)}
+	res := &warifuv1.ListAuditResponse{NextPageToken: a.nextPageToken(&p, found.Cursor)}
 	for i := range found.Entries {
 		res.Entries = append(res.Entries, auditMessage(&found.Entries[i]))
 	}
 	return res, nil
 }
 
-// bound is one end of a range of time, 0 where it is open.
-func bound(field string, t *timestamppb.Timestamp) (claim.Time, error) {
+// parseTimeBound is one end of a range of time, 0 where it is open.
+func parseTimeBound(field string, t *timestamppb.Timestamp) (claim.Time, error) {
 	if t == nil {
 		return 0, nil
 	}
@@ -71,29 +71,29 @@ func listFault(err error) error {
 }
 
 // ListFindings pages through findings.
-func (a *team) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest) (*warifuv1.ListFindingsResponse, error) {
-	w, err := a.maybeOf(ctx, m.GetTenant())
+func (a *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest) (*warifuv1.ListFindingsResponse, error) {
+	w, err := a.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	states, filter, err := words(findingStates, m.GetStates())
+	states, filter, err := parseStateFilter(findingStates, m.GetStates())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "findings", m.GetPageSize(), m.GetPageToken(), filter, m.GetKind(), m.GetConsumer())
+	p, err := a.parsePage(w, "findings", m.GetPageSize(), m.GetPageToken(), filter, m.GetKind(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
 	q := registry.FindingQuery{Scope: w.scope(), States: states, Cursor: p.cursor}
 	res := &warifuv1.ListFindingsResponse{}
-	for range findingLooksMax {
+	for range filteredPagesMax {
 		q.Limit = p.limit - len(res.Findings)
 		found, err := a.cfg.Registry.Findings(ctx, q)
 		if err != nil {
 			return nil, listFault(err)
 		}
 		for i := range found.Findings {
-			if f := &found.Findings[i]; findingShown(m, f) {
+			if f := &found.Findings[i]; findingMatches(m, f) {
 				res.Findings = append(res.Findings, findingMessage(f))
 			}
 		}
@@ -101,24 +101,24 @@ func (a *team) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest
 			break
 		}
 	}
-	res.NextPageToken = a.next(&p, q.Cursor)
+	res.NextPageToken = a.nextPageToken(&p, q.Cursor)
 	return res, nil
 }
 
-// findingLooksMax bounds the pages that one call of a filtered list reads.
-const findingLooksMax = 8
+// filteredPagesMax bounds the pages that one call of a filtered list reads.
+const filteredPagesMax = 8
 
-// findingShown reports whether kind and consumer are those that are asked for. A
+// findingMatches reports whether kind and consumer are those that are asked for. A
 // kind that ends with a dot stands for all that begin so.
-func findingShown(m *warifuv1.ListFindingsRequest, f *registry.Finding) bool {
+func findingMatches(m *warifuv1.ListFindingsRequest, f *registry.Finding) bool {
 	kind := m.GetKind() == "" || f.Kind == m.GetKind() || strings.HasSuffix(m.GetKind(), ".") && strings.HasPrefix(f.Kind, m.GetKind())
 	return kind && (m.GetConsumer() == "" || f.Consumer == m.GetConsumer())
 }
 
-// words turns the states of a filter into the registry's, and into one text.
-func words[R ~uint8, W ~int32](known map[R]W, asked []W) (states []R, filter string, err error) {
-	for i, s := range asked {
-		r, ok := wordOf(known, s)
+// parseStateFilter turns the states of a filter into the registry's, and into one text.
+func parseStateFilter[R ~uint8, W ~int32](known map[R]W, requested []W) (states []R, filter string, err error) {
+	for i, s := range requested {
+		r, ok := reverseLookup(known, s)
 		if !ok {
 			return nil, "", fault.Invalid("states["+strconv.Itoa(i)+"]", "a known state")
 		}
@@ -134,35 +134,35 @@ func words[R ~uint8, W ~int32](known map[R]W, asked []W) (states []R, filter str
 }
 
 // UpdateFinding assigns a finding to somebody, or resolves it.
-func (a *team) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingRequest) (*warifuv1.UpdateFindingResponse, error) {
-	if err := why(m.GetChange(), true); err != nil {
+func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingRequest) (*warifuv1.UpdateFindingResponse, error) {
+	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := a.maybeOf(ctx, m.GetTenant())
+	w, err := a.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	state, ok := wordOf(findingStates, m.GetState())
+	state, ok := reverseLookup(findingStates, m.GetState())
 	if !ok {
 		return nil, fault.Invalid("state", "FINDING_STATE_OPEN, ASSIGNED or RESOLVED")
 	}
-	old, err := a.finding(ctx, w, m.GetId())
+	old, err := a.readFinding(ctx, w, m.GetId())
 	if err != nil {
 		return nil, err
 	}
 	row := *old
 	row.State, row.Assignee = state, m.GetAssignee()
 	if m.GetChange().GetDryRun() {
-		return &warifuv1.UpdateFindingResponse{Finding: findingMessage(&row)}, holds(m.GetChange(), old.Version)
+		return &warifuv1.UpdateFindingResponse{Finding: findingMessage(&row)}, checkVersion(m.GetChange(), old.Version)
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
-	entry := w.entry("finding.update", m.GetId(), m.GetChange(), findingMessage(old), findingMessage(&row))
+	entry := w.auditEntry("finding.update", m.GetId(), m.GetChange(), findingMessage(old), findingMessage(&row))
 	entry.Tenant = row.Tenant
 	err = a.apply(ctx, registry.Change{ID: w.changeID(m), Findings: []registry.Write[registry.Finding]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	now, err := shown(a.finding(ctx, w, m.GetId()))
+	now, err := afterCommit(a.readFinding(ctx, w, m.GetId()))
 	if err != nil {
 		return nil, err
 	}
@@ -172,8 +172,8 @@ func (a *team) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingReque
 // findingPagesMax bounds how far back a finding is looked for.
 const findingPagesMax = 200
 
-// finding looks for a finding among those that the caller sees.
-func (a *Admin) finding(ctx context.Context, w *acting, text string) (*registry.Finding, error) {
+// readFinding looks for a finding among those that the caller sees.
+func (a *Admin) readFinding(ctx context.Context, w *caller, text string) (*registry.Finding, error) {
 	var id registry.ID
 	if len(text) != hex.EncodedLen(len(id)) || id.UnmarshalText([]byte(text)) != nil {
 		return nil, errNoFinding
@@ -197,16 +197,16 @@ func (a *Admin) finding(ctx context.Context, w *acting, text string) (*registry.
 }
 
 // ListJobs pages through background jobs.
-func (a *platform) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*warifuv1.ListJobsResponse, error) {
-	w, err := a.maybeOf(ctx, "")
+func (a *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*warifuv1.ListJobsResponse, error) {
+	w, err := a.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	states, filter, err := words(jobStates, m.GetStates())
+	states, filter, err := parseStateFilter(jobStates, m.GetStates())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
+	p, err := a.parsePage(w, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +214,7 @@ func (a *platform) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*
 	if err != nil {
 		return nil, listFault(err)
 	}
-	res := &warifuv1.ListJobsResponse{NextPageToken: a.next(&p, found.Cursor)}
+	res := &warifuv1.ListJobsResponse{NextPageToken: a.nextPageToken(&p, found.Cursor)}
 	for i := range found.Jobs {
 		if k := found.Jobs[i].Kind; k == quota.JobKind || k == redelivery.JobKind {
 			continue // what was counted and measured: GetUsage and PlanRetention show it

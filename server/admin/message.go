@@ -12,16 +12,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// instant is nil for 0.
-func instant(t claim.Time) *timestamppb.Timestamp {
+// optionalTimestamp is nil for 0.
+func optionalTimestamp(t claim.Time) *timestamppb.Timestamp {
 	if t == 0 {
 		return nil
 	}
 	return timestamppb.New(t.Std())
 }
 
-// length is nil for 0.
-func length(d time.Duration) *durationpb.Duration {
+// optionalDuration is nil for 0.
+func optionalDuration(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
 	}
@@ -43,11 +43,11 @@ func tenantMessage(t *registry.Tenant) *warifuv1.Tenant {
 			RequestsPerSecond: t.RequestsPerSecond, ItemsPerSecond: t.ItemsPerSecond, LiveLeasesMax: t.LiveLeasesMax,
 			RetainedKeysMax: t.KeysMax, StoredBytesMax: t.BytesMax, InDoubtMax: t.InDoubtMax,
 		},
-		Version: t.Version, CreatedAt: instant(t.Created), UpdatedAt: instant(t.Updated),
+		Version: t.Version, CreatedAt: optionalTimestamp(t.Created), UpdatedAt: optionalTimestamp(t.Updated),
 	}
 }
 
-func limits(q *warifuv1.Quotas) registry.Limits {
+func limitsFromMessage(q *warifuv1.Quotas) registry.Limits {
 	return registry.Limits{
 		RequestsPerSecond: q.GetRequestsPerSecond(), ItemsPerSecond: q.GetItemsPerSecond(), LiveLeasesMax: q.GetLiveLeasesMax(),
 		KeysMax: q.GetRetainedKeysMax(), BytesMax: q.GetStoredBytesMax(), InDoubtMax: q.GetInDoubtMax(),
@@ -60,8 +60,8 @@ func (a *Admin) consumerMessage(c *registry.Consumer) *warifuv1.Consumer {
 	}
 	p := &warifuv1.ConsumerPolicy{
 		OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT, OnUnavailable: warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED,
-		AcceptHoldFailOpen: c.AcceptHoldFailOpen, RedeliveryWindow: length(c.Window), Retention: length(c.Retention),
-		LeaseDefault: length(c.LeaseDefault), LeaseMax: length(c.LeaseMax), HoldMax: length(c.HoldMax), AttemptsMax: c.AttemptsMax,
+		AcceptHoldFailOpen: c.AcceptHoldFailOpen, RedeliveryWindow: optionalDuration(c.Window), Retention: optionalDuration(c.Retention),
+		LeaseDefault: optionalDuration(c.LeaseDefault), LeaseMax: optionalDuration(c.LeaseMax), HoldMax: optionalDuration(c.HoldMax), AttemptsMax: c.AttemptsMax,
 		ResultBytesMax: uint32(c.ResultBytesMax), DigestRequired: c.DigestRequired, AcceptNoCommonScheme: c.AcceptNoCommonScheme, //nolint:gosec // never negative
 		Sliding: c.Sliding, OnTooOld: warifuv1.OnTooOld_ON_TOO_OLD_REFUSE, EventTimeRequired: c.EventTimeRequired,
 	}
@@ -75,7 +75,7 @@ func (a *Admin) consumerMessage(c *registry.Consumer) *warifuv1.Consumer {
 		p.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
 	}
 	return &warifuv1.Consumer{
-		Name: c.Name, Policy: p, Note: c.Note, Version: c.Version, CreatedAt: instant(c.Created), UpdatedAt: instant(c.Updated),
+		Name: c.Name, Policy: p, Note: c.Note, Version: c.Version, CreatedAt: optionalTimestamp(c.Created), UpdatedAt: optionalTimestamp(c.Updated),
 		Labels: c.Labels, PolicyVersion: tenant.PolicyVersion(c, a.cfg.Restored()),
 	}
 }
@@ -85,8 +85,8 @@ func keyMessage(k *registry.Key, used claim.Time) *warifuv1.Key {
 		return nil
 	}
 	return &warifuv1.Key{
-		Id: k.ID, Scopes: k.Scopes, ConsumerPrefix: k.ConsumerPrefix, ExpiresAt: instant(k.Expires), RevokedAt: instant(k.Revoked),
-		LastUsedAt: instant(used), CreatedAt: instant(k.Created), Note: k.Note, Version: k.Version,
+		Id: k.ID, Scopes: k.Scopes, ConsumerPrefix: k.ConsumerPrefix, ExpiresAt: optionalTimestamp(k.Expires), RevokedAt: optionalTimestamp(k.Revoked),
+		LastUsedAt: optionalTimestamp(used), CreatedAt: optionalTimestamp(k.Created), Note: k.Note, Version: k.Version,
 	}
 }
 
@@ -98,13 +98,13 @@ var findingStates = map[registry.FindingState]warifuv1.FindingState{
 func findingMessage(f *registry.Finding) *warifuv1.Finding {
 	return &warifuv1.Finding{
 		Id: f.ID.String(), Kind: f.Kind, State: findingStates[f.State], Consumer: f.Consumer, EventId: f.EventID, Assignee: f.Assignee,
-		Details: string(f.Details), CreatedAt: instant(f.Created), UpdatedAt: instant(f.Updated), Version: f.Version,
+		Details: string(f.Details), CreatedAt: optionalTimestamp(f.Created), UpdatedAt: optionalTimestamp(f.Updated), Version: f.Version,
 	}
 }
 
 func auditMessage(e *registry.AuditEntry) *warifuv1.AuditEntry {
 	return &warifuv1.AuditEntry{
-		At: instant(e.At), Actor: e.Actor, Action: e.Action, Target: e.Target, Reason: e.Reason, RequestId: e.RequestID,
+		At: optionalTimestamp(e.At), Actor: e.Actor, Action: e.Action, Target: e.Target, Reason: e.Reason, RequestId: e.RequestID,
 		Before: string(e.Before), After: string(e.After), ChangeId: e.Change.String(),
 	}
 }
@@ -118,12 +118,12 @@ var jobStates = map[registry.JobState]warifuv1.JobState{
 func jobMessage(j *registry.Job) *warifuv1.Job {
 	return &warifuv1.Job{
 		Id: j.ID.String(), Kind: j.Kind, State: jobStates[j.State], TenantId: int64(j.Tenant), Done: j.Done, Total: j.Total,
-		Error: j.Error, CreatedAt: instant(j.Created), UpdatedAt: instant(j.Updated),
+		Error: j.Error, CreatedAt: optionalTimestamp(j.Created), UpdatedAt: optionalTimestamp(j.Updated),
 	}
 }
 
-// wordOf finds the registry's word for one of the API's; false for an unknown one.
-func wordOf[R comparable, W comparable](words map[R]W, w W) (R, bool) {
+// reverseLookup finds the registry's word for one of the API's; false for an unknown one.
+func reverseLookup[R comparable, W comparable](words map[R]W, w W) (R, bool) {
 	for r, word := range words {
 		if word == w {
 			return r, true

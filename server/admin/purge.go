@@ -26,10 +26,10 @@ const (
 	// purgeDelay is how long a tenant is left alone after its deletion: servers
 	// learn of it within 5 s, and calls that began before end within their
 	// longest time.
-	purgeDelay = time.Minute
-	purgeEvery = 30 * time.Second // how often work is looked for
-	purgeStep  = storage.TenantStepMax
-	purgePause = 20 * time.Millisecond // between steps: traffic comes first
+	purgeDelay        = time.Minute
+	purgePollInterval = 30 * time.Second // how often work is looked for
+	purgeStep         = storage.TenantStepMax
+	purgePause        = 20 * time.Millisecond // between steps: traffic comes first
 	// purgeSaveSteps is how many steps are lost at the most when a server dies.
 	purgeSaveSteps = 50
 	purgeActor     = "warifu"
@@ -77,24 +77,24 @@ func (a *Admin) purge(ctx context.Context, lease *leasejob.Lease, j *registry.Jo
 			return errors.Join(err, a.saveJob(context.WithoutCancel(ctx), j))
 		}
 	}
-	return a.bury(ctx, j, p.Tenant)
+	return a.purgeMetadata(ctx, j, p.Tenant)
 }
 
-// bury deletes the rows of a tenant without records, and gives its name free.
-func (a *Admin) bury(ctx context.Context, j *registry.Job, t claim.TenantID) error {
-	if err := a.buryFindings(ctx, t); err != nil {
+// purgeMetadata deletes the rows of a tenant without records, and gives its name free.
+func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.TenantID) error {
+	if err := a.purgeFindings(ctx, t); err != nil {
 		return err
 	}
-	if err := a.burySheets(ctx, t); err != nil {
+	if err := a.purgeRedeliveryStats(ctx, t); err != nil {
 		return err
 	}
-	if err := a.buryNotes(ctx, t); err != nil {
+	if err := a.purgeNotes(ctx, t); err != nil {
 		return err
 	}
 	if err := a.purgeActivity(ctx, t); err != nil {
 		return err
 	}
-	k, err := a.look(ctx)
+	k, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (a *Admin) bury(ctx context.Context, j *registry.Job, t claim.TenantID) err
 		if len(c.Consumers)+len(c.Keys) < atLeast {
 			return nil
 		}
-		c.ID, c.Audit = registry.NewID(), purged(t)
+		c.ID, c.Audit = registry.NewID(), purgeAuditEntries(t)
 		err := a.apply(ctx, c)
 		c = registry.Change{}
 		return err
@@ -122,16 +122,16 @@ func (a *Admin) bury(ctx context.Context, j *registry.Job, t claim.TenantID) err
 		}
 	}
 	if row := k.tenants[t]; row != nil && row.State == registry.TenantDeleting {
-		gone := *row
-		gone.State, gone.DataKeys = registry.TenantDeleted, nil
+		deleted := *row
+		deleted.State, deleted.DataKeys = registry.TenantDeleted, nil
 		for _, k := range row.DataKeys { // there is nothing left that they open
 			k.Wrapped = nil
 			if k.Shredded == 0 {
 				k.Shredded = claim.FromTime(a.cfg.Clock())
 			}
-			gone.DataKeys = append(gone.DataKeys, k)
+			deleted.DataKeys = append(deleted.DataKeys, k)
 		}
-		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(gone)}
+		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(deleted)}
 	}
 	j.State, j.Cursor, j.Error = registry.JobDone, nil, ""
 	c.Jobs = []registry.Write[registry.Job]{registry.Put(*j)}
@@ -142,14 +142,14 @@ func (a *Admin) bury(ctx context.Context, j *registry.Job, t claim.TenantID) err
 	return nil
 }
 
-// buryFindings deletes what was found about a tenant: findings name events.
-func (a *Admin) buryFindings(ctx context.Context, t claim.TenantID) error {
+// purgeFindings deletes what was found about a tenant: findings name events.
+func (a *Admin) purgeFindings(ctx context.Context, t claim.TenantID) error {
 	for range jobPagesMax {
 		page, err := a.cfg.Registry.Findings(ctx, registry.FindingQuery{Scope: registry.Of(t), Limit: registry.ChangeRowsMax / 2})
 		if err != nil || len(page.Findings) == 0 {
 			return err
 		}
-		c := registry.Change{ID: registry.NewID(), Audit: purged(t)}
+		c := registry.Change{ID: registry.NewID(), Audit: purgeAuditEntries(t)}
 		for i := range page.Findings {
 			c.Findings = append(c.Findings, registry.Delete(page.Findings[i]))
 		}
@@ -160,8 +160,8 @@ func (a *Admin) buryFindings(ctx context.Context, t claim.TenantID) error {
 	return errors.New("the tenant has more findings than one job can delete")
 }
 
-// buryNotes deletes what people noted about a tenant's claims: it names events and them.
-func (a *Admin) buryNotes(ctx context.Context, t claim.TenantID) error {
+// purgeNotes deletes what people noted about a tenant's claims: it names events and them.
+func (a *Admin) purgeNotes(ctx context.Context, t claim.TenantID) error {
 	for range jobPagesMax {
 		page, err := a.cfg.Registry.Notes(ctx, registry.TenantNotes(t))
 		if err != nil || len(page.Notes) == 0 {
@@ -193,6 +193,6 @@ func (a *Admin) purgeActivity(ctx context.Context, t claim.TenantID) error {
 	return errors.New("the tenant has more activity rows than one run can delete")
 }
 
-func purged(t claim.TenantID) []registry.AuditEntry {
+func purgeAuditEntries(t claim.TenantID) []registry.AuditEntry {
 	return []registry.AuditEntry{{Tenant: t, Actor: purgeActor, Action: purgeKind, Reason: "the tenant was deleted"}}
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// beyond says how many of the redeliveries that were seen would have come after the
+// windowChangeNotes says how many of the redeliveries that were seen would have come after the
 // new window of a consumer; nothing where it has the one that it had. Where that
 // cannot be found out now, it says so: the change is not refused for it.
-func (a *Admin) beyond(ctx context.Context, before, row *registry.Consumer) []string {
+func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Consumer) []string {
 	now := cmp.Or(row.Window, claim.WindowDefault)
 	if a.cfg.Redeliveries == nil || before == nil || before.Retired || now == cmp.Or(before.Window, claim.WindowDefault) {
 		return nil
@@ -36,9 +36,9 @@ func (a *Admin) beyond(ctx context.Context, before, row *registry.Consumer) []st
 		total, seen.Since.Std().Format("2006-01-02"), count, now)}
 }
 
-// burySheets empties the rows with what was measured of a tenant: they name its
+// purgeRedeliveryStats empties the rows with what was measured of a tenant: they name its
 // consumers.
-func (a *Admin) burySheets(ctx context.Context, t claim.TenantID) error {
+func (a *Admin) purgeRedeliveryStats(ctx context.Context, t claim.TenantID) error {
 	c := registry.Change{ID: registry.NewID()}
 	q := registry.JobQuery{Scope: registry.Of(t), Limit: registry.PageMax}
 	for range findingPagesMax {

@@ -31,8 +31,8 @@ const noteClockBehind = "the store's clock is behind this server's, so it could 
 var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+"; correct the clocks first")
 
 // GetRestore says what is known of the last restore.
-func (a *platform) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
-	_, marks, err := a.marks(ctx)
+func (a *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
+	_, marks, err := a.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -40,11 +40,11 @@ func (a *platform) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest
 }
 
 // MarkRestored puts a mark in force, in place of the one before.
-func (a *platform) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredRequest) (*warifuv1.MarkRestoredResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredRequest) (*warifuv1.MarkRestoredResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, marks, err := a.marks(ctx)
+	w, marks, err := a.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -65,17 +65,17 @@ func (a *platform) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredReq
 	next.Actor, next.Reason = w.call.Actor(), m.GetChange().GetReason()
 	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(w.call.Began))
 	c.Notes = markNotes(next)
-	shown, err := a.mark(ctx, w, "restore.mark", m, marks, next)
-	return &warifuv1.MarkRestoredResponse{Restore: shown, Consequence: c}, err
+	restore, err := a.replaceMark(ctx, w, "restore.mark", m, marks, next)
+	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
 }
 
 // AcceptRestore accepts what is lost. The horizon stays, unless a clock that was
 // behind set it. What is accepted already stays as it is, and is answered as done.
-func (a *platform) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
-	if err := why(m.GetChange(), true); err != nil {
+func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
+	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, marks, err := a.marks(ctx)
+	w, marks, err := a.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -99,13 +99,13 @@ func (a *platform) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreR
 		c.Notes = acceptNotes(next.At)
 	}
 	next.Accepted, next.AcceptedBy, next.AcceptReason = leases.Now, w.call.Actor(), m.GetChange().GetReason()
-	shown, err := a.mark(ctx, w, "restore.accept", m, marks, &next)
-	return &warifuv1.AcceptRestoreResponse{Restore: shown, Consequence: c}, err
+	restore, err := a.replaceMark(ctx, w, "restore.accept", m, marks, &next)
+	return &warifuv1.AcceptRestoreResponse{Restore: restore, Consequence: c}, err
 }
 
-// marks finds out who calls, and what is in force.
-func (a *platform) marks(ctx context.Context) (*acting, *tenant.Marks, error) {
-	w, err := a.maybeOf(ctx, "")
+// readMarks finds out who calls, and what is in force.
+func (a *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
+	w, err := a.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -116,9 +116,9 @@ func (a *platform) marks(ctx context.Context) (*acting, *tenant.Marks, error) {
 	return w, marks, nil
 }
 
-// mark puts next in force, unless what was looked at is not what there is.
-func (a *platform) mark(ctx context.Context, w *acting, action string, m changing, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
-	if err := holds(m.GetChange(), int64(marks.Version)); err != nil {
+// replaceMark puts next in force, unless what was looked at is not what there is.
+func (a *platformService) replaceMark(ctx context.Context, w *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
+	if err := checkVersion(m.GetChange(), int64(marks.Version)); err != nil {
 		return nil, err
 	}
 	if m.GetChange().GetDryRun() {
@@ -129,13 +129,13 @@ func (a *platform) mark(ctx context.Context, w *acting, action string, m changin
 		return nil, fault.Internal(err)
 	}
 	before, after := restoreMessage(marks.Mark, marks.Version), restoreMessage(next, 0)
-	err = a.apply(ctx, registry.Change{ID: w.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{w.entry(action, "restore", m.GetChange(), before, after)}})
+	err = a.apply(ctx, registry.Change{ID: w.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{w.auditEntry(action, "restore", m.GetChange(), before, after)}})
 	if err != nil {
 		return nil, writeFault(err)
 	}
 	marks, err = tenant.ReadMarks(ctx, a.cfg.Registry)
 	if err != nil {
-		return shown[*warifuv1.Restore](nil, err)
+		return afterCommit[*warifuv1.Restore](nil, err)
 	}
 	return restoreMessage(marks.Mark, marks.Version), nil
 }
@@ -189,9 +189,9 @@ func restoreMessage(m *tenant.RestoreMark, version registry.Revision) *warifuv1.
 		return nil
 	}
 	out := &warifuv1.Restore{
-		State: warifuv1.RestoreState_RESTORE_STATE_OPEN, At: instant(m.At), RestoredTo: instant(m.RestoredTo),
-		Actor: m.Actor, Reason: m.Reason, MarkedAt: instant(m.Marked),
-		AcceptedBy: m.AcceptedBy, AcceptReason: m.AcceptReason, AcceptedAt: instant(m.Accepted), Version: int64(version),
+		State: warifuv1.RestoreState_RESTORE_STATE_OPEN, At: optionalTimestamp(m.At), RestoredTo: optionalTimestamp(m.RestoredTo),
+		Actor: m.Actor, Reason: m.Reason, MarkedAt: optionalTimestamp(m.Marked),
+		AcceptedBy: m.AcceptedBy, AcceptReason: m.AcceptReason, AcceptedAt: optionalTimestamp(m.Accepted), Version: int64(version),
 	}
 	if m.Accepted != 0 {
 		out.State = warifuv1.RestoreState_RESTORE_STATE_ACCEPTED

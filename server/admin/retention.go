@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// retention serves warifu.v1.RetentionService.
-type retention struct{ *Admin }
+// retentionService serves warifu.v1.RetentionService.
+type retentionService struct{ *Admin }
 
 const (
 	// previewSteps bounds one page of a preview.
@@ -31,16 +31,16 @@ var (
 )
 
 // PreviewRetention counts what a policy does to a page of records.
-func (a *retention) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
-	w, err := a.of(ctx, m.GetTenant())
+func (a *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "retention", 0, m.GetPageToken(), m.GetConsumer())
+	p, err := a.parsePage(w, "retention", 0, m.GetPageToken(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
-	row := w.declared(w.id(), m.GetConsumer())
+	row := w.declared(w.tenantID(), m.GetConsumer())
 	if row == nil {
 		return nil, errNoConsumer
 	}
@@ -50,7 +50,7 @@ func (a *retention) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRet
 	}
 	return &warifuv1.PreviewRetentionResponse{
 		Effect: effectMessage(&effect), RedeliveryWindow: durationpb.New(window(row)), Retention: durationpb.New(tenant.EffectiveRetention(row)),
-		Version: row.Version, NextPageToken: a.next(&p, cursor),
+		Version: row.Version, NextPageToken: a.nextPageToken(&p, cursor),
 	}, nil
 }
 
@@ -72,18 +72,18 @@ func (a *Admin) previewRetention(ctx context.Context, row *registry.Consumer, cu
 // ApplyRetention starts a job. It writes the consumer's row as it is, at the version
 // that was looked at: so the policy is the one that was previewed, and of two jobs
 // that are asked for at once only one begins.
-func (a *retention) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
-	if err := why(m.GetChange(), true); err != nil {
+func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
+	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := a.of(ctx, m.GetTenant())
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	if err := w.takesNew(0, 1, "jobs"); err != nil {
+	if err := w.checkCanCreate(0, 1, "jobs"); err != nil {
 		return nil, err
 	}
-	declared := w.declared(w.id(), m.GetConsumer())
+	declared := w.declared(w.tenantID(), m.GetConsumer())
 	if declared == nil {
 		return nil, errNoConsumer
 	}
@@ -91,32 +91,32 @@ func (a *retention) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetenti
 	job := retainJob(w.changeID(m), &row)
 	res := &warifuv1.ApplyRetentionResponse{Job: retainMessage(&job), Consequence: a.consequence(ctx, w.tenant, row.Name, retainNotes(&row))}
 	if m.GetChange().GetDryRun() {
-		if err := holds(m.GetChange(), row.Version); err != nil {
+		if err := checkVersion(m.GetChange(), row.Version); err != nil {
 			return nil, err
 		}
 		effect, _, err := a.previewRetention(ctx, &row, nil)
 		res.Effect = effectMessage(&effect)
 		return res, err
 	}
-	switch there, err := a.retainJobOf(ctx, w.id(), row.Name, registry.JobPending, registry.JobRunning); {
+	switch existing, err := a.retainJobOf(ctx, w.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
 	case err != nil:
 		return nil, readFault(err)
-	case there != nil && there.ID == job.ID: // this very call, sent again
-		res.Job = retainMessage(there)
+	case existing != nil && existing.ID == job.ID: // this very call, sent again
+		res.Job = retainMessage(existing)
 		return res, nil
-	case there != nil:
+	case existing != nil:
 		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION,
-			fmt.Sprintf("job %s is already applying retention to this consumer; wait for it or cancel it first", there.ID))
+			fmt.Sprintf("job %s is already applying retention to this consumer; wait for it or cancel it first", existing.ID))
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
 	err = a.apply(ctx, registry.Change{
 		ID: job.ID, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Jobs: []registry.Write[registry.Job]{registry.Put(job)},
-		Audit: []registry.AuditEntry{w.entry(retainKind, row.Name, m.GetChange(), nil, retainMessage(&job))},
+		Audit: []registry.AuditEntry{w.auditEntry(retainKind, row.Name, m.GetChange(), nil, retainMessage(&job))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	res.Job, err = shown(a.retentionJob(ctx, w, row.Name))
+	res.Job, err = afterCommit(a.retentionJob(ctx, w, row.Name))
 	return res, err
 }
 
@@ -134,8 +134,8 @@ func retainNotes(c *registry.Consumer) []string {
 }
 
 // GetRetentionJob returns the newest job of a consumer.
-func (a *retention) GetRetentionJob(ctx context.Context, m *warifuv1.GetRetentionJobRequest) (*warifuv1.GetRetentionJobResponse, error) {
-	w, err := a.of(ctx, m.GetTenant())
+func (a *retentionService) GetRetentionJob(ctx context.Context, m *warifuv1.GetRetentionJobRequest) (*warifuv1.GetRetentionJobResponse, error) {
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -143,8 +143,8 @@ func (a *retention) GetRetentionJob(ctx context.Context, m *warifuv1.GetRetentio
 	return &warifuv1.GetRetentionJobResponse{Job: job}, err
 }
 
-func (a *Admin) retentionJob(ctx context.Context, w *acting, consumer string) (*warifuv1.RetentionJob, error) {
-	job, err := a.retainJobOf(ctx, w.id(), consumer)
+func (a *Admin) retentionJob(ctx context.Context, w *caller, consumer string) (*warifuv1.RetentionJob, error) {
+	job, err := a.retainJobOf(ctx, w.tenantID(), consumer)
 	switch {
 	case err != nil:
 		return nil, readFault(err)
@@ -155,11 +155,11 @@ func (a *Admin) retentionJob(ctx context.Context, w *acting, consumer string) (*
 }
 
 // UpdateRetentionJob pauses, resumes or cancels the newest job.
-func (a *retention) UpdateRetentionJob(ctx context.Context, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.UpdateRetentionJobResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.UpdateRetentionJobResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := a.of(ctx, m.GetTenant())
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func (a *retention) UpdateRetentionJob(ctx context.Context, m *warifuv1.UpdateRe
 		if errors.Is(err, registry.ErrConflict) && m.GetChange().GetExpectedVersion() == 0 && try < updateTriesMax {
 			continue
 		}
-		if _, said := errors.AsType[*fault.Fault](err); err != nil && !said {
+		if _, isFault := errors.AsType[*fault.Fault](err); err != nil && !isFault {
 			err = writeFault(err)
 		}
 		if err != nil {
@@ -179,8 +179,8 @@ func (a *retention) UpdateRetentionJob(ctx context.Context, m *warifuv1.UpdateRe
 	}
 }
 
-func (a *retention) updateRetention(ctx context.Context, w *acting, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.RetentionJob, error) {
-	job, err := a.retainJobOf(ctx, w.id(), m.GetConsumer())
+func (a *retentionService) updateRetention(ctx context.Context, w *caller, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.RetentionJob, error) {
+	job, err := a.retainJobOf(ctx, w.tenantID(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
@@ -188,12 +188,12 @@ func (a *retention) updateRetention(ctx context.Context, w *acting, m *warifuv1.
 		return nil, errNoJob
 	}
 	before, expected := retainMessage(job), m.GetChange().GetExpectedVersion()
-	action, done, err := directed(job, m.GetAction())
+	action, done, err := applyJobAction(job, m.GetAction())
 	if err != nil || done {
 		return before, err
 	}
 	if expected != 0 && m.GetChange().GetDryRun() {
-		if err := holds(m.GetChange(), job.Version); err != nil {
+		if err := checkVersion(m.GetChange(), job.Version); err != nil {
 			return nil, err
 		}
 	}
@@ -206,14 +206,14 @@ func (a *retention) updateRetention(ctx context.Context, w *acting, m *warifuv1.
 	}
 	err = a.apply(ctx, registry.Change{
 		ID: w.changeID(m), Jobs: []registry.Write[registry.Job]{registry.Put(*job)},
-		Audit: []registry.AuditEntry{w.entry(retainKind+"."+action, m.GetConsumer(), m.GetChange(), before, after)},
+		Audit: []registry.AuditEntry{w.auditEntry(retainKind+"."+action, m.GetConsumer(), m.GetChange(), before, after)},
 	})
 	after.Version++
 	return after, err
 }
 
-// directed has a job do what is asked of it; done: it does so already.
-func directed(j *registry.Job, a warifuv1.RetentionJobAction) (action string, done bool, err error) {
+// applyJobAction has a job do what is asked of it; done: it does so already.
+func applyJobAction(j *registry.Job, a warifuv1.RetentionJobAction) (action string, done bool, err error) {
 	p, err := retainParamsOf(j)
 	if err != nil {
 		return "", false, fault.Internal(err)
@@ -235,7 +235,7 @@ func directed(j *registry.Job, a warifuv1.RetentionJobAction) (action string, do
 	if over := state > registry.JobRunning; over && !(done && action == "cancel") {
 		return "", false, errJobIsOver
 	}
-	p.into(j)
+	p.encodeInto(j)
 	return action, done, nil
 }
 
@@ -246,8 +246,8 @@ func retainMessage(j *registry.Job) *warifuv1.RetentionJob {
 	}
 	return &warifuv1.RetentionJob{
 		Id: j.ID.String(), Consumer: p.Consumer, State: jobStates[j.State], Paused: p.Paused && j.State <= registry.JobRunning,
-		RedeliveryWindow: length(p.Window), Retention: length(p.Retention), Looked: j.Done, Changed: p.Changed, Error: j.Error,
-		CreatedAt: instant(j.Created), UpdatedAt: instant(j.Updated), Version: j.Version,
+		RedeliveryWindow: optionalDuration(p.Window), Retention: optionalDuration(p.Retention), Looked: j.Done, Changed: p.Changed, Error: j.Error,
+		CreatedAt: optionalTimestamp(j.Created), UpdatedAt: optionalTimestamp(j.Updated), Version: j.Version,
 	}
 }
 

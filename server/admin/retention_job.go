@@ -19,12 +19,12 @@ const (
 	retainKind = "consumer.apply_retention"
 	// retainDelay is how long a job waits: servers learn of a policy within 5 s, and
 	// what they grant under the old one until then should be found.
-	retainDelay = 10 * time.Second
-	retainEvery = 5 * time.Second // how often work is looked for
-	retainTurn  = 30 * time.Second
-	// retainSave is how often a job's progress is stored: what a server that dies has
+	retainDelay        = 10 * time.Second
+	retainPollInterval = 5 * time.Second // how often work is looked for
+	retainTurn         = 30 * time.Second
+	// retainSaveInterval is how often a job's progress is stored: what a server that dies has
 	// to do again at the most, and how long a pause takes to be noticed.
-	retainSave = 5 * time.Second
+	retainSaveInterval = 5 * time.Second
 	// Traffic comes first, and much more so where it has no room to spare.
 	retainPause, retainPauseBusy = 20 * time.Millisecond, 500 * time.Millisecond
 )
@@ -47,12 +47,12 @@ func retainParamsOf(j *registry.Job) (p retainParams, err error) {
 	return p, err
 }
 
-func (p *retainParams) into(j *registry.Job) {
+func (p *retainParams) encodeInto(j *registry.Job) {
 	j.Params, _ = json.Marshal(p) //nolint:errchkjson // text, numbers and a flag
 }
 
-// retaining is a job while this server works at it.
-type retaining struct {
+// retentionRun is a job while this server works at it.
+type retentionRun struct {
 	*Admin
 	lease        *leasejob.Lease
 	job          *registry.Job
@@ -62,7 +62,7 @@ type retaining struct {
 
 // retain works at one job for a turn, from where it stopped.
 func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (more bool, err error) {
-	r := &retaining{Admin: a, lease: lease, job: j, began: a.cfg.Clock()}
+	r := &retentionRun{Admin: a, lease: lease, job: j, began: a.cfg.Clock()}
 	if r.params, err = retainParamsOf(j); err != nil {
 		j.State, j.Error = registry.JobFailed, "the job's parameters are invalid"
 		return false, a.saveJob(ctx, j)
@@ -72,12 +72,12 @@ func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.J
 		return false, err
 	}
 	j.State, j.Error, r.saved = registry.JobRunning, "", r.began
-	more, err = r.steps(ctx)
+	more, err = r.run(ctx)
 	switch {
 	case errors.Is(err, registry.ErrConflict):
 		return false, nil // somebody paused or cancelled it
 	case err != nil && ctx.Err() == nil:
-		j.Error = "will retry: " + describeStep(err)
+		j.Error = "will retry: " + publicErrorText(err)
 	}
 	if err != nil {
 		return false, errors.Join(err, r.save(context.WithoutCancel(ctx)))
@@ -85,8 +85,8 @@ func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.J
 	return more, nil
 }
 
-// describeStep is what a job shows of why it waits; causes are for the log.
-func describeStep(err error) string {
+// publicErrorText is what a job shows of why it waits; causes are for the log.
+func publicErrorText(err error) string {
 	for _, known := range []error{storage.ErrClockSuspect, storage.ErrUnavailable, storage.ErrUnknown, apply.ErrMoving} {
 		if errors.Is(err, known) {
 			return known.Error()
@@ -95,14 +95,14 @@ func describeStep(err error) string {
 	return "the store failed"
 }
 
-// steps goes on until nothing is left, or the turn is over, which is true.
-func (r *retaining) steps(ctx context.Context) (more bool, err error) {
+// run goes on until nothing is left, or the turn is over, which is true.
+func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 	target := apply.Target{Tenant: r.job.Tenant, Consumer: r.params.Consumer, Window: r.params.Window, Retention: r.params.Retention}
 	for {
-		step, err := target.Apply(ctx, r.cfg.Records, r.job.Cursor, r.inForce)
+		step, err := target.Apply(ctx, r.cfg.Records, r.job.Cursor, r.checkPolicyCurrent)
 		r.params.Changed += step.Changed
 		if outdated, ok := errors.AsType[*outdatedError](err); ok {
-			return false, r.end(ctx, outdated.state, outdated.why)
+			return false, r.finish(ctx, outdated.state, outdated.reason)
 		}
 		if errors.Is(err, storage.ErrCursor) && r.job.Cursor != nil {
 			r.job.Cursor = nil // begin again: what follows already is left alone
@@ -113,19 +113,19 @@ func (r *retaining) steps(ctx context.Context) (more bool, err error) {
 		}
 		r.job.Done, r.job.Cursor = r.job.Done+step.Effect.Looked, step.Cursor
 		if step.Cursor == nil {
-			return false, r.end(ctx, registry.JobDone, "")
+			return false, r.finish(ctx, registry.JobDone, "")
 		}
-		if over, err := r.rest(ctx); err != nil || over {
+		if over, err := r.betweenSteps(ctx); err != nil || over {
 			return over, err
 		}
 	}
 }
 
-// rest is between two steps. It saves now and then, and reports that the turn is over.
-func (r *retaining) rest(ctx context.Context) (over bool, err error) {
+// betweenSteps is between two steps. It saves now and then, and reports that the turn is over.
+func (r *retentionRun) betweenSteps(ctx context.Context) (over bool, err error) {
 	now := r.cfg.Clock()
 	over = now.Sub(r.began) >= retainTurn
-	if over || now.Sub(r.saved) >= retainSave {
+	if over || now.Sub(r.saved) >= retainSaveInterval {
 		r.saved = now
 		if state, err := r.lease.Acquire(ctx); err != nil || !state.Held {
 			return true, err
@@ -143,16 +143,16 @@ func (r *retaining) rest(ctx context.Context) (over bool, err error) {
 
 // outdatedError is why a job ends before it is done.
 type outdatedError struct {
-	state registry.JobState
-	why   string
+	state  registry.JobState
+	reason string
 }
 
-func (e *outdatedError) Error() string { return e.why }
+func (e *outdatedError) Error() string { return e.reason }
 
-// inForce fails with an outdatedError where the job's policy is not the one in force
+// checkPolicyCurrent fails with an outdatedError where the job's policy is not the one in force
 // any more.
-func (r *retaining) inForce(ctx context.Context) error {
-	k, err := r.look(ctx)
+func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
+	k, err := r.loadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -168,12 +168,12 @@ func (r *retaining) inForce(ctx context.Context) error {
 	return nil
 }
 
-func (r *retaining) save(ctx context.Context) error {
-	r.params.into(r.job)
+func (r *retentionRun) save(ctx context.Context) error {
+	r.params.encodeInto(r.job)
 	return r.saveJob(ctx, r.job)
 }
 
-func (r *retaining) end(ctx context.Context, s registry.JobState, why string) error {
+func (r *retentionRun) finish(ctx context.Context, s registry.JobState, why string) error {
 	r.job.State, r.job.Error, r.job.Cursor = s, why, nil
 	if r.cfg.Quotas != nil && r.params.Changed > 0 {
 		r.cfg.Quotas.Recount(r.job.Tenant) // the counters have the old expiries
@@ -197,13 +197,13 @@ func window(c *registry.Consumer) time.Duration {
 // retainJob has the ID of the change that asks for it: made once as that is.
 func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
 	j := registry.Job{ID: id, Tenant: c.Tenant, Kind: retainKind, State: registry.JobPending}
-	(&retainParams{Consumer: c.Name, Window: window(c), Retention: tenant.EffectiveRetention(c)}).into(&j)
+	(&retainParams{Consumer: c.Name, Window: window(c), Retention: tenant.EffectiveRetention(c)}).encodeInto(&j)
 	return j
 }
 
 // retainJobOf returns the newest job of a consumer in these states; nil: there is none.
 func (a *Admin) retainJobOf(ctx context.Context, t claim.TenantID, consumer string, states ...registry.JobState) (*registry.Job, error) {
-	jobs, err := a.jobs(ctx, registry.Of(t), retainKind, states...)
+	jobs, err := a.listJobs(ctx, registry.Of(t), retainKind, states...)
 	if err != nil {
 		return nil, fmt.Errorf("list jobs: %w", err)
 	}

@@ -124,7 +124,7 @@ func (w *retainWorld) server(name string, m *mortal, paused func()) *Admin {
 }
 
 func (w *retainWorld) turn(a *Admin) (more bool, err error) {
-	return a.workOnce(w.Context(), &labour{kind: retainKind, do: a.retain})
+	return a.runPending(w.Context(), &jobKind{name: retainKind, run: a.retain})
 }
 
 func (w *retainWorld) stored() (*registry.Job, retainParams) {
@@ -178,7 +178,7 @@ func TestRetainSurvivesAKill(t *testing.T) {
 		if now, _ := w.stored(); now.Version != before.Version {
 			t.Fatal("two work at one job")
 		}
-		w.clock.Advance(jobLease)
+		w.clock.Advance(jobLeaseTTL)
 		for more := true; more; {
 			var err error
 			if more, err = w.turn(second); err != nil {
@@ -229,7 +229,7 @@ func TestRetainEndsEarly(t *testing.T) {
 	job := func(w *retainWorld, edit func(*registry.Job, *retainParams)) {
 		j, p := w.stored()
 		edit(j, &p)
-		p.into(j)
+		p.encodeInto(j)
 		w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*j)}})
 	}
 	for name, row := range map[string]struct {
@@ -312,7 +312,7 @@ func TestRetainIsPausedAtWork(t *testing.T) {
 		once = true
 		j, p := w.stored()
 		p.Paused = true
-		p.into(j)
+		p.encodeInto(j)
 		w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*j)}})
 	})
 	for range 3 {

@@ -11,17 +11,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// rows are tenants, consumers and keys as the registry has them. Every call
+// snapshotCache are tenants, consumers and keys as the registry has them. Every call
 // looks again first, which reads one row where nothing has changed: what an
 // administrator is shown, and decides on, is never stale.
-type rows struct {
-	turn chan struct{} // one looks at a time; its holder may use the rest
-	at   registry.Revision
-	known
+type snapshotCache struct {
+	lock     chan struct{} // one looks at a time; its holder may use the rest
+	revision registry.Revision
+	snapshot
 }
 
-// known is what one look knows. Its maps are replaced, never changed.
-type known struct {
+// snapshot is what one look knows. Its maps are replaced, never changed.
+type snapshot struct {
 	tenants    map[claim.TenantID]*registry.Tenant
 	byName     map[string]*registry.Tenant
 	consumers  map[claim.TenantID]map[string]*registry.Consumer
@@ -29,30 +29,30 @@ type known struct {
 	lastTenant claim.TenantID
 }
 
-// look returns the rows as they are now.
-func (a *Admin) look(ctx context.Context) (*known, error) {
-	r := &a.rows
+// loadSnapshot returns the rows as they are now.
+func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
+	r := &a.cache
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.lock <- struct{}{}:
+		defer func() { <-r.lock }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	c, err := a.cfg.Registry.Load(ctx, r.at)
+	c, err := a.cfg.Registry.Load(ctx, r.revision)
 	if err != nil {
 		return nil, err
 	}
-	if c.Revision != r.at || c.Full {
-		r.known = r.merged(&c)
-		r.at = c.Revision
+	if c.Revision != r.revision || c.Full {
+		r.snapshot = r.merged(&c)
+		r.revision = c.Revision
 	}
-	k := r.known
+	k := r.snapshot
 	return &k, nil
 }
 
 // merged is a copy with the changes made.
-func (k *known) merged(c *registry.Changes) known {
-	out := known{lastTenant: c.LastTenant}
+func (k *snapshot) merged(c *registry.Changes) snapshot {
+	out := snapshot{lastTenant: c.LastTenant}
 	if c.Full {
 		out.tenants, out.consumers, out.keys = map[claim.TenantID]*registry.Tenant{}, map[claim.TenantID]map[string]*registry.Consumer{}, map[string]*registry.Key{}
 	} else {
@@ -75,7 +75,7 @@ func (k *known) merged(c *registry.Changes) known {
 	for i := range c.Keys {
 		put(out.keys, c.Keys[i].ID, &c.Keys[i], c.Keys[i].Deleted)
 	}
-	out.drop(c.Unreadable)
+	out.dropUnreadable(c.Unreadable)
 	out.byName = make(map[string]*registry.Tenant, len(out.tenants))
 	for _, t := range out.tenants {
 		if t.State != registry.TenantDeleted {
@@ -85,10 +85,10 @@ func (k *known) merged(c *registry.Changes) known {
 	return out
 }
 
-// drop takes out what is stored and cannot be read: an older copy is not what is
+// dropUnreadable takes out what is stored and cannot be read: an older copy is not what is
 // in force.
-func (k *known) drop(faults []registry.Fault) {
-	for _, f := range faults {
+func (k *snapshot) dropUnreadable(errs []registry.Fault) {
+	for _, f := range errs {
 		switch f.Ref.Kind {
 		case registry.KindTenant:
 			delete(k.tenants, f.Tenant)
@@ -115,7 +115,7 @@ func put[K comparable, R any](rows map[K]*R, at K, row *R, deleted bool) {
 }
 
 // consumersOf returns a tenant's consumers after a name, in order.
-func (k *known) consumersOf(id claim.TenantID, prefix, after string) []*registry.Consumer {
+func (k *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*registry.Consumer {
 	var out []*registry.Consumer
 	for _, c := range k.consumers[id] {
 		if !c.Retired && c.Name > after && strings.HasPrefix(c.Name, prefix) {
@@ -127,7 +127,7 @@ func (k *known) consumersOf(id claim.TenantID, prefix, after string) []*registry
 }
 
 // declared returns a consumer that is declared now; nil where it is not.
-func (k *known) declared(id claim.TenantID, name string) *registry.Consumer {
+func (k *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
 	if c := k.consumers[id][name]; c != nil && !c.Retired {
 		return c
 	}
@@ -136,7 +136,7 @@ func (k *known) declared(id claim.TenantID, name string) *registry.Consumer {
 
 // keysOf returns a tenant's keys after an ID, in order; those of the platform
 // where it is 0.
-func (k *known) keysOf(id claim.TenantID, after string) []*registry.Key {
+func (k *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	var out []*registry.Key
 	for _, key := range k.keys {
 		if key.Tenant == id && key.ID > after {
@@ -148,7 +148,7 @@ func (k *known) keysOf(id claim.TenantID, after string) []*registry.Key {
 }
 
 // tenantsAfter returns tenants after an ID, in order.
-func (k *known) tenantsAfter(after claim.TenantID) []*registry.Tenant {
+func (k *snapshot) tenantsAfter(after claim.TenantID) []*registry.Tenant {
 	var out []*registry.Tenant
 	for _, t := range k.tenants {
 		if t.ID > after {

@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// sweeps serves warifu.v1.RetentionAdminService.
-type sweeps struct{ *Admin }
+// sweepService serves warifu.v1.RetentionAdminService.
+type sweepService struct{ *Admin }
 
 // How long RunSweep and PreviewSweep take at most; less than a call may.
 const (
@@ -26,9 +26,9 @@ const (
 
 var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")
 
-// begin finds out who calls, and that there is something to call.
-func (a *sweeps) begin(ctx context.Context) (*acting, error) {
-	w, err := a.maybeOf(ctx, "")
+// sweepCaller finds out who calls, and that there is something to call.
+func (a *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
+	w, err := a.resolveCaller(ctx, "")
 	if err == nil && a.cfg.Sweeper == nil {
 		err = errNoSweeper
 	}
@@ -36,15 +36,15 @@ func (a *sweeps) begin(ctx context.Context) (*acting, error) {
 }
 
 // GetSweep says how far all sweeps are.
-func (a *sweeps) GetSweep(ctx context.Context, _ *warifuv1.GetSweepRequest) (*warifuv1.GetSweepResponse, error) {
-	if _, err := a.begin(ctx); err != nil {
+func (a *sweepService) GetSweep(ctx context.Context, _ *warifuv1.GetSweepRequest) (*warifuv1.GetSweepResponse, error) {
+	if _, err := a.sweepCaller(ctx); err != nil {
 		return nil, err
 	}
-	s, err := a.sweeps(ctx)
+	s, err := a.status(ctx)
 	return &warifuv1.GetSweepResponse{Sweeps: s}, err
 }
 
-func (a *sweeps) sweeps(ctx context.Context) (*warifuv1.Sweeps, error) {
+func (a *sweepService) status(ctx context.Context) (*warifuv1.Sweeps, error) {
 	st, err := a.cfg.Sweeper.Status(ctx)
 	if err != nil {
 		return nil, readFault(err)
@@ -53,8 +53,8 @@ func (a *sweeps) sweeps(ctx context.Context) (*warifuv1.Sweeps, error) {
 }
 
 // PauseSweep stops them.
-func (a *sweeps) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepRequest) (*warifuv1.PauseSweepResponse, error) {
-	s, err := a.change(ctx, m.GetChange(), false, func(e registry.AuditEntry) error {
+func (a *sweepService) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepRequest) (*warifuv1.PauseSweepResponse, error) {
+	s, err := a.pauseOrResume(ctx, m.GetChange(), false, func(e registry.AuditEntry) error {
 		_, err := a.cfg.Sweeper.Pause(ctx, e)
 		return err
 	})
@@ -62,48 +62,48 @@ func (a *sweeps) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepRequest) 
 }
 
 // ResumeSweep lets them go on.
-func (a *sweeps) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweepRequest) (*warifuv1.ResumeSweepResponse, error) {
-	s, err := a.change(ctx, m.GetChange(), true, func(e registry.AuditEntry) error { return a.cfg.Sweeper.Resume(ctx, e) })
+func (a *sweepService) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweepRequest) (*warifuv1.ResumeSweepResponse, error) {
+	s, err := a.pauseOrResume(ctx, m.GetChange(), true, func(e registry.AuditEntry) error { return a.cfg.Sweeper.Resume(ctx, e) })
 	return &warifuv1.ResumeSweepResponse{Sweeps: s}, err
 }
 
-// change checks what is asked for against what there is, and makes it. Whoever
+// pauseOrResume checks what is asked for against what there is, and makes it. Whoever
 // resumes has to name the pause: it may have been another that he has seen. A call
 // whose change is there already, of an earlier send or of somebody else, changes
 // nothing and is answered as done.
-func (a *sweeps) change(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
-	if err := why(c, resume); err != nil {
+func (a *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
+	if err := validateChange(c, resume); err != nil {
 		return nil, err
 	}
-	w, err := a.begin(ctx)
+	w, err := a.sweepCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	now, err := a.sweeps(ctx)
+	now, err := a.status(ctx)
 	if err != nil {
 		return nil, err
 	}
 	paused := now.GetPause() != nil
 	if paused && (resume || c.GetExpectedVersion() != 0) || !paused && !resume {
-		if err := holds(c, now.GetVersion()); err != nil {
+		if err := checkVersion(c, now.GetVersion()); err != nil {
 			return nil, err
 		}
 	}
 	if paused != resume || c.GetDryRun() {
 		return now, nil
 	}
-	if err := apply(w.entry("", "sweep", c, nil, nil)); err != nil {
+	if err := apply(w.auditEntry("", "sweep", c, nil, nil)); err != nil {
 		return nil, writeFault(err)
 	}
-	return shown(a.sweeps(ctx))
+	return afterCommit(a.status(ctx))
 }
 
 // RunSweep sweeps now.
-func (a *sweeps) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest) (*warifuv1.RunSweepResponse, error) {
-	if _, err := a.begin(ctx); err != nil {
+func (a *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest) (*warifuv1.RunSweepResponse, error) {
+	if _, err := a.sweepCaller(ctx); err != nil {
 		return nil, err
 	}
-	bounded, cancel, err := bounded(ctx, m.GetTimeMax())
+	bounded, cancel, err := withSweepTimeout(ctx, m.GetTimeMax())
 	if err != nil {
 		return nil, err
 	}
@@ -118,11 +118,11 @@ func (a *sweeps) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest) (*wa
 }
 
 // PreviewSweep counts what it would delete.
-func (a *sweeps) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSweepRequest) (*warifuv1.PreviewSweepResponse, error) {
-	if _, err := a.begin(ctx); err != nil {
+func (a *sweepService) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSweepRequest) (*warifuv1.PreviewSweepResponse, error) {
+	if _, err := a.sweepCaller(ctx); err != nil {
 		return nil, err
 	}
-	bounded, cancel, err := bounded(ctx, m.GetTimeMax())
+	bounded, cancel, err := withSweepTimeout(ctx, m.GetTimeMax())
 	if err != nil {
 		return nil, err
 	}
@@ -131,10 +131,10 @@ func (a *sweeps) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSweepReque
 	if err := sweepFault(ctx, bounded, err); err != nil {
 		return nil, err
 	}
-	return &warifuv1.PreviewSweepResponse{Due: p.Due, Looked: p.Looked, OldestDueAt: instant(p.OldestDue), Complete: p.Complete && err == nil}, nil
+	return &warifuv1.PreviewSweepResponse{Due: p.Due, Looked: p.Looked, OldestDueAt: optionalTimestamp(p.OldestDue), Complete: p.Complete && err == nil}, nil
 }
 
-func bounded(ctx context.Context, d *durationpb.Duration) (context.Context, context.CancelFunc, error) {
+func withSweepTimeout(ctx context.Context, d *durationpb.Duration) (context.Context, context.CancelFunc, error) {
 	limit := sweepTimeDefault
 	if d != nil {
 		if limit = d.AsDuration(); d.CheckValid() != nil || limit < sweepTimeMin || limit > sweepTimeMax {
@@ -166,17 +166,17 @@ var sweepStates = map[sweep.State]warifuv1.SweepState{
 }
 
 func sweepsMessage(st *sweep.Status) *warifuv1.Sweeps {
-	out := &warifuv1.Sweeps{Now: instant(st.Now), Grace: durationpb.New(st.Grace)}
+	out := &warifuv1.Sweeps{Now: optionalTimestamp(st.Now), Grace: durationpb.New(st.Grace)}
 	if p := st.Paused; p != nil {
-		out.Pause = &warifuv1.SweepPause{Actor: p.Actor, Reason: p.Reason, Since: instant(p.Since)}
+		out.Pause = &warifuv1.SweepPause{Actor: p.Actor, Reason: p.Reason, Since: optionalTimestamp(p.Since)}
 		out.Version = int64(p.Since)
 	}
 	for i := range st.Shards {
 		s := &st.Shards[i]
 		out.Shards = append(out.Shards, &warifuv1.SweepShard{
 			Shard: uint32(s.Shard), State: sweepStates[s.State], Error: s.Error, Owner: s.Owner, //nolint:gosec // few
-			BeganAt: instant(s.Began), DoneAt: instant(s.Done), Looked: s.Looked, Deleted: s.Deleted, RunDeleted: s.Run,
-			Lag: durationpb.New(s.Lag), Backlog: s.Backlog, ExpiringPerSecond: s.Expiring, OldestDueAt: instant(s.OldestDue),
+			BeganAt: optionalTimestamp(s.Began), DoneAt: optionalTimestamp(s.Done), Looked: s.Looked, Deleted: s.Deleted, RunDeleted: s.Run,
+			Lag: durationpb.New(s.Lag), Backlog: s.Backlog, ExpiringPerSecond: s.Expiring, OldestDueAt: optionalTimestamp(s.OldestDue),
 		})
 	}
 	return out

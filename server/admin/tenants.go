@@ -18,9 +18,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// numberTriesMax bounds how often the next tenant number is taken by somebody
+// tenantIDTriesMax bounds how often the next tenant number is taken by somebody
 // else at the same time.
-const numberTriesMax = 8
+const tenantIDTriesMax = 8
 
 var limitTenantName = fmt.Sprintf("1-%d characters of [A-Za-z0-9._-]", tenant.NameCharsMax)
 
@@ -28,8 +28,8 @@ var errNameTaken = fault.New(warifuv1.Reason_REASON_ALREADY_EXISTS,
 	"the tenant name is already in use; a tenant that is being deleted keeps its name until its records are purged")
 
 // CreateTenant makes a tenant with the next free number.
-func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantRequest) (*warifuv1.CreateTenantResponse, error) {
-	if err := why(m.GetChange(), false); err != nil {
+func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantRequest) (*warifuv1.CreateTenantResponse, error) {
+	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
 	if a.cfg.Configured(m.GetName()) {
@@ -38,18 +38,18 @@ func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantReq
 	if !tenant.ValidName(m.GetName()) {
 		return nil, fault.Invalid("name", limitTenantName)
 	}
-	for range numberTriesMax {
-		w, err := a.maybeOf(ctx, "")
+	for range tenantIDTriesMax {
+		w, err := a.resolveCaller(ctx, "")
 		if err != nil {
 			return nil, err
 		}
-		number, err := a.freeNumber(ctx, max(w.lastTenant, a.cfg.Reserved)+1)
+		number, err := a.nextFreeTenantID(ctx, max(w.lastTenant, a.cfg.Reserved)+1)
 		if err != nil {
 			return nil, err
 		}
 		row := registry.Tenant{
 			ID: number, Name: m.GetName(), State: registry.TenantActive, StrictConsumers: m.GetStrictConsumers(),
-			Limits: limits(m.GetQuotas()), Note: m.GetNote(),
+			Limits: limitsFromMessage(m.GetQuotas()), Note: m.GetNote(),
 		}
 		if m.GetChange().GetDryRun() {
 			if w.byName[row.Name] != nil {
@@ -57,7 +57,7 @@ func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantReq
 			}
 			return &warifuv1.CreateTenantResponse{Tenant: tenantMessage(&row)}, nil
 		}
-		entry := w.entry("tenant.create", row.Name, m.GetChange(), nil, logged(&row))
+		entry := w.auditEntry("tenant.create", row.Name, m.GetChange(), nil, auditedTenant(&row))
 		entry.Tenant = row.ID // its team reads it too
 		err = a.apply(ctx, registry.Change{
 			ID: w.changeID(m), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry},
@@ -65,8 +65,8 @@ func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantReq
 		var conflict *registry.ConflictError
 		switch {
 		case err == nil:
-			t, err := a.named(ctx, row.Name)
-			return shown(&warifuv1.CreateTenantResponse{Tenant: t}, err)
+			t, err := a.readTenant(ctx, row.Name)
+			return afterCommit(&warifuv1.CreateTenantResponse{Tenant: t}, err)
 		case errors.As(err, &conflict) && conflict.Ref == registry.TenantRef(row.ID):
 			continue // another was made at the same time
 		case errors.As(err, &conflict):
@@ -80,12 +80,12 @@ func (a *platform) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantReq
 // skippedMax bounds how many numbers are passed over because records have them.
 const skippedMax = 1000
 
-// freeNumber returns the first number from at on of which nothing is stored.
+// nextFreeTenantID returns the first number from at on of which nothing is stored.
 // Tenants of a configuration have left records that no row tells of: whoever got
 // their number would be given what they stored.
-func (a *Admin) freeNumber(ctx context.Context, at claim.TenantID) (claim.TenantID, error) {
+func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.TenantID, error) {
 	for id := at; id < at+skippedMax; id++ {
-		empty, err := a.hasNothing(ctx, id)
+		empty, err := a.hasNoRecords(ctx, id)
 		if err != nil {
 			return 0, readFault(err)
 		}
@@ -97,9 +97,9 @@ func (a *Admin) freeNumber(ctx context.Context, at claim.TenantID) (claim.Tenant
 		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", at, at+skippedMax-1))
 }
 
-// hasNothing reports whether nothing is stored of a number. A step may find
+// hasNoRecords reports whether nothing is stored of a number. A step may find
 // nothing and not be the last: stores count place by place.
-func (a *Admin) hasNothing(ctx context.Context, id claim.TenantID) (bool, error) {
+func (a *Admin) hasNoRecords(ctx context.Context, id claim.TenantID) (bool, error) {
 	step := storage.TenantStep{Tenant: id, Limit: storage.TenantStepMax}
 	for {
 		found, err := a.cfg.Records.Tally(ctx, step)
@@ -112,17 +112,17 @@ func (a *Admin) hasNothing(ctx context.Context, id claim.TenantID) (bool, error)
 	}
 }
 
-// logged is a tenant as its own team may read it in the audit log: numbers are
+// auditedTenant is a tenant as its own team may read it in the audit log: numbers are
 // given out in order, and would say how many tenants there are.
-func logged(t *registry.Tenant) *warifuv1.Tenant {
+func auditedTenant(t *registry.Tenant) *warifuv1.Tenant {
 	m := tenantMessage(t)
 	m.Id, m.Note = 0, "" // notes are the operator's own
 	return m
 }
 
-// named returns a tenant as it is now.
-func (a *Admin) named(ctx context.Context, name string) (*warifuv1.Tenant, error) {
-	k, err := a.look(ctx)
+// readTenant returns a tenant as it is now.
+func (a *Admin) readTenant(ctx context.Context, name string) (*warifuv1.Tenant, error) {
+	k, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
@@ -133,18 +133,18 @@ func (a *Admin) named(ctx context.Context, name string) (*warifuv1.Tenant, error
 }
 
 // GetTenant returns a tenant.
-func (a *platform) GetTenant(ctx context.Context, m *warifuv1.GetTenantRequest) (*warifuv1.GetTenantResponse, error) {
-	t, err := a.named(ctx, m.GetName())
+func (a *platformService) GetTenant(ctx context.Context, m *warifuv1.GetTenantRequest) (*warifuv1.GetTenantResponse, error) {
+	t, err := a.readTenant(ctx, m.GetName())
 	return &warifuv1.GetTenantResponse{Tenant: t}, err
 }
 
 // ListTenants pages through tenants.
-func (a *platform) ListTenants(ctx context.Context, m *warifuv1.ListTenantsRequest) (*warifuv1.ListTenantsResponse, error) {
-	w, err := a.maybeOf(ctx, "")
+func (a *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenantsRequest) (*warifuv1.ListTenantsResponse, error) {
+	w, err := a.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.page(w, "tenants", m.GetPageSize(), m.GetPageToken())
+	p, err := a.parsePage(w, "tenants", m.GetPageSize(), m.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
@@ -152,10 +152,10 @@ func (a *platform) ListTenants(ctx context.Context, m *warifuv1.ListTenantsReque
 	if len(p.cursor) == 8 {
 		after = claim.TenantID(binary.BigEndian.Uint64(p.cursor)) //nolint:gosec // we have sealed it
 	}
-	rows, cursor := cut(w.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
+	rows, cursor := firstPage(w.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
 		return string(binary.BigEndian.AppendUint64(nil, uint64(t.ID))) //nolint:gosec // positive
 	})
-	res := &warifuv1.ListTenantsResponse{NextPageToken: a.next(&p, cursor)}
+	res := &warifuv1.ListTenantsResponse{NextPageToken: a.nextPageToken(&p, cursor)}
 	for _, t := range rows {
 		res.Tenants = append(res.Tenants, tenantMessage(t))
 	}
@@ -163,14 +163,14 @@ func (a *platform) ListTenants(ctx context.Context, m *warifuv1.ListTenantsReque
 }
 
 // UpdateTenant replaces a tenant's settings.
-func (a *platform) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantRequest) (*warifuv1.UpdateTenantResponse, error) {
+func (a *platformService) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantRequest) (*warifuv1.UpdateTenantResponse, error) {
 	if m.GetNewName() != "" && !tenant.ValidName(m.GetNewName()) {
 		return nil, fault.Invalid("new_name", limitTenantName)
 	}
 	if a.cfg.Configured(m.GetNewName()) {
 		return nil, errNameTaken
 	}
-	t, c, err := a.alter(ctx, []string{m.GetName(), m.GetNewName()}, "tenant.update", m, func(t *registry.Tenant) []string {
+	t, c, err := a.changeTenant(ctx, []string{m.GetName(), m.GetNewName()}, "tenant.update", m, func(t *registry.Tenant) []string {
 		var notes []string
 		if m.GetNewName() != "" {
 			t.Name = m.GetNewName()
@@ -178,15 +178,15 @@ func (a *platform) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantReq
 		if m.GetStrictConsumers() && !t.StrictConsumers {
 			notes = append(notes, "claims for undeclared consumers will be rejected")
 		}
-		t.StrictConsumers, t.Limits, t.Note = m.GetStrictConsumers(), limits(m.GetQuotas()), m.GetNote()
-		return append(notes, a.overQuota(ctx, t)...)
+		t.StrictConsumers, t.Limits, t.Note = m.GetStrictConsumers(), limitsFromMessage(m.GetQuotas()), m.GetNote()
+		return append(notes, a.overQuotaNotes(ctx, t)...)
 	})
 	return &warifuv1.UpdateTenantResponse{Tenant: t, Consequence: c}, err
 }
 
 // SuspendTenant refuses a tenant's new claims.
-func (a *platform) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantRequest) (*warifuv1.SuspendTenantResponse, error) {
-	t, c, err := a.alter(ctx, []string{m.GetName()}, "tenant.suspend", m, func(t *registry.Tenant) []string {
+func (a *platformService) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantRequest) (*warifuv1.SuspendTenantResponse, error) {
+	t, c, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.suspend", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantSuspended
 		return []string{"new claims are rejected within 5 s; granted attempts can still be completed, extended and released"}
 	})
@@ -194,8 +194,8 @@ func (a *platform) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantR
 }
 
 // ResumeTenant takes a tenant's claims again.
-func (a *platform) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantRequest) (*warifuv1.ResumeTenantResponse, error) {
-	t, _, err := a.alter(ctx, []string{m.GetName()}, "tenant.resume", m, func(t *registry.Tenant) []string {
+func (a *platformService) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantRequest) (*warifuv1.ResumeTenantResponse, error) {
+	t, _, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.resume", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantActive
 		return nil
 	})
@@ -203,11 +203,11 @@ func (a *platform) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantReq
 }
 
 // DeleteTenant ends a tenant and begins its purge.
-func (a *platform) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
+func (a *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
 	if m.GetExpectedId() <= 0 {
 		return nil, fault.Invalid("expected_id", "the tenant ID that you last read")
 	}
-	t, c, err := a.alter(ctx, []string{m.GetName()}, "tenant.delete", m, func(t *registry.Tenant) []string {
+	t, c, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.delete", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantDeleting
 		return []string{
 			"the tenant's API keys are rejected within 5 s, and attempts in progress cannot be completed",
@@ -217,18 +217,18 @@ func (a *platform) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantReq
 	return &warifuv1.DeleteTenantResponse{Tenant: t, Consequence: c}, err
 }
 
-// alter changes one tenant at the version that was looked at. A tenant that is
+// changeTenant changes one tenant at the version that was looked at. A tenant that is
 // renamed is found by its new name where the call was sent before.
-func (a *platform) alter(
-	ctx context.Context, names []string, action string, req changing, edit func(*registry.Tenant) []string,
+func (a *platformService) changeTenant(
+	ctx context.Context, names []string, action string, req changeRequest, edit func(*registry.Tenant) []string,
 ) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
 	m := req.GetChange()
-	if err := why(m, true); err != nil {
+	if err := validateChange(m, true); err != nil {
 		return nil, nil, err
 	}
-	w, err := a.of(ctx, names[0])
+	w, err := a.tenantCaller(ctx, names[0])
 	if errors.Is(err, ErrNoTenant) && len(names) > 1 && names[1] != "" {
-		renamed, again := a.of(ctx, names[1])
+		renamed, again := a.tenantCaller(ctx, names[1])
 		if again == nil && renamed.tenant.Change == renamed.changeID(req) {
 			w, err = renamed, nil // by this very change
 		}
@@ -236,7 +236,7 @@ func (a *platform) alter(
 	if err != nil {
 		return nil, nil, err
 	}
-	if d, ok := req.(*warifuv1.DeleteTenantRequest); ok && d.GetExpectedId() != int64(w.id()) {
+	if d, ok := req.(*warifuv1.DeleteTenantRequest); ok && d.GetExpectedId() != int64(w.tenantID()) {
 		return nil, nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "the tenant with this name does not have expected_id; nothing was applied")
 	}
 	id := w.changeID(req)
@@ -247,10 +247,10 @@ func (a *platform) alter(
 	notes := edit(&row)
 	c := a.consequence(ctx, &row, "", notes)
 	if m.GetDryRun() {
-		return tenantMessage(&row), c, holds(m, before.Version)
+		return tenantMessage(&row), c, checkVersion(m, before.Version)
 	}
 	row.Version = m.GetExpectedVersion()
-	entry := w.entry(action, row.Name, m, logged(before), logged(&row))
+	entry := w.auditEntry(action, row.Name, m, auditedTenant(before), auditedTenant(&row))
 	entry.Tenant = row.ID // its team reads it too
 	change := registry.Change{ID: id, Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}}
 	if row.State == registry.TenantDeleting {
@@ -259,12 +259,12 @@ func (a *platform) alter(
 	if err := a.apply(ctx, change); err != nil {
 		return nil, nil, writeFault(err)
 	}
-	t, err := shown(a.named(ctx, row.Name))
+	t, err := afterCommit(a.readTenant(ctx, row.Name))
 	return t, c, err
 }
 
-// overQuota says which quotas are below what is used already.
-func (a *Admin) overQuota(ctx context.Context, t *registry.Tenant) []string {
+// overQuotaNotes says which quotas are below what is used already.
+func (a *Admin) overQuotaNotes(ctx context.Context, t *registry.Tenant) []string {
 	a.refreshUsage(ctx, t.ID)
 	u, known := a.usage(t)
 	if !known {
@@ -330,7 +330,7 @@ func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer st
 		}
 	}
 	c.RetainedKeys, c.LiveLeases, c.InDoubt = counts.Keys, counts.Live, counts.InDoubt
-	c.CountedAt = instant(u.Report.Began)
+	c.CountedAt = optionalTimestamp(u.Report.Began)
 	return c
 }
 

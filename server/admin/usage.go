@@ -11,8 +11,8 @@ import (
 )
 
 // GetUsage says what the tenant uses of its quotas.
-func (a *team) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
-	w, err := a.of(ctx, m.GetTenant())
+func (a *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -29,7 +29,7 @@ func (a *team) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*wari
 	if !known {
 		return res, nil
 	}
-	res.CountedAt = instant(u.Report.Began)
+	res.CountedAt = optionalTimestamp(u.Report.Began)
 	lines := append(slices.Clone(u.Report.Consumers), quota.Consumer{Counts: u.Report.Rest})
 	for _, c := range lines {
 		if c.Counts != (quota.Counts{}) {
@@ -45,12 +45,12 @@ var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"results are not encrypted at rest on this installation, so there is no data key to rotate or destroy; enable encryption, or forget the claims to delete their results")
 
 // RotateDataKey has new results sealed with a new key.
-func (a *team) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
-	entry, w, err := a.aboutKeys(ctx, "data_key.rotate", m, false)
+func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
+	entry, w, err := a.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
 	if err != nil || m.GetChange().GetDryRun() {
 		return &warifuv1.RotateDataKeyResponse{}, err
 	}
-	id, err := a.cfg.DataKeys.Rotate(ctx, w.id(), m.GetConsumer(), entry)
+	id, err := a.cfg.DataKeys.Rotate(ctx, w.tenantID(), m.GetConsumer(), entry)
 	if err != nil {
 		return nil, writeFault(err)
 	}
@@ -58,8 +58,8 @@ func (a *team) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyReque
 }
 
 // ShredResults destroys the keys of stored results.
-func (a *team) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
-	entry, w, err := a.aboutKeys(ctx, "results.shred", m, true)
+func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
+	entry, w, err := a.prepareDataKeyChange(ctx, "results.shred", m, true)
 	if err != nil {
 		return nil, err
 	}
@@ -70,11 +70,11 @@ func (a *team) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest
 	if m.GetChange().GetDryRun() {
 		version := w.tenant.Version
 		if m.GetConsumer() != "" {
-			version = w.consumers[w.id()][m.GetConsumer()].Version
+			version = w.consumers[w.tenantID()][m.GetConsumer()].Version
 		}
-		return &warifuv1.ShredResultsResponse{Consequence: c}, holds(m.GetChange(), version)
+		return &warifuv1.ShredResultsResponse{Consequence: c}, checkVersion(m.GetChange(), version)
 	}
-	if err := a.cfg.DataKeys.Shred(ctx, w.id(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
+	if err := a.cfg.DataKeys.Shred(ctx, w.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
 		return nil, writeFault(err)
 	}
 	if err := a.cfg.Refresh(ctx); err != nil {
@@ -83,21 +83,21 @@ func (a *team) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest
 	return &warifuv1.ShredResultsResponse{Consequence: c}, nil
 }
 
-// ofKeys is a request about data keys.
-type ofKeys interface {
-	changing
+// dataKeyRequest is a request about data keys.
+type dataKeyRequest interface {
+	changeRequest
 	GetTenant() string
 	GetConsumer() string
 }
 
-// aboutKeys checks a change of data keys and makes its audit entry, without
+// prepareDataKeyChange checks a change of data keys and makes its audit entry, without
 // what it is about: keys are in no log.
-func (a *team) aboutKeys(ctx context.Context, action string, m ofKeys, mustLook bool) (registry.AuditEntry, *acting, error) {
+func (a *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
 	var none registry.AuditEntry
-	if err := why(m.GetChange(), mustLook); err != nil {
+	if err := validateChange(m.GetChange(), versionRequired); err != nil {
 		return none, nil, err
 	}
-	w, err := a.of(ctx, m.GetTenant())
+	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return none, nil, err
 	}
@@ -107,10 +107,10 @@ func (a *team) aboutKeys(ctx context.Context, action string, m ofKeys, mustLook 
 	target := m.GetConsumer()
 	if target == "" {
 		target = w.tenant.Name
-	} else if w.declared(w.id(), target) == nil {
+	} else if w.declared(w.tenantID(), target) == nil {
 		return none, nil, errNoConsumer
 	}
-	entry := w.entry(action, target, m.GetChange(), nil, nil)
+	entry := w.auditEntry(action, target, m.GetChange(), nil, nil)
 	entry.Change = w.changeID(m) // the same call, sent again, makes nothing more
 	return entry, w, nil
 }

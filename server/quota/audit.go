@@ -18,17 +18,17 @@ import (
 const (
 	auditLease = "usage-audit"
 	leaseTTL   = 2 * time.Minute
-	// auditRest follows each step of a routine audit. It limits all servers together
+	// routineStepDelay follows each step of a routine audit. It limits all servers together
 	// to 30,000 records a minute.
-	auditRest = 2 * time.Second
-	// urgentRest is how many times as long as its step took an urgent audit rests.
-	urgentRest = 3
-	restMax    = 10 * time.Second
+	routineStepDelay = 2 * time.Second
+	// urgentDelayFactor is how many times as long as its step took an urgent audit rests.
+	urgentDelayFactor = 3
+	stepDelayMax      = 10 * time.Second
 	// turnMax is how long one tenant is audited before the progress is saved and
 	// another tenant gets a turn.
 	turnMax = 30 * time.Second
-	// settle lets claims from just before the cutoff commit.
-	settle = 200 * time.Millisecond
+	// commitDelay lets claims from just before the cutoff commit.
+	commitDelay = 200 * time.Millisecond
 	// auditConsumersMax is how many consumers a turn counts apart.
 	auditConsumersMax = 10 * ConsumersMax
 	// legacyQuiet is how long servers of earlier releases must not have counted to be
@@ -61,12 +61,12 @@ type auditor struct {
 	lease   leasejob.Lease
 	renewAt time.Duration // on the monotonic clock; 0 while the lease is not held
 	round   claim.Time    // a round ends when all tenants were audited after this
-	retry   map[claim.TenantID]time.Duration
+	retryAt map[claim.TenantID]time.Duration
 }
 
 // auditLoop audits tenants until ctx is done. It holds the lease only while audits are due.
 func (c *Census) auditLoop(ctx context.Context) {
-	a := &auditor{Census: c, retry: map[claim.TenantID]time.Duration{}}
+	a := &auditor{Census: c, retryAt: map[claim.TenantID]time.Duration{}}
 	a.lease = leasejob.Lease{Registry: c.cfg.Registry, Name: auditLease, Owner: c.cfg.Owner, TTL: leaseTTL, ReleaseTimeout: stopTimeout}
 	defer a.release(ctx)
 	_ = leasejob.Run(ctx, backoff.Sleep, func(ctx context.Context) (time.Duration, error) { // never fails
@@ -95,7 +95,7 @@ func (a *auditor) priority(l *ledger) priority {
 // stored returns a tenant's ledger as this server last saw it.
 func (a *auditor) stored(tenant claim.TenantID) (l ledger) {
 	e := a.cfg.Quotas.entry(tenant)
-	e.with(func() { l = e.mu.counters.stored })
+	e.withLock(func() { l = e.mu.counters.stored })
 	return l
 }
 
@@ -104,10 +104,10 @@ func (a *auditor) due() []claim.TenantID {
 	var due []claim.TenantID
 	highest, last := routine, map[claim.TenantID]claim.Time{}
 	for _, t := range a.cfg.Tenants() {
-		if a.retry[t.ID] > a.cfg.Quotas.monotonic() {
+		if a.retryAt[t.ID] > a.cfg.Quotas.monotonic() {
 			continue
 		}
-		delete(a.retry, t.ID)
+		delete(a.retryAt, t.ID)
 		l := a.stored(t.ID)
 		p := a.priority(&l)
 		if p > highest {
@@ -130,12 +130,12 @@ func (a *auditor) pass(ctx context.Context, due []claim.TenantID) bool {
 	q := a.cfg.Quotas
 	from, began, failures := a.now(), q.monotonic(), 0
 	for _, tenant := range due {
-		if held, err := a.hold(ctx); a.failed(ctx, "take the audit lease", err) || !held {
+		if held, err := a.holdLease(ctx); a.failed(ctx, "take the audit lease", err) || !held {
 			return false
 		}
-		if !a.failed(ctx, "audit records", a.turn(ctx, tenant, from)) {
+		if !a.failed(ctx, "audit records", a.auditTenant(ctx, tenant, from)) {
 			failures = 0
-		} else if a.retry[tenant], failures = q.monotonic()+a.cfg.Look, failures+1; failures == failuresMax {
+		} else if a.retryAt[tenant], failures = q.monotonic()+a.cfg.Look, failures+1; failures == failuresMax {
 			return false
 		}
 		if ctx.Err() != nil || q.monotonic()-began >= turnMax {
@@ -154,8 +154,8 @@ func (a *auditor) pass(ctx context.Context, due []claim.TenantID) bool {
 	return true
 }
 
-// hold takes the lease, or extends it when it is time to.
-func (a *auditor) hold(ctx context.Context) (bool, error) {
+// holdLease takes the lease, or extends it when it is time to.
+func (a *auditor) holdLease(ctx context.Context) (bool, error) {
 	now := a.cfg.Quotas.monotonic()
 	if a.renewAt != 0 && now < a.renewAt {
 		return true, nil
@@ -176,9 +176,9 @@ func (a *auditor) release(ctx context.Context) {
 	}
 }
 
-// turn begins or continues a tenant's audit, and saves what it counted even after an
+// auditTenant begins or continues a tenant's audit, and saves what it counted even after an
 // error. A new audit's cutoff is after from.
-func (a *auditor) turn(ctx context.Context, tenant claim.TenantID, from claim.Time) error {
+func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from claim.Time) error {
 	var r *row
 	err := retryConflicts(func() (err error) {
 		if r, err = a.read(ctx, tenant); err != nil || a.priority(&r.ledger) == notDue {
@@ -194,7 +194,7 @@ func (a *auditor) turn(ctx context.Context, tenant claim.TenantID, from claim.Ti
 	if err != nil || r.Audit == nil {
 		return err
 	}
-	if err := backoff.Sleep(ctx, max(r.Audit.Cutoff.Sub(a.now())+settle, 0)); err != nil {
+	if err := backoff.Sleep(ctx, max(r.Audit.Cutoff.Sub(a.now())+commitDelay, 0)); err != nil {
 		return err
 	}
 	counted, cursor, steps, err := a.count(ctx, r)
@@ -222,7 +222,7 @@ func (a *auditor) count(ctx context.Context, r *row) (counted histogram, cursor 
 	counted, cursor = histogram{}, r.Audit.Cursor
 	for end := clock() + turnMax; ; {
 		began := clock()
-		tallied, err := bounded(ctx, a.cfg.Store.Tally, storage.TenantStep{Tenant: r.job.Tenant, Cursor: cursor, Limit: storage.TenantStepMax})
+		tallied, err := callWithTimeout(ctx, a.cfg.Store.Tally, storage.TenantStep{Tenant: r.job.Tenant, Cursor: cursor, Limit: storage.TenantStepMax})
 		if err != nil {
 			return counted, cursor, steps, fmt.Errorf("count the records of tenant %d: %w", r.job.Tenant, err)
 		}
@@ -230,11 +230,11 @@ func (a *auditor) count(ctx context.Context, r *row) (counted histogram, cursor 
 		counted.addTally(&tallied, r.Audit.Cutoff)
 		counted.compact(tallied.Now, auditConsumersMax)
 		cursor, steps = tallied.Cursor, steps+1
-		rest := max(a.cfg.Pause, min(urgentRest*(clock()-began), restMax))
+		delay := max(a.cfg.Pause, min(urgentDelayFactor*(clock()-began), stepDelayMax))
 		if a.priority(&r.ledger) != urgent {
-			rest = max(rest, auditRest)
+			delay = max(delay, routineStepDelay)
 		}
-		if err := backoff.Sleep(ctx, rest); err != nil || cursor == nil || clock() >= end {
+		if err := backoff.Sleep(ctx, delay); err != nil || cursor == nil || clock() >= end {
 			return counted, cursor, steps, err
 		}
 	}

@@ -32,24 +32,24 @@ type bucket struct {
 	rate   int64 // per second, as it was last told; 0: not limited
 }
 
-// shape is a limit as a bucket works with it.
-type shape struct{ rate, burst int64 }
+// bucketLimit is a limit as a bucket works with it.
+type bucketLimit struct{ rate, burst int64 }
 
-// shapeOf returns the shape of a rate. least is the smallest burst, in whole
+// newBucketLimit returns the shape of a rate. least is the smallest burst, in whole
 // tokens.
-func shapeOf(rate, least int64) shape {
+func newBucketLimit(rate, minBurst int64) bucketLimit {
 	rate = min(rate, RateMax)
-	return shape{rate: rate, burst: max(rate*int64(BurstDefault/time.Second), least) * token}
+	return bucketLimit{rate: rate, burst: max(rate*int64(BurstDefault/time.Second), minBurst) * token}
 }
 
-func requestShape(l *Limits) shape { return shapeOf(l.Requests, 1) }
-func itemShape(l *Limits) shape    { return shapeOf(l.Items, claim.BatchItemsMax) }
+func requestLimit(l *Limits) bucketLimit { return newBucketLimit(l.Requests, 1) }
+func itemLimit(l *Limits) bucketLimit    { return newBucketLimit(l.Items, claim.BatchItemsMax) }
 
-func (s shape) debtMax() int64 { return s.rate * int64(DebtMax) }
+func (s bucketLimit) debtMax() int64 { return s.rate * int64(DebtMax) }
 
-// turn brings the bucket to now and to what the limit is from now on. The time
+// refill brings the bucket to now and to what the limit is from now on. The time
 // before counts at the rate that was in force.
-func (b *bucket) turn(now time.Duration, s shape) {
+func (b *bucket) refill(now time.Duration, s bucketLimit) {
 	if b.rate == 0 { // it was not limited, or is new
 		b.tokens, b.at, b.rate = s.burst, now, s.rate
 		return
@@ -74,13 +74,13 @@ func (b *bucket) take(n int64) int64 {
 }
 
 // charge takes n tokens, there or not, as far as the debt goes.
-func (b *bucket) charge(n int64, s shape) {
+func (b *bucket) charge(n int64, s bucketLimit) {
 	n = min(n, (b.tokens+s.debtMax())/token+1) // more makes no difference, and could overflow
 	b.tokens = max(b.tokens-n*token, -s.debtMax())
 }
 
 // wait is how long it takes until n tokens are there, or a full bucket.
-func (b *bucket) wait(n int64, s shape) time.Duration {
+func (b *bucket) wait(n int64, s bucketLimit) time.Duration {
 	missing := min(n, s.burst/token)*token - b.tokens
 	if missing <= 0 {
 		return 0

@@ -64,8 +64,8 @@ func TestBucket(t *testing.T) {
 			t.Parallel()
 			var b bucket
 			for i, s := range steps {
-				form := shapeOf(s.rate, 1)
-				b.turn(s.at, form)
+				form := newBucketLimit(s.rate, 1)
+				b.refill(s.at, form)
 				if got := b.take(s.take); got != s.got {
 					t.Errorf("step %d: got %d, want %d", i, got, s.got)
 				}
@@ -104,7 +104,7 @@ func TestNeverMoreThanAgreed(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rate := rapid.Int64Range(1, 2000).Draw(t, "rate")
 		least := rapid.SampledFrom([]int64{1, 500}).Draw(t, "least")
-		form := shapeOf(rate, least)
+		form := newBucketLimit(rate, least)
 		type event struct {
 			at       time.Duration
 			admitted int64 // up to here, this one included
@@ -114,7 +114,7 @@ func TestNeverMoreThanAgreed(t *testing.T) {
 		now, admitted := time.Duration(0), int64(0)
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			now += time.Duration(rapid.Int64Range(0, int64(3*time.Second)).Draw(t, "pause"))
-			b.turn(now, form)
+			b.refill(now, form)
 			n := rapid.Int64Range(1, 1000).Draw(t, "n")
 			if rapid.Bool().Draw(t, "finishes") {
 				b.charge(n, form)
@@ -133,11 +133,11 @@ func TestNeverMoreThanAgreed(t *testing.T) {
 				t.Fatalf("tokens are %d", b.tokens)
 			}
 			later, wait := b, b.wait(1, form)
-			if later.turn(now+wait, form); later.take(1) != 1 {
+			if later.refill(now+wait, form); later.take(1) != 1 {
 				t.Fatalf("after the wait of %v nothing is admitted", wait)
 			}
 			if early := b; wait > 0 {
-				if early.turn(now+wait-1, form); early.take(1) != 0 {
+				if early.refill(now+wait-1, form); early.take(1) != 0 {
 					t.Fatalf("the wait of %v is too long", wait)
 				}
 			}

@@ -87,7 +87,7 @@ type CensusConfig struct {
 type Census struct {
 	cfg     CensusConfig
 	writer  uint32 // identifies this process in ledgers
-	stats   struct{ rounds, tenants, steps, failures, findings atomic.Int64 }
+	stats   struct{ rounds, tenants, steps, failures, raiseFindings atomic.Int64 }
 	started atomic.Bool
 	legacy  atomic.Int64 // store time at which a server of an earlier release last counted
 
@@ -105,19 +105,19 @@ type CensusStats struct {
 
 // NewCensus checks the configuration and starts nothing.
 func NewCensus(cfg CensusConfig) (*Census, error) {
-	var faults []error
-	refuse := func(broken bool, text string) {
+	var errs []error
+	rejectIf := func(broken bool, text string) {
 		if broken {
-			faults = append(faults, errors.New(text))
+			errs = append(errs, errors.New(text))
 		}
 	}
-	refuse(cfg.Quotas == nil, "Quotas are missing")
-	refuse(cfg.Registry == nil, "Registry is missing")
-	refuse(cfg.Store == nil, "Store is missing")
-	refuse(cfg.Tenants == nil, "Tenants is missing")
-	refuse(cfg.Interval < 0 || cfg.Look < 0 || cfg.Pause < 0, "Interval, Look and Pause must not be negative")
+	rejectIf(cfg.Quotas == nil, "Quotas are missing")
+	rejectIf(cfg.Registry == nil, "Registry is missing")
+	rejectIf(cfg.Store == nil, "Store is missing")
+	rejectIf(cfg.Tenants == nil, "Tenants is missing")
+	rejectIf(cfg.Interval < 0 || cfg.Look < 0 || cfg.Pause < 0, "Interval, Look and Pause must not be negative")
 	if err := registry.CheckLease(auditLease, cfg.Owner, leaseTTL); err != nil {
-		faults = append(faults, fmt.Errorf("the Owner: %w", err))
+		errs = append(errs, fmt.Errorf("the Owner: %w", err))
 	}
 	if cfg.Interval == 0 {
 		cfg.Interval = IntervalDefault
@@ -125,7 +125,7 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 	if cfg.Look == 0 {
 		cfg.Look = min(LookDefault, cfg.Interval)
 	}
-	refuse(cfg.Look > cfg.Interval, "Look is longer than Interval")
+	rejectIf(cfg.Look > cfg.Interval, "Look is longer than Interval")
 	if cfg.Pause == 0 {
 		cfg.Pause = PauseDefault
 	}
@@ -135,7 +135,7 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Float64
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("usage: %w", err)
 	}
 	c := &Census{cfg: cfg, writer: rand.Uint32(), raised: map[registry.ID]bool{}}
@@ -147,7 +147,7 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 func (c *Census) Stats() CensusStats {
 	return CensusStats{
 		Rounds: c.stats.rounds.Load(), Tenants: c.stats.tenants.Load(), Steps: c.stats.steps.Load(),
-		Findings: c.stats.findings.Load(), Failures: c.stats.failures.Load(),
+		Findings: c.stats.raiseFindings.Load(), Failures: c.stats.failures.Load(),
 	}
 }
 
@@ -220,8 +220,8 @@ func (c *Census) readClock(ctx context.Context) error {
 	return nil
 }
 
-// bounded makes one call with the usual timeout.
-func bounded[In, Out any](ctx context.Context, call func(context.Context, In) (Out, error), in In) (Out, error) {
+// callWithTimeout makes one call with the usual timeout.
+func callWithTimeout[In, Out any](ctx context.Context, call func(context.Context, In) (Out, error), in In) (Out, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return call(ctx, in)

@@ -70,7 +70,7 @@ func TestNear(t *testing.T) {
 		used, limit int64
 		want        bool
 	}{{80, 100, true}, {79, 100, false}, {4, 5, true}, {3, 5, false}, {1 << 60, 0, false}, {0, 1, false}, {1, 1, true}, {1 << 62, 1 << 62, true}} {
-		if got := near(row.used, row.limit); got != row.want {
+		if got := nearLimit(row.used, row.limit); got != row.want {
 			t.Errorf("%d of %d: %v", row.used, row.limit, got)
 		}
 	}

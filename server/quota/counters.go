@@ -32,12 +32,12 @@ type batch struct {
 // counters are a tenant's keys and bytes: its ledger as last read, and the changes
 // that this server has not merged yet.
 type counters struct {
-	stored  ledger
-	counts  histogram     // stored.best
-	read    time.Duration // when stored was current
-	sending batch         // sealed, and resent until a ledger has its receipt
-	pending batch
-	most    Counts // an upper bound of total, which ignores expiries since the last read
+	stored     ledger
+	counts     histogram     // stored.best
+	read       time.Duration // when stored was current
+	sending    batch         // sealed, and resent until a ledger has its receipt
+	pending    batch
+	upperBound Counts // an upper bound of total, which ignores expiries since the last read
 
 	wanted bool          // a quota or a report needs other servers' changes
 	synced time.Duration // when the sync loop last took the tenant
@@ -48,7 +48,7 @@ func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, ex
 	if expiry == 0 {
 		expiry = claim.Never
 	}
-	c.most = c.most.plus(n)
+	c.upperBound = c.upperBound.plus(n)
 	b, current, name := bin{expiry, expiry, n}, epoch.Add(now)/slot, ""
 	changes := c.pending.changes
 	for i := len(changes) - 1; i >= max(len(changes)-changesSearch, 0); i-- {
@@ -122,7 +122,7 @@ func (c *counters) adopt(l *ledger, read time.Duration, epoch claim.Time) {
 	audited := func(ch change) bool { return l.Audited != 0 && epoch.Add(ch.at) < l.Audited }
 	c.sending.changes = slices.DeleteFunc(slices.Clone(c.sending.changes), audited) // the sync loop may be reading them
 	c.pending.changes = slices.DeleteFunc(c.pending.changes, audited)
-	c.most = c.total(now)
+	c.upperBound = c.total(now)
 }
 
 func (c *counters) total(now claim.Time) Counts {
@@ -136,7 +136,7 @@ func (c *counters) total(now claim.Time) Counts {
 }
 
 func (c *counters) byConsumer(now claim.Time) map[string]Counts {
-	lines := c.counts.lines(now)
+	lines := c.counts.byConsumer(now)
 	for _, ch := range slices.Concat(c.sending.changes, c.pending.changes) {
 		lines[ch.consumer] = lines[ch.consumer].plus(ch.bin.at(now))
 	}

@@ -21,8 +21,8 @@ type findingDetails struct {
 	Limit int64  `json:"limit"`
 }
 
-// findings raises a finding for each quota that is nearly full.
-func (c *Census) findings(ctx context.Context, tenants []Tenant) error {
+// raiseFindings raises a finding for each quota that is nearly full.
+func (c *Census) raiseFindings(ctx context.Context, tenants []Tenant) error {
 	q, now := c.cfg.Quotas, c.now()
 	if month := now.Std().Format("2006-01"); month != c.month {
 		c.month = month
@@ -31,13 +31,13 @@ func (c *Census) findings(ctx context.Context, tenants []Tenant) error {
 	for _, t := range tenants {
 		var used Counts
 		e := q.entry(t.ID)
-		e.with(func() { used = q.used(e, q.monotonic()) })
+		e.withLock(func() { used = q.used(e, q.monotonic()) })
 		for _, level := range []Exceeded{
 			{What: Keys, Used: used.Keys, Limit: t.Limits.Keys},
 			{What: Bytes, Used: used.Bytes, Limit: t.Limits.Bytes},
 			{What: InDoubt, Used: used.InDoubt, Limit: t.Limits.InDoubt},
 		} {
-			if !near(level.Used, level.Limit) {
+			if !nearLimit(level.Used, level.Limit) {
 				continue
 			}
 			if err := c.raise(ctx, t.ID, level, now); err != nil {
@@ -48,9 +48,9 @@ func (c *Census) findings(ctx context.Context, tenants []Tenant) error {
 	return nil
 }
 
-// near reports whether a quota is at FindingPercent or above. A limit of 0 is
+// nearLimit reports whether a quota is at FindingPercent or above. A limit of 0 is
 // none.
-func near(used, limit int64) bool {
+func nearLimit(used, limit int64) bool {
 	return limit > 0 && float64(used) >= float64(limit)*FindingPercent/100
 }
 
@@ -65,10 +65,10 @@ func (c *Census) raise(ctx context.Context, tenant claim.TenantID, level Exceede
 		return fmt.Errorf("encode a finding: %w", err)
 	}
 	f := registry.Finding{ID: id, Tenant: tenant, Kind: "quota." + level.What.String(), State: registry.FindingOpen, Details: details}
-	_, err = bounded(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(f)}})
+	_, err = callWithTimeout(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(f)}})
 	switch {
 	case err == nil:
-		c.stats.findings.Add(1)
+		c.stats.raiseFindings.Add(1)
 	case !errors.Is(err, registry.ErrConflict): // a conflict: it exists, or its tenant is not in the registry
 		return err
 	}

@@ -13,9 +13,9 @@ import (
 const others = ""
 
 const (
-	binsMax     = 256 // of a histogram
-	lineBinsMax = 64  // of one consumer
-	lineBinsMin = 3   // two around any boundary, and one for claim.Never
+	binsMax         = 256 // of a histogram
+	consumerBinsMax = 64  // of one consumer
+	consumerBinsMin = 3   // two around any boundary, and one for claim.Never
 )
 
 // bin counts the records that expire between from and until.
@@ -59,8 +59,8 @@ type histogram map[string][]bin
 
 func (h histogram) add(consumer string, b bin) { h[consumer] = append(h[consumer], b) }
 
-// lines returns each consumer's unexpired records.
-func (h histogram) lines(now claim.Time) map[string]Counts {
+// byConsumer returns each consumer's unexpired records.
+func (h histogram) byConsumer(now claim.Time) map[string]Counts {
 	lines := make(map[string]Counts, len(h))
 	for name, bins := range h {
 		lines[name] = sum(bins, now)
@@ -85,7 +85,7 @@ func sum(bins []bin, now claim.Time) (c Counts) {
 // compact drops what has expired, moves all but the largest consumers to others, and
 // merges bins. At most five bins remain for each of that many consumers.
 func (h histogram) compact(now claim.Time, consumers int) {
-	if names := largest(h.lines(now)); len(names) > consumers {
+	if names := largest(h.byConsumer(now)); len(names) > consumers {
 		for _, name := range names[consumers:] {
 			h[others] = append(h[others], h[name]...)
 			delete(h, name)
@@ -94,7 +94,7 @@ func (h histogram) compact(now claim.Time, consumers int) {
 	limit := binsMax * consumers / ConsumersMax / max(len(h), 1)
 	for name, bins := range h {
 		bins = slices.DeleteFunc(bins, func(b bin) bool { return now >= b.until })
-		if h[name] = coarsen(bins, min(max(limit, lineBinsMin), lineBinsMax)); len(bins) == 0 {
+		if h[name] = coarsen(bins, min(max(limit, consumerBinsMin), consumerBinsMax)); len(bins) == 0 {
 			delete(h, name)
 		}
 	}

@@ -33,7 +33,7 @@ func TestHistogramFollowsExpiry(t *testing.T) {
 		}
 		h.compact(now, ConsumersMax)
 		const onePercent = steps * 1000 / 100
-		if got := h.total(now).Keys; got < want-onePercent || got > want+onePercent || len(h["mail"]) > lineBinsMax {
+		if got := h.total(now).Keys; got < want-onePercent || got > want+onePercent || len(h["mail"]) > consumerBinsMax {
 			t.Fatalf("step %d: %d keys in %d bins, want %d", i, got, len(h["mail"]), want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestLedgerIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	stored := decodeLedger(params, someTime)
-	r := report(stored.Counts.lines(someTime), nil)
+	r := report(stored.Counts.byConsumer(someTime), nil)
 	got := r.Rest
 	for _, c := range r.Consumers {
 		got = got.plus(c.Counts)

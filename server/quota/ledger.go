@@ -24,7 +24,7 @@ const (
 )
 
 // ledgerID differs from JobID, so servers of earlier releases leave the row alone.
-func ledgerID(tenant claim.TenantID) registry.ID { return derive("ledger", tenant) }
+func ledgerID(tenant claim.TenantID) registry.ID { return deriveID("ledger", tenant) }
 
 // ledger is a tenant's stored counters: the params of a job.
 type ledger struct {

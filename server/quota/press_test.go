@@ -39,7 +39,7 @@ func TestPeek(t *testing.T) {
 		t.Error("there are more requests than the burst")
 	}
 	peek("without requests", shop, false, Requests)
-	clock.now += pressMax - 1
+	clock.now += pressureWindow - 1
 	peek("a moment before its token", shop, false, Requests)
 	if !q.Pressed() {
 		t.Error("not pressed within a second of a refusal")

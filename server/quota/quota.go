@@ -110,14 +110,14 @@ const (
 	Bytes
 	InDoubt
 	Share // of the calls that are worked on at once; no tenant's own limit
-	whats
+	whatCount
 )
 
-var whatNames = [whats]string{"nothing", "requests", "items", "live_leases", "keys", "bytes", "in_doubt", "share"}
+var whatNames = [whatCount]string{"nothing", "requests", "items", "live_leases", "keys", "bytes", "in_doubt", "share"}
 
 // String is the quota's name in metrics and findings: "live_leases".
 func (w What) String() string {
-	if w < whats {
+	if w < whatCount {
 		return whatNames[w]
 	}
 	return "unknown"
@@ -173,12 +173,12 @@ type Config struct {
 // Quotas meter tenants. It is safe for concurrent use. It keeps a tenant's ledger
 // and unsaved changes in memory, both of bounded size.
 type Quotas struct {
-	monotonic func() time.Duration
-	fair      fairness
-	pressed   atomic.Int64 // when a rate last refused somebody; 0: never
-	epoch     atomic.Int64 // the store's time when monotonic was 0; set by Census
-	census    atomic.Pointer[Census]
-	shards    [shardsMax]shard
+	monotonic  func() time.Duration
+	fair       fairness
+	rejectedAt atomic.Int64 // when a rate last refused somebody; 0: never
+	epoch      atomic.Int64 // the store's time when monotonic was 0; set by Census
+	census     atomic.Pointer[Census]
+	shards     [shardsMax]shard
 }
 
 // storeTime estimates the store's clock at a monotonic instant.
@@ -203,23 +203,23 @@ type entry struct {
 		counters        counters
 		unfinished      unfinished
 	}
-	running int64        // guarded by fairness.mu
-	pressed atomic.Int64 // as Quotas.pressed, of this tenant
+	running    int64        // guarded by fairness.mu
+	rejectedAt atomic.Int64 // as Quotas.pressed, of this tenant
 }
 
 // New returns Quotas in which nobody has used anything.
 func New(cfg Config) (*Quotas, error) {
-	var faults []error
+	var errs []error
 	if cfg.Monotonic == nil {
-		faults = append(faults, errors.New("the Monotonic clock is missing"))
+		errs = append(errs, errors.New("the Monotonic clock is missing"))
 	}
 	if cfg.Share == 0 {
 		cfg.Share = ShareDefault
 	}
 	if !(cfg.Share > 0 && cfg.Share <= 1) {
-		faults = append(faults, fmt.Errorf("the Share is %v; it must be above 0 and at most 1", cfg.Share))
+		errs = append(errs, fmt.Errorf("the Share is %v; it must be above 0 and at most 1", cfg.Share))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("quota: %w", err)
 	}
 	q := &Quotas{monotonic: cfg.Monotonic, fair: fairness{share: cfg.Share}}
@@ -264,8 +264,8 @@ func (q *Quotas) entries() map[claim.TenantID]*entry {
 	return all
 }
 
-// with calls f with the entry's lock held.
-func (e *entry) with(f func()) {
+// withLock calls f with the entry's lock held.
+func (e *entry) withLock(f func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f()

@@ -13,10 +13,10 @@ func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l.Requests > 0 {
-		s := requestShape(l)
-		e.mu.requests.turn(now, s)
+		s := requestLimit(l)
+		e.mu.requests.refill(now, s)
 		if e.mu.requests.take(1) == 0 {
-			q.pressure(e, now)
+			q.recordRejection(e, now)
 			return Exceeded{What: Requests, Limit: l.Requests, RetryAfter: e.mu.requests.wait(1, s)}
 		}
 	} else {
@@ -32,8 +32,8 @@ func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l.Requests > 0 {
-		s := requestShape(l)
-		e.mu.requests.turn(now, s)
+		s := requestLimit(l)
+		e.mu.requests.refill(now, s)
 		e.mu.requests.charge(1, s)
 	} else {
 		e.mu.requests.rate = 0
@@ -72,11 +72,11 @@ func (q *Quotas) takeItems(e *entry, now time.Duration, l *Limits, want int64) (
 		e.mu.rates.add(now, 0, want)
 		return int(want), 0
 	}
-	s := itemShape(l)
-	e.mu.items.turn(now, s)
+	s := itemLimit(l)
+	e.mu.items.refill(now, s)
 	got := e.mu.items.take(want)
 	if got < want {
-		q.pressure(e, now)
+		q.recordRejection(e, now)
 	}
 	e.mu.rates.add(now, 0, got)
 	return int(got), e.mu.items.wait(want-got, s)
@@ -96,8 +96,8 @@ func (q *Quotas) ChargeItems(tenant claim.TenantID, l *Limits, n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l.Items > 0 {
-		s := itemShape(l)
-		e.mu.items.turn(now, s)
+		s := itemLimit(l)
+		e.mu.items.refill(now, s)
 		e.mu.items.charge(int64(n), s)
 	} else {
 		e.mu.items.rate = 0
@@ -119,8 +119,8 @@ type rates struct {
 	slots [rateSlots]struct{ requests, items int64 }
 }
 
-// turn empties the slots between the last call and now.
-func (r *rates) turn(now time.Duration) {
+// rotate empties the slots between the last call and now.
+func (r *rates) rotate(now time.Duration) {
 	slot := int64(now / rateSlot)
 	if slot <= r.slot {
 		return // callers that read the clock before others may come after them
@@ -132,7 +132,7 @@ func (r *rates) turn(now time.Duration) {
 }
 
 func (r *rates) add(now time.Duration, requests, items int64) {
-	r.turn(now)
+	r.rotate(now)
 	s := &r.slots[r.slot%rateSlots]
 	s.requests += requests
 	s.items += items
@@ -140,7 +140,7 @@ func (r *rates) add(now time.Duration, requests, items int64) {
 
 // perSecond is taken over the last whole slots.
 func (r *rates) perSecond(now time.Duration) (requests, items float64) {
-	r.turn(now)
+	r.rotate(now)
 	for i := range r.slots {
 		if int64(i) == r.slot%rateSlots {
 			continue

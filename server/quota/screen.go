@@ -39,13 +39,13 @@ func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 // standing is Standing with the lock of e held. It works out what has expired or
 // lapsed only for a tenant that would otherwise be over a quota.
 func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Standing {
-	if !l.levels() {
+	if !l.hasLevelQuota() {
 		return Standing{}
 	}
 	c, u := &e.mu.counters, &e.mu.unfinished
 	c.wanted = c.wanted || l.Keys > 0 || l.Bytes > 0
 	u.wanted = u.wanted || l.LiveLeases > 0 || l.InDoubt > 0
-	if !l.tight(Counts{Keys: c.most.Keys, Bytes: c.most.Bytes, Live: u.base.Live + u.open, InDoubt: u.inDoubt()}, n) {
+	if !l.tight(Counts{Keys: c.upperBound.Keys, Bytes: c.upperBound.Bytes, Live: u.base.Live + u.open, InDoubt: u.inDoubt()}, n) {
 		return Standing{}
 	}
 	used := q.used(e, now)
@@ -53,8 +53,10 @@ func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Stand
 	return Standing{limits: *l, used: used, tight: l.tight(used, n)}
 }
 
-// levels reports whether there are quotas of levels.
-func (l *Limits) levels() bool { return l.LiveLeases > 0 || l.Keys > 0 || l.Bytes > 0 || l.InDoubt > 0 }
+// hasLevelQuota reports whether there are quotas of levels.
+func (l *Limits) hasLevelQuota() bool {
+	return l.LiveLeases > 0 || l.Keys > 0 || l.Bytes > 0 || l.InDoubt > 0
+}
 
 // tight reports whether n grants on top of what is used would go over a quota.
 func (l *Limits) tight(used Counts, n int64) bool {
@@ -93,10 +95,10 @@ func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []cla
 			errs[i] = found[i].Err
 		case granted[reqs[i].Key]: // the second of a key is not granted: it meets the first
 		default:
-			a := adds(&found[i].Record, &reqs[i], found[i].Now)
+			a := costOf(&found[i].Record, &reqs[i], found[i].Now)
 			if e := s.admit(a); e.Over() {
 				errs[i] = e
-			} else if a != (grant{}) {
+			} else if a != (grantCost{}) {
 				granted[reqs[i].Key] = true
 			}
 		}
@@ -104,38 +106,38 @@ func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []cla
 	return errs
 }
 
-// grant is what a claim would add if it is granted; its zero value is that of
+// grantCost is what a claim would add if it is granted; its zero value is that of
 // one that adds nothing.
-type grant struct{ life, lease, doubt bool }
+type grantCost struct{ key, lease, doubt bool }
 
-// adds says what a claim would add to what is stored, by the rules.
-func adds(rec *claim.Record, r *claim.Request, now claim.Time) grant {
+// costOf says what a claim would add to what is stored, by the rules.
+func costOf(rec *claim.Record, r *claim.Request, now claim.Time) grantCost {
 	doubtful := func(p *claim.Policy) bool { return p.Hold || p.AttemptsMax > 0 }
 	step := claim.Decide(rec, r, now)
 	lease := r.Record == nil
 	switch {
 	case step.Insert, step.Swap.Kind == claim.BeginAnew:
-		return grant{life: true, lease: lease, doubt: lease && doubtful(&r.Policy)}
+		return grantCost{key: true, lease: lease, doubt: lease && doubtful(&r.Policy)}
 	case step.Swap.Kind == claim.TakeOver:
-		return grant{lease: lease, doubt: lease && doubtful(&rec.Policy)}
+		return grantCost{lease: lease, doubt: lease && doubtful(&rec.Policy)}
 	}
-	return grant{}
+	return grantCost{}
 }
 
 // admit takes room for a grant, or says what it would exceed.
-func (s *Standing) admit(g grant) Exceeded {
+func (s *Standing) admit(g grantCost) Exceeded {
 	l, u := &s.limits, &s.used
 	switch {
 	case g.doubt && l.InDoubt > 0 && u.InDoubt >= l.InDoubt:
 		return Exceeded{InDoubt, l.InDoubt, u.InDoubt, levelsRetry}
-	case g.life && l.Bytes > 0 && u.Bytes >= l.Bytes:
+	case g.key && l.Bytes > 0 && u.Bytes >= l.Bytes:
 		return Exceeded{Bytes, l.Bytes, u.Bytes, levelsRetry}
-	case g.life && l.Keys > 0 && u.Keys >= l.Keys:
+	case g.key && l.Keys > 0 && u.Keys >= l.Keys:
 		return Exceeded{Keys, l.Keys, u.Keys, levelsRetry}
 	case g.lease && l.LiveLeases > 0 && u.Live >= l.LiveLeases:
 		return Exceeded{LiveLeases, l.LiveLeases, u.Live, leasesRetry}
 	}
-	if g.life {
+	if g.key {
 		u.Keys++
 	}
 	if g.lease {

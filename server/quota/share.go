@@ -35,12 +35,12 @@ type fairness struct {
 	}
 }
 
-// fits is the rule: all slots may be used by anybody, but once calls have to
+// withinShare is the rule: all slots may be used by anybody, but once calls have to
 // queue for them nobody enters beyond its share, unless it is alone.
 //
 // mine and all are calls that have entered; limit is how many are worked on at
 // once.
-func fits(mine, all, limit int64, share float64, alone bool) bool {
+func withinShare(mine, all, limit int64, share float64, alone bool) bool {
 	if alone || all < limit {
 		return true
 	}
@@ -49,8 +49,8 @@ func fits(mine, all, limit int64, share float64, alone bool) bool {
 
 // Slot is one entered call. The zero Slot holds nothing.
 type Slot struct {
-	fair *fairness
-	of   *entry
+	fair   *fairness
+	tenant *entry
 }
 
 // Enter counts a call in, if its tenant's share allows it: ask it before the
@@ -62,13 +62,13 @@ func (q *Quotas) Enter(tenant claim.TenantID, limit int64, finishes bool) (Slot,
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	alone := f.alone(e, now)
-	f.seen(e, now)
-	if !finishes && !fits(e.running, f.mu.all, limit, f.share, alone) {
+	f.recordCall(e, now)
+	if !finishes && !withinShare(e.running, f.mu.all, limit, f.share, alone) {
 		return Slot{}, false
 	}
 	e.running++
 	f.mu.all++
-	return Slot{fair: f, of: e}, true
+	return Slot{fair: f, tenant: e}, true
 }
 
 // ShareExceeded is the answer to a call that did not Enter.
@@ -80,7 +80,7 @@ func (s *Slot) Leave() {
 		return
 	}
 	s.fair.mu.Lock()
-	s.of.running--
+	s.tenant.running--
 	s.fair.mu.all--
 	s.fair.mu.Unlock()
 	*s = Slot{}
@@ -96,7 +96,7 @@ func (f *fairness) alone(e *entry, now time.Duration) bool {
 	return !seen || now-at >= OthersMax
 }
 
-func (f *fairness) seen(e *entry, now time.Duration) {
+func (f *fairness) recordCall(e *entry, now time.Duration) {
 	if f.mu.last != e {
 		f.mu.otherAt, f.mu.other = f.mu.lastAt, f.mu.last != nil
 		f.mu.last = e

@@ -27,7 +27,7 @@ func TestFits(t *testing.T) {
 		"switched off":             {63, 64, 64, 1, false, true},
 		"a newcomer always fits":   {0, 10_000, 8, 0.5, false, true},
 	} {
-		if got := fits(row.mine, row.all, row.limit, row.share, row.alone); got != row.fits {
+		if got := withinShare(row.mine, row.all, row.limit, row.share, row.alone); got != row.fits {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

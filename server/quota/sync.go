@@ -27,17 +27,17 @@ type row struct {
 // syncLoop merges this server's changes into the ledgers and reads those of others.
 func (c *Census) syncLoop(ctx context.Context) {
 	q := c.cfg.Quotas
-	looked, loaded := q.monotonic(), q.monotonic()
+	checked, loaded := q.monotonic(), q.monotonic()
 	for c.sleep(ctx, syncPeriod) {
 		now := q.monotonic()
 		due := mostUrgent(q, syncTenantsMax, func(e *entry) (float64, bool) {
 			return float64(now - e.mu.counters.synced), e.mu.counters.wanted || e.mu.counters.dirty()
 		})
 		c.failed(ctx, "merge the counters", c.sync(ctx, due))
-		if now-looked < c.cfg.Look {
+		if now-checked < c.cfg.Look {
 			continue
 		}
-		looked = now
+		checked = now
 		if now-loaded < c.cfg.Interval {
 			c.failed(ctx, "read the store's clock", c.readClock(ctx))
 		} else if !c.failed(ctx, "load the counters", c.load(ctx)) {
@@ -45,7 +45,7 @@ func (c *Census) syncLoop(ctx context.Context) {
 		}
 		tenants := c.cfg.Tenants()
 		q.Keep(tenants)
-		c.failed(ctx, "raise findings", c.findings(ctx, tenants))
+		c.failed(ctx, "raise findings", c.raiseFindings(ctx, tenants))
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *Census) merge(ctx context.Context, tenants []claim.TenantID) error {
 		var b batch
 		var dirty bool
 		e := q.entry(tenant)
-		e.with(func() {
+		e.withLock(func() {
 			e.mu.counters.wanted, e.mu.counters.synced = false, q.monotonic()
 			b, dirty = e.mu.counters.seal(c.writer)
 		})
@@ -150,7 +150,7 @@ func (c *Census) write(ctx context.Context, rows ...*row) (err error) {
 		}
 		change.Jobs = append(change.Jobs, registry.Put(r.job))
 	}
-	if _, err := bounded(ctx, c.cfg.Registry.Apply, change); err != nil {
+	if _, err := callWithTimeout(ctx, c.cfg.Registry.Apply, change); err != nil {
 		return fmt.Errorf("write the counters: %w", err)
 	}
 	for _, r := range rows {
@@ -208,7 +208,7 @@ func (c *Census) load(ctx context.Context) error {
 // remove deletes usage rows, which the registry allows only with an audit log entry.
 func (c *Census) remove(ctx context.Context, reason string, rows ...registry.Write[registry.Job]) {
 	entry := registry.AuditEntry{Actor: "warifu", Action: "usage.delete", Target: fmt.Sprintf("%d usage rows", len(rows)), Reason: reason}
-	_, err := bounded(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Jobs: rows, Audit: []registry.AuditEntry{entry}})
+	_, err := callWithTimeout(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Jobs: rows, Audit: []registry.AuditEntry{entry}})
 	if !errors.Is(err, registry.ErrConflict) { // another server was faster
 		c.failed(ctx, "delete usage rows", err)
 	}
@@ -222,7 +222,7 @@ const obsoleteAfter = 24 * time.Hour
 func (c *Census) jobs(ctx context.Context, scope registry.Scope, state registry.JobState, each func(*registry.Job)) error {
 	query := registry.JobQuery{Scope: scope, States: []registry.JobState{state}, Limit: registry.PageMax}
 	for range jobPagesMax {
-		page, err := bounded(ctx, c.cfg.Registry.Jobs, query)
+		page, err := callWithTimeout(ctx, c.cfg.Registry.Jobs, query)
 		if err != nil {
 			return fmt.Errorf("read the counters: %w", err)
 		}

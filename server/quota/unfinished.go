@@ -15,8 +15,8 @@ const (
 	cohortsMax           = 64
 	unfinishedStepsMax   = 50 // of one count
 	unfinishedTenantsMax = 25 // counted per tick
-	// unfinishedRest is how many times as long as a count took the next one waits.
-	unfinishedRest = 20
+	// unfinishedDelayFactor is how many times as long as a count took the next one waits.
+	unfinishedDelayFactor = 20
 )
 
 // cohort is a number of leases that lapse by until.
@@ -38,14 +38,14 @@ type unfinished struct {
 
 	unmatched int64 // all ends that matched no cohort
 
-	counted    bool          // the last count succeeded
-	began      time.Duration // of the last count, failed or not
-	rest       time.Duration // the least time from began to the next count
-	changed    bool          // records have changed since began
-	wanted     bool          // a quota or a report has used the figures since began
-	tight      bool          // the live-lease quota was full
-	generation int           // the number of counts begun
-	adopted    int           // the generation of base; counts may overlap
+	counted     bool          // the last count succeeded
+	began       time.Duration // of the last count, failed or not
+	minInterval time.Duration // the least time from began to the next count
+	changed     bool          // records have changed since began
+	wanted      bool          // a quota or a report has used the figures since began
+	tight       bool          // the live-lease quota was full
+	generation  int           // the number of counts begun
+	adopted     int           // the generation of base; counts may overlap
 }
 
 func (u *unfinished) live(now time.Duration) int64 {
@@ -110,18 +110,18 @@ func (u *unfinished) overdue(now time.Duration, cfg *CensusConfig) float64 {
 	switch {
 	case u.generation == 0:
 		return 1 + float64(now)/float64(cfg.Interval)
-	case u.tight && now-u.began >= max(tick/2, u.rest):
+	case u.tight && now-u.began >= max(tick/2, u.minInterval):
 		return 1e6 * float64(now-u.began) / float64(tick) // first, because claims are being refused
 	case u.wanted:
 		period = syncPeriod
 	case u.changed, !u.counted, u.live(now) > 0:
 		period = cfg.Look
 	case u.inDoubt() > 0:
-		return float64(now-u.began) / float64(max(cfg.Interval, u.rest))
+		return float64(now-u.began) / float64(max(cfg.Interval, u.minInterval))
 	default:
 		return 0
 	}
-	return float64(now-u.began) / float64(max(min(period, cfg.Look), u.rest))
+	return float64(now-u.began) / float64(max(min(period, cfg.Look), u.minInterval))
 }
 
 // unfinishedLoop recounts the most overdue tenants at every tick.
@@ -147,7 +147,7 @@ func mostUrgent(q *Quotas, limit int, urgency func(*entry) (by float64, due bool
 	var tenants []claim.TenantID
 	by := map[claim.TenantID]float64{}
 	for tenant, e := range q.entries() {
-		e.with(func() {
+		e.withLock(func() {
 			if n, due := urgency(e); due {
 				tenants, by[tenant] = append(tenants, tenant), n
 			}
@@ -163,20 +163,20 @@ func (c *Census) countUnfinished(ctx context.Context, tenant claim.TenantID) err
 	e, began := q.entry(tenant), q.monotonic()
 	u := &e.mu.unfinished
 	var before unfinished
-	e.with(func() {
+	e.withLock(func() {
 		u.live(began)
 		u.generation++
 		u.began, u.counted, u.changed, u.wanted, u.tight = began, false, false, false, false
 		before = *u
 	})
-	consumers, total, whole, err := c.tallyUnfinished(ctx, tenant)
+	consumers, total, complete, err := c.tallyUnfinished(ctx, tenant)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	u.rest = min(unfinishedRest*(q.monotonic()-began), c.cfg.Interval)
+	u.minInterval = min(unfinishedDelayFactor*(q.monotonic()-began), c.cfg.Interval)
 	if err != nil || before.generation < u.adopted {
 		return err
 	}
-	if !whole { // the count is too low
+	if !complete { // the count is too low
 		total.Live = max(total.Live, before.open)
 		total.InDoubt = max(total.InDoubt, e.mu.counters.counts.total(q.storeTime(began)).InDoubt)
 	}
@@ -188,11 +188,11 @@ func (c *Census) countUnfinished(ctx context.Context, tenant claim.TenantID) err
 
 // tallyUnfinished counts a tenant's live leases and claims in doubt. whole is false if
 // it stopped at unfinishedStepsMax.
-func (c *Census) tallyUnfinished(ctx context.Context, tenant claim.TenantID) (consumers map[string]Counts, total Counts, whole bool, err error) {
+func (c *Census) tallyUnfinished(ctx context.Context, tenant claim.TenantID) (consumers map[string]Counts, total Counts, complete bool, err error) {
 	consumers = map[string]Counts{}
 	step := storage.TenantStep{Tenant: tenant, Limit: storage.TenantStepMax, Unfinished: true}
 	for range unfinishedStepsMax {
-		tallied, err := bounded(ctx, c.cfg.Store.Tally, step)
+		tallied, err := callWithTimeout(ctx, c.cfg.Store.Tally, step)
 		if err != nil {
 			return nil, Counts{}, false, fmt.Errorf("count the unfinished claims of tenant %d: %w", tenant, err)
 		}

@@ -92,9 +92,9 @@ func (q *Quotas) Refresh(ctx context.Context, tenant claim.TenantID) error {
 	if _, err := c.read(ctx, tenant); err != nil {
 		return err
 	}
-	e, resting := q.entry(tenant), false
-	e.with(func() { u := &e.mu.unfinished; resting = u.rest > tick && q.monotonic() < u.began+u.rest })
-	if resting {
+	e, tooSoon := q.entry(tenant), false
+	e.withLock(func() { u := &e.mu.unfinished; tooSoon = u.minInterval > tick && q.monotonic() < u.began+u.minInterval })
+	if tooSoon {
 		return nil
 	}
 	return c.countUnfinished(ctx, tenant)
@@ -104,7 +104,7 @@ func (q *Quotas) Refresh(ctx context.Context, tenant claim.TenantID) error {
 // changed in a way that the counters do not see.
 func (q *Quotas) Recount(tenant claim.TenantID) {
 	e := q.entry(tenant)
-	e.with(func() { e.mu.counters.pending.recount = true })
+	e.withLock(func() { e.mu.counters.pending.recount = true })
 }
 
 // used is a tenant's usage at now. The lock of e is held.
@@ -149,15 +149,15 @@ func largest(lines map[string]Counts) []string {
 }
 
 // JobID is the ID of the row in which servers of earlier releases keep a tenant's Report.
-func JobID(tenant claim.TenantID) registry.ID { return derive("usage", tenant) }
+func JobID(tenant claim.TenantID) registry.ID { return deriveID("usage", tenant) }
 
 // FindingID is the ID of the finding that a tenant is near a quota. It is the
 // same for a whole month: who resolves it has peace until the next.
 func FindingID(tenant claim.TenantID, what What, at claim.Time) registry.ID {
-	return derive("finding/"+what.String()+"/"+at.Std().Format("2006-01"), tenant)
+	return deriveID("finding/"+what.String()+"/"+at.Std().Format("2006-01"), tenant)
 }
 
-func derive(cause string, tenant claim.TenantID) registry.ID {
+func deriveID(cause string, tenant claim.TenantID) registry.ID {
 	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/quota/%s/%d", cause, tenant))
 	return registry.ID(sum[:16])
 }

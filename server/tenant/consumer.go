@@ -115,8 +115,8 @@ type Consumer struct {
 // newConsumer fills in the defaults and returns every rule that c breaks.
 func newConsumer(c *ConsumerConfig) (*Consumer, []error) {
 	full := c.withDefaults()
-	if faults := full.faults(); len(faults) > 0 {
-		return nil, faults
+	if errs := full.validate(); len(errs) > 0 {
+		return nil, errs
 	}
 	out := &Consumer{
 		Policy: claim.Policy{
@@ -160,38 +160,38 @@ func orDefault(d, fallback time.Duration) time.Duration {
 	return d
 }
 
-func (c *ConsumerConfig) faults() []error {
-	var faults []error
-	refuse := func(broken bool, format string, args ...any) {
+func (c *ConsumerConfig) validate() []error {
+	var errs []error
+	rejectIf := func(broken bool, format string, args ...any) {
 		if broken {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Window < claim.WindowMin || c.Window > claim.WindowMax,
+	rejectIf(c.Window < claim.WindowMin || c.Window > claim.WindowMax,
 		"redelivery window %v is not within %v-%v", c.Window, claim.WindowMin, claim.WindowMax)
-	refuse(c.Retention < c.Window, "retention %v is shorter than the redelivery window %v", c.Retention, c.Window)
-	refuse(c.LeaseMax < claim.LeaseMin || c.LeaseMax > claim.LeaseMax,
+	rejectIf(c.Retention < c.Window, "retention %v is shorter than the redelivery window %v", c.Retention, c.Window)
+	rejectIf(c.LeaseMax < claim.LeaseMin || c.LeaseMax > claim.LeaseMax,
 		"longest lease %v is not within %v-%v", c.LeaseMax, claim.LeaseMin, claim.LeaseMax)
-	refuse(c.LeaseDefault < claim.LeaseMin || c.LeaseDefault > c.LeaseMax,
+	rejectIf(c.LeaseDefault < claim.LeaseMin || c.LeaseDefault > c.LeaseMax,
 		"default lease %v is not within %v-%v", c.LeaseDefault, claim.LeaseMin, c.LeaseMax)
-	refuse(c.HoldMax < c.LeaseMax, "maximum hold %v is shorter than the longest lease %v", c.HoldMax, c.LeaseMax)
-	refuse(c.ResultBytesMax < 0 || c.ResultBytesMax > claim.ResultBytesMax,
+	rejectIf(c.HoldMax < c.LeaseMax, "maximum hold %v is shorter than the longest lease %v", c.HoldMax, c.LeaseMax)
+	rejectIf(c.ResultBytesMax < 0 || c.ResultBytesMax > claim.ResultBytesMax,
 		"result limit %d is not within 0-%d bytes", c.ResultBytesMax, claim.ResultBytesMax)
-	refuse(c.OnUnavailable > FailOpen, "failure policy %d is unknown", c.OnUnavailable)
-	refuse(c.Hold && c.OnUnavailable == FailOpen && !c.AcceptHoldFailOpen,
+	rejectIf(c.OnUnavailable > FailOpen, "failure policy %d is unknown", c.OnUnavailable)
+	rejectIf(c.Hold && c.OnUnavailable == FailOpen && !c.AcceptHoldFailOpen,
 		"HOLD and FAIL_OPEN contradict each other; set accept_hold_fail_open to allow both")
-	refuse(c.RetentionRaisedAt.IsZero() != (c.RetentionRaisedFrom == 0),
+	rejectIf(c.RetentionRaisedAt.IsZero() != (c.RetentionRaisedFrom == 0),
 		"RetentionRaisedAt and RetentionRaisedFrom must be set together")
-	refuse(c.RetentionRaisedFrom < 0 || c.RetentionRaisedFrom > c.Retention,
+	rejectIf(c.RetentionRaisedFrom < 0 || c.RetentionRaisedFrom > c.Retention,
 		"retention was raised from %v, which is not within 0-%v", c.RetentionRaisedFrom, c.Retention)
 	for _, r := range c.Raises {
 		// From may be above Retention: it may have been lowered since.
-		refuse(r.At <= 0 || r.From < 0, "invalid retention history entry: raised from %v at %d µs", r.From, r.At)
+		rejectIf(r.At <= 0 || r.From < 0, "invalid retention history entry: raised from %v at %d µs", r.From, r.At)
 	}
 	if err := registry.CheckLabels(c.Labels); err != nil {
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	return faults
+	return errs
 }
 
 // version is a short hash over everything of a policy that a client could notice.

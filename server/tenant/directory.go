@@ -76,7 +76,7 @@ func (d *Directory) Authenticate(credential string, now time.Time) (*Principal, 
 	if !wellFormed || !known || !same || c.revoked || (!c.expiresAt.IsZero() && !now.Before(c.expiresAt)) {
 		return nil, false
 	}
-	c.use.note(claim.FromTime(now))
+	c.use.record(claim.FromTime(now))
 	return &c.principal, true
 }
 
@@ -87,7 +87,7 @@ func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 	if !known || c.revoked || !c.expiresAt.IsZero() && !now.Before(c.expiresAt) {
 		return nil, false
 	}
-	c.use.note(claim.FromTime(now))
+	c.use.record(claim.FromTime(now))
 	return &c.principal, true
 }
 
@@ -112,8 +112,8 @@ func (d *Directory) Used() map[string]claim.Time {
 			continue
 		}
 		last := claim.Time(c.use.last.Load())
-		if told := claim.Time(c.use.told.Load()); last.Sub(told) >= registry.SeenGrain {
-			c.use.told.Store(int64(last))
+		if reported := claim.Time(c.use.reported.Load()); last.Sub(reported) >= registry.SeenGrain {
+			c.use.reported.Store(int64(last))
 			used[id] = last
 		}
 	}
@@ -126,7 +126,7 @@ type credential struct {
 	revoked   bool
 	expiresAt time.Time
 	principal Principal
-	use       *use
+	use       *lastUsed
 	note      string
 }
 
@@ -138,25 +138,25 @@ func newCredential(k *Key, owner *Tenant) *credential {
 		scopes = ScopeDefault
 	}
 	return &credential{
-		sum: k.SecretSHA256, revoked: k.Revoked, expiresAt: k.ExpiresAt, use: &use{},
+		sum: k.SecretSHA256, revoked: k.Revoked, expiresAt: k.ExpiresAt, use: &lastUsed{},
 		principal: Principal{Tenant: owner, KeyID: k.ID, Scopes: scopes},
 	}
 }
 
-// use is when a key was used last. It outlives the tables that lead to it.
-type use struct {
-	last atomic.Int64 // claim.Time
-	told atomic.Int64 // what Used has returned; 0: nothing yet
+// lastUsed is when a key was used last. It outlives the tables that lead to it.
+type lastUsed struct {
+	last     atomic.Int64 // claim.Time
+	reported atomic.Int64 // what Used has returned; 0: nothing yet
 }
 
-// useGrain is how exact the note in memory is: a line of the cache that every
+// lastUsedPrecision is how exact the note in memory is: a line of the cache that every
 // request writes would be fought over by all processors.
-const useGrain = int64(time.Second / time.Microsecond)
+const lastUsedPrecision = int64(time.Second / time.Microsecond)
 
-// note remembers the later of two uses that race only roughly: whichever is
+// record remembers the later of two uses that race only roughly: whichever is
 // kept, it is of this second.
-func (u *use) note(now claim.Time) {
-	if int64(now)-u.last.Load() >= useGrain {
+func (u *lastUsed) record(now claim.Time) {
+	if int64(now)-u.last.Load() >= lastUsedPrecision {
 		u.last.Store(int64(now))
 	}
 }

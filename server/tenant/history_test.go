@@ -354,14 +354,14 @@ func TestHistoryInACrowd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w := witness{revision: 1, change: registry.ID{1}, at: claim.FromTime(time.Now())}
-		if there, err := has(h.Context(), h.registry, w); err != nil || !there {
+		w := checkpoint{revision: 1, change: registry.ID{1}, at: claim.FromTime(time.Now())}
+		if there, err := hasCheckpoint(h.Context(), h.registry, w); err != nil || !there {
 			t.Errorf("%v, %v", there, err)
 		}
-		for _, edit := range []func(*witness){func(w *witness) { w.revision = 2 }, func(w *witness) { w.change[3]++ }, func(w *witness) { w.at-- }} {
+		for _, edit := range []func(*checkpoint){func(w *checkpoint) { w.revision = 2 }, func(w *checkpoint) { w.change[3]++ }, func(w *checkpoint) { w.at-- }} {
 			other := w
 			edit(&other)
-			if there, err := has(h.Context(), h.registry, other); err != nil || there {
+			if there, err := hasCheckpoint(h.Context(), h.registry, other); err != nil || there {
 				t.Errorf("%+v: %v, %v", other, there, err)
 			}
 		}

@@ -78,21 +78,21 @@ func ParseKey(s string) (id, secret string, ok bool) {
 	return id, secret, true
 }
 
-func (k *Key) faults() []error {
-	var faults []error
+func (k *Key) validate() []error {
+	var errs []error
 	if !validKeyID(k.ID) {
-		faults = append(faults, fmt.Errorf("key ID must be 1-%d characters of [A-Za-z0-9.-]", NameCharsMax))
+		errs = append(errs, fmt.Errorf("key ID must be 1-%d characters of [A-Za-z0-9.-]", NameCharsMax))
 	}
 	if k.SecretSHA256 == [sha256.Size]byte{} {
-		faults = append(faults, errors.New("the SHA-256 of the secret is missing"))
+		errs = append(errs, errors.New("the SHA-256 of the secret is missing"))
 	}
 	if k.Scopes&^scopesKnown != 0 {
-		faults = append(faults, fmt.Errorf("scopes %#x are unknown", k.Scopes&^scopesKnown))
+		errs = append(errs, fmt.Errorf("scopes %#x are unknown", k.Scopes&^scopesKnown))
 	}
 	if k.Scopes.Has(ScopeAdminPlatform) {
-		faults = append(faults, errPlatformScope)
+		errs = append(errs, errPlatformScope)
 	}
-	return faults
+	return errs
 }
 
 // errPlatformScope: whoever acts for one tenant does not rule over the others.

@@ -23,9 +23,9 @@ func NewReader(r registry.Registry, clock func() time.Time) registry.Registry {
 
 type reader struct {
 	registry.Registry
-	clock   func() time.Time
-	trusted witness
-	proven  time.Time
+	clock      func() time.Time
+	trusted    checkpoint
+	verifiedAt time.Time
 }
 
 // Load implements registry.Registry.
@@ -35,9 +35,9 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 	if err != nil {
 		return c, err
 	}
-	if !c.Full && (c.Revision != since || now.Sub(r.proven) >= historyInterval) {
+	if !c.Full && (c.Revision != since || now.Sub(r.verifiedAt) >= historyInterval) {
 		from := min(since, r.trusted.revision)
-		if there, err := has(ctx, r.Registry, r.trusted); err != nil || !there {
+		if found, err := hasCheckpoint(ctx, r.Registry, r.trusted); err != nil || !found {
 			from = 0 // what cannot be proved is not relied on
 		}
 		if from < since {
@@ -46,10 +46,10 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 		if err != nil {
 			return c, err
 		}
-		r.proven = now
+		r.verifiedAt = now
 	}
 	if c.Full {
-		r.trusted, r.proven = witness{}, now
+		r.trusted, r.verifiedAt = checkpoint{}, now
 	}
 	r.trusted = r.trusted.orLatest(&c)
 	return c, nil
@@ -62,7 +62,7 @@ var errRestoring = errors.New("the registry revision went backwards during loadi
 // witness of it. Whatever such a Load has twice, it has the later one behind.
 func load(ctx context.Context, r registry.Registry, since registry.Revision) (registry.Changes, error) {
 	c, err := r.Load(ctx, since)
-	latest := witness{}.orLatest(&c).revision
+	latest := checkpoint{}.orLatest(&c).revision
 	if err != nil || !c.Full || latest == c.Revision {
 		return c, err
 	}
@@ -73,36 +73,36 @@ func load(ctx context.Context, r registry.Registry, since registry.Revision) (re
 	if err != nil {
 		return registry.Changes{}, err
 	}
-	return joined(&c, &later), nil
+	return mergeChanges(&c, &later), nil
 }
 
-// joined is c with what has changed later.
-func joined(c, later *registry.Changes) registry.Changes {
-	again := map[registry.Ref]bool{}
+// mergeChanges is c with what has changed later.
+func mergeChanges(c, later *registry.Changes) registry.Changes {
+	superseded := map[registry.Ref]bool{}
 	for i := range later.Tenants {
-		again[registry.TenantRef(later.Tenants[i].ID)] = true
+		superseded[registry.TenantRef(later.Tenants[i].ID)] = true
 	}
 	for i := range later.Consumers {
-		again[registry.ConsumerRef(later.Consumers[i].Tenant, later.Consumers[i].Name)] = true
+		superseded[registry.ConsumerRef(later.Consumers[i].Tenant, later.Consumers[i].Name)] = true
 	}
 	for i := range later.Keys {
-		again[registry.Ref{Kind: registry.KindKey, Name: later.Keys[i].ID}] = true
+		superseded[registry.Ref{Kind: registry.KindKey, Name: later.Keys[i].ID}] = true
 	}
 	out := *later
 	out.Full = true
 	out.Tenants, out.Consumers = slices.Concat(c.Tenants, later.Tenants), slices.Concat(c.Consumers, later.Consumers)
 	out.Keys = slices.Concat(c.Keys, later.Keys)
-	out.Unreadable = slices.Concat(slices.DeleteFunc(c.Unreadable, func(f registry.Fault) bool { return again[f.Ref] }), later.Unreadable)
+	out.Unreadable = slices.Concat(slices.DeleteFunc(c.Unreadable, func(f registry.Fault) bool { return superseded[f.Ref] }), later.Unreadable)
 	return out
 }
 
-// rowsOf counts what was loaded.
-func rowsOf(c *registry.Changes) int {
+// rowCount counts what was loaded.
+func rowCount(c *registry.Changes) int {
 	return len(c.Tenants) + len(c.Consumers) + len(c.Keys) + len(c.Unreadable)
 }
 
 // orLatest is the last change of the rows that were loaded, or w.
-func (w witness) orLatest(c *registry.Changes) witness {
+func (w checkpoint) orLatest(c *registry.Changes) checkpoint {
 	for i := range c.Tenants {
 		w = w.orLater(&c.Tenants[i].Head)
 	}

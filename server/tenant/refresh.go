@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// flight is one Load to come, and those who wait for it.
-type flight struct {
+// pendingLoad is one Load to come, and those who wait for it.
+type pendingLoad struct {
 	done chan struct{}
 	err  error // set before done is closed
 }
@@ -22,11 +22,11 @@ func (s *Syncer) Refresh(ctx context.Context) error {
 		return fmt.Errorf("refresh tenants: %w", ErrStopped)
 	}
 	if s.mu.next == nil {
-		s.mu.next = &flight{done: make(chan struct{})}
+		s.mu.next = &pendingLoad{done: make(chan struct{})}
 	}
 	waiting := s.mu.next
 	select {
-	case s.kick <- struct{}{}:
+	case s.wake <- struct{}{}:
 	default: // somebody's is still there
 	}
 	s.mu.Unlock()
@@ -41,20 +41,20 @@ func (s *Syncer) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// depart takes everybody who waits: the Load that begins now is theirs.
-func (s *Syncer) depart() *flight {
+// takeWaiters takes everybody who waits: the Load that begins now is theirs.
+func (s *Syncer) takeWaiters() *pendingLoad {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.mu.next
 	s.mu.next = nil
 	select {
-	case <-s.kick: // was for this Load
+	case <-s.wake: // was for this Load
 	default:
 	}
 	return f
 }
 
-func (f *flight) land(err error) {
+func (f *pendingLoad) finish(err error) {
 	if f != nil {
 		f.err = err
 		close(f.done)
@@ -65,5 +65,5 @@ func (s *Syncer) stop() {
 	s.mu.Lock()
 	s.mu.stopped = true
 	s.mu.Unlock()
-	s.depart().land(ErrStopped)
+	s.takeWaiters().finish(ErrStopped)
 }

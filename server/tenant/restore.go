@@ -89,14 +89,14 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == restoreKind && j.Tenant == 0 {
 				m.jobs = append(m.jobs, *j)
-				m.take(&j.Head, j.Params)
+				m.add(&j.Head, j.Params)
 			}
 		}
 		for i := range page.Unreadable {
 			f := &page.Unreadable[i]
 			if f.MarksRestore() {
 				m.unreadable = append(m.unreadable, *f)
-				m.take(&f.Head, nil)
+				m.add(&f.Head, nil)
 			}
 		}
 		if q.Cursor = page.Cursor; q.Cursor == nil {
@@ -106,9 +106,9 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 	return nil, fmt.Errorf("read restore marks: %w", errManyJobs)
 }
 
-// take adds a mark. What cannot be read is open: what somebody has marked is not
+// add adds a mark. What cannot be read is open: what somebody has marked is not
 // accepted because the row that says so is spoilt.
-func (m *Marks) take(h *registry.Head, params json.RawMessage) {
+func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	var one RestoreMark
 	if err := json.Unmarshal(params, &one); err != nil || one.At <= 0 {
 		one = RestoreMark{At: h.Updated, Marked: h.Updated, Reason: "the mark cannot be read"}
@@ -176,9 +176,9 @@ func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], erro
 // Restored is what the table carries of restores from backups.
 func (t *Table) Restored() Restored { return t.restored }
 
-// after is the table after a restore. Keys stay what they are, and lead to the
+// withRestore is the table after a restore. Keys stay what they are, and lead to the
 // tenants after it.
-func (t *Table) after(r Restored) *Table {
+func (t *Table) withRestore(r Restored) *Table {
 	if r == (Restored{}) {
 		return t
 	}
@@ -187,7 +187,7 @@ func (t *Table) after(r Restored) *Table {
 		keys: maps.Clone(t.keys), restored: r,
 	}
 	for id, of := range t.byID {
-		next := of.with(of.consumers, r)
+		next := of.withConsumers(of.consumers, r)
 		out.byID[id], out.tenants[next.Name] = next, next
 	}
 	for id, c := range out.keys {
@@ -200,20 +200,20 @@ func (t *Table) after(r Restored) *Table {
 	return out
 }
 
-// with is a copy of the tenant that has these consumers, after a restore.
-func (t *Tenant) with(consumers map[string]*Consumer, r Restored) *Tenant {
+// withConsumers is a copy of the tenant that has these consumers, after a restore.
+func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored) *Tenant {
 	out := *t
-	out.fallback = t.fallback.after(r)
+	out.fallback = t.fallback.withRestore(r)
 	out.consumers = make(map[string]*Consumer, len(consumers))
 	for name, c := range consumers {
-		out.consumers[name] = c.after(r)
+		out.consumers[name] = c.withRestore(r)
 	}
 	return &out
 }
 
-// after is the policy after a restore; nil stays nil, and without a restore the
+// withRestore is the policy after a restore; nil stays nil, and without a restore the
 // policy is itself.
-func (c *Consumer) after(r Restored) *Consumer {
+func (c *Consumer) withRestore(r Restored) *Consumer {
 	if c == nil || r == (Restored{}) {
 		return c
 	}

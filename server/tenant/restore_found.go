@@ -16,20 +16,20 @@ import (
 const (
 	// restoredKind is the kind of the platform's finding that a restore was noticed.
 	restoredKind = "restored"
-	// goneMax is how many restores may wait to become findings; more are in the log
+	// lostChangesMax is how many restores may wait to become findings; more are in the log
 	// and in the count alone.
-	goneMax = 16
+	lostChangesMax = 16
 	// reportTimeout is how long one is written, and reportPause lies between two tries.
 	reportTimeout, reportPause = 5 * time.Second, 5 * time.Second
 )
 
-// restored notes that the registry no longer has a change that it had. It marks
+// recordRestore notes that the registry no longer has a change that it had. It marks
 // nothing: whoever restored knows whether claims went with it, and a mark stops the
 // new events of everybody who gives no event time.
-func (s *Syncer) restored(gone witness) {
+func (s *Syncer) recordRestore(lost checkpoint) {
 	s.restores.Add(1)
 	select {
-	case s.gone <- gone:
+	case s.lostChanges <- lost:
 	default:
 	}
 }
@@ -41,8 +41,8 @@ func (s *Syncer) reportRestores(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case gone := <-s.gone:
-			for !s.report(ctx, gone) {
+		case lost := <-s.lostChanges:
+			for !s.raiseRestoreFinding(ctx, lost) {
 				if backoff.Sleep(ctx, reportPause) != nil {
 					return
 				}
@@ -51,11 +51,11 @@ func (s *Syncer) reportRestores(ctx context.Context) {
 	}
 }
 
-// report reports whether there is a finding now.
-func (s *Syncer) report(ctx context.Context, gone witness) bool {
+// raiseRestoreFinding reports whether there is a finding now.
+func (s *Syncer) raiseRestoreFinding(ctx context.Context, lost checkpoint) bool {
 	bounded, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := s.cfg.Registry.Apply(bounded, restoredFinding(gone))
+	_, err := s.cfg.Registry.Apply(bounded, restoredFinding(lost))
 	if err == nil || errors.Is(err, registry.ErrConflict) { // another server was faster
 		return true
 	}
@@ -64,13 +64,13 @@ func (s *Syncer) report(ctx context.Context, gone witness) bool {
 }
 
 // restoredFinding is the change that raises it, the same for the same witness.
-func restoredFinding(gone witness) registry.Change {
+func restoredFinding(lost checkpoint) registry.Change {
 	id := func(what string) registry.ID {
-		sum := sha256.Sum256(fmt.Appendf(nil, "warifu/restored/%s/%d/%s", what, gone.revision, gone.change))
+		sum := sha256.Sum256(fmt.Appendf(nil, "warifu/restored/%s/%d/%s", what, lost.revision, lost.change))
 		return registry.ID(sum[:len(registry.ID{})])
 	}
 	details, err := json.Marshal(map[string]any{
-		"missing_revision": gone.revision, "missing_change_at_us": gone.at, "next": "warifu restore mark --reason ...",
+		"missing_revision": lost.revision, "missing_change_at_us": lost.at, "next": "warifu restore mark --reason ...",
 	})
 	if err != nil { // numbers and a text can be written
 		details = nil

@@ -127,7 +127,7 @@ func TestMarksAreInForceWithin5s(t *testing.T) {
 		table, fixed := restoreConfig(t)
 		inWorld(t, func(w *world, cfg *SyncConfig) {
 			cfg.Configured, cfg.Interval = table, IntervalMax
-			w.registry.mu.after = LoadTimeout - time.Millisecond
+			w.registry.mu.withRestore = LoadTimeout - time.Millisecond
 			two := *cfg
 			two.Directory = second
 			var err error

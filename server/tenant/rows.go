@@ -21,7 +21,7 @@ import (
 //
 // Rows are safe for concurrent use.
 type Rows struct {
-	plain struct { // as they are without a restore
+	base struct { // as they are without a restore
 		configured *Table
 		fallback   *Consumer // of registered tenants
 	}
@@ -30,13 +30,13 @@ type Rows struct {
 		restored   Restored
 		configured *Table // after it
 		revision   registry.Revision
-		newest     witness // of the rows that are known
+		newest     checkpoint // of the rows that are known
 		tenants    map[claim.TenantID]*tenantRows
 		keys       map[string]keyRow
-		faults     map[registry.Ref]struct{}
+		invalid    map[registry.Ref]struct{}
 
 		table        *Table // the last one made
-		whole        bool   // the next one is made from nothing
+		rebuildAll   bool   // the next one is made from nothing
 		dirtyTenants map[claim.TenantID]struct{}
 		dirtyKeys    map[string]struct{}
 	}
@@ -63,14 +63,14 @@ func NewRows(configured *Table) (*Rows, error) {
 	if configured == nil {
 		configured = &Table{}
 	}
-	fallback, faults := newConsumer(&ConsumerConfig{})
-	if len(faults) > 0 {
-		return nil, fmt.Errorf("the default policy: %w", errors.Join(faults...))
+	fallback, errs := newConsumer(&ConsumerConfig{})
+	if len(errs) > 0 {
+		return nil, fmt.Errorf("the default policy: %w", errors.Join(errs...))
 	}
 	r := &Rows{}
-	r.plain.configured, r.plain.fallback = configured, fallback
+	r.base.configured, r.base.fallback = configured, fallback
 	r.mu.table, r.mu.configured = configured, configured
-	r.forget()
+	r.reset()
 	return r, nil
 }
 
@@ -82,7 +82,7 @@ func (r *Rows) Revision() registry.Revision {
 }
 
 // newest is the last change that is known to have written one of the rows.
-func (r *Rows) newest() witness {
+func (r *Rows) newest() checkpoint {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.newest
@@ -92,7 +92,7 @@ func (r *Rows) newest() witness {
 func (r *Rows) Faulty() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.mu.faults)
+	return len(r.mu.invalid)
 }
 
 // Merge takes what a Load returned. The errors say what is wrong with rows that
@@ -102,16 +102,16 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 	defer r.mu.Unlock()
 	r.mu.revision = c.Revision
 	if c.Full {
-		r.mu.whole = r.mu.whole || len(r.mu.tenants)+len(r.mu.keys)+len(r.mu.dirtyTenants)+len(r.mu.dirtyKeys) > 0
-		r.forget()
+		r.mu.rebuildAll = r.mu.rebuildAll || len(r.mu.tenants)+len(r.mu.keys)+len(r.mu.dirtyTenants)+len(r.mu.dirtyKeys) > 0
+		r.reset()
 	}
 	r.mu.newest = r.mu.newest.orLatest(c)
-	var faults []error
+	var allErrs []error
 	note := func(ref registry.Ref, errs ...error) {
-		delete(r.mu.faults, ref)
+		delete(r.mu.invalid, ref)
 		if err := errors.Join(errs...); err != nil {
-			r.mu.faults[ref] = struct{}{}
-			faults = append(faults, fmt.Errorf("%s: %w", ref, err))
+			r.mu.invalid[ref] = struct{}{}
+			allErrs = append(allErrs, fmt.Errorf("%s: %w", ref, err))
 		}
 	}
 	for i := range c.Tenants {
@@ -131,7 +131,7 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 		note(row.Ref, row.Err)
 		r.mergeUnreadable(row)
 	}
-	return faults
+	return allErrs
 }
 
 // Restore has all policies know of a restore. The next Table is made anew.
@@ -141,7 +141,7 @@ func (r *Rows) Restore(at Restored) {
 	if r.mu.restored == at {
 		return
 	}
-	r.mu.restored, r.mu.configured, r.mu.whole = at, r.plain.configured.after(at), true
+	r.mu.restored, r.mu.configured, r.mu.rebuildAll = at, r.base.configured.withRestore(at), true
 	for id := range r.mu.tenants {
 		r.mu.dirtyTenants[id] = struct{}{}
 	}
@@ -150,16 +150,16 @@ func (r *Rows) Restore(at Restored) {
 	}
 }
 
-// forget drops all rows of the registry. When keys were used is known to the
+// reset drops all rows of the registry. When keys were used is known to the
 // last table, and goes from there into the next.
-func (r *Rows) forget() {
+func (r *Rows) reset() {
 	r.mu.tenants, r.mu.keys = map[claim.TenantID]*tenantRows{}, map[string]keyRow{}
-	r.mu.faults, r.mu.newest = map[registry.Ref]struct{}{}, witness{}
+	r.mu.invalid, r.mu.newest = map[registry.Ref]struct{}{}, checkpoint{}
 	r.mu.dirtyTenants, r.mu.dirtyKeys = map[claim.TenantID]struct{}{}, map[string]struct{}{}
 }
 
-// of returns the rows of a tenant, and has the tenant made anew.
-func (r *Rows) of(id claim.TenantID) *tenantRows {
+// touchTenant returns the rows of a tenant, and has the tenant made anew.
+func (r *Rows) touchTenant(id claim.TenantID) *tenantRows {
 	r.mu.dirtyTenants[id] = struct{}{}
 	t := r.mu.tenants[id]
 	if t == nil {
@@ -170,7 +170,7 @@ func (r *Rows) of(id claim.TenantID) *tenantRows {
 }
 
 func (r *Rows) mergeTenant(row *registry.Tenant) error {
-	t := r.of(row.ID)
+	t := r.touchTenant(row.ID)
 	t.bare = nil
 	switch {
 	case row.Deleted || row.State == registry.TenantDeleted:
@@ -190,20 +190,20 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 	}
 	t.bare = &Tenant{
 		ID: row.ID, Name: row.Name, Strict: row.StrictConsumers, State: row.State, Limits: row.Limits,
-		Version: row.Version, fallback: r.plain.fallback,
+		Version: row.Version, fallback: r.base.fallback,
 	}
 	return nil
 }
 
 func (r *Rows) mergeConsumer(row *registry.Consumer) []error {
-	t := r.of(row.Tenant)
+	t := r.touchTenant(row.Tenant)
 	if row.Deleted {
 		delete(t.consumers, row.Name)
 		return nil
 	}
-	c, faults := rowConsumer(row)
+	c, errs := rowConsumer(row)
 	t.consumers[row.Name] = c // nil where there are faults
-	return faults
+	return errs
 }
 
 // mergeUnreadable: what was known of the row holds no more.
@@ -214,9 +214,9 @@ func (r *Rows) mergeUnreadable(row *registry.Fault) {
 		r.dropKey(row.Ref.Name)
 	case !ok: // a name that no row of ours has
 	case row.Ref.Kind == registry.KindTenant:
-		r.of(id).bare = nil
+		r.touchTenant(id).bare = nil
 	case row.Ref.Kind == registry.KindConsumer:
-		r.of(id).consumers[name] = nil
+		r.touchTenant(id).consumers[name] = nil
 	}
 }
 
@@ -235,9 +235,9 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 		return nil
 	}
 	k := keyRow{tenant: row.Tenant, prefix: row.ConsumerPrefix, note: row.Note}
-	key, usable, faults := rowKey(row)
+	key, usable, errs := rowKey(row)
 	if _, taken := r.mu.configured.keys[row.ID]; taken {
-		usable, faults = false, append(faults, errors.New("the key ID is already used by a configured key"))
+		usable, errs = false, append(errs, errors.New("the key ID is already used by a configured key"))
 	}
 	if usable {
 		k.key = key
@@ -246,31 +246,31 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 	if row.Tenant != 0 {
 		t := r.mu.tenants[row.Tenant]
 		if t == nil { // the tenant itself may still come
-			t = r.of(row.Tenant)
+			t = r.touchTenant(row.Tenant)
 		}
 		t.keys[row.ID] = struct{}{}
 	}
-	return faults
+	return errs
 }
 
 // Table returns the table of all rows; the last one where nothing has changed.
 func (r *Rows) Table() *Table {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.mu.whole && len(r.mu.dirtyTenants)+len(r.mu.dirtyKeys) == 0 {
+	if !r.mu.rebuildAll && len(r.mu.dirtyTenants)+len(r.mu.dirtyKeys) == 0 {
 		return r.mu.table
 	}
 	last, from := r.mu.table, r.mu.table
-	if r.mu.whole {
+	if r.mu.rebuildAll {
 		from = r.mu.configured
 	}
 	t := &Table{tenants: from.tenants, byID: from.byID, keys: copyOf(from.keys), restored: r.mu.restored}
 	if len(r.mu.dirtyTenants) > 0 {
 		t.tenants, t.byID = copyOf(from.tenants), copyOf(from.byID)
 	}
-	r.placeTenants(t)
-	r.placeKeys(t, last)
-	r.mu.table, r.mu.whole = t, false
+	r.rebuildTenants(t)
+	r.rebuildKeys(t, last)
+	r.mu.table, r.mu.rebuildAll = t, false
 	clear(r.mu.dirtyTenants)
 	clear(r.mu.dirtyKeys)
 	return t
@@ -283,9 +283,9 @@ func copyOf[K comparable, V any](m map[K]V) map[K]V {
 	return maps.Clone(m)
 }
 
-// placeTenants makes the changed tenants. All old ones go before a new one
+// rebuildTenants makes the changed tenants. All old ones go before a new one
 // comes: a name may have passed from one to another.
-func (r *Rows) placeTenants(t *Table) {
+func (r *Rows) rebuildTenants(t *Table) {
 	for id := range r.mu.dirtyTenants {
 		old := t.byID[id]
 		if old == nil || old == r.mu.configured.byID[id] {
@@ -307,12 +307,12 @@ func (r *Rows) placeTenants(t *Table) {
 			}
 			continue
 		}
-		built := rows.bare.with(rows.consumers, r.mu.restored)
+		built := rows.bare.withConsumers(rows.consumers, r.mu.restored)
 		t.byID[id], t.tenants[built.Name] = built, built
 	}
 }
 
-func (r *Rows) placeKeys(t, last *Table) {
+func (r *Rows) rebuildKeys(t, last *Table) {
 	for id := range r.mu.dirtyKeys {
 		if _, taken := r.mu.configured.keys[id]; taken {
 			continue
@@ -324,7 +324,7 @@ func (r *Rows) placeKeys(t, last *Table) {
 		}
 		var owner *Tenant
 		if k.tenant != 0 {
-			if owner = t.byID[k.tenant]; owner == nil || !owner.serves() || owner == r.mu.configured.byID[k.tenant] {
+			if owner = t.byID[k.tenant]; owner == nil || !owner.acceptsKeys() || owner == r.mu.configured.byID[k.tenant] {
 				continue
 			}
 		}

@@ -12,8 +12,8 @@ import (
 // CheckConsumer returns every rule that a row breaks, its name's included; nil
 // when claims can be decided under it.
 func CheckConsumer(row *registry.Consumer) error {
-	_, faults := rowConsumer(row)
-	return errors.Join(faults...)
+	_, errs := rowConsumer(row)
+	return errors.Join(errs...)
 }
 
 // EffectiveRetention is how long keys are remembered under a row: its
@@ -26,22 +26,22 @@ func EffectiveRetention(row *registry.Consumer) time.Duration {
 // PolicyVersion is the version that clients are told of a row's policy after a
 // restore, "" where the row breaks rules.
 func PolicyVersion(row *registry.Consumer, r Restored) string {
-	c, faults := rowConsumer(row)
-	if len(faults) > 0 {
+	c, errs := rowConsumer(row)
+	if len(errs) > 0 {
 		return ""
 	}
-	return c.after(r).Version
+	return c.withRestore(r).Version
 }
 
 // rowConsumer returns the policy of a row, or every rule that the row breaks.
 func rowConsumer(row *registry.Consumer) (*Consumer, []error) {
 	config := rowConfig(row)
-	c, faults := newConsumer(&config)
+	c, errs := newConsumer(&config)
 	if !ValidConsumer(row.Name) {
-		faults = append(faults, errConsumerName)
+		errs = append(errs, errConsumerName)
 	}
-	if len(faults) > 0 {
-		return nil, faults
+	if len(errs) > 0 {
+		return nil, errs
 	}
 	c.retired = row.Retired
 	return c, nil
@@ -66,7 +66,7 @@ func rowConfig(row *registry.Consumer) ConsumerConfig {
 // rowKey returns the credential of a row. Scopes that are not known here, of a
 // later version perhaps, give no right and are reported; every other fault makes
 // the key unusable.
-func rowKey(row *registry.Key) (k *Key, usable bool, faults []error) {
+func rowKey(row *registry.Key) (k *Key, usable bool, errs []error) {
 	k = &Key{ID: row.ID, SecretSHA256: row.Secret, Revoked: row.Revoked != 0}
 	if row.Expires != 0 {
 		k.ExpiresAt = row.Expires.Std()
@@ -79,14 +79,14 @@ func rowKey(row *registry.Key) (k *Key, usable bool, faults []error) {
 		}
 		k.Scopes |= s
 	}
-	for _, err := range k.faults() {
+	for _, err := range k.validate() {
 		if row.Tenant == 0 && errors.Is(err, errPlatformScope) {
 			continue
 		}
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
 	if row.Tenant < 0 {
-		faults = append(faults, errors.New("the key's tenant ID is negative"))
+		errs = append(errs, errors.New("the key's tenant ID is negative"))
 	}
-	return k, len(faults) == 0, append(faults, unknown...)
+	return k, len(errs) == 0, append(errs, unknown...)
 }

@@ -93,11 +93,11 @@ type SyncConfig struct {
 // revision is past the one that was known. Revocations are the exception: they stay
 // in effect and are written back.
 type Syncer struct {
-	cfg   SyncConfig
-	rows  *Rows
-	began time.Time // this Syncer
-	kick  chan struct{}
-	gone  chan witness // what restores took, for the findings
+	cfg         SyncConfig
+	rows        *Rows
+	createdAt   time.Time // this Syncer
+	wake        chan struct{}
+	lostChanges chan checkpoint // what restores took, for the findings
 
 	revocations  *revocations
 	writeBackDue chan struct{}
@@ -111,35 +111,35 @@ type Syncer struct {
 		sync.Mutex
 		running bool
 		stopped bool
-		next    *flight // of those who wait for the next Load; nil: nobody
+		next    *pendingLoad // of those who wait for the next Load; nil: nobody
 	}
 
 	// Only Run's loop uses these.
-	timeout time.Duration
-	failing bool
-	known   bool // OnChange was told of a first Load
-	past    past
-	marked  registry.Revision // of which the marks of restores are known
+	timeout       time.Duration
+	failing       bool
+	notified      bool // OnChange was told of a first Load
+	history       historyState
+	marksRevision registry.Revision // of which the marks of restores are known
 }
 
 // NewSyncer checks the configuration and starts nothing.
 func NewSyncer(cfg SyncConfig) (*Syncer, error) {
-	var faults []error
-	refuse := func(broken bool, text string) {
+	var errs []error
+	rejectIf := func(broken bool, text string) {
 		if broken {
-			faults = append(faults, errors.New(text))
+			errs = append(errs, errors.New(text))
 		}
 	}
-	refuse(cfg.Registry == nil, "Registry is missing")
-	refuse(cfg.Directory == nil, "Directory is missing")
-	refuse(cfg.Clock == nil, "Clock is missing")
-	refuse(cfg.Interval < 0 || cfg.Interval > IntervalMax, "Interval must be within 0-"+IntervalMax.String())
-	refuse(cfg.AgeMax != 0 && cfg.AgeMax < AgeMaxMin, "AgeMax must be 0 or at least "+AgeMaxMin.String())
+	rejectIf(cfg.Registry == nil, "Registry is missing")
+	rejectIf(cfg.Directory == nil, "Directory is missing")
+	rejectIf(cfg.Clock == nil, "Clock is missing")
+	rejectIf(cfg.Interval < 0 || cfg.Interval > IntervalMax, "Interval must be within 0-"+IntervalMax.String())
+	rejectIf(cfg.AgeMax != 0 && cfg.AgeMax < AgeMaxMin, "AgeMax must be 0 or at least "+AgeMaxMin.String())
 	rows, err := NewRows(cfg.Configured)
 	if err != nil {
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("tenant: %w", err)
 	}
 	if cfg.Interval == 0 {
@@ -155,7 +155,7 @@ func NewSyncer(cfg SyncConfig) (*Syncer, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Syncer{
-		cfg: cfg, rows: rows, began: cfg.Clock(), kick: make(chan struct{}, 1), gone: make(chan witness, goneMax), timeout: LoadTimeout,
+		cfg: cfg, rows: rows, createdAt: cfg.Clock(), wake: make(chan struct{}, 1), lostChanges: make(chan checkpoint, lostChangesMax), timeout: LoadTimeout,
 		revocations: newRevocations(), writeBackDue: make(chan struct{}, 1),
 	}, nil
 }
@@ -169,22 +169,22 @@ func (s *Syncer) Run(ctx context.Context) error {
 	if again {
 		return errors.New("tenant: Syncer.Run was already called")
 	}
-	var notes sync.WaitGroup
-	notes.Go(func() { s.noteUses(ctx) })
-	notes.Go(func() { s.reportRestores(ctx) })
-	notes.Go(func() { s.writeBackRevocations(ctx) })
-	defer notes.Wait()
+	var workers sync.WaitGroup
+	workers.Go(func() { s.flushLastUsedLoop(ctx) })
+	workers.Go(func() { s.reportRestores(ctx) })
+	workers.Go(func() { s.writeBackRevocations(ctx) })
+	defer workers.Wait()
 	defer s.stop()
 	for ctx.Err() == nil {
 		began := s.cfg.Clock()
-		waiting := s.depart()
+		waiting := s.takeWaiters()
 		err := s.load(ctx, began)
-		waiting.land(err)
+		waiting.finish(err)
 		if err == nil {
-			s.look(ctx, began)
+			s.verifyHistory(ctx, began)
 		}
 		interval := time.Duration(float64(s.cfg.Interval) * (1 - jitter/2 + jitter*s.cfg.Rand()))
-		s.rest(ctx, interval-s.cfg.Clock().Sub(began))
+		s.waitForNextLoad(ctx, interval-s.cfg.Clock().Sub(began))
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func (s *Syncer) age(now time.Time) time.Duration {
 	if asOf := s.asOf.Load(); asOf != nil {
 		return now.Sub(*asOf)
 	}
-	return now.Sub(s.began)
+	return now.Sub(s.createdAt)
 }
 
 // Stale reports whether what is in force at now, by Clock, is older than AgeMax.
@@ -230,14 +230,14 @@ func (s *Syncer) Stats() SyncStats {
 	}
 }
 
-// rest waits until the next Load is due or asked for.
-func (s *Syncer) rest(ctx context.Context, d time.Duration) {
+// waitForNextLoad waits until the next Load is due or asked for.
+func (s *Syncer) waitForNextLoad(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(max(0, d))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 	case <-timer.C:
-	case <-s.kick:
+	case <-s.wake:
 	}
 }
 
@@ -245,31 +245,31 @@ func (s *Syncer) rest(ctx context.Context, d time.Duration) {
 func (s *Syncer) load(ctx context.Context, began time.Time) error {
 	s.loads.Add(1)
 	since := s.rows.Revision()
-	if s.past.lost {
+	if s.history.needsReload {
 		since = 0
 	}
-	s.past.asked = since
+	s.history.loadedSince = since
 	bounded, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	c, marks, err := s.loadMarked(bounded, since)
+	c, marks, err := s.loadWithMarks(bounded, since)
 	if err != nil {
-		s.failed(ctx, bounded, err)
+		s.recordLoadFailure(ctx, bounded, err)
 		return err
 	}
 	if s.timeout = LoadTimeout; s.failing {
 		s.failing = false
 		s.cfg.Logger.InfoContext(ctx, "tenants and keys are up to date again")
 	}
-	s.accept(ctx, &c, marks, began)
+	s.applyLoad(ctx, &c, marks, began)
 	return nil
 }
 
-// loadMarked is load with the marks of restores, which are jobs; nil where nothing at
+// loadWithMarks is load with the marks of restores, which are jobs; nil where nothing at
 // all has changed since they were read. They are read behind the rows, and so not of
 // before the revision that they are remembered with.
-func (s *Syncer) loadMarked(ctx context.Context, since registry.Revision) (registry.Changes, *Marks, error) {
+func (s *Syncer) loadWithMarks(ctx context.Context, since registry.Revision) (registry.Changes, *Marks, error) {
 	c, err := load(ctx, s.cfg.Registry, since)
-	if err != nil || !c.Full && c.Revision == s.marked {
+	if err != nil || !c.Full && c.Revision == s.marksRevision {
 		return c, nil, err
 	}
 	marks, err := ReadMarks(ctx, s.cfg.Registry)
@@ -281,44 +281,44 @@ func (s *Syncer) loadMarked(ctx context.Context, since registry.Revision) (regis
 // nobody has called First.
 func (s *Syncer) First(ctx context.Context) (registry.Changes, error) {
 	began := s.cfg.Clock()
-	c, marks, err := s.loadMarked(ctx, 0)
+	c, marks, err := s.loadWithMarks(ctx, 0)
 	if err != nil {
 		return registry.Changes{}, fmt.Errorf("load tenants and keys: %w", err)
 	}
 	s.loads.Add(1)
-	s.accept(ctx, &c, marks, began)
+	s.applyLoad(ctx, &c, marks, began)
 	return c, nil
 }
 
-func (s *Syncer) accept(ctx context.Context, c *registry.Changes, marks *Marks, began time.Time) {
+func (s *Syncer) applyLoad(ctx context.Context, c *registry.Changes, marks *Marks, began time.Time) {
 	if marks != nil {
 		s.rows.Restore(marks.Restored())
-		s.marked = c.Revision
+		s.marksRevision = c.Revision
 	}
-	if back := c.Full && s.past.asked > 0; back || s.past.lost {
-		s.forget(ctx, back, c.Revision)
+	if wentBack := c.Full && s.history.loadedSince > 0; wentBack || s.history.needsReload {
+		s.announceReset(ctx, wentBack, c.Revision)
 	}
-	s.take(ctx, c)
+	s.publish(ctx, c)
 	if c.Full {
-		s.trust(began)
+		s.markVerified(began)
 	}
 	s.asOf.Store(&began)
 }
 
-// take puts what was loaded in force.
-func (s *Syncer) take(ctx context.Context, c *registry.Changes) {
+// publish puts what was loaded in force.
+func (s *Syncer) publish(ctx context.Context, c *registry.Changes) {
 	before := s.rows.Revision()
 	loaded := s.revocations.enforce(c)
-	s.logFaults(ctx, s.rows.Merge(&loaded.Changes))
-	s.past.lost = s.past.lost || loaded.reload
+	s.logInvalidRows(ctx, s.rows.Merge(&loaded.Changes))
+	s.history.needsReload = s.history.needsReload || loaded.reload
 	if loaded.writeBack {
 		select {
 		case s.writeBackDue <- struct{}{}:
 		default: // already due
 		}
 	}
-	if some := rowsOf(c) > 0; some || c.Revision != before || !s.known {
-		s.known, s.past.doubt = true, s.past.doubt || some
+	if some := rowCount(c) > 0; some || c.Revision != before || !s.notified {
+		s.notified, s.history.needsCheck = true, s.history.needsCheck || some
 		s.cfg.OnChange(c)
 	}
 	if t := s.rows.Table(); t != s.cfg.Directory.Table() {
@@ -326,12 +326,12 @@ func (s *Syncer) take(ctx context.Context, c *registry.Changes) {
 	}
 }
 
-func (s *Syncer) failed(ctx, bounded context.Context, err error) {
+func (s *Syncer) recordLoadFailure(ctx, bounded context.Context, err error) {
 	if ctx.Err() != nil {
 		return // Run ends
 	}
 	s.loadFailures.Add(1)
-	s.past.doubt = true
+	s.history.needsCheck = true
 	if bounded.Err() != nil {
 		s.timeout = min(2*s.timeout, LoadTimeoutMax)
 	}
@@ -342,10 +342,10 @@ func (s *Syncer) failed(ctx, bounded context.Context, err error) {
 	}
 }
 
-func (s *Syncer) logFaults(ctx context.Context, faults []error) {
-	for i, err := range faults {
+func (s *Syncer) logInvalidRows(ctx context.Context, errs []error) {
+	for i, err := range errs {
 		if i == faultLinesMax {
-			s.cfg.Logger.ErrorContext(ctx, "more stored rows are invalid", slog.Int("rows", len(faults)-i))
+			s.cfg.Logger.ErrorContext(ctx, "more stored rows are invalid", slog.Int("rows", len(errs)-i))
 			return
 		}
 		s.cfg.Logger.ErrorContext(ctx, "ignoring an invalid stored row", slog.String("cause", err.Error()))

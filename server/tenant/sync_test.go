@@ -25,13 +25,13 @@ type slowRegistry struct {
 	*storagetest.RegistryModel
 	mu struct {
 		sync.Mutex
-		before, after time.Duration // of the instant that a Load sees
-		broken        error
-		loads         int
-		seen          []map[string]claim.Time
-		seenBroken    error
-		auditBroken   error
-		auditTakes    time.Duration
+		before, withRestore time.Duration // of the instant that a Load sees
+		broken              error
+		loads               int
+		seen                []map[string]claim.Time
+		seenBroken          error
+		auditBroken         error
+		auditTakes          time.Duration
 	}
 }
 
@@ -68,7 +68,7 @@ func pause(ctx context.Context, d time.Duration) error {
 func (s *slowRegistry) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
 	s.mu.Lock()
 	s.mu.loads++
-	before, after, broken := s.mu.before, s.mu.after, s.mu.broken
+	before, after, broken := s.mu.before, s.mu.withRestore, s.mu.broken
 	s.mu.Unlock()
 	if err := pause(ctx, before); err != nil {
 		return registry.Changes{}, err
@@ -202,7 +202,7 @@ func TestRevocationWithin5s(t *testing.T) {
 				}, func(w *world) {
 					text, key := w.shop()
 					w.registry.set(func() {
-						w.registry.mu.before, w.registry.mu.after, w.registry.mu.auditTakes = split, slowest-split, historyTimeout
+						w.registry.mu.before, w.registry.mu.withRestore, w.registry.mu.auditTakes = split, slowest-split, historyTimeout
 					})
 					if err := w.sync.Refresh(w.Context()); err != nil || !w.in(text) {
 						t.Fatalf("%v, let in = %v", err, w.in(text))
@@ -228,7 +228,7 @@ func TestRefresh(t *testing.T) {
 			t.Fatalf("%v, let in = %v", err, w.in(text))
 		}
 		// A Load that has already looked does not count.
-		w.registry.set(func() { w.registry.mu.after = time.Second / 2 })
+		w.registry.set(func() { w.registry.mu.withRestore = time.Second / 2 })
 		w.wait(1250 * time.Millisecond)
 		w.registry.set(func() { w.registry.mu.loads = 0 })
 		w.revoke(key)

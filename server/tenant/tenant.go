@@ -78,8 +78,8 @@ type Tenant struct {
 // be finished, and reading goes on.
 func (t *Tenant) Suspended() bool { return t.State == registry.TenantSuspended }
 
-// serves reports whether keys of the tenant are let in.
-func (t *Tenant) serves() bool {
+// acceptsKeys reports whether keys of the tenant are let in.
+func (t *Tenant) acceptsKeys() bool {
 	return t.State == registry.TenantActive || t.State == registry.TenantSuspended
 }
 
@@ -128,25 +128,25 @@ func NewTable(configs []Config) (*Table, error) {
 		tenants: make(map[string]*Tenant, len(configs)), byID: make(map[claim.TenantID]*Tenant, len(configs)),
 		keys: map[string]*credential{},
 	}
-	var faults []error
+	var allErrs []error
 	for i := range configs {
 		c := &configs[i]
-		if err := c.identity(i); err != nil {
-			faults = append(faults, err)
+		if err := c.validateIdentity(i); err != nil {
+			allErrs = append(allErrs, err)
 			continue
 		}
 		if other, taken := t.byID[c.ID]; taken {
-			faults = append(faults, fmt.Errorf("tenant %q: id %d is already used by tenant %q", c.Name, c.ID, other.Name))
+			allErrs = append(allErrs, fmt.Errorf("tenant %q: id %d is already used by tenant %q", c.Name, c.ID, other.Name))
 		}
 		if _, taken := t.tenants[c.Name]; taken {
-			faults = append(faults, fmt.Errorf("tenant %q is configured twice", c.Name))
+			allErrs = append(allErrs, fmt.Errorf("tenant %q is configured twice", c.Name))
 		}
 		built, errs := c.build()
-		faults = append(faults, errs...)
-		faults = append(faults, t.addKeys(c, built)...)
+		allErrs = append(allErrs, errs...)
+		allErrs = append(allErrs, t.addKeys(c, built)...)
 		t.tenants[c.Name], t.byID[c.ID] = built, built
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(allErrs...); err != nil {
 		return nil, err
 	}
 	return t, nil
@@ -184,7 +184,7 @@ func (t *Table) KeyName(tenant claim.TenantID, keyID string) string {
 	return ""
 }
 
-func (c *Config) identity(i int) error {
+func (c *Config) validateIdentity(i int) error {
 	switch {
 	case !ValidName(c.Name):
 		return fmt.Errorf("tenants[%d]: name %q must be 1-%d characters of [A-Za-z0-9._-]", i, c.Name, NameCharsMax)
@@ -199,10 +199,10 @@ func (c *Config) build() (*Tenant, []error) {
 		ID: c.ID, Name: c.Name, Strict: c.Strict, State: registry.TenantActive,
 		consumers: make(map[string]*Consumer, len(c.Consumers)),
 	}
-	var faults []error
-	fault := func(who string, errs []error) {
+	var allErrs []error
+	addErrs := func(subject string, errs []error) {
 		for _, err := range errs {
-			faults = append(faults, fmt.Errorf("tenant %q: %s: %w", c.Name, who, err))
+			allErrs = append(allErrs, fmt.Errorf("tenant %q: %s: %w", c.Name, subject, err))
 		}
 	}
 	var errs []error
@@ -210,37 +210,37 @@ func (c *Config) build() (*Tenant, []error) {
 	if c.Default.Name != "" || len(c.Default.Labels) > 0 {
 		errs = append(errs, errors.New("the default policy must not have a name or labels"))
 	}
-	fault("default policy", errs)
+	addErrs("default policy", errs)
 	for i := range c.Consumers {
 		cc := &c.Consumers[i]
-		who := fmt.Sprintf("consumer %q", cc.Name)
+		subject := fmt.Sprintf("consumer %q", cc.Name)
 		if !ValidConsumer(cc.Name) {
-			fault(who, []error{errConsumerName})
+			addErrs(subject, []error{errConsumerName})
 		}
 		if _, twice := t.consumers[cc.Name]; twice {
-			fault(who, []error{errors.New("is declared twice")})
+			addErrs(subject, []error{errors.New("is declared twice")})
 		}
 		built, errs := newConsumer(cc)
-		fault(who, errs)
+		addErrs(subject, errs)
 		t.consumers[cc.Name] = built
 	}
-	return t, faults
+	return t, allErrs
 }
 
 func (t *Table) addKeys(c *Config, owner *Tenant) []error {
-	var faults []error
+	var errs []error
 	for i := range c.Keys {
 		k := &c.Keys[i]
-		who := fmt.Sprintf("tenant %q: key %q", c.Name, k.ID)
+		subject := fmt.Sprintf("tenant %q: key %q", c.Name, k.ID)
 		if _, taken := t.keys[k.ID]; taken {
-			faults = append(faults, fmt.Errorf("%s: this key ID is configured twice", who))
+			errs = append(errs, fmt.Errorf("%s: this key ID is configured twice", subject))
 		}
-		for _, err := range k.faults() {
-			faults = append(faults, fmt.Errorf("%s: %w", who, err))
+		for _, err := range k.validate() {
+			errs = append(errs, fmt.Errorf("%s: %w", subject, err))
 		}
 		t.keys[k.ID] = newCredential(k, owner)
 	}
-	return faults
+	return errs
 }
 
 // ValidName reports whether s is 1-64 characters of [A-Za-z0-9._-].

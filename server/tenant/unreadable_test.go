@@ -121,7 +121,7 @@ func TestLoadHasLaterReadings(t *testing.T) {
 	fault := func(k registry.Key) registry.Fault {
 		return registry.Fault{Stored: registry.Stored{Ref: registry.Ref{Kind: registry.KindKey, Name: k.ID}}, Err: registry.ErrDocument}
 	}
-	c := joined(
+	c := mergeChanges(
 		&registry.Changes{Full: true, Revision: 1, Keys: []registry.Key{k}, Unreadable: []registry.Fault{fault(l)}},
 		&registry.Changes{Revision: 2, Keys: []registry.Key{l}, Unreadable: []registry.Fault{fault(k)}},
 	)

@@ -15,9 +15,9 @@ const (
 	seenTimeout  = 5 * time.Second
 )
 
-// noteUses tells the registry every minute when keys were used. What it does
+// flushLastUsedLoop tells the registry every minute when keys were used. What it does
 // not take is told with the next.
-func (s *Syncer) noteUses(ctx context.Context) {
+func (s *Syncer) flushLastUsedLoop(ctx context.Context) {
 	pending := map[string]claim.Time{} // at most one for each key
 	ticks := time.NewTicker(seenInterval)
 	defer ticks.Stop()
@@ -30,12 +30,12 @@ func (s *Syncer) noteUses(ctx context.Context) {
 		for id, at := range s.cfg.Directory.Used() {
 			pending[id] = at
 		}
-		s.tell(ctx, pending)
+		s.flushLastUsed(ctx, pending)
 	}
 }
 
-// tell sends pending uses, SeenMax at a time, until one is not taken.
-func (s *Syncer) tell(ctx context.Context, pending map[string]claim.Time) {
+// flushLastUsed sends pending uses, SeenMax at a time, until one is not taken.
+func (s *Syncer) flushLastUsed(ctx context.Context, pending map[string]claim.Time) {
 	for len(pending) > 0 && ctx.Err() == nil {
 		part := make(map[string]claim.Time, min(len(pending), registry.SeenMax))
 		for id, at := range pending {

@@ -87,7 +87,7 @@ func (c *Cockroach) Cluster(cores, bytes float64, copies, vCPUsPerNode int) (Clu
 	if copies == 0 {
 		copies = size.CockroachReplication
 	}
-	var f faults
+	var f settingErrors
 	f.within("cores", cores, 0, coresMax)
 	f.within("bytes", bytes, 0, 1e18)
 	f.within("copies", float64(copies), 1, 15)

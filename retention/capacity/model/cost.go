@@ -51,7 +51,7 @@ type Cost struct {
 // which there have to be three points, or one without load; otherwise 0. By ""
 // is calls where all points with a rate have them, else syncs, else none.
 func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
-	var f faults
+	var f settingErrors
 	if idle != nil {
 		f.within("idle", *idle, 0, coresMax)
 	}
@@ -62,9 +62,9 @@ func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	if by == "" {
 		by = measuredBatch(points)
 	}
-	f.demand(dot(rates, rates) > 0, "points", "at least one point must have a rate above 0")
-	f.demand(by == BatchNone || by == BatchCalls || by == BatchSyncs, "by", "%q is not one of none, calls, syncs", by)
-	f.demand(by == BatchNone || has(points, by), "points", "every point with a rate must also have %s", by)
+	f.require(dot(rates, rates) > 0, "points", "at least one point must have a rate above 0")
+	f.require(by == BatchNone || by == BatchCalls || by == BatchSyncs, "by", "%q is not one of none, calls, syncs", by)
+	f.require(by == BatchNone || hasBatches(points, by), "points", "every point with a rate must also have %s", by)
 	if f != nil {
 		return Cost{}, f.err()
 	}
@@ -72,7 +72,7 @@ func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	if idle != nil {
 		c.Idle = *idle
 	}
-	return c.fit(points, rates, idle == nil && (len(points) > 2 || hasRest(points)))
+	return c.fit(points, rates, idle == nil && (len(points) > 2 || hasIdlePoint(points)))
 }
 
 // fit is with an intercept, or above the idle that was given.
@@ -86,15 +86,15 @@ func (c Cost) fit(points []Point, rates []float64, intercept bool) (Cost, error)
 	}
 	solved, ok := nonNegative(columns, column(points, func(p *Point) float64 { return p.ServerCPU - c.Idle }))
 	if ok {
-		c.take(solved.spread(at, 3))
+		c.setFit(solved.expand(at, 3))
 	}
-	var f faults
-	f.demand(c.Claim > 0 || c.Batch > 0, "points", "server_cpu does not grow with the rate")
+	var f settingErrors
+	f.require(c.Claim > 0 || c.Batch > 0, "points", "server_cpu does not grow with the rate")
 	return c, f.err()
 }
 
-// take is a fit of idle, claim and batch; an idle that was given stays.
-func (c *Cost) take(f fit) {
+// setFit is a fit of idle, claim and batch; an idle that was given stays.
+func (c *Cost) setFit(f fit) {
 	c.Idle += f.coef[0]
 	c.Claim, c.Batch = f.coef[1], f.coef[2]
 	c.Residuals, c.Freedom = f.residuals, len(f.residuals)-f.free
@@ -131,14 +131,14 @@ func (b Batch) of(p *Point) float64 {
 
 func measuredBatch(points []Point) Batch {
 	for _, by := range []Batch{BatchCalls, BatchSyncs} {
-		if has(points, by) {
+		if hasBatches(points, by) {
 			return by
 		}
 	}
 	return BatchNone
 }
 
-func has(points []Point, by Batch) bool {
+func hasBatches(points []Point, by Batch) bool {
 	for i := range points {
 		if points[i].Rate > 0 && by.of(&points[i]) == 0 {
 			return false
@@ -147,7 +147,7 @@ func has(points []Point, by Batch) bool {
 	return true
 }
 
-func hasRest(points []Point) bool {
+func hasIdlePoint(points []Point) bool {
 	for i := range points {
 		if points[i].Rate == 0 {
 			return true

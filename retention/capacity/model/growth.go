@@ -34,7 +34,7 @@ type Growth struct {
 
 // FitGrowth needs samples at two different numbers of keys, and growth.
 func FitGrowth(samples []Sample) (Growth, error) {
-	var f faults
+	var f settingErrors
 	for i, s := range samples {
 		f.within(fmt.Sprintf("samples[%d].keys", i), s.Keys, 0, 1e15)
 		f.within(fmt.Sprintf("samples[%d].bytes", i), s.Bytes, 0, 1e18)
@@ -51,7 +51,7 @@ func FitGrowth(samples []Sample) (Growth, error) {
 	if err != nil {
 		return Growth{}, err
 	}
-	f.demand(line.Slope > 0, "samples", "the store size does not grow with the number of keys (%.1f bytes per key)", line.Slope)
+	f.require(line.Slope > 0, "samples", "the store size does not grow with the number of keys (%.1f bytes per key)", line.Slope)
 	g.Line = line
 	for _, s := range samples {
 		g.Swing, g.KeysMost = max(g.Swing, s.Bytes-line.At(s.Keys)), max(g.KeysMost, s.Keys)
@@ -92,8 +92,8 @@ func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
 	if falsePositives == 0 {
 		falsePositives = size.FalsePositivesDefault
 	}
-	var f faults
-	f.demand(keys >= 0 && keys <= 1e15, "keys", "%d is not within 0-1e15", keys)
+	var f settingErrors
+	f.require(keys >= 0 && keys <= 1e15, "keys", "%d is not within 0-1e15", keys)
 	f.within("false_positives", falsePositives, 1e-9, 0.5)
 	if err := f.err(); err != nil {
 		return Stored{}, err

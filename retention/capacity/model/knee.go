@@ -62,13 +62,13 @@ type Knee struct {
 func FindKnee(points []Point, rule Rule) (Knee, error) {
 	rule.Achieved = cmp.Or(rule.Achieved, AchievedDefault)
 	rule.P99 = cmp.Or(rule.P99, P99Default)
-	var f faults
-	f.demand(rule.Achieved > 0 && rule.Achieved <= 1, "achieved", "%v must be above 0 and at most 1", rule.Achieved)
-	f.demand(rule.P99 > 0 && rule.P99 <= latencyMax, "p99", "%v is not within 0-%v", rule.P99, latencyMax)
-	f.demand(rule.P50Times == 0 || rule.P50Times > 1 && rule.P50Times <= rateMax, "p50_times",
+	var f settingErrors
+	f.require(rule.Achieved > 0 && rule.Achieved <= 1, "achieved", "%v must be above 0 and at most 1", rule.Achieved)
+	f.require(rule.P99 > 0 && rule.P99 <= latencyMax, "p99", "%v is not within 0-%v", rule.P99, latencyMax)
+	f.require(rule.P50Times == 0 || rule.P50Times > 1 && rule.P50Times <= rateMax, "p50_times",
 		"%v must be above 1, or 0 to disable the check", rule.P50Times)
 	stages := slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Offered == 0 })
-	f.demand(len(stages) > 0, "points", "finding the knee requires a stage with an offered rate")
+	f.require(len(stages) > 0, "points", "finding the knee requires a stage with an offered rate")
 	if err := joinCheck(f, points); err != nil {
 		return Knee{}, err
 	}
@@ -95,7 +95,7 @@ func (r Rule) find(stages []Point) Knee {
 		k.Miss, k.High = &missed[0], missed[0].Offered
 		k.Why = r.misses(k.Miss, &stages[0])
 		if k.Last != nil {
-			k.Rate = r.between(&k, stages[0].P50)
+			k.Rate = r.interpolate(&k, stages[0].P50)
 		}
 	}
 	return k
@@ -116,9 +116,9 @@ func (r Rule) misses(p, lowest *Point) (why []string) {
 	return why
 }
 
-// between is the rate at which the first of the rules is broken, from the last
+// interpolate is the rate at which the first of the rules is broken, from the last
 // stage that kept up to the first that did not.
-func (r Rule) between(k *Knee, lowest time.Duration) float64 {
+func (r Rule) interpolate(k *Knee, lowest time.Duration) float64 {
 	offered := k.High
 	if k.Miss.Rate < r.Achieved*k.Miss.Offered {
 		offered = min(offered, k.Capacity/r.Achieved)

@@ -45,7 +45,7 @@ func LinearGenerator(points []Point) (Line, error) {
 // was measured without load. That makes one point enough, and leaves two points
 // one degree of freedom.
 func LinearFrom(idle float64, points []Point) (Line, error) {
-	var f faults
+	var f settingErrors
 	f.within("idle", idle, 0, coresMax)
 	if err := joinCheck(f, points); err != nil {
 		return Line{}, err
@@ -53,7 +53,7 @@ func LinearFrom(idle float64, points []Point) (Line, error) {
 	x := column(points, func(p *Point) float64 { return p.Rate })
 	y := column(points, func(p *Point) float64 { return p.ServerCPU - idle })
 	solved, ok := leastSquares([][]float64{x}, y)
-	f.demand(ok, "points", "at least one point must have a rate above 0")
+	f.require(ok, "points", "at least one point must have a rate above 0")
 	if err := f.err(); err != nil {
 		return Line{}, err
 	}
@@ -71,8 +71,8 @@ func lineOf(points []Point, of func(*Point) float64) (Line, error) {
 
 // fitLine names what x is, for errors.
 func fitLine(setting, what string, x, y []float64) (Line, error) {
-	var f faults
-	f.demand(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
+	var f settingErrors
+	f.require(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
 	if f != nil {
 		return Line{}, f.err()
 	}
@@ -83,7 +83,7 @@ func fitLine(setting, what string, x, y []float64) (Line, error) {
 		mean += y[i] / float64(len(y))
 	}
 	solved, ok := leastSquares([][]float64{ones, x}, y)
-	f.demand(ok, setting, "%s are too close together for a linear fit", what)
+	f.require(ok, setting, "%s are too close together for a linear fit", what)
 	if f != nil {
 		return Line{}, f.err()
 	}
@@ -111,7 +111,7 @@ func (f fit) line(total float64) Line {
 	return l
 }
 
-func joinCheck(f faults, points []Point) error {
+func joinCheck(f settingErrors, points []Point) error {
 	if err := Check(points); err != nil {
 		f = append(f, err)
 	}
@@ -127,7 +127,7 @@ func (l *Line) Interval(x float64) (low, high float64, ok bool) {
 	if !l.Determined {
 		return 0, 0, false
 	}
-	half := student(l.Freedom) * l.Spread * math.Sqrt(1+quadratic(l.inverse, []float64{1, x}))
+	half := tQuantile(l.Freedom) * l.Spread * math.Sqrt(1+quadratic(l.inverse, []float64{1, x}))
 	return l.At(x) - half, l.At(x) + half, true
 }
 
@@ -175,9 +175,9 @@ func Share(server, generator *Line, cores, utilisation float64) (Stop, bool) {
 
 // String is the line with what it is worth.
 func (l *Line) String() string {
-	worth := "exact fit, so the error is unknown"
+	quality := "exact fit, so the error is unknown"
 	if l.Determined {
-		worth = fmt.Sprintf("R² %.3f, ± %.2f µs, %d degrees of freedom", l.R2, l.SlopeError*1e6, l.Freedom)
+		quality = fmt.Sprintf("R² %.3f, ± %.2f µs, %d degrees of freedom", l.R2, l.SlopeError*1e6, l.Freedom)
 	}
-	return fmt.Sprintf("%.3f cores + %.2f µs per claim (%s)", l.Intercept, l.MicrosecondsPerClaim(), worth)
+	return fmt.Sprintf("%.3f cores + %.2f µs per claim (%s)", l.Intercept, l.MicrosecondsPerClaim(), quality)
 }

@@ -154,7 +154,7 @@ func TestIntervalsHold(t *testing.T) {
 func TestStudent(t *testing.T) {
 	t.Parallel()
 	for freedom, want := range map[int]float64{1: 12.706, 4: 2.776, 10: 2.228, 11: 2.201, 15: 2.131, 16: 2.120, 20: 2.086, 30: 2.042, 60: 2.000, 120: 1.980, 1000: 1.962} {
-		if got := student(freedom); math.Abs(got-want) > 0.001 {
+		if got := tQuantile(freedom); math.Abs(got-want) > 0.001 {
 			t.Errorf("t of %d: %v, and tables say %v", freedom, got, want)
 		}
 	}

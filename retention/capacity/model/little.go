@@ -11,9 +11,9 @@ import (
 // 1961, L = λW). It holds for any order and any distribution, as long as no more
 // comes in than goes out.
 func InFlight(perSecond float64, latency time.Duration) (float64, error) {
-	var f faults
+	var f settingErrors
 	f.within("rate", perSecond, 0, rateMax)
-	f.demand(latency >= 0 && latency <= latencyMax, "latency", "%v is not within 0-%v", latency, latencyMax)
+	f.require(latency >= 0 && latency <= latencyMax, "latency", "%v is not within 0-%v", latency, latencyMax)
 	if err := f.err(); err != nil {
 		return 0, err
 	}
@@ -24,9 +24,9 @@ func InFlight(perSecond float64, latency time.Duration) (float64, error) {
 // long: Little's law the other way round. A generator with fewer callers than
 // this needs is what it measures.
 func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
-	var f faults
+	var f settingErrors
 	f.within("in_flight", inFlight, 0, rateMax)
-	f.demand(latency > 0 && latency <= latencyMax, "latency", "%v must be above 0 and at most %v", latency, latencyMax)
+	f.require(latency > 0 && latency <= latencyMax, "latency", "%v must be above 0 and at most %v", latency, latencyMax)
 	if err := f.err(); err != nil {
 		return 0, err
 	}
@@ -51,10 +51,10 @@ type Pool struct {
 // least one.
 func (p Pool) Connections() (int, error) {
 	p.Headroom = cmp.Or(p.Headroom, HeadroomDefault)
-	var f faults
-	f.demand(p.TripsPerSecond > 0 && p.TripsPerSecond <= rateMax, "trips_per_second", "%v must be above 0 and at most %v",
+	var f settingErrors
+	f.require(p.TripsPerSecond > 0 && p.TripsPerSecond <= rateMax, "trips_per_second", "%v must be above 0 and at most %v",
 		p.TripsPerSecond, rateMax)
-	f.demand(p.TripTime > 0 && p.TripTime <= latencyMax, "trip_time", "%v must be above 0 and at most %v", p.TripTime, latencyMax)
+	f.require(p.TripTime > 0 && p.TripTime <= latencyMax, "trip_time", "%v must be above 0 and at most %v", p.TripTime, latencyMax)
 	f.within("headroom", p.Headroom, 1, 100)
 	if err := f.err(); err != nil {
 		return 0, err

@@ -24,9 +24,9 @@ const (
 	coresMax   = 1 << 16
 	latencyMax = 24 * time.Hour
 	pointsMax  = 100_000
-	// least is the smallest rate or number of cores that is not 0: one in eleven
+	// positiveMin is the smallest rate or number of cores that is not 0: one in eleven
 	// days. Quotients stay finite with it.
-	least = 1e-6
+	positiveMin = 1e-6
 )
 
 // Point is one stage of a run, or one window of a stage.
@@ -52,8 +52,8 @@ type Point struct {
 // Check reports all that is wrong with points. Every error in it is a
 // *size.SettingError and names what it is about: points[2].rate.
 func Check(points []Point) error {
-	var f faults
-	f.demand(len(points) <= pointsMax, "points", "found %d points; the limit is %d", len(points), pointsMax)
+	var f settingErrors
+	f.require(len(points) <= pointsMax, "points", "found %d points; the limit is %d", len(points), pointsMax)
 	if f != nil {
 		return f.err()
 	}
@@ -63,7 +63,7 @@ func Check(points []Point) error {
 	return f.err()
 }
 
-func (p *Point) check(f *faults, at string) {
+func (p *Point) check(f *settingErrors, at string) {
 	for _, v := range []struct {
 		name  string
 		value float64
@@ -78,31 +78,31 @@ func (p *Point) check(f *faults, at string) {
 	} {
 		f.measured(at+v.name, v.value, v.most)
 	}
-	f.demand(p.P50 >= 0 && p.P50 <= latencyMax, at+"p50", "%v is not within 0-%v", p.P50, latencyMax)
-	f.demand(p.P99 >= 0 && p.P99 <= latencyMax, at+"p99", "%v is not within 0-%v", p.P99, latencyMax)
-	f.demand(p.P99 >= p.P50, at+"p99", "%v is less than p50, %v", p.P99, p.P50)
+	f.require(p.P50 >= 0 && p.P50 <= latencyMax, at+"p50", "%v is not within 0-%v", p.P50, latencyMax)
+	f.require(p.P99 >= 0 && p.P99 <= latencyMax, at+"p99", "%v is not within 0-%v", p.P99, latencyMax)
+	f.require(p.P99 >= p.P50, at+"p99", "%v is less than p50, %v", p.P99, p.P50)
 }
 
-// faults gathers what is wrong with settings, so that all of it is said at once.
-type faults []error
+// settingErrors gathers what is wrong with settings, so that all of it is said at once.
+type settingErrors []error
 
-func (f *faults) demand(right bool, setting, format string, args ...any) {
-	if !right {
+func (f *settingErrors) require(ok bool, setting, format string, args ...any) {
+	if !ok {
 		*f = append(*f, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 	}
 }
 
 // within refuses NaN too, which is on neither side of anything.
-func (f *faults) within(setting string, v, least, most float64) {
-	f.demand(v >= least && v <= most, setting, "%v is not within %v-%v", v, least, most)
+func (f *settingErrors) within(setting string, v, least, most float64) {
+	f.require(v >= least && v <= most, setting, "%v is not within %v-%v", v, least, most)
 }
 
 // measured is 0, or something that can be divided by.
-func (f *faults) measured(setting string, v, most float64) {
-	f.demand(v == 0 || v >= least && v <= most, setting, "%v is neither 0 nor within %v-%v", v, least, most)
+func (f *settingErrors) measured(setting string, v, most float64) {
+	f.require(v == 0 || v >= positiveMin && v <= most, setting, "%v is neither 0 nor within %v-%v", v, positiveMin, most)
 }
 
-func (f *faults) err() error { return errors.Join(*f...) }
+func (f *settingErrors) err() error { return errors.Join(*f...) }
 
 // column is one number of each point.
 func column(points []Point, of func(*Point) float64) []float64 {

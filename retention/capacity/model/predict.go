@@ -91,10 +91,10 @@ type Prediction struct {
 // windows one of six.
 func Predict(points []Point, a Assumption) (Prediction, error) {
 	a.Utilisation, a.Spread = cmp.Or(a.Utilisation, UtilisationDefault), cmp.Or(a.Spread, SpreadDefault)
-	var f faults
-	f.demand(a.Cores >= least && a.Cores <= coresMax, "cores", "%v is not within %v-%d", a.Cores, least, coresMax)
-	f.demand(a.Utilisation > 0 && a.Utilisation <= 1, "utilisation", "%v must be above 0 and at most 1", a.Utilisation)
-	f.demand(a.Spread > 0 && a.Spread < 1, "spread", "%v must be above 0 and below 1", a.Spread)
+	var f settingErrors
+	f.require(a.Cores >= positiveMin && a.Cores <= coresMax, "cores", "%v is not within %v-%d", a.Cores, positiveMin, coresMax)
+	f.require(a.Utilisation > 0 && a.Utilisation <= 1, "utilisation", "%v must be above 0 and at most 1", a.Utilisation)
+	f.require(a.Spread > 0 && a.Spread < 1, "spread", "%v must be above 0 and below 1", a.Spread)
 	f.measured("claims_per_batch_max", a.ClaimsPerBatchMax, rateMax)
 	cost, err := FitCost(points, a.Idle, a.By)
 	if err != nil {
@@ -105,11 +105,11 @@ func Predict(points []Point, a Assumption) (Prediction, error) {
 	}
 	a.By = cost.By
 	p := Prediction{Assumption: a, Cost: cost}
-	f.demand(p.spare() > 0, "cores", "%.3f cores × %.2f utilisation is less than the %.3f cores that an idle server uses",
+	f.require(p.spare() > 0, "cores", "%.3f cores × %.2f utilisation is less than the %.3f cores that an idle server uses",
 		a.Cores, a.Utilisation, cost.Idle)
 	if a.By != BatchNone {
 		p.Gather = fitGather(points, a.By)
-		f.demand(a.ClaimsPerBatchMax == 0 || a.ClaimsPerBatchMax >= p.Gather.Most, "claims_per_batch_max",
+		f.require(a.ClaimsPerBatchMax == 0 || a.ClaimsPerBatchMax >= p.Gather.Most, "claims_per_batch_max",
 			"%v is less than the measured %.1f", a.ClaimsPerBatchMax, p.Gather.Most)
 	}
 	if f != nil {
@@ -180,28 +180,28 @@ func (p *Prediction) interval() {
 	}
 	half := p.Rate * p.Assumption.Spread
 	if p.Measured = c.Determined; p.Measured {
-		half = student(c.Freedom) * math.Sqrt(quadratic(c.covariance, []float64{1, p.Rate, perBatch})) / slope
+		half = tQuantile(c.Freedom) * math.Sqrt(quadratic(c.covariance, []float64{1, p.Rate, perBatch})) / slope
 	}
 	p.Low, p.High = max(0, min(p.Rate-half, p.Held)), p.Rate+half
 }
 
 func (p *Prediction) note(points int) {
-	say := func(when bool, format string, args ...any) {
+	noteIf := func(when bool, format string, args ...any) {
 		if when {
 			p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
 		}
 	}
 	c := &p.Cost
-	say(!p.Measured, "%d points fit %d coefficients exactly, so the error of ± %.0f %% is assumed, not measured",
+	noteIf(!p.Measured, "%d points fit %d coefficients exactly, so the error of ± %.0f %% is assumed, not measured",
 		points, points-c.Freedom, 100*p.Assumption.Spread)
-	say(c.Idle == 0, "idle CPU use was measured or assumed to be zero")
-	say(c.By == BatchNone, "batches were not measured, so a claim is assumed to cost the same at every rate; the true rate is likely higher")
-	say(c.By != BatchNone && !c.Split, "the data cannot separate the cost per claim from the cost of %s, "+
+	noteIf(c.Idle == 0, "idle CPU use was measured or assumed to be zero")
+	noteIf(c.By == BatchNone, "batches were not measured, so a claim is assumed to cost the same at every rate; the true rate is likely higher")
+	noteIf(c.By != BatchNone && !c.Split, "the data cannot separate the cost per claim from the cost of %s, "+
 		"so batches are fixed at %.1f claims and the true rate is likely higher; measure with other batch sizes", c.By, p.Gather.Most)
-	say(c.Split && c.ClaimError > c.Claim/4, "the cost per claim is only known to ± %.0f %%; measure more windows", 100*c.ClaimError/c.Claim)
-	say(p.Basis == BasisFull && p.ClaimsPerBatch > 4*p.Gather.Most, "full batches are %.0f times the largest measured batch",
+	noteIf(c.Split && c.ClaimError > c.Claim/4, "the cost per claim is only known to ± %.0f %%; measure more windows", 100*c.ClaimError/c.Claim)
+	noteIf(p.Basis == BasisFull && p.ClaimsPerBatch > 4*p.Gather.Most, "full batches are %.0f times the largest measured batch",
 		p.ClaimsPerBatch/p.Gather.Most)
-	say(p.Extrapolated > 4, "the rate is %.0f times the highest measured rate", p.Extrapolated)
+	noteIf(p.Extrapolated > 4, "the rate is %.0f times the highest measured rate", p.Extrapolated)
 }
 
 const unitCores, unitMicroseconds size.Unit = "cores", "µs"

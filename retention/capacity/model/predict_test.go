@@ -219,7 +219,7 @@ func TestPredictionsHold(t *testing.T) {
 				held++
 			}
 		}
-		near(t, "half of the interval", math.Sqrt(mean(halves)), student(9)*deviation(rates), 0.2)
+		near(t, "half of the interval", math.Sqrt(mean(halves)), tQuantile(9)*deviation(rates), 0.2)
 		if share := float64(held) / float64(tries); share < 0.9 {
 			t.Errorf("batches of %v: the truth was within %.1f %% of intervals", most, 100*share)
 		}

@@ -82,15 +82,15 @@ func nonNegative(columns [][]float64, y []float64) (best fit, found bool) {
 			}
 			f, ok := leastSquares(chosen, y)
 			if ok && positive(f.coef) && (!found || f.squares < best.squares*(1-1e-9)-rounding) {
-				best, found = f.spread(at, len(columns)), true
+				best, found = f.expand(at, len(columns)), true
 			}
 		}
 	}
 	return best, found
 }
 
-// spread puts coefficients to where they belong among all columns.
-func (f fit) spread(at []int, columns int) fit {
+// expand puts coefficients to where they belong among all columns.
+func (f fit) expand(at []int, columns int) fit {
 	coef, inverse := make([]float64, columns), square(columns)
 	for i, to := range at {
 		coef[to] = f.coef[i]

@@ -73,7 +73,7 @@ func FitUSL(loads []Load) (USL, error) {
 	for i, l := range loads {
 		scaled[i] = Load{N: l.N, X: l.X / scale}
 	}
-	best := law{squares: math.Inf(1)}
+	best := uslEstimate{squares: math.Inf(1)}
 	start := linearised(scaled)
 	// A coefficient that wants to be negative is 0 at the best point allowed. There
 	// are four ways to hold σ and κ at 0, and the best that needs no other is it.
@@ -86,14 +86,14 @@ func FitUSL(loads []Load) (USL, error) {
 }
 
 func checkLoads(loads []Load) error {
-	var f faults
+	var f settingErrors
 	n := make([]float64, len(loads))
 	for i, l := range loads {
 		n[i] = l.N
 		f.within(fmt.Sprintf("loads[%d].n", i), l.N, 1, loadMax)
-		f.within(fmt.Sprintf("loads[%d].x", i), l.X, least, rateMax)
+		f.within(fmt.Sprintf("loads[%d].x", i), l.X, positiveMin, rateMax)
 	}
-	f.demand(distinct(n) >= loadsMin, "loads",
+	f.require(distinct(n) >= loadsMin, "loads",
 		"the Universal Scalability Law has three coefficients and needs %d different loads; found %d", loadsMin, distinct(n))
 	return f.err()
 }
@@ -101,8 +101,8 @@ func checkLoads(loads []Load) error {
 // theta is λ, σ, κ.
 type theta [3]float64
 
-// law is a state of the search.
-type law struct {
+// uslEstimate is a state of the search.
+type uslEstimate struct {
 	theta     theta
 	free      []int
 	residuals []float64
@@ -129,7 +129,7 @@ func linearised(loads []Load) theta {
 }
 
 // descend walks down from a start, with what is not free held at 0.
-func descend(loads []Load, from theta, free []int) law {
+func descend(loads []Load, from theta, free []int) uslEstimate {
 	var start theta
 	for _, i := range free {
 		start[i] = from[i]
@@ -154,7 +154,7 @@ func descend(loads []Load, from theta, free []int) law {
 
 // step solves (JᵀJ + damp·diag)·δ = Jᵀr and goes there; small: δ is next to
 // nothing.
-func (l *law) step(loads []Load, damp float64) (next law, small bool) {
+func (l *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small bool) {
 	// The damped system is an ordinary one with a row more for each coefficient.
 	rows := len(l.residuals)
 	columns := make([][]float64, len(l.free))
@@ -164,7 +164,7 @@ func (l *law) step(loads []Load, damp float64) (next law, small bool) {
 	}
 	f, ok := leastSquares(columns, append(append([]float64(nil), l.residuals...), make([]float64, len(l.free))...))
 	if !ok {
-		return law{squares: math.Inf(1)}, false
+		return uslEstimate{squares: math.Inf(1)}, false
 	}
 	to := l.theta
 	small = true
@@ -177,26 +177,26 @@ func (l *law) step(loads []Load, damp float64) (next law, small bool) {
 
 // evaluate is the law's residuals and slopes there. Where it is no law, for λ or
 // a denominator that is not positive, its squares are infinite: no step goes there.
-func evaluate(loads []Load, t theta, free []int) law {
-	l := law{theta: t, free: free, jacobian: make([][]float64, len(t))}
+func evaluate(loads []Load, t theta, free []int) uslEstimate {
+	l := uslEstimate{theta: t, free: free, jacobian: make([][]float64, len(t))}
 	for _, p := range loads {
-		below := 1 + t[1]*(p.N-1) + t[2]*p.N*(p.N-1)
-		if !(t[0] > 0 && below > 0) {
+		denominator := 1 + t[1]*(p.N-1) + t[2]*p.N*(p.N-1)
+		if !(t[0] > 0 && denominator > 0) {
 			l.squares = math.Inf(1)
 			return l
 		}
-		x := t[0] * p.N / below
+		x := t[0] * p.N / denominator
 		l.residuals = append(l.residuals, p.X-x)
-		l.jacobian[0] = append(l.jacobian[0], p.N/below)
-		l.jacobian[1] = append(l.jacobian[1], -x*(p.N-1)/below)
-		l.jacobian[2] = append(l.jacobian[2], -x*p.N*(p.N-1)/below)
+		l.jacobian[0] = append(l.jacobian[0], p.N/denominator)
+		l.jacobian[1] = append(l.jacobian[1], -x*(p.N-1)/denominator)
+		l.jacobian[2] = append(l.jacobian[2], -x*p.N*(p.N-1)/denominator)
 	}
 	l.squares = dot(l.residuals, l.residuals)
 	return l
 }
 
 // result brings scales back and adds what follows.
-func (l *law) result(loads []Load, scale float64) USL {
+func (l *uslEstimate) result(loads []Load, scale float64) USL {
 	u := USL{Lambda: l.theta[0] * scale, Sigma: l.theta[1], Kappa: l.theta[2], Freedom: len(loads) - len(l.free)}
 	mean, total := 0.0, 0.0
 	for i, p := range loads {
@@ -223,7 +223,7 @@ func (l *law) result(loads []Load, scale float64) USL {
 }
 
 // covariance is of λ, σ, κ; nil: nothing is known of it.
-func (l *law) covariance(freedom int) [][]float64 {
+func (l *uslEstimate) covariance(freedom int) [][]float64 {
 	var columns [][]float64
 	for _, i := range l.free {
 		columns = append(columns, l.jacobian[i])
@@ -232,7 +232,7 @@ func (l *law) covariance(freedom int) [][]float64 {
 	if freedom <= 0 || !ok {
 		return nil
 	}
-	f = f.spread(l.free, len(l.theta))
+	f = f.expand(l.free, len(l.theta))
 	for i := range f.inverse {
 		for j := range f.inverse[i] {
 			f.inverse[i][j] *= l.squares / float64(freedom)
