@@ -1,14 +1,12 @@
-// Package advise says from what was seen of redeliveries whether a consumer's
-// window is right. It is arithmetic alone: no clock, no I/O.
+// Package advise recommends a redelivery window from observed redeliveries. It uses no clock or
+// I/O.
 //
-// It is careful in one direction. A window that is too long costs space; one that
-// is too short has an event act again. So one redelivery that came too late is
-// enough to ask for more, and asking for less takes many, over a whole window, and
-// twice the headroom. What was not seen may still come: where the settings of the
-// upstream are known, no shorter window than theirs is recommended.
+// A window that is too long wastes space, but one that is too short lets events run twice. One late
+// redelivery is therefore enough to recommend a longer window. A shorter one needs many samples
+// over a full window, and is never below the window that the upstream's settings require, if known.
 //
-// Redeliveries that come after a key was forgotten, without an event time, look
-// like new events, here as everywhere: nobody can see them.
+// A redelivery that has no event time and arrives after its record expired looks like a new event,
+// so it cannot be observed.
 package advise
 
 import (
@@ -19,46 +17,44 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// What has to be known before less is recommended.
+// Conditions for recommending a shorter window.
 const (
-	// SamplesMin is how many redeliveries: of fewer, the largest in a thousand
-	// means nothing.
+	// SamplesMin is the fewest redeliveries that give a meaningful 99.9th percentile.
 	SamplesMin = 1000
-	// WindowsMin is for how many windows they were watched.
+	// WindowsMin is the shortest observation period, in windows.
 	WindowsMin = 1
-	// Headroom is what the age that all but a thousandth keep to is multiplied with.
+	// Headroom multiplies the 99.9th percentile of redelivery age.
 	Headroom = 2
-	// shortenShare is the part of the window that a shorter one may have at most:
-	// a change that saves less is not worth it.
+	// shortenShare is the largest ratio of new to current window that is worth a change.
 	shortenShare = 0.75
 )
 
-// Observation is what was seen of one consumer under one policy.
+// Observation holds one consumer's redelivery statistics under one policy.
 type Observation struct {
-	Ages Ages // of redeliveries that were answered DUPLICATE, from the first claim
-	// Late is how many of them came after the window: exact.
+	Ages Ages // time from the first claim to each DUPLICATE
+	// Late is the exact number of duplicates that arrived after the window.
 	Late uint64
-	// TooOld is how far beyond the horizon events were that were answered TOO_OLD.
+	// TooOld records how far each TOO_OLD event exceeded the age limit.
 	TooOld Ages
-	// Watched is since when.
+	// Watched is the length of the observation period.
 	Watched time.Duration
 
-	Window, Retention time.Duration // in force
-	// Upstream is the window of the upstream's settings; 0: not known.
+	Window, Retention time.Duration // the current policy
+	// Upstream is the window computed from the upstream's settings, or 0 if unknown.
 	Upstream time.Duration
-	// EventTimes: claims without one are refused, so that what comes after it was
-	// forgotten is seen.
+	// EventTimes is true if the policy requires event times, which makes redeliveries visible even
+	// after their records expire.
 	EventTimes bool
 }
 
-// Verdict is what to do about a window.
+// Verdict is the recommended action.
 type Verdict uint8
 
 // The verdicts.
 const (
-	NotEnough Verdict = iota // was seen to say anything: keep it
+	NotEnough Verdict = iota // too little data; keep the window
 	Keep
-	Shorten // it may be shorter
+	Shorten
 	Lengthen
 )
 
@@ -72,16 +68,16 @@ func (v Verdict) String() string {
 	return "UNKNOWN"
 }
 
-// Advice is a verdict, and what it is made of.
+// Advice is a recommendation with its evidence.
 type Advice struct {
 	Verdict           Verdict
-	Window, Retention time.Duration // recommended; those in force where nothing is to change
-	P50, P99, P999    time.Duration // at most
+	Window, Retention time.Duration // recommended values, which may equal the current ones
+	P50, P99, P999    time.Duration // upper bounds on the percentiles of redelivery age
 	Why               string
 	Notes             []string
 }
 
-// Of judges an observation.
+// Of returns the advice for an observation.
 func Of(o *Observation) Advice {
 	a := Advice{
 		Verdict: Keep, Window: o.Window, Retention: o.Retention,
@@ -111,13 +107,12 @@ func Of(o *Observation) Advice {
 	return a
 }
 
-// exceedsWindow reports whether more comes than the window allows for.
 func (o *Observation) exceedsWindow() bool {
 	return o.Late > 0 || o.TooOld.Total() > 0 || o.Upstream > o.Window
 }
 
-// lengthen recommends a window with everything that was seen in it. The headroom
-// is the second window of the retention.
+// lengthen recommends a window that covers every observed delay. It adds no headroom, because
+// retention is twice the window.
 func (a *Advice) lengthen(o *Observation) {
 	a.Verdict = Lengthen
 	need := max(o.Window+time.Second, o.Upstream)
@@ -148,7 +143,8 @@ func (a *Advice) lengthen(o *Observation) {
 	a.Retention = max(o.Retention, defaultRetention(a.Window))
 }
 
-// shorten recommends less where that is worth it: never less than what was seen.
+// shorten recommends a shorter window that still covers every observed delay, if the saving is
+// large enough.
 func (a *Advice) shorten(o *Observation) {
 	enough := roundUp(max(Headroom*a.P999, o.Ages.Max, o.Upstream, claim.WindowMin))
 	if float64(enough) > shortenShare*float64(o.Window) {
@@ -162,14 +158,12 @@ func (a *Advice) shorten(o *Observation) {
 		window.Text(a.P999.Truncate(time.Second)), window.Text(o.Ages.Max.Truncate(time.Second)), Headroom)
 }
 
-// defaultRetention is the retention that goes with a window.
 func defaultRetention(w time.Duration) time.Duration {
-	r, _ := window.Retain(w, 0) // refuses only what somebody wants
+	r, _ := window.Retain(w, 0) // cannot fail for the default
 	return r.Value
 }
 
-// roundUp makes a length of time that people would write. A longer one never
-// becomes the shorter.
+// roundUp rounds d up to a convenient unit for its size. It preserves ordering.
 func roundUp(d time.Duration) time.Duration {
 	grain := time.Second
 	switch {

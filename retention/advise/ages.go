@@ -6,24 +6,22 @@ import (
 	"time"
 )
 
-// Buckets is how many there are of ages: the first is below 1 s, each other one
-// begins at a power of two of seconds, and the last, from 2^26 s, which is beyond
-// every window, has no end.
+// Buckets is the size of the histogram. The first bucket is below 1 s, and the others start at
+// powers of two seconds. The last is unbounded and starts at 2^26 s, beyond any window.
 const Buckets = 28
 
-// Ages is a histogram of how late things came. The zero Ages has none.
+// Ages is a histogram of redelivery delays. The zero value is empty.
 type Ages struct {
 	Counts [Buckets]uint64
-	Max    time.Duration // exact
+	Max    time.Duration // the exact maximum
 }
 
-// Bucket is where an age is counted. A negative one, which clocks that differ can
-// bring, counts as none.
+// Bucket returns the bucket index for an age. A negative age, from clock skew, counts as 0.
 func Bucket(age time.Duration) int {
 	return min(bits.Len64(uint64(max(age, 0)/time.Second)), Buckets-1)
 }
 
-// Lower and Upper bound the ages of a bucket; Upper is not among them.
+// Lower returns a bucket's inclusive lower bound.
 func Lower(bucket int) time.Duration {
 	if bucket == 0 {
 		return 0
@@ -31,7 +29,7 @@ func Lower(bucket int) time.Duration {
 	return time.Second << (bucket - 1)
 }
 
-// Upper is where the next bucket begins; for the last one, the end of time.
+// Upper returns a bucket's exclusive upper bound, or the maximum duration for the last bucket.
 func Upper(bucket int) time.Duration {
 	if bucket == Buckets-1 {
 		return math.MaxInt64
@@ -45,7 +43,7 @@ func (a *Ages) Note(age time.Duration) {
 	a.Max = max(a.Max, age)
 }
 
-// Add counts everything of b as well.
+// Add merges b into a.
 func (a *Ages) Add(b *Ages) {
 	for i, n := range b.Counts {
 		a.Counts[i] += n
@@ -53,7 +51,7 @@ func (a *Ages) Add(b *Ages) {
 	a.Max = max(a.Max, b.Max)
 }
 
-// Total is how many were counted.
+// Total returns the number of samples.
 func (a *Ages) Total() (n uint64) {
 	for _, c := range a.Counts {
 		n += c
@@ -61,8 +59,7 @@ func (a *Ages) Total() (n uint64) {
 	return n
 }
 
-// Quantile is an age that at least a share of q of all does not exceed: the end
-// of a bucket, or the largest age where that is less. 0 where there are none.
+// Quantile returns an upper bound on the q-quantile, or 0 if there are no samples.
 func (a *Ages) Quantile(q float64) time.Duration {
 	rank, seen := uint64(math.Ceil(q*float64(a.Total()))), uint64(0)
 	for i, n := range a.Counts {
@@ -73,8 +70,7 @@ func (a *Ages) Quantile(q float64) time.Duration {
 	return 0
 }
 
-// Beyond is how many are larger than d, as exactly as buckets tell: at least, and
-// at most.
+// Beyond returns lower and upper bounds on the number of ages greater than d.
 func (a *Ages) Beyond(d time.Duration) (least, most uint64) {
 	if a.Max <= d {
 		return 0, 0
@@ -87,5 +83,5 @@ func (a *Ages) Beyond(d time.Duration) (least, most uint64) {
 			most += n
 		}
 	}
-	return max(least, 1), most // the largest is
+	return max(least, 1), most // at least Max exceeds d
 }

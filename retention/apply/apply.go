@@ -1,9 +1,8 @@
-// Package apply has what is stored of one consumer follow a policy that was changed:
-// in its redelivery window and its retention. What that makes of a record is
-// claim.Retain; this package goes through the records, one bounded step at a time.
+// Package apply applies a changed redelivery window and retention to a consumer's existing records,
+// one page per step. claim.Retain defines the change to each record.
 //
-// A step may be made twice, and two may run at once: what follows already is left
-// alone, and every write is guarded by the version that was read.
+// Steps may be repeated or run concurrently. They skip records that are up to date, and every write
+// is a compare-and-set.
 package apply
 
 import (
@@ -16,37 +15,36 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Store is where the records are. storage.Store has it.
+// Store is the part of storage.Store that this package uses.
 type Store interface {
 	List(ctx context.Context, l storage.List) (storage.Page, error)
 	Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error)
 }
 
-// Target is whose records follow what.
+// Target is a consumer and the policy to apply to its records.
 type Target struct {
 	Tenant   claim.TenantID
 	Consumer string
-	// Window and Retention are the policy in force; Retention is at least Window.
+	// Retention must be at least Window.
 	Window, Retention time.Duration
 }
 
 const (
-	// stepRecords is how many records a step looks at.
+	// stepRecords is the page size.
 	stepRecords = min(storage.ListLimitMax, claim.BatchItemsMax)
-	// triesMax bounds how often a record is written that changes meanwhile.
+	// triesMax limits attempts to write a record that is changing concurrently.
 	triesMax = 5
 )
 
-// ErrMoving says that a record kept changing while it was to be written. The step
-// may be made again.
+// ErrMoving means that concurrent writes kept changing a record. Retry the step.
 var ErrMoving = errors.New("a record keeps changing during the update; try again")
 
-// Step is what one step found or did.
+// Step is the result of processing one page.
 type Step struct {
 	Effect Effect
-	// Changed are the records that were written; none in a preview.
+	// Changed counts the records written. It is 0 in a preview.
 	Changed int64
-	// Cursor is where the next step begins; nil: there is nothing more.
+	// Cursor is where the next step starts, or nil after the last page.
 	Cursor []byte
 }
 
@@ -63,13 +61,11 @@ func (t *Target) Preview(ctx context.Context, s Store, cursor []byte) (Step, err
 	return out, nil
 }
 
-// Apply makes one step. It fails with what the store or inForce answers, or with
-// ErrMoving: then a part of it may be done.
+// Apply updates one page of records. After an error, the page may be partly updated.
 //
-// inForce fails where the target is not the policy in force any more. It is asked
-// after records were read and before they are written, each time: whoever raises
-// retention counts on it that what is claimed from then on is kept for as long, and a
-// record that is claimed after the answer is not among those that were read before.
+// checkCurrent must fail if t is no longer the consumer's policy. Apply calls it between every read
+// and the following write. A record claimed under a newer, longer retention is therefore never
+// shortened.
 func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, checkCurrent func(context.Context) error) (Step, error) {
 	page, err := t.page(ctx, s, cursor)
 	if err != nil {
@@ -100,8 +96,7 @@ func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, checkCurrent
 	}
 }
 
-// write sends swaps, and returns those of records that have changed since they were
-// read and do not follow yet.
+// write applies swaps, and returns new swaps for conflicting records that still need the update.
 func (t *Target) write(ctx context.Context, s Store, swaps []claim.Swap, out *Step) (retry []claim.Swap, err error) {
 	found, err := s.Replace(ctx, swaps)
 	if err != nil {
@@ -129,7 +124,7 @@ func (t *Target) page(ctx context.Context, s Store, cursor []byte) (storage.Page
 	return page, nil
 }
 
-// updated is what a record becomes; false where it stays as it is.
+// updated returns rec with the policy applied, and whether that changes it.
 func (t *Target) updated(rec *claim.Record, now claim.Time) (claim.Record, bool) {
 	s := claim.NewRetain(rec, t.Window, t.Retention)
 	return s.Apply(rec, now, 0)

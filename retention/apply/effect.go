@@ -6,28 +6,28 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Bounds are the classes of shifts: an expiry moves by no more than each.
+// Bounds are the inclusive upper bounds of the buckets in Effect.Shifts.
 var Bounds = [...]time.Duration{time.Hour, 24 * time.Hour, 7 * 24 * time.Hour, 30 * 24 * time.Hour}
 
-// Effect is what a policy does to records. None is forgotten at once: each is kept
-// for a window from when it changes.
+// Effect counts how a policy changes records. No record expires immediately, because each is kept
+// for at least one window after the change.
 type Effect struct {
 	Looked int64
-	// Unchanged follow already, or are expired.
+	// Unchanged counts records that are already up to date or expired.
 	Unchanged int64
-	// Longer and Shorter are kept for longer or less long than before.
+	// Longer and Shorter count records whose expiry moves later or earlier.
 	Longer, Shorter int64
-	// SameExpiry change all the same: in their window, or while in doubt, which never
-	// expires.
+	// SameExpiry counts records that change without expiring at a different time. Either only their
+	// window changes, or they are in doubt and never expire.
 	SameExpiry int64
-	// Shifts are Longer and Shorter by how much; the last is beyond all Bounds.
+	// Shifts is a histogram of how far expiries move. The last bucket is above all Bounds.
 	Shifts [len(Bounds) + 1]Shift
 }
 
-// Shift counts the records of one class.
+// Shift is one bucket of Effect.Shifts.
 type Shift struct{ Longer, Shorter int64 }
 
-// count adds what t does to one record.
+// count adds the effect of t on one record.
 func (e *Effect) count(t *Target, rec *claim.Record, now claim.Time) {
 	e.Looked++
 	next, changes := t.updated(rec, now)

@@ -34,7 +34,7 @@ func number(v float64) string {
 	return threeDigits(v)
 }
 
-// scaled divides v by base once for each suffix that it skips.
+// scaled divides v by base until it is below base, and appends the matching suffix.
 func scaled(v, base float64, suffixes ...string) string {
 	for ; math.Round(v) >= base && len(suffixes) > 1; suffixes = suffixes[1:] {
 		v /= base

@@ -1,7 +1,6 @@
-// Package capacity says what to buy for a load: from what a load test measured, the
-// retention formulas, and the ratios that CockroachDB's makers publish. It is
-// arithmetic alone, all of it shown, and says of every figure whether it was
-// measured, extrapolated, published, or somebody's choice.
+// Package capacity sizes servers, storage and the database for a workload. It combines load test
+// measurements, the retention formulas and CockroachDB's published ratios. Every figure shows its
+// calculation and its [Basis].
 package capacity
 
 import (
@@ -12,43 +11,43 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// Basis is what a figure rests on.
+// Basis is the kind of evidence behind a figure.
 type Basis string
 
-// The bases, best first.
+// The bases, most reliable first.
 const (
-	Measured     Basis = "measured"     // in the load test, at such a rate
-	Given        Basis = "given"        // by whoever asks
-	Published    Basis = "published"    // by the makers of what it is about
+	Measured     Basis = "measured"     // in the load test, at a comparable rate
+	Given        Basis = "given"        // by the user
+	Published    Basis = "published"    // in vendor or Warifu documentation
 	Rule         Basis = "rule"         // a rule of thumb, or a default
 	Extrapolated Basis = "extrapolated" // beyond what was measured, or on another store
 )
 
 // Figure is one line of a plan.
 type Figure struct {
-	// Name is stable: programs may look for it.
+	// Name is a stable, machine-readable identifier.
 	Name  string    `json:"name"`
 	Value float64   `json:"value"`
 	Unit  size.Unit `json:"unit,omitempty"`
 	Basis Basis     `json:"basis"`
-	// Why is the arithmetic.
+	// Why shows the calculation.
 	Why string `json:"how"`
 	// Source is where the rule or the measurement is written down.
 	Source string `json:"source,omitempty"`
 }
 
-// Section is lines that belong together.
+// Section is a group of related figures.
 type Section struct {
 	Name    string   `json:"name"`
 	Figures []Figure `json:"figures"`
 }
 
-// Plan is what to buy.
+// Plan lists the resources that a Demand requires.
 type Plan struct {
 	Demand   Demand       `json:"demand"`
 	From     *Measurement `json:"from"`
 	Sections []Section    `json:"sections"`
-	// Warnings are what would make the plan wrong.
+	// Warnings are reasons why the plan may be inaccurate.
 	Warnings []string `json:"warnings,omitempty"`
 
 	Replicas        int     `json:"replicas"`
@@ -56,36 +55,35 @@ type Plan struct {
 	VCPUs           float64 `json:"vcpus"`
 	MemoryPerServer float64 `json:"memory_bytes_per_replica"`
 	Disk            float64 `json:"disk_bytes"`
-	// IOPS are trips to the store, at most one sync of its disk each; of a cluster
-	// what its makers advise.
+	// IOPS is store calls per second, each of which needs at most one disk sync. For CockroachDB,
+	// it is the vendor's recommendation.
 	IOPS           float64 `json:"iops"`
 	Connections    int     `json:"connections"`
 	SweepPerSecond float64 `json:"sweep_per_second"`
 	FilterBytes    float64 `json:"filter_bytes_per_replica"`
-	// Knee is the predicted rate at which one server of that size is full.
+	// Knee is the predicted saturation rate of one planned server.
 	Knee *model.Prediction `json:"knee,omitempty"`
-	// Cluster is the database's nodes; nil for the embedded store.
+	// Cluster is set only for CockroachDB.
 	Cluster *model.Cluster `json:"cluster,omitempty"`
 }
 
-// planner is a plan under way.
+// planner holds a Plan and its intermediate values during the calculation.
 type planner struct {
 	Plan
 	d   *Demand
-	raw Demand // as it was given
+	raw Demand // before defaults were applied
 	m   *Measurement
-	// average is claims a second on average, fresh of them new events.
+	// The average rates of claims and of new events, per second.
 	average, newEvents float64
 	result             float64
 	cost               model.Cost
-	batch              float64 // claims to a batch, as planned
-	serving            int     // servers that carry the peak, when the spare ones are gone
-	busiest            float64 // claims a second of each of them
-	grown              bool    // beyond the size that was given
+	batch              float64 // planned claims per batch
+	serving            int     // servers excluding spares
+	busiest            float64 // peak claims per second per server, with the spares down
+	grown              bool    // the server size was raised above the requested one
 }
 
-// Of makes a plan. Its error names every setting that is missing or wrong, as
-// *size.SettingError.
+// Of computes a plan. Its error joins one *size.SettingError per invalid setting.
 func Of(given Demand, m *Measurement) (*Plan, error) {
 	d := given.withDefaults(m)
 	if err := d.check(m); err != nil {
@@ -102,7 +100,8 @@ func Of(given Demand, m *Measurement) (*Plan, error) {
 	return &p.Plan, p.checkFinite()
 }
 
-// checkFinite refuses what no plan can say: measurements that are none lead there.
+// checkFinite rejects negative, infinite and NaN figures, which an implausible measurement can
+// cause.
 func (p *planner) checkFinite() error {
 	for _, s := range p.Sections {
 		for _, f := range s.Figures {
@@ -128,14 +127,13 @@ func figure(name string, value float64, unit size.Unit, basis Basis, source, why
 	return Figure{Name: name, Value: value, Unit: unit, Basis: basis, Why: fmt.Sprintf(why, args...), Source: source}
 }
 
-// Units that size does not have.
+// Units in addition to those of package size.
 const (
 	unitCores size.Unit = "vCPU"
 	unitMicro size.Unit = "µs"
 )
 
-// rateBasis is measured up to the highest rate that was, on the store that is planned,
-// and extrapolated beyond.
+// rateBasis returns Measured if the load test reached rate on the planned store.
 func (p *planner) rateBasis(rate float64) Basis {
 	if rate > p.m.RateMost*tolerance || p.m.Store != p.d.Store {
 		return Extrapolated
@@ -143,7 +141,7 @@ func (p *planner) rateBasis(rate float64) Basis {
 	return Measured
 }
 
-// sizeBasis is measured for servers that are no larger than the one that was.
+// sizeBasis returns Measured if the planned server is no larger than the tested one.
 func (p *planner) sizeBasis() Basis {
 	if p.d.VCPUsPerReplica > p.m.Cores {
 		return Extrapolated
@@ -151,8 +149,8 @@ func (p *planner) sizeBasis() Basis {
 	return Measured
 }
 
-// normalLevel is what a claim costs with all servers there, of which each does less
-// than when some are gone, and shares less.
+// normalLevel returns the per-claim costs at peak with all servers up. That is the costlier case,
+// because a lower rate per server means smaller batches.
 func (p *planner) normalLevel() (Level, Basis) {
 	each := p.d.Peak / float64(p.Replicas)
 	l := p.m.level(each)
@@ -162,7 +160,7 @@ func (p *planner) normalLevel() (Level, Basis) {
 	return l, p.rateBasis(each)
 }
 
-// worse is the weaker of two bases of which one may be an extrapolation.
+// worse returns a, unless b is Extrapolated.
 func worse(a, b Basis) Basis {
 	if b == Extrapolated {
 		return b
@@ -170,7 +168,7 @@ func worse(a, b Basis) Basis {
 	return a
 }
 
-// settingBasis is of a setting that has a default.
+// settingBasis returns Given if the user supplied a setting, and Rule for a default.
 func settingBasis(supplied bool) Basis {
 	if supplied {
 		return Given

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// database sizes what stands behind the servers.
+// database sizes the SQL database, if the plan has one.
 func (p *planner) database() error {
 	if p.d.Store == StoreEmbedded {
 		return nil
@@ -25,8 +25,8 @@ func (p *planner) database() error {
 			"the database's CPU was not measured; run the load test with a dedicated database (lab), or set --database-cpu")
 		return nil
 	}
-	// Every copy of a row is written by a node of its own; what CockroachDB adds to that
-	// was not measured.
+	// Each replica of a row is written by a different node. CockroachDB's further overhead has not
+	// been measured.
 	cores := p.d.Peak * cpu * float64(max(1, p.d.Copies))
 	p.add("Database", figure("database_cores", cores, unitCores, basis, source, "%.0f claims/s × %.1f µs × %s",
 		p.d.Peak, cpu*1e6, plural(max(1, p.d.Copies), "copy", "copies")))
@@ -72,7 +72,7 @@ func (p *planner) cluster(cores float64) error {
 	return nil
 }
 
-// connections are as many as carry the peak while the spare servers are gone.
+// connections sizes the pools so that they carry the peak with the spare servers down.
 func (p *planner) connections() error {
 	l, basis := p.normalLevel()
 	took := p.d.TripTime

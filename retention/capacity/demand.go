@@ -21,51 +21,50 @@ const (
 // Defaults of a Demand.
 const (
 	PeakFactorDefault = 3
-	// UtilisationDefault: at peak, with a replica gone, cores are that busy. What is
-	// above 70 % queues, and deployments, sweeps and catching up need room.
+	// UtilisationDefault is the target CPU utilisation at peak with the spare servers down.
+	// Requests queue above 70 %, and deployments, sweeps and backlogs need headroom.
 	UtilisationDefault = 0.6
 	SpareDefault       = 1
 	VCPUsDefault       = 4
-	// vCPUsMax is the largest server that a plan is made of.
+	// vCPUsMax is the largest server size in a plan.
 	vCPUsMax = 512
 )
 
-// Demand is what is wanted. Zero values are the documented defaults.
+// Demand is the workload to plan for. Zero values select the defaults.
 type Demand struct {
 	// Peak is claims a second at the busiest moment, duplicates included. Required.
 	Peak float64 `json:"peak"`
-	// PeakFactor is peak ÷ average: what is remembered follows the average. 3.
+	// PeakFactor is peak ÷ average rate. Storage depends on the average. Default: 3.
 	PeakFactor float64 `json:"peak_factor"`
-	// Duplicates is the share of claims that are redeliveries; nil: as measured.
+	// Duplicates is the fraction of claims that are redeliveries. Default: as measured.
 	Duplicates *float64 `json:"duplicates,omitempty"`
-	// Retention is how long events are remembered. Required.
+	// Retention is how long records are kept. Required.
 	Retention time.Duration `json:"retention"`
 	// SweepGrace as in size.Load.
 	SweepGrace time.Duration `json:"sweep_grace,omitempty"`
-	// ResultBytes is the average result; nil: as measured.
+	// ResultBytes is the average result size. Default: as measured.
 	ResultBytes *float64 `json:"result_bytes,omitempty"`
-	// Store is one of the stores. The one of the load test when empty.
+	// Store is one of the Store constants. Default: the load test's store.
 	Store string `json:"store"`
-	// RecordBytes is what a record takes; 0: as measured, or what is known of the store.
+	// RecordBytes is the size of a record. Default: as measured, or the store's published size.
 	RecordBytes float64 `json:"record_bytes,omitempty"`
-	// Copies that the store keeps; 0: 1, and 3 for CockroachDB.
+	// Copies is the replication factor. Default: 3 for CockroachDB, otherwise 1.
 	Copies int `json:"copies,omitempty"`
 	// Overhead as in size.Load.
 	Overhead float64 `json:"overhead,omitempty"`
 	// FalsePositives as in size.Load.
 	FalsePositives float64 `json:"false_positives,omitempty"`
-	// VCPUsPerReplica is the size of a server. 4.
+	// VCPUsPerReplica is the size of a server. Default: 4.
 	VCPUsPerReplica float64 `json:"vcpus_per_replica"`
-	// Utilisation is how busy cores may be at peak. 0.6.
+	// Utilisation is the target CPU utilisation at peak. Default: 0.6.
 	Utilisation float64 `json:"utilisation"`
-	// Spare is how many servers may be gone at peak. 1; none where the store is
-	// embedded, which has one server.
+	// Spare is how many servers may be down at peak. Default: 1, or 0 for the embedded store.
 	Spare *int `json:"spare,omitempty"`
-	// DatabaseCPU is core-seconds of the database for a claim; 0: as measured.
+	// DatabaseCPU is the database's core-seconds per claim. Default: as measured.
 	DatabaseCPU float64 `json:"database_cpu_s,omitempty"`
-	// TripTime is how long a call of the store takes where it will run; 0: as measured.
+	// TripTime is the latency of a store call in production. Default: as measured.
 	TripTime time.Duration `json:"trip_time,omitempty"`
-	// VCPUsPerNode of the database; 0: 8.
+	// VCPUsPerNode is the size of a database node. Default: 8.
 	VCPUsPerNode int `json:"vcpus_per_node,omitempty"`
 }
 
@@ -91,7 +90,7 @@ func (d Demand) withDefaults(m *Measurement) Demand {
 
 func (d *Demand) check(m *Measurement) error {
 	var errs []error
-	// Conditions say what is right, so that NaN, which is neither, is refused.
+	// Each condition states the valid range, so NaN fails it.
 	require := func(ok bool, setting, format string, args ...any) {
 		if !ok {
 			errs = append(errs, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
@@ -121,8 +120,8 @@ func (d *Demand) check(m *Measurement) error {
 	return errors.Join(errs...)
 }
 
-// checkStored asks size about what is its own, with a rate that is right: so that
-// all that is wrong is said at once.
+// checkStored validates the storage settings by calling size.Of with a dummy rate, so that check
+// can report all errors at once.
 func (d *Demand) checkStored() []error {
 	record := size.Given(1)
 	if d.RecordBytes != 0 {
@@ -139,7 +138,8 @@ func (d *Demand) checkStored() []error {
 	return renameSettings(err)
 }
 
-// renameSettings are the refusals of other packages, by the names that a Demand has.
+// renameSettings splits an error from package size or model, and translates its setting names to
+// those of Demand.
 func renameSettings(err error) []error {
 	if err == nil {
 		return nil
@@ -157,5 +157,4 @@ func renameSettings(err error) []error {
 	return all
 }
 
-// demandError is settings in one.
 func demandError(err error) error { return errors.Join(renameSettings(err)...) }

@@ -2,29 +2,29 @@ package capacity
 
 import "time"
 
-// Level is what claims cost at one rate. The busier a server is, the more claims
-// share a call and a trip, so that all of this falls as the rate grows.
+// Level holds the per-claim costs measured at one rate. Costs fall as the rate rises, because more
+// claims share each RPC and store call.
 type Level struct {
-	// Rate is claims answered a second, in time.
+	// Rate is the claims per second that got a timely response.
 	Rate float64 `json:"rate"`
-	// P50 is of intended latency.
+	// P50 is the median latency, measured from each claim's scheduled start.
 	P50 time.Duration `json:"intended_p50"`
-	// Trips are calls of the store for a claim, its completion included, and TripTime
-	// is how long one took.
+	// Trips is store calls per claim, including its completion. TripTime is the latency of one
+	// call.
 	Trips    float64       `json:"trips_per_claim,omitempty"`
 	TripTime time.Duration `json:"trip_time,omitempty"`
-	// DatabaseCPU, Written, NetworkIn and NetworkOut are for a claim: seconds, bytes.
+	// These are per claim. DatabaseCPU is in seconds, and the others are in bytes.
 	DatabaseCPU float64 `json:"database_cpu_s,omitempty"`
 	Written     float64 `json:"written_bytes,omitempty"`
 	NetworkIn   float64 `json:"network_in_bytes,omitempty"`
 	NetworkOut  float64 `json:"network_out_bytes,omitempty"`
 }
 
-// tolerance is by how much rates that are called the same may differ.
+// tolerance is the ratio within which two rates count as equal.
 const tolerance = 1.02
 
-// level is the highest that a server at that rate is sure to reach: a claim costs
-// no more there than at the level. The lowest, where it reaches none.
+// level returns the highest measured level at or below rate, which is a conservative estimate of
+// the costs. If there is none, it returns the lowest level.
 func (m *Measurement) level(rate float64) Level {
 	found := m.Levels[0]
 	for _, l := range m.Levels {

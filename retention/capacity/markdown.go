@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Markdown writes a plan for a meeting: first what to buy, then why.
+// Markdown writes the plan's summary, warnings and calculations.
 func (p *Plan) Markdown(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Capacity for %s claims/s at peak\n\n", Amount(p.Demand.Peak, ""))
@@ -33,17 +33,17 @@ func (p *Plan) Markdown(w io.Writer) error {
 	return err
 }
 
-// Legend says what the bases mean.
+// Legend explains the Basis values.
 const Legend = "Basis: *measured* comes from the load test, *given* from your input, " +
 	"*published* from vendor or Warifu documentation, and *rule* from a rule of thumb or a default. *extrapolated* is " +
 	"beyond the measured range, or was measured on another store."
 
-// cell keeps a text within one cell of a table.
+// cell escapes text for a Markdown table cell.
 func cell(text string) string {
 	return strings.NewReplacer("|", "\\|", "\n", " ").Replace(text)
 }
 
-// Explained is how a figure came about, with its source.
+// Explained returns the figure's calculation and source.
 func (f *Figure) Explained() string {
 	if f.Source == "" {
 		return f.Why
@@ -51,7 +51,7 @@ func (f *Figure) Explained() string {
 	return f.Why + " [" + f.Source + "]"
 }
 
-// Summary is what to buy, in lines of a name and an amount.
+// Summary returns the required resources as pairs of name and amount.
 func (p *Plan) Summary() [][2]string {
 	lines := [][2]string{
 		{"servers", fmt.Sprintf("%d × %s vCPU, %s of memory each", p.Replicas, Amount(p.VCPUsPerReplica, ""), Amount(p.MemoryPerServer, "B"))},

@@ -4,46 +4,44 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// Measurement is what a report says that a plan can build on. Zero values of
-// quantities were not measured.
+// Measurement holds the load test results that a plan needs. A zero quantity was not measured.
 type Measurement struct {
-	// About is the run in a line: scenario, build, machine, day.
+	// About names the scenario, build, machine and date.
 	About string `json:"about"`
 	Store string `json:"store,omitempty"`
-	// Points are windows of the stages that kept up.
+	// Points are samples from the stages in which the server sustained the offered rate.
 	Points []model.Point `json:"points"`
-	// Levels are these stages, slowest first.
+	// Levels has one entry per sustained stage, in order of increasing rate.
 	Levels []Level `json:"levels"`
-	// RateMost is the highest rate that was measured and kept up.
+	// RateMost is the highest sustained rate.
 	RateMost float64 `json:"rate_most"`
-	// Rest is cores in use without load.
+	// Rest is the CPU use of an idle server, in cores.
 	Rest  *float64 `json:"rest_cores,omitempty"`
 	Cores float64  `json:"cores,omitempty"`
-	// Duplicates is the share of claims that stored nothing new, by their decisions;
-	// the scenario's where there are none. ResultBytes is what completions store.
+	// Duplicates is the fraction of claims that stored nothing new, or the scenario's setting if no
+	// decisions were recorded. ResultBytes is the size of a stored result.
 	Duplicates  float64 `json:"duplicates"`
 	ResultBytes float64 `json:"result_bytes"`
 	Completes   bool    `json:"completes"`
-	// MemoryMost is the most of the server's process, Filter what of it was the filter.
+	// MemoryMost is the server's peak memory, and Filter is the Bloom filter's part of it.
 	MemoryMost float64 `json:"memory_bytes,omitempty"`
 	Filter     float64 `json:"filter_bytes,omitempty"`
-	// LogMost is the most that the store's own log took, which does not grow with the
-	// records.
+	// LogMost is the peak size of the write-ahead log, which does not grow with the record count.
 	LogMost float64 `json:"log_bytes,omitempty"`
-	// Growth, without the log, is of the disk with the records.
+	// Growth models disk use by record count, excluding the log.
 	Growth      *model.Growth `json:"growth,omitempty"`
 	RecordsMost float64       `json:"records_most,omitempty"`
-	// ClaimsPerCallMax bounds claims ÷ RPCs. Completions are RPCs too, and fill them:
-	// where 200 items fit into a call and each claim is completed, it is 100.
+	// ClaimsPerCallMax limits claims ÷ RPCs, counting completion RPCs too. It is 100 if a call
+	// holds 200 items and every claim is completed.
 	ClaimsPerCallMax float64 `json:"claims_per_call_max,omitempty"`
-	// CallsBounded: by what the generator may put into a call; otherwise the bound is
-	// what was measured × GatherFactor.
+	// CallsBounded is true if ClaimsPerCallMax comes from the load generator's batch limit.
+	// Otherwise it is the measured value × GatherFactor.
 	CallsBounded bool `json:"calls_bounded"`
 	// Knee is the highest rate that a ramp sustained, or 0 without a ramp.
 	Knee float64 `json:"knee,omitempty"`
 	// KneeLowerBound is set if no step of the ramp failed. Knee then does not limit a plan.
 	KneeLowerBound bool `json:"knee_lower_bound"`
-	// Doubts are why figures of this run may be wrong.
+	// Doubts are caveats about the accuracy of this run.
 	Doubts []string `json:"doubts,omitempty"`
 }
 
@@ -64,6 +62,6 @@ func (m *Measurement) cold() bool {
 	return m.Store == StoreEmbedded && m.RecordsMost > 0 && m.RecordsMost < warmRecords
 }
 
-// GatherFactor is how much larger calls may become at the knee than at the highest
-// rate that was measured, where nothing bounds them. A statement, and no measurement.
+// GatherFactor is the assumed growth in batch size from the highest measured rate to saturation, if
+// no batch limit is known.
 const GatherFactor = 2

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// serverMemory is what a server takes beside its filter, where nothing was measured.
+	// serverMemory is the assumed memory of a server without its Bloom filter.
 	serverMemory = 512 << 20
-	// embeddedMemory is what a server with the embedded store takes once its caches are full.
+	// embeddedMemory is the memory of a server with the embedded store and full caches.
 	embeddedMemory = 1 << 30
-	// memoryHeadroom is for a filter that is built anew beside the old one, and for bursts.
+	// memoryHeadroom allows for bursts, and for a second filter during a rebuild.
 	memoryHeadroom = 1.5
 )
 

@@ -12,7 +12,7 @@ import (
 //go:embed reference.json
 var referenceFile []byte
 
-// The limits of a measurement that somebody gives.
+// Limits on a user-supplied measurement.
 const (
 	MeasurementBytesMax = 256 << 10
 	measuredPointsMax   = 1000
@@ -20,22 +20,21 @@ const (
 	measuredNumberMax   = 1e15
 )
 
-// ErrMeasurement says that this is no measurement that a plan can be made from.
+// ErrMeasurement means that the input is not a valid measurement.
 var ErrMeasurement = errors.New("not a valid measurement; use the output of `warifu plan capacity --from report.json -o json`")
 
-// Reference is the measurement that comes with the program: scenario "calibrate", the
-// embedded store, on the machine that About names. It says how plans look; what another
-// machine does, a load test there says.
+// Reference returns the built-in measurement of the "calibrate" scenario on the embedded store. It
+// is only an example, so measure your own hardware for a real plan.
 func Reference() *Measurement {
 	m, err := ReadMeasurement(referenceFile)
 	if err != nil {
-		panic(fmt.Sprintf("capacity: the reference: %v", err)) // it is part of the program, and tested
+		panic(fmt.Sprintf("capacity: the reference: %v", err)) // the file is embedded and tested
 	}
 	return m
 }
 
-// ReadMeasurement reads a measurement, or the one of a plan, from JSON. Its error is
-// ErrMeasurement, with a reason.
+// ReadMeasurement parses a JSON measurement, or extracts it from a JSON plan. Its errors wrap
+// ErrMeasurement.
 func ReadMeasurement(text []byte) (*Measurement, error) {
 	if len(text) > MeasurementBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrMeasurement, len(text), MeasurementBytesMax)
@@ -71,7 +70,7 @@ func ReadMeasurement(text []byte) (*Measurement, error) {
 	return m, nil
 }
 
-// check refuses what no load test measures.
+// check rejects oversized and out-of-range values.
 func (m *Measurement) check() error {
 	if len(m.Points) == 0 || len(m.Levels) == 0 || len(m.Points) > measuredPointsMax || len(m.Levels) > measuredPointsMax {
 		return fmt.Errorf("found %d points and %d levels; each count must be within 1-%d", len(m.Points), len(m.Levels), measuredPointsMax)

@@ -10,9 +10,9 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// perServer is the rate that one server of the planned size is given: where its CPU
-// is as busy as it may be, with so many claims to a batch, and no more than that
-// share of a knee that a ramp has reached, whatever the bottleneck was.
+// perServer returns the claims per second that one server handles at the target utilisation, with
+// batch claims per batch. It is capped by the knee (the saturation rate) if the load test reached
+// one, because the bottleneck may not be CPU.
 func (p *planner) perServer(batch float64) float64 {
 	cpu := p.perCPU(batch)
 	if found := p.scaledKnee(); found > 0 {
@@ -33,7 +33,7 @@ func (p *planner) scaledKnee() float64 {
 	return p.m.reachedKnee() * p.d.VCPUsPerReplica / p.m.Cores * p.d.Utilisation
 }
 
-// perClaim is core-seconds.
+// perClaim returns the core-seconds per claim.
 func (p *planner) perClaim(batch float64) float64 {
 	if batch == 0 {
 		return p.cost.Claim
@@ -41,8 +41,9 @@ func (p *planner) perClaim(batch float64) float64 {
 	return p.cost.Claim + p.cost.Batch/batch
 }
 
-// batch is how many claims share one at the highest measured rate that such a
-// server reaches with it: plans take no larger ones for granted. 0: none do.
+// batchSize returns the claims per batch at the highest measured rate that the planned server can
+// reach, so a plan never assumes larger batches than were measured. It returns 0 without batch
+// data.
 func (p *planner) batchSize() float64 {
 	var points []model.Point
 	for _, x := range p.m.Points {
@@ -104,10 +105,10 @@ func (p *planner) servers() error {
 	return p.knee()
 }
 
-// serversMax bounds a plan: more than so many are a wrong size.
+// A plan that needs more than serversMax servers should use larger ones.
 const serversMax = 100_000
 
-// grow gives the one server of the embedded store as many cores as the peak takes.
+// grow doubles the cores of the embedded store's single server until it handles the peak.
 func (p *planner) grow() {
 	for p.perServer(p.batch) < p.d.Peak && p.d.VCPUsPerReplica < vCPUsMax {
 		p.d.VCPUsPerReplica = min(2*p.d.VCPUsPerReplica, vCPUsMax)
@@ -170,7 +171,7 @@ func withCompletion(m *Measurement) string {
 	return ""
 }
 
-// knee is where one server of the planned size ends.
+// knee adds the saturation rate of one server to the plan.
 func (p *planner) knee() error {
 	k, err := Knee(p.m, p.d.VCPUsPerReplica)
 	if err != nil {
@@ -201,14 +202,13 @@ func (p *planner) knee() error {
 	return nil
 }
 
-// kneeUtilisation is how busy a server's process keeps its cores, on average, where
-// latency bends: the kernel's work for network and disk is not charged to it, it waits
-// for syncs, and flushes, compactions and the collector take whole cores at moments.
-// CockroachDB's makers call more than 80 % in the long run too much, too.
+// kneeUtilisation is the process's average CPU utilisation when latency starts to climb. It is
+// below 1 because of kernel I/O work, waits for disk syncs, and bursts of compaction and garbage
+// collection. CockroachDB's documentation uses the same threshold.
 const kneeUtilisation = 0.8
 
-// Knee predicts the rate at which the CPU of a server with so many cores is full,
-// with calls that are as full as callers fill them, see ClaimsPerCallMax.
+// Knee predicts the rate that saturates the CPU of a server with this many cores. It assumes that
+// batches grow to m.ClaimsPerCallMax.
 func Knee(m *Measurement, cores float64) (*model.Prediction, error) {
 	a := model.Assumption{Cores: cores, Idle: m.Rest, Utilisation: kneeUtilisation}
 	if cost, err := model.FitCost(m.Points, m.Rest, ""); err == nil && cost.By == model.BatchCalls {

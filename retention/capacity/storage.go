@@ -8,14 +8,14 @@ import (
 	"github.com/warifu/warifu/retention/window"
 )
 
-// record is what a record takes, results left out, and what that rests on.
+// record returns the size of a record without its result, and the basis for that size.
 func (p *planner) record() (size.Measured, Basis) {
 	d := p.d
 	switch {
 	case d.RecordBytes > 0:
 		return size.Given(d.RecordBytes), Given
 	case p.m.Growth != nil && p.m.Store == d.Store && p.m.Growth.Line.Slope > p.m.ResultBytes:
-		// The run's records carried its results; the plan's carry others.
+		// Subtract the load test's results, because the plan adds its own result size.
 		of := p.m.Growth.Record(d.Store)
 		of.Bytes -= p.m.ResultBytes
 		if published := size.Embedded(); p.m.cold() && !p.m.Growth.Settled && of.Bytes < published.Bytes {
@@ -65,12 +65,11 @@ func (p *planner) storage() error {
 	return p.disk()
 }
 
-// embeddedFilterBits is what the embedded store's own filter takes for a key once
-// it has grown: 10 bits, and up to 1.6 times that.
+// embeddedFilterBits is the most bits per key that the embedded store's Bloom filter uses.
 const embeddedFilterBits = 16
 
-// sqlFilterBits is what a server in front of a database needs for a key: two
-// generations with a false positive rate of 0.05 % each.
+// sqlFilterBits is the bits per key of the filter for a SQL store, which has two generations with a
+// false positive rate of 0.05 % each.
 const sqlFilterBits = 32
 
 func (p *planner) filter(f size.Filter, keys int64) {
@@ -84,7 +83,7 @@ func (p *planner) filter(f size.Filter, keys int64) {
 	p.add("Storage", figure("filter_bytes", p.FilterBytes, size.UnitBytes, Rule, "docs/retention.md#sizing", "%s", why))
 }
 
-// disk is what the disk of the store has to do at peak.
+// disk adds the peak write bandwidth and sync rate to the plan.
 func (p *planner) disk() error {
 	l, basis := p.normalLevel()
 	if l.Written > 0 {

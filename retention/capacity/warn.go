@@ -5,8 +5,8 @@ import (
 	"math"
 )
 
-// kneeGapMax is how many times the CPU's knee may be above the one that a ramp found
-// before something else is held to be in the way.
+// If the predicted CPU saturation rate exceeds the measured rate by more than kneeGapMax times, the
+// load test probably hit another bottleneck.
 const kneeGapMax = 1.5
 
 func (p *planner) warn() {
@@ -45,7 +45,7 @@ func (p *planner) warn() {
 		"the ramp did not reach the knee, so %.0f/s is only a lower bound and the plan sizes servers by CPU cost alone; "+
 			"ramp to a higher rate to find other bottlenecks", m.Knee)
 	if m.reachedKnee() > 0 && m.Cores > 0 {
-		if k, err := Knee(m, m.Cores); err == nil { // where there is none, nothing contradicts
+		if k, err := Knee(m, m.Cores); err == nil { // without a prediction there is nothing to compare
 			warnIf(k.Rate > kneeGapMax*m.Knee,
 				"the ramp saturated at %.0f/s, although %.0f cores would allow %.0f/s; the bottleneck was probably the disk, "+
 					"the load generator or other processes, and may recur", m.Knee, m.Cores, k.Rate)

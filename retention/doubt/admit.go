@@ -2,9 +2,9 @@ package doubt
 
 import "github.com/warifu/warifu/storage/claim"
 
-// admit splits due into the records that may take a slot and those that may not.
-// A tenant gets a slot only while more are free than hold its undelivered messages.
-// One tenant therefore fills at most half of the outbox, the next half of the rest.
+// admit splits due by whether each record's tenant may use another outbox slot. A tenant may do so
+// while it occupies fewer slots than are free. One tenant therefore fills at most half of the
+// outbox, and a second tenant half of the rest.
 func (o *outbox) admit(due []claim.Record) (admitted, denied []claim.Record) {
 	free, held := 0, map[claim.TenantID]int{}
 	for i := range o.slots {

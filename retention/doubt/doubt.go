@@ -1,28 +1,15 @@
-// Package doubt is the lease monitor. A lease that lapses under HOLD, or in the last
-// attempt that there may be, leaves its claim in doubt: nobody knows whether the
-// effect happened, and somebody has to look. The monitor writes that down, so that
-// such claims can be counted, listed and alerted on. No answer waits for it: what a
-// claim gets follows from the record and the store's time alone.
+// Package doubt is the lease monitor. A claim is in doubt when its lease expires under the HOLD
+// policy or on its last allowed attempt, because its side effect may or may not have happened. The
+// monitor marks such records, so that operators can count, list and alert on them. Claim decisions
+// do not wait for it, since they depend only on the record and store time.
 //
-// # Who watches what
+// Every server has a Monitor. A server that acquires a shard's registry lease scans that shard
+// until the server stops; see rounds.go. Two servers on one shard are harmless, because the store
+// rechecks each record before marking it.
 //
-// Every server has a Monitor. A shard is watched under a lease of the registry, for
-// as long as its server lives. Two that watch one shard are wasteful and never
-// wrong: the store asks again, for every record, whether it is still to be put in
-// doubt, and a record that moved on meanwhile is left alone.
-//
-// # How it finds them
-//
-// In rounds, which are stores' steps from one instant to now: see rounds.go. The
-// nearest begins with each look where the one before began, and so costs what lapsed
-// in between; two others find what that one may miss, and all that is there when a
-// shard is first watched.
-//
-// # What follows
-//
-// One finding for each consumer, for as long as it is open, counts its claims; a log
-// line names each by a keyed hash; the webhook is told of each, at least once: see
-// outbox.go. A finding and the webhook come behind: neither holds up the writing.
+// Marked claims are counted in one finding per consumer, logged with a keyed hash of the event ID,
+// and sent to the webhook at least once; see outbox.go. A failing finding or webhook receiver does
+// not block marking.
 package doubt
 
 import (
@@ -46,17 +33,18 @@ const (
 	PeriodDefault = time.Second
 	PeriodMin     = 10 * time.Millisecond
 	PeriodMax     = time.Minute
-	// CapGrace is for how long a lease of the last attempt must have been over. Its
-	// own attempt may renew it until then, by a resend; under HOLD nobody may.
+	// CapGrace is how long the monitor waits after the lease of a last allowed attempt expires.
+	// Until then, that attempt can renew the lease by resending its claim. HOLD has no grace
+	// period.
 	CapGrace = time.Minute
-	// waitMax bounds the wait behind looks that failed; it doubles from Period.
+	// waitMax limits the backoff after failed scans, which doubles from Period.
 	waitMax = 30 * time.Second
-	// logAfter is how many looks in a row fail before that is worth a line: a store
-	// that was just opened does not know its leases yet.
+	// logAfter is the number of consecutive failed scans that triggers a warning. A store that has
+	// just opened cannot list its leases yet, so the first failures are expected.
 	logAfter = 3
 )
 
-// Store is what is watched. storage.Store has it.
+// Store is the part of storage.Store that a Monitor uses.
 type Store interface {
 	Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error)
 	Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error)
@@ -64,8 +52,7 @@ type Store interface {
 	Stats(ctx context.Context) (storage.Stats, error)
 }
 
-// Registry keeps leases, findings, and what the webhook is to be told.
-// registry.Registry has it.
+// Registry is the part of registry.Registry that stores leases, findings and the outbox.
 type Registry interface {
 	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)
@@ -74,37 +61,35 @@ type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
 }
 
-// Courier delivers to the webhook. *webhook.Courier does.
+// Courier queues webhook messages for delivery. *webhook.Courier implements it.
 type Courier interface {
 	Offer(b webhook.Batch) bool
 }
 
-// Config is what New needs. What is not said to have a default is required.
+// Config configures a Monitor. Store, Registry, Owner, Clock, Pause, Hash and TenantName are
+// required.
 type Config struct {
 	Store    Store
 	Registry Registry
-	// Owner names this process in leases; random and its own.
+	// Owner identifies this process in leases and must be unique.
 	Owner string
-	// Clock measures durations; it has to carry the monotonic clock. Instants are
-	// the store's.
+	// Clock measures durations and must be monotonic. Timestamps come from the store.
 	Clock func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
-	// Period is how often it looks. PeriodDefault when 0.
+	// Period is the delay between scans. Default: PeriodDefault.
 	Period time.Duration
-	// Hash is what logs, and messages without event IDs, show of an event ID: keyed,
-	// and the same on all servers.
+	// Hash hides event IDs in logs and messages. It must be keyed, and the same on all servers.
 	Hash func(eventID string) string
-	// TenantName is how people call a tenant; "": it is not known.
+	// TenantName returns a tenant's name, or "" if it is unknown.
 	TenantName func(claim.TenantID) string
-	// Courier tells the webhook. Nil: there is none. Whoever made it runs it.
+	// Courier is nil if there is no webhook. The caller must run it.
 	Courier Courier
-	// EventIDs: messages hold event IDs, which may be about persons, and not only
-	// their hashes.
+	// EventIDs adds plain event IDs, which may be personal data, to webhook messages.
 	EventIDs bool
-	// OnPut is told how many claims of a tenant were put in doubt. Nil: nobody is.
+	// OnPut, if set, is called after n claims of a tenant are marked as in doubt.
 	OnPut func(tenant claim.TenantID, n int64)
-	// Logger is told what it meets. Discarded when nil.
+	// Logger may be nil.
 	Logger *slog.Logger
 }
 
@@ -137,13 +122,13 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// Monitor puts claims in doubt. Counters may be called by anybody.
+// Monitor marks claims as in doubt. Counters is safe to call while Run is running.
 type Monitor struct {
 	cfg  Config
 	once sync.Once
 
-	// What follows belongs to Run.
-	shards     []*shardMonitor // by shard; nil: another's
+	// Only Run's goroutine uses these fields.
+	shards     []*shardMonitor // nil for shards that this server does not hold
 	acquiredAt time.Time
 	findings   findingWriter
 
@@ -151,7 +136,7 @@ type Monitor struct {
 		sync.Mutex
 		counters Counters
 		lags     []lagSample
-		finished []deliveryResult // by the courier, and not yet written down
+		finished []deliveryResult // deliveries whose outbox slots are not cleared yet
 	}
 }
 
@@ -165,8 +150,8 @@ func New(cfg Config) (*Monitor, error) {
 	return m, nil
 }
 
-// Run watches until ctx ends, or until the store is closed, which is an error. It
-// can be called once. Other failures are logged, and it looks again.
+// Run scans until ctx is done, and may be called only once. It returns an error if the store is
+// closed, and retries other failures.
 func (m *Monitor) Run(ctx context.Context) error {
 	first := false
 	m.once.Do(func() { first = true })
@@ -182,7 +167,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 		case err == nil:
 			fails = 0
 		default:
-			if fails++; fails == logAfter { // and not again until a look succeeds
+			if fails++; fails == logAfter { // warn once per outage
 				m.cfg.Logger.WarnContext(ctx, "lease monitor pass failed; will retry", "error", err)
 			}
 		}

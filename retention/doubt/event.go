@@ -15,13 +15,13 @@ import (
 // EventType is the type of the webhook's messages.
 const EventType = "claim.in_doubt"
 
-// Why is why a claim is in doubt.
+// Why is the reason that a claim is in doubt.
 type Why string
 
 // The reasons.
 const (
-	LeaseLost Why = "LEASE_LOST"    // its lease lapsed under HOLD
-	AtCap     Why = "ATTEMPTS_USED" // its lease lapsed in the last attempt
+	LeaseLost Why = "LEASE_LOST"    // the lease expired under HOLD
+	AtCap     Why = "ATTEMPTS_USED" // the lease expired on the last allowed attempt
 )
 
 func doubtReason(r *claim.Record) Why {
@@ -31,21 +31,20 @@ func doubtReason(r *claim.Record) Why {
 	return AtCap
 }
 
-// Event is a message's body.
+// Event is the body of a webhook message.
 type Event struct {
 	Type      string    `json:"type"`
-	Timestamp time.Time `json:"timestamp"` // when it was put in doubt
+	Timestamp time.Time `json:"timestamp"` // when the claim was marked as in doubt
 	Data      Data      `json:"data"`
 }
 
-// Data is about the claim. What names it to the API is here, but for the event ID
-// where that is not configured: an event ID may be about a person.
+// Data identifies the claim. EventID may be personal data, so it is set only with Config.EventIDs.
 type Data struct {
 	Tenant   string `json:"tenant,omitempty"`
 	TenantID string `json:"tenant_id"`
 	Consumer string `json:"consumer"`
 	EventID  string `json:"event_id,omitempty"`
-	// EventHash is what logs show of the event ID, and 'claims hash' prints.
+	// EventHash matches the hash in logs and in the output of 'warifu claims hash'.
 	EventHash  string    `json:"event_hash"`
 	Fence      string    `json:"fence"`
 	Attempt    uint32    `json:"attempt"`
@@ -53,7 +52,7 @@ type Data struct {
 	Why        Why       `json:"why"`
 }
 
-// message is what the webhook is told of a record that is in doubt.
+// message builds the webhook message for a record in doubt.
 func (m *Monitor) message(r *claim.Record) webhook.Message {
 	e := Event{Type: EventType, Timestamp: r.EndedAt.Std(), Data: Data{
 		Tenant: m.cfg.TenantName(r.Key.Tenant), TenantID: strconv.FormatInt(int64(r.Key.Tenant), 10), Consumer: r.Key.Consumer,
@@ -64,14 +63,14 @@ func (m *Monitor) message(r *claim.Record) webhook.Message {
 		e.Data.EventID = r.Key.EventID
 	}
 	body, err := json.Marshal(&e)
-	if err != nil { // instants of stores are within the years that JSON has
+	if err != nil { // only for years outside 0-9999, which stores do not produce
 		body = fmt.Appendf(nil, `{"type":%q}`, EventType)
 	}
 	return webhook.Message{ID: messageID(r), Body: body, Group: int64(r.Key.Tenant)}
 }
 
-// messageID is the same whoever sends it, and however often. Nobody guesses an
-// event ID by it: the attempt ID, which no message holds, is random.
+// messageID is stable across servers and retries. It does not reveal the event ID, because the hash
+// includes the random attempt ID, which is never sent.
 func messageID(r *claim.Record) string {
 	h := sha256.New()
 	_, _ = fmt.Fprintf(h, "warifu/doubt/%d/%q/%q/%d/%x", r.Key.Tenant, r.Key.Consumer, r.Key.EventID, r.Fence, r.AttemptID) // a hash never fails

@@ -15,28 +15,24 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The kinds of findings: claims of a consumer are in doubt, and the webhook was not
-// told of some. 'claims list --state IN_DOUBT' names the claims.
+// The monitor raises findings for claims in doubt and for undelivered webhook messages.
 const (
 	kindInDoubt = "in_doubt"
 	kindWebhook = "webhook_failed"
 )
 
 const (
-	// findingUpdateInterval is how often an open finding is brought up to date.
 	findingUpdateInterval = 30 * time.Second
-	// findingTriesMax bounds how often a finding is written that others write too.
+	// findingTriesMax limits attempts at a write that conflicts with other writers.
 	findingTriesMax = 3
-	// findingBackoff is for how long no finding is written behind one that the registry did
-	// not take: each would be waited for, and claims come first.
-	findingBackoff = 5 * time.Second
-	// cachedFindingsMax bounds how many findings are remembered; findingPagesMax how many
-	// pages of them are looked through for one.
+	// findingBackoff suspends finding writes after a registry outage, so that their timeouts do not
+	// delay the marking of claims.
+	findingBackoff    = 5 * time.Second
 	cachedFindingsMax = 10_000
 	findingPagesMax   = 100
 )
 
-// findingKey is what there is one finding of, for as long as it is open.
+// findingKey identifies a finding. There is at most one finding per key.
 type findingKey struct {
 	kind     string
 	tenant   claim.TenantID
@@ -48,15 +44,14 @@ func (c findingKey) id() registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// details are what a finding says: of how many claims since it was opened, and the
-// ends of the first and the last of their leases. Counts are about right: claims
-// that moved on at that moment are among them, and what a server noted in the
-// seconds before it died is not.
+// details is a finding's payload: the number of claims since it was opened, and their earliest and
+// latest lease expiry. Count is approximate. It includes claims that finished just before being
+// marked, and misses the last seconds before a crash.
 type details struct {
 	Count  int64      `json:"count"`
 	Oldest claim.Time `json:"oldest_us,omitempty"`
 	Newest claim.Time `json:"newest_us,omitempty"`
-	Error  string     `json:"error,omitempty"` // the last one
+	Error  string     `json:"error,omitempty"` // the most recent delivery error
 }
 
 func (d details) plus(o details) details {
@@ -69,32 +64,32 @@ func (d details) plus(o details) details {
 	return d
 }
 
-// cachedFinding is a finding as it was last seen, and what it does not say yet.
+// cachedFinding is a finding's last known state, plus the counts not yet written.
 type cachedFinding struct {
 	registry.Head
-	state     registry.FindingState // 0: none was seen
+	state     registry.FindingState // 0 if no stored finding is known
 	assignee  string
 	written   details
 	pending   details
-	writtenAt time.Time // by the process's clock, when it was last written
+	writtenAt time.Time // on the process's clock
 }
 
-// open reports whether people have the finding before them.
+// open reports whether the finding exists and is unresolved.
 func (e *cachedFinding) open() bool {
 	return e.state == registry.FindingOpen || e.state == registry.FindingAssigned
 }
 
-// findingWriter keeps findings. It belongs to Run.
+// findingWriter batches updates to findings. Only Monitor.Run's goroutine uses it.
 type findingWriter struct {
 	registry Registry
 	clock    func() time.Time
 	pause    func(context.Context, time.Duration) error
 	entries  map[findingKey]*cachedFinding
-	retryAt  time.Time // until then nothing is written
+	retryAt  time.Time // end of the current findingBackoff
 }
 
-// add counts in a finding. One that is not open is opened at once; an open one is
-// brought up to date before long.
+// add adds d to a finding. It opens a new or resolved finding at once, and updates an open one at
+// most every findingUpdateInterval.
 func (l *findingWriter) add(ctx context.Context, c findingKey, d details, now time.Time) error {
 	e := l.entries[c]
 	if e == nil {
@@ -109,8 +104,7 @@ func (l *findingWriter) add(ctx context.Context, c findingKey, d details, now ti
 	return l.write(ctx, c, e, now)
 }
 
-// evict forgets findings about which there is nothing left to say: they are read
-// again when they are needed.
+// evict drops findings without pending counts if the cache is full. They are reread on demand.
 func (l *findingWriter) evict() {
 	if len(l.entries) < cachedFindingsMax {
 		return
@@ -122,7 +116,7 @@ func (l *findingWriter) evict() {
 	}
 }
 
-// flush brings those up to date whose time has come.
+// flush writes the pending counts that are due.
 func (l *findingWriter) flush(ctx context.Context, now time.Time) error {
 	if now.Before(l.retryAt) {
 		return nil
@@ -130,13 +124,12 @@ func (l *findingWriter) flush(ctx context.Context, now time.Time) error {
 	return l.writeAll(ctx, now, func(e *cachedFinding) bool { return !e.open() || now.Sub(e.writtenAt) >= findingUpdateInterval })
 }
 
-// flushAll brings all up to date.
+// flushAll writes all pending counts.
 func (l *findingWriter) flushAll(ctx context.Context, now time.Time) error {
 	return l.writeAll(ctx, now, func(*cachedFinding) bool { return true })
 }
 
-// writeAll writes those that are due, up to the first that the registry does not
-// answer for.
+// writeAll writes the findings that due selects. It stops at the first registry outage.
 func (l *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
 	var errs []error
 	for c, e := range l.entries {
@@ -151,12 +144,11 @@ func (l *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*c
 	return errors.Join(errs...)
 }
 
-// isOutage reports whether it is the registry that does not answer, whatever it is asked.
 func isOutage(err error) bool {
 	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown)
 }
 
-// write writes a finding, and has all of them rest where the registry is away.
+// write calls upsert, and starts the backoff if the registry is unavailable.
 func (l *findingWriter) write(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
 	err := l.upsert(ctx, c, e, now)
 	if isOutage(err) {
@@ -165,8 +157,7 @@ func (l *findingWriter) write(ctx context.Context, c findingKey, e *cachedFindin
 	return err
 }
 
-// upsert writes a finding: a new one, a resolved one that is opened again, or an
-// open one with more. A tenant that is gone has none.
+// upsert creates, reopens or updates a finding. It drops the finding of a deleted tenant.
 func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
 	var err error
 	for range findingTriesMax {
@@ -177,7 +168,7 @@ func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFindi
 			e.Version++
 			e.state, e.assignee, e.written, e.pending, e.writtenAt = row.State, row.Assignee, next, details{}, now
 			return nil
-		case errors.Is(err, registry.ErrInvalid): // it cannot be read: whoever deletes it has the next
+		case errors.Is(err, registry.ErrInvalid): // the row is unreadable and blocks writes until deleted
 			delete(l.entries, c)
 			return fmt.Errorf("write a finding: %w", err)
 		case !errors.Is(err, registry.ErrConflict):
@@ -188,7 +179,7 @@ func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFindi
 		if err != nil {
 			return err
 		}
-		if found == nil && known == 0 { // the conflict is with its tenant
+		if found == nil && known == 0 { // the tenant no longer exists
 			delete(l.entries, c)
 			return nil
 		}
@@ -197,7 +188,7 @@ func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFindi
 	return fmt.Errorf("write a finding: %w", err)
 }
 
-// row is the finding to write, and what it says.
+// row returns the finding to write, and its details including the pending counts.
 func (e *cachedFinding) row(c findingKey) (registry.Finding, details) {
 	f := registry.Finding{Head: e.Head, ID: c.id(), Tenant: c.tenant, Kind: c.kind, Consumer: c.consumer, State: registry.FindingOpen}
 	next := e.pending
@@ -205,13 +196,13 @@ func (e *cachedFinding) row(c findingKey) (registry.Finding, details) {
 		f.State, f.Assignee, next = e.state, e.assignee, e.written.plus(e.pending)
 	}
 	doc, err := json.Marshal(next)
-	if err == nil { // numbers and text
+	if err == nil { // these field types always marshal
 		f.Details = doc
 	}
 	return f, next
 }
 
-// setStored takes a finding over as it is stored; nil: there is none.
+// setStored replaces the cached state with f, which is nil if the finding does not exist.
 func (e *cachedFinding) setStored(f *registry.Finding) {
 	if f == nil {
 		e.Head, e.state = registry.Head{}, 0
@@ -219,11 +210,11 @@ func (e *cachedFinding) setStored(f *registry.Finding) {
 	}
 	e.Head, e.state, e.assignee, e.written = f.Head, f.State, f.Assignee, details{}
 	if json.Unmarshal(f.Details, &e.written) != nil {
-		e.written = details{} // of another version
+		e.written = details{} // written by another release
 	}
 }
 
-// find looks for a finding; nil: there is none.
+// find returns the stored finding, or nil.
 func (l *findingWriter) find(ctx context.Context, c findingKey) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax}
 	if c.tenant != 0 {

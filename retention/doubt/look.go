@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// acquireInterval is how often a server looks for shards that nobody watches.
+// acquireInterval is how often a server checks for unowned shards.
 const acquireInterval = leasejob.ShardRenewInterval
 
 // fullWaitMax bounds the wait after full rounds that failed.
@@ -20,7 +20,7 @@ const fullWaitMax = time.Hour
 
 func leaseName(shard int) string { return fmt.Sprintf("doubt/%d", shard) }
 
-// shardMonitor is a shard while this server has its lease. It belongs to Run.
+// shardMonitor is the state of a shard whose lease this server holds. Only Run's goroutine uses it.
 type shardMonitor struct {
 	*Monitor
 	lease *leasejob.Lease
@@ -33,8 +33,7 @@ type shardMonitor struct {
 	fullAt    time.Time
 }
 
-// scan is one look at all shards that this server watches, and now and then at
-// those that it might.
+// scan checks this server's shards for expired leases, and periodically acquires unowned shards.
 func (m *Monitor) scan(ctx context.Context) error {
 	now := m.cfg.Clock()
 	var errs []error
@@ -65,17 +64,16 @@ func (m *Monitor) scan(ctx context.Context) error {
 		}
 	}
 	err := errors.Join(errs...)
-	if ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) { // a shard that fails holds up no finding
+	if ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) { // flush even if a shard failed
 		err = errors.Join(err, m.findings.flush(ctx, m.cfg.Clock()))
 	}
 	m.observeScan(err)
 	return err
 }
 
-// errLost: another server watches the shard now.
 var errLeaseLost = errors.New("another server has taken over the shard")
 
-// acquireShards takes what nobody watches, and learns how far the others are.
+// acquireShards acquires unowned shards and records the lag of other servers' shards.
 func (m *Monitor) acquireShards(ctx context.Context) error {
 	stats, err := m.cfg.Store.Stats(ctx)
 	if err != nil {
@@ -107,7 +105,7 @@ func (m *Monitor) acquireShards(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// acquireShard begins to watch a shard where the one before stopped.
+// acquireShard tries to acquire a shard, and resumes from the previous holder's progress.
 func (m *Monitor) acquireShard(ctx context.Context, shard int, now claim.Time) error {
 	lease := leasejob.ShardLease(m.cfg.Registry, leaseName(shard), m.cfg.Owner)
 	state, err := lease.Acquire(ctx)
@@ -122,7 +120,7 @@ func (m *Monitor) acquireShard(ctx context.Context, shard int, now claim.Time) e
 	return nil
 }
 
-// renewLease prolongs the lease, with how far the shard is.
+// renewLease renews the lease and saves the progress.
 func (w *shardMonitor) renewLease(ctx context.Context) error {
 	state, err := w.lease.Acquire(ctx)
 	if err != nil {
@@ -131,9 +129,9 @@ func (w *shardMonitor) renewLease(ctx context.Context) error {
 	if !state.Held {
 		return errLeaseLost
 	}
-	if state.New { // somebody else has been at it: the outbox, too, is another
+	if state.New { // another server may have changed the progress and the outbox
 		w.progress = decode(state.Cursor, w.progress[incremental].Mark)
-		w.outbox.needsRecovery = true // until it is read, with whichever look
+		w.outbox.needsRecovery = true // stays set if the recovery below fails
 		if err := w.recoverOutbox(ctx); err != nil {
 			return err
 		}
@@ -146,7 +144,7 @@ func (w *shardMonitor) renewLease(ctx context.Context) error {
 	return err
 }
 
-// runRounds makes the steps of one shard that are due, each kind's up to its bound.
+// runRounds advances each round that is due, up to its step limit.
 func (w *shardMonitor) runRounds(ctx context.Context) error {
 	now := w.progress[incremental].Mark
 	for k := range roundKinds {
@@ -186,13 +184,13 @@ func (w *shardMonitor) backOffFull(err error) {
 	w.fullFails++
 }
 
-// step makes one step of a round, and returns when it was.
+// step marks one page of expired leases, and returns the store time of the read.
 func (w *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, error) {
 	r := &w.progress[k]
 	query := storage.LapseStep{Shard: w.shard, Cursor: r.Cursor, Limit: storage.LapseLimitMax, After: r.after(k)}
 	found, err := w.cfg.Store.Lapsed(ctx, query)
 	if errors.Is(err, storage.ErrCursor) && r.Cursor != nil {
-		query.Cursor, r.Cursor = nil, nil // of another version: begin again
+		query.Cursor, r.Cursor = nil, nil // the cursor is from another release, so restart
 		found, err = w.cfg.Store.Lapsed(ctx, query)
 	}
 	if err != nil {
@@ -212,8 +210,7 @@ func (w *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, error
 	return found.Now, nil
 }
 
-// shutdown gives all shards back, when ctx is over, and then says what findings do not
-// say yet.
+// shutdown releases all shards and writes pending findings, even though ctx is done.
 func (m *Monitor) shutdown(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
@@ -223,7 +220,7 @@ func (m *Monitor) shutdown(ctx context.Context) {
 		if w == nil {
 			continue
 		}
-		if err := ctx.Err(); err != nil { // each takes a bound of its own besides
+		if err := ctx.Err(); err != nil { // SaveAndRelease ignores ctx's deadline
 			errs = append(errs, err)
 			break
 		}
@@ -237,5 +234,5 @@ func (m *Monitor) shutdown(ctx context.Context) {
 	}
 }
 
-// shutdownTimeout bounds how long the end takes, but for the shard that is given back then.
+// shutdownTimeout limits shutdown, except that a lease release in flight may finish.
 const shutdownTimeout = 8 * time.Second

@@ -14,48 +14,46 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// What the webhook is to be told is written down before the claims are put in
-// doubt, in a few rows for each shard, and taken out when it is delivered. A server
-// that dies in between leaves it to whoever takes the shard over: that finishes the
-// writing and sends again what is in doubt still, with the same message IDs. The
-// rows are jobs, with IDs of their own for good: a row that is done is free.
+// The outbox makes webhook messages survive a crash. Each shard has a fixed set of slots, stored as
+// registry job rows. The monitor writes a batch to a slot before it marks the claims, and clears
+// the slot after delivery. After a crash, the shard's next holder finishes the marking and resends
+// the claims still in doubt, with the same message IDs.
 //
-// When a tenant may take no more of a shard's rows (see admit), its claims are put
-// in doubt all the same and the webhook is not told: a finding says of how many.
+// If a tenant has used up its slots (see admit), its claims are still marked, but no messages are
+// sent. A finding counts them.
 
 const (
-	// jobKind is the kind of the rows.
 	jobKind = "doubt.webhook"
-	// slotsMax is how many rows a shard has, and slotEventsMax how many claims one
-	// holds; slotBytesMax keeps a row below registry.DocumentMax.
+	// A shard has slotsMax slots of up to slotEventsMax claims each. slotBytesMax keeps a row below
+	// registry.DocumentMax.
 	slotsMax      = 32
 	slotEventsMax = 100
 	slotBytesMax  = registry.DocumentMax - 2<<10
-	// jobPagesMax bounds how many jobs are looked through when a shard is taken.
+	// jobPagesMax limits the pages of jobs that readSlots searches.
 	jobPagesMax = 1000
 )
 
-// errOutboxFull is why the webhook is not told of claims.
 var errOutboxFull = errors.New("the webhook outbox is full")
 
-// outbox is what a shard's webhook messages wait in.
+// outbox holds a shard's pending webhook messages.
 type outbox struct {
 	slots [slotsMax]slot
-	// unsure: a batch was announced, and it is not known what became of it.
+	// needsRecovery is set while the stored slots may differ from those in memory, or may list
+	// claims that are not marked yet.
 	needsRecovery bool
 }
 
-// slot is one row.
+// slot mirrors one outbox row.
 type slot struct {
 	registry.Head
 	n       int
-	full    bool           // in the registry
-	offered bool           // the courier has it
-	batch   []claim.Record // what it is to be told, while full
+	full    bool           // the stored row is in use
+	offered bool           // the courier has accepted the batch
+	batch   []claim.Record // the claims to report, while full
 	waiting *sync.Map      // IDs of the tenants with undelivered messages; the courier removes them
 }
 
-// freeSlot returns a slot that is; nil: none is.
+// freeSlot returns an unused slot, or nil.
 func (o *outbox) freeSlot() *slot {
 	for i := range o.slots {
 		if o.slots[i].n = i; !o.slots[i].full {
@@ -74,11 +72,11 @@ type slotParams struct {
 type slotClaim struct {
 	Tenant   claim.TenantID `json:"t"`
 	Consumer string         `json:"c"`
-	EventID  []byte         `json:"e"` // as base64: no text is escaped to six times its size
+	EventID  []byte         `json:"e"` // base64, because JSON escapes can grow a string sixfold
 	Fence    claim.Fence    `json:"f"`
 }
 
-// encodeSlot returns the content for as many of due as a slot holds.
+// encodeSlot encodes the longest prefix of due that fits in a slot.
 func encodeSlot(shard int, due []claim.Record) (params []byte, fits []claim.Record) {
 	p, size := slotParams{Shard: shard}, 0
 	for i := range due {
@@ -91,7 +89,7 @@ func encodeSlot(shard int, due []claim.Record) (params []byte, fits []claim.Reco
 		p.Claims = append(p.Claims, c)
 	}
 	params, err := json.Marshal(p)
-	if err != nil { // there is nothing in it that has no JSON
+	if err != nil { // these field types always marshal
 		return nil, nil
 	}
 	return params, due[:len(p.Claims)]
@@ -102,7 +100,6 @@ func slotID(shard, n int) registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// fillSlot writes a slot's row.
 func (w *shardMonitor) fillSlot(ctx context.Context, s *slot, params []byte) error {
 	if err := w.writeSlot(ctx, s, registry.JobRunning, params); err != nil {
 		return fmt.Errorf("write to the webhook outbox: %w", err)
@@ -111,7 +108,6 @@ func (w *shardMonitor) fillSlot(ctx context.Context, s *slot, params []byte) err
 	return nil
 }
 
-// clearSlot frees a slot.
 func (w *shardMonitor) clearSlot(ctx context.Context, s *slot) error {
 	if err := w.writeSlot(ctx, s, registry.JobDone, nil); err != nil {
 		return fmt.Errorf("remove messages from the webhook outbox: %w", err)
@@ -132,7 +128,7 @@ func (w *shardMonitor) writeSlot(ctx context.Context, s *slot, state registry.Jo
 	return err
 }
 
-// dispatch hands what is in doubt to the courier.
+// dispatch queues messages for the marked claims. It does nothing if s is nil.
 func (w *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	if s == nil {
 		return
@@ -141,7 +137,7 @@ func (w *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	w.offer(s)
 }
 
-// offer hands a slot to the courier, now or with a later look.
+// offer passes a slot's messages to the courier. If its queue is full, a later scan retries.
 func (w *shardMonitor) offer(s *slot) {
 	b := webhook.Batch{Messages: make([]webhook.Message, len(s.batch))}
 	waiting := &sync.Map{}
@@ -159,22 +155,22 @@ func (w *shardMonitor) offer(s *slot) {
 		m.mu.finished = append(m.mu.finished, to)
 	}
 	s.offered = true
-	if len(b.Messages) == 0 { // all had moved on
+	if len(b.Messages) == 0 { // none of the claims ended up in doubt
 		b.Done(webhook.Outcome{})
 	} else {
 		s.offered = w.cfg.Courier.Offer(b)
 	}
 }
 
-// deliveryResult is a slot whose messages were delivered or given up.
+// deliveryResult identifies a slot whose messages were all delivered or abandoned.
 type deliveryResult struct {
 	shard, slot int
-	version     int64 // of the row; with another one it is somebody else's
+	version     int64 // the row's version, to detect reuse of the slot
 	webhook.Outcome
 }
 
-// processDeliveries frees the slots that the courier is done with, and offers again what it
-// had no room for. What fails is done with the next look.
+// processDeliveries clears the slots of finished deliveries, and reoffers batches that did not fit
+// in the courier's queue. The next scan retries any failures.
 func (m *Monitor) processDeliveries(ctx context.Context) {
 	m.mu.Lock()
 	done := m.mu.finished
@@ -187,7 +183,7 @@ func (m *Monitor) processDeliveries(ctx context.Context) {
 		}
 		m.logFailure(ctx, "clear the webhook outbox", err)
 		retry := done[i : i+1]
-		if isOutage(err) { // each would be waited for: claims come first
+		if isOutage(err) { // postpone the rest, whose timeouts would delay the scan
 			retry = done[i:]
 		}
 		m.mu.Lock()
@@ -209,7 +205,7 @@ func (m *Monitor) processDeliveries(ctx context.Context) {
 	}
 }
 
-// finishDelivery frees the slot of messages that are settled.
+// finishDelivery counts abandoned messages and clears the slot.
 func (m *Monitor) finishDelivery(ctx context.Context, d *deliveryResult) error {
 	if d.Failed > 0 {
 		m.recordUndelivered(ctx, int64(d.Failed), d.Err)
@@ -227,27 +223,27 @@ func (m *Monitor) finishDelivery(ctx context.Context, d *deliveryResult) error {
 	switch {
 	case errors.Is(err, errLeaseLost):
 		m.shards[d.shard], err = nil, nil
-	case errors.Is(err, registry.ErrInvalid): // it cannot be read any more, and stays as it is
+	case errors.Is(err, registry.ErrInvalid): // the row is unreadable, so retrying cannot help
 		m.logFailure(ctx, "clear the webhook outbox", err)
 		err = nil
 	}
 	return err
 }
 
-// recordUndelivered says that the webhook was not told of n claims.
+// recordUndelivered counts n lost webhook messages in the metrics and in a finding.
 func (m *Monitor) recordUndelivered(ctx context.Context, n int64, reason error) {
 	m.count(func(c *Counters) { c.Untold += n })
 	d := details{Count: n}
 	if reason != nil {
-		d.Error = reason.Error() // bounded: it is the courier's, or ours
+		d.Error = reason.Error() // the webhook package limits the length
 	}
 	if err := m.findings.add(ctx, findingKey{kind: kindWebhook}, d, m.cfg.Clock()); err != nil {
 		m.logFailure(ctx, "raise a finding", err)
 	}
 }
 
-// recoverOutbox reads the outbox of a shard that was taken over, or of which it is not
-// known what became, finishes what was announced, and sends what is in doubt.
+// recoverOutbox reloads the slots after a takeover or a failed write. It finishes marking their
+// claims and resends their messages.
 func (w *shardMonitor) recoverOutbox(ctx context.Context) error {
 	if w.cfg.Courier == nil {
 		w.outbox.needsRecovery = false
@@ -260,13 +256,13 @@ func (w *shardMonitor) recoverOutbox(ctx context.Context) error {
 	for n := range w.outbox.slots {
 		s, row := &w.outbox.slots[n], rows[slotID(w.shard, n)]
 		if s.n = n; s.offered && row != nil && s.Version == row.Version {
-			continue // the courier has it
+			continue // already being delivered
 		}
 		*s = slot{n: n}
 		if row == nil {
 			continue
 		}
-		// One that cannot be read takes nothing else, until somebody deletes it.
+		// An unreadable row counts as full until it is deleted.
 		s.Head, s.full = row.Head, row.State != registry.JobDone
 		if row.State != registry.JobRunning {
 			continue
@@ -281,7 +277,7 @@ func (w *shardMonitor) recoverOutbox(ctx context.Context) error {
 	return nil
 }
 
-// readSlots reads the rows of all shards. Those that cannot be read have no state.
+// readSlots reads the outbox rows of all shards. Unreadable rows get a zero State.
 func (w *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, error) {
 	rows := map[registry.ID]*registry.Job{}
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning, registry.JobDone}, Limit: registry.PageMax}
@@ -308,11 +304,11 @@ func (w *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registry
 	return nil, errors.New("read the webhook outbox: too many jobs to scan")
 }
 
-// replaySlot puts in doubt what a row announces and was not put, and returns what is.
+// replaySlot marks the row's claims that still need it, and returns all its claims in doubt.
 func (w *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch []claim.Record, err error) {
 	var p slotParams
 	if err := json.Unmarshal(row.Params, &p); err != nil || len(p.Claims) == 0 || len(p.Claims) > claim.BatchItemsMax {
-		return nil, nil //nolint:nilerr // of another version: nobody is told of its claims
+		return nil, nil //nolint:nilerr // skip a row in another release's format
 	}
 	keys, fences := make([]claim.Key, len(p.Claims)), map[claim.Key]claim.Fence{}
 	for i, c := range p.Claims {

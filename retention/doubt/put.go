@@ -10,12 +10,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// logLinesMax bounds how many claims of one batch have a line each.
+// logLinesMax limits the claims per batch that are logged individually.
 const logLinesMax = 20
 
-// markAndNotify puts records in doubt, and has told everybody who is to know. A record that
-// moved on meanwhile is left alone. After an error the same records are put again:
-// those that are in doubt by then are found in the outbox.
+// markAndNotify marks records as in doubt, raises findings and queues webhook messages. It skips
+// records that have changed since they were read. It is safe to retry, because the outbox lists the
+// records that a failed call may have marked.
 func (w *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) error {
 	if w.outbox.needsRecovery {
 		if err := w.recoverOutbox(ctx); err != nil {
@@ -30,7 +30,7 @@ func (w *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) er
 		due = due[len(batch):]
 		written, err := w.markInDoubt(ctx, batch)
 		if err != nil {
-			return err // what it announced is unsure, and is looked at again
+			return err // needsRecovery stays set for the next call
 		}
 		w.outbox.needsRecovery = false
 		w.dispatch(s, written)
@@ -38,9 +38,9 @@ func (w *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) er
 	return nil
 }
 
-// prepareBatch writes down what the webhook is to be told, before it happens, and
-// raises findings. It may reorder due. It returns the prefix of due to write next and
-// its slot of the outbox, which is nil if no webhook message is sent for it.
+// prepareBatch saves the next batch in the outbox and raises its findings, before the claims are
+// marked. It may reorder due. It returns a prefix of due and its outbox slot, which is nil if no
+// webhook messages will be sent.
 func (w *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
 	batch = due
 	if w.cfg.Courier != nil {
@@ -62,14 +62,13 @@ func (w *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (ba
 	}
 	at := w.cfg.Clock()
 	for c, n := range countByFinding(batch) {
-		if err := w.findings.add(ctx, c, n, at); err != nil { // it is tried again with the next flush
+		if err := w.findings.add(ctx, c, n, at); err != nil { // the next flush retries
 			w.logFailure(ctx, "raise a finding", err)
 		}
 	}
 	return batch, s, nil
 }
 
-// countByFinding counts records for their findings.
 func countByFinding(records []claim.Record) map[findingKey]details {
 	sums := map[findingKey]details{}
 	for i := range records {
@@ -80,8 +79,8 @@ func countByFinding(records []claim.Record) map[findingKey]details {
 	return sums
 }
 
-// markInDoubt puts records in doubt and returns those that are, by this call or by
-// another monitor's.
+// markInDoubt updates the store. It returns the records that are now in doubt, including any that
+// another monitor marked first.
 func (w *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (written []claim.Record, err error) {
 	swaps := make([]claim.Swap, len(batch))
 	for i := range batch {
@@ -111,12 +110,11 @@ func (w *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (w
 	return written, nil
 }
 
-// inDoubtWithFence reports whether what was found is in doubt since the grant of that fence.
 func inDoubtWithFence(f *storage.Found, fence claim.Fence) bool {
 	return f.Err == nil && f.Record.State == claim.InDoubt && f.Record.Fence == fence
 }
 
-// observeMarked counts and logs what this call has put in doubt.
+// observeMarked counts and logs the claims that this server has just marked.
 func (w *shardMonitor) observeMarked(ctx context.Context, put []claim.Record) {
 	w.count(func(c *Counters) { c.Put += int64(len(put)) })
 	tenants := map[claim.TenantID]int64{}

@@ -8,51 +8,49 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// roundKind is one of the three rounds through a shard.
+// A round searches a shard for leases that expired between some start time and now. roundKind
+// determines that start time and how often the round runs.
 type roundKind int
 
 const (
-	// incremental begins with every look, where the one before began.
+	// incremental runs on every scan and covers the time since the previous round began.
 	incremental roundKind = iota
-	// lookback goes over the last minutes again: for leases of last attempts, whose grace
-	// was not over, and for records that were written late, or while a clock went
-	// back a little.
+	// lookback rereads the last few minutes. It finds leases that were still within CapGrace, and
+	// records written late or while the clock stepped back.
 	lookback
-	// full goes over everything: what was there when nobody watched. It is rare,
-	// because every lease that ended leaves a tombstone in a database's index.
+	// full covers all time, including periods without a monitor. It runs rarely, because it must
+	// skip the tombstone that each finished lease leaves in a database's index.
 	full
 	roundKinds
 )
 
-// schedules say how each goes.
 var schedules = [roundKinds]struct {
-	every   time.Duration // from the beginning of one to that of the next
-	overlap time.Duration // how much further back than the last one it begins
-	all     bool          // it begins at the very beginning
-	steps   int           // of a shard and a look, at the most; then the others have their turn
+	every   time.Duration // interval between round starts
+	overlap time.Duration // how far before Mark the round starts
+	all     bool          // ignore Mark and start at time 0
+	steps   int           // limit on store calls per shard and scan
 }{
 	incremental: {steps: 100},
 	lookback:    {every: time.Minute, overlap: CapGrace + 30*time.Second, steps: 20},
 	full:        {every: 24 * time.Hour, all: true, steps: 20},
 }
 
-// round is how far one of them is. Instants are the store's.
+// round is the progress of one kind of round. Times are store time.
 type round struct {
-	// Mark: what lapsed before, and could be found, is written.
+	// Mark is when the last finished round began. That round covered expiries up to Mark.
 	Mark claim.Time `json:"mark_us,omitempty"`
-	// Began is when the round under way began, and Cursor where it goes on; nil: none
-	// is under way.
+	// Began and Cursor describe the current round. Cursor is nil between rounds.
 	Began  claim.Time `json:"began_us,omitempty"`
 	Cursor []byte     `json:"cursor,omitempty"`
 }
 
-// due reports whether there is something to do at now. A clock that went back does
-// not put it off.
+// due reports whether to start or continue a round. A round is also due if the clock has stepped
+// back.
 func (r *round) due(k roundKind, now claim.Time) bool {
 	return r.Cursor != nil || r.Mark == 0 || now < r.Mark || now >= r.Mark.Add(schedules[k].every)
 }
 
-// after is the end of the earliest lease that it looks at.
+// after returns the earliest lease expiry that the round covers.
 func (r *round) after(k roundKind) claim.Time {
 	if schedules[k].all {
 		return 0
@@ -60,7 +58,7 @@ func (r *round) after(k roundKind) claim.Time {
 	return max(r.Mark.Add(-schedules[k].overlap), 0)
 }
 
-// advance notes a step that was made at now and has written what it found.
+// advance records a step whose claims have all been marked.
 func (r *round) advance(cursor []byte, now claim.Time) {
 	if r.Cursor == nil {
 		r.Began = now
@@ -70,18 +68,17 @@ func (r *round) advance(cursor []byte, now claim.Time) {
 	}
 }
 
-// progress is how far one shard is: the cursor of its lease, as JSON.
+// progress is a shard's scan state, stored as JSON with its lease.
 type progress [roundKinds]round
 
-// initialProgress is the progress of a shard that nobody watched before: all that is there is
-// for the full round, which is due at once, and what comes for the others.
+// initialProgress is for a shard that was never scanned. It leaves past expiries to the full round,
+// which is due at once.
 func initialProgress(now claim.Time) (p progress) {
 	p[incremental].Mark, p[lookback].Mark = now, now
 	return p
 }
 
-// decode reads what encode wrote. Whatever else it finds, another version's or
-// nothing at all, is a shard that nobody watched before.
+// decode treats missing or unreadable progress as a shard that was never scanned.
 func decode(cursor []byte, now claim.Time) progress {
 	var p progress
 	if json.Unmarshal(cursor, &p) != nil || p[incremental].Mark == 0 {
@@ -92,13 +89,13 @@ func decode(cursor []byte, now claim.Time) progress {
 
 func (p *progress) encode() []byte {
 	doc, err := json.Marshal(p)
-	if err != nil || len(doc) > registry.LeaseCursorMax { // cursors are short
+	if err != nil || len(doc) > registry.LeaseCursorMax { // should not happen, because cursors are short
 		return nil
 	}
 	return doc
 }
 
-// shouldMark reports whether a record that was found is to be put in doubt now.
+// shouldMark reports whether r should be marked as in doubt now.
 func shouldMark(r *claim.Record, now claim.Time) bool {
 	return r.Overdue(now) && (r.Policy.Hold || now >= r.LeaseUntil.Add(CapGrace))
 }

@@ -9,36 +9,27 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Counters are for metrics: no call of them asks the store or the registry
-// anything. Names, without labels:
-//
-//	warifu_in_doubt_put_total            Put
-//	warifu_in_doubt_looked_total         Looked
-//	warifu_in_doubt_failures_total       Failures
-//	warifu_in_doubt_untold_total         Untold
-//	warifu_in_doubt_lag_seconds          Lag
-//	warifu_in_doubt_shards               Shards
-//	warifu_in_doubt_clock_suspect        ClockSuspect
+// Counters are the values of the warifu_in_doubt_* metrics.
 type Counters struct {
-	Put      int64 // claims that this process has put in doubt
-	Looked   int64 // candidates that it has looked at
-	Failures int64 // looks, findings and rows of the outbox that failed
-	Untold   int64 // claims in doubt that the webhook was not told of
-	// Lag is for how long, at most, a lease has been over under HOLD and the claim is
-	// not put in doubt: the largest of all shards, as this process last saw them.
+	Put      int64 // claims that this process marked as in doubt
+	Looked   int64 // candidates examined
+	Failures int64 // failed scans, finding writes and outbox writes
+	Untold   int64 // claims whose webhook message was dropped
+	// Lag is an upper bound on how long an expired HOLD lease has gone unmarked, over all shards as
+	// this process last saw them.
 	Lag    time.Duration
-	Shards int // that this process watches
-	// ClockSuspect: nothing is put in doubt by a clock that jumped.
+	Shards int // shards that this process holds
+	// ClockSuspect is true while marking is suspended after a clock jump.
 	ClockSuspect bool
 }
 
-// lagSample is how far a shard was when this process last heard of it.
+// lagSample is a shard's last observed lag.
 type lagSample struct {
 	lag time.Duration
 	at  time.Time // by the process's clock
 }
 
-// Counters returns the counters as they are now.
+// Counters returns the current metric values without doing I/O.
 func (m *Monitor) Counters() Counters {
 	now := m.cfg.Clock()
 	m.mu.Lock()
@@ -50,7 +41,7 @@ func (m *Monitor) Counters() Counters {
 	return c
 }
 
-// observeLag notes how far a shard was at now, the store's time.
+// observeLag records how far a shard's scan trails now, which is store time.
 func (m *Monitor) observeLag(shard int, p progress, now claim.Time) {
 	at := m.cfg.Clock()
 	m.mu.Lock()
@@ -61,7 +52,6 @@ func (m *Monitor) observeLag(shard int, p progress, now claim.Time) {
 	m.mu.lags[shard] = lagSample{max(now.Sub(p[incremental].Mark), 0), at}
 }
 
-// observeScan notes how a look ended.
 func (m *Monitor) observeScan(err error) {
 	shards := 0
 	for _, w := range m.shards {
@@ -77,7 +67,7 @@ func (m *Monitor) observeScan(err error) {
 	})
 }
 
-// logFailure notes what goes wrong and holds nothing up.
+// logFailure logs and counts an error that does not stop the scan.
 func (m *Monitor) logFailure(ctx context.Context, action string, err error) {
 	m.count(func(c *Counters) { c.Failures++ })
 	m.cfg.Logger.WarnContext(ctx, "lease monitor action failed; continuing", "action", action, "error", err)

@@ -1,6 +1,6 @@
 package size
 
-// Unit says what a Figure counts.
+// Unit is a Figure's unit of measure.
 type Unit string
 
 // The units of figures.
@@ -11,9 +11,9 @@ const (
 	UnitBits      Unit = "bit"
 )
 
-// Figure is one result, with what it is made of.
+// Figure is a computed value with its explanation.
 type Figure struct {
-	// Name is stable: programs may look for it.
+	// Name is a stable, machine-readable identifier.
 	Name  string
 	Value float64
 	Unit  Unit
@@ -48,7 +48,7 @@ func (s *Size) Figures() []Figure {
 	}
 }
 
-// Figures explains what waits; messages and bytes are those of Waiting.
+// Figures explains the results of Waiting.
 func (b Backlog) Figures(messages, bytes int64) []Figure {
 	return []Figure{
 		{"waiting_messages", float64(messages), UnitCount, "(in − out) per second × duration", exampleAt},

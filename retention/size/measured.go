@@ -1,17 +1,17 @@
 package size
 
-// Measured is what one record takes in a store.
+// Measured is the size of one record in a store.
 type Measured struct {
 	Store string
 	// Bytes of a completed record without a result, indexes included.
 	Bytes float64
-	// Source says how it was measured, or that it was not.
+	// Source describes where the figure comes from.
 	Source string
 }
 
 const measuredRecord = "an event ID of 36 characters, one SHA-256 digest, completed without a result"
 
-// Embedded is what the embedded store takes.
+// Embedded returns the record size in the embedded store.
 func Embedded() Measured {
 	return Measured{
 		Store: "embedded", Bytes: 278,
@@ -19,7 +19,7 @@ func Embedded() Measured {
 	}
 }
 
-// PostgreSQL is what PostgreSQL 15 takes.
+// PostgreSQL returns the record size in PostgreSQL 15.
 func PostgreSQL() Measured {
 	return Measured{
 		Store: "postgresql", Bytes: 595,
@@ -27,7 +27,7 @@ func PostgreSQL() Measured {
 	}
 }
 
-// CockroachDB has not been measured: PostgreSQL's figure stands in for it.
+// CockroachDB returns PostgreSQL's record size, because CockroachDB has not been measured.
 func CockroachDB() Measured {
 	return Measured{
 		Store: "cockroachdb", Bytes: PostgreSQL().Bytes,
@@ -35,11 +35,10 @@ func CockroachDB() Measured {
 	}
 }
 
-// CockroachReplication is the number of copies that CockroachDB keeps where
-// nobody configured another.
+// CockroachReplication is CockroachDB's default replication factor.
 const CockroachReplication = 3
 
-// Given is a figure that somebody brings along.
+// Given wraps a record size supplied by the user.
 func Given(bytes float64) Measured {
 	return Measured{Store: "given", Bytes: bytes, Source: "as given"}
 }

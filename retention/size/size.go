@@ -1,6 +1,5 @@
-// Package size works out what remembering costs: how many keys, how many bytes,
-// how large a filter and how fast a sweep. It is arithmetic alone: no clock, no
-// I/O. What a record takes is measured elsewhere and comes in (measured.go).
+// Package size estimates the key count, storage, Bloom filter size and sweep rate for a workload.
+// It uses no clock or I/O.
 package size
 
 import (
@@ -14,12 +13,11 @@ import (
 
 // Defaults of a Load.
 const (
-	// OverheadDefault is the room for what is deleted or rewritten and not yet
-	// compacted or vacuumed. It is a rule of thumb, and no measurement.
+	// OverheadDefault allows for deleted and rewritten data that awaits compaction or vacuum. It is
+	// a rule of thumb, not a measurement.
 	OverheadDefault       = 1.5
 	FalsePositivesDefault = 0.01
-	// SweepBudget is how much faster than claims a sweep may delete: what fell
-	// behind is made good while new records expire (design: 1.5 × the claim rate).
+	// SweepBudget is the ratio of sweep rate to event rate that lets a delayed sweep catch up.
 	SweepBudget = 1.5
 )
 
@@ -35,50 +33,48 @@ const (
 	exactMax = 1 << 53
 )
 
-// Load is what is to be remembered, and where. Zero values are the documented
-// defaults.
+// Load describes a workload and its store.
 type Load struct {
-	// EventsPerSecond are distinct events: duplicates store nothing. Required.
+	// EventsPerSecond excludes duplicates, which store nothing. Required.
 	EventsPerSecond float64
-	// Retention is how long keys are remembered. Required.
+	// Retention is how long records are kept. Required.
 	Retention time.Duration
-	// SweepGrace is how long expired records stay at least; claim.SweepGrace.
+	// SweepGrace is the minimum time from expiry to deletion. Default: claim.SweepGrace.
 	SweepGrace time.Duration
-	// Record is what one takes in the store, results left out. Required.
+	// Record is the size of a record without its result. Required.
 	Record Measured
-	// ResultBytes is the average of what results add to a record, 0 for none.
+	// ResultBytes is the average size of a stored result.
 	ResultBytes float64
 	// Replication is how many copies the store keeps. 1 when 0.
 	Replication int
-	// Overhead multiplies the bytes: OverheadDefault. At least 1.
+	// Overhead multiplies the stored bytes and is at least 1. Default: OverheadDefault.
 	Overhead float64
-	// FalsePositives is the share of new keys that the filter takes for seen:
-	// FalsePositivesDefault.
+	// FalsePositives is the Bloom filter's false positive rate. Default: FalsePositivesDefault.
 	FalsePositives float64
 }
 
-// Size is what a Load comes to.
+// Size is the estimate for a Load.
 type Size struct {
-	Load   Load // with its defaults
+	Load   Load // with defaults applied
 	Keys   int64
-	Bytes  int64 // of all copies
+	Bytes  int64 // including all replicas
 	Filter Filter
-	// SweptPerSecond is what expires in the long run, and SweepPerSecond what a
-	// sweep should be able to delete.
+	// SweptPerSecond is the steady-state expiry rate. SweepPerSecond is the deletion rate to plan
+	// for.
 	SweptPerSecond, SweepPerSecond float64
 }
 
 // SettingError is a setting that is missing or out of its range. Of and Waiting
 // return all of them at once, joined.
 type SettingError struct {
-	// Setting is the name as it is in the API: events_per_second.
+	// Setting is the name in the API, such as events_per_second.
 	Setting string
 	Why     string
 }
 
 func (e *SettingError) Error() string { return e.Setting + ": " + e.Why }
 
-// Of works out the size. Every error in it is a *SettingError.
+// Of computes the estimate. Its error joins one *SettingError per problem.
 func Of(l Load) (Size, error) {
 	l = l.withDefaults()
 	if err := l.validate(); err != nil {
@@ -114,7 +110,7 @@ func (l Load) withDefaults() Load {
 
 func (l Load) validate() error {
 	var errs []error
-	// Conditions say what is right, so that NaN, which is neither, is refused.
+	// Each condition states the valid range, so NaN fails it.
 	require := func(ok bool, setting, format string, args ...any) {
 		if !ok {
 			errs = append(errs, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
@@ -134,18 +130,17 @@ func (l Load) validate() error {
 	return errors.Join(errs...)
 }
 
-// Keys is how many are stored at once in the long run: what came within the time
-// that each of them stays.
+// Keys returns the number of stored keys in the steady state.
 func Keys(perSecond float64, retention, grace time.Duration) (int64, error) {
 	return ceilExact("events_per_second", "keys", perSecond*(retention.Seconds()+grace.Seconds()))
 }
 
-// Bytes is what that many records take, in all copies.
+// Bytes returns the storage for that many records, including all replicas.
 func Bytes(keys int64, perRecord float64, replication int, overhead float64) (int64, error) {
 	return ceilExact("record_bytes", "bytes", float64(keys)*perRecord*float64(replication)*overhead)
 }
 
-// ceilExact rounds up, and refuses what cannot be said exactly.
+// ceilExact rounds n up, and rejects values outside 0 to exactMax.
 func ceilExact(setting, what string, n float64) (int64, error) {
 	if !(n >= 0 && n <= exactMax) {
 		return 0, &SettingError{Setting: setting, Why: fmt.Sprintf("results in more %s than can be counted exactly (the limit is %d)",
@@ -154,15 +149,15 @@ func ceilExact(setting, what string, n float64) (int64, error) {
 	return int64(math.Ceil(n)), nil
 }
 
-// Filter is a Bloom filter.
+// Filter holds the dimensions of a Bloom filter.
 type Filter struct {
 	Bits   int64
 	Bytes  int64
 	Hashes int
 }
 
-// FilterOf is the smallest filter that takes the given share of new keys for seen
-// when it holds all of them: −n·ln p/(ln 2)² bits, and bits/n·ln 2 hashes.
+// FilterOf returns the smallest filter for n keys and a false positive rate p: −n·ln p/(ln 2)² bits
+// and bits/n·ln 2 hashes.
 func FilterOf(keys int64, falsePositives float64) Filter {
 	if keys <= 0 {
 		return Filter{}
@@ -172,16 +167,15 @@ func FilterOf(keys int64, falsePositives float64) Filter {
 	return Filter{Bits: bits, Bytes: (bits + 7) / 8, Hashes: max(1, int(math.Round(perKey*math.Ln2)))}
 }
 
-// Backlog is a queue that takes in more than it gives out for a while.
+// Backlog describes a period in which a queue fills faster than it drains.
 type Backlog struct {
 	InPerSecond, OutPerSecond float64
 	For                       time.Duration
-	// MessageBytes is the average of what waits; 0: bytes are not asked for.
+	// MessageBytes is the average message size. It is optional.
 	MessageBytes float64
 }
 
-// Waiting is how many messages wait at the end, and how many bytes they take. It
-// is nothing where more goes out than comes in.
+// Waiting returns the queue's size at the end of the period, or 0 if the consumers keep up.
 func (b Backlog) Waiting() (messages, bytes int64, err error) {
 	var errs []error
 	for _, in := range []struct {

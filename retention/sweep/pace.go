@@ -8,44 +8,41 @@ import (
 )
 
 const (
-	// keepUpFactor is how much faster than keys expire they are deleted: what lies
-	// behind shrinks while nothing is in the way.
+	// keepUpFactor is the ratio of sweep rate to expiry rate. It exceeds 1 so that a backlog
+	// shrinks.
 	keepUpFactor = 1.5
-	// rateMin, in rows per second, is the least rate whatever the traffic: rows
-	// come to lie about for ever otherwise. rateFree is the least while there is
-	// nothing to yield to.
+	// The lowest sweep rates, in rows per second, on a busy and on an idle server. Without a
+	// minimum, constant traffic would leave expired rows forever.
 	rateMin, rateMinIdle = 100, 1000
-	// catchUp is the time in which a backlog is cleared while traffic has room.
-	// clearingMax, in rows per second, bounds what a backlog adds to the rate.
+	// catchUp is the target time to clear a backlog when the server is not busy. clearingMax, in
+	// rows per second, limits how much a backlog adds to the rate.
 	catchUp, clearingMax = 2 * time.Hour, 50_000
-	// A step is stepMin to stepMax candidates. It grows by stepMore while it
-	// takes no longer than stepFast, and is halved when it takes longer than
-	// stepSlow: a step holds locks, or a writer's turn, for that long.
+	// A step examines stepMin to stepMax candidates. Steps hold locks that block writers, so the
+	// size grows only after a step within stepFast, and halves after one over stepSlow.
 	stepMin, stepMax   = 100, storage.SweepLimitMax
 	stepIncrement      = 100
 	stepFast, stepSlow = 50 * time.Millisecond, 250 * time.Millisecond
-	// waitMax bounds the wait behind a step, so that a change of the load is
-	// noticed.
+	// waitMax limits the delay between steps, so that the sweep notices load changes.
 	waitMax = time.Second
 	// lateMax bounds the burst that makes up for lost time.
 	lateMax = time.Second
-	// backoffMin is the wait behind a step that failed; it doubles with each that
-	// follows, up to failMax. After failsMax of them the shard is left alone.
+	// The delay after a failed step doubles from backoffMin to backoffMax. After failsMax
+	// consecutive failures, the shard is skipped until the next pass.
 	backoffMin, backoffMax = time.Second, 16 * time.Second
 	failsMax               = 5
 )
 
-// load is what a rate is derived from.
+// load holds the inputs to the sweep rate.
 type load struct {
-	expiring float64       // keys that expire, or are claimed, per second; 0: not known
-	lag      time.Duration // for how long the oldest due key has been due
-	stored   int64         // keys in all; below 0: not known
-	window   time.Duration // in which any backlog has to be gone
-	busy     bool          // traffic has no room to spare
+	expiring float64       // keys that expire or are claimed per second; 0 if unknown
+	lag      time.Duration // how long the oldest deletable key has been waiting
+	stored   int64         // total keys; negative if unknown
+	window   time.Duration // time allowed to clear any backlog
+	busy     bool          // the server has no spare capacity
 }
 
-// backlog is about how many keys are due. Where nothing is known of how many
-// expire, it is the most that it can be.
+// backlog estimates the number of deletable keys. If the expiry rate is unknown, it assumes that
+// all stored keys are deletable.
 func (l *load) backlog() float64 {
 	switch {
 	case l.lag <= 0:
@@ -56,10 +53,9 @@ func (l *load) backlog() float64 {
 	return float64(max(l.stored, 0))
 }
 
-// rate is how many candidates per second may be looked at. It keeps up with what
-// expires, and the rest of the rate grows with the backlog. While traffic has no
-// room, it only clears the backlog within one window: then the backlog grows until
-// it is one window old, where that rate equals what comes in.
+// rate returns how many candidates to examine per second. Normally that is the expiry rate plus a
+// part of the backlog. A busy server sweeps just fast enough to clear the backlog in one window, so
+// the backlog levels off at one window's worth of keys.
 func (l *load) rate() float64 {
 	if l.busy {
 		return max(min(l.backlog()/l.window.Seconds(), l.expiring+clearingMax), rateMin)
@@ -68,23 +64,21 @@ func (l *load) rate() float64 {
 	return max(keepUpFactor*l.expiring, l.expiring+clearing, rateMinIdle)
 }
 
-// pace is how a sweep goes on. Its zero value begins small.
+// pace adapts the step size and the delay between steps. The zero value starts at stepMin.
 type pace struct {
-	size  int // candidates of the next step
-	fails int // steps that failed, one after the other
+	size  int // candidates in the next step
+	fails int // consecutive failed steps
 	// late is how far slow steps and overlong waits have put the sweep behind its
 	// rate, at most lateMax. The next waits are shorter by that much.
 	late time.Duration
 }
 
-// limit is how many candidates the next step looks at: no more than one second's
-// worth, so that slow rates are even.
+// limit returns the next step's size, capped at one second's worth to keep low rates even.
 func (p pace) limit(rate float64) int {
 	return min(max(p.size, stepMin), max(stepMin, int(rate)))
 }
 
-// succeeded is the pace behind a step that looked at n candidates, and how long
-// to wait before the next one.
+// succeeded returns the new pace and the delay after a step that examined n candidates.
 func (p pace) succeeded(n int, took time.Duration, rate float64) (next pace, wait time.Duration) {
 	p.fails, p.size = 0, max(p.size, stepMin)
 	switch {
@@ -99,8 +93,8 @@ func (p pace) succeeded(n int, took time.Duration, rate float64) (next pace, wai
 	return p, min(max(wait, 0), waitMax)
 }
 
-// failed is the pace behind a step that failed, and how long to wait; more is
-// false where the shard is to be left alone for now.
+// failed returns the new pace and the delay after a failed step. more is false if the caller should
+// stop retrying the shard.
 func (p pace) failed() (next pace, wait time.Duration, more bool) {
 	p.size = max(p.size/2, stepMin)
 	wait = backoff.Exponential(backoffMin, backoffMax, p.fails)

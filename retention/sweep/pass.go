@@ -12,13 +12,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// turnMax is for how long one shard is swept while others wait.
+// turnMax limits how long a scheduled pass stays on one shard.
 const turnMax = time.Minute
 
 func leaseName(shard int) string { return fmt.Sprintf("sweep/%d", shard) }
 
-// pass sweeps the shards that are due: all of them, to their ends, where it was
-// asked for by hand.
+// pass sweeps each shard that is due. A manual pass sweeps every shard to its end.
 func (s *Sweeper) pass(ctx context.Context, manual bool) (Once, error) {
 	select {
 	case s.passLock <- struct{}{}:
@@ -35,7 +34,7 @@ func (s *Sweeper) pass(ctx context.Context, manual bool) (Once, error) {
 	return p.result, err
 }
 
-// pass is one turn over the shards.
+// pass is the state of one iteration over the shards.
 type pass struct {
 	*Sweeper
 	manual          bool
@@ -43,8 +42,8 @@ type pass struct {
 	stats           storage.Stats
 	now             claim.Time // when the pass began, by the store's clock
 	started         time.Time  // the same, by the process's clock
-	expiring        float64    // of all shards, as far as it is known
-	fullScanStarted bool       // a shard has had its daily run from the head
+	expiring        float64    // keys expiring per second, summed over all shards
+	fullScanStarted bool       // a shard has started its daily scan of the whole index
 }
 
 func (p *pass) run(ctx context.Context) (err error) {
@@ -78,7 +77,7 @@ func (p *pass) run(ctx context.Context) (err error) {
 	return errors.Join(errs...)
 }
 
-// loadShards reads how far all shards are, and notes it for the counters.
+// loadShards reads the store's statistics and each shard's lease, and updates the metrics.
 func (s *Sweeper) loadShards(ctx context.Context) (stats storage.Stats, leases []registry.Lease, now claim.Time, err error) {
 	if stats, err = s.cfg.Store.Stats(ctx); err != nil {
 		return stats, nil, 0, fmt.Errorf("read store statistics: %w", err)
@@ -92,7 +91,7 @@ func (s *Sweeper) loadShards(ctx context.Context) (stats storage.Stats, leases [
 	return stats, leases, all.Now, nil
 }
 
-// isShardError reports whether other shards may fare better.
+// isShardError reports whether err may affect only one shard, so the pass can continue.
 func isShardError(err error) bool {
 	for _, end := range []error{storage.ErrClosed, storage.ErrClockSuspect, ErrPaused, context.Canceled, context.DeadlineExceeded} {
 		if errors.Is(err, end) {
@@ -102,8 +101,8 @@ func isShardError(err error) bool {
 	return true
 }
 
-// due reports whether a shard is to be swept: nobody does, and it was not swept
-// to its end within the period. A clock that went back does not put it off.
+// due reports whether a shard is free and has not been fully swept within Period. A shard is also
+// due if the clock has stepped back.
 func (p *pass) due(l *registry.Lease, now claim.Time) bool {
 	if leasejob.HeldByOther(l, p.cfg.Owner, now) {
 		return false
@@ -112,7 +111,7 @@ func (p *pass) due(l *registry.Lease, now claim.Time) bool {
 	return d.Cursor != nil || d.Error != "" || now >= d.Done.Add(p.cfg.Period) || now < d.Done
 }
 
-// sweepShard sweeps one shard under its lease, and gives that back with how far it is.
+// sweepShard acquires a shard's lease, sweeps, saves the progress and releases the lease.
 func (p *pass) sweepShard(ctx context.Context, shard int) error {
 	lease := leasejob.ShardLease(p.cfg.Registry, leaseName(shard), p.cfg.Owner)
 	state, err := lease.Acquire(ctx)
@@ -131,7 +130,6 @@ func (p *pass) sweepShard(ctx context.Context, shard int) error {
 	return errors.Join(err, t.releaseLease(ctx, err))
 }
 
-// checkNotPaused fails while sweeps are paused.
 func (s *Sweeper) checkNotPaused(ctx context.Context) error {
 	active, err := s.readPauses(ctx)
 	if err == nil && active.any() {

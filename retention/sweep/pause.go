@@ -10,26 +10,23 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Sweeps are paused while a job of this kind is running: a row that all servers
-// see, that outlives all of them, and that is written together with its audit
-// entry. Resume ends it; it stays in the list of jobs.
+// A pause is stored as a running job of kind pauseKind. That row is visible to all servers,
+// survives restarts and is written atomically with its audit entry. Resume marks it as done.
 const (
 	pauseKind  = "sweep.pause"
 	resumeKind = "sweep.resume"
-	// pausePagesMax bounds how many jobs are looked through.
+	// pausePagesMax limits the pages of jobs that readPauses searches.
 	pausePagesMax = 100
 )
 
-// pauseParams is what a job knows of its pause.
 type pauseParams struct {
 	Actor  string `json:"actor"`
 	Reason string `json:"reason,omitempty"`
 }
 
-// Pause stops all servers' sweeps, before long (shift.SaveEvery) and until Resume. by
-// says who does it, why, and with which request; the rest of it is filled in.
-// Where they are paused already nothing changes. Nothing that is expired comes
-// back by it: answers do not depend on sweeps.
+// Pause stops sweeps on all servers, within leasejob.ShardRenewInterval, until Resume. by supplies
+// the actor, reason and request ID for the audit log. Pausing twice has no effect. Records still
+// expire during a pause, because decisions do not depend on sweeps.
 func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, error) {
 	active, err := s.readPauses(ctx)
 	if err != nil || active.any() {
@@ -51,9 +48,8 @@ func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, 
 	return (&pauses{jobs: []registry.Job{job}}).pausing(), nil
 }
 
-// Resume lets them go on, with each server's next look. A job that cannot be read,
-// and so may be a pause, is deleted: whoever resumes has been told of it. Where they
-// are not paused nothing changes.
+// Resume lets each server sweep again from its next pass. It also deletes any unreadable job that
+// was treated as a pause. It does nothing if sweeps are not paused.
 func (s *Sweeper) Resume(ctx context.Context, by registry.AuditEntry) error {
 	active, err := s.readPauses(ctx)
 	if err != nil || !active.any() {
@@ -65,7 +61,7 @@ func (s *Sweeper) Resume(ctx context.Context, by registry.AuditEntry) error {
 		return err
 	}
 	_, err = leasejob.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
-	if errors.Is(err, registry.ErrConflict) { // somebody else resumed
+	if errors.Is(err, registry.ErrConflict) { // another operator may have resumed first
 		if active, again := s.readPauses(ctx); again == nil && !active.any() {
 			err = nil
 		}
@@ -77,9 +73,9 @@ func (s *Sweeper) Resume(ctx context.Context, by registry.AuditEntry) error {
 	return nil
 }
 
-// pauses is what pauses sweeps. A running job that cannot be read, of a later version
-// perhaps or damaged, may be a pause unless it is a tenant's or marks a restore: what somebody has paused
-// does not begin again because the row that says so is spoilt.
+// pauses holds the jobs that pause sweeps, newest first. An unreadable running job counts as a
+// pause, unless it belongs to a tenant or marks a restore. A corrupt row, or one from a later
+// release, therefore cannot restart deletion.
 type pauses struct {
 	jobs       []registry.Job
 	unreadable []registry.Fault
@@ -87,7 +83,6 @@ type pauses struct {
 
 func (h *pauses) any() bool { return len(h.jobs)+len(h.unreadable) > 0 }
 
-// addPage adds what one page has.
 func (h *pauses) addPage(page *registry.JobPage) {
 	for _, j := range page.Jobs {
 		if j.Kind == pauseKind {
@@ -101,7 +96,7 @@ func (h *pauses) addPage(page *registry.JobPage) {
 	}
 }
 
-// resumeWrites is what ends all of it, or as much as one change can.
+// resumeWrites returns the writes that lift the pauses, as many as fit in one change.
 func (h *pauses) resumeWrites() (writes []registry.Write[registry.Job], err error) {
 	for _, j := range h.jobs {
 		j.State = registry.JobDone
@@ -118,7 +113,6 @@ func (h *pauses) resumeWrites() (writes []registry.Write[registry.Job], err erro
 	return writes[:min(len(writes), registry.ChangeRowsMax)], nil
 }
 
-// readPauses returns what pauses sweeps.
 func (s *Sweeper) readPauses(ctx context.Context) (*pauses, error) {
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}, Limit: registry.PageMax}
 	var active pauses
@@ -135,8 +129,7 @@ func (s *Sweeper) readPauses(ctx context.Context) (*pauses, error) {
 	return nil, errors.New("check whether sweeps are paused: too many running jobs to scan")
 }
 
-// pausing is what the oldest of the jobs, which are newest first, says; nil where
-// nothing pauses.
+// pausing describes the oldest pause, or returns nil if there is none.
 func (h *pauses) pausing() *Pausing {
 	switch {
 	case !h.any():
@@ -147,7 +140,7 @@ func (h *pauses) pausing() *Pausing {
 	}
 	j := &h.jobs[len(h.jobs)-1]
 	var p pauseParams
-	if err := json.Unmarshal(j.Params, &p); err != nil { // it pauses all the same
+	if err := json.Unmarshal(j.Params, &p); err != nil { // the pause still applies
 		p.Reason = "unknown"
 	}
 	return &Pausing{Actor: p.Actor, Reason: p.Reason, Since: j.Created}

@@ -10,21 +10,21 @@ import (
 )
 
 const (
-	// previewMax bounds how many candidates a preview looks at.
+	// previewMax limits the candidates that a preview examines.
 	previewMax = 1_000_000
-	// previewPause is the wait between steps while traffic has no room to spare.
+	// previewPause is the delay between steps while the server is busy.
 	previewPause = 100 * time.Millisecond
 )
 
-// Preview is what would be deleted.
+// Preview is the result of a dry run.
 type Preview struct {
-	// Due is how many keys would go. A key may be counted twice that the store
-	// wrote down twice; see storage.Sweep.
+	// Due counts deletable keys, and Looked the candidates examined. A key with two index entries
+	// may be counted twice; see storage.Sweep.
 	Due, Looked int64
-	// OldestDue is the earliest expiry of them; 0: there are none.
+	// OldestDue is the earliest expiry among the deletable keys, or 0.
 	OldestDue claim.Time
-	// Complete: everything was looked at. Otherwise there are at least Due keys,
-	// and the preview ended after a million candidates.
+	// Complete is false if the preview stopped after a million candidates. Due is then a lower
+	// bound.
 	Complete bool
 }
 

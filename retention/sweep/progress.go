@@ -11,35 +11,33 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// progress is how far one shard is. It is the cursor of the shard's lease, as
-// JSON, and read by every server. Instants are the store's.
+// progress is a shard's sweep state, stored as JSON with its lease. Times are store time.
 type progress struct {
-	// Cursor is where the run goes on; nil: it is at its end.
+	// Cursor is where the current run resumes. It is nil between runs.
 	Cursor []byte `json:"cursor,omitempty"`
 	startPoint
-	// Began is when the last run began, Saved when its last step was made, and
-	// Done when a run last came to its end.
+	// Began and Saved are the times of the latest run's first and latest steps. Done is when a run
+	// last finished.
 	Began claim.Time `json:"began_us,omitempty"`
 	Saved claim.Time `json:"saved_us,omitempty"`
 	Done  claim.Time `json:"done_us,omitempty"`
-	// Run is what the last run deleted. Looked and Deleted are of all runs; what
-	// a server did within seconds of its death is missing.
+	// Run counts the latest run's deletions. Looked (examined) and Deleted are totals over all
+	// runs, except for the last seconds before a crash.
 	Run     int64 `json:"run,omitempty"`
 	Looked  int64 `json:"looked,omitempty"`
 	Deleted int64 `json:"deleted,omitempty"`
-	// Oldest is the earliest expiry among the keys that were last found due, and
-	// Left among those whose grace was not over. 0: there was none.
+	// Oldest is the earliest expiry among the keys last found deletable. Left is the earliest among
+	// expired keys still in their grace period. Each is 0 if there were none.
 	Oldest claim.Time `json:"oldest_us,omitempty"`
 	Left   claim.Time `json:"left_us,omitempty"`
-	// Expiring is how many keys per second came due between the last two ends.
+	// Expiring is the keys per second that became deletable between the last two finished runs.
 	Expiring float64 `json:"expiring,omitempty"`
-	// Error is why the last turn ended early; "": it did not.
+	// Error is why the latest attempt to sweep the shard failed, or empty.
 	Error string `json:"error,omitempty"`
 }
 
-// decode reads what encode wrote. Whatever else it finds, another version's or
-// nothing at all, is a shard that was never swept: sweeping it again costs time
-// and nothing else.
+// decode treats missing or unreadable progress as a shard that was never swept, which only costs
+// time.
 func decode(cursor []byte) progress {
 	var p progress
 	if err := json.Unmarshal(cursor, &p); err != nil {
@@ -50,13 +48,12 @@ func decode(cursor []byte) progress {
 
 func (p *progress) encode() []byte {
 	doc, err := json.Marshal(p)
-	if err != nil || len(doc) > registry.LeaseCursorMax { // Expiring is finite, and cursors are short
+	if err != nil || len(doc) > registry.LeaseCursorMax { // should not happen: Expiring is finite and cursors are short
 		return nil
 	}
 	return doc
 }
 
-// addStep takes in what a step did.
 func (p *progress) addStep(s *storage.Swept) {
 	if p.Began == 0 {
 		p.Began = s.Now
@@ -77,9 +74,8 @@ func (p *progress) addStep(s *storage.Swept) {
 	p.Done, p.Oldest = s.Now, 0
 }
 
-// lag is for how long, at most, a key of the shard has been due at now and is
-// there still: since the oldest one that was found was due, or since nothing was
-// left. 0 for a shard that was never swept.
+// lag returns an upper bound on how long a deletable key has been waiting. It returns 0 for a shard
+// that was never swept.
 func (p *progress) lag(now claim.Time, grace time.Duration) time.Duration {
 	since := p.Done
 	switch {
@@ -94,10 +90,9 @@ func (p *progress) lag(now claim.Time, grace time.Duration) time.Duration {
 	return max(now.Sub(since), 0)
 }
 
-// errorBytesMax keeps the reason of a failure a line.
 const errorBytesMax = 200
 
-// errorSummary is what is kept of why a turn ended.
+// errorSummary returns a short text for progress.Error. Pauses and cancellations yield "".
 func errorSummary(err error) string {
 	if err == nil || errors.Is(err, ErrPaused) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return ""

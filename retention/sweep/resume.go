@@ -49,8 +49,8 @@ func (r *startPoint) start(now claim.Time, head bool) {
 	}
 }
 
-// advance takes in a step. The next run returns to records that were due but not
-// deleted, such as locked rows.
+// advance records a step. The next run revisits records that were due but not deleted, such as
+// locked rows.
 func (r *startPoint) advance(s *storage.Swept, grace time.Duration) {
 	r.Reached = min(r.Reached, max(s.Now.Add(-grace-overlap), 0))
 	if s.Deleted < s.Due {

@@ -10,59 +10,58 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// State is what goes on with a shard.
+// State is a shard's sweep state.
 type State string
 
 // The states of a shard.
 const (
-	Idle         State = "idle"          // nobody sweeps it; it is at its end, or waits for its turn
-	Running      State = "running"       // Owner sweeps it
-	Paused       State = "paused"        // by Pause
-	ClockSuspect State = "clock_suspect" // nothing is deleted by a clock that jumped
-	Failing      State = "failing"       // the last turn ended with Error
+	Idle         State = "idle"          // fully swept, or waiting for its turn
+	Running      State = "running"       // a server is sweeping the shard
+	Paused       State = "paused"        // an operator has paused sweeps
+	ClockSuspect State = "clock_suspect" // deletion is suspended after a clock jump
+	Failing      State = "failing"       // the latest attempt failed
 )
 
-// Shard is how far one shard is, by what its lease says.
+// Shard is one shard's sweep progress. A key is "due" when it has expired and its grace period has
+// passed.
 type Shard struct {
 	Shard int
 	State State
-	Error string // of Failing
-	Owner string // of Running
-	// Began is when the last run began, and Done when one last came to its end;
-	// 0: never. Instants are the store's.
+	Error string // why the latest attempt failed
+	Owner string // the lease holder, while Running
+	// Began and Done are the store times at which a run last started and finished, or 0.
 	Began, Done claim.Time
-	// CursorAge is for how long the run that is under way has lasted; 0: none is.
+	// CursorAge is how long the current run has lasted, or 0 between runs.
 	CursorAge time.Duration
-	// Looked and Deleted are of all runs of all servers, Run is what the last run
-	// deleted.
+	// Looked (examined) and Deleted are totals over all runs and servers. Run counts the latest
+	// run's deletions.
 	Looked, Deleted, Run int64
-	// OldestDue is the earliest expiry among the keys that the run under way last
-	// found due; 0: none.
+	// OldestDue is the earliest expiry among the keys that the current run last found due, or 0.
 	OldestDue claim.Time
-	// Lag is for how long, at most, a key has been due and is there still.
+	// Lag is an upper bound on how long a due key has been waiting.
 	Lag time.Duration
-	// Expiring is how many keys per second came due between the last two ends,
-	// and Backlog about how many are due now: what expires in the time of Lag.
+	// Expiring is the keys per second that became due between the last two finished runs. Backlog
+	// estimates the keys due now, as Expiring × Lag.
 	Expiring float64
 	Backlog  int64
 }
 
-// Pausing is why and since when nothing is deleted.
+// Pausing describes an active pause.
 type Pausing struct {
-	Actor  string // "": not known
+	Actor  string // empty if unknown
 	Reason string
 	Since  claim.Time
 }
 
-// Status is how far all shards are.
+// Status is the sweep progress of all shards.
 type Status struct {
 	Now    claim.Time
 	Grace  time.Duration
-	Paused *Pausing // nil: they are not
+	Paused *Pausing // nil unless sweeps are paused
 	Shards []Shard
 }
 
-// Status reads how far all shards are, whoever sweeps them.
+// Status reads the progress of all shards, including those swept by other servers.
 func (s *Sweeper) Status(ctx context.Context) (Status, error) {
 	stats, leases, now, err := s.loadShards(ctx)
 	if err != nil {
@@ -107,32 +106,24 @@ func shardOf(n int, l *registry.Lease, now claim.Time, grace time.Duration) Shar
 	return out
 }
 
-// Counters are for metrics: no call of them asks the store or the registry
-// anything. Names, without labels:
-//
-//	warifu_sweep_looked_total, warifu_sweep_deleted_total   Looked, Deleted
-//	warifu_sweep_steps_total, warifu_sweep_failures_total   Steps, Failures
-//	warifu_sweep_lag_seconds                                Lag
-//	warifu_sweep_backlog                                    Backlog
-//	warifu_sweep_paused, warifu_sweep_clock_suspect         Paused, ClockSuspect
-//
-// The first four are of this process, the others of all shards as this process
-// last saw them, which is at most a period ago, or a step where it sweeps itself.
+// Counters are the values of the warifu_sweep_* metrics. Looked (examined), Deleted, Steps and
+// Failures count this process's work. The other fields cover all shards, as of this process's
+// latest pass or step.
 type Counters struct {
 	Looked, Deleted, Steps, Failures int64
-	Lag                              time.Duration // the largest of all shards
-	Backlog                          int64         // of all shards
+	Lag                              time.Duration // maximum over all shards
+	Backlog                          int64         // sum over all shards
 	Paused, ClockSuspect             bool
 }
 
-// shardSnapshot is what the counters are made of.
+// shardSnapshot is the last known progress of all shards.
 type shardSnapshot struct {
 	shards []progress
-	now    claim.Time // the store's, when something was last heard of it
+	now    claim.Time // store time of the latest update
 	grace  time.Duration
 }
 
-// Counters returns the counters as they are now.
+// Counters returns the current metric values without doing I/O.
 func (s *Sweeper) Counters() Counters {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +137,6 @@ func (s *Sweeper) Counters() Counters {
 	return c
 }
 
-// observeShards notes how far all shards are.
 func (s *Sweeper) observeShards(leases []registry.Lease, now claim.Time, grace time.Duration) {
 	shards := make([]progress, len(leases))
 	for i := range leases {
@@ -157,7 +147,6 @@ func (s *Sweeper) observeShards(leases []registry.Lease, now claim.Time, grace t
 	s.mu.seen = shardSnapshot{shards, now, grace}
 }
 
-// observeStep notes a step, after which its shard is as p says.
 func (s *Sweeper) observeStep(shard int, p *progress, swept *storage.Swept) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,14 +159,12 @@ func (s *Sweeper) observeStep(shard int, p *progress, swept *storage.Swept) {
 	}
 }
 
-// observeFailure notes a step that failed and is made again.
 func (s *Sweeper) observeFailure() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.counters.Failures++
 }
 
-// observePass notes how a pass ended.
 func (s *Sweeper) observePass(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

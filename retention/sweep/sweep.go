@@ -1,32 +1,23 @@
-// Package sweep deletes what is expired, so that the space comes back. No answer
-// depends on it: a sweeper that was off for days, that runs twice, or that dies
-// between any two steps costs space and nothing else. What may be deleted is
-// decided by the store, again for every record, in storage.Store.Sweep.
+// Package sweep deletes expired records to reclaim space. No claim decision depends on it, so a
+// stopped, duplicated or crashed sweeper costs only space. The store rechecks each record before
+// deleting it; see storage.Store.Sweep.
 //
-// # Who sweeps what
+// A step is one store call. A run is a series of steps through one shard, starting at the expiry
+// where the previous run ended. A pass visits each shard once, and starts or continues its run.
 //
-// Every server has a Sweeper. A shard is swept under a lease of the registry, by
-// one server at a time, from the cursor that the lease carries. How far a shard is
-// lies with that cursor, so every server, and whoever asks one, sees all of them,
-// and a shard that another has just swept is left alone for the period. Leases
-// are a matter of economy: two that sweep one shard are wasteful and never wrong.
+// # Coordination
 //
-// A run through a shard starts at the expiry where the previous one ended, whichever
-// server made it: see resume.go.
+// Every server has a Sweeper, and a registry lease gives each shard to one of them at a time.
+// Progress is stored with the lease. Any server can therefore resume a run, report on all shards,
+// and skip a shard that was just swept.
 //
-// # How fast
+// # Pacing
 //
-// The rate follows from what has to be kept up with (claims per second where that
-// is known, or what expired between two sweeps) and from the backlog; the size of
-// a step from how long steps take. Both are pure functions: see pace.go. A sweep
-// yields to traffic, but never below the rate that clears the backlog within one
-// window.
+// The sweep rate follows the claim or expiry rate and the backlog. The step size adapts to store
+// latency. A sweep slows down for traffic, but still clears the backlog within one redelivery
+// window; see pace.go.
 //
-// # When it does not
-//
-// While the store's clock is suspect nothing is deleted; it is looked at again
-// after each period. While sweeps are paused, for all servers and over restarts,
-// only the lag grows: see Pause. A job that cannot be read may be a pause, and is one.
+// Nothing is deleted while the store's clock is suspect, or after [Sweeper.Pause].
 package sweep
 
 import (
@@ -53,17 +44,17 @@ const (
 
 // Errors of RunOnce and Preview, besides those of package storage.
 var (
-	// ErrPaused: nothing is deleted before Resume.
+	// ErrPaused means that sweeps are paused until Resume is called.
 	ErrPaused = errors.New("sweeps are paused; resume them first")
 )
 
-// Store is what is swept. storage.Store has it.
+// Store is the part of storage.Store that a Sweeper uses.
 type Store interface {
 	Sweep(ctx context.Context, s storage.Sweep) (storage.Swept, error)
 	Stats(ctx context.Context) (storage.Stats, error)
 }
 
-// Registry keeps leases and what paused sweeps. registry.Registry has it.
+// Registry is the part of registry.Registry that stores leases and pauses.
 type Registry interface {
 	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)
@@ -71,30 +62,27 @@ type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
 }
 
-// Config is what New needs. What is not said to have a default is required.
+// Config configures a Sweeper. Store, Registry, Owner, Clock and Pause are required.
 type Config struct {
 	Store    Store
 	Registry Registry
-	// Owner names this process in leases; random and its own.
+	// Owner identifies this process in leases and must be unique.
 	Owner string
-	// Clock measures durations; it has to carry the monotonic clock. Instants
-	// are those of the store and of the registry.
+	// Clock measures durations and must be monotonic. Timestamps come from the store.
 	Clock func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
-	// Period is how long a shard is left alone once it was swept to its end.
-	// PeriodDefault when 0.
+	// Period is the delay before a fully swept shard is swept again. Default: PeriodDefault.
 	Period time.Duration
-	// Window is in what time a backlog has to be gone: the shortest redelivery
-	// window that matters. claim.WindowDefault when 0.
+	// Window is the time allowed to clear a backlog, normally the shortest redelivery window.
+	// Default: claim.WindowDefault.
 	Window time.Duration
-	// ClaimRate is how many claims per second this server is asked, or grants; below 0: not
-	// known. Nil: never known, and what expires between two sweeps is taken.
+	// ClaimRate returns this server's claims per second, or a negative value if unknown. Without
+	// it, pacing uses only the expiry rate measured between runs.
 	ClaimRate func() float64
-	// Busy reports whether traffic has no room to spare. It is asked before
-	// every step. Nil: never.
+	// Busy, if set, is called before each step and reports whether the server is under load.
 	Busy func() bool
-	// Logger is told what it meets. Discarded when nil.
+	// Logger may be nil.
 	Logger *slog.Logger
 }
 
@@ -132,12 +120,11 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// Sweeper sweeps all shards of a store, turn by turn. It is safe for concurrent
-// use.
+// Sweeper sweeps a store's shards one at a time. It is safe for concurrent use.
 type Sweeper struct {
 	cfg      Config
-	passLock chan struct{} // held by the one pass that goes on
-	pace     pace          // belongs to whoever has the turn
+	passLock chan struct{} // a cancellable mutex, held during a pass
+	pace     pace          // guarded by passLock
 
 	mu struct {
 		sync.Mutex
@@ -154,7 +141,7 @@ func New(cfg Config) (*Sweeper, error) {
 	return &Sweeper{cfg: cfg, passLock: make(chan struct{}, 1)}, nil
 }
 
-// Run sweeps until ctx ends, or until the store is closed, which is an error.
+// Run sweeps until ctx is done. It returns an error if the store is closed first.
 func (s *Sweeper) Run(ctx context.Context) error {
 	return leasejob.Run(ctx, s.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
 		done, err := s.pass(ctx, false)
@@ -170,18 +157,17 @@ func (s *Sweeper) Run(ctx context.Context) error {
 	})
 }
 
-// Once is what one pass did.
+// Once is the result of one pass.
 type Once struct {
 	Looked, Deleted int64
-	// Shards were swept by this pass; Held by another server meanwhile, which
-	// goes on with them.
+	// Shards counts the shards swept. Held counts those skipped because another server held the
+	// lease.
 	Shards, Held int
-	// Complete: nothing more is due in the shards that were swept.
+	// Complete is true if the swept shards have nothing left to delete.
 	Complete bool
 }
 
-// RunOnce sweeps every shard from its head to its end, whenever it was swept last,
-// and as fast as the steps go, unless traffic has no room to spare. It waits for a pass of Run
-// that goes on. It fails with ErrPaused, storage.ErrClockSuspect, or what the store
-// answered; then Once is what was done until then.
+// RunOnce waits for any pass in progress and then sweeps every shard from start to end. It sleeps
+// between steps only while the server is busy. On ErrPaused, storage.ErrClockSuspect or a store
+// error, it also returns the partial result.
 func (s *Sweeper) RunOnce(ctx context.Context) (Once, error) { return s.pass(ctx, true) }

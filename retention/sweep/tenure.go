@@ -10,19 +10,19 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// shardRun is a shard while this server has its lease.
+// shardRun is the state of a sweep through one shard while this server holds its lease.
 type shardRun struct {
 	*pass
 	lease *leasejob.Lease
 	shard int
 	progress
 	began, saved time.Time // by the process's clock
-	// again: the cursor was refused once, and the shard begun anew.
+	// cursorReset is set once the store has rejected the cursor, so the run restarts only once.
 	cursorReset bool
 }
 
-// chooseStart continues the saved run or starts a new one. Shards take their daily run
-// from the head in different passes. If that run fails, it gives way to the others.
+// chooseStart continues the saved run or starts a new one. Only one shard per pass starts its daily
+// scan from the head of the index. If that scan fails, an ordinary run replaces it.
 func (t *shardRun) chooseStart() {
 	if t.Cursor == nil {
 		t.Began, t.Run = 0, 0
@@ -30,7 +30,7 @@ func (t *shardRun) chooseStart() {
 	now := t.now.Add(t.cfg.Clock().Sub(t.started))
 	headFailed := t.Error != "" && t.After == 0 && t.From != 0
 	switch {
-	case t.manual, now.Add(overlap) < t.Saved: // or the clock stepped back
+	case t.manual, now.Add(overlap) < t.Saved: // a manual pass, or the clock stepped back
 		t.restart(now, true)
 	case t.Cursor != nil && !headFailed:
 	case t.From != 0 && !t.fullScanStarted && t.headDue(now):
@@ -46,7 +46,7 @@ func (t *shardRun) restart(now claim.Time, head bool) {
 	t.start(now, head)
 }
 
-// runSteps sweeps until nothing is due, the turn is over, or something fails.
+// runSteps sweeps until nothing is due, turnMax has passed, or an error occurs.
 func (t *shardRun) runSteps(ctx context.Context) error {
 	t.chooseStart()
 	for {
@@ -74,7 +74,6 @@ func (t *shardRun) runSteps(ctx context.Context) error {
 	}
 }
 
-// load is what the shard's rate follows from.
 func (t *shardRun) load() load {
 	return load{
 		expiring: max(t.cfg.ClaimRate(), t.expiring, 0), lag: t.lag(t.Saved, t.stats.SweepGrace),
@@ -82,8 +81,8 @@ func (t *shardRun) load() load {
 	}
 }
 
-// step makes one step, and says whether it was the last, and how long to wait
-// before the next one.
+// step calls the store once. It returns the delay before the next step, and whether the run is
+// finished.
 func (t *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
 	began := t.cfg.Clock()
 	limit := t.pace.limit(rate)
@@ -100,7 +99,7 @@ func (t *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time
 		}
 		return wait, swept.Cursor == nil, nil
 	case errors.Is(err, storage.ErrCursor) && t.Cursor != nil && !t.cursorReset:
-		// Of another version, or of a store that was restored since.
+		// The cursor is from another release, or from before a restore.
 		t.cursorReset = true
 		t.restart(t.now, true)
 		return 0, false, nil
@@ -114,7 +113,6 @@ func (t *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time
 	return 0, false, err
 }
 
-// recordStep notes what a step did.
 func (t *shardRun) recordStep(swept *storage.Swept) {
 	t.result.Looked += int64(swept.Looked)
 	t.result.Deleted += int64(swept.Deleted)
@@ -123,8 +121,8 @@ func (t *shardRun) recordStep(swept *storage.Swept) {
 	t.observeStep(t.shard, &t.progress, swept)
 }
 
-// renewLease keeps the lease, with how far the shard is. It reports false where the
-// shard has become another server's.
+// renewLease renews the lease and saves the progress. It returns false if another server has taken
+// over.
 func (t *shardRun) renewLease(ctx context.Context) (bool, error) {
 	if err := t.checkNotPaused(ctx); err != nil {
 		return false, err
@@ -143,7 +141,7 @@ func (t *shardRun) renewLease(ctx context.Context) (bool, error) {
 	return t.lease.Save(ctx, t.encode())
 }
 
-// releaseLease gives the lease back, with why the turn is over.
+// releaseLease saves the progress, including the error that stopped the run, and frees the lease.
 func (t *shardRun) releaseLease(ctx context.Context, cause error) error {
 	t.Error = errorSummary(cause)
 	return t.lease.SaveAndRelease(ctx, t.encode())

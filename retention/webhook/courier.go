@@ -17,64 +17,60 @@ import (
 
 // Bounds of a Courier.
 const (
-	// QueueMax is how many batches are queued or in delivery.
+	// QueueMax limits the batches that are queued or being delivered.
 	QueueMax = 1024
-	// RoundsMax is how often a batch is tried before it is given up: with the waits
-	// between them, for about 20 minutes.
+	// RoundsMax limits the delivery rounds for a batch. With backoff, they span about 20 minutes.
 	RoundsMax = 12
-	// waitMin is the wait behind the first round that left something over. It
-	// doubles with each, up to retryMax, and up to half of it is left out at random,
-	// so that servers do not come back together.
+	// The delay between rounds doubles from waitMin to retryMax. Jitter removes up to half of it,
+	// so that servers do not retry together.
 	waitMin  = 2 * time.Second
 	retryMax = 5 * time.Minute
-	// failsMax is how many failures in a row end a round: the receiver is away, and
-	// the rest would fare no better.
+	// failsMax consecutive failures end a round, because the receiver is probably down.
 	failsMax = 3
 	// sendsMax bounds concurrent requests to the receiver.
 	sendsMax = 16
 )
 
-// Message is one thing to tell.
+// Message is one webhook notification.
 type Message struct {
-	ID   string // the same whenever it is sent
+	ID   string // stable across retries
 	Body []byte // JSON
 	// Group is the unit of isolation, such as a tenant. Each group is sent and
 	// retried independently of the others.
 	Group int64
 }
 
-// Outcome is what became of a batch.
+// Outcome is the result of delivering a batch.
 type Outcome struct {
 	Delivered, Failed int
-	Err               error // of the last try that failed; nil: there is none
+	Err               error // from the last failed attempt, or nil
 }
 
 // Batch is a set of messages with one Outcome.
 type Batch struct {
 	Messages []Message
-	// Done is told when all are delivered or given up. It is not called when the
-	// Courier ends before. It must not wait for anything.
+	// Done is called once every message is delivered or abandoned, unless the Courier stops first.
+	// It must not block.
 	Done func(Outcome)
 	// GroupDone, if set, is called before Done for each group whose messages are all
 	// delivered or given up. It must not block.
 	GroupDone func(group int64)
 }
 
-// CourierConfig is what NewCourier needs. Its functions are called concurrently
-// when there are several batches or groups.
+// CourierConfig configures a Courier. Its functions must be safe for concurrent use.
 type CourierConfig struct {
-	// Send makes one try. Required; Sender.Send does.
+	// Send makes one delivery attempt, and is usually Sender.Send. Required.
 	Send func(ctx context.Context, m Message) error
 	// Pause waits, or returns the context's error. Required.
 	Pause func(context.Context, time.Duration) error
 	// Rand draws from [0, 1). rand.Float64 when nil.
 	Rand func() float64
-	// Logger is told when the receiver stops answering and when it answers again.
-	// Discarded when nil.
+	// Logger, if set, records when deliveries start to fail and when they recover.
 	Logger *slog.Logger
 }
 
-// Courier delivers batches, in no particular order. It is safe for concurrent use.
+// Courier delivers batches in the background, with retries and in no particular order. It is safe
+// for concurrent use.
 type Courier struct {
 	cfg     CourierConfig
 	queue   chan Batch
@@ -89,11 +85,11 @@ type Courier struct {
 	}
 }
 
-// Counters are for metrics: messages since the Courier was made.
+// Counters are a Courier's message counts, for metrics.
 type Counters struct {
 	Delivered, GivenUp int64
-	Failures           int64 // tries that failed
-	Waiting            int64 // messages that were handed over and are neither
+	Failures           int64 // failed attempts
+	Waiting            int64 // messages accepted but not yet delivered or abandoned
 }
 
 // NewCourier checks the configuration and starts nothing.
@@ -120,8 +116,7 @@ func NewCourier(cfg CourierConfig) (*Courier, error) {
 	}, nil
 }
 
-// Offer hands a batch over and does not wait. It reports false, and keeps nothing,
-// while QueueMax of them wait.
+// Offer queues a batch without blocking. It returns false if QueueMax batches are pending.
 func (c *Courier) Offer(b Batch) bool {
 	c.count(func(n *Counters) { n.Waiting += int64(len(b.Messages)) })
 	select {
@@ -134,7 +129,7 @@ func (c *Courier) Offer(b Batch) bool {
 	}
 }
 
-// Run delivers until ctx ends. What waits then is not delivered.
+// Run delivers batches until ctx is done, and then drops those still pending.
 func (c *Courier) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -218,9 +213,8 @@ func (c *Courier) deliver(ctx context.Context, group int64, left []Message) (don
 	return done, true
 }
 
-// round tries each message once, and returns those that are left and how long the
-// receiver wants to be left alone. What was not tried comes first then: messages that
-// are refused whenever they are sent must not keep those behind them from their try.
+// round tries each message once. It returns the undelivered messages and the receiver's Retry-After
+// delay. Untried messages come first, so that messages that always fail cannot starve them.
 func (c *Courier) round(ctx context.Context, messages []Message) (left []Message, wait time.Duration, last error) {
 	fails := 0
 	for i, m := range messages {
@@ -261,7 +255,7 @@ func rejectsContent(status int) bool {
 	return status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity
 }
 
-// recordAttempt counts a try, and logs the first of a kind.
+// recordAttempt updates the counters, and logs transitions between success and failure.
 func (c *Courier) recordAttempt(ctx context.Context, err error) {
 	c.count(func(n *Counters) {
 		if err != nil {
@@ -278,7 +272,7 @@ func (c *Courier) recordAttempt(ctx context.Context, err error) {
 	}
 }
 
-// Counters returns the counters as they are now.
+// Counters returns the current counts.
 func (c *Courier) Counters() Counters {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,21 +11,20 @@ import (
 	"time"
 )
 
-// ErrPrivate is that a name leads to where messages must not go. Allow the host by
-// its name if that is meant.
+// ErrPrivate means that the host resolves to a blocked address. To deliver to a private network,
+// add the host to Config.Allow.
 var ErrPrivate = errors.New("webhook host resolves to an address that is not allowed")
 
-// addressesMax bounds how many addresses of one name are tried.
+// addressesMax limits the addresses tried per host.
 const addressesMax = 4
 
-// isLocalHost reports whether a URL's host is this machine by its very name.
+// isLocalHost reports whether host is "localhost" or a loopback address literal.
 func isLocalHost(host string) bool {
 	addr, err := netip.ParseAddr(host)
 	return strings.EqualFold(host, "localhost") || err == nil && addr.Unmap().IsLoopback()
 }
 
-// dial connects to an address that was checked: looked up once, so that no second
-// answer takes the place of the first.
+// dial resolves the host once and connects to a checked address, which prevents DNS rebinding.
 func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -47,8 +46,8 @@ func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, e
 	return nil, errors.Join(errs...)
 }
 
-// addresses are where a host may be reached. One that is not allowed refuses all:
-// a name with both kinds is a trick.
+// addresses resolves and checks host. One blocked address rejects the host, because a mix of public
+// and private addresses suggests an attack.
 func (s *Sender) addresses(ctx context.Context, host string) ([]netip.Addr, error) {
 	addrs, err := s.lookup(ctx, host)
 	if err != nil {
@@ -59,7 +58,7 @@ func (s *Sender) addresses(ctx context.Context, host string) ([]netip.Addr, erro
 		addr = addr.Unmap().WithZone("")
 		addrs[i] = addr
 		switch {
-		case isLocalHost(host) && !addr.IsLoopback(): // http is for this machine alone
+		case isLocalHost(host) && !addr.IsLoopback(): // plain HTTP must not leave this machine
 			return nil, fmt.Errorf("%w: %s must resolve to a loopback address", ErrPrivate, host)
 		case !isLocalHost(host) && !allowed && !isPublic(addr):
 			return nil, fmt.Errorf("%w: %s has a private address and is not in webhook_allow_hosts", ErrPrivate, host)
@@ -82,20 +81,18 @@ func (s *Sender) lookup(ctx context.Context, host string) ([]netip.Addr, error) 
 	return slices.Clone(addrs), nil
 }
 
-// reserved are ranges that are nobody's on the open Internet, lead through a
-// translation to others, or to what a cloud tells its machines, and that netip does
-// not name.
+// reserved lists blocked ranges that netip does not classify as private: special-purpose networks,
+// address translation prefixes and cloud metadata services.
 var reserved = []netip.Prefix{
-	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("100.64.0.0/10"), // this network; carriers' own
+	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("100.64.0.0/10"), // "this network" and carrier-grade NAT
 	netip.MustParsePrefix("192.0.0.0/24"), netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("198.18.0.0/15"),
 	netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("240.0.0.0/4"),
-	netip.MustParsePrefix("::/96"), netip.MustParsePrefix("64:ff9b::/96"), netip.MustParsePrefix("64:ff9b:1::/48"), // IPv4 within
+	netip.MustParsePrefix("::/96"), netip.MustParsePrefix("64:ff9b::/96"), netip.MustParsePrefix("64:ff9b:1::/48"), // embedded IPv4 addresses
 	netip.MustParsePrefix("100::/64"), netip.MustParsePrefix("2001::/32"), netip.MustParsePrefix("2001:db8::/32"),
 	netip.MustParsePrefix("2002::/16"), netip.MustParsePrefix("fec0::/10"), netip.MustParsePrefix("::ffff:0:0:0/96"),
-	netip.MustParsePrefix("168.63.129.16/32"), // Azure's, of all of its networks
+	netip.MustParsePrefix("168.63.129.16/32"), // Azure's platform endpoint
 }
 
-// isPublic reports whether an address is one of the open Internet.
 func isPublic(addr netip.Addr) bool {
 	addr = addr.Unmap()
 	return addr.IsGlobalUnicast() && !addr.IsPrivate() &&

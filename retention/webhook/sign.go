@@ -9,16 +9,15 @@ import (
 	"strings"
 )
 
-// The bounds of a secret, in bytes, as Standard Webhooks has them.
+// The secret lengths that Standard Webhooks allows.
 const (
 	SecretBytesMin = 24
 	SecretBytesMax = 64
 )
 
-// secretPrefix is how secrets of this kind begin when they are written down.
 const secretPrefix = "whsec_"
 
-// Secret is a key that signs. Printed in whatever way it shows nothing.
+// Secret is a signing key. It is redacted when printed.
 type Secret struct{ key []byte }
 
 // String implements fmt.Stringer.
@@ -27,7 +26,7 @@ func (Secret) String() string { return "********" }
 // GoString implements fmt.GoStringer.
 func (Secret) GoString() string { return "webhook.Secret{********}" }
 
-// ParseSecret reads a secret as it is written down: whsec_ and base64.
+// ParseSecret parses "whsec_" followed by a base64 key.
 func ParseSecret(text string) (Secret, error) {
 	encoded, ok := strings.CutPrefix(text, secretPrefix)
 	if !ok {
@@ -35,7 +34,7 @@ func ParseSecret(text string) (Secret, error) {
 	}
 	key, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
-		return Secret{}, errors.New("the secret must be valid base64 after " + secretPrefix) // the cause would show a part of it
+		return Secret{}, errors.New("the secret must be valid base64 after " + secretPrefix) // omit err, which could reveal part of the secret
 	}
 	if n := len(key); n < SecretBytesMin || n > SecretBytesMax {
 		return Secret{}, fmt.Errorf("the secret has %d bytes; it must have %d to %d", n, SecretBytesMin, SecretBytesMax)
@@ -61,8 +60,8 @@ func ParseSecrets(text string) (secrets []Secret, err error) {
 	return secrets, nil
 }
 
-// sign is the header: a signature of each secret, so that a receiver that knows one
-// of them is content.
+// sign returns the webhook-signature header. It has one signature per secret, so that a receiver
+// can verify with either secret during a rotation.
 func sign(secrets []Secret, id string, at int64, body []byte) string {
 	signed := make([]string, len(secrets))
 	for i := range secrets {

@@ -1,22 +1,16 @@
-// Package webhook tells another service about events by HTTP POST, signed as
-// Standard Webhooks says (https://www.standardwebhooks.com): every language has a
-// library that checks it.
+// Package webhook sends HTTP POST notifications, signed according to Standard Webhooks
+// (https://www.standardwebhooks.com):
 //
-//	webhook-id         the same whenever this message is sent
-//	webhook-timestamp  seconds since 1970, when it was sent
-//	webhook-signature  "v1," and the base64 of HMAC-SHA256 over
-//	                   id.timestamp.body; one for each secret, with a blank between
+//	webhook-id         the message ID, stable across retries
+//	webhook-timestamp  the Unix time of this attempt
+//	webhook-signature  "v1," and the base64 HMAC-SHA256 of id.timestamp.body,
+//	                   once per secret, separated by spaces
 //
-// A Sender makes one try and knows where it may connect to. A Courier tries again,
-// and never holds up whoever hands it something.
+// A Sender makes one attempt. A Courier adds a non-blocking queue and retries.
 //
-// # Where it connects to
-//
-// The URL comes from whoever runs the installation. A name that leads to a private
-// network, the machine itself or a cloud's metadata is refused all the same, unless
-// that name is allowed: names are looked up anew with each connection, and their
-// answers are somebody else's. What was checked is what is connected to. Redirects
-// are not followed, and no proxy is used.
+// The operator sets the URL, but may not control its DNS records. Each connection therefore rejects
+// private, loopback and cloud metadata addresses, unless the host is allowed; see Config.Allow. A
+// Sender follows no redirects and uses no proxy.
 package webhook
 
 import (
@@ -38,38 +32,37 @@ import (
 
 // Bounds of a Sender.
 const (
-	// SecretsMax: one signs, and while secrets are changed the one before does too.
+	// SecretsMax allows the current secret and, during a rotation, the previous one.
 	SecretsMax = 2
-	// TryMax bounds one try, from the name to the answer.
+	// TryMax limits one attempt, from DNS lookup to response.
 	TryMax = 10 * time.Second
-	// responseBytesMax is how much of an answer is read, so that its connection is used
-	// again. Nothing in it is looked at.
+	// responseBytesMax is how much of a response is drained, so that the connection can be reused.
 	responseBytesMax = 4 << 10
 )
 
-// Config is what New needs. What is not said to have a default is required.
+// Config configures a Sender. URL, Secrets and Clock are required.
 type Config struct {
-	// URL is https, or http on this machine.
+	// URL must use https, except for a loopback host.
 	URL     string
-	Secrets []Secret // 1–SecretsMax; all of them sign
-	// Allow are names of hosts, as they stand in the URL, that may lead to private
-	// networks. A host of this machine ("localhost", 127.0.0.1, ::1) needs none.
+	Secrets []Secret // 1 to SecretsMax; each one signs every message
+	// Allow lists hosts, spelled as in the URL, that may resolve to private addresses. "localhost",
+	// 127.0.0.1 and ::1 need no entry.
 	Allow []string
 	Clock func() time.Time
-	// Resolve looks names up. The system does where it is nil.
+	// Resolve defaults to the system resolver.
 	Resolve func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	// TLS is for receivers with authorities of their own; nil: the system's.
+	// TLS can supply a private certificate authority. If nil, the system roots are used.
 	TLS *tls.Config
 }
 
-// Sender sends. It is safe for concurrent use.
+// Sender signs and posts messages to one URL. It is safe for concurrent use.
 type Sender struct {
 	cfg    Config
 	url    *url.URL
 	client *http.Client
 }
 
-// New checks the configuration and connects to nothing.
+// New validates cfg and returns a Sender. It does not open any connections.
 func New(cfg Config) (*Sender, error) {
 	u, err := parseURL(cfg.URL)
 	errs := []error{err}
@@ -108,8 +101,7 @@ func New(cfg Config) (*Sender, error) {
 	return s, nil
 }
 
-// parseURL refuses what must not be in a URL, and never repeats one: its path may
-// be a secret.
+// parseURL validates the URL. Its errors never include the URL, whose path may be a secret.
 func parseURL(raw string) (*url.URL, error) {
 	u, err := url.Parse(raw)
 	switch {
@@ -125,14 +117,13 @@ func parseURL(raw string) (*url.URL, error) {
 	return u, nil
 }
 
-// Host is where messages go to, without the path, which may be a secret.
+// Host returns the receiver's host and port, which are safe to log.
 func (s *Sender) Host() string { return s.url.Host }
 
-// FailureError is an answer that is not 2xx.
+// FailureError is a response with a status other than 2xx.
 type FailureError struct {
 	Status int
-	// RetryAfter is for how long the receiver wants to be left alone; 0: it did not
-	// say.
+	// RetryAfter is the delay from the Retry-After header, or 0.
 	RetryAfter time.Duration
 }
 
@@ -144,11 +135,10 @@ func (f *FailureError) Error() string {
 	return fmt.Sprintf("the receiver responded with status %d", f.Status)
 }
 
-// transportError is that there was no answer. Its cause may repeat what the receiver
-// said instead of one, kilobytes of it: that is cut, for logs and findings.
+// transportError means that no valid HTTP response arrived. Its text is truncated, because the
+// cause may quote kilobytes of a malformed response.
 type transportError struct{ cause error }
 
-// errorBytesMax bounds the text of a cause.
 const errorBytesMax = 300
 
 func (u *transportError) Error() string {
@@ -161,9 +151,8 @@ func (u *transportError) Error() string {
 
 func (u *transportError) Unwrap() error { return u.cause }
 
-// Send makes one try. The ID is the same for all tries of one message: a receiver
-// that has seen it answers 2xx and does nothing. The error is a *FailureError where there
-// was an answer; it shows neither the path of the URL nor what was sent.
+// Send makes one delivery attempt. Receivers should deduplicate retries by message ID. A non-2xx
+// response yields a *FailureError. Errors include neither the URL's path nor the message.
 func (s *Sender) Send(ctx context.Context, m Message) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url.String(), bytes.NewReader(m.Body))
 	if err != nil {
@@ -182,8 +171,8 @@ func (s *Sender) Send(ctx context.Context, m Message) error {
 		}
 		return &transportError{err}
 	}
-	defer res.Body.Close()                                                 //nolint:errcheck // it is only read
-	_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, responseBytesMax)) // a short answer is an answer
+	defer res.Body.Close()                                                 //nolint:errcheck // the body is only read
+	_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, responseBytesMax)) // only the status matters
 	if res.StatusCode/100 == 2 {
 		return nil
 	}

@@ -2,8 +2,7 @@ package window
 
 import "time"
 
-// OffsetReset is auto.offset.reset: where a group begins that has no offset, or
-// one that is not in the log any more.
+// OffsetReset is auto.offset.reset, which sets where a group without a valid offset starts.
 type OffsetReset uint8
 
 // The values of auto.offset.reset.
@@ -16,23 +15,21 @@ const (
 
 // Kafka is a topic and the group that reads it.
 type Kafka struct {
-	// Retention is retention.ms. Required, unless ReplayHorizon is given; Kafka's
-	// -1 is no bound.
+	// Retention is retention.ms. It must be positive unless ReplayHorizon is set.
 	Retention time.Duration
-	// Segment is segment.ms: a segment goes when its newest record is too old, and
-	// takes that long to fill. 7 d when 0, as in Kafka.
+	// Segment is segment.ms. Kafka deletes whole segments, so a record can outlive Retention by
+	// this much. Default: 7 d, as in Kafka.
 	Segment time.Duration
-	// Compacted is cleanup.policy=compact, without delete: records of every key
-	// stay for ever, and ReplayHorizon is required.
+	// Compacted is cleanup.policy=compact without delete. Such a topic keeps each key's latest
+	// record forever, so ReplayHorizon is required.
 	Compacted   bool
 	OffsetReset OffsetReset
-	// LagMax is how far behind the end of the log the group's commits are ever
-	// allowed to be, a stuck record included. 0: not known.
+	// LagMax is the group's worst commit lag, including time stuck on a record. 0 means unknown.
 	LagMax time.Duration
 	// MaxPollInterval is max.poll.interval.ms. 5 min when 0, as in Kafka.
 	MaxPollInterval time.Duration
-	// ReplayHorizon is a promise: no record older than this is ever delivered to
-	// the group, whether it lags, is reset or is moved back by hand. 0: none.
+	// ReplayHorizon, if set, is the operator's guarantee that the group never reads an older
+	// record, even after lag, an offset reset or a manual rewind.
 	ReplayHorizon time.Duration
 }
 
@@ -85,7 +82,7 @@ func (k Kafka) check(d *builder) {
 	}
 }
 
-// addReplayTerms counts how old the oldest record is that the group can be given again.
+// addReplayTerms adds the age of the oldest record that the group can read again.
 func (k Kafka) addReplayTerms(d *builder) {
 	life := k.lifetimeTerms(d)
 	why := "topic retention or replay_horizon sets the bound"
@@ -117,10 +114,10 @@ func (k Kafka) addReplayTerms(d *builder) {
 	}
 }
 
-// bounded is whether the log itself forgets.
+// bounded reports whether the topic deletes records by age.
 func (k Kafka) bounded() bool { return !k.Compacted && k.Retention > 0 }
 
-// lifetimeTerms is how long a record stays readable; nothing where it has no end.
+// lifetimeTerms returns the parts of a record's lifetime, or nil if it is unbounded.
 func (k Kafka) lifetimeTerms(d *builder) []Term {
 	if !k.bounded() {
 		return nil

@@ -7,22 +7,19 @@ type NATS struct {
 	// AckWait is how long an acknowledgement may take. 30 s, as in JetStream, when
 	// 0. BackOff overrides it.
 	AckWait time.Duration
-	// MaxDeliver is how often a message is delivered in all; 0: without end, which
-	// JetStream writes as -1.
+	// MaxDeliver limits the deliveries of a message. 0 means unlimited (-1 in JetStream).
 	MaxDeliver int
-	// BackOff is how long each delivery waits for its acknowledgement; its last
-	// value holds for all further ones.
+	// BackOff lists the acknowledgement timeout of each delivery. The last value repeats.
 	BackOff []time.Duration
-	// NakDelayMax is the longest delay that the consumer passes to NakWithDelay.
-	// 15 minutes, the SDKs' longest, when 0.
+	// NakDelayMax is the longest delay that the consumer passes to NakWithDelay. It defaults to the
+	// SDKs' maximum of 15 minutes.
 	NakDelayMax time.Duration
-	// MaxAge is the stream's; 0: without end, as in JetStream.
+	// MaxAge is the stream's max_age. 0 means unlimited.
 	MaxAge time.Duration
-	// LongestWait is the longest that a message which is due waits until somebody
-	// pulls. 0: not known, and then MaxDeliver bounds nothing.
+	// LongestWait is the longest time that a deliverable message waits to be pulled. If it is 0
+	// (unknown), MaxDeliver does not bound the window.
 	LongestWait time.Duration
-	// Recreated: the consumer may be deleted and made anew from the beginning of
-	// the stream, so that all that a limits stream still has comes again.
+	// Recreated is true if the consumer may be recreated and read the stream from the start.
 	Recreated bool
 }
 
@@ -99,7 +96,7 @@ func (n NATS) check(d *builder) {
 	}
 }
 
-// totalAckWait is all the time to acknowledge that MaxDeliver deliveries have.
+// totalAckWait sums the acknowledgement timeouts of MaxDeliver deliveries.
 func (n NATS) totalAckWait() time.Duration {
 	if n.MaxDeliver <= len(n.BackOff) {
 		return sum(n.BackOff[:n.MaxDeliver])

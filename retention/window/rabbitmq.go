@@ -5,32 +5,30 @@ import (
 	"time"
 )
 
-// RabbitMQ is a queue, and the queues that dead letters wait in before they come
-// back to it.
+// RabbitMQ describes a queue and any dead-letter queues that feed back into it.
 type RabbitMQ struct {
-	// Classic queues have no delivery limit. Quorum queues otherwise.
+	// Classic selects a classic queue, which has no delivery limit, instead of a quorum queue.
 	Classic bool
 	// DeliveryLimit is how often a message is redelivered. 20 when 0, as in quorum
 	// queues since 4.0.
 	DeliveryLimit int
-	// NoDeliveryLimit is x-delivery-limit -1, or a version without a default.
+	// NoDeliveryLimit means x-delivery-limit=-1, or no limit set before RabbitMQ 4.0.
 	NoDeliveryLimit bool
 	// ConsumerTimeout is how long a delivery may stay unacknowledged. 30 min when
 	// 0, as in RabbitMQ.
 	ConsumerTimeout time.Duration
-	// MessageTTL is x-message-ttl; 0: none.
+	// MessageTTL is x-message-ttl, or 0 if unset.
 	MessageTTL time.Duration
-	// QueueTTL is x-expires; 0: none. It bounds nothing, and the window says so.
+	// QueueTTL is x-expires. It does not bound the window and only produces a warning.
 	QueueTTL time.Duration
-	// LongestWait is the longest that a message which may be delivered waits for a
-	// consumer. 0: not known, and then the delivery limit bounds nothing.
+	// LongestWait is the longest time that a ready message waits for a consumer. If it is 0
+	// (unknown), the delivery limit does not bound the window.
 	LongestWait time.Duration
-	// DeadLetterTTLs are the TTLs of the queues that a dead letter passes until it
-	// is back, one after the other: a delay, or the parking queue that somebody
-	// empties by hand.
+	// DeadLetterTTLs are the TTLs of the delay or parking queues that a dead letter passes through
+	// before it returns.
 	DeadLetterTTLs []time.Duration
-	// Cycles is how often the consumer lets a message go round (x-death counts).
-	// Required with DeadLetterTTLs.
+	// Cycles is how many dead-letter cycles the consumer allows, counted with x-death. Required
+	// with DeadLetterTTLs.
 	Cycles int
 }
 
@@ -104,7 +102,7 @@ func (r RabbitMQ) check(d *builder) {
 	}
 }
 
-// addQueueTerms is the time in the queue itself: once, and once more for each round.
+// addQueueTerms adds the time in the main queue, which a message passes through Cycles+1 times.
 func (r RabbitMQ) addQueueTerms(d *builder) {
 	n := r.Cycles + 1
 	limit := r.DeliveryLimit

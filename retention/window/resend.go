@@ -2,8 +2,7 @@ package window
 
 import "time"
 
-// nackDelayDefault is warifu.NackDelayMax, the longest delay that the SDKs' dispositions
-// ask for.
+// nackDelayDefault equals warifu.NackDelayMax, the SDKs' longest redelivery delay.
 const nackDelayDefault = 15 * time.Minute
 
 // WithResend extends a window by the producer's late resends. A resend is a new message

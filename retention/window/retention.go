@@ -7,12 +7,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// RetentionPerWindow is how many windows a key is remembered by default: what
-// can be redelivered for 4 h is remembered for 8 h. The second one is for clocks,
-// and for settings upstream that change before anybody says so here.
+// RetentionPerWindow is the default retention, in redelivery windows. The second window is a margin
+// for clock skew and for unannounced changes to the upstream's settings.
 const RetentionPerWindow = 2
 
-// Retention is how long keys should be remembered.
+// Retention is a recommended or validated retention period.
 type Retention struct {
 	Value time.Duration
 	// Skew is how far ahead event times may be (claim.Skew).
@@ -21,9 +20,8 @@ type Retention struct {
 	Warnings []string
 }
 
-// Retain checks what somebody wants, or recommends where wanted is 0. The error
-// is a *SettingError: what is remembered for less than the window is forgotten
-// while it can still come.
+// Retain validates the retention wanted, or recommends one if wanted is 0. It returns a
+// *SettingError if records would expire within the redelivery window.
 func Retain(window, wanted time.Duration) (Retention, error) {
 	r := Retention{Value: wanted, Why: "as given"}
 	if wanted == 0 {

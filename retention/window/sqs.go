@@ -2,29 +2,27 @@ package window
 
 import "time"
 
-// SQS is an Amazon SQS queue, and its dead-letter queue where messages are moved
-// back from there.
+// SQS describes an Amazon SQS queue and its dead-letter queue.
 type SQS struct {
-	// VisibilityTimeout is the queue's, or the longest that consumers extend it
-	// to. 30 s, as in SQS, when 0; at most 12 h.
+	// VisibilityTimeout includes any extensions by consumers. It defaults to 30 s, as in SQS, and
+	// is at most 12 h.
 	VisibilityTimeout time.Duration
-	// MaxReceives is maxReceiveCount of the redrive policy; 0: there is none.
+	// MaxReceives is the redrive policy's maxReceiveCount, or 0 without a policy.
 	MaxReceives int
 	// MessageRetention is the queue's MessageRetentionPeriod, 1 min-14 d.
 	// Required: nothing else bounds how long a message waits.
 	MessageRetention time.Duration
 	FIFO             bool
-	// DLQRetention is MessageRetentionPeriod of the dead-letter queue; 0: nothing
-	// is ever moved back from it, nor consumed there.
+	// DLQRetention is the dead-letter queue's MessageRetentionPeriod. 0 means that dead letters are
+	// never redriven or consumed.
 	DLQRetention time.Duration
-	// Redrives is how often one message is moved back at most. 1 when 0.
+	// Redrives is the most times that one message is redriven. Default: 1.
 	Redrives int
-	// LongestWait is the longest that a message which may be received waits for a
-	// consumer: backlog, deployments and outages. 0: not known, and then receives
-	// bound nothing.
+	// LongestWait is the longest time that a visible message waits for a consumer, including
+	// backlogs and outages. If it is 0 (unknown), MaxReceives does not bound the window.
 	LongestWait time.Duration
-	// NackDelayMax is the longest that a consumer hides a message for a later retry.
-	// 15 minutes, the SDKs' longest, when 0; at most 12 h.
+	// NackDelayMax is the longest time that a consumer hides a message before a retry. It defaults
+	// to the SDKs' maximum of 15 minutes, and is at most 12 h.
 	NackDelayMax time.Duration
 }
 
@@ -73,7 +71,7 @@ func (s SQS) check(d *builder) {
 	}
 }
 
-// addQueueTerms is how long the source queue can deliver one message.
+// addQueueTerms adds and returns the time that a message can spend in the source queue.
 func (s SQS) addQueueTerms(d *builder) time.Duration {
 	const age, receives = "queue retention", "receives"
 	ageWhy := "SQS deletes a message this long after it was sent, regardless of its receive count"
@@ -106,8 +104,8 @@ func (s SQS) addQueueTerms(d *builder) time.Duration {
 	return s.MessageRetention
 }
 
-// addRedriveTerms is what lies before the last pass. A redrive makes a new message of an
-// old one, with a new time of sending, so each begins a pass of its own.
+// addRedriveTerms adds the time up to the last redrive. Each redrive resets the message's age, and
+// starts another stay of length pass in the source queue.
 func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
 	if s.DLQRetention == 0 {
 		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
@@ -118,7 +116,7 @@ func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
 		d.addTerm("dead-letter queue", times(n, add(pass, s.DLQRetention)), sqsDLQAt,
 			"%d × (%s in the source queue + %s); moving a message to a FIFO dead-letter queue restarts its retention period",
 			n, Text(pass), Text(s.DLQRetention))
-		if n > 1 && pass < s.MessageRetention { // counted by receives: as many waits as receives
+		if n > 1 && pass < s.MessageRetention { // pass is based on MaxReceives and omits the wait after the last receive
 			d.addTerm("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
 				"%d × %s; between two redrives, a message waits before each receive and once more after the last", n-1, Text(s.LongestWait))
 		}

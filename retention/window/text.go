@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Text is a duration for people, exact and in days where there are any: "4d",
-// "1d 12h", "1m 30s", "250ms".
+// Text formats a duration exactly, with days as the largest unit: "4d", "1d 12h", "1m 30s",
+// "250ms".
 func Text(d time.Duration) string {
 	if d < 0 {
-		return "-" + Text(-max(d, math.MinInt64+1)) // the least duration has no opposite
+		return "-" + Text(-max(d, math.MinInt64+1)) // negating MinInt64 would overflow
 	}
 	var parts []string
 	for _, unit := range []struct {

@@ -5,23 +5,21 @@ import (
 	"time"
 )
 
-// Webhook is whoever posts events over HTTP, by its schedule of attempts: a list
-// of delays, or a formula.
+// Webhook describes an HTTP sender's retry schedule, as either a list of delays or exponential
+// backoff.
 type Webhook struct {
-	// Delays between one failure and the next attempt, one fewer than attempts.
+	// Delays lists the delay before each retry.
 	Delays []time.Duration
-	// Initial is the first delay of the formula; each further one is Factor times
-	// the last, and DelayMax at most (0: no limit). Factor is 2 when 0.
+	// Exponential backoff starts at Initial and grows by Factor (default 2), up to DelayMax if set.
 	Initial  time.Duration
 	Factor   float64
 	DelayMax time.Duration
-	// Attempts are those of the formula, the first one included. Required there.
+	// Attempts includes the first attempt. It is required for exponential backoff.
 	Attempts int
-	// AttemptTimeout is how long the sender waits for an answer. 30 s when 0:
-	// senders differ, and few wait longer.
+	// AttemptTimeout is how long the sender waits for a response. It defaults to 30 s, which few
+	// senders exceed.
 	AttemptTimeout time.Duration
-	// Resend is how long after the event somebody can have it sent again by hand,
-	// which begins the whole schedule anew. 0: nobody can.
+	// Resend is how long after the event a manual resend can restart the schedule. 0 means never.
 	Resend time.Duration
 }
 
@@ -32,9 +30,9 @@ const (
 	webhookFactorMax      = 1000
 	webhookAttemptsMax    = 1000
 
-	// Senders publish schedules; this is the form that many of them follow.
+	// The specification that many senders' retry schedules follow.
 	webhookAt = "https://www.standardwebhooks.com/"
-	// This one documents list, time-outs and what each delay counts from.
+	// An example that documents its delays and timeouts.
 	webhookExampleAt = "https://docs.svix.com/retries"
 )
 
@@ -71,12 +69,12 @@ func (w Webhook) check(d *builder) {
 	case formula && w.Initial == 0 && w.Attempts > 1:
 		d.reject("initial", "missing; give the delay before the first retry")
 	}
-	if w.Factor != 0 && !(w.Factor >= 1 && w.Factor <= webhookFactorMax) { // NaN as well
+	if w.Factor != 0 && !(w.Factor >= 1 && w.Factor <= webhookFactorMax) { // also rejects NaN
 		d.reject("factor", "%v is not within 1-%d", w.Factor, webhookFactorMax)
 	}
 }
 
-// delays are those of the list, or of the formula.
+// delays returns Delays, or computes them from the backoff settings.
 func (w Webhook) delays() []time.Duration {
 	if len(w.Delays) > 0 {
 		return w.Delays
@@ -92,7 +90,7 @@ func (w Webhook) delays() []time.Duration {
 	out := make([]time.Duration, w.Attempts-1)
 	next := float64(w.Initial)
 	for i := range out {
-		// From here on floats are not exact, and what they stand for is refused.
+		// Compare as floats, because next may overflow a Duration.
 		out[i] = most
 		if next < float64(most) {
 			out[i] = time.Duration(next)

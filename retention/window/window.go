@@ -1,11 +1,9 @@
-// Package window works out how long a message can be redelivered, from the
-// settings of whatever delivers it: a redelivery window, as the sum of terms that
-// each say why they are there. It is arithmetic alone: no clock, no I/O.
+// Package window computes a redelivery window from the settings of a broker or webhook sender, as a
+// sum of explained terms. It uses no clock or I/O.
 //
-// The window begins with the first delivery, and is an upper bound. Where a broker
-// counts from somewhere earlier, such as the moment a message was sent, its whole
-// period is taken. Where the settings give no bound, the window is refused, with
-// the setting that is missing: a guess would be a promise that nobody made.
+// The window is an upper bound, measured from the first delivery. If a broker counts a period from
+// an earlier time, such as the send, the whole period is used. If the settings give no bound, the
+// error names the missing setting.
 package window
 
 import (
@@ -17,14 +15,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Term is one part of a window, or one that was weighed and not taken.
+// Term is a duration that contributes to a window, or is shown for comparison.
 type Term struct {
 	Name  string
 	Value time.Duration
-	// Counted terms add up to the window. Of two that bound the same thing, the
-	// longer one is here for comparison.
+	// Counted terms add up to the window. An uncounted term is an alternative bound that was not
+	// used.
 	Counted bool
-	// Why says what the value is made of, and why it counts or does not.
+	// Why explains the value, and why it is or is not counted.
 	Why string
 	// Source is where the rule is documented: a URL, or a name in this project.
 	Source string
@@ -37,23 +35,21 @@ type Window struct {
 	// Total is the sum of the counted terms, within claim.WindowMin and
 	// claim.WindowMax.
 	Total time.Duration
-	// Warnings are what the settings do not say and the window depends on.
+	// Warnings list the assumptions that the window depends on.
 	Warnings []string
 }
 
-// Settings are those of one kind of upstream.
+// Settings describes one kind of upstream, such as Kafka or SQS.
 type Settings interface {
-	// check refuses what is missing, out of its range or without bound.
+	// check rejects settings that are missing, out of range or unbounded.
 	check(d *builder)
-	// terms names the upstream and adds its terms and warnings, of settings that
-	// were not refused.
+	// terms adds the upstream's name, terms and warnings. It runs only if check passed.
 	terms(d *builder)
 }
 
-// SettingError is a setting that is missing, out of its range or without bound.
-// Of returns all of them at once, joined.
+// SettingError reports a setting that is missing, out of range or unbounded.
 type SettingError struct {
-	// Setting is the name as it is in the API: message_retention.
+	// Setting is the name in the API, such as message_retention.
 	Setting string
 	// Why says what is wrong and what to set.
 	Why string
@@ -61,7 +57,7 @@ type SettingError struct {
 
 func (e *SettingError) Error() string { return e.Setting + ": " + e.Why }
 
-// Of works out the window. Every error in it is a *SettingError.
+// Of computes the window. Its error joins one *SettingError per problem.
 func Of(s Settings) (Window, error) {
 	d := &builder{}
 	if s.check(d); len(d.errs) == 0 {
@@ -74,7 +70,7 @@ func Of(s Settings) (Window, error) {
 	return d.Window, nil
 }
 
-// Explicit is a window that somebody knows already.
+// Explicit is a window given directly as a duration.
 type Explicit time.Duration
 
 func (e Explicit) check(d *builder) {
@@ -86,7 +82,7 @@ func (e Explicit) terms(d *builder) {
 	d.addTerm("declared window", time.Duration(e), "", "as given")
 }
 
-// builder is a window under way.
+// builder accumulates a Window and its validation errors.
 type builder struct {
 	Window
 	errs []error
@@ -104,7 +100,6 @@ func (d *builder) addTerm(name string, value time.Duration, source, format strin
 	d.Terms = append(d.Terms, Term{Name: name, Value: value, Counted: true, Why: fmt.Sprintf(format, args...), Source: source})
 }
 
-// addUncounted keeps a term that does not count.
 func (d *builder) addUncounted(name string, value time.Duration, source, format string, args ...any) {
 	d.Terms = append(d.Terms, Term{Name: name, Value: value, Why: "not counted: " + fmt.Sprintf(format, args...), Source: source})
 }
@@ -115,14 +110,14 @@ func (d *builder) checkRange(setting string, value, least, most time.Duration) {
 	}
 }
 
-// checkOptional is within for a setting that may be left out, as 0.
+// checkOptional is like checkRange, but accepts 0 as unset.
 func (d *builder) checkOptional(setting string, value, least, most time.Duration) {
 	if value != 0 {
 		d.checkRange(setting, value, least, most)
 	}
 }
 
-// checkList refuses a list once, however long it is and whatever is wrong with it.
+// checkList checks a list's length and values, and reports only the first error.
 func (d *builder) checkList(setting string, values []time.Duration, least time.Duration) {
 	if len(values) > listMax {
 		d.reject(setting, "has %d values; the limit is %d", len(values), listMax)
@@ -142,8 +137,8 @@ func (d *builder) checkCount(setting string, value, most int) {
 	}
 }
 
-// orDefault is a setting's value, or the broker's own default with a warning:
-// what is not looked up may be set to something else.
+// orDefault returns value if it is set. Otherwise it returns fallback and warns, because the real
+// setting may differ from that default.
 func (d *builder) orDefault(setting string, value, fallback time.Duration) time.Duration {
 	if value != 0 {
 		return value
@@ -152,7 +147,7 @@ func (d *builder) orDefault(setting string, value, fallback time.Duration) time.
 	return fallback
 }
 
-// finish adds up, and keeps the total within what a consumer may declare.
+// finish sums the counted terms and enforces the minimum and maximum window.
 func (d *builder) finish() {
 	largest := Term{}
 	for _, t := range d.Terms {
@@ -174,8 +169,7 @@ func (d *builder) finish() {
 	}
 }
 
-// add and times stop at the largest duration instead of wrapping: whatever
-// reaches it is refused by finish.
+// add and times saturate instead of overflowing. finish rejects a saturated total.
 func add(a, b time.Duration) time.Duration {
 	if a > math.MaxInt64-b {
 		return math.MaxInt64
@@ -197,12 +191,11 @@ func sum(ds []time.Duration) (total time.Duration) {
 	return total
 }
 
-// Bounds of settings that no broker bounds lower.
+// Limits for settings that have no stricter broker-specific limit.
 const (
-	// durationMax bounds single settings, so that messages name the setting and
-	// not the sum.
+	// durationMax limits each duration, so that an error can name the setting instead of the sum.
 	durationMax = claim.WindowMax
-	// listMax bounds lists of delays, countMax numbers of tries.
+	// listMax limits the length of delay lists, and countMax limits attempt counts.
 	listMax  = 100
 	countMax = 1_000_000
 )

@@ -16,14 +16,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// caller is who calls, for whom, and what is stored now.
+// caller is an authenticated request, the tenant it acts for, and a current snapshot of the
+// registry.
 type caller struct {
 	*snapshot
 	call   *interceptor.Call
-	tenant *registry.Tenant // nil: the platform
+	tenant *registry.Tenant // nil if the request acts for the platform
 }
 
-// tenantID is 0 for the platform.
+// tenantID returns 0 for the platform.
 func (w *caller) tenantID() claim.TenantID {
 	if w.tenant == nil {
 		return 0
@@ -33,12 +34,12 @@ func (w *caller) tenantID() claim.TenantID {
 
 const (
 	limitTenantNamed = "the name of the tenant to act for when you use a platform admin key"
-	// TextNoTenant is the one answer for a tenant that is not there and for one
-	// that is not the caller's.
+	// TextNoTenant is the message for both a missing tenant and one that the caller may not access,
+	// so that callers cannot probe for tenant names.
 	TextNoTenant = "no such tenant"
 )
 
-// ErrNoTenant is the fault of a tenant that is not there, or not for this caller.
+// ErrNoTenant means that the tenant does not exist or the caller may not access it.
 var ErrNoTenant = fault.New(warifuv1.Reason_REASON_NOT_FOUND, TextNoTenant)
 
 var errTenantRequired = fault.Invalid("tenant", limitTenantNamed)
@@ -46,7 +47,7 @@ var errTenantRequired = fault.Invalid("tenant", limitTenantNamed)
 var errConfigured = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this tenant is defined in the server's configuration file and cannot be managed through the API")
 
-// tenantCaller returns who acts for the tenant that a request names.
+// tenantCaller is like resolveCaller, but rejects a request that acts for the platform.
 func (a *Admin) tenantCaller(ctx context.Context, name string) (*caller, error) {
 	w, err := a.resolveCaller(ctx, name)
 	if err == nil && w.tenant == nil {
@@ -55,8 +56,8 @@ func (a *Admin) tenantCaller(ctx context.Context, name string) (*caller, error) 
 	return w, err
 }
 
-// resolveCaller is of, where a credential of the platform may name no tenant: then it
-// acts for the platform.
+// resolveCaller checks that the request may act for the named tenant. An empty name means the key's
+// own tenant or, for a platform admin key, the platform.
 func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error) {
 	call := interceptor.CallFrom(ctx)
 	k, err := a.loadSnapshot(ctx)
@@ -69,7 +70,7 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	case own != nil && own.Version == 0:
 		return nil, errConfigured
 	case own == nil && name == "" && !call.Principal.Scopes.Has(tenant.ScopeAdminPlatform):
-		return nil, errTenantRequired // it acts for tenants, and not for the platform
+		return nil, errTenantRequired // this key may administer tenants only
 	case own != nil && (name == "" || name == own.Name):
 		w.tenant = k.tenants[own.ID]
 	case own == nil && name == "":
@@ -83,8 +84,7 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	return w, nil
 }
 
-// checkCanCreate refuses new rows of tenants that are being deleted, or have as many as
-// they may have.
+// checkCanCreate rejects a new row if the tenant is being deleted or has reached limit.
 func (w *caller) checkCanCreate(count, limit int, what string) error {
 	switch {
 	case w.tenant != nil && w.tenant.State == registry.TenantDeleting:
@@ -95,7 +95,7 @@ func (w *caller) checkCanCreate(count, limit int, what string) error {
 	return nil
 }
 
-// scope is what lists show.
+// scope returns the registry scope that the caller may list.
 func (w *caller) scope() registry.Scope {
 	if w.tenant == nil {
 		return registry.Platform()
@@ -103,17 +103,17 @@ func (w *caller) scope() registry.Scope {
 	return registry.Of(w.tenant.ID)
 }
 
-// page is what a list was asked for.
+// page is a validated pagination request.
 type page struct {
 	limit   int
 	cursor  []byte
 	binding [][]byte
 }
 
-// parsePage checks size and token. The token is bound to the list, to whose it is
-// and to the filter.
+// parsePage validates a page size and token. A token is valid only for the list, tenant and filter
+// that it was issued for.
 func (a *Admin) parsePage(w *caller, list string, size uint32, token string, filter ...string) (page, error) {
-	p := page{binding: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(w.scope().Mark()))}} //nolint:gosec // its bits
+	p := page{binding: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(w.scope().Mark()))}} //nolint:gosec // only the bit pattern matters
 	for _, f := range filter {
 		p.binding = append(p.binding, []byte(f))
 	}
@@ -133,7 +133,7 @@ func (a *Admin) parsePage(w *caller, list string, size uint32, token string, fil
 var errPageToken = fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 	"page_token: invalid or issued for a different list; start again without a token")
 
-// nextPageToken is the token that goes on behind a cursor; none where it is nil.
+// nextPageToken encodes cursor as a page token. It returns "" after the last page.
 func (a *Admin) nextPageToken(p *page, cursor []byte) string {
 	if cursor == nil {
 		return ""
@@ -141,8 +141,7 @@ func (a *Admin) nextPageToken(p *page, cursor []byte) string {
 	return a.cfg.Tokens.Seal(cursor, p.binding...)
 }
 
-// firstPage returns the first page of what is left of a list, and the key of its last
-// row where there are more.
+// firstPage returns up to limit rows. If more remain, cursor is the last returned key.
 func firstPage[R any](rows []R, limit int, key func(R) string) (head []R, cursor []byte) {
 	if len(rows) <= limit {
 		return rows, nil
@@ -150,7 +149,7 @@ func firstPage[R any](rows []R, limit int, key func(R) string) (head []R, cursor
 	return rows[:limit], []byte(key(rows[limit-1]))
 }
 
-// readFault is the fault of a registry that cannot be read.
+// readFault maps a failed store or registry read to an API error.
 func readFault(err error) error {
 	switch {
 	case errors.Is(err, storage.ErrCursor):

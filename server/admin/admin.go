@@ -1,20 +1,17 @@
-// Package admin serves the administration of tenants and of an installation:
-// warifu.v1.TenantAdminService and PlatformAdminService, RetentionService and
-// RetentionAdminService. What takes long it does as jobs, in the background.
+// Package admin implements the administration RPCs for tenants, the platform, retention and the
+// store clock. Long operations run as background jobs.
 //
-// # Whose rows
+// # Tenant isolation
 //
-// A credential of a tenant acts for that tenant and sees no other: the name of
-// another tenant is answered as one that does not exist. A credential of the
-// platform names the tenant that it acts for.
+// A tenant's key acts only for that tenant, and other tenants appear not to exist. A request with a
+// platform admin key names the tenant that it acts for.
 //
-// # How a change is made
+// # Changes
 //
-// Each handler reads the rows as they are now, builds one registry.Change with
-// its audit entry, and has the registry apply it under the version that the
-// caller has looked at. Whether that version still holds is judged by the
-// registry alone: so a call that is sent again with its change_id is answered by
-// its proof, although the version has moved on by its own doing.
+// Each handler reads the current rows, builds one registry.Change with its audit entry, and applies
+// it at the version that the caller last read. The registry checks that version, not the handler.
+// It recognizes a repeated change_id first, so a retry succeeds even though the original call has
+// already advanced the version.
 package admin
 
 import (
@@ -40,66 +37,58 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// Config is what New needs.
+// Config configures an Admin.
 type Config struct {
-	// Registry keeps the rows.
 	Registry registry.Registry
-	// Records are the claims' store.
-	Records Records
+	Records  Records
 	// StoreTime serves ClockService. It may be nil.
 	StoreTime storetime.Keeper
 	// Activity is purged with a tenant. It may be nil.
 	Activity activity.Store
-	// Refresh makes a change that was just applied known to this server. What
-	// it cannot do now it does with its next look.
+	// Refresh reloads this server's tenant and key cache after a change. If it fails, the next
+	// periodic reload picks up the change.
 	Refresh func(context.Context) error
-	// Quotas know what tenants use; nil: nothing is known. QuotaDefaults hold for
-	// tenants that say nothing.
+	// Quotas reports usage and may be nil. QuotaDefaults apply where a tenant sets no limit.
 	Quotas        *quota.Quotas
 	QuotaDefaults quota.Limits
-	// DataKeys seals results. Without it nothing is sealed, and shredding is
-	// refused.
+	// DataKeys is nil if results are not encrypted. Rotation and shredding then fail.
 	DataKeys DataKeys
-	// Tokens seals page tokens.
+	// Tokens encodes and verifies page tokens.
 	Tokens *pagetoken.Sealer
-	// Owner names this process in leases; random and its own.
+	// Owner identifies this process in leases and must be unique.
 	Owner string
-	// Clock tells the time, for key expiries and pauses.
 	Clock func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
-	// Redeliveries are measured by it; nil: they are not.
+	// Redeliveries provides redelivery statistics. It may be nil.
 	Redeliveries *redelivery.Meter
-	// Sweeper deletes what is expired; nil: nobody does here.
+	// Sweeper is nil if this server does not delete expired records.
 	Sweeper *sweep.Sweeper
-	// Backups of this server's store; nil: it makes none.
+	// Backups is nil if backups are disabled.
 	Backups *backup.Keeper
-	// Restored is the mark of a restore that this server answers by, for what clients
-	// are told of policies. Nil: there is none.
+	// Restored returns the restore mark in effect, which affects policy versions. It may be nil.
 	Restored func() tenant.Restored
-	// Busy reports whether traffic has no room to spare, so that background work waits
-	// longer between its steps. Nil: never.
+	// Busy reports whether the server is under load, which slows retention jobs. It may be nil.
 	Busy func() bool
-	// Reserved is the largest tenant ID that is given out elsewhere: new tenants
-	// have larger ones.
+	// Reserved is the largest tenant ID assigned outside the registry. New tenants get larger IDs.
 	Reserved claim.TenantID
-	// Configured reports whether a configuration has a tenant of that name, which
-	// goes before one of the registry. Nil: there are none.
+	// Configured reports whether the configuration file defines a tenant with this name, which
+	// would hide a registry tenant. It may be nil.
 	Configured func(name string) bool
-	// Logger is told what background work meets.
+	// Logger may be nil.
 	Logger *slog.Logger
 }
 
-// DataKeys are the keys that results are sealed with.
+// DataKeys manages the keys that encrypt stored results.
 type DataKeys interface {
-	// Rotate has new results sealed with a new key, and returns its number.
+	// Rotate creates a key for new results and returns its ID.
 	Rotate(ctx context.Context, id claim.TenantID, consumer string, why registry.AuditEntry) (uint32, error)
-	// Shred destroys all keys of a consumer, or of the whole tenant where
-	// consumer is empty, at the version of that row.
+	// Shred destroys all keys of a consumer, or of the tenant if consumer is empty. version is the
+	// expected version of the consumer or tenant.
 	Shred(ctx context.Context, id claim.TenantID, consumer string, version int64, why registry.AuditEntry) error
 }
 
-// Admin serves these services. Make it with New.
+// Admin implements the administration services. Create one with New.
 type Admin struct {
 	cfg   Config
 	cache snapshotCache
@@ -134,7 +123,7 @@ func New(cfg Config) (*Admin, error) {
 	return &Admin{cfg: cfg, cache: snapshotCache{lock: make(chan struct{}, 1)}}, nil
 }
 
-// Register has a server answer these services.
+// Register adds the administration services to s.
 func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterTenantAdminServiceHandler(s, &tenantService{a})
 	warifuv1connect.RegisterPlatformAdminServiceHandler(s, &platformService{a})
@@ -143,7 +132,7 @@ func (a *Admin) Register(s *connect.Server) {
 	warifuv1connect.RegisterClockServiceHandler(s, &clockService{a})
 }
 
-// Methods says who may call what.
+// Methods returns the scope that each RPC requires.
 func Methods() interceptor.Methods {
 	out := interceptor.Methods{}
 	for scope, procedures := range map[tenant.Scope]map[string]string{

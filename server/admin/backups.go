@@ -20,7 +20,7 @@ var (
 	errNoBackup = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such backup in this server's backup directory")
 )
 
-// StartBackup begins a backup.
+// StartBackup starts a backup in the background.
 func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBackupRequest) (*warifuv1.StartBackupResponse, error) {
 	k, w, err := a.prepareBackupChange(ctx, m)
 	if err != nil {
@@ -40,7 +40,7 @@ func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBack
 	return &warifuv1.StartBackupResponse{Backup: begun}, backupFault(err)
 }
 
-// ListBackups names the backups of this server.
+// ListBackups lists this server's backups.
 func (a *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*warifuv1.ListBackupsResponse, error) {
 	k := a.cfg.Backups
 	if k == nil {
@@ -93,7 +93,7 @@ func (a *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBa
 	return &warifuv1.DeleteBackupResponse{}, backupFault(k.Delete(m.GetName()))
 }
 
-// prepareBackupChange finds who makes backups, and who calls.
+// prepareBackupChange validates the request and checks that backups are enabled.
 func (a *platformService) prepareBackupChange(ctx context.Context, m changeRequest) (*backup.Keeper, *caller, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, nil, err
@@ -105,7 +105,8 @@ func (a *platformService) prepareBackupChange(ctx context.Context, m changeReque
 	return a.cfg.Backups, w, err
 }
 
-// writeAuditEntry writes the audit entry of what is not in the registry, before it is done.
+// writeAuditEntry records an action outside the registry. Call it before the action, so that no
+// action goes unrecorded.
 func (a *platformService) writeAuditEntry(ctx context.Context, w *caller, action, target string, m changeRequest, before proto.Message) error {
 	entry := w.auditEntry(action, target, m.GetChange(), before, nil)
 	if err := a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
@@ -132,7 +133,7 @@ func backupMessage(m *backup.Made, running string) *warifuv1.Backup {
 	case m.Name == running:
 		out.State = warifuv1.BackupState_BACKUP_STATE_RUNNING
 	case m.Whole:
-		out.State, out.Of, out.Files, out.Bytes = warifuv1.BackupState_BACKUP_STATE_WHOLE, timestamppb.New(m.Of), uint32(m.Files), m.Bytes //nolint:gosec // few
+		out.State, out.Of, out.Files, out.Bytes = warifuv1.BackupState_BACKUP_STATE_WHOLE, timestamppb.New(m.Of), uint32(m.Files), m.Bytes //nolint:gosec // file counts are small
 	}
 	return out
 }

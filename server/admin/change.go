@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	// applyTriesMax bounds how often a change whose outcome is unknown is sent
-	// again; applyPause is the first pause between, which doubles.
+	// apply makes up to applyTriesMax attempts. The delay starts at applyBackoff and doubles.
 	applyTriesMax = 4
 	applyBackoff  = 50 * time.Millisecond
 )
@@ -31,8 +30,7 @@ const (
 	limitExpectedVersion = "the version that you last read"
 )
 
-// validateChange checks what a change says about itself. mustLook: the caller must have
-// looked at what it changes.
+// validateChange checks a request's reason, expected version and change ID.
 func validateChange(c *warifuv1.Change, versionRequired bool) error {
 	if n := len(c.GetReason()); n == 0 || n > registry.TextBytesMax {
 		return fault.Invalid("change.reason", limitReason)
@@ -49,20 +47,19 @@ func validateChange(c *warifuv1.Change, versionRequired bool) error {
 	return nil
 }
 
-// changeRequest is a request for a change.
+// changeRequest is any request that modifies state.
 type changeRequest interface {
 	proto.Message
 	GetChange() *warifuv1.Change
 }
 
-// changeID is the registry's name for a change: random where the caller gives
-// none, and else made of the caller's, of whom it acts for, and of all that is
-// asked for. So the same call that is sent again is one change, and the same ID
-// on another call, of this tenant or another, proves nothing.
+// changeID returns the registry's idempotency key for a request. It hashes the caller's change_id
+// with the tenant, method and body, so only an exact retry gets the same key. Without a change_id,
+// the key is random.
 func (w *caller) changeID(m changeRequest) registry.ID {
 	given := m.GetChange().GetChangeId()
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	if given == "" || err != nil { // our own message can be marshalled
+	if given == "" || err != nil { // marshalling a decoded request should not fail
 		return registry.NewID()
 	}
 	h := sha256.New()
@@ -71,8 +68,7 @@ func (w *caller) changeID(m changeRequest) registry.ID {
 	return registry.ID(h.Sum(nil)[:len(registry.ID{})])
 }
 
-// auditEntry is the audit entry of a change. before and after are what the API
-// shows; nil where there was or is nothing.
+// auditEntry describes a change. before is nil for a creation, and after for a deletion.
 func (w *caller) auditEntry(action, target string, c *warifuv1.Change, before, after proto.Message) registry.AuditEntry {
 	return registry.AuditEntry{
 		Tenant: w.tenantID(), Actor: w.call.Actor(), Action: action, Target: target,
@@ -80,20 +76,20 @@ func (w *caller) auditEntry(action, target string, c *warifuv1.Change, before, a
 	}
 }
 
-// auditJSON is a message as JSON; nil where it is nil.
+// auditJSON encodes m, or returns nil for a nil message.
 func auditJSON(m proto.Message) []byte {
 	if m == nil || !m.ProtoReflect().IsValid() {
 		return nil
 	}
 	doc, err := protojson.Marshal(m)
-	if err != nil { // our own messages are valid
+	if err != nil { // should not happen, because the server built m
 		return nil
 	}
 	return doc
 }
 
-// apply makes a change and has this server know it. A change whose outcome is
-// unknown is sent again: its ID makes it one.
+// apply writes a change and refreshes this server's tenant and key cache. It retries outages and
+// unknown outcomes, which is safe because the registry applies each change ID once.
 func (a *Admin) apply(ctx context.Context, c registry.Change) error {
 	pause, unknown := applyBackoff, false
 	for try := 1; ; try++ {
@@ -101,7 +97,7 @@ func (a *Admin) apply(ctx context.Context, c registry.Change) error {
 		if err == nil {
 			break
 		}
-		if unknown = unknown || errors.Is(err, storage.ErrUnknown); unknown { // an earlier send may have made it
+		if unknown = unknown || errors.Is(err, storage.ErrUnknown); unknown { // an earlier attempt may have committed
 			err = fmt.Errorf("%w: %w", storage.ErrUnknown, err)
 		}
 		retry := errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable)
@@ -116,7 +112,7 @@ func (a *Admin) apply(ctx context.Context, c registry.Change) error {
 	return nil
 }
 
-// writeFault is the fault of a change that was not, or not surely, made.
+// writeFault maps a failed registry write to an API error.
 func writeFault(err error) error {
 	var conflict *registry.ConflictError
 	var invalid *registry.InvalidError
@@ -139,8 +135,8 @@ func writeFault(err error) error {
 var errUnknown = fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN,
 	"the change may or may not have been applied; retry with the same change_id, or check the current state")
 
-// afterCommit is what a change that is made answers with when it cannot be looked at:
-// nobody is told that nothing was applied.
+// afterCommit wraps the read that follows a committed change. It replaces a read error with
+// OUTCOME_UNKNOWN, so that the client does not conclude that nothing was applied.
 func afterCommit[M any](m M, err error) (M, error) {
 	if err == nil {
 		return m, nil
@@ -149,8 +145,8 @@ func afterCommit[M any](m M, err error) (M, error) {
 	return none, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, "the change was applied, but reading it back failed; check the current state").WithCause(err)
 }
 
-// checkVersion refuses a version that is not the row's. It is for dry runs: what is
-// really applied the registry judges.
+// checkVersion compares the expected version with the stored one. Handlers use it where the
+// registry cannot make that check, such as in dry runs.
 func checkVersion(c *warifuv1.Change, version int64) error {
 	if c.GetExpectedVersion() == version {
 		return nil

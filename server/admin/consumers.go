@@ -15,15 +15,13 @@ import (
 )
 
 const (
-	// raiseAllowance is added to the time at which retention is raised: until
-	// every server knows of it, keys are still remembered for the old one. It is
-	// far above the 5 s in which they do, and above what clocks differ by.
+	// raiseAllowance postdates a retention increase, because servers keep using the old retention
+	// until they reload. It far exceeds the 5 s reload time plus clock skew.
 	raiseAllowance = 5 * time.Minute
-	// consumersMax and keysMax are how many rows of a kind a tenant may have:
-	// each is in the memory of every server.
+	// These per-tenant limits exist because every server caches all consumers and keys.
 	consumersMax = 10_000
 	keysMax      = 1_000
-	// retentionMax keeps expiries far from the end of time.
+	// retentionMax keeps expiry times from overflowing.
 	retentionMax = 10 * 366 * 24 * time.Hour
 )
 
@@ -43,7 +41,7 @@ func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err := w.checkCanCreate(len(w.consumers[w.tenantID()]), consumersMax, "consumers"); err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.tenantID()][m.GetName()] // a retired one too
+	before := w.consumers[w.tenantID()][m.GetName()] // may be retired by DeleteConsumer
 	row, err := a.parsePolicy(m, before)
 	if err != nil {
 		return nil, err
@@ -65,7 +63,7 @@ func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 		return &warifuv1.PutConsumerResponse{Consumer: a.consumerMessage(&row), Consequence: c}, checkVersion(m.GetChange(), version)
 	}
 	if row.Version = m.GetChange().GetExpectedVersion(); row.Version == 0 && before != nil && before.Retired {
-		row.Version = before.Version // for the caller there is none
+		row.Version = before.Version // the caller cannot see a retired row's version
 	}
 	err = a.apply(ctx, registry.Change{
 		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
@@ -78,8 +76,8 @@ func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c}, err)
 }
 
-// parsePolicy is what a request declares, with the history and the unknown fields of
-// the row before.
+// parsePolicy builds a consumer row from the request. It keeps the retention history and unknown
+// fields of the existing row, before, which may be nil.
 func (a *Admin) parsePolicy(m *warifuv1.PutConsumerRequest, before *registry.Consumer) (registry.Consumer, error) {
 	if !tenant.ValidConsumer(m.GetName()) {
 		return registry.Consumer{}, fault.Invalid("name", limitConsumer)
@@ -120,7 +118,6 @@ func (a *Admin) parsePolicy(m *warifuv1.PutConsumerRequest, before *registry.Con
 	return row, nil
 }
 
-// parsePolicyEnums reads what a policy says in words.
 func parsePolicyEnums(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error {
 	switch p.GetOnLeaseLoss() {
 	case warifuv1.OnLeaseLoss_ON_LEASE_LOSS_UNSPECIFIED, warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT:
@@ -149,9 +146,7 @@ func parsePolicyEnums(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error 
 	return nil
 }
 
-// previousRetention is for how long keys of a consumer have been remembered so far:
-// before it was declared, and after its declaration was taken back, as the
-// default policy says.
+// previousRetention returns the retention of before, or the default if before is nil.
 func previousRetention(before *registry.Consumer) time.Duration {
 	if before == nil {
 		before = &registry.Consumer{}
@@ -159,8 +154,8 @@ func previousRetention(before *registry.Consumer) time.Duration {
 	return tenant.EffectiveRetention(before)
 }
 
-// recordRetentionRaise notes that retention was raised: what was forgotten under the old one
-// stays forgotten, and the horizon knows.
+// recordRetentionRaise adds an increase to the row's history. The TOO_OLD check needs it, because
+// records that expired under the old retention do not come back.
 func (a *Admin) recordRetentionRaise(row *registry.Consumer, from time.Duration) error {
 	at := claim.FromTime(a.cfg.Clock().Add(raiseAllowance))
 	var kept []registry.Raise
@@ -179,7 +174,7 @@ func (a *Admin) recordRetentionRaise(row *registry.Consumer, from time.Duration)
 	return nil
 }
 
-// policyChangeNotes says what a new policy means for what is stored.
+// policyChangeNotes describes the effects of a policy change for the operator.
 func policyChangeNotes(before, row *registry.Consumer) []string {
 	if before == nil {
 		return nil
@@ -214,7 +209,6 @@ func policyChangeNotes(before, row *registry.Consumer) []string {
 	return out
 }
 
-// readConsumer returns a declared consumer as it is now.
 func (a *Admin) readConsumer(ctx context.Context, id claim.TenantID, name string) (*warifuv1.Consumer, error) {
 	k, err := a.loadSnapshot(ctx)
 	if err != nil {
@@ -254,9 +248,9 @@ func (a *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsu
 	return res, nil
 }
 
-// DeleteConsumer takes a declaration back. The row stays, retired, with the
-// default policy and its history: what was forgotten under a shorter retention
-// is not taken for new, and what was shredded stays so.
+// DeleteConsumer undeclares a consumer. Its row is marked as retired and reset to the default
+// policy. The row keeps its retention history and data keys, so expired events are not mistaken for
+// new ones and shredded results stay unreadable.
 func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err

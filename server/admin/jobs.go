@@ -13,23 +13,22 @@ import (
 )
 
 const (
-	// jobPagesMax bounds how many jobs are looked through.
+	// jobPagesMax limits the pages that one listing or purge loop reads.
 	jobPagesMax = 1000
-	// jobLeaseTTL is how long another server waits for one that has died.
+	// jobLeaseTTL is how long other servers wait after the lease holder crashes.
 	jobLeaseTTL = 2 * time.Minute
 )
 
-// jobKind is one kind of job: how often it is looked for, and what is done with each
-// for a while; true: the job has more.
+// jobKind is a type of background job. Its name is also the name of its lease. run advances one job
+// and reports whether to call it again without delay.
 type jobKind struct {
 	name         string
 	pollInterval time.Duration
 	run          func(context.Context, *leasejob.Lease, *registry.Job) (more bool, err error)
 }
 
-// Run works at jobs until ctx ends: it purges deleted tenants, and has records follow
-// their policies. Any number of servers may run it: one at a time has the lease of a
-// kind, and two would do no harm.
+// Run executes tenant purges and retention jobs until ctx is done. Any number of servers may call
+// it. A lease gives each kind of job to one server at a time.
 func (a *Admin) Run(ctx context.Context) error {
 	all := []jobKind{
 		{purgeKind, purgePollInterval, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
@@ -42,7 +41,7 @@ func (a *Admin) Run(ctx context.Context) error {
 	ended := make(chan error, len(all))
 	for i := range all {
 		go func() {
-			defer cancel() // what ends by itself ends the other
+			defer cancel() // if one kind stops, stop the others
 			ended <- a.runKind(ctx, &all[i])
 		}()
 	}
@@ -53,7 +52,6 @@ func (a *Admin) Run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// runKind does one kind until ctx ends.
 func (a *Admin) runKind(ctx context.Context, kind *jobKind) error {
 	return leasejob.Run(ctx, a.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
 		more, err := a.runPending(ctx, kind)
@@ -67,14 +65,14 @@ func (a *Admin) runKind(ctx context.Context, kind *jobKind) error {
 	})
 }
 
-// runPending gives each job that is there its time, if no other server does it.
+// runPending gives each unfinished job of a kind one turn.
 func (a *Admin) runPending(ctx context.Context, kind *jobKind) (more bool, err error) {
 	jobs, err := a.listJobs(ctx, registry.Platform(), kind.name, registry.JobPending, registry.JobRunning)
 	if err != nil {
 		return false, err
 	}
 	var errs []error
-	for _, j := range slices.Backward(jobs) { // the oldest first; one that fails holds up no other
+	for _, j := range slices.Backward(jobs) { // oldest first; a failure does not block later jobs
 		again, err := a.runLeased(ctx, kind, &j)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("job %s: %w", j.ID, err))
@@ -84,7 +82,7 @@ func (a *Admin) runPending(ctx context.Context, kind *jobKind) (more bool, err e
 	return more, errors.Join(errs...)
 }
 
-// runLeased works at one job under the lease; another server may have it.
+// runLeased advances j, unless another server holds the lease.
 func (a *Admin) runLeased(ctx context.Context, kind *jobKind, j *registry.Job) (more bool, err error) {
 	lease := &leasejob.Lease{Registry: a.cfg.Registry, Name: kind.name, Owner: a.cfg.Owner, TTL: jobLeaseTTL}
 	if state, err := lease.Acquire(ctx); err != nil || !state.Held {
@@ -115,13 +113,13 @@ func (a *Admin) listJobs(ctx context.Context, scope registry.Scope, kind string,
 	return jobs, nil
 }
 
-// storeTime is the time of the registry, by which rows are dated.
+// storeTime reads the registry's clock, which sets the timestamps of rows.
 func (a *Admin) storeTime(ctx context.Context) (claim.Time, error) {
 	kind, err := a.cfg.Registry.Leases(ctx)
 	return kind.Now, err
 }
 
-// saveJob stores how far a job is, and takes its new version over.
+// saveJob stores j and advances j.Version to match the stored row.
 func (a *Admin) saveJob(ctx context.Context, j *registry.Job) error {
 	if err := a.apply(ctx, registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(*j)}}); err != nil {
 		return fmt.Errorf("save a job: %w", err)

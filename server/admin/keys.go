@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// overlapDefault and overlapMax are how long a rotated key works on.
+	// The overlap is how long the old key stays valid after a rotation.
 	overlapDefault = 24 * time.Hour
 	overlapMax     = 90 * 24 * time.Hour
 )
@@ -33,7 +33,7 @@ var errNoKey = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such key")
 var errKeyShown = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this change_id already created a key, and its secret is returned only once; revoke that key and create another")
 
-// CreateKey makes an API key.
+// CreateKey creates an API key and returns its secret once.
 func (a *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
@@ -72,12 +72,12 @@ func (a *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequ
 	}
 	created, err := a.readKey(ctx, w.tenantID(), row.ID)
 	if errors.Is(err, errNoKey) {
-		return nil, errKeyShown // an earlier send of this change has made another
+		return nil, errKeyShown // this is a retry, and the original call stored a different key
 	}
 	return afterCommit(&warifuv1.CreateKeyResponse{Key: created, Secret: text}, err)
 }
 
-// validateScopes refuses scopes that a key of its kind cannot have.
+// validateScopes checks a key's scopes and consumer prefix, and sorts the scopes.
 func validateScopes(k *registry.Key) error {
 	allowed := tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant
 	if k.Tenant == 0 {
@@ -103,7 +103,7 @@ func validateScopes(k *registry.Key) error {
 	return nil
 }
 
-// generateKey gives a row an ID and the sum of a new secret, and returns the text.
+// generateKey sets a new ID and secret hash in row, and returns the plaintext key.
 func generateKey(env string, row *registry.Key) (text string, err error) {
 	if env == "" {
 		env = "live"
@@ -116,7 +116,7 @@ func generateKey(env string, row *registry.Key) (text string, err error) {
 	return text, nil
 }
 
-// RotateKey makes a key with the same rights, and lets the old one expire.
+// RotateKey creates a key with the same permissions and schedules the old key's expiry.
 func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*warifuv1.RotateKeyResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
@@ -168,7 +168,7 @@ func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequ
 	return afterCommit(&warifuv1.RotateKeyResponse{Key: created, Secret: text, Old: keyMessage(&expiring, 0)}, err)
 }
 
-// RevokeKey ends a key.
+// RevokeKey permanently disables a key.
 func (a *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*warifuv1.RevokeKeyResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
@@ -198,8 +198,7 @@ func (a *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequ
 	return afterCommit(&warifuv1.RevokeKeyResponse{Key: k}, err)
 }
 
-// callerKey returns a key of whom the caller acts for. A credential of the
-// platform that names no tenant acts for the platform's own keys.
+// callerKey looks up a key that belongs to the tenant, or the platform, that the caller acts for.
 func (a *Admin) callerKey(ctx context.Context, tenantName, id string) (*caller, *registry.Key, error) {
 	w, err := a.resolveCaller(ctx, tenantName)
 	if err != nil {
@@ -212,7 +211,6 @@ func (a *Admin) callerKey(ctx context.Context, tenantName, id string) (*caller, 
 	return w, k, nil
 }
 
-// readKey returns a key as it is now.
 func (a *Admin) readKey(ctx context.Context, tenantID claim.TenantID, id string) (*warifuv1.Key, error) {
 	k, err := a.loadSnapshot(ctx)
 	if err != nil {

@@ -49,7 +49,7 @@ func (a *tenantService) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequ
 	return res, nil
 }
 
-// parseTimeBound is one end of a range of time, 0 where it is open.
+// parseTimeBound validates one end of a time range. It returns 0 if t is unset.
 func parseTimeBound(field string, t *timestamppb.Timestamp) (claim.Time, error) {
 	if t == nil {
 		return 0, nil
@@ -60,8 +60,7 @@ func parseTimeBound(field string, t *timestamppb.Timestamp) (claim.Time, error) 
 	return claim.FromTime(t.AsTime()), nil
 }
 
-// listFault is the fault of a list: what the registry refuses the caller has
-// asked for.
+// listFault is like readFault, but reports an invalid query as the caller's error.
 func listFault(err error) error {
 	var invalid *registry.InvalidError
 	if errors.As(err, &invalid) {
@@ -108,14 +107,14 @@ func (a *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 // filteredPagesMax bounds the pages that one call of a filtered list reads.
 const filteredPagesMax = 8
 
-// findingMatches reports whether kind and consumer are those that are asked for. A
-// kind that ends with a dot stands for all that begin so.
+// findingMatches applies the request's filters. A kind that ends in a dot is a prefix.
 func findingMatches(m *warifuv1.ListFindingsRequest, f *registry.Finding) bool {
 	kind := m.GetKind() == "" || f.Kind == m.GetKind() || strings.HasSuffix(m.GetKind(), ".") && strings.HasPrefix(f.Kind, m.GetKind())
 	return kind && (m.GetConsumer() == "" || f.Consumer == m.GetConsumer())
 }
 
-// parseStateFilter turns the states of a filter into the registry's, and into one text.
+// parseStateFilter converts API states to registry states. filter is a canonical form of the set,
+// to which page tokens are bound.
 func parseStateFilter[R ~uint8, W ~int32](known map[R]W, requested []W) (states []R, filter string, err error) {
 	for i, s := range requested {
 		r, ok := reverseLookup(known, s)
@@ -133,7 +132,7 @@ func parseStateFilter[R ~uint8, W ~int32](known map[R]W, requested []W) (states 
 	return states, filter, nil
 }
 
-// UpdateFinding assigns a finding to somebody, or resolves it.
+// UpdateFinding assigns, resolves or reopens a finding.
 func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingRequest) (*warifuv1.UpdateFindingResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
@@ -169,10 +168,10 @@ func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	return &warifuv1.UpdateFindingResponse{Finding: findingMessage(now)}, nil
 }
 
-// findingPagesMax bounds how far back a finding is looked for.
+// findingPagesMax limits the pages that readFinding searches.
 const findingPagesMax = 200
 
-// readFinding looks for a finding among those that the caller sees.
+// readFinding searches the caller's scope for the finding with a hex-encoded ID.
 func (a *Admin) readFinding(ctx context.Context, w *caller, text string) (*registry.Finding, error) {
 	var id registry.ID
 	if len(text) != hex.EncodedLen(len(id)) || id.UnmarshalText([]byte(text)) != nil {
@@ -217,7 +216,7 @@ func (a *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequ
 	res := &warifuv1.ListJobsResponse{NextPageToken: a.nextPageToken(&p, found.Cursor)}
 	for i := range found.Jobs {
 		if k := found.Jobs[i].Kind; k == quota.JobKind || k == redelivery.JobKind {
-			continue // what was counted and measured: GetUsage and PlanRetention show it
+			continue // these rows store statistics and are not real jobs
 		}
 		res.Jobs = append(res.Jobs, jobMessage(&found.Jobs[i]))
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// optionalTimestamp is nil for 0.
 func optionalTimestamp(t claim.Time) *timestamppb.Timestamp {
 	if t == 0 {
 		return nil
@@ -20,7 +19,6 @@ func optionalTimestamp(t claim.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t.Std())
 }
 
-// optionalDuration is nil for 0.
 func optionalDuration(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
@@ -122,7 +120,7 @@ func jobMessage(j *registry.Job) *warifuv1.Job {
 	}
 }
 
-// reverseLookup finds the registry's word for one of the API's; false for an unknown one.
+// reverseLookup returns the map key whose value is w.
 func reverseLookup[R comparable, W comparable](words map[R]W, w W) (R, bool) {
 	for r, word := range words {
 		if word == w {

@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Records are what is stored of tenants. storage.Store has them.
+// Records is the part of storage.Store that Admin uses.
 type Records interface {
 	apply.Store
 	Purge(ctx context.Context, s storage.TenantStep) (storage.Purged, error)
@@ -23,24 +23,22 @@ type Records interface {
 
 const (
 	purgeKind = "tenant.purge"
-	// purgeDelay is how long a tenant is left alone after its deletion: servers
-	// learn of it within 5 s, and calls that began before end within their
-	// longest time.
+	// purgeDelay is the wait between a tenant's deletion and its purge. It lets all servers learn
+	// of the deletion (5 s) and lets calls in flight finish.
 	purgeDelay        = time.Minute
-	purgePollInterval = 30 * time.Second // how often work is looked for
+	purgePollInterval = 30 * time.Second
 	purgeStep         = storage.TenantStepMax
-	purgePause        = 20 * time.Millisecond // between steps: traffic comes first
-	// purgeSaveSteps is how many steps are lost at the most when a server dies.
+	purgePause        = 20 * time.Millisecond // between steps, to yield to traffic
+	// purgeSaveSteps is the number of steps between lease renewals and progress saves.
 	purgeSaveSteps = 50
 	purgeActor     = "warifu"
 )
 
-// purgeParams is what a purge has to know.
 type purgeParams struct {
 	Tenant claim.TenantID `json:"tenant"`
 }
 
-// purge does one job, from where it stopped.
+// purge deletes a tenant's records, resuming from the job's cursor, and then its metadata.
 func (a *Admin) purge(ctx context.Context, lease *leasejob.Lease, j *registry.Job) error {
 	var p purgeParams
 	if err := json.Unmarshal(j.Params, &p); err != nil || p.Tenant == 0 {
@@ -55,7 +53,7 @@ func (a *Admin) purge(ctx context.Context, lease *leasejob.Lease, j *registry.Jo
 	for n := 1; ; n++ {
 		step, err := a.cfg.Records.Purge(ctx, storage.TenantStep{Tenant: p.Tenant, Cursor: j.Cursor, Limit: purgeStep})
 		if errors.Is(err, storage.ErrCursor) && j.Cursor != nil {
-			j.Cursor = nil // begin again: what is gone is gone
+			j.Cursor = nil // restarting is safe, because deletion is idempotent
 			continue
 		}
 		if err != nil {
@@ -80,7 +78,7 @@ func (a *Admin) purge(ctx context.Context, lease *leasejob.Lease, j *registry.Jo
 	return a.purgeMetadata(ctx, j, p.Tenant)
 }
 
-// purgeMetadata deletes the rows of a tenant without records, and gives its name free.
+// purgeMetadata deletes the tenant's remaining data, frees its name and finishes the job.
 func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.TenantID) error {
 	if err := a.purgeFindings(ctx, t); err != nil {
 		return err
@@ -109,7 +107,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 		return err
 	}
 	const batch = registry.ChangeRowsMax / 2
-	for _, row := range k.consumers[t] { // retired ones too
+	for _, row := range k.consumers[t] { // including retired consumers
 		c.Consumers = append(c.Consumers, registry.Delete(*row))
 		if err := flush(batch); err != nil {
 			return err
@@ -124,7 +122,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 	if row := k.tenants[t]; row != nil && row.State == registry.TenantDeleting {
 		deleted := *row
 		deleted.State, deleted.DataKeys = registry.TenantDeleted, nil
-		for _, k := range row.DataKeys { // there is nothing left that they open
+		for _, k := range row.DataKeys { // destroy the keys, whose results are deleted
 			k.Wrapped = nil
 			if k.Shredded == 0 {
 				k.Shredded = claim.FromTime(a.cfg.Clock())
@@ -142,7 +140,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 	return nil
 }
 
-// purgeFindings deletes what was found about a tenant: findings name events.
+// purgeFindings deletes a tenant's findings, which contain event IDs.
 func (a *Admin) purgeFindings(ctx context.Context, t claim.TenantID) error {
 	for range jobPagesMax {
 		page, err := a.cfg.Registry.Findings(ctx, registry.FindingQuery{Scope: registry.Of(t), Limit: registry.ChangeRowsMax / 2})
@@ -160,7 +158,7 @@ func (a *Admin) purgeFindings(ctx context.Context, t claim.TenantID) error {
 	return errors.New("the tenant has more findings than one job can delete")
 }
 
-// purgeNotes deletes what people noted about a tenant's claims: it names events and them.
+// purgeNotes deletes operators' notes on a tenant's claims, which name events and people.
 func (a *Admin) purgeNotes(ctx context.Context, t claim.TenantID) error {
 	for range jobPagesMax {
 		page, err := a.cfg.Registry.Notes(ctx, registry.TenantNotes(t))

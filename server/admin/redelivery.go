@@ -10,9 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// windowChangeNotes says how many of the redeliveries that were seen would have come after the
-// new window of a consumer; nothing where it has the one that it had. Where that
-// cannot be found out now, it says so: the change is not refused for it.
+// windowChangeNotes reports how many observed redeliveries would have missed a consumer's new
+// window. Unavailable statistics produce a note and do not block the change.
 func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Consumer) []string {
 	now := cmp.Or(row.Window, claim.WindowDefault)
 	if a.cfg.Redeliveries == nil || before == nil || before.Retired || now == cmp.Or(before.Window, claim.WindowDefault) {
@@ -36,8 +35,7 @@ func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Con
 		total, seen.Since.Std().Format("2006-01-02"), count, now)}
 }
 
-// purgeRedeliveryStats empties the rows with what was measured of a tenant: they name its
-// consumers.
+// purgeRedeliveryStats clears a tenant's redelivery statistics, which name its consumers.
 func (a *Admin) purgeRedeliveryStats(ctx context.Context, t claim.TenantID) error {
 	c := registry.Change{ID: registry.NewID()}
 	q := registry.JobQuery{Scope: registry.Of(t), Limit: registry.PageMax}

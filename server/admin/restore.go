@@ -14,9 +14,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// restoreAheadMax is how far ahead of the store's time a mark may be: for event times
-// of clocks that are ahead by more than is allowed for anyway. Until then everything
-// unknown that has an event time is too old.
+// restoreAheadMax limits how far in the future a restore mark may be. A future mark covers
+// producers whose clocks exceed the allowed skew. Until it passes, unknown events that have an
+// event time are TOO_OLD.
 const restoreAheadMax = time.Hour
 
 const (
@@ -30,7 +30,7 @@ const noteClockBehind = "the store's clock is behind this server's, so it could 
 
 var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+"; correct the clocks first")
 
-// GetRestore says what is known of the last restore.
+// GetRestore returns the current restore mark, if any.
 func (a *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
 	_, marks, err := a.readMarks(ctx)
 	if err != nil {
@@ -39,7 +39,7 @@ func (a *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestore
 	return &warifuv1.GetRestoreResponse{Restore: restoreMessage(marks.Mark, marks.Version)}, nil
 }
 
-// MarkRestored puts a mark in force, in place of the one before.
+// MarkRestored records that the store was restored from a backup, replacing any earlier mark.
 func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredRequest) (*warifuv1.MarkRestoredResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 		return nil, err
 	}
 	c := &warifuv1.Consequence{}
-	if marks.Mark != nil && marks.Change == w.changeID(m) { // it is sent again
+	if marks.Mark != nil && marks.Change == w.changeID(m) { // a retry of an applied change
 		c.Notes = markNotes(marks.Mark)
 		return &warifuv1.MarkRestoredResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
@@ -69,8 +69,8 @@ func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
 }
 
-// AcceptRestore accepts what is lost. The horizon stays, unless a clock that was
-// behind set it. What is accepted already stays as it is, and is answered as done.
+// AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
+// The mark keeps its time, unless a lagging clock set it. Accepting twice has no effect.
 func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
@@ -103,7 +103,6 @@ func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 	return &warifuv1.AcceptRestoreResponse{Restore: restore, Consequence: c}, err
 }
 
-// readMarks finds out who calls, and what is in force.
 func (a *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
 	w, err := a.resolveCaller(ctx, "")
 	if err != nil {
@@ -116,7 +115,7 @@ func (a *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks
 	return w, marks, nil
 }
 
-// replaceMark puts next in force, unless what was looked at is not what there is.
+// replaceMark stores next if the caller's expected version matches the current marks.
 func (a *platformService) replaceMark(ctx context.Context, w *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
 	if err := checkVersion(m.GetChange(), int64(marks.Version)); err != nil {
 		return nil, err
@@ -140,7 +139,7 @@ func (a *platformService) replaceMark(ctx context.Context, w *caller, action str
 	return restoreMessage(marks.Mark, marks.Version), nil
 }
 
-// newMark is what a request marks at now, the store's time.
+// newMark builds a mark from the request. now is store time.
 func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMark, error) {
 	mark := &tenant.RestoreMark{At: now, Marked: now}
 	for _, f := range []struct {
@@ -183,7 +182,6 @@ func acceptNotes(at claim.Time) []string {
 	}
 }
 
-// restoreMessage is nil where there is no mark.
 func restoreMessage(m *tenant.RestoreMark, version registry.Revision) *warifuv1.Restore {
 	if m == nil {
 		return nil

@@ -18,9 +18,9 @@ import (
 type retentionService struct{ *Admin }
 
 const (
-	// previewSteps bounds one page of a preview.
+	// previewSteps limits the store calls for one page of a preview.
 	previewSteps = 10
-	// updateTriesMax bounds how often an update is made again that met a job at work.
+	// updateTriesMax limits attempts at an update that conflicts with the job's progress saves.
 	updateTriesMax = 4
 	limitJobAction = "RETENTION_JOB_ACTION_PAUSE, _RESUME or _CANCEL"
 )
@@ -30,7 +30,7 @@ var (
 	errJobIsOver = fault.New(warifuv1.Reason_REASON_PRECONDITION, "the job has already finished; nothing was changed")
 )
 
-// PreviewRetention counts what a policy does to a page of records.
+// PreviewRetention counts how the current policy would change a page of records.
 func (a *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
 	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
@@ -69,9 +69,9 @@ func (a *Admin) previewRetention(ctx context.Context, row *registry.Consumer, cu
 	return sum, cursor, nil
 }
 
-// ApplyRetention starts a job. It writes the consumer's row as it is, at the version
-// that was looked at: so the policy is the one that was previewed, and of two jobs
-// that are asked for at once only one begins.
+// ApplyRetention starts a job that applies the current policy to existing records. It also rewrites
+// the consumer's row at the expected version. This ensures that the policy is the previewed one,
+// and that only one of two concurrent requests starts a job.
 func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 	switch existing, err := a.retainJobOf(ctx, w.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
 	case err != nil:
 		return nil, readFault(err)
-	case existing != nil && existing.ID == job.ID: // this very call, sent again
+	case existing != nil && existing.ID == job.ID: // a retry of an applied change
 		res.Job = retainMessage(existing)
 		return res, nil
 	case existing != nil:
@@ -120,7 +120,7 @@ func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 	return res, err
 }
 
-// retainNotes are what people should know before.
+// retainNotes describes the effects of a retention job for the operator.
 func retainNotes(c *registry.Consumer) []string {
 	out := []string{
 		fmt.Sprintf("existing records get a redelivery window of %v and a retention of %v; their other policy settings do not change", window(c), tenant.EffectiveRetention(c)),
@@ -165,7 +165,7 @@ func (a *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.U
 	}
 	for try := 1; ; try++ {
 		job, err := a.updateRetention(ctx, w, m)
-		// Whoever names no version means the job as it is, and it saves meanwhile.
+		// The job saved its progress concurrently. Retry, unless the caller expects a version.
 		if errors.Is(err, registry.ErrConflict) && m.GetChange().GetExpectedVersion() == 0 && try < updateTriesMax {
 			continue
 		}
@@ -212,7 +212,8 @@ func (a *retentionService) updateRetention(ctx context.Context, w *caller, m *wa
 	return after, err
 }
 
-// applyJobAction has a job do what is asked of it; done: it does so already.
+// applyJobAction pauses, resumes or cancels j in memory. done is true if j was already in that
+// state.
 func applyJobAction(j *registry.Job, a warifuv1.RetentionJobAction) (action string, done bool, err error) {
 	p, err := retainParamsOf(j)
 	if err != nil {

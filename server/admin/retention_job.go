@@ -17,21 +17,20 @@ import (
 
 const (
 	retainKind = "consumer.apply_retention"
-	// retainDelay is how long a job waits: servers learn of a policy within 5 s, and
-	// what they grant under the old one until then should be found.
+	// retainDelay postpones a new job until all servers use the new policy (5 s), so that the job
+	// also finds the last records granted under the old one.
 	retainDelay        = 10 * time.Second
-	retainPollInterval = 5 * time.Second // how often work is looked for
+	retainPollInterval = 5 * time.Second
 	retainTurn         = 30 * time.Second
-	// retainSaveInterval is how often a job's progress is stored: what a server that dies has
-	// to do again at the most, and how long a pause takes to be noticed.
+	// retainSaveInterval bounds both the work lost in a crash and the time to notice a pause.
 	retainSaveInterval = 5 * time.Second
-	// Traffic comes first, and much more so where it has no room to spare.
+	// A job sleeps between steps to yield to traffic, and longer while the server is busy.
 	retainPause, retainPauseBusy = 20 * time.Millisecond, 500 * time.Millisecond
 )
 
-// retainParams is what a job has to know that has records follow a policy. The policy
-// is in it as it was when the job began: a job whose policy has changed since ends,
-// because records would be forgotten that the horizon counts on.
+// retainParams is the stored state of a job that applies a policy to existing records. The job
+// fails if the consumer's Window or Retention changes. Otherwise it could expire records that the
+// TOO_OLD check assumes are still stored.
 type retainParams struct {
 	Consumer  string        `json:"consumer"`
 	Window    time.Duration `json:"window_ns"`
@@ -48,10 +47,10 @@ func retainParamsOf(j *registry.Job) (p retainParams, err error) {
 }
 
 func (p *retainParams) encodeInto(j *registry.Job) {
-	j.Params, _ = json.Marshal(p) //nolint:errchkjson // text, numbers and a flag
+	j.Params, _ = json.Marshal(p) //nolint:errchkjson // these field types always marshal
 }
 
-// retentionRun is a job while this server works at it.
+// retentionRun is the state of one call to retain.
 type retentionRun struct {
 	*Admin
 	lease        *leasejob.Lease
@@ -60,7 +59,7 @@ type retentionRun struct {
 	began, saved time.Time
 }
 
-// retain works at one job for a turn, from where it stopped.
+// retain advances a retention job from its cursor for up to retainTurn.
 func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (more bool, err error) {
 	r := &retentionRun{Admin: a, lease: lease, job: j, began: a.cfg.Clock()}
 	if r.params, err = retainParamsOf(j); err != nil {
@@ -75,7 +74,7 @@ func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.J
 	more, err = r.run(ctx)
 	switch {
 	case errors.Is(err, registry.ErrConflict):
-		return false, nil // somebody paused or cancelled it
+		return false, nil // an operator paused or cancelled the job
 	case err != nil && ctx.Err() == nil:
 		j.Error = "will retry: " + publicErrorText(err)
 	}
@@ -85,7 +84,7 @@ func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.J
 	return more, nil
 }
 
-// publicErrorText is what a job shows of why it waits; causes are for the log.
+// publicErrorText summarizes err for the job's status. Details go only to the log.
 func publicErrorText(err error) string {
 	for _, known := range []error{storage.ErrClockSuspect, storage.ErrUnavailable, storage.ErrUnknown, apply.ErrMoving} {
 		if errors.Is(err, known) {
@@ -95,7 +94,7 @@ func publicErrorText(err error) string {
 	return "the store failed"
 }
 
-// run goes on until nothing is left, or the turn is over, which is true.
+// run processes records until the job finishes or the turn is over.
 func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 	target := apply.Target{Tenant: r.job.Tenant, Consumer: r.params.Consumer, Window: r.params.Window, Retention: r.params.Retention}
 	for {
@@ -105,7 +104,7 @@ func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 			return false, r.finish(ctx, outdated.state, outdated.reason)
 		}
 		if errors.Is(err, storage.ErrCursor) && r.job.Cursor != nil {
-			r.job.Cursor = nil // begin again: what follows already is left alone
+			r.job.Cursor = nil // restarting is safe, because updated records are skipped
 			continue
 		}
 		if err != nil {
@@ -121,7 +120,8 @@ func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 	}
 }
 
-// betweenSteps is between two steps. It saves now and then, and reports that the turn is over.
+// betweenSteps renews the lease and saves progress when due, and then sleeps. over is true if the
+// turn has run out or the lease was lost.
 func (r *retentionRun) betweenSteps(ctx context.Context) (over bool, err error) {
 	now := r.cfg.Clock()
 	over = now.Sub(r.began) >= retainTurn
@@ -141,7 +141,7 @@ func (r *retentionRun) betweenSteps(ctx context.Context) (over bool, err error) 
 	return false, r.cfg.Pause(ctx, wait)
 }
 
-// outdatedError is why a job ends before it is done.
+// outdatedError stops a job whose tenant, consumer or policy has changed.
 type outdatedError struct {
 	state  registry.JobState
 	reason string
@@ -149,8 +149,7 @@ type outdatedError struct {
 
 func (e *outdatedError) Error() string { return e.reason }
 
-// checkPolicyCurrent fails with an outdatedError where the job's policy is not the one in force
-// any more.
+// checkPolicyCurrent returns an outdatedError if the job's policy is no longer in effect.
 func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
 	k, err := r.loadSnapshot(ctx)
 	if err != nil {
@@ -186,7 +185,7 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, why stri
 	return nil
 }
 
-// window is a consumer's redelivery window in force.
+// window returns a consumer's effective redelivery window.
 func window(c *registry.Consumer) time.Duration {
 	if c.Window == 0 {
 		return claim.WindowDefault
@@ -194,14 +193,14 @@ func window(c *registry.Consumer) time.Duration {
 	return c.Window
 }
 
-// retainJob has the ID of the change that asks for it: made once as that is.
+// retainJob builds a job. id is the change ID, so a retried request cannot add a second job.
 func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
 	j := registry.Job{ID: id, Tenant: c.Tenant, Kind: retainKind, State: registry.JobPending}
 	(&retainParams{Consumer: c.Name, Window: window(c), Retention: tenant.EffectiveRetention(c)}).encodeInto(&j)
 	return j
 }
 
-// retainJobOf returns the newest job of a consumer in these states; nil: there is none.
+// retainJobOf returns a consumer's newest retention job in one of the states, or nil.
 func (a *Admin) retainJobOf(ctx context.Context, t claim.TenantID, consumer string, states ...registry.JobState) (*registry.Job, error) {
 	jobs, err := a.listJobs(ctx, registry.Of(t), retainKind, states...)
 	if err != nil {
@@ -212,5 +211,5 @@ func (a *Admin) retainJobOf(ctx context.Context, t claim.TenantID, consumer stri
 			return &jobs[i], nil
 		}
 	}
-	return nil, nil //nolint:nilnil // documented: there is none
+	return nil, nil //nolint:nilnil // nil means not found
 }

@@ -11,16 +11,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// snapshotCache are tenants, consumers and keys as the registry has them. Every call
-// looks again first, which reads one row where nothing has changed: what an
-// administrator is shown, and decides on, is never stale.
+// snapshotCache holds the latest snapshot. Every request refreshes it, so administrators never see
+// stale data. If nothing has changed, a refresh reads only one row.
 type snapshotCache struct {
-	lock     chan struct{} // one looks at a time; its holder may use the rest
+	lock     chan struct{} // a cancellable mutex that guards the other fields
 	revision registry.Revision
 	snapshot
 }
 
-// snapshot is what one look knows. Its maps are replaced, never changed.
+// snapshot is an immutable copy of the registry's tenants, consumers and keys.
 type snapshot struct {
 	tenants    map[claim.TenantID]*registry.Tenant
 	byName     map[string]*registry.Tenant
@@ -29,7 +28,7 @@ type snapshot struct {
 	lastTenant claim.TenantID
 }
 
-// loadSnapshot returns the rows as they are now.
+// loadSnapshot refreshes the cache and returns the current snapshot.
 func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
 	r := &a.cache
 	select {
@@ -50,7 +49,7 @@ func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
 	return &k, nil
 }
 
-// merged is a copy with the changes made.
+// merged returns a copy of k with c applied.
 func (k *snapshot) merged(c *registry.Changes) snapshot {
 	out := snapshot{lastTenant: c.LastTenant}
 	if c.Full {
@@ -85,8 +84,8 @@ func (k *snapshot) merged(c *registry.Changes) snapshot {
 	return out
 }
 
-// dropUnreadable takes out what is stored and cannot be read: an older copy is not what is
-// in force.
+// dropUnreadable removes rows whose stored version is unreadable, because the cached copy is out of
+// date.
 func (k *snapshot) dropUnreadable(errs []registry.Fault) {
 	for _, f := range errs {
 		switch f.Ref.Kind {
@@ -101,7 +100,7 @@ func (k *snapshot) dropUnreadable(errs []registry.Fault) {
 			}
 		case registry.KindKey:
 			delete(k.keys, f.Ref.Name)
-		case registry.KindFinding, registry.KindJob: // not loaded
+		case registry.KindFinding, registry.KindJob: // not part of a snapshot
 		}
 	}
 }
@@ -126,7 +125,7 @@ func (k *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*regis
 	return out
 }
 
-// declared returns a consumer that is declared now; nil where it is not.
+// declared returns a consumer, or nil if it is missing or retired.
 func (k *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
 	if c := k.consumers[id][name]; c != nil && !c.Retired {
 		return c
@@ -134,8 +133,7 @@ func (k *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
 	return nil
 }
 
-// keysOf returns a tenant's keys after an ID, in order; those of the platform
-// where it is 0.
+// keysOf returns a tenant's keys after an ID, in order. Tenant 0 is the platform.
 func (k *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	var out []*registry.Key
 	for _, key := range k.keys {

@@ -18,7 +18,7 @@ import (
 // sweepService serves warifu.v1.RetentionAdminService.
 type sweepService struct{ *Admin }
 
-// How long RunSweep and PreviewSweep take at most; less than a call may.
+// Time limits for RunSweep and PreviewSweep, which must return before the RPC deadline.
 const (
 	sweepTimeDefault, sweepTimeMin, sweepTimeMax = 4 * time.Second, time.Millisecond, 30 * time.Second
 	limitSweepTime                               = "1ms-30s, or unset for 4s"
@@ -26,7 +26,7 @@ const (
 
 var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")
 
-// sweepCaller finds out who calls, and that there is something to call.
+// sweepCaller resolves the caller and checks that sweeping is enabled.
 func (a *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
 	w, err := a.resolveCaller(ctx, "")
 	if err == nil && a.cfg.Sweeper == nil {
@@ -35,7 +35,7 @@ func (a *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
 	return w, err
 }
 
-// GetSweep says how far all sweeps are.
+// GetSweep returns the sweep progress of all shards.
 func (a *sweepService) GetSweep(ctx context.Context, _ *warifuv1.GetSweepRequest) (*warifuv1.GetSweepResponse, error) {
 	if _, err := a.sweepCaller(ctx); err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (a *sweepService) status(ctx context.Context) (*warifuv1.Sweeps, error) {
 	return sweepsMessage(&st), nil
 }
 
-// PauseSweep stops them.
+// PauseSweep pauses sweeps on all servers.
 func (a *sweepService) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepRequest) (*warifuv1.PauseSweepResponse, error) {
 	s, err := a.pauseOrResume(ctx, m.GetChange(), false, func(e registry.AuditEntry) error {
 		_, err := a.cfg.Sweeper.Pause(ctx, e)
@@ -61,16 +61,15 @@ func (a *sweepService) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepReq
 	return &warifuv1.PauseSweepResponse{Sweeps: s}, err
 }
 
-// ResumeSweep lets them go on.
+// ResumeSweep resumes paused sweeps.
 func (a *sweepService) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweepRequest) (*warifuv1.ResumeSweepResponse, error) {
 	s, err := a.pauseOrResume(ctx, m.GetChange(), true, func(e registry.AuditEntry) error { return a.cfg.Sweeper.Resume(ctx, e) })
 	return &warifuv1.ResumeSweepResponse{Sweeps: s}, err
 }
 
-// pauseOrResume checks what is asked for against what there is, and makes it. Whoever
-// resumes has to name the pause: it may have been another that he has seen. A call
-// whose change is there already, of an earlier send or of somebody else, changes
-// nothing and is answered as done.
+// pauseOrResume validates the request and calls apply, unless sweeps are already in the requested
+// state. Resuming requires the pause's version, so that an operator cannot lift a newer pause by
+// accident.
 func (a *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
 	if err := validateChange(c, resume); err != nil {
 		return nil, err
@@ -113,11 +112,11 @@ func (a *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest
 		return nil, err
 	}
 	return &warifuv1.RunSweepResponse{
-		Looked: done.Looked, Deleted: done.Deleted, Shards: uint32(done.Shards), Held: uint32(done.Held), Complete: done.Complete && err == nil, //nolint:gosec // few
+		Looked: done.Looked, Deleted: done.Deleted, Shards: uint32(done.Shards), Held: uint32(done.Held), Complete: done.Complete && err == nil, //nolint:gosec // shard counts are small
 	}, nil
 }
 
-// PreviewSweep counts what it would delete.
+// PreviewSweep counts the records that a sweep would delete.
 func (a *sweepService) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSweepRequest) (*warifuv1.PreviewSweepResponse, error) {
 	if _, err := a.sweepCaller(ctx); err != nil {
 		return nil, err
@@ -145,8 +144,8 @@ func withSweepTimeout(ctx context.Context, d *durationpb.Duration) (context.Cont
 	return ctx, cancel, nil
 }
 
-// sweepFault is the fault of a sweep. That its own time is over is none: what was
-// done until then is the answer.
+// sweepFault maps a sweep error to an API error. Reaching the requested time limit is not an error,
+// and the caller returns the partial result.
 func sweepFault(ctx, bounded context.Context, err error) error {
 	switch {
 	case err == nil, bounded.Err() != nil && ctx.Err() == nil:
@@ -174,7 +173,7 @@ func sweepsMessage(st *sweep.Status) *warifuv1.Sweeps {
 	for i := range st.Shards {
 		s := &st.Shards[i]
 		out.Shards = append(out.Shards, &warifuv1.SweepShard{
-			Shard: uint32(s.Shard), State: sweepStates[s.State], Error: s.Error, Owner: s.Owner, //nolint:gosec // few
+			Shard: uint32(s.Shard), State: sweepStates[s.State], Error: s.Error, Owner: s.Owner, //nolint:gosec // shard numbers are small
 			BeganAt: optionalTimestamp(s.Began), DoneAt: optionalTimestamp(s.Done), Looked: s.Looked, Deleted: s.Deleted, RunDeleted: s.Run,
 			Lag: durationpb.New(s.Lag), Backlog: s.Backlog, ExpiringPerSecond: s.Expiring, OldestDueAt: optionalTimestamp(s.OldestDue),
 		})

@@ -18,8 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// tenantIDTriesMax bounds how often the next tenant number is taken by somebody
-// else at the same time.
+// tenantIDTriesMax limits attempts when concurrent requests pick the same tenant ID.
 const tenantIDTriesMax = 8
 
 var limitTenantName = fmt.Sprintf("1-%d characters of [A-Za-z0-9._-]", tenant.NameCharsMax)
@@ -27,7 +26,7 @@ var limitTenantName = fmt.Sprintf("1-%d characters of [A-Za-z0-9._-]", tenant.Na
 var errNameTaken = fault.New(warifuv1.Reason_REASON_ALREADY_EXISTS,
 	"the tenant name is already in use; a tenant that is being deleted keeps its name until its records are purged")
 
-// CreateTenant makes a tenant with the next free number.
+// CreateTenant creates a tenant with the next free ID.
 func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantRequest) (*warifuv1.CreateTenantResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
@@ -58,7 +57,7 @@ func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 			return &warifuv1.CreateTenantResponse{Tenant: tenantMessage(&row)}, nil
 		}
 		entry := w.auditEntry("tenant.create", row.Name, m.GetChange(), nil, auditedTenant(&row))
-		entry.Tenant = row.ID // its team reads it too
+		entry.Tenant = row.ID // show the entry in the tenant's audit log
 		err = a.apply(ctx, registry.Change{
 			ID: w.changeID(m), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry},
 		})
@@ -68,7 +67,7 @@ func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 			t, err := a.readTenant(ctx, row.Name)
 			return afterCommit(&warifuv1.CreateTenantResponse{Tenant: t}, err)
 		case errors.As(err, &conflict) && conflict.Ref == registry.TenantRef(row.ID):
-			continue // another was made at the same time
+			continue // a concurrent request took this ID
 		case errors.As(err, &conflict):
 			return nil, errNameTaken
 		}
@@ -77,12 +76,12 @@ func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 	return nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "too many tenants are being created concurrently; nothing was applied; retry the request")
 }
 
-// skippedMax bounds how many numbers are passed over because records have them.
+// skippedMax limits how many IDs nextFreeTenantID tries.
 const skippedMax = 1000
 
-// nextFreeTenantID returns the first number from at on of which nothing is stored.
-// Tenants of a configuration have left records that no row tells of: whoever got
-// their number would be given what they stored.
+// nextFreeTenantID returns the first ID, starting with at, that has no records. A tenant removed
+// from the configuration file leaves records but no registry row. Reusing its ID would expose those
+// records to the new tenant.
 func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.TenantID, error) {
 	for id := at; id < at+skippedMax; id++ {
 		empty, err := a.hasNoRecords(ctx, id)
@@ -97,8 +96,8 @@ func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.
 		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", at, at+skippedMax-1))
 }
 
-// hasNoRecords reports whether nothing is stored of a number. A step may find
-// nothing and not be the last: stores count place by place.
+// hasNoRecords reports whether a tenant ID is unused. It follows the cursor to the end, because an
+// empty step does not mean that later shards are empty.
 func (a *Admin) hasNoRecords(ctx context.Context, id claim.TenantID) (bool, error) {
 	step := storage.TenantStep{Tenant: id, Limit: storage.TenantStepMax}
 	for {
@@ -112,15 +111,14 @@ func (a *Admin) hasNoRecords(ctx context.Context, id claim.TenantID) (bool, erro
 	}
 }
 
-// auditedTenant is a tenant as its own team may read it in the audit log: numbers are
-// given out in order, and would say how many tenants there are.
+// auditedTenant returns t as shown in the tenant's own audit log. It omits the ID, which is
+// sequential and would reveal the number of tenants.
 func auditedTenant(t *registry.Tenant) *warifuv1.Tenant {
 	m := tenantMessage(t)
-	m.Id, m.Note = 0, "" // notes are the operator's own
+	m.Id, m.Note = 0, "" // the note is private to the platform operator
 	return m
 }
 
-// readTenant returns a tenant as it is now.
 func (a *Admin) readTenant(ctx context.Context, name string) (*warifuv1.Tenant, error) {
 	k, err := a.loadSnapshot(ctx)
 	if err != nil {
@@ -150,10 +148,10 @@ func (a *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenan
 	}
 	var after claim.TenantID
 	if len(p.cursor) == 8 {
-		after = claim.TenantID(binary.BigEndian.Uint64(p.cursor)) //nolint:gosec // we have sealed it
+		after = claim.TenantID(binary.BigEndian.Uint64(p.cursor)) //nolint:gosec // the token is authenticated
 	}
 	rows, cursor := firstPage(w.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
-		return string(binary.BigEndian.AppendUint64(nil, uint64(t.ID))) //nolint:gosec // positive
+		return string(binary.BigEndian.AppendUint64(nil, uint64(t.ID))) //nolint:gosec // IDs are positive
 	})
 	res := &warifuv1.ListTenantsResponse{NextPageToken: a.nextPageToken(&p, cursor)}
 	for _, t := range rows {
@@ -184,7 +182,7 @@ func (a *platformService) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTe
 	return &warifuv1.UpdateTenantResponse{Tenant: t, Consequence: c}, err
 }
 
-// SuspendTenant refuses a tenant's new claims.
+// SuspendTenant makes servers reject a tenant's new claims.
 func (a *platformService) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantRequest) (*warifuv1.SuspendTenantResponse, error) {
 	t, c, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.suspend", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantSuspended
@@ -193,7 +191,7 @@ func (a *platformService) SuspendTenant(ctx context.Context, m *warifuv1.Suspend
 	return &warifuv1.SuspendTenantResponse{Tenant: t, Consequence: c}, err
 }
 
-// ResumeTenant takes a tenant's claims again.
+// ResumeTenant lifts a suspension.
 func (a *platformService) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantRequest) (*warifuv1.ResumeTenantResponse, error) {
 	t, _, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.resume", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantActive
@@ -202,7 +200,7 @@ func (a *platformService) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTe
 	return &warifuv1.ResumeTenantResponse{Tenant: t}, err
 }
 
-// DeleteTenant ends a tenant and begins its purge.
+// DeleteTenant disables a tenant and schedules its purge.
 func (a *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
 	if m.GetExpectedId() <= 0 {
 		return nil, fault.Invalid("expected_id", "the tenant ID that you last read")
@@ -217,8 +215,8 @@ func (a *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTe
 	return &warifuv1.DeleteTenantResponse{Tenant: t, Consequence: c}, err
 }
 
-// changeTenant changes one tenant at the version that was looked at. A tenant that is
-// renamed is found by its new name where the call was sent before.
+// changeTenant applies edit to the tenant names[0] at the caller's expected version. For a rename,
+// names[1] is the new name, under which a retry finds the tenant.
 func (a *platformService) changeTenant(
 	ctx context.Context, names []string, action string, req changeRequest, edit func(*registry.Tenant) []string,
 ) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
@@ -230,7 +228,7 @@ func (a *platformService) changeTenant(
 	if errors.Is(err, ErrNoTenant) && len(names) > 1 && names[1] != "" {
 		renamed, again := a.tenantCaller(ctx, names[1])
 		if again == nil && renamed.tenant.Change == renamed.changeID(req) {
-			w, err = renamed, nil // by this very change
+			w, err = renamed, nil // this request already renamed the tenant
 		}
 	}
 	if err != nil {
@@ -251,7 +249,7 @@ func (a *platformService) changeTenant(
 	}
 	row.Version = m.GetExpectedVersion()
 	entry := w.auditEntry(action, row.Name, m, auditedTenant(before), auditedTenant(&row))
-	entry.Tenant = row.ID // its team reads it too
+	entry.Tenant = row.ID // show the entry in the tenant's audit log
 	change := registry.Change{ID: id, Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}}
 	if row.State == registry.TenantDeleting {
 		change.Jobs = []registry.Write[registry.Job]{registry.Put(purgeJob(id, row.ID))}
@@ -263,7 +261,7 @@ func (a *platformService) changeTenant(
 	return t, c, err
 }
 
-// overQuotaNotes says which quotas are below what is used already.
+// overQuotaNotes describes each quota that is below the tenant's current usage.
 func (a *Admin) overQuotaNotes(ctx context.Context, t *registry.Tenant) []string {
 	a.refreshUsage(ctx, t.ID)
 	u, known := a.usage(t)
@@ -288,7 +286,7 @@ func (a *Admin) overQuotaNotes(ctx context.Context, t *registry.Tenant) []string
 // refreshTimeout bounds the store reads of a request for usage.
 const refreshTimeout = 2 * time.Second
 
-// refreshUsage makes usage current. If that fails, usage is as this server last knew it.
+// refreshUsage reloads a tenant's usage. On failure, the cached counts remain.
 func (a *Admin) refreshUsage(ctx context.Context, id claim.TenantID) {
 	if a.cfg.Quotas == nil {
 		return
@@ -300,7 +298,7 @@ func (a *Admin) refreshUsage(ctx context.Context, id claim.TenantID) {
 	}
 }
 
-// usage is what is known of a tenant; false when nothing was counted yet.
+// usage returns a tenant's cached usage, and false before its first audit has finished.
 func (a *Admin) usage(t *registry.Tenant) (quota.Usage, bool) {
 	limits := a.cfg.QuotaDefaults.Resolve(t.Limits)
 	if a.cfg.Quotas == nil {
@@ -310,7 +308,8 @@ func (a *Admin) usage(t *registry.Tenant) (quota.Usage, bool) {
 	return u, u.Report != nil
 }
 
-// consequence is what is stored of a tenant, or of one of its consumers.
+// consequence combines notes with the record counts that a change affects: the consumer's, or the
+// whole tenant's if consumer is empty.
 func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer string, notes []string) *warifuv1.Consequence {
 	a.refreshUsage(ctx, t.ID)
 	c := &warifuv1.Consequence{Notes: notes}
@@ -334,8 +333,8 @@ func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer st
 	return c
 }
 
-// purgeJob has the ID of the change that asks for it: made once as that is.
+// purgeJob builds a job. id is the change ID, so a retried request cannot add a second job.
 func purgeJob(id registry.ID, t claim.TenantID) registry.Job {
-	params, _ := json.Marshal(purgeParams{Tenant: t}) //nolint:errchkjson // a number
+	params, _ := json.Marshal(purgeParams{Tenant: t}) //nolint:errchkjson // an integer always marshals
 	return registry.Job{ID: id, Tenant: t, Kind: purgeKind, State: registry.JobPending, Params: params}
 }

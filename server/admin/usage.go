@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// GetUsage says what the tenant uses of its quotas.
+// GetUsage returns a tenant's usage and quotas.
 func (a *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
 	w, err := a.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
@@ -44,7 +44,7 @@ func (a *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageReques
 var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"results are not encrypted at rest on this installation, so there is no data key to rotate or destroy; enable encryption, or forget the claims to delete their results")
 
-// RotateDataKey has new results sealed with a new key.
+// RotateDataKey switches to a new encryption key for future results.
 func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
 	entry, w, err := a.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
 	if err != nil || m.GetChange().GetDryRun() {
@@ -57,7 +57,7 @@ func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDat
 	return &warifuv1.RotateDataKeyResponse{DataKeyId: id}, nil
 }
 
-// ShredResults destroys the keys of stored results.
+// ShredResults destroys the keys that encrypt stored results.
 func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
 	entry, w, err := a.prepareDataKeyChange(ctx, "results.shred", m, true)
 	if err != nil {
@@ -83,15 +83,14 @@ func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResul
 	return &warifuv1.ShredResultsResponse{Consequence: c}, nil
 }
 
-// dataKeyRequest is a request about data keys.
 type dataKeyRequest interface {
 	changeRequest
 	GetTenant() string
 	GetConsumer() string
 }
 
-// prepareDataKeyChange checks a change of data keys and makes its audit entry, without
-// what it is about: keys are in no log.
+// prepareDataKeyChange validates the request and builds its audit entry. The entry has no before or
+// after state, so key material never reaches the log.
 func (a *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
 	var none registry.AuditEntry
 	if err := validateChange(m.GetChange(), versionRequired); err != nil {
@@ -111,6 +110,6 @@ func (a *tenantService) prepareDataKeyChange(ctx context.Context, action string,
 		return none, nil, errNoConsumer
 	}
 	entry := w.auditEntry(action, target, m.GetChange(), nil, nil)
-	entry.Change = w.changeID(m) // the same call, sent again, makes nothing more
+	entry.Change = w.changeID(m) // makes a retry idempotent
 	return entry, w, nil
 }

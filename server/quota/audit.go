@@ -21,7 +21,7 @@ const (
 	// routineStepDelay follows each step of a routine audit. It limits all servers together
 	// to 30,000 records a minute.
 	routineStepDelay = 2 * time.Second
-	// urgentDelayFactor is how many times as long as its step took an urgent audit rests.
+	// After each step, an urgent audit sleeps urgentDelayFactor times the step's duration.
 	urgentDelayFactor = 3
 	stepDelayMax      = 10 * time.Second
 	// turnMax is how long one tenant is audited before the progress is saved and
@@ -29,10 +29,10 @@ const (
 	turnMax = 30 * time.Second
 	// commitDelay lets claims from just before the cutoff commit.
 	commitDelay = 200 * time.Millisecond
-	// auditConsumersMax is how many consumers a turn counts apart.
+	// auditConsumersMax limits the consumers that a turn counts separately.
 	auditConsumersMax = 10 * ConsumersMax
-	// legacyQuiet is how long servers of earlier releases must not have counted to be
-	// taken as stopped. They start a round every IntervalDefault.
+	// Servers of earlier releases recount every IntervalDefault. After legacyQuiet without a
+	// recount, they are assumed to have stopped.
 	legacyQuiet = 3 * IntervalDefault
 )
 
@@ -45,8 +45,8 @@ const (
 	urgent // the counters are known to be wrong
 )
 
-// wrongUntil returns the time up to which a ledger is known to have missed changes.
-// legacy is when a server of an earlier release, which merges none, last counted.
+// wrongUntil returns the time up to which a ledger is known to have missed changes. Servers of
+// earlier releases do not update ledgers, and legacy is when one was last active.
 func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
 	if stopped := legacy.Add(legacyQuiet); legacy != 0 && stopped <= now {
 		return max(l.Recount, stopped)
@@ -54,8 +54,8 @@ func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
 	return l.Recount
 }
 
-// auditor recounts the records of one tenant after another. The lease only saves work:
-// a ledger accepts each stretch of records once, whoever counted it.
+// auditor recounts records, one tenant at a time. Its lease only avoids duplicate work, because a
+// ledger accepts each range of records once.
 type auditor struct {
 	*Census
 	lease   leasejob.Lease
@@ -84,7 +84,7 @@ func (c *Census) auditLoop(ctx context.Context) {
 
 func (a *auditor) priority(l *ledger) priority {
 	switch now := a.now(); {
-	case l.Audited <= l.wrongUntil(claim.Time(a.legacy.Load()), now): // or never audited
+	case l.Audited <= l.wrongUntil(claim.Time(a.legacy.Load()), now): // also true if never audited
 		return urgent
 	case l.Audit != nil, l.Audited.Add(a.cfg.Interval) <= now:
 		return routine
@@ -99,7 +99,7 @@ func (a *auditor) stored(tenant claim.TenantID) (l ledger) {
 	return l
 }
 
-// due returns the tenants of the highest priority, those that have waited longest first.
+// due returns the tenants with the highest pending priority, longest-waiting first.
 func (a *auditor) due() []claim.TenantID {
 	var due []claim.TenantID
 	highest, last := routine, map[claim.TenantID]claim.Time{}
@@ -154,7 +154,7 @@ func (a *auditor) pass(ctx context.Context, due []claim.TenantID) bool {
 	return true
 }
 
-// holdLease takes the lease, or extends it when it is time to.
+// holdLease acquires the lease, or renews it once a quarter of its TTL has passed.
 func (a *auditor) holdLease(ctx context.Context) (bool, error) {
 	now := a.cfg.Quotas.monotonic()
 	if a.renewAt != 0 && now < a.renewAt {
@@ -215,8 +215,8 @@ func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from c
 	}))
 }
 
-// count walks a tenant's records from the audit's cursor for about turnMax. What it
-// returns is valid up to the returned cursor, also with an error.
+// count tallies a tenant's records from the audit's cursor for about turnMax. Even after an error,
+// the counts are valid up to the returned cursor.
 func (a *auditor) count(ctx context.Context, r *row) (counted histogram, cursor []byte, steps int, err error) {
 	clock := a.cfg.Quotas.monotonic
 	counted, cursor = histogram{}, r.Audit.Cursor

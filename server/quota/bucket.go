@@ -6,37 +6,33 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The shape of rates.
+// Token bucket parameters.
 const (
-	// BurstDefault is how much of its rate a tenant that was idle may take at
-	// once. For items it is at least one batch, which otherwise could never be
-	// admitted whole.
+	// BurstDefault is the bucket's capacity, expressed as time at the tenant's rate. An item bucket
+	// always has the capacity for one full batch.
 	BurstDefault = 2 * time.Second
-	// DebtMax bounds how far calls that are never refused push a rate below
-	// zero: a tenant that stops them is admitted again after that time.
+	// DebtMax limits how far calls that are never rejected can overdraw a bucket. The debt is
+	// repaid within this time.
 	DebtMax = 10 * time.Second
-	// RateMax is the largest rate that is metered; what is above it is held to
-	// it. Debts and bursts of it fit into the arithmetic.
+	// RateMax caps rate limits, so that the token arithmetic cannot overflow.
 	RateMax = 100_000_000
 )
 
-// token is the unit of a bucket: a nanosecond at a rate of one per second makes
-// one, so that refilling is exact and has no rounding to gain from.
+// token is one whole token in fixed point. A rate of 1/s adds one unit per nanosecond, so refills
+// need no rounding.
 const token = int64(time.Second)
 
-// bucket is a token bucket that may be in debt. Its zero value is full at
-// whatever rate it first meets.
+// bucket is a token bucket that can go into debt. The zero value fills up on first use.
 type bucket struct {
-	tokens int64 // in units of 1/token; below 0: debt
+	tokens int64 // fixed point; negative while in debt
 	at     time.Duration
-	rate   int64 // per second, as it was last told; 0: not limited
+	rate   int64 // tokens per second at the last refill; 0 means unlimited
 }
 
-// bucketLimit is a limit as a bucket works with it.
+// bucketLimit is a rate in tokens per second and a capacity in fixed point.
 type bucketLimit struct{ rate, burst int64 }
 
-// newBucketLimit returns the shape of a rate. least is the smallest burst, in whole
-// tokens.
+// newBucketLimit returns the limit for a rate, with a capacity of at least minBurst tokens.
 func newBucketLimit(rate, minBurst int64) bucketLimit {
 	rate = min(rate, RateMax)
 	return bucketLimit{rate: rate, burst: max(rate*int64(BurstDefault/time.Second), minBurst) * token}
@@ -47,10 +43,9 @@ func itemLimit(l *Limits) bucketLimit    { return newBucketLimit(l.Items, claim.
 
 func (s bucketLimit) debtMax() int64 { return s.rate * int64(DebtMax) }
 
-// refill brings the bucket to now and to what the limit is from now on. The time
-// before counts at the rate that was in force.
+// refill adds the tokens earned up to now at the previous rate, and then switches to s.
 func (b *bucket) refill(now time.Duration, s bucketLimit) {
-	if b.rate == 0 { // it was not limited, or is new
+	if b.rate == 0 { // the bucket is new or was unlimited
 		b.tokens, b.at, b.rate = s.burst, now, s.rate
 		return
 	}
@@ -73,13 +68,13 @@ func (b *bucket) take(n int64) int64 {
 	return got
 }
 
-// charge takes n tokens, there or not, as far as the debt goes.
+// charge takes n tokens even if they are not available, up to the debt limit.
 func (b *bucket) charge(n int64, s bucketLimit) {
 	n = min(n, (b.tokens+s.debtMax())/token+1) // more makes no difference, and could overflow
 	b.tokens = max(b.tokens-n*token, -s.debtMax())
 }
 
-// wait is how long it takes until n tokens are there, or a full bucket.
+// wait returns the time until n tokens are available or the bucket is full.
 func (b *bucket) wait(n int64, s bucketLimit) time.Duration {
 	missing := min(n, s.burst/token)*token - b.tokens
 	if missing <= 0 {

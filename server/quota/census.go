@@ -30,31 +30,31 @@ const (
 	// LookDefault is how often a server checks findings, recounts the unfinished claims
 	// of an active tenant, and retries an audit.
 	LookDefault = 30 * time.Second
-	// PauseDefault is the shortest rest between two steps of an urgent audit.
+	// PauseDefault is the shortest delay between two steps of an urgent audit.
 	PauseDefault = 10 * time.Millisecond
 )
 
 const (
-	tick         = time.Second      // of the background loops, unless Look is shorter
+	tick         = time.Second      // period of the background loops, unless Look is shorter
 	syncPeriod   = 5 * time.Second  // between two merges of a tenant's changes
-	callTimeout  = 15 * time.Second // of one call to the store or the registry
-	stopTimeout  = 3 * time.Second  // of one piece of work after Run's context has ended
-	flushTimeout = 10 * time.Second // of saving all counters then
-	jobPagesMax  = 1000             // of registry.PageMax rows
+	callTimeout  = 15 * time.Second // for one store or registry call
+	stopTimeout  = 3 * time.Second  // for one operation during shutdown
+	flushTimeout = 10 * time.Second // for saving all counters at shutdown
+	jobPagesMax  = 1000             // limit on the pages of one listing
 )
 
-// Tenant is one whose records are counted.
+// Tenant is a tenant whose usage is tracked.
 type Tenant struct {
 	ID     claim.TenantID
-	Limits Limits // in force, for findings
+	Limits Limits // effective limits, used to raise findings
 }
 
-// Tallier counts; every storage.Store does.
+// Tallier is the part of storage.Store that counts records.
 type Tallier interface {
 	Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error)
 }
 
-// Registry is what a census needs of registry.Registry.
+// Registry is the part of registry.Registry that a Census uses.
 type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
 	Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error)
@@ -68,14 +68,13 @@ type CensusConfig struct {
 	Quotas   *Quotas
 	Registry Registry
 	Store    Tallier
-	// Tenants returns all tenants that have records: those that are not being
-	// deleted, suspended ones included. Quotas forget all others.
+	// Tenants returns all active and suspended tenants. Quotas drops the state of any other.
 	Tenants func() []Tenant
-	// Owner names this process for the lease, and no other one.
+	// Owner identifies this process in leases and must be unique.
 	Owner    string
-	Interval time.Duration // IntervalDefault
-	Look     time.Duration // LookDefault; not more than Interval
-	Pause    time.Duration // PauseDefault
+	Interval time.Duration // see IntervalDefault
+	Look     time.Duration // polling interval, at most Interval; see LookDefault
+	Pause    time.Duration // see PauseDefault
 	Logger   *slog.Logger  // nothing is logged when nil
 	// Rand draws from [0, 1). Default rand.Float64.
 	Rand func() float64
@@ -91,16 +90,16 @@ type Census struct {
 	started atomic.Bool
 	legacy  atomic.Int64 // store time at which a server of an earlier release last counted
 
-	raised map[registry.ID]bool // findings of month; both belong to the sync loop
+	raised map[registry.ID]bool // findings raised this month; only syncLoop uses raised and month
 	month  string
 }
 
 // CensusStats are counters of this process, for metrics.
 type CensusStats struct {
-	// Rounds counts the times that every tenant had been audited anew, Tenants the
-	// finished audits, and Steps their store calls.
+	// Rounds counts complete audit cycles over all tenants, Tenants the finished audits, and Steps
+	// their store calls.
 	Rounds, Tenants, Steps, Findings int64
-	Failures                         int64 // of any background operation
+	Failures                         int64 // failed background operations
 }
 
 // NewCensus checks the configuration and starts nothing.
@@ -151,8 +150,8 @@ func (c *Census) Stats() CensusStats {
 	}
 }
 
-// Run works until ctx ends, and then saves this server's counters. It can be called
-// once. Failures are logged and counted; none ends it.
+// Run tracks usage until ctx is done, and then saves this server's counters. It may be called only
+// once. It logs, counts and retries failures.
 func (c *Census) Run(ctx context.Context) error {
 	if c.started.Swap(true) {
 		return errors.New("usage: Run was already called")
@@ -198,7 +197,7 @@ func (c *Census) jitter(d time.Duration) time.Duration {
 // now estimates the store's clock.
 func (c *Census) now() claim.Time { return c.cfg.Quotas.storeTime(c.cfg.Quotas.monotonic()) }
 
-// readClock reads the store's clock, and the lease of earlier releases with it.
+// readClock reads the store's clock, and when a server of an earlier release was last active.
 func (c *Census) readClock(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -220,7 +219,6 @@ func (c *Census) readClock(ctx context.Context) error {
 	return nil
 }
 
-// callWithTimeout makes one call with the usual timeout.
 func callWithTimeout[In, Out any](ctx context.Context, call func(context.Context, In) (Out, error), in In) (Out, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	changesMax    = 2048 // of a tenant, before they are compacted
-	changesSearch = 64   // newest changes that a note may be added to
+	changesMax    = 2048 // pending changes per tenant that trigger compaction
+	changesSearch = 64   // recent changes that note searches for one to extend
 	expiryShift   = 24   // a change spans at most 17 s of expiries
 )
 
-// change is what one consumer added during one slot.
+// change is the usage that one consumer added during one time slot.
 type change struct {
 	consumer string
 	at       time.Duration // on the monotonic clock
@@ -33,14 +33,14 @@ type batch struct {
 // that this server has not merged yet.
 type counters struct {
 	stored     ledger
-	counts     histogram     // stored.best
+	counts     histogram     // cached result of stored.best
 	read       time.Duration // when stored was current
 	sending    batch         // sealed, and resent until a ledger has its receipt
 	pending    batch
 	upperBound Counts // an upper bound of total, which ignores expiries since the last read
 
 	wanted bool          // a quota or a report needs other servers' changes
-	synced time.Duration // when the sync loop last took the tenant
+	synced time.Duration // when syncLoop last processed the tenant
 }
 
 // note adds records that expire at expiry. It rarely allocates.
@@ -65,20 +65,20 @@ func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, ex
 		}
 	}
 	if name != consumer {
-		name = strings.Clone(consumer) // it shares memory with the request
+		name = strings.Clone(consumer) // consumer shares memory with the request
 	}
 	if len(changes) >= changesMax {
 		changes = compactChanges(changes, epoch.Add(now))
 	}
-	if epoch != 0 { // so that a small correction of epoch does not move it to another slot
+	if epoch != 0 { // use the slot's midpoint, so that a small clock correction keeps the slot
 		now = (current*slot + slot/2).Sub(epoch)
 	}
 	changes = append(changes, change{name, now, b})
 	c.pending.changes = changes
 }
 
-// compactChanges bounds the changes at the price of their dates, which matter only
-// if an audit began between them.
+// compactChanges merges changes to bound memory. It loses their timestamps, which matter only if an
+// audit began between them.
 func compactChanges(changes []change, now claim.Time) []change {
 	h, at := histogram{}, changes[len(changes)-1].at
 	for i := range changes {
@@ -108,8 +108,8 @@ func (c *counters) seal(writer uint32) (b batch, ok bool) {
 	return c.sending, c.dirty()
 }
 
-// adopt takes a ledger that was current at read, unless a later one is known. The
-// caller must not change the ledger afterwards.
+// adopt caches a ledger that was current at time read, unless a newer one is cached. The caller
+// must not change the ledger afterwards.
 func (c *counters) adopt(l *ledger, read time.Duration, epoch claim.Time) {
 	if read < c.read {
 		return

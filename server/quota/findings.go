@@ -10,11 +10,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// FindingPercent is how full a quota of keys, bytes or doubt is when a finding
-// is raised. People resolve it.
+// FindingPercent is the usage of a key, byte or in-doubt quota that raises a finding. The finding
+// stays open until an operator resolves it.
 const FindingPercent = 80
 
-// findingDetails are what a finding says of the quota.
 type findingDetails struct {
 	Quota string `json:"quota"`
 	Used  int64  `json:"used"`
@@ -48,8 +47,7 @@ func (c *Census) raiseFindings(ctx context.Context, tenants []Tenant) error {
 	return nil
 }
 
-// nearLimit reports whether a quota is at FindingPercent or above. A limit of 0 is
-// none.
+// nearLimit reports whether usage has reached FindingPercent. A limit of 0 means unlimited.
 func nearLimit(used, limit int64) bool {
 	return limit > 0 && float64(used) >= float64(limit)*FindingPercent/100
 }
@@ -69,7 +67,7 @@ func (c *Census) raise(ctx context.Context, tenant claim.TenantID, level Exceede
 	switch {
 	case err == nil:
 		c.stats.raiseFindings.Add(1)
-	case !errors.Is(err, registry.ErrConflict): // a conflict: it exists, or its tenant is not in the registry
+	case !errors.Is(err, registry.ErrConflict): // a conflict means that the finding exists or the tenant is not in the registry
 		return err
 	}
 	c.raised[id] = true

@@ -13,9 +13,9 @@ import (
 const others = ""
 
 const (
-	binsMax         = 256 // of a histogram
-	consumerBinsMax = 64  // of one consumer
-	consumerBinsMin = 3   // two around any boundary, and one for claim.Never
+	binsMax         = 256 // per histogram
+	consumerBinsMax = 64
+	consumerBinsMin = 3 // one on each side of a grid boundary, and one for claim.Never
 )
 
 // bin counts the records that expire between from and until.
@@ -24,7 +24,7 @@ type bin struct {
 	Counts
 }
 
-// at returns what has not expired at now, if expiries are spread evenly.
+// at estimates the unexpired records at now, assuming evenly spread expiries.
 func (b *bin) at(now claim.Time) Counts {
 	switch {
 	case now >= b.until:
@@ -82,8 +82,8 @@ func sum(bins []bin, now claim.Time) (c Counts) {
 	return c
 }
 
-// compact drops what has expired, moves all but the largest consumers to others, and
-// merges bins. At most five bins remain for each of that many consumers.
+// compact drops expired bins, keeps the given number of largest consumers, and folds the rest into
+// others. It then merges bins to fit a budget of about five per allowed consumer.
 func (h histogram) compact(now claim.Time, consumers int) {
 	if names := largest(h.byConsumer(now)); len(names) > consumers {
 		for _, name := range names[consumers:] {

@@ -26,7 +26,7 @@ const (
 // ledgerID differs from JobID, so servers of earlier releases leave the row alone.
 func ledgerID(tenant claim.TenantID) registry.ID { return deriveID("ledger", tenant) }
 
-// ledger is a tenant's stored counters: the params of a job.
+// ledger is a tenant's usage counters, stored as the params of a registry job row.
 type ledger struct {
 	Counts histogram `json:"counts,omitempty"`
 	// Latest is the time of the newest change that was merged.
@@ -41,7 +41,7 @@ type ledger struct {
 	Audit   *audit     `json:"audit,omitempty"`
 }
 
-// receipt is a writer and the random number of one of its merges.
+// receipt identifies a merged batch by its writer's ID and a random number.
 type receipt [2]uint32
 
 // audit is a recount in progress. It takes the records that were first claimed before
@@ -128,8 +128,8 @@ func (l *ledger) advanceAudit(counted histogram, cursor []byte, now claim.Time) 
 	}
 }
 
-// best returns the histogram to enforce quotas with. During a tenant's first audit
-// both are too low.
+// best returns the histogram to enforce quotas with. During a tenant's first audit, both the
+// counters and the partial audit undercount, so it picks the larger.
 func (l *ledger) best(now claim.Time) histogram {
 	if l.Audited == 0 && l.Audit != nil && l.Audit.Counts.total(now).Keys > l.Counts.total(now).Keys {
 		return l.Audit.Counts

@@ -5,11 +5,11 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// Delta is a change of levels. Live below zero are leases that ended.
+// Delta is a change in usage. A negative Live counts leases that ended.
 type Delta struct{ Live, Keys, Bytes, InDoubt int64 }
 
-// Note counts a change that neither NoteClaim nor NoteTransition see: what the
-// lease monitor and the admin verbs do. Its keys and bytes count until the next audit.
+// Note counts a change made outside the claim path, by the lease monitor or an operator. Its keys
+// and bytes count until the next audit.
 func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -26,9 +26,9 @@ func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 	}
 }
 
-// NoteClaim counts what an answered claim has added. A resent grant is recognized by
-// its shorter lease. A resent one-shot claim is not, and counts twice until it expires
-// or is audited. NoteClaim rarely allocates.
+// NoteClaim counts the usage that a granted claim adds. A resent grant is recognized by its shorter
+// lease. A resent one-shot claim is not, and counts twice until it expires or is audited. NoteClaim
+// rarely allocates.
 func (q *Quotas) NoteClaim(tenant claim.TenantID, r *claim.Request, a *claim.Answer) {
 	if a.Decision != claim.Granted || !a.Recorded && a.Lease < r.Lease {
 		return
@@ -51,8 +51,8 @@ func (q *Quotas) NoteClaim(tenant claim.TenantID, r *claim.Request, a *claim.Ans
 	}
 }
 
-// NoteTransition counts what an answered completion or release has changed. A resend
-// counts twice until it expires or is audited. NoteTransition rarely allocates.
+// NoteTransition updates usage after a successful completion or release. A resend counts twice
+// until it expires or is audited. NoteTransition rarely allocates.
 func (q *Quotas) NoteTransition(tenant claim.TenantID, t *claim.Transition, r *claim.Reply) {
 	if r.Status != claim.OK || t.Kind == claim.Extend {
 		return
@@ -66,7 +66,7 @@ func (q *Quotas) NoteTransition(tenant claim.TenantID, t *claim.Transition, r *c
 	}
 }
 
-// completionBytes is what a completion adds to a record.
+// completionBytes returns the bytes that a completion adds to a record.
 func completionBytes(c *claim.Completion) int64 {
 	if c == nil {
 		return 0

@@ -6,20 +6,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// pressureWindow is how long after a refusal for a rate its tenant is looked at early.
-// Then its next call goes all the way again: that is refused in sight of the log,
-// once or so for each tenant and pressMax.
+// pressureWindow is how long after a rate-limit rejection Peek may reject a tenant's calls early.
+// The next call then takes the normal path, so about one rejection per tenant and window is logged.
 const pressureWindow = time.Second
 
-// recordRejection notes that a rate refuses a tenant now.
 func (q *Quotas) recordRejection(e *entry, now time.Duration) {
-	at := int64(max(now, 1)) // 0 is never
+	at := int64(max(now, 1)) // 0 means never
 	e.rejectedAt.Store(at)
 	q.rejectedAt.Store(at)
 }
 
-// Pressed reports whether a rate has refused somebody within the last second.
-// While it has not, nobody needs to Peek, and that costs one load.
+// Pressed reports whether any tenant hit a rate limit within the last second. It takes no lock, and
+// callers can skip Peek while it is false.
 func (q *Quotas) Pressed() bool {
 	return q.rejectedAt.Load() != 0 && q.isRecent(q.rejectedAt.Load(), q.monotonic())
 }
@@ -28,10 +26,10 @@ func (q *Quotas) isRecent(at int64, now time.Duration) bool {
 	return at != 0 && now-time.Duration(at) < pressureWindow
 }
 
-// Peek says whether a call would be refused for a rate, and charges nothing. one
-// says that the call is about exactly one item, which then has to be there too.
-// It only looks at tenants that a rate has refused within the last second: the
-// zero Exceeded promises nothing. It does not allocate.
+// Peek reports whether a call would exceed a rate limit, without charging for it. If one is true,
+// the call has exactly one item, and Peek checks the item rate too. It checks only tenants that hit
+// a limit within the last second, so a zero result does not guarantee admission. It does not
+// allocate.
 func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, one bool) Exceeded {
 	e, now := q.entry(tenant), q.monotonic()
 	if !q.isRecent(e.rejectedAt.Load(), now) {
@@ -51,8 +49,7 @@ func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, one bool) Exceeded {
 	return Exceeded{}
 }
 
-// waitForOne is how long it takes until one token is there; 0: there is one, or
-// nothing is limited.
+// waitForOne returns the time until a token is available, or 0 if there is no limit.
 func (b *bucket) waitForOne(now time.Duration, limit int64, s bucketLimit) time.Duration {
 	if limit <= 0 {
 		return 0

@@ -1,61 +1,40 @@
-// Package quota keeps tenants within what was agreed with them, and apart from
-// each other: rates of requests and items, levels of what is kept, and a share
-// of the calls that are worked on at once. It counts what tenants use, for
-// quotas and for reports.
+// Package quota tracks usage and enforces three kinds of per-tenant limit: request and item rates,
+// a fair share of concurrent calls, and level quotas. Level quotas cap retained keys, stored bytes,
+// live leases and claims in doubt.
 //
-// # Who is refused
+// Only claims and reads are rejected. Complete, extend and release are charged but always admitted,
+// because rejecting them would cause duplicates. They can overdraw a rate limit by up to DebtMax.
 //
-// Only claims and reads. Calls that finish granted work (complete, extend,
-// release) are charged and never refused: whoever refuses them makes
-// duplicates. They may push a rate into debt, which is bounded by DebtMax.
+// # Level quotas
 //
-// # Where a level quota is decided
+// A tenant over a level quota must still get decisions that add nothing, such as DUPLICATE, and
+// only the store knows which claims those are. [Quotas.Screen] therefore reads that tenant's keys
+// first and rejects only the claims that would add usage. For absent keys, the read is usually a
+// filter lookup. Tenants within quota skip it; see [Quotas.Standing]. Claims in flight can
+// overshoot a quota.
 //
-// A tenant that is over its quota of keys, bytes, leases or doubt must still
-// hear about what it already has: duplicates, its own grants, what is in
-// progress. Whether a claim is one of these only the store knows. There are
-// three places to decide:
+// Checking after the insert would be too late, because the record would already exist. Blocking the
+// insert with InsertBefore would miss takeovers and make TOO_OLD ambiguous.
 //
-//   - after the store has answered: too late, the insert is the one trip and has
-//     made the key that should not be;
-//   - in the insert, by asking with an InsertBefore in the past: costs nothing
-//     and stops new keys, but not takeovers, which take leases too, and its
-//     answer is TOO_OLD, which then may be either;
-//   - before: read the keys, and decide on what is stored by the rules of
-//     storage/claim, which are pure.
+// # Counting usage
 //
-// It is the last one. A tenant within its quotas pays a few comparisons
-// (Quotas.Standing). One that is over them pays a read for each claim
-// (Quotas.Screen), which for absent keys is mostly a look into a filter and
-// cheaper than the insert that it replaces. What passes is asked as always.
-// Between the read and the claim things may change: quotas are exact to the
-// claims in flight and not further.
+// Keys and bytes are counters, grouped by consumer and expiry, so expired records stop counting
+// without a sweep. Each server collects its own changes and merges them into the tenant's ledger, a
+// registry row, every few seconds. A slow audit of the records corrects what the counters miss: the
+// last seconds before a crash, resends, sliding retention, operator actions and servers of an
+// earlier release.
 //
-// # How usage is counted
+// Live leases and claims in doubt are read from the store's index of unfinished claims. Between two
+// reads, a server adds the changes that it has seen itself.
 //
-// Keys and bytes are counters, grouped by consumer and expiry, so expired records
-// stop counting without a sweep. Each server collects its own changes and merges them
-// into the tenant's ledger, a registry row, every few seconds. A slow audit of the
-// records corrects what the counters miss: the last seconds before a crash, resends,
-// sliding retention, operator actions and servers of an earlier release.
+// [Census] does this I/O in the background. Counting on the claim path touches only memory.
 //
-// Live leases and claims in doubt are read from the store's index of unfinished
-// claims. Between two reads, a server adds the changes that it has seen itself.
+// # Call order
 //
-// Census does all of this I/O in the background. The claim path touches only memory.
-//
-// # How it is wired
-//
-//	before anything is read    if q.Pressed() { e := q.Peek(tenant, limits, one) }
-//	after authentication       e := q.TakeRequest(tenant, limits); ChargeRequest for finishing calls
-//	with the request's slot    slot, ok := q.Enter(tenant, limiter.Limit(), finishes); defer slot.Leave()
-//	look-ups                   n, after := q.TakeItems(tenant, limits, len(items)); ChargeItems for finishing calls
-//	claims                     n, after, st := q.TakeClaims(tenant, limits, len(items))
-//	                           if st.Tight() { errs := q.Screen(ctx, arbiter, st, requests) }
-//	after an answer            q.NoteClaim(tenant, &request, &answer), q.NoteTransition(tenant, &transition, &reply)
-//	admin verbs, lease monitor q.Note(tenant, Delta{InDoubt: +1})
-//	beside Server.Run          census.Run(ctx)
-//	usage reports              q.Refresh(ctx, tenant), q.Usage(tenant)
+//	before reading the body    Pressed, Peek
+//	after authentication       TakeRequest or ChargeRequest, then Enter
+//	before the store call      TakeItems, ChargeItems, or TakeClaims and Screen
+//	after the store call       NoteClaim or NoteTransition, then Slot.Leave
 package quota
 
 import (
@@ -70,19 +49,18 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Limits are one tenant's quotas in force; 0 is no limit.
+// Limits are a tenant's effective quotas. 0 means unlimited.
 type Limits struct {
 	Requests   int64 // per second
-	Items      int64 // per second; an item of a batch counts as one call does
+	Items      int64 // per second; each item of a batch counts as one
 	LiveLeases int64
 	Keys       int64 // retained
 	Bytes      int64 // stored, in the unit of codec.RecordBytes
 	InDoubt    int64
 }
 
-// Resolve returns the limits in force for a tenant with row: what it does not
-// say is the installation's default l. Do it once per change of the table and
-// not once per call.
+// Resolve returns a tenant's effective limits, using the defaults in l where row sets none. Call it
+// when the tenant changes, not on every request.
 func (l Limits) Resolve(row registry.Limits) Limits {
 	pick := func(own, otherwise int64) int64 {
 		if own > 0 {
@@ -97,10 +75,10 @@ func (l Limits) Resolve(row registry.Limits) Limits {
 	}
 }
 
-// What names a quota.
+// What identifies a kind of quota.
 type What uint8
 
-// The quotas. The zero What is none.
+// The kinds of quota. Nothing is the zero value.
 const (
 	Nothing What = iota
 	Requests
@@ -109,7 +87,7 @@ const (
 	Keys
 	Bytes
 	InDoubt
-	Share // of the calls that are worked on at once; no tenant's own limit
+	Share // the fair share of concurrent calls, which is not set per tenant
 	whatCount
 )
 
@@ -123,23 +101,22 @@ func (w What) String() string {
 	return "unknown"
 }
 
-// Exceeded says that a call or an item was refused, and that nothing was
-// applied. Its zero value says that nothing is exceeded.
+// Exceeded describes the quota that rejected a call or item. Nothing was applied. The zero value
+// means that no quota was exceeded.
 //
-//nolint:errname // "exceeded" is what is said of a quota; it is an answer first
+//nolint:errname // mostly used as a result value, not as an error
 type Exceeded struct {
 	What  What
 	Limit int64 // per second for rates
-	Used  int64 // the level; 0 for rates
-	// RetryAfter is when asking again may help: exact for rates, a guess for
-	// levels. It has no jitter.
+	Used  int64 // current usage; 0 for rates
+	// RetryAfter is exact for rate limits and an estimate otherwise. It has no jitter.
 	RetryAfter time.Duration
 }
 
-// Over reports whether it says that something is exceeded.
+// Over reports whether a quota was exceeded.
 func (e Exceeded) Over() bool { return e.What != Nothing }
 
-// Error is text for the caller: what happened and what to do.
+// Error returns the message for the client.
 func (e Exceeded) Error() string {
 	switch e.What {
 	case Requests, Items:
@@ -159,14 +136,12 @@ func (e Exceeded) Error() string {
 	}
 }
 
-// Config of Quotas.
+// Config configures Quotas.
 type Config struct {
-	// Monotonic is the time since some start; it never runs backwards.
-	// Required.
+	// Monotonic returns the time since an arbitrary start and never decreases. Required.
 	Monotonic func() time.Duration
-	// Share is the part of the slots that one tenant may have while others
-	// call: ShareDefault when 0, at most 1, which is all slots and not the queue
-	// behind them.
+	// Share is the fraction of the concurrency limit that one tenant may use under contention. At
+	// the maximum of 1, a tenant may fill every slot but not the queue. Default: ShareDefault.
 	Share float64
 }
 
@@ -175,7 +150,7 @@ type Config struct {
 type Quotas struct {
 	monotonic  func() time.Duration
 	fair       fairness
-	rejectedAt atomic.Int64 // when a rate last refused somebody; 0: never
+	rejectedAt atomic.Int64 // monotonic time of the last rate-limit rejection, or 0
 	epoch      atomic.Int64 // the store's time when monotonic was 0; set by Census
 	census     atomic.Pointer[Census]
 	shards     [shardsMax]shard
@@ -184,7 +159,7 @@ type Quotas struct {
 // storeTime estimates the store's clock at a monotonic instant.
 func (q *Quotas) storeTime(at time.Duration) claim.Time { return claim.Time(q.epoch.Load()).Add(at) }
 
-// shardsMax spreads tenants over locks that are held for a look-up.
+// shardsMax is the number of locks that the tenant map is split across.
 const shardsMax = 64
 
 type shard struct {
@@ -194,7 +169,7 @@ type shard struct {
 	}
 }
 
-// entry is what is metered of one tenant.
+// entry is one tenant's quota state.
 type entry struct {
 	mu struct {
 		sync.Mutex
@@ -204,10 +179,10 @@ type entry struct {
 		unfinished      unfinished
 	}
 	running    int64        // guarded by fairness.mu
-	rejectedAt atomic.Int64 // as Quotas.pressed, of this tenant
+	rejectedAt atomic.Int64 // like Quotas.rejectedAt, for this tenant
 }
 
-// New returns Quotas in which nobody has used anything.
+// New returns Quotas with no recorded usage.
 func New(cfg Config) (*Quotas, error) {
 	var errs []error
 	if cfg.Monotonic == nil {
@@ -234,7 +209,7 @@ func (q *Quotas) shard(id claim.TenantID) *shard {
 	return &q.shards[uint64(id)%shardsMax] //nolint:gosec // only the low bits matter
 }
 
-// entry returns what is metered of a tenant, beginning it if need be.
+// entry returns a tenant's state, creating it if necessary.
 func (q *Quotas) entry(id claim.TenantID) *entry {
 	s := q.shard(id)
 	s.mu.RLock()
@@ -264,15 +239,14 @@ func (q *Quotas) entries() map[claim.TenantID]*entry {
 	return all
 }
 
-// withLock calls f with the entry's lock held.
 func (e *entry) withLock(f func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f()
 }
 
-// Keep forgets all tenants but these. Census calls it; a tenant that is
-// forgotten by mistake begins anew with a full burst.
+// Keep drops the state of all tenants except these. A dropped tenant that calls again starts with
+// full token buckets.
 func (q *Quotas) Keep(tenants []Tenant) {
 	known := make(map[claim.TenantID]struct{}, len(tenants))
 	for i := range tenants {

@@ -6,8 +6,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TakeRequest charges a tenant for one call that may be refused, and says
-// whether it is. A refused call is not charged. It does not allocate.
+// TakeRequest admits and charges one call, or reports the exceeded rate limit without charging. It
+// does not allocate.
 func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -20,13 +20,13 @@ func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 			return Exceeded{What: Requests, Limit: l.Requests, RetryAfter: e.mu.requests.wait(1, s)}
 		}
 	} else {
-		e.mu.requests.rate = 0 // a limit that comes later begins full
+		e.mu.requests.rate = 0 // a limit set later starts with a full bucket
 	}
 	e.mu.rates.add(now, 1, 0)
 	return Exceeded{}
 }
 
-// ChargeRequest charges a tenant for one call that is never refused.
+// ChargeRequest charges a tenant for a call that must not be rejected.
 func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -41,10 +41,9 @@ func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e.mu.rates.add(now, 1, 0)
 }
 
-// TakeItems charges a tenant for up to want items, a claim alone being one, and
-// returns how many are admitted: the first ones, by convention. The others are
-// not charged, and after is when they would be admitted together, as far as a
-// burst goes. It does not allocate.
+// TakeItems admits and charges up to want items. Callers process the first admitted items and
+// reject the rest. after is the time until the rest would fit, or the bucket is full. It does not
+// allocate.
 func (q *Quotas) TakeItems(tenant claim.TenantID, l *Limits, want int) (admitted int, after time.Duration) {
 	if want <= 0 {
 		return 0, 0
@@ -55,8 +54,7 @@ func (q *Quotas) TakeItems(tenant claim.TenantID, l *Limits, want int) (admitted
 	return q.takeItems(e, now, l, int64(want))
 }
 
-// TakeClaims is TakeItems for claims, and the Standing of those it admits: one
-// look at the tenant for both. It does not allocate.
+// TakeClaims combines TakeItems and Standing under one lock. It does not allocate.
 func (q *Quotas) TakeClaims(tenant claim.TenantID, l *Limits, want int) (admitted int, after time.Duration, at Standing) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -82,12 +80,12 @@ func (q *Quotas) takeItems(e *entry, now time.Duration, l *Limits, want int64) (
 	return int(got), e.mu.items.wait(want-got, s)
 }
 
-// ItemsExceeded is the answer to items that TakeItems did not admit.
+// ItemsExceeded returns the error for items that TakeItems did not admit.
 func ItemsExceeded(l *Limits, after time.Duration) Exceeded {
 	return Exceeded{What: Items, Limit: l.Items, RetryAfter: after}
 }
 
-// ChargeItems charges a tenant for n items that are never refused.
+// ChargeItems charges a tenant for n items that must not be rejected.
 func (q *Quotas) ChargeItems(tenant claim.TenantID, l *Limits, n int) {
 	if n <= 0 {
 		return
@@ -105,25 +103,24 @@ func (q *Quotas) ChargeItems(tenant claim.TenantID, l *Limits, n int) {
 	e.mu.rates.add(now, 0, int64(n))
 }
 
-// Rates of what was admitted or charged.
 const (
-	// RateWindow is over what time reported rates are taken.
+	// RateWindow is the period over which reported rates are averaged.
 	RateWindow = time.Minute
 	rateSlot   = 10 * time.Second
-	rateSlots  = int64(RateWindow/rateSlot) + 1 // and the one that fills
+	rateSlots  = int64(RateWindow/rateSlot) + 1 // plus the current, partial slot
 )
 
-// rates count calls by time.
+// rates counts admitted requests and items in a ring of time slots.
 type rates struct {
-	slot  int64 // the one that fills
+	slot  int64 // the current slot's number
 	slots [rateSlots]struct{ requests, items int64 }
 }
 
-// rotate empties the slots between the last call and now.
+// rotate advances to now and clears the slots that it reuses.
 func (r *rates) rotate(now time.Duration) {
 	slot := int64(now / rateSlot)
 	if slot <= r.slot {
-		return // callers that read the clock before others may come after them
+		return // callers read the clock before locking, so now may be slightly old
 	}
 	for i := max(r.slot+1, slot-rateSlots+1); i <= slot; i++ {
 		r.slots[i%rateSlots] = struct{ requests, items int64 }{}
@@ -138,7 +135,7 @@ func (r *rates) add(now time.Duration, requests, items int64) {
 	s.items += items
 }
 
-// perSecond is taken over the last whole slots.
+// perSecond averages over the complete slots.
 func (r *rates) perSecond(now time.Duration) (requests, items float64) {
 	r.rotate(now)
 	for i := range r.slots {

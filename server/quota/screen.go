@@ -8,27 +8,26 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// What a refused claim is told to wait. Levels fall when work ends, when
-// records expire, and when people do something.
+// Retry delays for rejected claims. Leases end quickly, but other usage falls only when records
+// expire or an operator acts.
 const (
 	leasesRetry = 5 * time.Second
 	levelsRetry = time.Minute
 )
 
-// Reader reads what is stored of keys, which may repeat; *arbiter.Arbiter is
-// one.
+// Reader reads records by key, and must accept repeated keys. *arbiter.Arbiter implements it.
 type Reader interface {
 	Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error)
 }
 
-// Standing is where a tenant stands with its level quotas.
+// Standing is a snapshot of a tenant's usage against its key, byte, lease and in-doubt quotas.
 type Standing struct {
 	limits Limits
 	used   Counts
 	tight  bool
 }
 
-// Standing looks at a tenant's levels before want claims. It does not allocate.
+// Standing checks whether want more grants fit in a tenant's quotas. It does not allocate.
 func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -36,8 +35,8 @@ func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 	return q.standing(e, now, l, int64(want))
 }
 
-// standing is Standing with the lock of e held. It works out what has expired or
-// lapsed only for a tenant that would otherwise be over a quota.
+// standing is Standing with e's lock held. It checks a cheap upper bound first, and subtracts
+// expired records and leases only if that bound exceeds a quota.
 func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Standing {
 	if !l.hasLevelQuota() {
 		return Standing{}
@@ -53,32 +52,27 @@ func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Stand
 	return Standing{limits: *l, used: used, tight: l.tight(used, n)}
 }
 
-// hasLevelQuota reports whether there are quotas of levels.
 func (l *Limits) hasLevelQuota() bool {
 	return l.LiveLeases > 0 || l.Keys > 0 || l.Bytes > 0 || l.InDoubt > 0
 }
 
-// tight reports whether n grants on top of what is used would go over a quota.
+// tight reports whether n more grants would exceed a quota.
 func (l *Limits) tight(used Counts, n int64) bool {
 	return l.LiveLeases > 0 && used.Live+n > l.LiveLeases || l.Keys > 0 && used.Keys+n > l.Keys ||
 		l.Bytes > 0 && used.Bytes >= l.Bytes || l.InDoubt > 0 && used.InDoubt >= l.InDoubt
 }
 
-// Tight reports whether the claims would go over a quota if all were granted:
-// then Screen says which of them may be asked.
+// Tight reports whether granting all the claims would exceed a quota. If so, the caller must pass
+// them through Screen.
 func (s *Standing) Tight() bool { return s.tight }
 
-// Screen reads the claims' keys and returns for each claim nil, where it may be
-// asked, an Exceeded, or the error of the read. What it may be asked is
-// everything that would not be granted, and of what would be as many, in
-// order, as the quotas have room for. A quota is only held against grants that
-// add to it:
+// Screen reads the claims' records and returns, for each claim, nil if it may proceed, an Exceeded,
+// or the read error. Claims that would not be granted always proceed. The others proceed in order
+// until a quota is full.
 //
-//   - keys and bytes against new lives of keys, expired and forgotten ones
-//     included;
-//   - live leases against all grants but one-shot claims, which hold none;
-//   - in doubt against grants that can come into doubt, by the policy that
-//     would decide it.
+// A quota applies only to grants that add to it. The key and byte quotas apply to absent, expired
+// and forgotten keys. The lease quota applies to all grants except one-shot claims. The in-doubt
+// quota applies to grants whose policy can leave them in doubt.
 func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []claim.Request) []error {
 	errs := make([]error, len(reqs))
 	keys := make([]claim.Key, len(reqs))
@@ -93,7 +87,7 @@ func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []cla
 			errs[i] = err
 		case found[i].Err != nil:
 			errs[i] = found[i].Err
-		case granted[reqs[i].Key]: // the second of a key is not granted: it meets the first
+		case granted[reqs[i].Key]: // an earlier claim in this batch gets the grant
 		default:
 			a := costOf(&found[i].Record, &reqs[i], found[i].Now)
 			if e := s.admit(a); e.Over() {
@@ -106,11 +100,10 @@ func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []cla
 	return errs
 }
 
-// grantCost is what a claim would add if it is granted; its zero value is that of
-// one that adds nothing.
+// grantCost lists the quotas that a claim counts against.
 type grantCost struct{ key, lease, doubt bool }
 
-// costOf says what a claim would add to what is stored, by the rules.
+// costOf predicts a claim's cost by running the state machine on the stored record.
 func costOf(rec *claim.Record, r *claim.Request, now claim.Time) grantCost {
 	doubtful := func(p *claim.Policy) bool { return p.Hold || p.AttemptsMax > 0 }
 	step := claim.Decide(rec, r, now)
@@ -124,7 +117,7 @@ func costOf(rec *claim.Record, r *claim.Request, now claim.Time) grantCost {
 	return grantCost{}
 }
 
-// admit takes room for a grant, or says what it would exceed.
+// admit adds a grant to the snapshot's usage, or returns the quota that it would exceed.
 func (s *Standing) admit(g grantCost) Exceeded {
 	l, u := &s.limits, &s.used
 	switch {

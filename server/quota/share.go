@@ -7,39 +7,36 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Fairness.
 const (
-	// ShareDefault is the part of the slots that one tenant may have while
-	// others call and slots are short.
+	// ShareDefault is the fraction of the concurrency limit that one tenant may use under
+	// contention.
 	ShareDefault = 0.5
-	// OthersMax is how long a tenant that has called is counted on to call
-	// again. Without it, whoever calls now and then would always meet the queue
-	// that a noisy tenant filled while it was alone.
+	// OthersMax is how long a tenant counts as active after a call. Without it, a noisy tenant
+	// could fill the queue between the calls of a quiet one.
 	OthersMax = 10 * time.Second
-	// shareRetry is what a call beyond its share is told: a slot comes free
-	// with every call that ends.
+	// shareRetry is the retry delay after a rejection. It is short, because every finished call
+	// frees a slot.
 	shareRetry = 50 * time.Millisecond
 )
 
-// fairness counts the calls that have entered and not left, queued ones
-// included. One lock for all: what it guards is a handful of numbers.
+// fairness counts the calls in flight, including queued ones. One lock for all tenants is enough,
+// because it guards only a few integers.
 type fairness struct {
 	share float64
 	mu    struct {
 		sync.Mutex
 		all int64
-		// last is who entered last, at lastAt; somebody else did at otherAt.
+		// last is the most recent tenant to call, at lastAt. otherAt is the time of the most recent
+		// call by any other tenant.
 		last            *entry
 		lastAt, otherAt time.Duration
 		other           bool // otherAt is set
 	}
 }
 
-// withinShare is the rule: all slots may be used by anybody, but once calls have to
-// queue for them nobody enters beyond its share, unless it is alone.
-//
-// mine and all are calls that have entered; limit is how many are worked on at
-// once.
+// withinShare reports whether a tenant may start another call. Its share applies only when all
+// slots are taken and another tenant is active. mine and all count the calls in flight, and limit
+// is the concurrency limit.
 func withinShare(mine, all, limit int64, share float64, alone bool) bool {
 	if alone || all < limit {
 		return true
@@ -47,16 +44,15 @@ func withinShare(mine, all, limit int64, share float64, alone bool) bool {
 	return mine < max(1, int64(float64(limit)*share))
 }
 
-// Slot is one entered call. The zero Slot holds nothing.
+// Slot represents a call admitted by Enter. The zero Slot holds nothing.
 type Slot struct {
 	fair   *fairness
 	tenant *entry
 }
 
-// Enter counts a call in, if its tenant's share allows it: ask it before the
-// concurrency limiter, whose limit now is given, and Leave when the call ends
-// or parks. A call that finishes granted work is counted and always enters. It
-// does not allocate. What a refused call is told is ShareExceeded.
+// Enter admits a call if its tenant is within its share of limit, the current concurrency limit.
+// Call it before the concurrency limiter, and call Leave when the request returns or starts a long
+// poll. A call that finishes granted work is always admitted. Enter does not allocate.
 func (q *Quotas) Enter(tenant claim.TenantID, limit int64, finishes bool) (Slot, bool) {
 	e, now, f := q.entry(tenant), q.monotonic(), &q.fair
 	f.mu.Lock()
@@ -71,10 +67,10 @@ func (q *Quotas) Enter(tenant claim.TenantID, limit int64, finishes bool) (Slot,
 	return Slot{fair: f, tenant: e}, true
 }
 
-// ShareExceeded is the answer to a call that did not Enter.
+// ShareExceeded returns the error for a call that Enter rejected.
 func ShareExceeded() Exceeded { return Exceeded{What: Share, RetryAfter: shareRetry} }
 
-// Leave counts the call out. Only the first one does anything.
+// Leave releases the slot. Further calls do nothing.
 func (s *Slot) Leave() {
 	if s.fair == nil {
 		return
@@ -86,8 +82,8 @@ func (s *Slot) Leave() {
 	*s = Slot{}
 }
 
-// alone reports whether nobody but e has entered lately. Calls of others that
-// are still inside have been seen, or are old enough to be long polls.
+// alone reports whether e is the only tenant that has called within OthersMax. Older calls that are
+// still in flight are assumed to be long polls.
 func (f *fairness) alone(e *entry, now time.Duration) bool {
 	at, seen := f.mu.otherAt, f.mu.other
 	if f.mu.last != nil && f.mu.last != e {

@@ -14,8 +14,8 @@ import (
 
 const (
 	syncTenantsMax = 500 // per syncPeriod
-	syncRowsMax    = 25  // of one change; registry.ChangeBytesMax holds that many ledgers
-	conflictsMax   = 5   // tries of one write
+	syncRowsMax    = 25  // ledgers per registry change, to fit registry.ChangeBytesMax
+	conflictsMax   = 5   // attempts at a conflicting write
 )
 
 // row is a tenant's ledger as it was read, for the caller to change and write.
@@ -95,7 +95,7 @@ func retryConflicts(write func() error) (err error) {
 	return err
 }
 
-// merge is one try of sync, in one registry change.
+// merge makes one attempt to sync the tenants, in a single registry change.
 func (c *Census) merge(ctx context.Context, tenants []claim.TenantID) error {
 	q := c.cfg.Quotas
 	var rows []*row
@@ -119,7 +119,7 @@ func (c *Census) merge(ctx context.Context, tenants []claim.TenantID) error {
 	return c.write(ctx, rows...)
 }
 
-// read returns a tenant's ledger, which is empty if there is none, and adopts it.
+// read loads and caches a tenant's ledger. A missing ledger is returned as empty.
 func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) {
 	began := c.cfg.Quotas.monotonic()
 	job := registry.Job{ID: ledgerID(tenant), Tenant: tenant, Kind: JobKind, State: ledgerState}
@@ -129,7 +129,7 @@ func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) 
 		}
 	})
 	if err == nil && (c.cfg.Quotas.epoch.Load() == 0 || job.Updated > c.now().Add(tick)) {
-		err = c.readClock(ctx) // the estimate is behind
+		err = c.readClock(ctx) // the estimate of store time is missing or behind
 	}
 	if err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) 
 	return &row{job, decodeLedger(job.Params, c.now())}, nil
 }
 
-// write stores ledgers if none has changed since it was read, and adopts them.
+// write stores and caches ledgers, unless one has changed since it was read.
 func (c *Census) write(ctx context.Context, rows ...*row) (err error) {
 	if len(rows) == 0 {
 		return nil
@@ -160,7 +160,7 @@ func (c *Census) write(ctx context.Context, rows ...*row) (err error) {
 	return nil
 }
 
-// adopt gives Quotas their own copy of a ledger that was current at read.
+// adopt caches a private copy of a ledger that was current at time read.
 func (c *Census) adopt(job *registry.Job, read time.Duration) {
 	q := c.cfg.Quotas
 	l, e := decodeLedger(job.Params, c.now()), q.entry(job.Tenant)

@@ -13,13 +13,13 @@ import (
 
 const (
 	cohortsMax           = 64
-	unfinishedStepsMax   = 50 // of one count
+	unfinishedStepsMax   = 50 // store calls per count
 	unfinishedTenantsMax = 25 // counted per tick
-	// unfinishedDelayFactor is how many times as long as a count took the next one waits.
+	// Counts of a tenant are spaced by unfinishedDelayFactor times the last count's duration.
 	unfinishedDelayFactor = 20
 )
 
-// cohort is a number of leases that lapse by until.
+// cohort is a group of n leases that all expire by until.
 type cohort struct {
 	until time.Duration
 	n     int64
@@ -28,18 +28,18 @@ type cohort struct {
 // unfinished estimates a tenant's live leases and claims in doubt: the store's last
 // count, and what this server has seen since.
 type unfinished struct {
-	cohorts []cohort // leases granted here that have not ended here, by until
+	cohorts []cohort // open leases granted by this server, sorted by expiry
 	open    int64    // the sum of cohorts
-	doubts  int64    // claims put in doubt here, less those resolved here
-	// base is added to both. It is the store's last count less this server's figures
-	// at that time, and less the ends since then that matched no cohort.
+	doubts  int64    // claims marked in doubt by this server, minus those it resolved
+	// base corrects open and doubts for other servers' work. It is the store's last count, minus
+	// this server's figures at that time, minus the unmatched leases since then.
 	base      Counts
 	consumers map[string]Counts // the store's last count
 
-	unmatched int64 // all ends that matched no cohort
+	unmatched int64 // leases that ended on this server while cohorts was empty
 
 	counted     bool          // the last count succeeded
-	began       time.Duration // of the last count, failed or not
+	began       time.Duration // start of the last count, even if it failed
 	minInterval time.Duration // the least time from began to the next count
 	changed     bool          // records have changed since began
 	wanted      bool          // a quota or a report has used the figures since began
@@ -58,7 +58,7 @@ func (u *unfinished) live(now time.Duration) int64 {
 
 func (u *unfinished) inDoubt() int64 { return max(u.base.InDoubt+u.doubts, 0) }
 
-// grant adds n leases. Leases that lapse at about the same time share a cohort.
+// grant adds n leases. Leases that expire in the same second share a cohort.
 func (u *unfinished) grant(now, until time.Duration, n int64) {
 	u.live(now)
 	u.open, u.changed = u.open+n, true
@@ -89,7 +89,7 @@ func mergeClosest(cs []cohort) []cohort {
 	return slices.Delete(cs, best, best+1)
 }
 
-// end takes n leases from the cohorts that lapse first.
+// end removes n leases, starting with the cohorts that expire first.
 func (u *unfinished) end(now time.Duration, n int64) {
 	u.live(now)
 	u.changed = true
@@ -111,7 +111,7 @@ func (u *unfinished) overdue(now time.Duration, cfg *CensusConfig) float64 {
 	case u.generation == 0:
 		return 1 + float64(now)/float64(cfg.Interval)
 	case u.tight && now-u.began >= max(tick/2, u.minInterval):
-		return 1e6 * float64(now-u.began) / float64(tick) // first, because claims are being refused
+		return 1e6 * float64(now-u.began) / float64(tick) // top priority, because claims are being rejected
 	case u.wanted:
 		period = syncPeriod
 	case u.changed, !u.counted, u.live(now) > 0:
@@ -186,8 +186,8 @@ func (c *Census) countUnfinished(ctx context.Context, tenant claim.TenantID) err
 	return nil
 }
 
-// tallyUnfinished counts a tenant's live leases and claims in doubt. whole is false if
-// it stopped at unfinishedStepsMax.
+// tallyUnfinished counts a tenant's live leases and claims in doubt. complete is false if it
+// stopped at unfinishedStepsMax.
 func (c *Census) tallyUnfinished(ctx context.Context, tenant claim.TenantID) (consumers map[string]Counts, total Counts, complete bool, err error) {
 	consumers = map[string]Counts{}
 	step := storage.TenantStep{Tenant: tenant, Limit: storage.TenantStepMax, Unfinished: true}

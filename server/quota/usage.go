@@ -17,10 +17,10 @@ import (
 // JobKind is the kind of the registry rows that hold usage.
 const JobKind = "usage"
 
-// ConsumersMax is how many consumers, those with the most bytes, a report names.
+// ConsumersMax is how many consumers a report lists individually.
 const ConsumersMax = 50
 
-// Counts are numbers of records: storage.Counts with names.
+// Counts is storage.Counts with JSON field names.
 type Counts struct {
 	Keys      int64 `json:"keys"`
 	Live      int64 `json:"live"`
@@ -44,12 +44,12 @@ type Report struct {
 	Began claim.Time `json:"began_us"`
 	Ended claim.Time `json:"ended_us"`
 	Total Counts     `json:"total"`
-	// Consumers are the largest, by bytes; Rest is what all others have.
+	// Consumers are the largest by bytes. Rest is the sum of all others.
 	Consumers []Consumer `json:"consumers,omitempty"`
 	Rest      Counts     `json:"rest"`
 }
 
-// Usage is what is known of a tenant now.
+// Usage is this server's current view of a tenant's usage.
 type Usage struct {
 	// Counts leave out expired records. Lapsed comes from the last audit.
 	Counts
@@ -60,12 +60,12 @@ type Usage struct {
 	// RequestsPerSecond and ItemsPerSecond were admitted or charged by this
 	// process, over the last RateWindow.
 	RequestsPerSecond, ItemsPerSecond float64
-	// Limits are the quotas in force, as they were given.
+	// Limits are the limits passed to Quotas.Usage.
 	Limits Limits
 }
 
-// Usage returns what this server knows of a tenant whose quotas in force are l. It
-// does no I/O, but makes Census update the tenant within seconds.
+// Usage returns a tenant's cached usage, with l as its limits. It does no I/O, but makes Census
+// update the tenant within seconds.
 func (q *Quotas) Usage(tenant claim.TenantID, l *Limits) Usage {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -118,7 +118,7 @@ func (q *Quotas) used(e *entry, now time.Duration) Counts {
 // report names the largest consumers and sums up the others. It modifies lines.
 func report(lines, unfinished map[string]Counts) *Report {
 	for name, c := range lines {
-		c.InDoubt = 0 // the index is newer than the audit
+		c.InDoubt = 0 // unfinished has a more recent count
 		lines[name] = c
 	}
 	for name, c := range unfinished {
@@ -151,8 +151,8 @@ func largest(lines map[string]Counts) []string {
 // JobID is the ID of the row in which servers of earlier releases keep a tenant's Report.
 func JobID(tenant claim.TenantID) registry.ID { return deriveID("usage", tenant) }
 
-// FindingID is the ID of the finding that a tenant is near a quota. It is the
-// same for a whole month: who resolves it has peace until the next.
+// FindingID returns the ID of the finding for a nearly full quota. The ID is constant for a
+// calendar month, so a resolved finding is not raised again until the next month.
 func FindingID(tenant claim.TenantID, what What, at claim.Time) registry.ID {
 	return deriveID("finding/"+what.String()+"/"+at.Std().Format("2006-01"), tenant)
 }

@@ -11,18 +11,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// OnUnavailable says what a claim means while the store cannot be asked.
+// OnUnavailable is the failure policy, which decides claims while the store is unavailable.
 type OnUnavailable uint8
 
 // The failure policies. FailClosed is the default: a consumer that declares
 // nothing has not promised that its effects tolerate duplicates.
 const (
-	FailClosed OnUnavailable = iota // an error: the event is not handled now
-	FailOpen                        // UNPROTECTED: it may be handled, and is journaled
+	FailClosed OnUnavailable = iota // the claim fails with an error
+	FailOpen                        // the claim is journaled and returns UNPROTECTED
 )
 
-// retentionPerWindow is how many redelivery windows a key is remembered when
-// no retention is given.
+// retentionPerWindow is the default retention, in redelivery windows.
 const retentionPerWindow = 2
 
 // ConsumerConfig describes one consumer. Zero values are defaults.
@@ -32,60 +31,54 @@ type ConsumerConfig struct {
 	// Window is how long after the first delivery the upstream can still
 	// redeliver, its dead-letter redrive included: 1 s-400 d, 24 h when 0.
 	Window time.Duration
-	// Retention is how long a key is remembered: at least Window, twice it
-	// when 0.
+	// Retention is how long a record is kept. It is at least Window, and defaults to twice Window.
 	Retention time.Duration
-	// LeaseDefault holds for claims that name no lease: 1 s-LeaseMax; 30 s, or
-	// LeaseMax where that is shorter, when 0.
+	// LeaseDefault applies to claims that request no lease. It ranges from 1 s to LeaseMax, and
+	// defaults to the shorter of 30 s and LeaseMax.
 	LeaseDefault time.Duration
-	// LeaseMax bounds what claims may ask for: 1 s-24 h, 24 h when 0.
+	// LeaseMax is the longest lease that a claim may request: 1 s-24 h, 24 h when 0.
 	LeaseMax time.Duration
-	// HoldMax bounds how long one grant may be extended in all: at least
-	// LeaseMax, 24 h when 0.
+	// HoldMax limits a grant's total duration, including extensions: at least LeaseMax, 24 h when
+	// 0.
 	HoldMax time.Duration
-	// Hold: a lapsed lease is in doubt until somebody resolves it. Otherwise
-	// the next claim is granted.
+	// Hold leaves a claim in doubt when its lease expires, instead of granting the next claim.
 	Hold bool
-	// AttemptsMax is how many attempts may lapse before the event is in doubt;
-	// 0: no cap.
-	AttemptsMax uint32
-	// OnUnavailable is the failure policy.
+	// AttemptsMax is the attempt from which an expired lease leaves the event in doubt. 0 means no
+	// cap.
+	AttemptsMax   uint32
 	OnUnavailable OnUnavailable
-	// AcceptHoldFailOpen accepts Hold together with FailOpen, which contradict
-	// each other: one says "never twice", the other "rather twice than not".
+	// AcceptHoldFailOpen permits Hold together with FailOpen. They conflict, because Hold avoids
+	// duplicates and FailOpen risks them.
 	AcceptHoldFailOpen bool
 	// ResultBytesMax is 0-512 KiB, 256 KiB when 0.
 	ResultBytesMax int
 	// DigestRequired refuses claims without a digest.
 	DigestRequired bool
-	// AcceptNoCommonScheme: digests that share no scheme agree. Otherwise they
-	// are a mismatch.
+	// AcceptNoCommonScheme treats digests with no scheme in common as a match.
 	AcceptNoCommonScheme bool
-	// Sliding: while duplicates of a completed event come, it is remembered for
-	// Retention from the last of them, to within a sixteenth of it.
+	// Sliding restarts a completed record's retention at each duplicate, to a precision of
+	// Retention/16.
 	Sliding bool
-	// GrantTooOld: an unknown event that may have been known and forgotten is
-	// granted as new, and may run again. Otherwise it is TOO_OLD.
+	// GrantTooOld grants events whose records may have expired, instead of returning TOO_OLD. Such
+	// events may run twice.
 	GrantTooOld bool
 	// EventTimeRequired refuses claims without an event time.
 	EventTimeRequired bool
-	// Labels are what programs may know of the consumer, in any order: up to 16,
-	// none twice, each 1-63 characters of [a-z0-9._-] that begin with one of
-	// [a-z0-9]. No decision depends on them.
+	// Labels are metadata for clients and affect no decision. Up to 16 distinct labels are allowed,
+	// each 1-63 characters of [a-z0-9._-] starting with a letter or digit.
 	Labels []string
-	// RetentionRaisedAt and RetentionRaisedFrom say when Retention was last
-	// raised, and from what. What was forgotten under the old one stays
-	// forgotten, and the horizon knows. Both or neither. They are for
-	// configurations, which remember one raise.
+	// RetentionRaisedAt and RetentionRaisedFrom record the last retention increase in a
+	// configuration file. Set both or neither. The TOO_OLD check needs them, because records that
+	// expired under the old retention do not come back.
 	RetentionRaisedAt   time.Time
 	RetentionRaisedFrom time.Duration
-	// Raises are all that is known of earlier raises, in any order.
+	// Raises lists earlier retention increases, in any order.
 	Raises []claim.Raise
 }
 
-// Consumer is the policy in force for one consumer. It is immutable.
+// Consumer is a consumer's effective policy. It is immutable.
 type Consumer struct {
-	// Policy holds the values that decisions need and records keep.
+	// Policy is the part that is stored in each record.
 	Policy claim.Policy
 	// LeaseDefault and LeaseMax are for claims and extensions.
 	LeaseDefault, LeaseMax time.Duration
@@ -97,18 +90,16 @@ type Consumer struct {
 	EventTimeRequired      bool
 	// Labels are sorted.
 	Labels []string
-	// History is what the horizon depends on.
+	// History determines which event times are TOO_OLD.
 	History claim.History
-	// RestoreOpen: the store was restored from a backup, and nobody has accepted yet
-	// that what is not stored may have been known.
+	// RestoreOpen is true after a restore from a backup, until an operator accepts the data loss.
 	RestoreOpen bool
 	// Skew is how far in the future event times may be.
 	Skew time.Duration
 	// Version is 16 hexadecimal characters that change whenever the policy does.
 	// Labels are not part of the policy.
 	Version string
-	// retired: it was declared, and is not any more; the policy is the default
-	// one, with the history of the row.
+	// retired marks a deleted consumer, which has the default policy but keeps its History.
 	retired bool
 }
 
@@ -121,7 +112,7 @@ func newConsumer(c *ConsumerConfig) (*Consumer, []error) {
 	out := &Consumer{
 		Policy: claim.Policy{
 			Hold: full.Hold, AttemptsMax: full.AttemptsMax, Window: full.Window, Retention: full.Retention,
-			HoldMax: full.HoldMax, ResultBytesMax: int32(full.ResultBytesMax), //nolint:gosec // bounded by faults
+			HoldMax: full.HoldMax, ResultBytesMax: int32(full.ResultBytesMax), //nolint:gosec // validate checks the range
 		},
 		LeaseDefault: full.LeaseDefault, LeaseMax: full.LeaseMax,
 		OnUnavailable: full.OnUnavailable, DigestRequired: full.DigestRequired,
@@ -185,7 +176,7 @@ func (c *ConsumerConfig) validate() []error {
 	rejectIf(c.RetentionRaisedFrom < 0 || c.RetentionRaisedFrom > c.Retention,
 		"retention was raised from %v, which is not within 0-%v", c.RetentionRaisedFrom, c.Retention)
 	for _, r := range c.Raises {
-		// From may be above Retention: it may have been lowered since.
+		// From may exceed Retention, which may have been lowered since.
 		rejectIf(r.At <= 0 || r.From < 0, "invalid retention history entry: raised from %v at %d µs", r.From, r.At)
 	}
 	if err := registry.CheckLabels(c.Labels); err != nil {
@@ -194,8 +185,8 @@ func (c *ConsumerConfig) validate() []error {
 	return errs
 }
 
-// version is a short hash over everything of a policy that a client could notice.
-// Labels are left out: nothing that a client remembers depends on them.
+// version hashes every policy setting that a client can observe. It omits labels, because no client
+// cache depends on them.
 func (c *Consumer) version() string {
 	text := fmt.Appendf(nil, "%+v %v %v %v %v %v %+v %v %v %v",
 		c.Policy, c.LeaseDefault, c.LeaseMax, c.OnUnavailable, c.DigestRequired, c.AcceptNoCommonScheme, c.History,

@@ -12,24 +12,23 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Principal is who calls: a tenant, or the platform, through one of its keys.
-// It is immutable.
+// Principal is an authenticated caller. It is immutable.
 type Principal struct {
-	// Tenant is nil for keys of the platform: they act for no tenant.
+	// Tenant is nil for platform admin keys.
 	Tenant *Tenant
 	KeyID  string
 	Scopes Scope
 	// ConsumerPrefix limits the key to consumers whose names begin with it.
 	ConsumerPrefix string
-	// Stored: the key is one of the registry's, and not of the configuration.
+	// Stored is true if the key comes from the registry, not the configuration file.
 	Stored bool
 }
 
-// Consumer reports whether the key may act for consumers of that name. Where it
-// may not, the answer is that of a missing scope.
+// Consumer reports whether the key may access the named consumer. Callers treat false like a
+// missing scope.
 func (p *Principal) Consumer(name string) bool { return strings.HasPrefix(name, p.ConsumerPrefix) }
 
-// TenantName is the tenant's name, and "" for keys of the platform.
+// TenantName returns the tenant's name, or "" for a platform admin key.
 func (p *Principal) TenantName() string {
 	if p.Tenant == nil {
 		return ""
@@ -37,32 +36,30 @@ func (p *Principal) TenantName() string {
 	return p.Tenant.Name
 }
 
-// Directory is the table in force. It is safe for concurrent use.
+// Directory is the tenant and key cache. It holds the current Table and is safe for concurrent use.
 type Directory struct {
 	table atomic.Pointer[Table]
 }
 
-// NewDirectory returns a directory that answers from t.
+// NewDirectory returns a directory that holds t.
 func NewDirectory(t *Table) *Directory {
 	d := &Directory{}
 	d.table.Store(t)
 	return d
 }
 
-// Swap puts a new table in force. Requests that already have their principal
-// finish under the old one; the next request sees the new one.
+// Swap replaces the table. Requests that are already authenticated finish with the old one.
 func (d *Directory) Swap(t *Table) { d.table.Store(t) }
 
-// Table is the one in force.
+// Table returns the current table.
 func (d *Directory) Table() *Table { return d.table.Load() }
 
-// Tenant returns the tenant of that name from the table in force.
+// Tenant looks up a tenant by name in the current table.
 func (d *Directory) Tenant(name string) (*Tenant, bool) { return d.table.Load().Tenant(name) }
 
-// Authenticate returns the principal of a credential at now. Wrong, revoked,
-// expired, unknown and malformed ones are all the same false, and an unknown
-// key ID is compared with a decoy so that it takes the same path. It notes when
-// the key was used, reads memory only, and does not allocate.
+// Authenticate verifies an API key and records its use. It returns false alike for wrong, revoked,
+// expired, unknown and malformed keys. An unknown key is compared with a decoy, so that timing does
+// not reveal which IDs exist. It does no I/O and does not allocate.
 func (d *Directory) Authenticate(credential string, now time.Time) (*Principal, bool) {
 	id, secret, wellFormed := ParseKey(credential)
 	c, known := d.table.Load().keys[id]
@@ -80,8 +77,8 @@ func (d *Directory) Authenticate(credential string, now time.Time) (*Principal, 
 	return &c.principal, true
 }
 
-// Current returns the principal of a key that was authenticated before, as it is
-// now; false where the key is let in no more. That too is a use of the key.
+// Current returns the latest principal of a previously authenticated key and records its use. It
+// returns false if the key is no longer valid.
 func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 	c, known := d.table.Load().keys[keyID]
 	if !known || c.revoked || !c.expiresAt.IsZero() && !now.Before(c.expiresAt) {
@@ -91,20 +88,19 @@ func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 	return &c.principal, true
 }
 
-// Secret returns a secret for one use of a key, which only servers that know the key
-// can draw; false where none is known. It says nothing of whether the key is let in.
+// Secret derives a secret for the purpose use from a key's stored hash. It returns false for an
+// unknown key, and does not check revocation or expiry.
 func (d *Directory) Secret(keyID, use string) ([]byte, bool) {
 	c, known := d.table.Load().keys[keyID]
 	if !known {
 		return nil, false
 	}
 	secret, err := hkdf.Key(sha256.New, c.sum[:], nil, use, sha256.Size)
-	return secret, err == nil // only a longer one would be refused
+	return secret, err == nil // HKDF fails only for much longer outputs
 }
 
-// Used returns the keys whose last use is at least registry.SeenGrain newer
-// than what was returned of them before, for Registry.Seen. Configured keys are
-// left out: the registry does not know them. It is for one caller at a time.
+// Used returns the last-use times to pass to Registry.Seen. It includes a registry key only if its
+// time has advanced by registry.SeenGrain since Used last returned it. Calls must not overlap.
 func (d *Directory) Used() map[string]claim.Time {
 	used := map[string]claim.Time{}
 	for id, c := range d.table.Load().keys {
@@ -120,7 +116,7 @@ func (d *Directory) Used() map[string]claim.Time {
 	return used
 }
 
-// credential is a key of the table with everything its requests need.
+// credential is a cached API key.
 type credential struct {
 	sum       [sha256.Size]byte
 	revoked   bool
@@ -143,18 +139,17 @@ func newCredential(k *Key, owner *Tenant) *credential {
 	}
 }
 
-// lastUsed is when a key was used last. It outlives the tables that lead to it.
+// lastUsed tracks a key's most recent use. Successive tables share it.
 type lastUsed struct {
 	last     atomic.Int64 // claim.Time
-	reported atomic.Int64 // what Used has returned; 0: nothing yet
+	reported atomic.Int64 // the value that Used last returned, or 0
 }
 
-// lastUsedPrecision is how exact the note in memory is: a line of the cache that every
-// request writes would be fought over by all processors.
+// lastUsedPrecision limits updates to one per second, because a write on every request would cause
+// cache-line contention.
 const lastUsedPrecision = int64(time.Second / time.Microsecond)
 
-// record remembers the later of two uses that race only roughly: whichever is
-// kept, it is of this second.
+// record updates the time. Concurrent calls may overwrite each other with nearly equal values.
 func (u *lastUsed) record(now claim.Time) {
 	if int64(now)-u.last.Load() >= lastUsedPrecision {
 		u.last.Store(int64(now))

@@ -12,17 +12,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// checkpoint is a change that has written rows: while its audit entry is there, the
-// registry has the history that is known here up to it. The number alone says
-// little, since a registry that was restored counts on from the backup's, up to
-// and past the numbers that it has given out before.
+// checkpoint identifies a registry change. While its audit entry exists, the registry's history up
+// to that change is intact. The revision alone would not prove this, because a restored registry
+// reuses revision numbers.
 type checkpoint struct {
-	revision registry.Revision // 0: of nothing, which every history has
+	revision registry.Revision // 0 for the empty history, which is always intact
 	change   registry.ID
 	at       claim.Time
 }
 
-// orLater is whichever change is later: w, or the last one of a row.
+// orLater returns the later of w and the change that last wrote h's row.
 func (w checkpoint) orLater(h *registry.Head) checkpoint {
 	if h.Revision <= w.revision {
 		return w
@@ -30,30 +29,28 @@ func (w checkpoint) orLater(h *registry.Head) checkpoint {
 	return checkpoint{revision: h.Revision, change: h.Change, at: h.Updated}
 }
 
-// historyState is what a Syncer knows of the registry's history. A registry that is
-// restored from a backup goes back. Where nothing was changed since, its revision
-// says so with the next Load. Where as much was changed again, a Load returns what
-// looks like a few changes, and would leave what the backup does not have in force
-// for good: keys that nobody can revoke.
+// historyState lets a Syncer detect that the registry was restored from a backup. A lower revision
+// reveals a restore, but new changes can raise the revision again before the next Load. The cache
+// would then keep keys that no longer exist and cannot be revoked.
 type historyState struct {
-	// trusted was there when it was last looked for, at proven, and is the last
-	// change that was known then.
+	// trusted is the newest change known at verifiedAt, the time of the last successful check.
 	trusted    checkpoint
 	verifiedAt time.Time
-	// doubt: rows have come since, or a Load has failed. Look again.
+	// needsCheck is set when a Load returns rows or fails.
 	needsCheck bool
-	// loadedSince is what the last Load began behind.
+	// loadedSince is the revision that was passed to the last Load.
 	loadedSince registry.Revision
-	// lost: it could not be looked for, or is gone. All is to be loaded anew.
+	// needsReload forces a full Load, because trusted is missing or could not be checked.
 	needsReload bool
 }
 
-// markVerified notes that all that is known was the registry's at began.
+// markVerified records that the cache matched the registry at began.
 func (s *Syncer) markVerified(began time.Time) {
 	s.history = historyState{trusted: s.rows.newest(), verifiedAt: began}
 }
 
-// announceReset has everybody begin anew.
+// announceReset makes the OnChange subscriber drop its state. If wentBack is true, it also reports
+// a restore.
 func (s *Syncer) announceReset(ctx context.Context, wentBack bool, now registry.Revision) {
 	if wentBack {
 		s.cfg.Logger.WarnContext(ctx, "the registry revision went backwards, so the store was restored; run 'warifu restore mark'",
@@ -63,10 +60,8 @@ func (s *Syncer) announceReset(ctx context.Context, wentBack bool, now registry.
 	s.cfg.OnChange(&registry.Changes{Full: true})
 }
 
-// verifyHistory finds out, where there is doubt and every now and then, whether the
-// registry still has the change that is trusted. It does so after what a Load
-// brought is in force, and before any other: what is known then is of one history,
-// or everything is loaded anew.
+// verifyHistory checks that the registry still has the trusted change, and schedules a full reload
+// if not. It runs between Loads, when needsCheck is set or historyInterval has passed.
 func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 	if !s.history.needsCheck && began.Sub(s.history.verifiedAt) < historyInterval {
 		return
@@ -78,7 +73,7 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 		err = s.loadAfter(bounded, s.history.trusted)
 	}
 	switch {
-	case ctx.Err() != nil: // Run ends
+	case ctx.Err() != nil: // shutting down
 	case err != nil:
 		s.cfg.Logger.DebugContext(ctx, "cannot check whether the store was restored; reloading all tenants and keys", slog.String("cause", err.Error()))
 		s.history.needsReload = true
@@ -92,12 +87,12 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 	}
 }
 
-// loadAfter takes what was changed behind a change. Loads ask for more than the
-// last revision, and of those that findings and jobs had, behind the last change
-// of a row, some may be others now.
+// loadAfter reloads the changes after w. Findings and jobs also consume revisions, so the last Load
+// may have started later than w. A restored registry can reuse the revisions in between for
+// tenants, consumers or keys.
 func (s *Syncer) loadAfter(ctx context.Context, w checkpoint) error {
 	if s.history.loadedSince <= w.revision {
-		return nil // by the Load
+		return nil // the last Load covered this range
 	}
 	c, err := load(ctx, s.cfg.Registry, w.revision)
 	if err != nil {
@@ -110,14 +105,14 @@ func (s *Syncer) loadAfter(ctx context.Context, w checkpoint) error {
 	return nil
 }
 
-// checkpointPagesMax bounds the search for one change among those of the same
-// microsecond. A clock that stands still, held after a jump, makes many.
+// checkpointPagesMax limits the search among audit entries with one timestamp. There can be many
+// while store time is frozen after a clock jump.
 const checkpointPagesMax = 16
 
 var errTooManyAuditEntries = errors.New("too many audit entries share one timestamp to search them")
 
-// hasCheckpoint reports whether the registry still has the change. All changes of rows are
-// audited, and no audit entry goes.
+// hasCheckpoint searches the audit log for w. Every change to a tenant, consumer or key is audited,
+// and entries are never deleted.
 func hasCheckpoint(ctx context.Context, r registry.Registry, w checkpoint) (bool, error) {
 	if w.revision == 0 {
 		return true, nil

@@ -11,24 +11,23 @@ import (
 	"time"
 )
 
-// Key is a credential as it is stored: the secret itself is not.
+// Key is the stored form of an API key. It holds only a hash of the secret.
 type Key struct {
-	// ID finds the key: 1-64 characters of [A-Za-z0-9.-], unique over all tenants.
+	// ID is 1-64 characters of [A-Za-z0-9.-], unique across tenants.
 	ID string
 	// SecretSHA256 is the SHA-256 of the secret's text. The secret has 256
 	// random bits, so no slow hash is needed.
 	SecretSHA256 [sha256.Size]byte
-	// Scopes is what the key may do; ScopeDefault when 0. ScopeAdminPlatform is
-	// not for keys of tenants.
+	// Scopes defaults to ScopeDefault. A tenant's key cannot have ScopeAdminPlatform.
 	Scopes Scope
-	// Revoked keys are refused, in the same words as unknown ones.
+	// Revoked keys are rejected with the same error as unknown ones.
 	Revoked bool
-	// ExpiresAt is the instant from which the key is refused; zero: never.
+	// ExpiresAt is zero if the key never expires.
 	ExpiresAt time.Time
 }
 
-// A key reads wf_<environment>_<key ID>_<secret>_<checksum>. Scanners find it
-// by its prefix, and the checksum refuses typing errors without a look-up.
+// A key has the form wf_<environment>_<key ID>_<secret>_<checksum>. The prefix helps secret
+// scanners, and the checksum catches typos without a lookup.
 const (
 	keyPrefix   = "wf_"
 	envCharsMax = 16
@@ -40,16 +39,15 @@ const (
 
 var keyText = base32.NewEncoding("0123456789abcdefghjkmnpqrstvwxyz").WithPadding(base32.NoPadding)
 
-// NewKey makes a credential: the text to hand out, once, and what to keep. env
-// is 1-16 characters of [a-z0-9] that tell people where the key belongs
-// ("dev", "live"); anything else becomes "key".
+// NewKey generates an API key and returns its plaintext and its stored form. env is a label such as
+// "dev" or "live". If it fails ValidEnv, "key" is used instead.
 func NewKey(env string) (plaintext string, key Key) {
 	if !ValidEnv(env) {
 		env = "key"
 	}
 	var id [idBytes]byte
 	var secret [secretBytes]byte
-	// crypto/rand never fails: it ends the process instead.
+	// crypto/rand never returns an error.
 	_, _ = rand.Read(id[:])
 	_, _ = rand.Read(secret[:])
 	text := keyText.EncodeToString(secret[:])
@@ -58,8 +56,7 @@ func NewKey(env string) (plaintext string, key Key) {
 	return body + "_" + checksum(body), key
 }
 
-// ParseKey takes a credential apart. It is false for anything whose form or
-// checksum is wrong; it says nothing about whether such a key exists. It does
+// ParseKey splits an API key and checks its format and checksum, but not whether it exists. It does
 // not allocate.
 func ParseKey(s string) (id, secret string, ok bool) {
 	rest, found := strings.CutPrefix(s, keyPrefix)
@@ -95,7 +92,6 @@ func (k *Key) validate() []error {
 	return errs
 }
 
-// errPlatformScope: whoever acts for one tenant does not rule over the others.
 var errPlatformScope = errors.New("a tenant's key cannot have the admin:platform scope")
 
 func checksum(body string) string { return fmt.Sprintf("%08x", crc(body)) }
@@ -137,7 +133,7 @@ func ValidEnv(s string) bool {
 	return true
 }
 
-// validKeyID: a name without the character that separates the parts of a key.
+// validKeyID excludes "_", which separates the parts of a key.
 func validKeyID(s string) bool { return ValidName(s) && !strings.Contains(s, "_") }
 
 func validSecret(s string) bool {

@@ -9,14 +9,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// NewReader returns a registry for one who follows it by Load, one call at a time
-// and each from the revision of the one before. Where the registry was restored
-// from a backup in between, whatever was changed since, its Load returns
-// everything. What that costs is one look into the audit log for a Load that
-// finds a new revision, or that comes historyInterval after the last look.
+// NewReader wraps r so that Load returns all rows after the registry was restored from a backup,
+// even if the revision has caught up since. Calls to Load must not overlap, and each must pass the
+// revision returned by the previous one.
 //
-// A Syncer does the same in another order: what a Load brings it puts in force
-// before it looks.
+// The check costs one audit log query per new revision or historyInterval. A Syncer runs the same
+// check, but after it has published the loaded rows.
 func NewReader(r registry.Registry, clock func() time.Time) registry.Registry {
 	return &reader{Registry: r, clock: clock}
 }
@@ -38,7 +36,7 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 	if !c.Full && (c.Revision != since || now.Sub(r.verifiedAt) >= historyInterval) {
 		from := min(since, r.trusted.revision)
 		if found, err := hasCheckpoint(ctx, r.Registry, r.trusted); err != nil || !found {
-			from = 0 // what cannot be proved is not relied on
+			from = 0 // the history is unverified, so reload everything
 		}
 		if from < since {
 			c, err = load(ctx, r.Registry, from)
@@ -57,16 +55,16 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 
 var errRestoring = errors.New("the registry revision went backwards during loading")
 
-// load is a Load that, where it is everything, has what was deleted last as well:
-// that a row is not there is knowledge, too, and the change that took it away the
-// witness of it. Whatever such a Load has twice, it has the later one behind.
+// load calls r.Load and adds the most recent deletions to a full result, which normally omits them.
+// A deletion can then serve as the checkpoint that reveals a restore. If a row appears twice, its
+// later version comes last.
 func load(ctx context.Context, r registry.Registry, since registry.Revision) (registry.Changes, error) {
 	c, err := r.Load(ctx, since)
 	latest := checkpoint{}.orLatest(&c).revision
 	if err != nil || !c.Full || latest == c.Revision {
 		return c, err
 	}
-	later, err := r.Load(ctx, max(latest, 1)) // the first change deletes nothing
+	later, err := r.Load(ctx, max(latest, 1)) // 0 would mean a full Load, and revision 1 deletes nothing
 	if err == nil && later.Full {
 		err = errRestoring
 	}
@@ -76,7 +74,7 @@ func load(ctx context.Context, r registry.Registry, since registry.Revision) (re
 	return mergeChanges(&c, &later), nil
 }
 
-// mergeChanges is c with what has changed later.
+// mergeChanges appends later changes to the full result c.
 func mergeChanges(c, later *registry.Changes) registry.Changes {
 	superseded := map[registry.Ref]bool{}
 	for i := range later.Tenants {
@@ -96,12 +94,11 @@ func mergeChanges(c, later *registry.Changes) registry.Changes {
 	return out
 }
 
-// rowCount counts what was loaded.
 func rowCount(c *registry.Changes) int {
 	return len(c.Tenants) + len(c.Consumers) + len(c.Keys) + len(c.Unreadable)
 }
 
-// orLatest is the last change of the rows that were loaded, or w.
+// orLatest returns the latest of w and the changes that wrote the rows in c.
 func (w checkpoint) orLatest(c *registry.Changes) checkpoint {
 	for i := range c.Tenants {
 		w = w.orLater(&c.Tenants[i].Head)

@@ -5,16 +5,15 @@ import (
 	"fmt"
 )
 
-// pendingLoad is one Load to come, and those who wait for it.
+// pendingLoad is the next Load, shared by all Refresh calls that wait for it.
 type pendingLoad struct {
 	done chan struct{}
 	err  error // set before done is closed
 }
 
-// Refresh returns when a Load that began after the call is in force, so that a
-// change which the caller has applied is too. However many wait, one Load serves
-// them. The error is that Load's, ErrStopped, or the context's; the change is
-// then met with a later Load. It waits for Run to be called.
+// Refresh triggers a Load and waits until the Directory has its result, which includes any change
+// applied before the call. Concurrent calls share one Load, and none starts before Run is called.
+// Refresh fails with the Load's error, ErrStopped or the context's error.
 func (s *Syncer) Refresh(ctx context.Context) error {
 	s.mu.Lock()
 	if s.mu.stopped {
@@ -27,7 +26,7 @@ func (s *Syncer) Refresh(ctx context.Context) error {
 	waiting := s.mu.next
 	select {
 	case s.wake <- struct{}{}:
-	default: // somebody's is still there
+	default: // a wake-up is already pending
 	}
 	s.mu.Unlock()
 	select {
@@ -41,14 +40,15 @@ func (s *Syncer) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// takeWaiters takes everybody who waits: the Load that begins now is theirs.
+// takeWaiters assigns the waiting Refresh calls to the Load about to start. It returns nil if there
+// are none.
 func (s *Syncer) takeWaiters() *pendingLoad {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.mu.next
 	s.mu.next = nil
 	select {
-	case <-s.wake: // was for this Load
+	case <-s.wake: // this Load satisfies the pending wake-up
 	default:
 	}
 	return f

@@ -13,22 +13,22 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Restored is what tables carry of restores from backups; its zero value is that
-// there was none.
+// Restored is the effect of a restore from a backup on claim decisions. The zero value means no
+// restore.
 type Restored struct {
-	// At is until when what was made may have been known and lost.
+	// At is the time up to which records may have been lost.
 	At claim.Time
-	// Open: nobody has accepted that. Events without a time that are not stored,
-	// or unfinished in the backup, are not granted.
+	// Open is true until an operator accepts the loss. Meanwhile, a claim without an event time is
+	// not granted if its record is absent or was unfinished in the backup.
 	Open bool
-	// ClockBehind: nothing new is granted; see RestoreMark.ClockBehind.
+	// ClockBehind blocks all new grants; see RestoreMark.ClockBehind.
 	ClockBehind bool
 }
 
-// RestoreMark is a mark as it is stored.
+// RestoreMark is an operator's stored declaration that the store was restored.
 type RestoreMark struct {
 	At         claim.Time `json:"at_us"`
-	RestoredTo claim.Time `json:"restored_to_us,omitempty"` // what the backup was of; 0: nobody said
+	RestoredTo claim.Time `json:"restored_to_us,omitempty"` // time of the backup; 0 if not given
 	Actor      string     `json:"actor"`
 	Reason     string     `json:"reason,omitempty"`
 	Marked     claim.Time `json:"marked_us"`
@@ -38,15 +38,15 @@ type RestoreMark struct {
 
 	AcceptedBy   string     `json:"accepted_by,omitempty"`
 	AcceptReason string     `json:"accept_reason,omitempty"`
-	Accepted     claim.Time `json:"accepted_us,omitempty"` // 0: it is open
+	Accepted     claim.Time `json:"accepted_us,omitempty"` // 0 until the loss is accepted
 }
 
 const (
-	// restoreKind is the kind of the platform's job that is running for as long as
-	// its mark is in force: a row that all servers see, and that is written together
-	// with its audit entry. An accepted mark stays in force, for the horizon's sake.
+	// A mark is stored as a running job of kind restoreKind, which all servers see and which is
+	// written atomically with its audit entry. An accepted mark stays active, because the TOO_OLD
+	// check still needs its time.
 	restoreKind = "restore.mark"
-	// restorePagesMax bounds how many jobs are looked through.
+	// restorePagesMax limits the pages of jobs that ReadMarks searches.
 	restorePagesMax = 100
 	// restoreLagMax is the clock lag that is harmless, because a restore takes longer.
 	restoreLagMax = 5 * time.Second
@@ -58,26 +58,26 @@ func ClockBehind(clock, passed claim.Time) bool { return passed > clock.Add(rest
 
 var errManyJobs = errors.New("there are too many running jobs")
 
-// Marks are the marks in force: none, or one. There are more only where two
-// operators marked at once; then each of them holds.
+// Marks holds the active restore marks. There is more than one only if operators set them
+// concurrently, and then all apply.
 type Marks struct {
-	// Mark is the newest, with the latest At of all; nil: there is none.
+	// Mark is the newest mark, with the latest At of any. It is nil if there are none.
 	Mark *RestoreMark
-	// Version names them as they are now; 0: there are none.
+	// Version is the newest mark's revision, or 0.
 	Version registry.Revision
-	// Change is what wrote the newest.
+	// Change is the ID of the change that wrote the newest mark.
 	Change registry.ID
 
 	jobs       []registry.Job
 	unreadable []registry.Fault
 }
 
-// Jobs are what marks are read from. registry.Registry has them.
+// Jobs is the part of registry.Registry that ReadMarks uses.
 type Jobs interface {
 	Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error)
 }
 
-// ReadMarks returns the marks in force.
+// ReadMarks returns the active restore marks.
 func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}, Limit: registry.PageMax}
 	var m Marks
@@ -106,8 +106,8 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 	return nil, fmt.Errorf("read restore marks: %w", errManyJobs)
 }
 
-// add adds a mark. What cannot be read is open: what somebody has marked is not
-// accepted because the row that says so is spoilt.
+// add merges a stored mark into m. An unreadable mark counts as not accepted, so that corruption
+// cannot lift its protection.
 func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	var one RestoreMark
 	if err := json.Unmarshal(params, &one); err != nil || one.At <= 0 {
@@ -132,8 +132,8 @@ func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	}
 }
 
-// Until is until when what was made may be lost, after a restore at that time: what was
-// known of an earlier restore stays known.
+// Until returns the later of at and the current mark's time, so that a new mark also covers the
+// losses of an earlier restore.
 func (m *Marks) Until(at claim.Time) claim.Time {
 	if m.Mark == nil {
 		return at
@@ -141,7 +141,7 @@ func (m *Marks) Until(at claim.Time) claim.Time {
 	return max(at, m.Mark.At)
 }
 
-// Restored is what tables carry of them.
+// Restored returns the marks' combined effect.
 func (m *Marks) Restored() Restored {
 	if m.Mark == nil {
 		return Restored{}
@@ -149,7 +149,7 @@ func (m *Marks) Restored() Restored {
 	return Restored{At: m.Mark.At, Open: m.Mark.Accepted == 0, ClockBehind: m.Mark.ClockBehind}
 }
 
-// Replace are the writes that put next in force in place of all of them.
+// Replace returns the writes that replace all active marks with next.
 func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], error) {
 	params, err := json.Marshal(next)
 	if err != nil {
@@ -157,7 +157,7 @@ func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], erro
 	}
 	job := registry.Job{Kind: restoreKind, State: registry.JobRunning, Params: params}
 	n := copy(job.ID[:], registry.RestorePrefix)
-	_, _ = rand.Read(job.ID[n:]) // never fails: it ends the process instead
+	_, _ = rand.Read(job.ID[n:]) // never returns an error
 	writes := []registry.Write[registry.Job]{registry.Put(job)}
 	for _, j := range m.jobs {
 		j.State = registry.JobDone
@@ -173,11 +173,11 @@ func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], erro
 	return writes[:min(len(writes), registry.ChangeRowsMax)], nil
 }
 
-// Restored is what the table carries of restores from backups.
+// Restored returns the restore state that the table was built with.
 func (t *Table) Restored() Restored { return t.restored }
 
-// withRestore is the table after a restore. Keys stay what they are, and lead to the
-// tenants after it.
+// withRestore returns a table in which r applies to every policy, and whose keys point to the
+// updated tenants.
 func (t *Table) withRestore(r Restored) *Table {
 	if r == (Restored{}) {
 		return t
@@ -200,7 +200,7 @@ func (t *Table) withRestore(r Restored) *Table {
 	return out
 }
 
-// withConsumers is a copy of the tenant that has these consumers, after a restore.
+// withConsumers returns a copy of t with these consumers and with r applied.
 func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored) *Tenant {
 	out := *t
 	out.fallback = t.fallback.withRestore(r)
@@ -211,8 +211,7 @@ func (t *Tenant) withConsumers(consumers map[string]*Consumer, r Restored) *Tena
 	return &out
 }
 
-// withRestore is the policy after a restore; nil stays nil, and without a restore the
-// policy is itself.
+// withRestore returns the policy with r applied. c may be nil.
 func (c *Consumer) withRestore(r Restored) *Consumer {
 	if c == nil || r == (Restored{}) {
 		return c

@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	// restoredKind is the kind of the platform's finding that a restore was noticed.
+	// restoredKind is the kind of the finding raised for a detected restore.
 	restoredKind = "restored"
-	// lostChangesMax is how many restores may wait to become findings; more are in the log
-	// and in the count alone.
+	// lostChangesMax limits the restores queued for a finding. Further ones are only logged and
+	// counted.
 	lostChangesMax = 16
-	// reportTimeout is how long one is written, and reportPause lies between two tries.
+	// The timeout for writing a finding, and the delay before a retry.
 	reportTimeout, reportPause = 5 * time.Second, 5 * time.Second
 )
 
-// recordRestore notes that the registry no longer has a change that it had. It marks
-// nothing: whoever restored knows whether claims went with it, and a mark stops the
-// new events of everybody who gives no event time.
+// recordRestore counts a detected restore and queues a finding. It leaves setting a restore mark to
+// the operator, who knows whether claims were lost. A mark blocks all new events that have no event
+// time.
 func (s *Syncer) recordRestore(lost checkpoint) {
 	s.restores.Add(1)
 	select {
@@ -34,8 +34,8 @@ func (s *Syncer) recordRestore(lost checkpoint) {
 	}
 }
 
-// reportRestores raises a finding for each restore that was noticed, one of all servers
-// that had seen the change that is gone. It is beside Loads, which it must not hold up.
+// reportRestores raises a finding for each detected restore. It runs in a separate goroutine, so
+// that it cannot delay Loads.
 func (s *Syncer) reportRestores(ctx context.Context) {
 	for {
 		select {
@@ -51,7 +51,7 @@ func (s *Syncer) reportRestores(ctx context.Context) {
 	}
 }
 
-// raiseRestoreFinding reports whether there is a finding now.
+// raiseRestoreFinding reports whether the finding exists after the attempt.
 func (s *Syncer) raiseRestoreFinding(ctx context.Context, lost checkpoint) bool {
 	bounded, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
@@ -63,7 +63,8 @@ func (s *Syncer) raiseRestoreFinding(ctx context.Context, lost checkpoint) bool 
 	return false
 }
 
-// restoredFinding is the change that raises it, the same for the same witness.
+// restoredFinding builds the finding. Its IDs derive from the lost change, so servers that detect
+// the same loss create only one.
 func restoredFinding(lost checkpoint) registry.Change {
 	id := func(what string) registry.ID {
 		sum := sha256.Sum256(fmt.Appendf(nil, "warifu/restored/%s/%d/%s", what, lost.revision, lost.change))
@@ -72,7 +73,7 @@ func restoredFinding(lost checkpoint) registry.Change {
 	details, err := json.Marshal(map[string]any{
 		"missing_revision": lost.revision, "missing_change_at_us": lost.at, "next": "warifu restore mark --reason ...",
 	})
-	if err != nil { // numbers and a text can be written
+	if err != nil { // these value types always marshal
 		details = nil
 	}
 	return registry.Change{ID: id("change"), Findings: []registry.Write[registry.Finding]{registry.Put(registry.Finding{

@@ -8,10 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// revocations retains every end of a key's validity that this process has seen.
-// The API never undoes a revocation, extends an expiry or undeletes a tenant, so
-// a row that does comes from a registry that lost history. Revisions and versions
-// are not compared, because such a registry reuses them.
+// revocations retains every key revocation, key expiry and tenant deletion that this process has
+// seen. The API never reverses these, so a row that does comes from a registry that lost history.
+// Revisions and versions are not compared, because such a registry reuses them.
 //
 // It holds at most one entry per key and tenant, and is safe for concurrent use.
 type revocations struct {
@@ -99,9 +98,9 @@ func (r *revocations) recordTenant(row *registry.Tenant) (contradicts bool) {
 	return known && before != now
 }
 
-// recordKey returns the strictest end known for the key. A tenant whose deletion
-// was lost loses the keys it had then, but is not deleted again: a purge cannot be
-// undone, and recovering the tenant may be the purpose of a restore.
+// recordKey returns the key's earliest known revocation and expiry. If the registry lost a tenant's
+// deletion, the keys it had then are revoked. The tenant is not deleted again, because a purge is
+// irreversible and the restore may have been meant to recover it.
 func (r *revocations) recordKey(row *registry.Key) keyEnd {
 	end := r.keys[row.ID]
 	end.revoked, end.expires = earliest(end.revoked, row.Revoked), earliest(end.expires, row.Expires)

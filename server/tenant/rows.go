@@ -10,55 +10,52 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Rows are what the registry is known to hold, and the tenants of a
-// configuration. They make tables, in which only what has changed is new: with
-// ten thousand tenants a revoked key costs a copy of two maps.
+// Rows builds Tables from registry rows and configured tenants. It rebuilds only the entries that
+// changed, so revoking a key costs little more than a map copy.
 //
-// A row that breaks rules, or cannot be read at all, is left out, whatever was
-// known of it before. Where that is a consumer its claims are answered with
-// ErrFaultyConsumer, not under the default policy; where it is a tenant or a key,
-// nobody is let in by it. It is back with the first version of it that is right.
+// An invalid or unreadable row is excluded until it is corrected, even if an earlier version was
+// valid. Claims for such a consumer fail with ErrFaultyConsumer, and such a tenant or key cannot
+// authenticate.
 //
-// Rows are safe for concurrent use.
+// Rows is safe for concurrent use.
 type Rows struct {
-	base struct { // as they are without a restore
+	base struct { // without the restore state applied
 		configured *Table
-		fallback   *Consumer // of registered tenants
+		fallback   *Consumer // the default policy of registry tenants
 	}
 	mu struct {
 		sync.Mutex
 		restored   Restored
-		configured *Table // after it
+		configured *Table // base.configured with restored applied
 		revision   registry.Revision
-		newest     checkpoint // of the rows that are known
+		newest     checkpoint // the latest change to any loaded row
 		tenants    map[claim.TenantID]*tenantRows
 		keys       map[string]keyRow
 		invalid    map[registry.Ref]struct{}
 
-		table        *Table // the last one made
-		rebuildAll   bool   // the next one is made from nothing
+		table        *Table // the most recently built table
+		rebuildAll   bool   // the next table cannot reuse the previous one
 		dirtyTenants map[claim.TenantID]struct{}
 		dirtyKeys    map[string]struct{}
 	}
 }
 
-// tenantRows are the rows of one tenant, in whatever order they came.
+// tenantRows collects one tenant's rows, which may arrive in any order.
 type tenantRows struct {
-	bare      *Tenant // without consumers; nil: there is no row, or it is faulty
+	bare      *Tenant // without consumers; nil if the row is missing or invalid
 	consumers map[string]*Consumer
 	keys      map[string]struct{}
 }
 
 type keyRow struct {
 	tenant claim.TenantID
-	key    *Key // nil: it is faulty
+	key    *Key // nil if the row is invalid
 	prefix string
 	note   string
 }
 
-// NewRows returns rows without any from the registry. A configured tenant goes
-// before one of the registry with the same ID or name, and so does its key; nil
-// is none.
+// NewRows returns Rows with only the configured tenants, which may be nil. Configured tenants and
+// keys take precedence over registry rows with the same ID or name.
 func NewRows(configured *Table) (*Rows, error) {
 	if configured == nil {
 		configured = &Table{}
@@ -74,29 +71,28 @@ func NewRows(configured *Table) (*Rows, error) {
 	return r, nil
 }
 
-// Revision is what the next Load has to be asked for.
+// Revision returns the revision to pass to the next Load.
 func (r *Rows) Revision() registry.Revision {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.revision
 }
 
-// newest is the last change that is known to have written one of the rows.
 func (r *Rows) newest() checkpoint {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.newest
 }
 
-// Faulty is how many rows are left out because they break rules.
+// Faulty returns the number of invalid rows.
 func (r *Rows) Faulty() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.mu.invalid)
 }
 
-// Merge takes what a Load returned. The errors say what is wrong with rows that
-// are left out, or not followed in all; they are for the log.
+// Merge applies the result of a Load. It returns an error to log for each row that it ignored in
+// whole or in part.
 func (r *Rows) Merge(c *registry.Changes) []error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -134,7 +130,7 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 	return allErrs
 }
 
-// Restore has all policies know of a restore. The next Table is made anew.
+// Restore sets the restore state, which the next Table applies to all policies.
 func (r *Rows) Restore(at Restored) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -150,15 +146,14 @@ func (r *Rows) Restore(at Restored) {
 	}
 }
 
-// reset drops all rows of the registry. When keys were used is known to the
-// last table, and goes from there into the next.
+// reset drops all registry rows. The keys' last-use times survive in the previous table.
 func (r *Rows) reset() {
 	r.mu.tenants, r.mu.keys = map[claim.TenantID]*tenantRows{}, map[string]keyRow{}
 	r.mu.invalid, r.mu.newest = map[registry.Ref]struct{}{}, checkpoint{}
 	r.mu.dirtyTenants, r.mu.dirtyKeys = map[claim.TenantID]struct{}{}, map[string]struct{}{}
 }
 
-// touchTenant returns the rows of a tenant, and has the tenant made anew.
+// touchTenant returns a tenant's rows and marks the tenant for rebuilding.
 func (r *Rows) touchTenant(id claim.TenantID) *tenantRows {
 	r.mu.dirtyTenants[id] = struct{}{}
 	t := r.mu.tenants[id]
@@ -174,12 +169,12 @@ func (r *Rows) mergeTenant(row *registry.Tenant) error {
 	t.bare = nil
 	switch {
 	case row.Deleted || row.State == registry.TenantDeleted:
-		return nil // its name is free, whoever has it now
+		return nil // another tenant may already have reused the name
 	case row.ID <= 0:
 		return errors.New("the tenant ID must be positive")
 	case row.State < registry.TenantActive || row.State > registry.TenantDeleted:
 		return fmt.Errorf("unknown tenant state %d", row.State)
-	case !ValidConsumer(row.Name): // the rule of stored names
+	case !ValidConsumer(row.Name): // stored tenant names follow the rule for consumer names
 		return errors.New("the tenant name is invalid")
 	}
 	if other, taken := r.mu.configured.byID[row.ID]; taken {
@@ -202,17 +197,17 @@ func (r *Rows) mergeConsumer(row *registry.Consumer) []error {
 		return nil
 	}
 	c, errs := rowConsumer(row)
-	t.consumers[row.Name] = c // nil where there are faults
+	t.consumers[row.Name] = c // nil if the row is invalid
 	return errs
 }
 
-// mergeUnreadable: what was known of the row holds no more.
+// mergeUnreadable invalidates the cached copy of a row that can no longer be read.
 func (r *Rows) mergeUnreadable(row *registry.Fault) {
 	id, name, ok := row.Ref.Parts()
 	switch {
 	case row.Ref.Kind == registry.KindKey:
 		r.dropKey(row.Ref.Name)
-	case !ok: // a name that no row of ours has
+	case !ok: // a malformed reference matches no cached row
 	case row.Ref.Kind == registry.KindTenant:
 		r.touchTenant(id).bare = nil
 	case row.Ref.Kind == registry.KindConsumer:
@@ -220,7 +215,6 @@ func (r *Rows) mergeUnreadable(row *registry.Fault) {
 	}
 }
 
-// dropKey forgets a key.
 func (r *Rows) dropKey(id string) {
 	r.mu.dirtyKeys[id] = struct{}{}
 	if old, was := r.mu.keys[id]; was && r.mu.tenants[old.tenant] != nil {
@@ -245,7 +239,7 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 	r.mu.keys[row.ID] = k
 	if row.Tenant != 0 {
 		t := r.mu.tenants[row.Tenant]
-		if t == nil { // the tenant itself may still come
+		if t == nil { // the tenant's row may arrive later
 			t = r.touchTenant(row.Tenant)
 		}
 		t.keys[row.ID] = struct{}{}
@@ -253,7 +247,7 @@ func (r *Rows) mergeKey(row *registry.Key) []error {
 	return errs
 }
 
-// Table returns the table of all rows; the last one where nothing has changed.
+// Table builds a table from the current rows, or returns the previous one if nothing changed.
 func (r *Rows) Table() *Table {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -283,8 +277,8 @@ func copyOf[K comparable, V any](m map[K]V) map[K]V {
 	return maps.Clone(m)
 }
 
-// rebuildTenants makes the changed tenants. All old ones go before a new one
-// comes: a name may have passed from one to another.
+// rebuildTenants updates the changed tenants in t. It removes all old entries first, because a name
+// may have moved from one tenant to another.
 func (r *Rows) rebuildTenants(t *Table) {
 	for id := range r.mu.dirtyTenants {
 		old := t.byID[id]
@@ -299,7 +293,7 @@ func (r *Rows) rebuildTenants(t *Table) {
 	for id := range r.mu.dirtyTenants {
 		rows := r.mu.tenants[id]
 		for key := range rows.keys {
-			r.mu.dirtyKeys[key] = struct{}{} // their principals lead to the tenant
+			r.mu.dirtyKeys[key] = struct{}{} // each key's principal points to the old Tenant
 		}
 		if rows.bare == nil {
 			if len(rows.consumers)+len(rows.keys) == 0 {

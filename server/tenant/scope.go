@@ -2,26 +2,26 @@ package tenant
 
 import "math/bits"
 
-// Scope is a set of things that a credential may do.
+// Scope is a set of permissions for an API key.
 type Scope uint8
 
-// The scopes. They are apart because who may claim need not see results, and
-// who may do either need not rule on events or give out keys.
+// The scopes are separate so that a worker's key need not be able to browse results, resolve claims
+// or create keys.
 const (
 	ScopeClaim         Scope = 1 << iota // claim, complete, extend, release, read policies
 	ScopeRead                            // look up and list records, results included
-	ScopeResolve                         // rule on events that are in doubt, forget them
-	ScopeAdminTenant                     // consumers, keys and the log of one tenant
-	ScopeAdminPlatform                   // all tenants; only for keys of the platform
+	ScopeResolve                         // resolve claims in doubt, and forget records
+	ScopeAdminTenant                     // manage one tenant's consumers and keys, and read its audit log
+	ScopeAdminPlatform                   // manage all tenants; only for platform admin keys
 	scopeEnd
 
-	// ScopeDefault is what configured keys may do when nothing is said.
+	// ScopeDefault applies to configured keys that list no scopes.
 	ScopeDefault = ScopeClaim | ScopeRead
 	scopesKnown  = scopeEnd - 1
 )
 
-// scopeNames are in the order of their bits. They are stored in rows and stand
-// in configurations: they do not change.
+// scopeNames is in bit order. The names appear in stored rows and configuration files, so they must
+// not change.
 var scopeNames = [...]string{"claim", "read", "resolve", "admin:tenant", "admin:platform"}
 
 // Has reports whether s contains all of want.

@@ -9,22 +9,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// CheckConsumer returns every rule that a row breaks, its name's included; nil
-// when claims can be decided under it.
+// CheckConsumer validates a consumer row's name and policy, and returns all errors joined.
 func CheckConsumer(row *registry.Consumer) error {
 	_, errs := rowConsumer(row)
 	return errors.Join(errs...)
 }
 
-// EffectiveRetention is how long keys are remembered under a row: its
-// Retention, or the default that its window leads to.
+// EffectiveRetention returns the row's retention, or the default for its redelivery window.
 func EffectiveRetention(row *registry.Consumer) time.Duration {
 	c := rowConfig(row)
 	return c.withDefaults().Retention
 }
 
-// PolicyVersion is the version that clients are told of a row's policy after a
-// restore, "" where the row breaks rules.
+// PolicyVersion returns the policy version that clients see for row under the restore state r. It
+// returns "" if the row is invalid.
 func PolicyVersion(row *registry.Consumer, r Restored) string {
 	c, errs := rowConsumer(row)
 	if len(errs) > 0 {
@@ -63,9 +61,8 @@ func rowConfig(row *registry.Consumer) ConsumerConfig {
 	return c
 }
 
-// rowKey returns the credential of a row. Scopes that are not known here, of a
-// later version perhaps, give no right and are reported; every other fault makes
-// the key unusable.
+// rowKey converts a key row. An unknown scope, perhaps from a later release, is reported and
+// ignored. Any other error makes the key unusable.
 func rowKey(row *registry.Key) (k *Key, usable bool, errs []error) {
 	k = &Key{ID: row.ID, SecretSHA256: row.Secret, Revoked: row.Revoked != 0}
 	if row.Expires != 0 {

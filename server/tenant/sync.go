@@ -13,113 +13,102 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Bounds of a Syncer. With IntervalDefault and Loads that answer within
-// LoadTimeout a change is in force at most 4 s after it was made: a Load that
-// began just before it may take as long as the one that sees it.
+// Timing of a Syncer. With the defaults, a change takes effect within 4 s: one LoadTimeout for a
+// Load that just missed it, and one for the next Load.
 const (
-	// IntervalDefault lies between the beginnings of two Loads.
+	// IntervalDefault is the time between the starts of two Loads.
 	IntervalDefault = time.Second
 	// IntervalMax keeps revocation within 5 s.
 	IntervalMax = 2 * time.Second
-	// LoadTimeout is how long a Load may take. One that was cut off by it is
-	// given twice as long the next time, up to LoadTimeoutMax: the first Load of
-	// a large installation, or the one after a restore, returns every row.
+	// LoadTimeout limits a Load. It doubles after each timeout, up to LoadTimeoutMax, because a
+	// full Load of a large installation can take longer.
 	LoadTimeout    = 2 * time.Second
 	LoadTimeoutMax = time.Minute
-	// jitter is the part of the interval by which Loads of many servers are
-	// spread, half of it to each side.
+	// jitter varies the interval by ±10 %, so that servers do not load at the same time.
 	jitter = 0.2
-	// AgeMaxMin keeps a Load that fails, or takes its time, from refusing everybody.
+	// AgeMaxMin is the smallest AgeMax. It keeps one slow or failed Load from making the cache
+	// stale.
 	AgeMaxMin = 10 * time.Second
-	// historyInterval lies between two looks whether the registry still has the
-	// history that is known here. After a Load that failed, as all do while a store
-	// is being restored, the next looks at once.
+	// historyInterval is the longest time between two checks for a restored registry. A failed
+	// Load, which is typical during a restore, triggers an earlier check.
 	historyInterval = 30 * time.Second
-	// historyTimeout is how long such a look may take: with the Load before it and
-	// the one behind, a change is in force within 5 s all the same.
+	// historyTimeout limits that check, so that changes still take effect within 5 s.
 	historyTimeout = time.Second
-	// faultLinesMax bounds the log lines about faulty rows of one Load.
+	// faultLinesMax limits the invalid rows that are logged per Load.
 	faultLinesMax = 10
 )
 
 // Errors of a Syncer.
 var (
-	// ErrNotLoaded means that no Load has succeeded yet: nobody of the registry
-	// is known.
+	// ErrNotLoaded means that no Load has succeeded yet.
 	ErrNotLoaded = errors.New("tenants and keys are not loaded yet")
-	// ErrStopped means that Run has ended, and nothing is refreshed any more.
+	// ErrStopped means that Run has returned.
 	ErrStopped = errors.New("the tenant and key cache has stopped reloading")
 )
 
-// SyncConfig of a Syncer. Registry, Directory and Clock are required.
+// SyncConfig configures a Syncer. Registry, Directory and Clock are required.
 type SyncConfig struct {
 	Registry registry.Registry
-	// Directory is what the Syncer keeps up to date. Until the first Load it
-	// answers from the table that it was made with.
+	// Directory is the cache to update. It keeps its initial table until the first Load.
 	Directory *Directory
-	// Configured are tenants beside those of the registry, before which they
-	// go. nil is none. The Directory usually begins with the same table.
+	// Configured holds the tenants from the configuration file, which take precedence over the
+	// registry. It may be nil, and is usually the Directory's initial table.
 	Configured *Table
-	// Interval lies between the beginnings of two Loads, give or take a tenth:
-	// IntervalDefault when 0, at most IntervalMax.
+	// Interval is the time between the starts of two Loads, ±10 %. It defaults to IntervalDefault
+	// and is at most IntervalMax.
 	Interval time.Duration
-	// AgeMax is how old the knowledge in force may become before Stale says so: at
-	// least AgeMaxMin. 0: as old as it likes.
+	// AgeMax is the cache age beyond which Stale returns true. It is 0 for no limit, or at least
+	// AgeMaxMin.
 	AgeMax time.Duration
-	// Rand returns numbers in [0, 1) to spread Loads by. math/rand when nil.
+	// Rand returns values in [0, 1) for jitter. Default: rand.Float64.
 	Rand func() float64
-	// OnChange is told what a Load returned, before requests meet it: only
-	// changes, tombstones included and some perhaps again, or everything where
-	// Full is set. A registry that has gone back is told in two calls, both Full:
-	// nothing, of revision 0, and then what it has. It is called by one goroutine
-	// and holds up the change meanwhile. It must not keep Changes for writing.
+	// OnChange receives each Load's result before requests see it. The result holds all rows if
+	// Full is set, and otherwise changed and deleted rows, possibly repeated. A restore causes two
+	// Full calls, the first one empty. Calls are sequential and block the update. OnChange must not
+	// modify its argument.
 	OnChange func(*registry.Changes)
-	// Logger is told of faulty rows and of Loads that fail. Nothing is logged
-	// when nil.
+	// Logger receives invalid rows and failed Loads. It may be nil.
 	Logger *slog.Logger
-	// Clock tells the time; it has to carry the monotonic clock.
+	// Clock must be monotonic.
 	Clock func() time.Time
 }
 
-// Syncer keeps a Directory up to date with the registry and notes there when
-// keys were last used. Make it with NewSyncer. It is safe for concurrent use.
+// Syncer keeps a Directory up to date by polling Registry.Load, and stores when keys were last
+// used. Create one with NewSyncer. It is safe for concurrent use.
 //
-// A Load that fails leaves the table as it is: keys keep working while the store
-// is away, and a key that is revoked meanwhile keeps working with them. Age says
-// how far that goes, and AgeMax bounds it.
+// A failed Load leaves the cache unchanged. Keys therefore keep working during a store outage, even
+// if they are revoked meanwhile. AgeMax can limit that time.
 //
-// A registry that was restored from a backup is followed without a restart: what
-// the backup does not have goes, also where so much was changed since that its
-// revision is past the one that was known. Revocations are the exception: they stay
-// in effect and are written back.
+// A Syncer detects a restore from a backup and drops the rows that the backup lacks. Revocations
+// are the exception: they stay in effect and are written back.
 type Syncer struct {
 	cfg         SyncConfig
 	rows        *Rows
-	createdAt   time.Time // this Syncer
+	createdAt   time.Time
 	wake        chan struct{}
-	lostChanges chan checkpoint // what restores took, for the findings
+	lostChanges chan checkpoint // detected restores that await a finding
 
 	revocations  *revocations
 	writeBackDue chan struct{}
 
 	loads, loadFailures, seenFailures, restores atomic.Int64
 
-	// asOf is when the last Load that succeeded began; nil: none has.
+	// asOf is when the last successful Load began, or nil.
 	asOf atomic.Pointer[time.Time]
 
 	mu struct {
 		sync.Mutex
 		running bool
 		stopped bool
-		next    *pendingLoad // of those who wait for the next Load; nil: nobody
+		next    *pendingLoad // nil unless a Refresh call is waiting
 	}
 
 	// Only Run's loop uses these.
 	timeout       time.Duration
 	failing       bool
-	notified      bool // OnChange was told of a first Load
+	notified      bool // OnChange has received its first Load
 	history       historyState
-	marksRevision registry.Revision // of which the marks of restores are known
+	marksRevision registry.Revision // the revision at which restore marks were last read
 }
 
 // NewSyncer checks the configuration and starts nothing.
@@ -189,9 +178,8 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// Ready is nil once a Load has succeeded, and ErrNotLoaded before. What a
-// failing registry means afterwards is for whoever watches Age: the table stays
-// in force, and the store has a check of its own.
+// Ready returns ErrNotLoaded until a Load has succeeded. Later failures show only in Age, because
+// the cache stays usable and the store has a separate health check.
 func (s *Syncer) Ready() error {
 	if s.asOf.Load() == nil {
 		return ErrNotLoaded
@@ -199,8 +187,7 @@ func (s *Syncer) Ready() error {
 	return nil
 }
 
-// Age is how old the knowledge in force is: the time since the last Load that
-// succeeded began, or since NewSyncer where none has.
+// Age returns the time since the last successful Load began, or since NewSyncer if there was none.
 func (s *Syncer) Age() time.Duration { return s.age(s.cfg.Clock()) }
 
 func (s *Syncer) age(now time.Time) time.Duration {
@@ -210,15 +197,15 @@ func (s *Syncer) age(now time.Time) time.Duration {
 	return now.Sub(s.createdAt)
 }
 
-// Stale reports whether what is in force at now, by Clock, is older than AgeMax.
+// Stale reports whether the cache is older than AgeMax. now must come from Clock.
 func (s *Syncer) Stale(now time.Time) bool { return s.cfg.AgeMax > 0 && s.age(now) > s.cfg.AgeMax }
 
-// SyncStats are counts since NewSyncer, and what is known now.
+// SyncStats holds a Syncer's metrics.
 type SyncStats struct {
-	Loads, LoadFailures int64 // Loads are all, those that failed included
-	SeenFailures        int64 // notes of uses that the registry did not take
-	Restores            int64 // that were noticed while it ran
-	FaultyRows          int   // rows that are left out now
+	Loads, LoadFailures int64 // Loads includes the failures
+	SeenFailures        int64 // failed writes of last-use times
+	Restores            int64 // restores detected
+	FaultyRows          int   // rows that are currently invalid
 	Revision            registry.Revision
 }
 
@@ -230,7 +217,6 @@ func (s *Syncer) Stats() SyncStats {
 	}
 }
 
-// waitForNextLoad waits until the next Load is due or asked for.
 func (s *Syncer) waitForNextLoad(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(max(0, d))
 	defer timer.Stop()
@@ -241,7 +227,7 @@ func (s *Syncer) waitForNextLoad(ctx context.Context, d time.Duration) {
 	}
 }
 
-// load asks what has changed and puts it in force.
+// load reads the registry's changes and publishes them.
 func (s *Syncer) load(ctx context.Context, began time.Time) error {
 	s.loads.Add(1)
 	since := s.rows.Revision()
@@ -264,9 +250,8 @@ func (s *Syncer) load(ctx context.Context, began time.Time) error {
 	return nil
 }
 
-// loadWithMarks is load with the marks of restores, which are jobs; nil where nothing at
-// all has changed since they were read. They are read behind the rows, and so not of
-// before the revision that they are remembered with.
+// loadWithMarks loads changed rows and the restore marks. The marks are nil if the revision is
+// unchanged. It reads them second, so they are at least as new as the returned revision.
 func (s *Syncer) loadWithMarks(ctx context.Context, since registry.Revision) (registry.Changes, *Marks, error) {
 	c, err := load(ctx, s.cfg.Registry, since)
 	if err != nil || !c.Full && c.Revision == s.marksRevision {
@@ -276,9 +261,8 @@ func (s *Syncer) loadWithMarks(ctx context.Context, since registry.Revision) (re
 	return c, marks, err
 }
 
-// First loads everything and puts it in force, for who needs it before Run is
-// called, and returns it. Run then goes on from there, and begins by itself where
-// nobody has called First.
+// First loads, publishes and returns all rows, for callers that need them before Run starts.
+// Calling it is optional.
 func (s *Syncer) First(ctx context.Context) (registry.Changes, error) {
 	began := s.cfg.Clock()
 	c, marks, err := s.loadWithMarks(ctx, 0)
@@ -305,7 +289,7 @@ func (s *Syncer) applyLoad(ctx context.Context, c *registry.Changes, marks *Mark
 	s.asOf.Store(&began)
 }
 
-// publish puts what was loaded in force.
+// publish merges loaded rows, calls OnChange and swaps the new table into the Directory.
 func (s *Syncer) publish(ctx context.Context, c *registry.Changes) {
 	before := s.rows.Revision()
 	loaded := s.revocations.enforce(c)
@@ -328,14 +312,14 @@ func (s *Syncer) publish(ctx context.Context, c *registry.Changes) {
 
 func (s *Syncer) recordLoadFailure(ctx, bounded context.Context, err error) {
 	if ctx.Err() != nil {
-		return // Run ends
+		return // shutting down
 	}
 	s.loadFailures.Add(1)
 	s.history.needsCheck = true
 	if bounded.Err() != nil {
 		s.timeout = min(2*s.timeout, LoadTimeoutMax)
 	}
-	if !s.failing { // one line for each time that it begins
+	if !s.failing { // warn once per outage
 		s.failing = true
 		s.cfg.Logger.WarnContext(ctx, "cannot reload tenants and keys; using the cached copy",
 			slog.String("cause", err.Error()))

@@ -1,18 +1,14 @@
-// Package tenant knows who may call and under which policy: credentials lead
-// to a tenant, a tenant and a consumer name lead to the policy in force.
+// Package tenant is the in-memory cache of tenants, API keys and consumer policies.
 //
-// What requests read is in memory and immutable. A Table is built whole and
-// swapped into the Directory; no request ever waits for a look-up or sees half
-// of a change. Tenants come from two places. Those of a configuration are
-// checked whole by NewTable: a file with a fault is not taken. Those of the
-// registry are kept up to date by a Syncer, which asks the store about every
-// second what has changed; there a faulty row is left out and reported, because
-// one team's row must not stop the others.
+// Requests read an immutable Table, which the Directory swaps atomically. They never wait for the
+// store or see a partial change.
 //
-// To wire it: a Directory with the configured Table goes to the server, a Syncer
-// with the registry and that Directory runs beside it (Run, and wait for it), its
-// Ready is a check of readiness, and whoever applies a change to the registry
-// calls Refresh before answering.
+// Tenants have two sources. NewTable validates those in the configuration file, and rejects the
+// whole file on any error. A Syncer polls the registry about once a second. It logs and skips
+// invalid rows, so that one tenant's row cannot affect the others.
+//
+// A server runs one Syncer and uses its Ready method as a readiness check. Code that changes the
+// registry calls [Syncer.Refresh] before it responds.
 package tenant
 
 import (
@@ -30,31 +26,28 @@ var (
 	// ErrUnknownConsumer means that the tenant is strict and the consumer is not
 	// declared. Declare it, or correct the name.
 	ErrUnknownConsumer = errors.New("the tenant accepts only declared consumers")
-	// ErrFaultyConsumer means that the consumer is declared and its stored
-	// policy breaks rules. Nothing is granted under a policy that was guessed:
-	// correct the policy.
+	// ErrFaultyConsumer means that the consumer's stored policy is invalid. Claims fail until it is
+	// corrected, because falling back to another policy would be unsafe.
 	ErrFaultyConsumer = errors.New("the consumer's stored policy is invalid")
 )
 
 // NameCharsMax bounds the names of configured tenants, and key IDs.
 const NameCharsMax = 64
 
-// Config describes one tenant of a configuration.
+// Config describes a tenant in the configuration file.
 type Config struct {
 	// ID isolates the tenant in the store: positive, unique, and never reused,
 	// not even for a tenant of the same name.
 	ID claim.TenantID
-	// Name is for people: 1-64 characters of [A-Za-z0-9._-], unique.
+	// Name is unique, and 1-64 characters of [A-Za-z0-9._-].
 	Name string
 	// Strict refuses consumers that are not declared. Otherwise they get Default.
 	Strict bool
 	// Default is the policy of undeclared consumers; Name and Labels stay empty. The
 	// zero value: window 24 h, retention 48 h, lease 30 s, REGRANT, FAIL_CLOSED.
-	Default ConsumerConfig
-	// Consumers are the declared ones.
+	Default   ConsumerConfig
 	Consumers []ConsumerConfig
-	// Keys are the credentials that act for the tenant.
-	Keys []Key
+	Keys      []Key
 }
 
 // Tenant is the isolation boundary. It is immutable.
@@ -62,31 +55,29 @@ type Tenant struct {
 	ID     claim.TenantID
 	Name   string
 	Strict bool
-	// State is never TenantDeleted: what is deleted is not here. Configured
-	// tenants are always active.
+	// State is never TenantDeleted, because deleted tenants are not cached. Configured tenants are
+	// always active.
 	State registry.TenantState
 	// Limits are the quotas; 0 is the installation's default.
 	Limits registry.Limits
-	// Version is that of the registry's row, 0 for configured tenants.
+	// Version is the registry row's version, or 0 for a configured tenant.
 	Version int64
 
 	fallback  *Consumer
-	consumers map[string]*Consumer // nil: the row is faulty
+	consumers map[string]*Consumer // a nil value marks an invalid row
 }
 
-// Suspended reports whether the tenant gets no new work. What was granted may
-// be finished, and reading goes on.
+// Suspended reports whether new claims are rejected. A suspended tenant can still read, and finish
+// granted work.
 func (t *Tenant) Suspended() bool { return t.State == registry.TenantSuspended }
 
-// acceptsKeys reports whether keys of the tenant are let in.
 func (t *Tenant) acceptsKeys() bool {
 	return t.State == registry.TenantActive || t.State == registry.TenantSuspended
 }
 
-// Consumer returns the policy in force for a consumer name and whether the
-// consumer is declared. An undeclared one has the tenant's default policy, or
-// ErrUnknownConsumer when the tenant is strict. A declared one whose policy
-// breaks rules is ErrFaultyConsumer. It does not allocate.
+// Consumer returns a consumer's effective policy and whether the consumer is declared. An
+// undeclared consumer gets the default policy, or ErrUnknownConsumer if the tenant is strict. An
+// invalid policy yields ErrFaultyConsumer. It does not allocate.
 func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
 	if c, ok := t.consumers[name]; ok {
 		if c == nil {
@@ -108,8 +99,7 @@ func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
 // ConsumerNames returns the consumers that have a policy, in no order.
 func (t *Tenant) ConsumerNames() iter.Seq[string] { return maps.Keys(t.consumers) }
 
-// Fallback is the policy of undeclared consumers, whether the tenant takes new
-// claims of theirs or not.
+// Fallback returns the policy for undeclared consumers, even if the tenant is strict.
 func (t *Tenant) Fallback() *Consumer { return t.fallback }
 
 // Table holds all tenants and credentials. It is immutable.
@@ -117,12 +107,11 @@ type Table struct {
 	tenants map[string]*Tenant
 	byID    map[claim.TenantID]*Tenant
 	keys    map[string]*credential
-	// restored is in the policies of all consumers.
+	// restored is already applied to every policy in the table.
 	restored Restored
 }
 
-// NewTable checks all configurations and builds the table. The error joins
-// every fault found, so that one look repairs a file.
+// NewTable validates the configurations and builds a table. It returns all errors joined.
 func NewTable(configs []Config) (*Table, error) {
 	t := &Table{
 		tenants: make(map[string]*Tenant, len(configs)), byID: make(map[claim.TenantID]*Tenant, len(configs)),

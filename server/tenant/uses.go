@@ -10,15 +10,14 @@ import (
 )
 
 const (
-	// seenInterval lies between two notes of when keys were used.
 	seenInterval = registry.SeenGrain
 	seenTimeout  = 5 * time.Second
 )
 
-// flushLastUsedLoop tells the registry every minute when keys were used. What it does
-// not take is told with the next.
+// flushLastUsedLoop stores the API keys' last-use times every minute. Failed writes are retried at
+// the next tick.
 func (s *Syncer) flushLastUsedLoop(ctx context.Context) {
-	pending := map[string]claim.Time{} // at most one for each key
+	pending := map[string]claim.Time{} // by key ID
 	ticks := time.NewTicker(seenInterval)
 	defer ticks.Stop()
 	for {
@@ -34,7 +33,8 @@ func (s *Syncer) flushLastUsedLoop(ctx context.Context) {
 	}
 }
 
-// flushLastUsed sends pending uses, SeenMax at a time, until one is not taken.
+// flushLastUsed writes pending in batches, and removes the entries written. It stops at the first
+// error.
 func (s *Syncer) flushLastUsed(ctx context.Context, pending map[string]claim.Time) {
 	for len(pending) > 0 && ctx.Err() == nil {
 		part := make(map[string]claim.Time, min(len(pending), registry.SeenMax))

@@ -4,29 +4,27 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// Where CockroachDB's ratios are written. None of them was measured by us.
+// Sources of the ratios. This project has not measured them.
 const (
 	cockroachHardware   = "CockroachDB docs v26.3, recommended-production-settings: hardware"
 	cockroachConnection = "CockroachDB docs v26.3, connection-pooling: size connection pools"
 	cockroachMonitoring = "CockroachDB docs v26.3, common-issues-to-monitor: CPU"
 )
 
-// Cockroach is what CockroachDB's makers say of the machines it runs on. They
-// count a vCPU as a core.
+// Cockroach holds Cockroach Labs' hardware recommendations, which count a vCPU as a core.
 type Cockroach struct {
 	MemoryPerVCPU      size.Figure // bytes
 	StoragePerVCPU     size.Figure // bytes
 	IOPSPerVCPU        size.Figure // operations a second
 	BandwidthPerVCPU   size.Figure // bytes a second
-	ConnectionsPerVCPU size.Figure // active ones, of all clients together; at most
-	VCPUsLeast         size.Figure // of a node
-	VCPUsRecommended   size.Figure // of a node; at least
-	VCPUsMost          size.Figure // of a node
-	NodeBytesMost      size.Figure // of a node's storage
-	UtilisationMost    size.Figure // share of CPU in the long run
+	ConnectionsPerVCPU size.Figure // maximum active connections across all clients
+	VCPUsLeast         size.Figure // minimum per node
+	VCPUsRecommended   size.Figure // recommended minimum per node
+	VCPUsMost          size.Figure // maximum per node
+	NodeBytesMost      size.Figure // maximum storage per node
+	UtilisationMost    size.Figure // maximum sustained CPU utilisation
 }
 
-// Units that size does not have.
 const unitBytesPerSecond size.Unit = "B/s"
 
 // CockroachDB returns the ratios.
@@ -53,7 +51,7 @@ func CockroachDB() Cockroach {
 	}
 }
 
-// All is every ratio, for tables.
+// All returns every ratio, for display.
 func (c *Cockroach) All() []size.Figure {
 	return []size.Figure{
 		c.MemoryPerVCPU, c.StoragePerVCPU, c.IOPSPerVCPU, c.BandwidthPerVCPU, c.ConnectionsPerVCPU,
@@ -61,14 +59,13 @@ func (c *Cockroach) All() []size.Figure {
 	}
 }
 
-// Cluster is what to buy for CockroachDB.
+// Cluster is a recommended CockroachDB cluster size.
 type Cluster struct {
 	Nodes        int     `json:"nodes"`
 	VCPUsPerNode int     `json:"vcpus_per_node"`
 	VCPUs        int     `json:"vcpus"`
 	Memory       float64 `json:"memory_bytes"`
-	// Storage is the most that so many vCPUs should have, and is at least what was
-	// asked for.
+	// Storage is the recommended maximum for these nodes, and at least the requested size.
 	Storage   float64 `json:"storage_bytes"`
 	IOPS      float64 `json:"iops"`
 	Bandwidth float64 `json:"bandwidth_bytes_per_second"`
@@ -76,10 +73,9 @@ type Cluster struct {
 	Connections int `json:"connections"`
 }
 
-// Cluster sizes nodes of vCPUsPerNode (VCPUsRecommended when 0) for cores in use
-// at peak and for bytes in all copies: enough that cores stay below
-// UtilisationMost, that storage stays within its ratios, and one node for each
-// copy of the data.
+// Cluster sizes a cluster for the peak cores and the total bytes of all copies. It uses enough
+// nodes to stay within the CPU and storage recommendations, and at least one per copy. vCPUsPerNode
+// defaults to VCPUsRecommended.
 func (c *Cockroach) Cluster(cores, bytes float64, copies, vCPUsPerNode int) (Cluster, error) {
 	if vCPUsPerNode == 0 {
 		vCPUsPerNode = int(c.VCPUsRecommended.Value)

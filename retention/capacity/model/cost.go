@@ -2,54 +2,53 @@ package model
 
 import "math"
 
-// Batch is what claims share on their way: its cost is divided among them.
+// Batch is a kind of operation whose cost several claims share.
 type Batch string
 
-// The batches.
+// The kinds of batch.
 const (
 	// BatchNone: a claim costs the same at every rate.
 	BatchNone Batch = "none"
-	// BatchCalls: claims share an RPC, as SDKs gather them.
+	// BatchCalls: the SDK sends several claims in one RPC.
 	BatchCalls Batch = "calls"
-	// BatchSyncs: claims share a sync of the disk, as the store gathers them.
+	// BatchSyncs: the store commits several claims with one disk sync.
 	BatchSyncs Batch = "syncs"
 )
 
-// Cost is the server's CPU in two factors:
+// Cost models the server's CPU use at x claims per second:
 //
 //	cores(x) = Idle + Claim·x + Batch·batches(x)
 //
-// at x claims a second. Batches grow with the load, so that batches(x) grows
-// more slowly than x, and a claim becomes cheaper: a straight line through two
-// points at low load says too much for high load.
+// Batches get larger under load, so each claim gets cheaper. A straight line fitted at low load
+// would overestimate the CPU at high load.
 type Cost struct {
 	By Batch `json:"by"`
-	// Idle is cores at rest; Claim and Batch are core-seconds of one. None is
-	// negative: what noise would make so is 0.
+	// Idle is in cores. Claim and Batch are core-seconds each. None is negative.
 	Idle  float64 `json:"idle"`
 	Claim float64 `json:"claim"`
 	Batch float64 `json:"batch"`
-	// The standard errors; 0 unless Determined, and of what is 0 or was given.
+	// Standard errors. They are 0 unless Determined, and for coefficients that were not fitted.
 	IdleError  float64 `json:"idle_error"`
 	ClaimError float64 `json:"claim_error"`
 	BatchError float64 `json:"batch_error"`
 	// Residuals are measured cores less the model's, in the order of the points.
 	Residuals []float64 `json:"residuals"`
 	Spread    float64   `json:"spread"`
-	// Freedom is how many points there are beyond what was fitted; Determined: some.
+	// Freedom is the degrees of freedom. Determined is true if it is positive.
 	Freedom    int  `json:"freedom"`
 	Determined bool `json:"determined"`
-	// Split: the points tell the cost of a claim from that of a batch. They do
-	// where claims per batch differ among them, and both costs come out positive.
+	// Split is true if the fit separates the claim cost from the batch cost. That needs points with
+	// different batch sizes.
 	Split bool `json:"split"`
 
-	covariance [][]float64 // of idle, claim, batch; nil: not known
+	covariance [][]float64 // in the order Idle, Claim, Batch; nil if unknown
 }
 
-// FitCost fits the two factors by least squares with no negative cost. idle is
-// cores at rest where they were measured by themselves; nil: they are fitted, for
-// which there have to be three points, or one without load; otherwise 0. By ""
-// is calls where all points with a rate have them, else syncs, else none.
+// FitCost fits the model by non-negative least squares.
+//
+// idle is the measured idle CPU in cores. If nil, it is fitted when there are three points or an
+// idle point, and is otherwise 0. An empty by selects calls if they were measured, then syncs, then
+// none.
 func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	var f settingErrors
 	if idle != nil {
@@ -75,7 +74,7 @@ func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	return c.fit(points, rates, idle == nil && (len(points) > 2 || hasIdlePoint(points)))
 }
 
-// fit is with an intercept, or above the idle that was given.
+// fit solves for the costs. If intercept is false, c.Idle stays fixed.
 func (c Cost) fit(points []Point, rates []float64, intercept bool) (Cost, error) {
 	columns, at := [][]float64{rates}, []int{1}
 	if c.By != BatchNone {
@@ -93,7 +92,7 @@ func (c Cost) fit(points []Point, rates []float64, intercept bool) (Cost, error)
 	return c, f.err()
 }
 
-// setFit is a fit of idle, claim and batch; an idle that was given stays.
+// setFit copies the coefficients (idle, claim, batch) and their errors into c.
 func (c *Cost) setFit(f fit) {
 	c.Idle += f.coef[0]
 	c.Claim, c.Batch = f.coef[1], f.coef[2]
@@ -113,7 +112,7 @@ func (c *Cost) setFit(f fit) {
 	c.IdleError, c.ClaimError, c.BatchError = math.Sqrt(f.inverse[0][0]), math.Sqrt(f.inverse[1][1]), math.Sqrt(f.inverse[2][2])
 }
 
-// Cores is what the server uses at a rate, with so many claims to a batch.
+// Cores returns the predicted CPU use at a rate and batch size.
 func (c *Cost) Cores(rate, claimsPerBatch float64) float64 {
 	return c.Idle + rate*(c.Claim+c.Batch/claimsPerBatch)
 }
@@ -156,17 +155,17 @@ func hasIdlePoint(points []Point) bool {
 	return false
 }
 
-// Gather is how batches grow: Least + Seconds·x claims to a batch at x claims a
-// second. A batch takes up what comes while the one before is under way, which is
-// rate × time; Seconds is that time. Both are fitted, and none is negative.
+// Gather models batch size as Least + Seconds·x at x claims per second. A batch collects the claims
+// that arrive while the previous one is in flight, and Seconds is that time. Both coefficients are
+// non-negative.
 type Gather struct {
 	Least   float64 `json:"least"`
 	Seconds float64 `json:"seconds"`
-	// Most is the greatest that was measured, at the highest rate.
+	// Most is the batch size at the highest measured rate.
 	Most float64 `json:"most"`
 }
 
-// fitGather is of points that have batches, at least one.
+// fitGather requires at least one point with batch data.
 func fitGather(points []Point, by Batch) Gather {
 	var rate, per, ones []float64
 	var g Gather
@@ -194,5 +193,5 @@ func fitGather(points []Point, by Batch) Gather {
 	return g
 }
 
-// At is claims to a batch at a rate.
+// At returns the predicted claims per batch at a rate.
 func (g Gather) At(rate float64) float64 { return g.Least + g.Seconds*rate }

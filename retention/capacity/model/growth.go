@@ -6,33 +6,29 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// GrowthSpread is the share by which growth is said to be uncertain where its
-// residuals say nothing. It is a statement, and no measurement.
+// GrowthSpread is the assumed relative error when there are too few samples to estimate it.
 const GrowthSpread = 0.10
 
-// Sample is what a store took at some time of a run.
+// Sample is the store's size at one time during a load test.
 type Sample struct {
 	Keys  float64 `json:"keys"`
 	Bytes float64 `json:"bytes"`
-	// Settled: taken after memory was written out and compaction or vacuum had come
-	// to rest. Others are somewhere on the sawtooth of compaction.
+	// Settled is true if flushes and compaction or vacuum had finished.
 	Settled bool `json:"settled"`
 }
 
-// Growth is bytes = what is there anyway + bytes per key × keys, by least
-// squares. It is fitted to the settled samples if they have two different
-// numbers of keys, otherwise to all: then it runs through the middle of the
-// sawtooth. Swing is how far the highest sample of all, settled or not, was
-// above it; disks have to hold that too.
+// Growth is a least-squares line of stored bytes against keys. It uses only settled samples if they
+// cover two key counts, and otherwise all samples. Swing is the furthest that any sample lay above
+// the line, which disks must also hold.
 type Growth struct {
 	Line    Line    `json:"line"`
 	Settled bool    `json:"settled"`
 	Swing   float64 `json:"swing"`
-	// KeysMost is the most keys of any sample: beyond it is extrapolation.
+	// KeysMost is the largest key count sampled.
 	KeysMost float64 `json:"keys_most"`
 }
 
-// FitGrowth needs samples at two different numbers of keys, and growth.
+// FitGrowth fits the line. It needs two different key counts and a positive slope.
 func FitGrowth(samples []Sample) (Growth, error) {
 	var f settingErrors
 	for i, s := range samples {
@@ -59,7 +55,7 @@ func FitGrowth(samples []Sample) (Growth, error) {
 	return g, f.err()
 }
 
-// series is of the settled samples, or of all.
+// series splits samples into two columns. If settled is true, it skips unsettled samples.
 func series(samples []Sample, settled bool) (keys, bytes []float64) {
 	for _, s := range samples {
 		if s.Settled || !settled {
@@ -69,25 +65,25 @@ func series(samples []Sample, settled bool) (keys, bytes []float64) {
 	return keys, bytes
 }
 
-// Stored is what a store takes with so many keys.
+// Stored is the predicted store size for a key count.
 type Stored struct {
 	Keys int64 `json:"keys"`
-	// Bytes is on the line, Low and High are where 95 of 100 measurements would be
-	// if it goes on as it is; Measured is false where they are GrowthSpread instead.
+	// Bytes is the estimate, and Low and High are its 95 % prediction interval. If Measured is
+	// false, the interval is ±GrowthSpread instead.
 	Bytes    float64 `json:"bytes"`
 	Low      float64 `json:"low"`
 	High     float64 `json:"high"`
 	Measured bool    `json:"interval_measured"`
-	// Peak is Bytes and the swing that was seen. Larger stores merge larger tables:
-	// size.OverheadDefault remains a better guess for what was not measured.
+	// Peak is Bytes plus Growth.Swing. Larger stores run larger compactions, so prefer
+	// size.OverheadDefault beyond the measured range.
 	Peak   float64     `json:"peak"`
 	Filter size.Filter `json:"filter"`
-	// Extrapolated is how many times the keys that were measured this is.
+	// Extrapolated is the ratio of Keys to the largest key count sampled.
 	Extrapolated float64 `json:"extrapolated"`
 }
 
-// At says what keys take, and how large a filter is that takes falsePositives of
-// new keys for seen; size.FalsePositivesDefault when 0.
+// At predicts the store and Bloom filter sizes for a key count. falsePositives defaults to
+// size.FalsePositivesDefault.
 func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
 	if falsePositives == 0 {
 		falsePositives = size.FalsePositivesDefault
@@ -107,8 +103,8 @@ func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
 	return s, nil
 }
 
-// Record is the slope as what one record takes, for size.Of. What is there anyway
-// is left out, so it is for many keys.
+// Record returns the slope as a record size for size.Of. It ignores the intercept, so it suits
+// large key counts.
 func (g *Growth) Record(store string) size.Measured {
 	how := "all samples of the run, including those between compactions"
 	if g.Settled {

@@ -14,51 +14,44 @@ const (
 	P99Default      = time.Second
 )
 
-// Rule is what counts as keeping up. Zero values are the documented defaults.
+// Rule defines when a load test stage passes. Zero values select the defaults.
 type Rule struct {
-	// Achieved is the least share of offered claims that are answered.
-	// AchievedDefault: a twentieth is what a stage's ends and noise may take.
+	// Achieved is the minimum fraction of offered claims that get a response. The default,
+	// AchievedDefault, leaves 5 % for noise and stage boundaries.
 	Achieved float64 `json:"achieved"`
-	// P99 is the most that intended p99 may be. P99Default.
+	// P99 limits Point.P99. Default: P99Default.
 	P99 time.Duration `json:"p99"`
-	// P50Times is the most that intended p50 may be, in multiples of the lowest
-	// stage's. 0: not asked for. It tells where queues begin on machines whose p99
-	// is all noise.
+	// P50Times, if set, limits Point.P50 to a multiple of the lowest stage's. It detects queueing
+	// on machines whose p99 is too noisy.
 	P50Times float64 `json:"p50_times,omitempty"`
 }
 
-// Knee is where the latency–throughput curve bends: the highest stage, by what
-// it was offered, that kept up by the Rule. A stage that missed below it is a
-// blip: the server has shown more since, so it was not the load. The first stage
-// above it, which missed, is the breakpoint.
-//
-// Between the two the knee is estimated by a fit of capacity: what is answered is
-// what is offered, up to the most that any stage answered; and p99 between the
-// two grows by equal factors.
+// Knee is the saturation point of the latency-throughput curve. It lies between the highest stage
+// that passed the Rule and the next stage. The estimate assumes that throughput follows the offered
+// rate up to Capacity, and that latency grows exponentially between the two stages.
 type Knee struct {
 	Rule Rule `json:"rule"`
-	// Last is the highest stage that kept up; nil: none did.
+	// Last is the highest stage that passed, or nil.
 	Last *Point `json:"last,omitempty"`
-	// Miss is the breakpoint; nil: not reached, the knee is above all stages.
+	// Miss is the first failed stage above Last, or nil.
 	Miss *Point `json:"miss,omitempty"`
-	// Why says what Miss missed.
+	// Why lists the limits that Miss violated.
 	Why []string `json:"why,omitempty"`
-	// Blips are stages that missed below Last.
+	// Blips are failed stages below Last. They count as noise, because a higher rate passed.
 	Blips []Point `json:"blips,omitempty"`
-	// Reached: there is a breakpoint.
+	// Reached is true if Miss is set.
 	Reached bool `json:"reached"`
-	// Rate is claims a second at the knee, estimated; where it was not reached, the
-	// rate of Last, which is then the least it can be; 0 where none kept up.
+	// Rate is the estimated claims per second at the knee. It is a lower bound if Reached is false,
+	// and 0 if no stage passed.
 	Rate float64 `json:"rate"`
-	// Low and High are what the knee lies between in offered claims a second; High
-	// is 0 where it was not reached.
+	// Low and High are the offered rates of Last and Miss, or 0 for a missing stage.
 	Low  float64 `json:"low"`
 	High float64 `json:"high"`
-	// Capacity is the most that any stage answered a second.
+	// Capacity is the highest throughput of any stage.
 	Capacity float64 `json:"capacity"`
 }
 
-// FindKnee needs stages with an offered rate; others are passed over.
+// FindKnee locates the knee. It ignores points without an offered rate.
 func FindKnee(points []Point, rule Rule) (Knee, error) {
 	rule.Achieved = cmp.Or(rule.Achieved, AchievedDefault)
 	rule.P99 = cmp.Or(rule.P99, P99Default)
@@ -76,7 +69,7 @@ func FindKnee(points []Point, rule Rule) (Knee, error) {
 	return rule.find(stages), nil
 }
 
-// find is of sorted stages.
+// find requires stages sorted by offered rate.
 func (r Rule) find(stages []Point) Knee {
 	k := Knee{Rule: r}
 	var missed []Point
@@ -101,7 +94,7 @@ func (r Rule) find(stages []Point) Knee {
 	return k
 }
 
-// misses is what a stage fell short of, in words; none: it kept up.
+// misses describes each limit that stage p violated.
 func (r Rule) misses(p, lowest *Point) (why []string) {
 	if p.Rate < r.Achieved*p.Offered {
 		why = append(why, fmt.Sprintf("%.1f %% of %.0f/s got a response, below the required %.1f %%",
@@ -116,8 +109,8 @@ func (r Rule) misses(p, lowest *Point) (why []string) {
 	return why
 }
 
-// interpolate is the rate at which the first of the rules is broken, from the last
-// stage that kept up to the first that did not.
+// interpolate estimates the throughput, between k.Last and k.Miss, at which the first limit is
+// violated.
 func (r Rule) interpolate(k *Knee, lowest time.Duration) float64 {
 	offered := k.High
 	if k.Miss.Rate < r.Achieved*k.Miss.Offered {
@@ -127,12 +120,12 @@ func (r Rule) interpolate(k *Knee, lowest time.Duration) float64 {
 	if r.P50Times > 0 {
 		offered = min(offered, k.crossing(k.Last.P50, k.Miss.P50, time.Duration(r.P50Times*float64(lowest))))
 	}
-	// What is answered is the share that Last answered, up to capacity.
+	// Convert the offered rate to throughput, using Last's success ratio.
 	return min(max(offered, k.Low)*k.Last.Rate/k.Last.Offered, k.Capacity)
 }
 
-// crossing is the offered rate at which a latency that grows by equal factors
-// from Last to Miss comes to the limit.
+// crossing returns the offered rate at which latency reaches limit, assuming exponential growth
+// from last to miss.
 func (k *Knee) crossing(last, miss, limit time.Duration) float64 {
 	if miss <= limit || last <= 0 || last >= miss {
 		return k.High

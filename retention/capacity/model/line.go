@@ -5,9 +5,8 @@ import (
 	"math"
 )
 
-// Line is y = Intercept + Slope·x, fitted by least squares. Of a run, y is cores
-// in use and x claims a second: the slope is what a claim costs in core-seconds,
-// the intercept what the process costs at rest.
+// Line is y = Intercept + Slope·x, fitted by least squares. In a CPU fit, y is cores and x is
+// claims per second, so Slope is core-seconds per claim and Intercept is idle CPU.
 type Line struct {
 	Intercept float64 `json:"intercept"`
 	Slope     float64 `json:"slope"`
@@ -18,16 +17,15 @@ type Line struct {
 	Residuals []float64 `json:"residuals"`
 	// Spread is the standard deviation of residuals; 0 unless Determined.
 	Spread float64 `json:"spread"`
-	// R2 is the share of y's variance that the line explains: about the mean, or
-	// about the intercept where that was given. 0 where y does not vary.
+	// R2 is the coefficient of determination, taken about the intercept if that was fixed. It is 0
+	// if y is constant.
 	R2 float64 `json:"r2"`
-	// Freedom is how many points there are beyond those that a line needs.
+	// Freedom is the degrees of freedom.
 	Freedom int `json:"freedom"`
-	// Determined: Freedom is not 0. Two points are on some line whatever they
-	// are; then nothing is known about errors.
+	// Determined is true if Freedom is positive, so that errors can be estimated.
 	Determined bool `json:"determined"`
 
-	// For intervals: the inverse of the sums, of intercept and slope.
+	// inverse is (AᵀA)⁻¹ for intercept and slope. Interval uses it.
 	inverse [][]float64
 }
 
@@ -41,9 +39,8 @@ func LinearGenerator(points []Point) (Line, error) {
 	return lineOf(points, func(p *Point) float64 { return p.GeneratorCPU })
 }
 
-// LinearFrom is Linear through what the server costs at rest, in cores, as it
-// was measured without load. That makes one point enough, and leaves two points
-// one degree of freedom.
+// LinearFrom is like Linear, but fixes the intercept at the measured idle cores. One point is then
+// enough.
 func LinearFrom(idle float64, points []Point) (Line, error) {
 	var f settingErrors
 	f.within("idle", idle, 0, coresMax)
@@ -69,7 +66,7 @@ func lineOf(points []Point, of func(*Point) float64) (Line, error) {
 	return fitLine("points", "rates", column(points, func(p *Point) float64 { return p.Rate }), column(points, of))
 }
 
-// fitLine names what x is, for errors.
+// fitLine fits y against x. setting and what name the input in error messages.
 func fitLine(setting, what string, x, y []float64) (Line, error) {
 	var f settingErrors
 	f.require(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
@@ -94,7 +91,7 @@ func fitLine(setting, what string, x, y []float64) (Line, error) {
 	return solved.line(total), nil
 }
 
-// line is of a fit of intercept and slope; total is what there was to explain.
+// line converts a fit of intercept and slope. total is the total sum of squares.
 func (f fit) line(total float64) Line {
 	l := Line{
 		Intercept: f.coef[0], Slope: f.coef[1], Residuals: f.residuals,
@@ -121,8 +118,7 @@ func joinCheck(f settingErrors, points []Point) error {
 // At is the line at x.
 func (l *Line) At(x float64) float64 { return l.Intercept + l.Slope*x }
 
-// Interval is where 95 of 100 further measurements at x would be, if the line
-// goes on as it is; false: not Determined.
+// Interval returns the 95 % prediction interval at x. ok is false unless l is Determined.
 func (l *Line) Interval(x float64) (low, high float64, ok bool) {
 	if !l.Determined {
 		return 0, 0, false
@@ -134,8 +130,8 @@ func (l *Line) Interval(x float64) (low, high float64, ok bool) {
 // MicrosecondsPerClaim is the slope: CPU time of one more claim.
 func (l *Line) MicrosecondsPerClaim() float64 { return l.Slope * 1e6 }
 
-// ClaimsPerCore is what one more core carries, or vCPU where that is a core;
-// false: cores do not grow with the rate.
+// ClaimsPerCore returns the claims per second that one more core handles, or false if the slope is
+// not positive.
 func (l *Line) ClaimsPerCore() (float64, bool) {
 	if !(l.Slope > 0) {
 		return 0, false
@@ -143,8 +139,8 @@ func (l *Line) ClaimsPerCore() (float64, bool) {
 	return 1 / l.Slope, true
 }
 
-// FullAt is the rate at which the line reaches that share of the cores; false:
-// at none, because it does not rise, or because it begins above.
+// FullAt returns the rate at which the line reaches cores × utilisation. ok is false if the line
+// does not rise or starts above that level.
 func (l *Line) FullAt(cores, utilisation float64) (rate float64, ok bool) {
 	if !(l.Slope > 0) || !(l.Intercept < cores*utilisation) {
 		return 0, false
@@ -152,18 +148,16 @@ func (l *Line) FullAt(cores, utilisation float64) (rate float64, ok bool) {
 	return (cores*utilisation - l.Intercept) / l.Slope, true
 }
 
-// Stop is where server and generator together fill the machine they share, and
-// what each of them has then. A generator on cores of its own does not stop the
-// server; one beside it does, and the server's knee lies beyond what this
-// machine can show.
+// Stop is the rate at which a server and a load generator saturate a shared machine, with the cores
+// that each then uses. That machine cannot measure higher rates.
 type Stop struct {
 	Rate      float64 `json:"rate"`
 	Server    float64 `json:"server_cores"`
 	Generator float64 `json:"generator_cores"`
 }
 
-// Share says where both lines together reach that share of the cores; false:
-// nowhere.
+// Share returns the point at which both lines together reach cores × utilisation, or false if they
+// never do.
 func Share(server, generator *Line, cores, utilisation float64) (Stop, bool) {
 	both := Line{Intercept: server.Intercept + generator.Intercept, Slope: server.Slope + generator.Slope}
 	rate, ok := both.FullAt(cores, utilisation)
@@ -173,7 +167,7 @@ func Share(server, generator *Line, cores, utilisation float64) (Stop, bool) {
 	return Stop{Rate: rate, Server: server.At(rate), Generator: generator.At(rate)}, true
 }
 
-// String is the line with what it is worth.
+// String formats the line and its goodness of fit.
 func (l *Line) String() string {
 	quality := "exact fit, so the error is unknown"
 	if l.Determined {

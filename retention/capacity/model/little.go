@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// InFlight is how many are under way at once, on average: rate × time (Little
-// 1961, L = λW). It holds for any order and any distribution, as long as no more
-// comes in than goes out.
+// InFlight returns the average number of concurrent requests, by Little's law (L = λW). The law
+// holds for any stable system.
 func InFlight(perSecond float64, latency time.Duration) (float64, error) {
 	var f settingErrors
 	f.within("rate", perSecond, 0, rateMax)
@@ -20,9 +19,8 @@ func InFlight(perSecond float64, latency time.Duration) (float64, error) {
 	return perSecond * latency.Seconds(), nil
 }
 
-// ThroughputAt is the most that so many in flight can do, if each takes that
-// long: Little's law the other way round. A generator with fewer callers than
-// this needs is what it measures.
+// ThroughputAt returns the highest rate possible at a given concurrency and latency. A load
+// generator with too few callers measures this limit instead of the server's.
 func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
 	var f settingErrors
 	f.within("in_flight", inFlight, 0, rateMax)
@@ -33,22 +31,21 @@ func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
 	return inFlight / latency.Seconds(), nil
 }
 
-// HeadroomDefault is a rule of thumb, and no measurement: trips come in bursts,
-// and a slow one must not hold up the next.
+// HeadroomDefault is a rule of thumb that allows for bursts and slow store calls.
 const HeadroomDefault = 1.5
 
-// Pool is connections to a database, one trip at a time on each.
+// Pool describes the load on a connection pool. Each connection serves one round trip at a time.
 type Pool struct {
-	// TripsPerSecond is trips of all claims, batched as they are. Required.
+	// TripsPerSecond is the rate of round trips, after batching. Required.
 	TripsPerSecond float64 `json:"trips_per_second"`
-	// TripTime is how long one holds its connection. Required.
+	// TripTime is how long a round trip holds its connection. Required.
 	TripTime time.Duration `json:"trip_time"`
-	// Headroom multiplies what is busy on average. HeadroomDefault; at least 1.
+	// Headroom multiplies the average number of busy connections, and is at least 1. Default:
+	// HeadroomDefault.
 	Headroom float64 `json:"headroom"`
 }
 
-// Connections is trips a second × time of a trip × headroom, rounded up; at
-// least one.
+// Connections returns TripsPerSecond × TripTime × Headroom, rounded up to at least 1.
 func (p Pool) Connections() (int, error) {
 	p.Headroom = cmp.Or(p.Headroom, HeadroomDefault)
 	var f settingErrors
@@ -62,7 +59,7 @@ func (p Pool) Connections() (int, error) {
 	return max(1, int(ceil(p.TripsPerSecond*p.TripTime.Seconds()*p.Headroom))), nil
 }
 
-// Arithmetic is Connections as a sentence; of a Pool that has them.
+// Arithmetic formats the calculation of Connections.
 func (p Pool) Arithmetic() (string, error) {
 	n, err := p.Connections()
 	if err != nil {
@@ -72,13 +69,11 @@ func (p Pool) Arithmetic() (string, error) {
 		p.TripsPerSecond, p.TripTime.Round(time.Microsecond), cmp.Or(p.Headroom, HeadroomDefault), n), nil
 }
 
-// QueueBound is how many may wait, so that the last of them waits no longer than
-// that when perSecond are served: what is longer answers after its caller has
-// gone. At least one.
+// QueueBound returns the longest queue, at least 1, that drains within wait at the given rate.
 func QueueBound(perSecond float64, wait time.Duration) (int, error) {
 	n, err := InFlight(perSecond, wait)
 	return max(1, int(n)), err
 }
 
-// ceil rounds up, but not for what is only rounding: 200 × 0.035 is 7.
+// ceil rounds up but ignores floating-point error, so 200 × 0.035 gives 7.
 func ceil(n float64) float64 { return math.Ceil(n - 1e-9*math.Abs(n)) }

@@ -1,12 +1,10 @@
-// Package model says what one load test tells about the next: what a claim
-// costs, where throughput bends, how many cores, connections and bytes another
-// rate takes. It is arithmetic alone: no clock, no I/O. Every answer says how far
-// it can be trusted: by its residuals, or by saying that there are none.
+// Package model fits performance models to load test results. They predict the cost per claim, the
+// saturation rate (the knee), and the cores, connections and bytes needed at other rates. Each fit
+// reports its error, or that the error is unknown. The package uses no clock or I/O.
 //
-// Sources: N. Gunther, "Guerrilla Capacity Planning", Springer 2007 (Universal
-// Scalability Law); J. Little, "A Proof for the Queuing Formula: L = λW",
-// Operations Research 9(3), 1961. Fits are ordinary least squares; intervals are
-// of 95 % by Student's t.
+// Fits use least squares, with 95 % intervals from Student's t. Sources: N. Gunther, "Guerrilla
+// Capacity Planning", Springer 2007 (Universal Scalability Law); J. Little, "A Proof for the
+// Queuing Formula: L = λW", Operations Research 9(3), 1961.
 package model
 
 import (
@@ -17,40 +15,37 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// Bounds of what is measured. They are far beyond any run, and keep results
-// finite.
+// Input limits. They are far beyond any real run, and keep results finite.
 const (
 	rateMax    = 1e9
 	coresMax   = 1 << 16
 	latencyMax = 24 * time.Hour
 	pointsMax  = 100_000
-	// positiveMin is the smallest rate or number of cores that is not 0: one in eleven
-	// days. Quotients stay finite with it.
+	// positiveMin is the smallest nonzero rate or core count, so that quotients stay finite.
 	positiveMin = 1e-6
 )
 
-// Point is one stage of a run, or one window of a stage.
+// Point holds the measurements of one load test stage, or of a time window within one.
 type Point struct {
-	// Stage is for people.
+	// Stage is a display name.
 	Stage string `json:"stage,omitempty"`
-	// Offered is claims a second that were to start, and Rate those that were
-	// answered. 0: nothing ran but the server.
+	// Offered is the scheduled claims per second, and Rate the throughput achieved. Both are 0 for
+	// an idle server.
 	Offered float64 `json:"offered"`
 	Rate    float64 `json:"rate"`
-	// P50 and P99 are of intended latency: from when a claim was to start.
+	// P50 and P99 are latencies measured from each claim's scheduled start.
 	P50 time.Duration `json:"p50"`
 	P99 time.Duration `json:"p99"`
 	// ServerCPU and GeneratorCPU are cores in use, on average.
 	ServerCPU    float64 `json:"server_cpu"`
 	GeneratorCPU float64 `json:"generator_cpu,omitempty"`
-	// Calls is RPCs a second that carried the claims, and Syncs how often a second
-	// the store waited for its disk. 0: not measured.
+	// Calls and Syncs are RPCs and disk syncs per second, or 0 if not measured.
 	Calls float64 `json:"calls,omitempty"`
 	Syncs float64 `json:"syncs,omitempty"`
 }
 
-// Check reports all that is wrong with points. Every error in it is a
-// *size.SettingError and names what it is about: points[2].rate.
+// Check validates points. Its error joins one *size.SettingError per invalid field, with a name
+// such as points[2].rate.
 func Check(points []Point) error {
 	var f settingErrors
 	f.require(len(points) <= pointsMax, "points", "found %d points; the limit is %d", len(points), pointsMax)
@@ -83,7 +78,7 @@ func (p *Point) check(f *settingErrors, at string) {
 	f.require(p.P99 >= p.P50, at+"p99", "%v is less than p50, %v", p.P99, p.P50)
 }
 
-// settingErrors gathers what is wrong with settings, so that all of it is said at once.
+// settingErrors collects validation errors, to report them all at once.
 type settingErrors []error
 
 func (f *settingErrors) require(ok bool, setting, format string, args ...any) {
@@ -92,19 +87,19 @@ func (f *settingErrors) require(ok bool, setting, format string, args ...any) {
 	}
 }
 
-// within refuses NaN too, which is on neither side of anything.
+// within checks an inclusive range, and rejects NaN.
 func (f *settingErrors) within(setting string, v, least, most float64) {
 	f.require(v >= least && v <= most, setting, "%v is not within %v-%v", v, least, most)
 }
 
-// measured is 0, or something that can be divided by.
+// measured accepts 0, or a value that is safe to divide by.
 func (f *settingErrors) measured(setting string, v, most float64) {
 	f.require(v == 0 || v >= positiveMin && v <= most, setting, "%v is neither 0 nor within %v-%v", v, positiveMin, most)
 }
 
 func (f *settingErrors) err() error { return errors.Join(*f...) }
 
-// column is one number of each point.
+// column extracts one value from each point.
 func column(points []Point, of func(*Point) float64) []float64 {
 	c := make([]float64, len(points))
 	for i := range points {

@@ -10,85 +10,78 @@ import (
 
 // Defaults of an Assumption.
 const (
-	// UtilisationDefault is how busy a server's cores are at its knee. The last
-	// twentieth is what the collector, the kernel and the scheduler take at moments,
-	// and a queue before cores that are busier than this is longer than 19 services
-	// (M/M/1: ρ/(1−ρ)). A plan should stay far below; this is for where it ends.
+	// UtilisationDefault is the CPU utilisation at saturation, not a planning target. The last 5 %
+	// goes to the garbage collector, kernel and scheduler. At this level, an M/M/1 queue already
+	// waits ρ/(1−ρ) = 19 service times.
 	UtilisationDefault = 0.95
-	// SpreadDefault is the share by which a prediction is said to be uncertain where
-	// residuals say nothing. It is a statement, and no measurement.
+	// SpreadDefault is the assumed relative error when there are too few points to estimate it.
 	SpreadDefault = 0.15
 )
 
-// Assumption is what a prediction takes for granted. Zero values are the
-// documented defaults.
+// Assumption holds the parameters of a prediction. Zero values select the defaults.
 type Assumption struct {
-	// Cores is how many the server has. Required.
+	// Cores is the server's core count. Required.
 	Cores float64 `json:"cores"`
-	// Utilisation is how busy they are at the knee. UtilisationDefault.
+	// Utilisation is the CPU utilisation at saturation. Default: UtilisationDefault.
 	Utilisation float64 `json:"utilisation"`
-	// Idle is cores at rest, where they were measured by themselves; nil: see
-	// FitCost.
+	// Idle is the measured idle CPU in cores. See FitCost for the default.
 	Idle *float64 `json:"idle,omitempty"`
-	// By is what claims share. "": see FitCost.
+	// By is the kind of batch. See FitCost for the default.
 	By Batch `json:"by"`
-	// ClaimsPerBatchMax is how many a batch holds when it is full. At the knee
-	// claims wait for batches, which fill up before anything has to be refused. It
-	// is the least of what a batch may hold and of how many may be under way in one,
-	// which callers bound too. 0: batches go on growing as they did.
+	// ClaimsPerBatchMax is the size of a full batch, given the batch limit and the callers'
+	// concurrency. Batches fill up at saturation. If it is 0, their measured growth is
+	// extrapolated.
 	ClaimsPerBatchMax float64 `json:"claims_per_batch_max,omitempty"`
-	// Spread is the share to each side where residuals say nothing. SpreadDefault.
+	// Spread is the relative error to assume if it cannot be estimated. Default: SpreadDefault.
 	Spread float64 `json:"spread"`
 }
 
-// Basis is what a prediction says of batches at the knee.
+// Basis is the assumption about batch size at saturation.
 type Basis string
 
 // The bases.
 const (
-	// BasisFull: full, as ClaimsPerBatchMax says.
+	// BasisFull assumes ClaimsPerBatchMax.
 	BasisFull Basis = "full"
-	// BasisGathered: grown as they grew between the points.
+	// BasisGathered extrapolates the measured growth in batch size.
 	BasisGathered Basis = "gathered"
-	// BasisHeld: as large as at the highest point. That is too little, and so is the
-	// rate; it is all that can be said where costs could not be told apart.
+	// BasisHeld keeps the batch size of the highest measured rate. It underestimates the rate, and
+	// is used when claim and batch costs cannot be separated.
 	BasisHeld Basis = "held"
 )
 
-// Prediction is the rate at which the server's CPU is full, from points at lower
-// load. It knows of no other limit: disk, network, locks and generators bind
-// earlier where they are slower.
+// Prediction is the rate at which the server's CPU saturates. It ignores other bottlenecks, such as
+// the disk, network and locks.
 type Prediction struct {
-	Assumption Assumption `json:"assumption"` // with its defaults
+	Assumption Assumption `json:"assumption"` // with defaults applied
 	Cost       Cost       `json:"cost"`
 	Gather     Gather     `json:"gather"`
 	Basis      Basis      `json:"basis"`
-	// Rate is claims a second, within Low and High: by residuals (95 %) where there
-	// are any, else by Spread; and Low is no more than Held.
+	// Rate is in claims per second. Low and High bound it, and Low is at most Held.
 	Rate float64 `json:"rate"`
 	Low  float64 `json:"low"`
 	High float64 `json:"high"`
-	// Measured: the interval is of residuals.
+	// Measured is true if the bounds are a 95 % interval from the residuals, and false if they use
+	// Spread.
 	Measured bool `json:"interval_measured"`
-	// ClaimsPerBatch is how large batches are at Rate; 0 where there are none.
+	// ClaimsPerBatch is the batch size at Rate, or 0 without batch data.
 	ClaimsPerBatch float64 `json:"claims_per_batch"`
-	// The rate on each basis; 0: it says nothing there.
+	// The predicted rate for each Basis, or 0 if it does not apply.
 	Held     float64 `json:"held"`
 	Gathered float64 `json:"gathered"`
 	Full     float64 `json:"full"`
-	// Extrapolated is how many times the highest rate of the points this is.
+	// Extrapolated is the ratio of Rate to the highest measured rate.
 	Extrapolated float64 `json:"extrapolated"`
-	// Notes are what a reader has to know.
+	// Notes are caveats about the prediction.
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Predict says at which rate the CPU of a server is full, from points below.
+// Predict extrapolates the CPU saturation rate from points at lower load.
 //
-// Telling two costs apart magnifies noise, so give the server at rest, and
-// several windows of each stage as points of their own. Of simulated servers at
-// 25 and 50 % of their knee, CPU measured within 1 % predicted all knees within
-// 15 %; within 5 %, one window of each stage missed four of ten, and three
-// windows one of six.
+// Separating claim and batch costs amplifies noise, so supply an idle point and several time
+// windows per stage. In simulations at 25 % and 50 % of saturation, 1 % CPU noise kept every
+// prediction within 15 %. With 5 % noise, four in ten missed that margin using one window per
+// stage, and one in six using three.
 func Predict(points []Point, a Assumption) (Prediction, error) {
 	a.Utilisation, a.Spread = cmp.Or(a.Utilisation, UtilisationDefault), cmp.Or(a.Spread, SpreadDefault)
 	var f settingErrors
@@ -130,7 +123,7 @@ func (p *Prediction) spare() float64 {
 	return p.Assumption.Cores*p.Assumption.Utilisation - p.Cost.Idle
 }
 
-// solve finds the rate at which Claim·x + Batch·batches(x) is what is spare.
+// solve finds the rate x at which Claim·x + Batch·batches(x) equals the spare cores.
 func (p *Prediction) solve() {
 	c, g, spare := &p.Cost, p.Gather, p.spare()
 	if c.By == BatchNone || c.Batch == 0 {
@@ -143,14 +136,14 @@ func (p *Prediction) solve() {
 	if !c.Split {
 		return
 	}
-	// It is 0 where the points are above what is spare already.
+	// Gathered is 0 if the batch cost alone exceeds the spare cores.
 	if p.Gathered = g.solve(c.Claim, c.Batch, spare); p.Gathered > 0 {
 		p.Basis, p.Rate, p.ClaimsPerBatch = BasisGathered, p.Gathered, g.At(p.Gathered)
 	}
 	if most := p.Assumption.ClaimsPerBatchMax; most > 0 {
 		p.Full = spare / (c.Claim + c.Batch/most)
 		p.Basis, p.Rate, p.ClaimsPerBatch = BasisFull, p.Full, most
-		// What goes on growing does not grow beyond what is full.
+		// Batches cannot grow beyond their limit.
 		p.Gathered = min(p.Gathered, p.Full)
 	}
 }
@@ -159,7 +152,7 @@ func (p *Prediction) solve() {
 func (g Gather) solve(claim, batch, spare float64) float64 {
 	a, b := claim*g.Seconds, claim*g.Least+batch-spare*g.Seconds
 	root := math.Sqrt(b*b + 4*a*spare*g.Least)
-	// Of the two forms of the root the one that does not subtract like from like.
+	// Choose the form of the quadratic formula that avoids cancellation.
 	if b > 0 {
 		return 2 * spare * g.Least / (b + root)
 	}
@@ -206,7 +199,7 @@ func (p *Prediction) note(points int) {
 
 const unitCores, unitMicroseconds size.Unit = "cores", "µs"
 
-// Arithmetic is the prediction as one line that can be followed by hand.
+// Arithmetic formats the calculation on one line.
 func (p *Prediction) Arithmetic() string {
 	c := &p.Cost
 	batch := ""

@@ -8,20 +8,19 @@ import (
 // fit is a solution of y ≈ Σ coef·column.
 type fit struct {
 	coef []float64
-	// inverse is (AᵀA)⁻¹: times the variance of residuals it is the covariance of
-	// coef. Rows and columns of what was left out are zero.
+	// inverse is (AᵀA)⁻¹. Multiplied by the residual variance, it gives the covariance of coef.
+	// Entries for omitted columns are zero.
 	inverse   [][]float64
 	residuals []float64
-	squares   float64 // their sum
-	free      int     // coefficients that were fitted
+	squares   float64 // sum of squared residuals
+	free      int     // number of fitted coefficients
 }
 
-// singular is the pivot, of a matrix scaled to a diagonal of ones, below which
-// columns are taken for multiples of each other. Rates that differ by a
-// millionth say nothing about a slope.
+// singular is the pivot size, after scaling to a unit diagonal, below which columns count as
+// linearly dependent. It corresponds to rates that differ by about a millionth.
 const singular = 1e-12
 
-// leastSquares fits columns to y; false: the columns depend on each other.
+// leastSquares fits columns to y. It returns false if they are linearly dependent.
 func leastSquares(columns [][]float64, y []float64) (fit, bool) {
 	k := len(columns)
 	scale, gram := make([]float64, k), square(k)
@@ -30,8 +29,7 @@ func leastSquares(columns [][]float64, y []float64) (fit, bool) {
 			return fit{}, false
 		}
 	}
-	// Columns are scaled to a length of one: cores and claims a second differ by
-	// many powers of ten, and pivots could not be judged otherwise.
+	// Normalize the columns, whose magnitudes differ widely, so that one pivot threshold suits all.
 	for i, a := range columns {
 		for j, b := range columns {
 			gram[i][j] = dot(a, b) / scale[i] / scale[j]
@@ -62,10 +60,10 @@ func leastSquares(columns [][]float64, y []float64) (fit, bool) {
 	return f, true
 }
 
-// nonNegative fits with coefficients of at least 0: costs are never negative, and
-// noise must not make them so. There are few columns, so all subsets are tried,
-// the small ones first; the best of those that come out positive is the optimum,
-// and a larger set has to be better than rounding. False: no column goes with y.
+// nonNegative solves non-negative least squares, so that noise cannot produce a negative cost.
+// There are few columns, so it tries every subset, smallest first. A larger subset wins only if it
+// improves on the best by more than rounding error. found is false if no subset has all-positive
+// coefficients.
 func nonNegative(columns [][]float64, y []float64) (best fit, found bool) {
 	rounding := 1e-24 * dot(y, y)
 	for count := 1; count <= min(len(columns), len(y)); count++ {
@@ -89,7 +87,7 @@ func nonNegative(columns [][]float64, y []float64) (best fit, found bool) {
 	return best, found
 }
 
-// expand puts coefficients to where they belong among all columns.
+// expand maps a fit of the columns with indexes at onto all columns, padding with zeros.
 func (f fit) expand(at []int, columns int) fit {
 	coef, inverse := make([]float64, columns), square(columns)
 	for i, to := range at {
@@ -102,8 +100,8 @@ func (f fit) expand(at []int, columns int) fit {
 	return f
 }
 
-// invert is by Gauss and Jordan, of a symmetric matrix with ones on its
-// diagonal; false: it has no inverse that could be trusted.
+// invert applies Gauss-Jordan elimination to a symmetric matrix with a unit diagonal. It returns
+// false if the matrix is nearly singular.
 func invert(m [][]float64) ([][]float64, bool) {
 	n := len(m)
 	a, inverse := square(n), square(n)
@@ -112,7 +110,7 @@ func invert(m [][]float64) ([][]float64, bool) {
 		inverse[i][i] = 1
 	}
 	for i := range n {
-		// Positive definite: the diagonal needs no exchange of rows.
+		// A positive definite matrix needs no row swaps.
 		if !(a[i][i] > singular) {
 			return nil, false
 		}
@@ -159,7 +157,7 @@ func positive(values []float64) bool {
 	return true
 }
 
-// quadratic is gᵀ·m·g: the variance of a result whose slopes are g.
+// quadratic returns gᵀ·m·g, the variance of a function with gradient g and input covariance m.
 func quadratic(m [][]float64, g []float64) (sum float64) {
 	for i := range g {
 		sum += g[i] * dot(m[i], g)

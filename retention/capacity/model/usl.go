@@ -5,42 +5,41 @@ import (
 	"math"
 )
 
-// Load is throughput at a load: X at N. N is callers in flight, cores or nodes.
+// Load is the throughput X measured with N concurrent callers, cores or nodes.
 type Load struct {
 	N float64 `json:"n"`
 	X float64 `json:"x"`
 }
 
-// USL is the Universal Scalability Law, X(N) = λN / (1 + σ(N−1) + κN(N−1)):
-// what N of something do together if one alone does Lambda, a share Sigma of the
-// work is done by one at a time (contention), and each pair costs Kappa to agree
-// (coherency). Source: N. Gunther, "Guerrilla Capacity Planning", Springer 2007.
-// λ is fitted as well, so that no load of 1 has to be among those measured.
+// USL is the Universal Scalability Law, X(N) = λN / (1 + σ(N−1) + κN(N−1)). Lambda is the
+// throughput at N = 1, Sigma the serial fraction (contention), and Kappa the pairwise coordination
+// cost (coherency). Lambda is fitted too, so N = 1 need not be measured. Source: N. Gunther,
+// "Guerrilla Capacity Planning", Springer 2007.
 type USL struct {
 	Lambda float64 `json:"lambda"`
 	Sigma  float64 `json:"sigma"`
 	Kappa  float64 `json:"kappa"`
-	// The standard errors; 0 unless Determined, and of what is at its bound of 0.
+	// Standard errors. They are 0 unless Determined, and for coefficients fixed at 0.
 	LambdaError float64 `json:"lambda_error"`
 	SigmaError  float64 `json:"sigma_error"`
 	KappaError  float64 `json:"kappa_error"`
-	// Residuals are X less the law, in the order of the loads; Spread is their
-	// standard deviation, 0 unless Determined.
+	// Residuals are measured minus predicted throughput, in input order. Spread is their standard
+	// deviation, or 0 unless Determined.
 	Residuals []float64 `json:"residuals"`
 	Spread    float64   `json:"spread"`
 	// R2 is the share of X's variance that the law explains. It may be negative.
 	R2 float64 `json:"r2"`
-	// Freedom is how many loads there are beyond the coefficients that were fitted.
+	// Freedom is the degrees of freedom. Determined is true if errors could be estimated.
 	Freedom    int  `json:"freedom"`
 	Determined bool `json:"determined"`
-	// Peak is where throughput is greatest; nil: it grows for ever, with κ = 0.
+	// Peak is the throughput maximum. It is nil if κ = 0.
 	Peak *Peak `json:"peak,omitempty"`
-	// Limit is what throughput tends to without coherency, λ/σ (Amdahl); 0: none.
+	// Limit is Amdahl's asymptote λ/σ, which ignores coherency. It is 0 if σ = 0.
 	Limit float64 `json:"limit"`
 }
 
-// Peak is the load N* = √((1−σ)/κ) with the greatest throughput, 1 if that is
-// less. NError is its standard error by linear propagation, 0 unless known.
+// Peak is the load with the highest throughput, N = max(1, √((1−σ)/κ)). NError is its standard
+// error by linear propagation, or 0 if unknown.
 type Peak struct {
 	N      float64 `json:"n"`
 	NError float64 `json:"n_error"`
@@ -57,14 +56,13 @@ const (
 	converged = 1e-14
 )
 
-// FitUSL fits the law by nonlinear least squares (Levenberg and Marquardt), with
-// λ > 0, σ ≥ 0 and κ ≥ 0. It needs three different loads of at least 1; three
-// are always on some law, and Determined is false then.
+// FitUSL fits the law by Levenberg-Marquardt, with λ > 0, σ ≥ 0 and κ ≥ 0. It needs three different
+// loads with N ≥ 1, and usually a fourth to estimate errors.
 func FitUSL(loads []Load) (USL, error) {
 	if err := checkLoads(loads); err != nil {
 		return USL{}, err
 	}
-	// Throughput is scaled to about one, so that steps can be judged.
+	// Normalize throughput, so that the convergence thresholds are independent of scale.
 	scale := 0.0
 	for _, l := range loads {
 		scale = max(scale, l.X)
@@ -75,8 +73,8 @@ func FitUSL(loads []Load) (USL, error) {
 	}
 	best := uslEstimate{squares: math.Inf(1)}
 	start := linearised(scaled)
-	// A coefficient that wants to be negative is 0 at the best point allowed. There
-	// are four ways to hold σ and κ at 0, and the best that needs no other is it.
+	// Enforce σ ≥ 0 and κ ≥ 0 by trying each one both free and fixed at 0, and keeping the best
+	// feasible fit.
 	for _, free := range [][]int{{0}, {0, 1}, {0, 2}, {0, 1, 2}} {
 		if l := descend(scaled, start, free); l.theta[1] >= 0 && l.theta[2] >= 0 && l.squares < best.squares {
 			best = l
@@ -101,7 +99,7 @@ func checkLoads(loads []Load) error {
 // theta is λ, σ, κ.
 type theta [3]float64
 
-// uslEstimate is a state of the search.
+// uslEstimate is one iterate of the search. free lists the indexes in theta that may vary.
 type uslEstimate struct {
 	theta     theta
 	free      []int
@@ -110,8 +108,8 @@ type uslEstimate struct {
 	squares   float64
 }
 
-// linearised is where the search begins: N/X = 1/λ + σ/λ·(N−1) + κ/λ·N(N−1) is
-// linear, and its weights X²/N make its errors those of X.
+// linearised returns the starting estimate, from the linear form N/X = 1/λ + σ/λ·(N−1) +
+// κ/λ·N(N−1). The weights X²/N make its residuals approximate those of X.
 func linearised(loads []Load) theta {
 	columns, y := [][]float64{{}, {}, {}}, []float64{}
 	for _, l := range loads {
@@ -128,7 +126,7 @@ func linearised(loads []Load) theta {
 	return theta{1 / f.coef[0], f.coef[1] / f.coef[0], f.coef[2] / f.coef[0]}
 }
 
-// descend walks down from a start, with what is not free held at 0.
+// descend iterates to convergence, with the coefficients not in free fixed at 0.
 func descend(loads []Load, from theta, free []int) uslEstimate {
 	var start theta
 	for _, i := range free {
@@ -152,10 +150,9 @@ func descend(loads []Load, from theta, free []int) uslEstimate {
 	return at
 }
 
-// step solves (JᵀJ + damp·diag)·δ = Jᵀr and goes there; small: δ is next to
-// nothing.
+// step solves (JᵀJ + damp·diag)·δ = Jᵀr and moves by δ. small is true if δ is negligible.
 func (l *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small bool) {
-	// The damped system is an ordinary one with a row more for each coefficient.
+	// Damping is equivalent to one extra least-squares row per coefficient.
 	rows := len(l.residuals)
 	columns := make([][]float64, len(l.free))
 	for k, i := range l.free {
@@ -175,8 +172,8 @@ func (l *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small 
 	return evaluate(loads, to, l.free), small
 }
 
-// evaluate is the law's residuals and slopes there. Where it is no law, for λ or
-// a denominator that is not positive, its squares are infinite: no step goes there.
+// evaluate computes the residuals and Jacobian at t. If λ or a denominator is not positive, the sum
+// of squares is infinite, so the search rejects t.
 func evaluate(loads []Load, t theta, free []int) uslEstimate {
 	l := uslEstimate{theta: t, free: free, jacobian: make([][]float64, len(t))}
 	for _, p := range loads {
@@ -195,7 +192,7 @@ func evaluate(loads []Load, t theta, free []int) uslEstimate {
 	return l
 }
 
-// result brings scales back and adds what follows.
+// result undoes the normalization and computes the derived statistics.
 func (l *uslEstimate) result(loads []Load, scale float64) USL {
 	u := USL{Lambda: l.theta[0] * scale, Sigma: l.theta[1], Kappa: l.theta[2], Freedom: len(loads) - len(l.free)}
 	mean, total := 0.0, 0.0
@@ -222,7 +219,7 @@ func (l *uslEstimate) result(loads []Load, scale float64) USL {
 	return u
 }
 
-// covariance is of λ, σ, κ; nil: nothing is known of it.
+// covariance returns the covariance matrix of λ, σ and κ, or nil if it cannot be estimated.
 func (l *uslEstimate) covariance(freedom int) [][]float64 {
 	var columns [][]float64
 	for _, i := range l.free {
