@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -288,4 +289,29 @@ func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 		return nil, writeFault(err)
 	}
 	return &warifuv1.DeleteConsumerResponse{Consequence: c}, nil
+}
+
+// windowChangeNotes reports how many observed redeliveries would have missed a consumer's new
+// window. Unavailable statistics produce a note and do not block the change.
+func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Consumer) []string {
+	now := cmp.Or(row.Window, claim.WindowDefault)
+	if a.cfg.Redeliveries == nil || before == nil || before.Retired || now == cmp.Or(before.Window, claim.WindowDefault) {
+		return nil
+	}
+	seen, err := a.cfg.Redeliveries.Observed(ctx, row.Tenant, row.Name)
+	if err != nil {
+		a.cfg.Logger.WarnContext(ctx, "cannot read redelivery statistics", "error", err)
+		return []string{"redelivery statistics are unavailable, so the effect of the new window is unknown"}
+	}
+	total := seen.Ages.Total()
+	if total == 0 {
+		return nil
+	}
+	least, most := seen.Ages.Beyond(now)
+	count := fmt.Sprint(most)
+	if least != most {
+		count = fmt.Sprintf("%d to %d", least, most)
+	}
+	return []string{fmt.Sprintf("of %d redeliveries observed since %s, %s would have arrived after the new window of %v",
+		total, seen.Since.Std().Format("2006-01-02"), count, now)}
 }

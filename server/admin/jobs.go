@@ -7,7 +7,10 @@ import (
 	"slices"
 	"time"
 
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -126,4 +129,32 @@ func (a *Admin) saveJob(ctx context.Context, j *registry.Job) error {
 	}
 	j.Version++
 	return nil
+}
+
+// ListJobs pages through background jobs.
+func (a *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*warifuv1.ListJobsResponse, error) {
+	w, err := a.resolveCaller(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	states, filter, err := parseStateFilter(jobStates, m.GetStates())
+	if err != nil {
+		return nil, err
+	}
+	p, err := a.parsePage(w, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
+	if err != nil {
+		return nil, err
+	}
+	found, err := a.cfg.Registry.Jobs(ctx, registry.JobQuery{Scope: w.scope(), States: states, Cursor: p.cursor, Limit: p.limit})
+	if err != nil {
+		return nil, listFault(err)
+	}
+	res := &warifuv1.ListJobsResponse{NextPageToken: a.nextPageToken(&p, found.Cursor)}
+	for i := range found.Jobs {
+		if k := found.Jobs[i].Kind; k == quota.JobKind || k == redelivery.JobKind {
+			continue // these rows store statistics and are not real jobs
+		}
+		res.Jobs = append(res.Jobs, jobMessage(&found.Jobs[i]))
+	}
+	return res, nil
 }

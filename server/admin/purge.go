@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/retention/apply"
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -193,4 +194,38 @@ func (a *Admin) purgeActivity(ctx context.Context, t claim.TenantID) error {
 
 func purgeAuditEntries(t claim.TenantID) []registry.AuditEntry {
 	return []registry.AuditEntry{{Tenant: t, Actor: purgeActor, Action: purgeKind, Reason: "the tenant was deleted"}}
+}
+
+// purgeJob builds a job. id is the change ID, so a retried request cannot add a second job.
+func purgeJob(id registry.ID, t claim.TenantID) registry.Job {
+	params, _ := json.Marshal(purgeParams{Tenant: t}) //nolint:errchkjson // an integer always marshals
+	return registry.Job{ID: id, Tenant: t, Kind: purgeKind, State: registry.JobPending, Params: params}
+}
+
+// purgeRedeliveryStats clears a tenant's redelivery statistics, which name its consumers.
+func (a *Admin) purgeRedeliveryStats(ctx context.Context, t claim.TenantID) error {
+	c := registry.Change{ID: registry.NewID()}
+	q := registry.JobQuery{Scope: registry.Of(t), Limit: registry.PageMax}
+	for range findingPagesMax {
+		page, err := a.cfg.Registry.Jobs(ctx, q)
+		if err != nil {
+			return err
+		}
+		for _, j := range page.Jobs {
+			if j.Kind == redelivery.JobKind && j.Params != nil {
+				j.Params = nil
+				c.Jobs = append(c.Jobs, registry.Put(j))
+			}
+		}
+		if q.Cursor = page.Cursor; q.Cursor == nil {
+			break
+		}
+	}
+	if len(c.Jobs) == 0 {
+		return nil
+	}
+	if err := a.apply(ctx, c); err != nil {
+		return fmt.Errorf("clear redelivery statistics: %w", err)
+	}
+	return nil
 }

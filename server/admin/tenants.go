@@ -3,15 +3,11 @@ package admin
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -259,82 +255,4 @@ func (a *platformService) changeTenant(
 	}
 	t, err := afterCommit(a.readTenant(ctx, row.Name))
 	return t, c, err
-}
-
-// overQuotaNotes describes each quota that is below the tenant's current usage.
-func (a *Admin) overQuotaNotes(ctx context.Context, t *registry.Tenant) []string {
-	a.refreshUsage(ctx, t.ID)
-	u, known := a.usage(t)
-	if !known {
-		return nil
-	}
-	var notes []string
-	for _, q := range []struct {
-		name       string
-		used, most int64
-	}{
-		{"live leases", u.Live, u.Limits.LiveLeases}, {"retained keys", u.Keys, u.Limits.Keys},
-		{"stored bytes", u.Bytes, u.Limits.Bytes}, {"claims in doubt", u.InDoubt, u.Limits.InDoubt},
-	} {
-		if q.most > 0 && q.used > q.most {
-			notes = append(notes, fmt.Sprintf("%d %s exceed the new quota of %d; new claims are rejected, and existing records remain", q.used, q.name, q.most))
-		}
-	}
-	return notes
-}
-
-// refreshTimeout bounds the store reads of a request for usage.
-const refreshTimeout = 2 * time.Second
-
-// refreshUsage reloads a tenant's usage. On failure, the cached counts remain.
-func (a *Admin) refreshUsage(ctx context.Context, id claim.TenantID) {
-	if a.cfg.Quotas == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
-	defer cancel()
-	if err := a.cfg.Quotas.Refresh(ctx, id); err != nil {
-		a.cfg.Logger.WarnContext(ctx, "cannot refresh usage; reporting earlier counts", "error", err)
-	}
-}
-
-// usage returns a tenant's cached usage, and false before its first audit has finished.
-func (a *Admin) usage(t *registry.Tenant) (quota.Usage, bool) {
-	limits := a.cfg.QuotaDefaults.Resolve(t.Limits)
-	if a.cfg.Quotas == nil {
-		return quota.Usage{Limits: limits}, false
-	}
-	u := a.cfg.Quotas.Usage(t.ID, &limits)
-	return u, u.Report != nil
-}
-
-// consequence combines notes with the record counts that a change affects: the consumer's, or the
-// whole tenant's if consumer is empty.
-func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer string, notes []string) *warifuv1.Consequence {
-	a.refreshUsage(ctx, t.ID)
-	c := &warifuv1.Consequence{Notes: notes}
-	u, known := a.usage(t)
-	if !known {
-		c.Notes = append(c.Notes, "record counts are unknown because the tenant's first usage audit has not finished yet")
-		return c
-	}
-	counts := u.Counts
-	if consumer != "" {
-		of := func(line quota.Consumer) bool { return line.Name == consumer }
-		i := slices.IndexFunc(u.Report.Consumers, of)
-		if counts = u.Report.Rest; i >= 0 {
-			counts = u.Report.Consumers[i].Counts
-		} else {
-			c.Notes = append(c.Notes, "this consumer is not counted separately, so the counts cover all such consumers together")
-		}
-	}
-	c.RetainedKeys, c.LiveLeases, c.InDoubt = counts.Keys, counts.Live, counts.InDoubt
-	c.CountedAt = optionalTimestamp(u.Report.Began)
-	return c
-}
-
-// purgeJob builds a job. id is the change ID, so a retried request cannot add a second job.
-func purgeJob(id registry.ID, t claim.TenantID) registry.Job {
-	params, _ := json.Marshal(purgeParams{Tenant: t}) //nolint:errchkjson // an integer always marshals
-	return registry.Job{ID: id, Tenant: t, Kind: purgeKind, State: registry.JobPending, Params: params}
 }

@@ -2,11 +2,13 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -41,75 +43,74 @@ func (a *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageReques
 	return res, nil
 }
 
-var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
-	"results are not encrypted at rest on this installation, so there is no data key to rotate or destroy; enable encryption, or forget the claims to delete their results")
-
-// RotateDataKey switches to a new encryption key for future results.
-func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
-	entry, w, err := a.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
-	if err != nil || m.GetChange().GetDryRun() {
-		return &warifuv1.RotateDataKeyResponse{}, err
+// overQuotaNotes describes each quota that is below the tenant's current usage.
+func (a *Admin) overQuotaNotes(ctx context.Context, t *registry.Tenant) []string {
+	a.refreshUsage(ctx, t.ID)
+	u, known := a.usage(t)
+	if !known {
+		return nil
 	}
-	id, err := a.cfg.DataKeys.Rotate(ctx, w.tenantID(), m.GetConsumer(), entry)
-	if err != nil {
-		return nil, writeFault(err)
-	}
-	return &warifuv1.RotateDataKeyResponse{DataKeyId: id}, nil
-}
-
-// ShredResults destroys the keys that encrypt stored results.
-func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
-	entry, w, err := a.prepareDataKeyChange(ctx, "results.shred", m, true)
-	if err != nil {
-		return nil, err
-	}
-	c := a.consequence(ctx, w.tenant, m.GetConsumer(), []string{
-		"stored results become permanently unreadable; duplicates are still detected, but receive no result",
-		"results in backups also become unreadable, unless the backup contains the data keys",
-	})
-	if m.GetChange().GetDryRun() {
-		version := w.tenant.Version
-		if m.GetConsumer() != "" {
-			version = w.consumers[w.tenantID()][m.GetConsumer()].Version
+	var notes []string
+	for _, q := range []struct {
+		name       string
+		used, most int64
+	}{
+		{"live leases", u.Live, u.Limits.LiveLeases}, {"retained keys", u.Keys, u.Limits.Keys},
+		{"stored bytes", u.Bytes, u.Limits.Bytes}, {"claims in doubt", u.InDoubt, u.Limits.InDoubt},
+	} {
+		if q.most > 0 && q.used > q.most {
+			notes = append(notes, fmt.Sprintf("%d %s exceed the new quota of %d; new claims are rejected, and existing records remain", q.used, q.name, q.most))
 		}
-		return &warifuv1.ShredResultsResponse{Consequence: c}, checkVersion(m.GetChange(), version)
 	}
-	if err := a.cfg.DataKeys.Shred(ctx, w.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
-		return nil, writeFault(err)
-	}
-	if err := a.cfg.Refresh(ctx); err != nil {
-		a.cfg.Logger.WarnContext(ctx, "data keys destroyed, but reloading tenants and keys failed; this server will apply the change at the next reload", "error", err)
-	}
-	return &warifuv1.ShredResultsResponse{Consequence: c}, nil
+	return notes
 }
 
-type dataKeyRequest interface {
-	changeRequest
-	GetTenant() string
-	GetConsumer() string
+// refreshTimeout bounds the store reads of a request for usage.
+const refreshTimeout = 2 * time.Second
+
+// refreshUsage reloads a tenant's usage. On failure, the cached counts remain.
+func (a *Admin) refreshUsage(ctx context.Context, id claim.TenantID) {
+	if a.cfg.Quotas == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	if err := a.cfg.Quotas.Refresh(ctx, id); err != nil {
+		a.cfg.Logger.WarnContext(ctx, "cannot refresh usage; reporting earlier counts", "error", err)
+	}
 }
 
-// prepareDataKeyChange validates the request and builds its audit entry. The entry has no before or
-// after state, so key material never reaches the log.
-func (a *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
-	var none registry.AuditEntry
-	if err := validateChange(m.GetChange(), versionRequired); err != nil {
-		return none, nil, err
+// usage returns a tenant's cached usage, and false before its first audit has finished.
+func (a *Admin) usage(t *registry.Tenant) (quota.Usage, bool) {
+	limits := a.cfg.QuotaDefaults.Resolve(t.Limits)
+	if a.cfg.Quotas == nil {
+		return quota.Usage{Limits: limits}, false
 	}
-	w, err := a.tenantCaller(ctx, m.GetTenant())
-	if err != nil {
-		return none, nil, err
+	u := a.cfg.Quotas.Usage(t.ID, &limits)
+	return u, u.Report != nil
+}
+
+// consequence combines notes with the record counts that a change affects: the consumer's, or the
+// whole tenant's if consumer is empty.
+func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer string, notes []string) *warifuv1.Consequence {
+	a.refreshUsage(ctx, t.ID)
+	c := &warifuv1.Consequence{Notes: notes}
+	u, known := a.usage(t)
+	if !known {
+		c.Notes = append(c.Notes, "record counts are unknown because the tenant's first usage audit has not finished yet")
+		return c
 	}
-	if a.cfg.DataKeys == nil {
-		return none, nil, errNotSealed
+	counts := u.Counts
+	if consumer != "" {
+		of := func(line quota.Consumer) bool { return line.Name == consumer }
+		i := slices.IndexFunc(u.Report.Consumers, of)
+		if counts = u.Report.Rest; i >= 0 {
+			counts = u.Report.Consumers[i].Counts
+		} else {
+			c.Notes = append(c.Notes, "this consumer is not counted separately, so the counts cover all such consumers together")
+		}
 	}
-	target := m.GetConsumer()
-	if target == "" {
-		target = w.tenant.Name
-	} else if w.declared(w.tenantID(), target) == nil {
-		return none, nil, errNoConsumer
-	}
-	entry := w.auditEntry(action, target, m.GetChange(), nil, nil)
-	entry.Change = w.changeID(m) // makes a retry idempotent
-	return entry, w, nil
+	c.RetainedKeys, c.LiveLeases, c.InDoubt = counts.Keys, counts.Live, counts.InDoubt
+	c.CountedAt = optionalTimestamp(u.Report.Began)
+	return c
 }

@@ -2,16 +2,12 @@ package admin
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
-	"github.com/warifu/warifu/server/pagetoken"
 	"github.com/warifu/warifu/server/tenant"
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -101,64 +97,4 @@ func (w *caller) scope() registry.Scope {
 		return registry.Platform()
 	}
 	return registry.Of(w.tenant.ID)
-}
-
-// page is a validated pagination request.
-type page struct {
-	limit   int
-	cursor  []byte
-	binding [][]byte
-}
-
-// parsePage validates a page size and token. A token is valid only for the list, tenant and filter
-// that it was issued for.
-func (a *Admin) parsePage(w *caller, list string, size uint32, token string, filter ...string) (page, error) {
-	p := page{binding: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(w.scope().Mark()))}} //nolint:gosec // only the bit pattern matters
-	for _, f := range filter {
-		p.binding = append(p.binding, []byte(f))
-	}
-	var ok bool
-	if p.limit, ok = pagetoken.Size(size); !ok {
-		return p, fault.Invalid("page_size", pagetoken.LimitSize)
-	}
-	if token == "" {
-		return p, nil
-	}
-	if p.cursor, ok = a.cfg.Tokens.Open(token, p.binding...); !ok {
-		return p, errPageToken
-	}
-	return p, nil
-}
-
-var errPageToken = fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
-	"page_token: invalid or issued for a different list; start again without a token")
-
-// nextPageToken encodes cursor as a page token. It returns "" after the last page.
-func (a *Admin) nextPageToken(p *page, cursor []byte) string {
-	if cursor == nil {
-		return ""
-	}
-	return a.cfg.Tokens.Seal(cursor, p.binding...)
-}
-
-// firstPage returns up to limit rows. If more remain, cursor is the last returned key.
-func firstPage[R any](rows []R, limit int, key func(R) string) (head []R, cursor []byte) {
-	if len(rows) <= limit {
-		return rows, nil
-	}
-	return rows[:limit], []byte(key(rows[limit-1]))
-}
-
-// readFault maps a failed store or registry read to an API error.
-func readFault(err error) error {
-	switch {
-	case errors.Is(err, storage.ErrCursor):
-		return errPageToken
-	case errors.Is(err, storage.ErrClosed):
-		return fault.New(warifuv1.Reason_REASON_SHUTTING_DOWN, "the server is shutting down; retry on another server").WithCause(err)
-	case errors.Is(err, storage.ErrUnavailable), errors.Is(err, storage.ErrUnknown),
-		errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store is unavailable; retry later").WithCause(err)
-	}
-	return fault.Internal(err)
 }

@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"context"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/storage/registry"
+)
+
+var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
+	"results are not encrypted at rest on this installation, so there is no data key to rotate or destroy; enable encryption, or forget the claims to delete their results")
+
+// RotateDataKey switches to a new encryption key for future results.
+func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
+	entry, w, err := a.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
+	if err != nil || m.GetChange().GetDryRun() {
+		return &warifuv1.RotateDataKeyResponse{}, err
+	}
+	id, err := a.cfg.DataKeys.Rotate(ctx, w.tenantID(), m.GetConsumer(), entry)
+	if err != nil {
+		return nil, writeFault(err)
+	}
+	return &warifuv1.RotateDataKeyResponse{DataKeyId: id}, nil
+}
+
+// ShredResults destroys the keys that encrypt stored results.
+func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
+	entry, w, err := a.prepareDataKeyChange(ctx, "results.shred", m, true)
+	if err != nil {
+		return nil, err
+	}
+	c := a.consequence(ctx, w.tenant, m.GetConsumer(), []string{
+		"stored results become permanently unreadable; duplicates are still detected, but receive no result",
+		"results in backups also become unreadable, unless the backup contains the data keys",
+	})
+	if m.GetChange().GetDryRun() {
+		version := w.tenant.Version
+		if m.GetConsumer() != "" {
+			version = w.consumers[w.tenantID()][m.GetConsumer()].Version
+		}
+		return &warifuv1.ShredResultsResponse{Consequence: c}, checkVersion(m.GetChange(), version)
+	}
+	if err := a.cfg.DataKeys.Shred(ctx, w.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
+		return nil, writeFault(err)
+	}
+	if err := a.cfg.Refresh(ctx); err != nil {
+		a.cfg.Logger.WarnContext(ctx, "data keys destroyed, but reloading tenants and keys failed; this server will apply the change at the next reload", "error", err)
+	}
+	return &warifuv1.ShredResultsResponse{Consequence: c}, nil
+}
+
+type dataKeyRequest interface {
+	changeRequest
+	GetTenant() string
+	GetConsumer() string
+}
+
+// prepareDataKeyChange validates the request and builds its audit entry. The entry has no before or
+// after state, so key material never reaches the log.
+func (a *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
+	var none registry.AuditEntry
+	if err := validateChange(m.GetChange(), versionRequired); err != nil {
+		return none, nil, err
+	}
+	w, err := a.tenantCaller(ctx, m.GetTenant())
+	if err != nil {
+		return none, nil, err
+	}
+	if a.cfg.DataKeys == nil {
+		return none, nil, errNotSealed
+	}
+	target := m.GetConsumer()
+	if target == "" {
+		target = w.tenant.Name
+	} else if w.declared(w.tenantID(), target) == nil {
+		return none, nil, errNoConsumer
+	}
+	entry := w.auditEntry(action, target, m.GetChange(), nil, nil)
+	entry.Change = w.changeID(m) // makes a retry idempotent
+	return entry, w, nil
+}
