@@ -13,6 +13,7 @@
 package doubt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,9 +110,7 @@ func (c *Config) validate() error {
 	if err := registry.CheckLease(leaseName(0), c.Owner, leasejob.ShardTTL); err != nil {
 		rejectIf(true, "Owner: %w", err)
 	}
-	if c.Period == 0 {
-		c.Period = PeriodDefault
-	}
+	c.Period = cmp.Or(c.Period, PeriodDefault)
 	rejectIf(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
 	if c.OnPut == nil {
 		c.OnPut = func(claim.TenantID, int64) {}

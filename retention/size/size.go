@@ -3,6 +3,7 @@
 package size
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -93,18 +94,10 @@ func Of(l Load) (Size, error) {
 }
 
 func (l Load) withDefaults() Load {
-	if l.SweepGrace == 0 {
-		l.SweepGrace = claim.SweepGrace
-	}
-	if l.Replication == 0 {
-		l.Replication = 1
-	}
-	if l.Overhead == 0 {
-		l.Overhead = OverheadDefault
-	}
-	if l.FalsePositives == 0 {
-		l.FalsePositives = FalsePositivesDefault
-	}
+	l.SweepGrace = cmp.Or(l.SweepGrace, claim.SweepGrace)
+	l.Replication = cmp.Or(l.Replication, 1)
+	l.Overhead = cmp.Or(l.Overhead, OverheadDefault)
+	l.FalsePositives = cmp.Or(l.FalsePositives, FalsePositivesDefault)
 	return l
 }
 

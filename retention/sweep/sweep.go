@@ -21,6 +21,7 @@
 package sweep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -100,13 +101,9 @@ func (c *Config) validate() error {
 	if err := registry.CheckLease(leaseName(0), c.Owner, leasejob.ShardTTL); err != nil {
 		rejectIf(true, "Owner: %w", err)
 	}
-	if c.Period == 0 {
-		c.Period = PeriodDefault
-	}
+	c.Period = cmp.Or(c.Period, PeriodDefault)
 	rejectIf(c.Period < PeriodMin || c.Period > PeriodMax, "Period is %v; it must be between %v and %v", c.Period, PeriodMin, PeriodMax)
-	if c.Window == 0 {
-		c.Window = claim.WindowDefault
-	}
+	c.Window = cmp.Or(c.Window, claim.WindowDefault)
 	rejectIf(c.Window < WindowMin, "Window is %v; it must be at least %v", c.Window, WindowMin)
 	if c.ClaimRate == nil {
 		c.ClaimRate = func() float64 { return -1 }

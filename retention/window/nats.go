@@ -1,6 +1,9 @@
 package window
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // NATS is a JetStream stream and a consumer of it.
 type NATS struct {
@@ -39,7 +42,7 @@ func (n NATS) terms(d *builder) {
 		d.warn("ack_wait is not counted, because backoff overrides it")
 	}
 	d.warn("InProgress restarts the acknowledgement timer; if the consumer sends it, give the longest total time that one delivery can take")
-	processing := n.longest()
+	processing := slices.Max(n.BackOff)
 	scheduled := n.MaxDeliver > 0 && n.LongestWait > 0 && !n.Recreated
 	if scheduled {
 		n.NakDelayMax = d.orDefault("nak_delay_max", n.NakDelayMax, nackDelayDefault)
@@ -111,13 +114,6 @@ func (n NATS) extraNakDelay() time.Duration {
 		excess.BackOff = append(excess.BackOff, max(b-n.BackOff[0], 0))
 	}
 	return excess.totalAckWait()
-}
-
-func (n NATS) longest() (most time.Duration) {
-	for _, b := range n.BackOff {
-		most = max(most, b)
-	}
-	return most
 }
 
 func (n NATS) describeDeliveries() string {

@@ -1,6 +1,7 @@
 package window
 
 import (
+	"cmp"
 	"math"
 	"time"
 )
@@ -79,14 +80,7 @@ func (w Webhook) delays() []time.Duration {
 	if len(w.Delays) > 0 {
 		return w.Delays
 	}
-	most := w.DelayMax
-	if most == 0 {
-		most = math.MaxInt64
-	}
-	factor := w.Factor
-	if factor == 0 {
-		factor = webhookFactorDefault
-	}
+	most, factor := cmp.Or(w.DelayMax, math.MaxInt64), cmp.Or(w.Factor, webhookFactorDefault)
 	out := make([]time.Duration, w.Attempts-1)
 	next := float64(w.Initial)
 	for i := range out {

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -294,8 +293,8 @@ func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 // windowChangeNotes reports how many observed redeliveries would have missed a consumer's new
 // window. Unavailable statistics produce a note and do not block the change.
 func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Consumer) []string {
-	now := cmp.Or(row.Window, claim.WindowDefault)
-	if a.cfg.Redeliveries == nil || before == nil || before.Retired || now == cmp.Or(before.Window, claim.WindowDefault) {
+	now := window(row)
+	if a.cfg.Redeliveries == nil || before == nil || before.Retired || now == window(before) {
 		return nil
 	}
 	seen, err := a.cfg.Redeliveries.Observed(ctx, row.Tenant, row.Name)

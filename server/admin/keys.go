@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,9 +106,7 @@ func validateScopes(k *registry.Key) error {
 
 // generateKey sets a new ID and secret hash in row, and returns the plaintext key.
 func generateKey(env string, row *registry.Key) (text string, err error) {
-	if env == "" {
-		env = "live"
-	}
+	env = cmp.Or(env, "live")
 	if !tenant.ValidEnv(env) {
 		return "", fault.Invalid("environment", limitEnv)
 	}
@@ -178,9 +177,7 @@ func (a *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequ
 		return nil, err
 	}
 	row := *old
-	if row.Revoked == 0 {
-		row.Revoked = claim.FromTime(a.cfg.Clock())
-	}
+	row.Revoked = cmp.Or(row.Revoked, claim.FromTime(a.cfg.Clock()))
 	if m.GetChange().GetDryRun() || old.Revoked != 0 {
 		return &warifuv1.RevokeKeyResponse{Key: keyMessage(&row, 0)}, nil
 	}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -187,10 +188,7 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, why stri
 
 // window returns a consumer's effective redelivery window.
 func window(c *registry.Consumer) time.Duration {
-	if c.Window == 0 {
-		return claim.WindowDefault
-	}
-	return c.Window
+	return cmp.Or(c.Window, claim.WindowDefault)
 }
 
 // retainJob builds a job. id is the change ID, so a retried request cannot add a second job.

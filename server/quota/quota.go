@@ -38,6 +38,7 @@
 package quota
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -188,9 +189,7 @@ func New(cfg Config) (*Quotas, error) {
 	if cfg.Monotonic == nil {
 		errs = append(errs, errors.New("the Monotonic clock is missing"))
 	}
-	if cfg.Share == 0 {
-		cfg.Share = ShareDefault
-	}
+	cfg.Share = cmp.Or(cfg.Share, ShareDefault)
 	if !(cfg.Share > 0 && cfg.Share <= 1) {
 		errs = append(errs, fmt.Errorf("the Share is %v; it must be above 0 and at most 1", cfg.Share))
 	}

@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -118,16 +119,10 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 	if err := registry.CheckLease(auditLease, cfg.Owner, leaseTTL); err != nil {
 		errs = append(errs, fmt.Errorf("the Owner: %w", err))
 	}
-	if cfg.Interval == 0 {
-		cfg.Interval = IntervalDefault
-	}
-	if cfg.Look == 0 {
-		cfg.Look = min(LookDefault, cfg.Interval)
-	}
+	cfg.Interval = cmp.Or(cfg.Interval, IntervalDefault)
+	cfg.Look = cmp.Or(cfg.Look, min(LookDefault, cfg.Interval))
 	rejectIf(cfg.Look > cfg.Interval, "Look is longer than Interval")
-	if cfg.Pause == 0 {
-		cfg.Pause = PauseDefault
-	}
+	cfg.Pause = cmp.Or(cfg.Pause, PauseDefault)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -1,6 +1,7 @@
 package tenant
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -133,22 +134,13 @@ func newConsumer(c *ConsumerConfig) (*Consumer, []error) {
 
 func (c *ConsumerConfig) withDefaults() ConsumerConfig {
 	full := *c
-	full.Window = orDefault(full.Window, claim.WindowDefault)
-	full.Retention = orDefault(full.Retention, retentionPerWindow*full.Window)
-	full.LeaseMax = orDefault(full.LeaseMax, claim.LeaseMax)
-	full.LeaseDefault = orDefault(full.LeaseDefault, min(claim.LeaseDefault, full.LeaseMax))
-	full.HoldMax = orDefault(full.HoldMax, claim.HoldMaxDefault)
-	if full.ResultBytesMax == 0 {
-		full.ResultBytesMax = claim.ResultBytesDefault
-	}
+	full.Window = cmp.Or(full.Window, claim.WindowDefault)
+	full.Retention = cmp.Or(full.Retention, retentionPerWindow*full.Window)
+	full.LeaseMax = cmp.Or(full.LeaseMax, claim.LeaseMax)
+	full.LeaseDefault = cmp.Or(full.LeaseDefault, min(claim.LeaseDefault, full.LeaseMax))
+	full.HoldMax = cmp.Or(full.HoldMax, claim.HoldMaxDefault)
+	full.ResultBytesMax = cmp.Or(full.ResultBytesMax, claim.ResultBytesDefault)
 	return full
-}
-
-func orDefault(d, fallback time.Duration) time.Duration {
-	if d == 0 {
-		return fallback
-	}
-	return d
 }
 
 func (c *ConsumerConfig) validate() []error {

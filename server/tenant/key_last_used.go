@@ -3,6 +3,7 @@ package tenant
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
@@ -26,9 +27,7 @@ func (s *Syncer) flushLastUsedLoop(ctx context.Context) {
 			return
 		case <-ticks.C:
 		}
-		for id, at := range s.cfg.Directory.Used() {
-			pending[id] = at
-		}
+		maps.Copy(pending, s.cfg.Directory.Used())
 		s.flushLastUsed(ctx, pending)
 	}
 }

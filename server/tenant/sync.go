@@ -1,6 +1,7 @@
 package tenant
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -131,9 +132,7 @@ func NewSyncer(cfg SyncConfig) (*Syncer, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("tenant: %w", err)
 	}
-	if cfg.Interval == 0 {
-		cfg.Interval = IntervalDefault
-	}
+	cfg.Interval = cmp.Or(cfg.Interval, IntervalDefault)
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Float64
 	}

@@ -1,6 +1,8 @@
 package model
 
 import (
+	"cmp"
+
 	"github.com/warifu/warifu/retention/size"
 )
 
@@ -77,12 +79,8 @@ type Cluster struct {
 // nodes to stay within the CPU and storage recommendations, and at least one per copy. vCPUsPerNode
 // defaults to VCPUsRecommended.
 func (c *Cockroach) Cluster(cores, bytes float64, copies, vCPUsPerNode int) (Cluster, error) {
-	if vCPUsPerNode == 0 {
-		vCPUsPerNode = int(c.VCPUsRecommended.Value)
-	}
-	if copies == 0 {
-		copies = size.CockroachReplication
-	}
+	vCPUsPerNode = cmp.Or(vCPUsPerNode, int(c.VCPUsRecommended.Value))
+	copies = cmp.Or(copies, size.CockroachReplication)
 	var f settingErrors
 	f.within("cores", cores, 0, coresMax)
 	f.within("bytes", bytes, 0, 1e18)

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/warifu/warifu/retention/size"
@@ -85,9 +86,7 @@ type Stored struct {
 // At predicts the store and Bloom filter sizes for a key count. falsePositives defaults to
 // size.FalsePositivesDefault.
 func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
-	if falsePositives == 0 {
-		falsePositives = size.FalsePositivesDefault
-	}
+	falsePositives = cmp.Or(falsePositives, size.FalsePositivesDefault)
 	var f settingErrors
 	f.require(keys >= 0 && keys <= 1e15, "keys", "%d is not within 0-1e15", keys)
 	f.within("false_positives", falsePositives, 1e-9, 0.5)
