@@ -86,7 +86,7 @@ func (t *shardRun) load() load {
 func (t *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
 	began := t.cfg.Clock()
 	limit := t.pace.limit(rate)
-	if busy { // short steps, unless the backlog needs more than they can delete
+	if busy { // use the smallest steps that still sustain the rate
 		limit = min(limit, max(stepMin, int(rate*stepFast.Seconds())))
 	}
 	swept, err := t.cfg.Store.Sweep(ctx, storage.Sweep{Shard: t.shard, Cursor: t.Cursor, Limit: limit, After: t.After})

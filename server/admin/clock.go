@@ -75,7 +75,7 @@ func (a *clockService) setStoreTime(ctx context.Context, m changeRequest, back b
 		err = a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.auditEntry(action, "clock", c, clockMessage(before), nil)}})
 	}
 	if err == nil {
-		err = set(ctx) // on a trusted clock too, to finish an interrupted repair
+		err = set(ctx) // even if the clock is trusted, to finish an interrupted repair
 	}
 	switch {
 	case errors.Is(err, storetime.ErrDirection):

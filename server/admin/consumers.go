@@ -160,7 +160,7 @@ func (a *Admin) recordRetentionRaise(row *registry.Consumer, from time.Duration)
 	at := claim.FromTime(a.cfg.Clock().Add(raiseAllowance))
 	var kept []registry.Raise
 	for _, r := range row.Raises {
-		if at.Sub(r.At) < tenant.EffectiveRetention(row) { // older ones no longer matter
+		if at.Sub(r.At) < tenant.EffectiveRetention(row) { // drop increases older than one retention period
 			kept = append(kept, r)
 			at = max(at, r.At)
 		}

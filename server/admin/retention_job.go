@@ -176,7 +176,7 @@ func (r *retentionRun) save(ctx context.Context) error {
 func (r *retentionRun) finish(ctx context.Context, s registry.JobState, why string) error {
 	r.job.State, r.job.Error, r.job.Cursor = s, why, nil
 	if r.cfg.Quotas != nil && r.params.Changed > 0 {
-		r.cfg.Quotas.Recount(r.job.Tenant) // the counters have the old expiries
+		r.cfg.Quotas.Recount(r.job.Tenant) // the usage counters still have the old expiries
 	}
 	if err := r.save(ctx); err != nil {
 		return err

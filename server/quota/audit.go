@@ -60,7 +60,7 @@ type auditor struct {
 	*Census
 	lease   leasejob.Lease
 	renewAt time.Duration // on the monotonic clock; 0 while the lease is not held
-	round   claim.Time    // a round ends when all tenants were audited after this
+	round   claim.Time    // a cycle is complete once every tenant is audited after this time
 	retryAt map[claim.TenantID]time.Duration
 }
 

@@ -35,7 +35,7 @@ type counters struct {
 	stored     ledger
 	counts     histogram     // cached result of stored.best
 	read       time.Duration // when stored was current
-	sending    batch         // sealed, and resent until a ledger has its receipt
+	sending    batch         // frozen by seal, and resent until the ledger lists its receipt
 	pending    batch
 	upperBound Counts // an upper bound of total, which ignores expiries since the last read
 

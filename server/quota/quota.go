@@ -146,7 +146,7 @@ type Config struct {
 	Share float64
 }
 
-// Quotas meter tenants. It is safe for concurrent use. It keeps a tenant's ledger
+// Quotas enforces limits. It is safe for concurrent use. It keeps a tenant's ledger
 // and unsaved changes in memory, both of bounded size.
 type Quotas struct {
 	monotonic  func() time.Duration

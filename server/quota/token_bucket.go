@@ -70,7 +70,7 @@ func (b *bucket) take(n int64) int64 {
 
 // charge takes n tokens even if they are not available, up to the debt limit.
 func (b *bucket) charge(n int64, s bucketLimit) {
-	n = min(n, (b.tokens+s.debtMax())/token+1) // more makes no difference, and could overflow
+	n = min(n, (b.tokens+s.debtMax())/token+1) // cap n so that n*token cannot overflow
 	b.tokens = max(b.tokens-n*token, -s.debtMax())
 }
 

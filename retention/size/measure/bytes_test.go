@@ -25,7 +25,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// The figures of measured.go come from here:
+// The figures of record_sizes.go come from here:
 //
 //	go test -run '^$' -bench BytesPerRecord -benchtime 1x ./retention/size/measure/
 //
