@@ -38,10 +38,14 @@ func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err != nil {
 		return nil, err
 	}
-	if err := w.checkCanCreate(len(w.consumers[w.tenantID()]), consumersMax, "consumers"); err != nil {
+	before := w.consumers[w.tenantID()][m.GetName()] // may be retired by DeleteConsumer
+	count := len(w.consumers[w.tenantID()])
+	if before != nil {
+		count = 0 // an update adds no row, so the limit does not apply
+	}
+	if err := w.checkCanCreate(count, consumersMax, "consumers"); err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.tenantID()][m.GetName()] // may be retired by DeleteConsumer
 	row, err := a.parsePolicy(m, before)
 	if err != nil {
 		return nil, err
