@@ -12,11 +12,11 @@ import (
 // markerLease is short, so that after a crash it expires no later than the event's lease.
 const markerLease = time.Second
 
-// mark claims a marker, an auxiliary event that unmark releases after an isolated run. If the
+// markIsolatedRun claims a marker, an auxiliary event that unmark releases after an isolated run. If the
 // marker's previous lease expired, the previous isolated run crashed. The event's own lease cannot
 // show that, because it also expires after a handler error. If the claim fails, the run proceeds
 // without a marker.
-func mark(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func()) {
+func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func()) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	marker := warifu.Event{Consumer: e.Consumer, ID: fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(e.ID))), Digests: e.Digests, Time: e.Time}

@@ -106,7 +106,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			return warifu.Completion{}, warifu.Retryable(errCrashed)
 		}
 		if a.alone && a.job.suspicion == crashedAgain && !g.Unprotected {
-			crashed, unmark := mark(ctx, h.client, &e)
+			crashed, unmark := markIsolatedRun(ctx, h.client, &e)
 			defer unmark()
 			if a.declined = ctx.Err() != nil; crashed {
 				a.convict()

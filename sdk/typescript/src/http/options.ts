@@ -212,7 +212,7 @@ export function settingsOf<R>(o: IdempotencyOptions<R>, statusMax: number, compo
 function validate<R>(o: IdempotencyOptions<R>, s: RequestSettings<R>): string[] {
   const { waitMs = 0, leaseMs = leaseMinMs } = o;
   const headers = [...(o.allowHeaders ?? []), ...(o.denyHeaders ?? []), o.replayedHeader ?? "x"];
-  const rules: readonly (readonly [bad: boolean, fault: string])[] = [
+  const rules: readonly (readonly [bad: boolean, message: string])[] = [
     [!hasMethod(o.backend, "do"), "backend is missing"],
     [typeof o.consumer !== "string" || !isName(o.consumer), `consumer must be ${nameLimit}`],
     [typeof o.principal !== "function", "principal is missing: it scopes keys to each caller"],

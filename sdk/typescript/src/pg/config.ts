@@ -92,7 +92,7 @@ export function settingsOf(c: InboxConfig): Settings {
 function validate(s: Settings): string[] {
   const window = durationText(s.redeliveryWindowMs);
   const retention = durationText(s.retentionMs);
-  const rules: readonly (readonly [good: boolean, fault: string])[] = [
+  const rules: readonly (readonly [good: boolean, message: string])[] = [
     [tableNameError(s.table) === undefined, tableNameError(s.table) ?? ""],
     [
       s.redeliveryWindowMs >= windowMinMs && s.redeliveryWindowMs <= windowMaxMs,
