@@ -12,7 +12,7 @@ import (
 // markerLease is short, so that after a crash it expires no later than the event's lease.
 const markerLease = time.Second
 
-// markIsolatedRun claims a marker, an auxiliary event that unmark releases after an isolated run. If the
+// markIsolatedRun claims a marker, an auxiliary event that unmark releases after the run. If the
 // marker's previous lease expired, the previous isolated run crashed. The event's own lease cannot
 // show that, because it also expires after a handler error. If the claim fails, the run proceeds
 // without a marker.

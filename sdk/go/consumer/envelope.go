@@ -81,7 +81,7 @@ func (e Envelope) Digests(m *Message) ([]warifu.Digest, error) {
 	if err != nil {
 		payload = o.inner.Body
 	}
-	if string(payload) == "null" { // serializers write an absent payload either way
+	if string(payload) == "null" { // serializers either omit an absent payload or write null
 		payload = nil
 	}
 	sum := digest.Raw(append([]byte(digest.Key(o.attributes...)), payload...))

@@ -46,8 +46,8 @@ func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message
 	return scanned.messages, err
 }
 
-// slotReader runs the queries that select a slot's ready events. They all start with the three
-// parameters of queries/ready.sql.
+// slotReader runs the queries that select a slot's ready events. Their first three parameters
+// are slot, keyWaits and suspended (see queries/ready.sql).
 type slotReader struct {
 	relay                 *Relay
 	slot, keyWaits, bytes int
