@@ -207,3 +207,13 @@ func TestFreeSpace(t *testing.T) {
 		t.Errorf("a new claim after space came back: %+v", f)
 	}
 }
+
+func TestFreeBodiesMinIsComparedWithTheDefault(t *testing.T) {
+	t.Parallel()
+	for free, valid := range map[uint64]bool{100: true, FreeClaimsMinDefault: true, FreeClaimsMinDefault + 1: false} {
+		err := Config{Dir: "store", Clock: storagetest.NewClock(epoch).Now, FreeBodiesMin: free}.validate()
+		if (err == nil) != valid {
+			t.Errorf("FreeBodiesMin %d: got %v, want valid = %v", free, err, valid)
+		}
+	}
+}

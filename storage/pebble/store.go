@@ -135,7 +135,7 @@ func (c Config) validate() error {
 	if c.MemTableBytes > memTableBytesMax {
 		errs = append(errs, fmt.Errorf("pebble: MemTableBytes exceeds %d", memTableBytesMax))
 	}
-	if c.FreeBodiesMin > c.FreeClaimsMin {
+	if c.FreeBodiesMin > cmp.Or(c.FreeClaimsMin, FreeClaimsMinDefault) {
 		errs = append(errs, errors.New("pebble: FreeBodiesMin must not exceed FreeClaimsMin, so that new claims are rejected before results"))
 	}
 	return errors.Join(errs...)
