@@ -52,7 +52,7 @@ DATA ?= ./warifu-data
 ARGS ?= ./...
 # Arguments for vitest: make ts-test TS_ARGS='test/client -t lease'
 TS_ARGS ?=
-# Flags for the benchmarks: make bench BENCH='-only W1,P4'
+# Flags for the benchmarks: make bench BENCH='-only W1,P6'
 BENCH ?=
 FUZZTIME ?= 20s
 SOAK ?= 30m
@@ -369,7 +369,7 @@ compat-check: $(BUF_READY) test-binary ## check that the released Go API, RPCs, 
 bench proof: CGO_ENABLED :=
 
 .PHONY: bench
-bench: ts-build ## compare Warifu with Redis, NATS and PostgreSQL; writes loadtest/results/ (BENCH='-only W1')
+bench: ts-build ## compare Warifu with Redis and PostgreSQL; writes loadtest/results/ (BENCH='-only W1')
 	@.ci/install redis-server postgres
 	$(GO) run ./loadtest/bench $(BENCH)
 

@@ -10,13 +10,8 @@ import (
 	"testing"
 	"time"
 
-	engine "github.com/cockroachdb/pebble/v2"
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
-	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/pebble"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
@@ -67,100 +62,33 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// TestRawWritesWhatTheDriverWrites: the driver reads the claims that the raw
-// side has written.
-func TestRawWritesWhatTheDriverWrites(t *testing.T) {
-	t.Parallel()
-	ev := newEvents()
-	j := &job{Dir: t.TempDir()}
-	tmpl, opts, err := learn(t.Context(), j, ev)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if opts.MemTableSize != pebble.MemTableBytesDefault || opts.Levels[0].FilterPolicy.Name() == engine.NoFilterPolicy.Name() {
-		t.Errorf("the engine's options were not taken over: %d, %s", opts.MemTableSize, opts.Levels[0].FilterPolicy.Name())
-	}
-	reqs := ev.requests(batchLen)
-	db, err := engine.Open(filepath.Join(j.Dir, "db"), opts)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tmpl.write(db, reqs); err != nil {
-		t.Fatal(err)
-	}
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
-	keys := make([]claim.Key, len(reqs))
-	for i := range reqs {
-		keys[i] = reqs[i].Key
-	}
-	err = withStore(t.Context(), j, func(ctx context.Context, s *pebble.Store) error {
-		found, err := s.Get(ctx, keys)
-		for i := range found {
-			want := claim.Fresh(&reqs[i], found[i].Record.ClaimedAt, 0)
-			if d := cmp.Diff(want, found[i].Record); d != "" {
-				t.Errorf("record %d (-want +got):\n%s", i, d)
-				break
-			}
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestTemplateNoticesAnotherLayout(t *testing.T) {
-	t.Parallel()
-	r := &newEvents().requests(1)[0]
-	record := append(append(make([]byte, attemptAt), r.Attempt[:]...), r.Digests[0].Value...)
-	good := template{record: record}
-	if err := good.check(r); err != nil {
-		t.Fatalf("the known layout: %v", err)
-	}
-	for name, spoil := range map[string]func(*template){
-		"AttemptElsewhere": func(t *template) { t.record = append([]byte{0}, record...) },
-		"DigestNotLast":    func(t *template) { t.record = append(bytes.Clone(record), 0) },
-		"TooShort":         func(t *template) { t.record = record[:8] },
-	} {
-		other := good
-		if spoil(&other); other.check(r) == nil {
-			t.Errorf("%s: went unnoticed", name)
-		}
-	}
-}
-
-// TestSmoke runs P4 and P6 for a moment, each side in a child as always.
+// TestSmoke runs P6 for a moment, each side in a child as always.
 func TestSmoke(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
 	o := &options{pairs: 1, seconds: 0.4, retained: 2000}
-	for _, e := range []experiment{{"P4", p4}, {"P6", p6}} {
-		f := &folder{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
-		r, err := f.run(t.Context(), e, func(string) {})
-		if err != nil {
-			t.Fatal(err)
+	e := experiment{"P6", p6}
+	f := &folder{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
+	r, err := f.run(t.Context(), e, func(string) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, side := range r.Order {
+		if len(r.Samples[side]) != 1 || r.Samples[side][0].Ops == 0 {
+			t.Errorf("%s: %s: %+v", e.name, side, r.Samples[side])
 		}
-		for _, side := range r.Order {
-			if len(r.Samples[side]) != 1 || r.Samples[side][0].Ops == 0 {
-				t.Errorf("%s: %s: %+v", e.name, side, r.Samples[side])
-			}
-		}
-		if e.name == "P6" {
-			with := r.Samples[r.Order[0]][0].Extra
-			if with[skippedShare] < 90 || with["filter_keys"] < 2000 {
-				t.Errorf("with the filter: %v", with)
-			}
-			if _, used := r.Samples[r.Order[1]][0].Extra[skippedShare]; used {
-				t.Error("the filter was used where it was to be off")
-			}
-		}
-		if err := f.close(); err != nil {
-			t.Error(err)
-		}
+	}
+	with := r.Samples[r.Order[0]][0].Extra
+	if with[skippedShare] < 90 || with["filter_keys"] < 2000 {
+		t.Errorf("with the filter: %v", with)
+	}
+	if _, used := r.Samples[r.Order[1]][0].Extra[skippedShare]; used {
+		t.Error("the filter was used where it was to be off")
+	}
+	if err := f.close(); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -205,7 +133,7 @@ func TestChildEndsWithItsParent(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
-	line, err := json.Marshal(&job{Role: "driver", Callers: 1, Seconds: 3600, Dir: t.TempDir()})
+	line, err := json.Marshal(&job{Role: roleSweepWithout, Callers: 1, Seconds: 3600, Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,18 +145,18 @@ func TestChildEndsWithItsParent(t *testing.T) {
 
 func TestOptions(t *testing.T) {
 	t.Parallel()
-	o, err := parseOptions([]string{"-only", "P1,P4"}, &bytes.Buffer{})
-	if err != nil || !o.wants("P1") || !o.wants("P4") || o.wants("P3") {
+	o, err := parseOptions([]string{"-only", "P8,P6"}, &bytes.Buffer{})
+	if err != nil || !o.wants("P8") || !o.wants("P6") || o.wants("P3") {
 		t.Errorf("options = %+v, %v", o, err)
 	}
 	if o, err := parseOptions(nil, &bytes.Buffer{}); err != nil || !o.wants("W1") || o.pairs != 5 {
 		t.Errorf("options = %+v, %v", o, err)
 	}
 	o, err = parseOptions([]string{"-records", "500", "-quick", "-only", "W"}, &bytes.Buffer{})
-	if err != nil || o.records != 500 || o.pairs != 1 || !o.wants("W6-sql") || o.wants("idle") || o.wants("P1") {
+	if err != nil || o.records != 500 || o.pairs != 1 || !o.wants("W6-sql") || o.wants("idle") || o.wants("P8") {
 		t.Errorf("options = %+v, %v", o, err)
 	}
-	_, err = parseOptions([]string{"-only", "P1,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9", "-idle", "0s"}, &bytes.Buffer{})
+	_, err = parseOptions([]string{"-only", "P8,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9", "-idle", "0s"}, &bytes.Buffer{})
 	for _, fault := range []string{`unknown experiment "P99"`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records", "-idle"} {
 		if err == nil || !strings.Contains(err.Error(), fault) {
 			t.Errorf("error lacks %s: %v", fault, err)
@@ -336,8 +264,8 @@ func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	o := &options{only: "P4,P6", pairs: 1, seconds: 0.1, retained: 2000, binary: os.Args[0], out: t.TempDir()}
-	if err := o.measure(ctx, &run{}, t.TempDir(), cancelOn{"P4 took", cancel}); err == nil {
+	o := &options{only: "P6,P7", pairs: 1, seconds: 0.1, retained: 2000, completed: 200, binary: os.Args[0], out: t.TempDir()}
+	if err := o.measure(ctx, &run{}, t.TempDir(), cancelOn{"P6 took", cancel}); err == nil {
 		t.Error("the interrupted run succeeded")
 	}
 	reports, err := filepath.Glob(filepath.Join(o.out, "results", "*.md"))
@@ -345,7 +273,7 @@ func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
 		t.Fatalf("reports: %v, %v", reports, err)
 	}
 	text, err := os.ReadFile(reports[0])
-	if err != nil || !bytes.Contains(text, []byte("| P4 |")) || bytes.Contains(text, []byte("| P6 |")) {
-		t.Errorf("want a report of P4 alone, got %v:\n%s", err, text)
+	if err != nil || !bytes.Contains(text, []byte("| P6 |")) || bytes.Contains(text, []byte("| P7 |")) {
+		t.Errorf("want a report of P6 alone, got %v:\n%s", err, text)
 	}
 }

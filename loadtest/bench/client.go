@@ -14,7 +14,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/loadtest/measure"
-	"github.com/warifu/warifu/loadtest/peers"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -135,21 +134,4 @@ func bearer(key string) connect.ClientInterceptor {
 			return next(ctx, spec)
 		}
 	}
-}
-
-func redisClaim(ctx context.Context, j *job) (s measure.Sample, err error) {
-	ev := newEvents()
-	op, end := peers.RedisClaims(j.Address, j.Callers, func() string { return ev.id(ev.take(1)) })
-	defer func() { err = errors.Join(err, end()) }()
-	return measure.Loop(ctx, j.plan(), op)
-}
-
-func natsClaim(ctx context.Context, j *job) (s measure.Sample, err error) {
-	ev := newEvents()
-	op, end, err := peers.NATSClaims(ctx, j.Address, func() string { return ev.id(ev.take(1)) })
-	if err != nil {
-		return s, err
-	}
-	defer func() { err = errors.Join(err, end()) }()
-	return measure.Loop(ctx, j.plan(), op)
 }

@@ -10,7 +10,6 @@ import (
 	"regexp"
 
 	"github.com/warifu/warifu/loadtest/measure"
-	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
@@ -32,9 +31,9 @@ var all = []experiment{
 	{"W1", againstRedis(callersSDK, 1.25)}, {"W2", againstRedis(16, 1)}, {"W2-1", againstRedis(1, 0.8)},
 	{"W3", againstTable(callersSQL, 3)}, {"W4", againstTable(1, 0.55)}, {"W5", w5},
 	{"regression", regression(embedded)}, {"regression-sql", regression(postgreSQL)},
-	{"P1", p1}, {"P3", p3}, {"P4", p4}, {"P6", p6}, {"P8", p8}, {"P6-sql", p6SQL}, {"P8-sql", p8SQL},
+	{"P3", p3}, {"P6", p6}, {"P8", p8}, {"P8-sql", p8SQL},
 	{"allocations", countAllocations}, {"client", countClientAllocations},
-	{"P7", p7}, {"P7-sql", p7SQL}, {"P10", p10}, {"P3-platform", p3Platform}, {"neighbours", neighbours},
+	{"P7", p7}, {"P7-sql", p7SQL}, {"P10", p10}, {"neighbours", neighbours},
 	// Last, because the loaded databases stay up and autovacuum would disturb the others.
 	{"W6", w6(embedded)}, {"W7", w7}, {"W6-sql", w6(postgreSQL)}, {"idle", idle},
 	// After those, because they add records to the loaded stores.
@@ -91,39 +90,6 @@ func (f *folder) measured(ctx context.Context, name string, round int, j job) (m
 	return s, errors.Join(err, <-ended)
 }
 
-// p1: claims through the SDK against what people use today.
-func p1(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	ours, err := f.startWarifu(ctx)
-	if err != nil {
-		return nil, err
-	}
-	redis, err := f.startRedis(ctx)
-	if err != nil {
-		return nil, err
-	}
-	program, err := peers.NATSProgram(ctx, f.opts.tools)
-	if err != nil {
-		return nil, err
-	}
-	nats, natsAddress, err := peers.StartNATS(ctx, program, f.sub("nats"))
-	if err != nil {
-		return nil, err
-	}
-	f.stops = append(f.stops, nats.Stop)
-	return &ratio.Experiment{
-		Name: f.name,
-		Sides: []ratio.Side{
-			f.side("Go SDK, 256 callers", ours.job("sdk-claim", callersSDK)),
-			f.side("Redis SET NX, fsync always", redis.job("redis", callersSDK)),
-			f.side("NATS JetStream, sync always", job{Role: "nats", Callers: callersSDK, Address: natsAddress, PID: nats.PID()}),
-		},
-		Comparisons: []ratio.Comparison{
-			{ID: "P1", Unit: "claims", Ours: "Go SDK, 256 callers", Against: "Redis SET NX, fsync always", Budget: 2},
-			{ID: "P1", Unit: "claims", Ours: "Go SDK, 256 callers", Against: "NATS JetStream, sync always", Budget: 8},
-		},
-	}, nil
-}
-
 // p3: single claims against the transport alone.
 func p3(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
@@ -144,23 +110,6 @@ func p3(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			{ID: "P3", Unit: "claims", Ours: "unary Claim, 64 callers", Against: "empty Connect handler", Budget: 0.8},
 		},
 	}, nil
-}
-
-// p4: arbiter and driver against the engine alone.
-func p4(_ context.Context, f *folder) (*ratio.Experiment, error) {
-	e := &ratio.Experiment{Name: f.name}
-	short := f.opts.seconds / 2 // for what has no budget
-	e.Sides = []ratio.Side{
-		f.fresh("arbiter + driver, 8 × 500", "", job{Role: "driver", Callers: submitters}),
-		f.fresh("raw engine, 8 × 500", "", job{Role: "raw", Callers: submitters}),
-		f.fresh("arbiter + driver, 1 × 500", "", job{Role: "driver", Callers: 1, Seconds: short}),
-		f.fresh("raw engine, 1 × 500", "", job{Role: "raw", Callers: 1, Seconds: short}),
-	}
-	e.Comparisons = []ratio.Comparison{
-		{ID: "P4", Unit: "claims", Ours: "arbiter + driver, 8 × 500", Against: "raw engine, 8 × 500", Budget: 0.7},
-		{ID: "P4", Unit: "claims", Ours: "arbiter + driver, 1 × 500", Against: "raw engine, 1 × 500"},
-	}
-	return e, nil
 }
 
 // p6: fresh keys among many, with the filter and without.

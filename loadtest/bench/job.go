@@ -39,8 +39,6 @@ type job struct {
 	Keys int
 	// NoFilter turns the store's filter off.
 	NoFilter bool
-	// Duplicates is the share of keys in a batch that are stored, in percent.
-	Duplicates int
 	// Ordered makes whole-job IDs time-ordered UUIDs instead of random ones.
 	Ordered bool
 	// Profile is the file of a CPU profile; empty: none.
@@ -65,14 +63,9 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"sdk-replay":     sdkReplay,
 	"sdk-prepare":    sdkPrepare,
 	"unary":          unary,
-	"redis":          redisClaim,
-	"nats":           natsClaim,
-	"driver":         driverClaim,
-	"raw":            rawWrite,
 	"fill":           fill,
 	"retained":       retained,
 	"allocations":    allocations,
-	"sql-fill":       sqlFill,
 	roleClientClaim:  clientAllocations(claimEvent),
 	roleClientLife:   clientAllocations(lifeOfEvent),
 	roleClientDo:     clientAllocations(doEvent),
@@ -82,7 +75,6 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	roleSweepWithout: sweepWithout,
 	roleSweepBeside:  sweepBeside,
 	roleSweepAlone:   sweepAlone,
-	"sql-mix":        sqlMix,
 }
 
 // parallel calls do for 0 to n-1 from several goroutines. It stops at the first error.
@@ -127,8 +119,11 @@ func child(ctx context.Context, in io.Reader, out io.Writer) error {
 		_, err := io.Copy(io.Discard, lines)
 		cancel(fmt.Errorf("the parent process exited: %w", errors.Join(err, io.EOF)))
 	}()
-	if j.Role == roleEmpty {
+	switch j.Role {
+	case roleEmpty:
 		return serveEmpty(ctx, out)
+	case rolePlatform:
+		return servePlatform(ctx, &j, out)
 	}
 	s, err := j.do(ctx)
 	if err != nil {

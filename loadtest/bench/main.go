@@ -55,7 +55,6 @@ type options struct {
 	quick     bool
 	profile   string
 	dir       string
-	tools     string
 	out       string
 }
 
@@ -63,11 +62,11 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	o := &options{}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(out)
-	flags.StringVar(&o.only, "only", "", "comma-separated experiments to run, such as W1,P4; W selects W1 to W7 (default all)")
+	flags.StringVar(&o.only, "only", "", "comma-separated experiments to run, such as W1,P6; W selects W1 to W7 (default all)")
 	flags.IntVar(&o.pairs, "pairs", 5, "number of measured rounds after the warm-up round")
 	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement in seconds")
 	flags.IntVar(&o.retained, "retained", 2_000_000, "number of stored records in P6")
-	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that P8 and P6-sql claim again; P7 sweeps 10 times as many, and P7-sql 4 times")
+	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that P8 and P8-sql claim again; P7 sweeps 10 times as many, and P7-sql 4 times")
 	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of W5")
 	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of W6, W7, idle and console; the small ones have a tenth; 10 million need about 20 GB")
 	flags.DurationVar(&o.idle, "idle", 2*time.Minute, "how long the idle experiment counts, once the servers have built their Bloom filters")
@@ -78,7 +77,6 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.BoolVar(&o.quick, "quick", false, "run one short round with small stores, to check the setup")
 	flags.StringVar(&o.profile, "profile", "", "directory for CPU profiles, named EXPERIMENT-SIDE-ROUND.{client,server}.pprof")
 	flags.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores, on the disk to measure")
-	flags.StringVar(&o.tools, "tools", ".tools/bin", "directory that caches the NATS server binary")
 	flags.StringVar(&o.out, "out", "loadtest", "directory whose results/ subdirectory receives the report and the samples")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
@@ -103,7 +101,7 @@ func (o *options) validate() error {
 	fault(o.pairs < 1 || o.pairs > 99, "-pairs must be 1-99")
 	fault(o.seconds <= 0 || o.seconds > 60, "-seconds must be above 0 and at most 60")
 	fault(o.retained < batchLen, "-retained must be at least one batch")
-	fault(o.completed < sqlBatch, fmt.Sprintf("-completed must be at least %d", sqlBatch))
+	fault(o.completed < 200, "-completed must be at least 200")
 	fault(o.sized < 1, "-sized must be at least 1")
 	fault(o.records < 10, "-records must be at least 10")
 	fault(o.idle <= 0 || o.idle > 30*time.Minute, "-idle must be above 0s and at most 30m")

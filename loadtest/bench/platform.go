@@ -5,24 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 
-	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/loadtest/measure"
-	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/server"
-	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -37,22 +26,6 @@ const (
 	noisyQuota        = 100 // claims a second of the tenant that makes noise
 )
 
-// Roles of servers in children: the whole product, and the same store, arbiter,
-// messages and HTTP server without authentication, quotas and policies.
-const (
-	rolePlatform = "platform"
-	roleBare     = "bare"
-)
-
-func init() {
-	roles[rolePlatform] = func(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the signature of every role
-		return measure.Sample{}, serveStore(ctx, j, platformHandler)
-	}
-	roles[roleBare] = func(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the signature of every role
-		return measure.Sample{}, serveStore(ctx, j, bareHandler)
-	}
-}
-
 // served is a handler on a store, and the keys of its two tenants.
 type served struct {
 	handler    http.Handler
@@ -60,11 +33,14 @@ type served struct {
 	run        func(context.Context) error
 }
 
-// serveStore serves on a free loopback port until ctx ends. It says where, and
-// the keys of two tenants.
-func serveStore(ctx context.Context, j *job, build func(*pebble.Store) (*served, error)) error {
+// rolePlatform is the role of a child process that runs a multi-tenant server.
+const rolePlatform = "platform"
+
+// servePlatform serves on a free loopback port until ctx is done. It first prints its URL and
+// the API keys of the measured tenant and the noisy tenant.
+func servePlatform(ctx context.Context, j *job, out io.Writer) error {
 	return withStore(ctx, j, func(ctx context.Context, store *pebble.Store) (err error) {
-		s, err := build(store)
+		s, err := platformHandler(store)
 		if err != nil {
 			return err
 		}
@@ -83,7 +59,7 @@ func serveStore(ctx context.Context, j *job, build func(*pebble.Store) (*served,
 		api := server.NewHTTPServer(s.handler)
 		stop := context.AfterFunc(ctx, func() { _ = api.Close() }) // nobody counts any more
 		defer stop()
-		if _, err := fmt.Fprintf(os.Stdout, "http://%s %s %s\n", listener.Addr(), s.key, s.noisy); err != nil {
+		if _, err := fmt.Fprintf(out, "http://%s %s %s\n", listener.Addr(), s.key, s.noisy); err != nil {
 			return errors.Join(err, listener.Close())
 		}
 		if err := api.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -135,58 +111,10 @@ func platformHandler(store *pebble.Store) (*served, error) {
 	return s, nil
 }
 
-// bareClaims asks the arbiter and nobody else.
-type bareClaims struct {
-	warifuv1connect.UnimplementedClaimServiceHandler
-	arbiter *arbiter.Arbiter
-}
-
-func bareHandler(store *pebble.Store) (*served, error) {
-	arb, err := arbiter.New(arbiter.Config{Store: store})
-	if err != nil {
-		return nil, err
-	}
-	dispatcher := connect.NewServer()
-	warifuv1connect.RegisterClaimServiceHandler(dispatcher, &bareClaims{arbiter: arb})
-	mux := http.NewServeMux()
-	connecthttp.Mount(mux, dispatcher, connecthttp.WithCompressors())
-	return &served{handler: mux, key: "none", noisy: "none", run: arb.Run}, nil
-}
-
-// Claim is what a claim costs when everybody may do everything.
-func (b *bareClaims) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
-	attempt, err := uuid.Parse(m.GetAttemptId())
-	if err != nil {
-		return nil, err
-	}
-	r := claim.Request{
-		Key: claim.Key{Tenant: 1, Consumer: m.GetConsumer(), EventID: m.GetEventId()}, Attempt: claim.AttemptID(attempt),
-		InsertBefore: claim.Never, Lease: claim.LeaseDefault,
-		Policy: claim.DefaultPolicy(),
-	}
-	for _, d := range m.GetDigests() {
-		r.Digests = append(r.Digests, claim.Digest{Scheme: d.GetScheme(), Value: d.GetValue()})
-	}
-	a := b.arbiter.Claim(ctx, []claim.Request{r})[0]
-	if a.Err != nil {
-		return nil, a.Err
-	}
-	if a.Decision != claim.Granted {
-		return nil, fmt.Errorf("a new event got the decision %s", a.Decision)
-	}
-	return &warifuv1.ClaimResponse{
-		Decision: warifuv1.Decision_DECISION_GRANTED, Consumer: m.GetConsumer(), EventId: m.GetEventId(), ProtocolVersion: 1,
-		Grant: &warifuv1.Grant{
-			Fence: int64(a.Fence), Attempt: a.Attempt, LeaseRemaining: durationpb.New(a.Lease), AttemptId: m.GetAttemptId(),
-		},
-		ExpiresAt: timestamppb.New(time.UnixMicro(int64(a.ExpiresAt))),
-	}, nil
-}
-
 // startServed starts a server of one of the roles above; noisy is the key of its
 // other tenant.
-func (f *folder) startServed(ctx context.Context, role string) (t *target, noisy string, err error) {
-	c, err := startChild(ctx, &job{Role: role, Dir: f.sub(role)})
+func (f *folder) startServed(ctx context.Context) (t *target, noisy string, err error) {
+	c, err := startChild(ctx, &job{Role: rolePlatform, Dir: f.sub(rolePlatform)})
 	if err != nil {
 		return nil, "", err
 	}
@@ -194,29 +122,7 @@ func (f *folder) startServed(ctx context.Context, role string) (t *target, noisy
 	line, err := bufio.NewReader(c.out).ReadString('\n')
 	words := strings.Fields(line)
 	if err != nil || len(words) != 3 {
-		return nil, "", fmt.Errorf("%s: unexpected output %q: %w", role, line, err)
+		return nil, "", fmt.Errorf("platform: unexpected output %q: %w", line, err)
 	}
 	return &target{url: words[0], key: words[1], pid: c.cmd.Process.Pid}, words[2], nil
-}
-
-// p3Platform: what authentication, quotas and policies add to P3. The side
-// without them has the ordinary codec of messages, which is a little slower than
-// the product's.
-func p3Platform(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	with, _, err := f.startServed(ctx, rolePlatform)
-	if err != nil {
-		return nil, err
-	}
-	without, _, err := f.startServed(ctx, roleBare)
-	if err != nil {
-		return nil, err
-	}
-	const ours, against = "unary Claim, 1000 tenants with quotas", "no authentication, quota, policy"
-	return &ratio.Experiment{
-		Name:  f.name,
-		Sides: []ratio.Side{f.side(ours, with.job("unary", callersUnary)), f.side(against, without.job("unary", callersUnary))},
-		Comparisons: []ratio.Comparison{
-			{ID: "P3", Unit: "claims", Ours: ours, Against: against, Budget: 0.9},
-		},
-	}, nil
 }

@@ -37,7 +37,7 @@ const (
 // sends ten times that, and beside bombs and slow connections. Callers wait for
 // their answers, so that the ratio of rates is that of times.
 func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	t, noisy, err := f.startServed(ctx, rolePlatform)
+	t, noisy, err := f.startServed(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,6 @@ type run struct {
 	FileSystem string    `json:"file_system"`
 	Go         string    `json:"go"`
 	Redis      string    `json:"redis"`
-	NATS       string    `json:"nats"`
 	Postgres   string    `json:"postgres"`
 	LoadBefore string    `json:"load_before"`
 	LoadAfter  string    `json:"load_after"`
@@ -47,7 +46,7 @@ func describe(ctx context.Context, dir string) *run {
 		Commit: commit, Changed: status != "", Began: time.Now().UTC().Truncate(time.Second),
 		CPU: machine.CPU(), Cores: runtime.NumCPU(), Memory: fmt.Sprintf("%d kB", machine.Memory()>>10),
 		Kernel: machine.Kernel(), FileSystem: machine.FileSystem(dir), Go: runtime.Version(),
-		Redis: redisVersion(redis), NATS: peers.NATSVersion, LoadBefore: machine.LoadAverage(),
+		Redis: redisVersion(redis), LoadBefore: machine.LoadAverage(),
 	}
 }
 
@@ -109,7 +108,7 @@ func (o *options) document(about *run, results []*ratio.Result) string {
 	b.WriteString("# Benchmark results\n\nWritten by `go run ./loadtest/bench`. See docs/performance.md for the method.\n\n")
 	fmt.Fprintf(&b, "- Commit %s%s, %s to %s\n", about.Commit, changed, about.Began.Format(time.DateTime), about.Ended.Format("15:04:05 MST"))
 	fmt.Fprintf(&b, "- %s, %d cores, %s, Linux %s, %s, %s\n", about.CPU, about.Cores, about.Memory, about.Kernel, about.FileSystem, about.Go)
-	fmt.Fprintf(&b, "- Redis %s, NATS %s, PostgreSQL %s; load average %s before, %s after\n", about.Redis, about.NATS, about.Postgres, about.LoadBefore, about.LoadAfter)
+	fmt.Fprintf(&b, "- Redis %s, PostgreSQL %s; load average %s before, %s after\n", about.Redis, about.Postgres, about.LoadBefore, about.LoadAfter)
 	fmt.Fprintf(&b, "- %d alternating rounds of %g s per side, after one warm-up round; values are medians (minimum–maximum)\n\n", o.pairs, o.seconds)
 	if o.binary+o.server != "" {
 		fmt.Fprintf(&b, "Server: `%s %s`\n\n", cmp.Or(o.binary, "warifu"), o.server)

@@ -1,70 +1,11 @@
 package main
 
 import (
-	"path/filepath"
 	"testing"
 
-	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/peers"
-	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
-
-// TestSmokeSQL runs what needs a PostgreSQL and no server of ours.
-func TestSmokeSQL(t *testing.T) {
-	t.Parallel()
-	testdb.Require(t)
-	o := &options{pairs: 1, seconds: 0.5, completed: 1000}
-	for _, e := range []experiment{{"P6-sql", p6SQL}} {
-		t.Run(e.name, func(t *testing.T) {
-			t.Parallel()
-			f := &folder{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
-			t.Cleanup(func() {
-				if err := f.close(); err != nil {
-					t.Error(err)
-				}
-			})
-			r, err := f.run(t.Context(), e, func(string) {})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, f := range r.Floors {
-				number := func(s *measure.Sample) float64 { return s.Extra[f.Key] }
-				if got := r.Of(f.Side, number).Median; got <= 0 && !mayBeZero[f.Side+f.Key] {
-					t.Errorf("%s: %v", f.What, got)
-				}
-			}
-			checkSQL[e.name](t, r)
-		})
-	}
-}
-
-// mayBeZero are numbers, by side and key, that are zero when all is well.
-var mayBeZero = map[string]bool{
-	"100 % duplicates, filter on" + insertedShare: true,
-	"100 % duplicates, filter on" + logPerKey:     true,
-	"100 % duplicates, filter off" + logPerKey:    true,
-}
-
-// checkSQL is what the numbers of each experiment have to show on any machine.
-var checkSQL = map[string]func(*testing.T, *ratio.Result){
-	"P6-sql": func(t *testing.T, r *ratio.Result) {
-		t.Helper()
-		for side, want := range map[string][2]float64{ // trips, share of keys inserted
-			"0 % duplicates, filter off":   {1, 100},
-			"50 % duplicates, filter off":  {1, 100},
-			"50 % duplicates, filter on":   {2, 50},
-			"100 % duplicates, filter off": {1, 100},
-			"100 % duplicates, filter on":  {1, 0},
-		} {
-			got := r.Samples[side][0].Extra
-			// A false positive is read, and then inserted all the same.
-			if got[tripsPerBatch] != want[0] || got[insertedShare] != want[1] {
-				t.Errorf("%s: %v trips and %v %% inserted, want %v", side, got[tripsPerBatch], got[insertedShare], want)
-			}
-		}
-	},
-}
 
 // withPostgres returns a benchmark directory and its database for one test.
 func withPostgres(t *testing.T) (*folder, *postgres) {

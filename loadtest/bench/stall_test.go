@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
@@ -19,26 +18,22 @@ func TestSQLStallDoesNotAbortRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	j := &job{Address: db.url}
-	err := withSQL(t.Context(), j, func(ctx context.Context, claimStore *sqlstore.Store) error {
-		return withSwept(ctx, j, 0, func(ctx context.Context, sweepStore swept) error {
-			if err := db.server.Pause(); err != nil {
-				return err
-			}
-			ev := newEvents()
-			var callers sync.WaitGroup
-			defer callers.Wait()
-			for name, store := range map[string]storage.Store{"claim jobs": claimStore, "sweep jobs": sweepStore} {
-				for range sqlstore.ConnsDefault + 1 {
-					callers.Go(func() {
-						if err := claimAndComplete(ctx, store, ev.requests(1), randomResult); err != nil {
-							t.Errorf("%s: %v", name, err)
-						}
-					})
+	err := withSwept(t.Context(), j, 0, func(ctx context.Context, store swept) error {
+		if err := db.server.Pause(); err != nil {
+			return err
+		}
+		ev := newEvents()
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for range sqlstore.ConnsDefault + 1 {
+			callers.Go(func() {
+				if err := claimAndComplete(ctx, store, ev.requests(1), randomResult); err != nil {
+					t.Error(err)
 				}
-			}
-			time.Sleep(max(sqlstore.CallTimeoutDefault, sqlstore.ConnectTimeoutDefault) + time.Second)
-			return db.server.Resume()
-		})
+			})
+		}
+		time.Sleep(max(sqlstore.CallTimeoutDefault, sqlstore.ConnectTimeoutDefault) + time.Second)
+		return db.server.Resume()
 	})
 	if err != nil {
 		t.Error(err)

@@ -69,7 +69,7 @@ func sweepFill(ctx context.Context, j *job) (measure.Sample, error) {
 func sweepWithout(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
 	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
-		s, err = claimThroughArbiter(ctx, j, store, 1, &claims)
+		s, err = claimThroughArbiter(ctx, j, store, &claims)
 		return err
 	})
 	return s, err
@@ -87,7 +87,7 @@ func sweepBeside(ctx context.Context, j *job) (s measure.Sample, err error) {
 			return err
 		}
 		return beside(ctx, sweeper.Run, func(ctx context.Context) error {
-			if s, err = claimThroughArbiter(ctx, j, store, 1, &claims); err != nil {
+			if s, err = claimThroughArbiter(ctx, j, store, &claims); err != nil {
 				return err
 			}
 			c := sweeper.Counters()
@@ -108,8 +108,8 @@ func newSweeper(store swept, rate func() float64) (*sweep.Sweeper, error) {
 	})
 }
 
-// claimThroughArbiter claims new events in batches of n, and counts them in claims.
-func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, n int, claims *atomic.Int64) (s measure.Sample, err error) {
+// claimThroughArbiter claims new events one at a time, and counts them in claims.
+func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, claims *atomic.Int64) (s measure.Sample, err error) {
 	arb, err := arbiter.New(arbiter.Config{Store: store})
 	if err != nil {
 		return s, err
@@ -118,13 +118,11 @@ func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, n int
 	err = beside(ctx, arb.Run, func(ctx context.Context) error {
 		<-arb.Started()
 		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
-			for _, a := range arb.Claim(ctx, ev.requests(n)) {
-				if a.Err != nil || a.Decision != claim.Granted {
-					return 0, fmt.Errorf("a new event got the decision %s: %w", a.Decision, a.Err)
-				}
+			if a := arb.Claim(ctx, ev.requests(1))[0]; a.Err != nil || a.Decision != claim.Granted {
+				return 0, fmt.Errorf("a new event got the decision %s: %w", a.Decision, a.Err)
 			}
-			claims.Add(int64(n))
-			return n, nil
+			claims.Add(1)
+			return 1, nil
 		})
 		return err
 	})

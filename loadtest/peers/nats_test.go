@@ -258,7 +258,7 @@ func TestRealNATS(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: builds and runs a NATS server")
 	}
-	// The benchmarks share this copy.
+	// Later test runs reuse this copy.
 	program, err := NATSProgram(t.Context(), filepath.Join("..", "..", ".tools", "bin"))
 	if err != nil {
 		t.Fatal(err)
