@@ -42,23 +42,22 @@ func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		return nil, err
 	}
 	quiet := f.side("4 callers alone", t.job("unary", callersQuiet))
-	beside := func(name string, trouble func(context.Context) error) ratio.Side {
+	sideWith := func(name string, trouble func(context.Context) error) ratio.Side {
 		s := f.side(name, t.job("unary", callersQuiet))
-		return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
-			ctx, cancel := context.WithCancel(ctx)
-			ended := make(chan error, 1)
-			go func() { ended <- trouble(ctx) }()
-			sample, err := s.Measure(ctx, round)
-			cancel()
-			return sample, errors.Join(err, <-ended)
+		return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (sample measure.Sample, err error) {
+			err = beside(ctx, trouble, func(ctx context.Context) (err error) {
+				sample, err = s.Measure(ctx, round)
+				return err
+			})
+			return sample, err
 		}}
 	}
 	const within, over, attacked = "with a tenant at its quota", "with a tenant at 10 times its quota", "with gzip bombs and 200 slow connections"
 	e := &ratio.Experiment{Name: f.name, Sides: []ratio.Side{
 		quiet,
-		beside(within, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*9/10) }),
-		beside(over, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*10) }),
-		beside(attacked, func(ctx context.Context) error { return attack(ctx, t.url, noisy) }),
+		sideWith(within, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*9/10) }),
+		sideWith(over, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*10) }),
+		sideWith(attacked, func(ctx context.Context) error { return attack(ctx, t.url, noisy) }),
 	}}
 	for name, budget := range map[string]float64{within: 1 / 1.2, over: 1 / 1.2, attacked: 1 / 1.1} {
 		e.Comparisons = append(e.Comparisons, ratio.Comparison{ID: f.name, Unit: "claims", Ours: name, Against: quiet.Name, Budget: budget})

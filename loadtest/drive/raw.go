@@ -145,7 +145,7 @@ func (a *answer) ofMessage(asked *warifuv1.ClaimRequest, m *warifuv1.ClaimRespon
 		a.code = codeOther
 		return
 	}
-	c.Word = decisionWord(m.GetDecision())
+	c.Word = words[m.GetDecision()]
 	switch m.GetDecision() {
 	case warifuv1.Decision_DECISION_GRANTED:
 		g := m.GetGrant()
@@ -179,8 +179,6 @@ var words = func() map[warifuv1.Decision]string {
 	}
 	return all
 }()
-
-func decisionWord(d warifuv1.Decision) string { return words[d] }
 
 // ended notes how a completion ended.
 func (s *Stream) ended(n uint64, fence int64, sent time.Duration, err error) {

@@ -23,9 +23,9 @@ var (
 	ErrForgets = errors.New("increase the retention or shorten the scenario")
 )
 
-// preflight asks before any load whether the server can be reached, the keys are
+// Preflight asks before any load whether the server can be reached, the keys are
 // good, and the consumers are for load tests. It names every fault.
-func (r *Run) preflight(ctx context.Context) error {
+func (r *Run) Preflight(ctx context.Context) error {
 	type pair struct{ tenant, consumer string }
 	type answer struct {
 		policy warifu.Policy

@@ -160,14 +160,10 @@ func adaptive(s *scenario.Scenario) bool {
 	return false
 }
 
-// Preflight asks what Do asks before it makes any load, for whoever starts processes
-// that would all say the same.
-func (r *Run) Preflight(ctx context.Context) error { return r.preflight(ctx) }
-
 // Do carries the scenario out. A run that was interrupted has a report too. That of
 // one process among several is a part, for report.Merge: its thresholds are not judged.
 func (r *Run) Do(ctx context.Context) (*report.Report, error) {
-	if err := r.preflight(ctx); err != nil {
+	if err := r.Preflight(ctx); err != nil {
 		return nil, err
 	}
 	c := &r.config

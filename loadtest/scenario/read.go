@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -76,10 +77,10 @@ func Read(r io.Reader) (*Scenario, error) {
 }
 
 func (s *Scenario) withDefaults() {
-	s.Knee.Achieved = orDefault(s.Knee.Achieved, achievedDefault)
-	s.Knee.P99 = orDefault(s.Knee.P99, p99Default)
+	s.Knee.Achieved = cmp.Or(s.Knee.Achieved, achievedDefault)
+	s.Knee.P99 = cmp.Or(s.Knee.P99, p99Default)
 	if s.Lab != nil {
-		s.Lab.Store, s.Lab.Replicas = word(s.Lab.Store, "embedded"), orDefault(s.Lab.Replicas, 1)
+		s.Lab.Store, s.Lab.Replicas = word(s.Lab.Store, "embedded"), cmp.Or(s.Lab.Replicas, 1)
 	}
 	for i := range s.Faults {
 		s.Faults[i].Kind = word(s.Faults[i].Kind, "")
@@ -96,43 +97,33 @@ func (s *Scenario) withDefaults() {
 }
 
 func (s *Stream) withDefaults() {
-	s.Consumer = orDefault(s.Consumer, ConsumerDefault)
+	s.Consumer = cmp.Or(s.Consumer, ConsumerDefault)
 	s.Call, s.Work = word(s.Call, CallSDK), word(s.Work, WorkComplete)
 	s.Keys, s.Arrivals = word(s.Keys, KeysFresh), word(s.Arrivals, ArrivalsPoisson)
 	if s.Rate == 0 {
-		s.Share = orDefault(s.Share, 1)
+		s.Share = cmp.Or(s.Share, 1)
 	}
 	if s.Duplicates.Share > 0 {
-		s.Duplicates.Lag = orDefault(s.Duplicates.Lag, lagDefault)
+		s.Duplicates.Lag = cmp.Or(s.Duplicates.Lag, lagDefault)
 	}
 	if s.ResultBytes == nil {
-		s.ResultBytes = new(int)
-		*s.ResultBytes = resultDefault
+		s.ResultBytes = new(resultDefault)
 	}
 	if s.DigestBytes == nil {
-		s.DigestBytes = new(int)
-		*s.DigestBytes = digestDefault
+		s.DigestBytes = new(digestDefault)
 	}
-	s.EventIDBytes = orDefault(s.EventIDBytes, eventIDDefault)
-	s.BacklogMax = orDefault(s.BacklogMax, backlogDefault)
+	s.EventIDBytes = cmp.Or(s.EventIDBytes, eventIDDefault)
+	s.BacklogMax = cmp.Or(s.BacklogMax, backlogDefault)
 	if s.Call != CallBatch {
-		s.InFlightMax = orDefault(s.InFlightMax, inFlightDefault)
+		s.InFlightMax = cmp.Or(s.InFlightMax, inFlightDefault)
 		return
 	}
-	s.BatchMax, s.Senders = orDefault(s.BatchMax, batchDefault), orDefault(s.Senders, sendersDefault)
-	s.Linger = orDefault(s.Linger, lingerDefault)
+	s.BatchMax, s.Senders = cmp.Or(s.BatchMax, batchDefault), cmp.Or(s.Senders, sendersDefault)
+	s.Linger = cmp.Or(s.Linger, lingerDefault)
 }
 
 // word returns an enum value in the spelling of its constant.
-func word[T ~string](v, fallback T) T { return orDefault(T(input.Fold(string(v))), fallback) }
-
-func orDefault[T comparable](v, fallback T) T {
-	var zero T
-	if v == zero {
-		return fallback
-	}
-	return v
-}
+func word[T ~string](v, fallback T) T { return cmp.Or(T(input.Fold(string(v))), fallback) }
 
 // faults gathers what is wrong.
 type faults []error

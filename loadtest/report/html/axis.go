@@ -1,6 +1,7 @@
 package html
 
 import (
+	"fmt"
 	"math"
 	"strconv"
 
@@ -127,17 +128,11 @@ func (a axis) times() []tick {
 // clockText is a time of the run: 45 s, 2:30, 1:15:00.
 func clockText(s float64) string {
 	n := int(s)
-	two := func(n int) string {
-		if n < 10 {
-			return "0" + strconv.Itoa(n)
-		}
-		return strconv.Itoa(n)
-	}
 	switch {
 	case n < 60:
 		return strconv.Itoa(n) + " s"
 	case n < 3600:
-		return strconv.Itoa(n/60) + ":" + two(n%60)
+		return fmt.Sprintf("%d:%02d", n/60, n%60)
 	}
-	return strconv.Itoa(n/3600) + ":" + two(n/60%60) + ":" + two(n%60)
+	return fmt.Sprintf("%d:%02d:%02d", n/3600, n/60%60, n%60)
 }

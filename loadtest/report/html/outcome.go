@@ -1,6 +1,7 @@
 package html
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -113,7 +114,7 @@ func resources(r *report.Report) section {
 		s.Missing = "Not measured: the server's metrics were not read. Run the load test with --metrics."
 		return s
 	}
-	s.Lead = "From " + orUnknown(r.Server.Metrics) + "."
+	s.Lead = "From " + cmp.Or(r.Server.Metrics, "unknown") + "."
 	if r.Server.Lab {
 		s.Lead = "From the servers that the load test started."
 	}
@@ -170,11 +171,4 @@ func cores(all []report.Usage) []float64 {
 		}
 	}
 	return y
-}
-
-func orUnknown(text string) string {
-	if text == "" {
-		return "unknown"
-	}
-	return text
 }

@@ -53,8 +53,8 @@ func tiles(r *report.Report) []tile {
 	failed := float64(all.Failed) / float64(max(all.Arrivals, 1))
 	return []tile{
 		{"Achieved", number(best.Achieved()) + "/s", of},
-		{"Intended p50", at(all.Intended.Quantile(0.5)), of},
-		{"Intended p99", at(all.Intended.Quantile(0.99)), of},
+		{"Intended p50", report.Took(all.Intended.Quantile(0.5)), of},
+		{"Intended p99", report.Took(all.Intended.Quantile(0.99)), of},
 		{"Server CPU per claim", price, note},
 		{"Errors", report.Share(failed), of},
 		{"Guarantee violations", number(float64(r.Violations)), "in the whole run"},
@@ -140,7 +140,7 @@ func headroom(r *report.Report) section {
 		v, all := r.StageHeadroom(stage).Verdict, stage.All()
 		kind := map[report.Verdict]string{report.HeadroomOK: "good", report.HeadroomSuspect: "doubtful", report.HeadroomBound: "bad"}[v]
 		t.add(kind, stage.Title(), fmt.Sprintf("%.2f of %d", stage.Costs.GeneratorCPU/stage.Seconds, max(1, r.Generator.GOMAXPROCS)*max(1, r.Generator.Processes)),
-			at(all.Late.Quantile(0.5)), at(all.Late.Quantile(0.99)), string(v))
+			report.Took(all.Late.Quantile(0.5)), report.Took(all.Late.Quantile(0.99)), string(v))
 	}
 	s.Tables = []*table{t}
 	return s

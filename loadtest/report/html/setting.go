@@ -1,6 +1,7 @@
 package html
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +18,7 @@ import (
 func setting(r *report.Report) section {
 	g, v := &r.Generator, &r.Server
 	facts := &table{Caption: "Build and machine", Words: 2}
-	fact := func(name, value string) { facts.add("", name, orUnknown(value)) }
+	fact := func(name, value string) { facts.add("", name, cmp.Or(value, "unknown")) }
 	fact("server", strings.TrimSpace(v.URL+" "+v.Version))
 	fact("store", v.Store)
 	fact("server cores", cores0(v.Cores))

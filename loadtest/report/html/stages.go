@@ -30,8 +30,8 @@ func stages(r *report.Report) section {
 			kind = "doubtful"
 		}
 		in, of := &all.Intended, &all.Service
-		t.add(kind, stage.Title(), number(stage.Offered()), number(stage.Achieved()), at(in.Quantile(0.5)), at(in.Quantile(0.9)), at(in.Quantile(0.99)), at(in.Quantile(0.999)),
-			at(of.Quantile(0.5)), at(of.Quantile(0.99)), number(float64(all.Failed)), number(float64(all.Unstarted)), number(float64(all.InFlightMost)), kept, string(room.Verdict))
+		t.add(kind, stage.Title(), number(stage.Offered()), number(stage.Achieved()), report.Took(in.Quantile(0.5)), report.Took(in.Quantile(0.9)), report.Took(in.Quantile(0.99)), report.Took(in.Quantile(0.999)),
+			report.Took(of.Quantile(0.5)), report.Took(of.Quantile(0.99)), number(float64(all.Failed)), number(float64(all.Unstarted)), number(float64(all.InFlightMost)), kept, string(room.Verdict))
 	}
 	s.Tables = []*table{t}
 	if len(r.Scenario.Streams) > 1 {
@@ -48,14 +48,12 @@ func streamsTable(r *report.Report) *table {
 			if s.Arrivals == 0 {
 				continue
 			}
-			t.add("", r.Stages[i].Title(), s.Name, number(s.Offered), number(float64(s.Answered)), at(s.Intended.Quantile(0.5)), at(s.Intended.Quantile(0.99)),
-				at(s.Service.Quantile(0.99)), at(s.Completion.Quantile(0.99)), number(float64(s.Failed)), number(float64(s.Replays)), number(float64(s.Takeovers)))
+			t.add("", r.Stages[i].Title(), s.Name, number(s.Offered), number(float64(s.Answered)), report.Took(s.Intended.Quantile(0.5)), report.Took(s.Intended.Quantile(0.99)),
+				report.Took(s.Service.Quantile(0.99)), report.Took(s.Completion.Quantile(0.99)), number(float64(s.Failed)), number(float64(s.Replays)), number(float64(s.Takeovers)))
 		}
 	}
 	return t
 }
-
-func at(d time.Duration) string { return report.Took(d) }
 
 // curve is latency by throughput.
 func curve(r *report.Report) section {
@@ -74,7 +72,7 @@ func curve(r *report.Report) section {
 		for i, stage := range steps {
 			d := quantile(&sums[i])
 			l.x, l.y = append(l.x, stage.Achieved()), append(l.y, d.Seconds())
-			l.tips = append(l.tips, fmt.Sprintf("%s: %s/s offered, %s/s achieved, %s %s", stage.Title(), number(stage.Offered()), number(stage.Achieved()), name, at(d)))
+			l.tips = append(l.tips, fmt.Sprintf("%s: %s/s offered, %s/s achieved, %s %s", stage.Title(), number(stage.Offered()), number(stage.Achieved()), name, report.Took(d)))
 			l.hollow = append(l.hollow, !stage.KeptUp)
 		}
 		return l
