@@ -128,7 +128,7 @@ func (s *Stage) check(f *flaws) {
 		s.Streams[i].check(f)
 	}
 	c := &s.Costs
-	f.amount("costs", c.GeneratorCPU, c.ServerCPU, c.DatabaseCPU, c.Trips, c.Items, c.TripSeconds, c.RPCs, c.Written,
+	f.amount("costs", c.GeneratorCPU, c.ServerCPU, c.ServerCPUAfter, c.DatabaseCPU, c.Trips, c.Items, c.TripSeconds, c.RPCs, c.Written,
 		c.NetworkIn, c.NetworkOut, c.Skipped, c.Read)
 }
 
@@ -144,7 +144,7 @@ func (s *Stream) check(f *flaws) {
 }
 
 func (u *Usage) check(f *flaws) {
-	f.amount("usage", u.CPU, u.Memory, u.Disk, u.Records, u.FilterBytes, u.Goroutines, u.RPCs, u.Trips, u.TripSeconds)
+	f.amount("usage", u.CPU, u.Memory, u.Disk, u.Log, u.Records, u.FilterBytes, u.Goroutines, u.RPCs, u.Trips, u.TripSeconds)
 	f.count("usage", u.Answered)
 }
 

@@ -124,6 +124,8 @@ func TestReadRefuses(t *testing.T) {
 		"a count too large":         {text: put(9e18, "stages", 1, "streams", 0, "answered"), want: report.ErrNoReport, says: "count 9000000000000000000"},
 		"a negative length":         {text: put(-5, "stages", 1, "seconds"), want: report.ErrNoReport, says: "duration -5 s"},
 		"a cost too large":          {text: put(1e300, "stages", 1, "costs", "server_cpu_s"), want: report.ErrNoReport, says: "1e+300"},
+		"a deferred cost too large": {text: put(1e300, "stages", 1, "costs", "server_cpu_after_s"), want: report.ErrNoReport, says: "1e+300"},
+		"a negative log size":       {text: put(-1, "usage", 1, "log_bytes"), want: report.ErrNoReport, says: "usage: -1"},
 		"time that stands still":    {text: put(1e9, "intervals", 1, "at"), want: report.ErrNoReport, says: "interval 2"},
 		"usage that goes back":      {text: put(0.5e9, "usage", 1, "at"), want: report.ErrNoReport, says: "usage 2"},
 		"a latency below nothing":   {text: put(-1, "intervals", 1, "intended_p99"), want: report.ErrNoReport, says: "latency -1ns"},
