@@ -1,5 +1,5 @@
-// Package arrival says when the next arrival of an open-loop load test is due and
-// which event it is about. It is arithmetic on a seed: it knows no clock.
+// Package arrival generates the times and events of a load test's arrivals (scheduled claims). Its
+// output is determined by a seed, and it reads no clock.
 package arrival
 
 import (
@@ -9,31 +9,32 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Schedule is the times of arrivals from the start of a stage. The times do not
-// depend on what was answered: that is what makes the loop open.
+// Schedule yields arrival times relative to the start of a stage. The load is open-loop: the times
+// do not depend on the server's responses.
 type Schedule struct {
-	gap   float64 // seconds, on average
+	gap   float64 // seconds
 	even  bool
 	taken int64
 	next  float64
 	rng   *rand.Rand
 }
 
-// NewSchedule returns the schedule of a stage with so many arrivals a second.
+// NewSchedule returns a schedule with rate arrivals per second.
 func NewSchedule(rate float64, spacing scenario.Arrivals, seed uint64) *Schedule {
 	s := &Schedule{gap: 1 / rate, even: spacing == scenario.ArrivalsEven, rng: rand.New(rand.NewPCG(seed, 0x5c4ed))}
 	s.Take()
 	return s
 }
 
-// Peek is when the next arrival is due.
+// Peek returns the time of the next arrival.
 func (s *Schedule) Peek() time.Duration { return time.Duration(s.next * float64(time.Second)) }
 
-// Take goes on to the arrival after it. Exponential pauses make a Poisson process.
+// Take advances to the following arrival. Unless the spacing is even, the gaps are exponentially
+// distributed, which gives a Poisson process.
 func (s *Schedule) Take() {
 	s.taken++
 	if s.even {
-		s.next = float64(s.taken) * s.gap // sums would drift
+		s.next = float64(s.taken) * s.gap // repeated addition would accumulate rounding errors
 		return
 	}
 	s.next += s.rng.ExpFloat64() * s.gap
@@ -48,14 +49,14 @@ type Draw struct {
 
 	share float64
 	lag   time.Duration
-	// born[i] is when event first+i came; those before recent are too old to be
-	// delivered again.
+	// firstSeen[i] is the time of the first arrival of event first+i. Events numbered below recent
+	// are too old to be redelivered.
 	born   []time.Duration
 	first  uint64
 	recent uint64
 }
 
-// NewDraw returns the draw of a stream, for the whole run.
+// NewDraw returns the Draw for a stream. Use the same one for all stages of a run.
 func NewDraw(s *scenario.Stream, seed uint64) *Draw {
 	d := &Draw{
 		rng: rand.New(rand.NewPCG(seed, 0xd4a3)), keys: s.Keys, space: uint64(max(s.Space, 0)),
@@ -67,7 +68,8 @@ func NewDraw(s *scenario.Stream, seed uint64) *Draw {
 	return d
 }
 
-// Next is the event of the arrival that is due at this time since the run began.
+// Next returns the event number for an arrival that is due at the given time since the start of the
+// run.
 func (d *Draw) Next(at time.Duration) uint64 {
 	switch d.keys {
 	case scenario.KeysUniform:
@@ -87,12 +89,12 @@ func (d *Draw) Next(at time.Duration) uint64 {
 	return next
 }
 
-// settledAfter is how long after its last redelivery an event is still watched:
-// answers of slow calls come within that.
+// settledAfter is how long an event is tracked after its last possible redelivery, to allow for
+// slow responses.
 const settledAfter = 2 * time.Minute
 
-// Settled says which events are done when all arrivals that were due before this
-// time have been sent: all below n. Drawn ones never are.
+// Settled returns n such that no event below n will be claimed again, provided that all arrivals
+// due before at have been sent. It returns 0 for uniform and zipf keys, which can always repeat.
 func (d *Draw) Settled(at time.Duration) (n uint64) {
 	if d.keys != scenario.KeysFresh {
 		return 0
@@ -101,7 +103,7 @@ func (d *Draw) Settled(at time.Duration) (n uint64) {
 	for i < len(d.born) && d.born[i] < at-d.lag-settledAfter && d.first+uint64(i) < d.recent {
 		i++
 	}
-	if i > len(d.born)/2 { // at most as many moves as events
+	if i > len(d.born)/2 { // keeps the cost of compaction amortized O(1)
 		d.born, d.first = append(d.born[:0], d.born[i:]...), d.first+uint64(i)
 	}
 	return d.first

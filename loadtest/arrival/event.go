@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// Events names the events of one stream of one process of one run, and says what
-// they carry. All of it follows from the event's number.
+// Events derives the ID, digest and result of each of a stream's events from the event's number.
 type Events struct {
 	prefix string
 	pad    string
@@ -16,11 +15,10 @@ type Events struct {
 	result int
 }
 
-// numberLen is how long an event's number is in its ID.
+// numberLen is the number of base-36 digits in an event ID.
 const numberLen = 12
 
-// NewEvents returns the events whose IDs begin with the prefix and are idLen
-// bytes long, or as long as they have to be.
+// NewEvents returns an Events whose IDs start with prefix and are padded to at least idLen bytes.
 func NewEvents(prefix string, seed uint64, idLen, digestLen, resultLen int) *Events {
 	return &Events{
 		prefix: prefix, pad: strings.Repeat("x", max(0, idLen-len(prefix)-numberLen)),
@@ -28,7 +26,7 @@ func NewEvents(prefix string, seed uint64, idLen, digestLen, resultLen int) *Eve
 	}
 }
 
-// ID is the name of event n.
+// ID returns the ID of event n.
 func (e *Events) ID(n uint64) string {
 	b := make([]byte, 0, len(e.prefix)+numberLen+len(e.pad))
 	b = append(b, e.prefix...)
@@ -41,15 +39,15 @@ func (e *Events) ID(n uint64) string {
 	return string(append(b, e.pad...))
 }
 
-// Digest is the fingerprint of event n; nil where events have none.
+// Digest returns the digest of event n, or nil if the digest length is 0.
 func (e *Events) Digest(n uint64) []byte { return fill(e.digest, e.seed^n*0x9e3779b97f4a7c15) }
 
-// Result is what the attempt with this fence stores for event n.
+// Result returns the result that the attempt with this fencing token stores for event n.
 func (e *Events) Result(n uint64, fence int64) []byte {
-	return fill(e.result, e.seed+n*0xbf58476d1ce4e5b9+uint64(fence)) //nolint:gosec // bits
+	return fill(e.result, e.seed+n*0xbf58476d1ce4e5b9+uint64(fence)) //nolint:gosec // only used as a seed
 }
 
-// fill is so many bytes that follow from a seed (splitmix64).
+// fill returns length pseudorandom bytes, generated from seed with splitmix64.
 func fill(length int, seed uint64) []byte {
 	if length == 0 {
 		return nil

@@ -21,21 +21,20 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// What is counted: batches of this many claims, from the HTTP handler down to
-// the disk, background work of the store included.
+// The size and number of the batches in the allocations experiment.
 const (
 	allocationBatch   = 256
 	allocationBatches = 400
 )
 
-// Numbers that allocations reports.
+// Keys of Sample.Extra.
 const (
 	allocsPerClaim = "allocs_per_claim"
 	bytesPerClaim  = "alloc_bytes_per_claim"
 )
 
-// allocations counts what the server allocates for a claim. Requests are made
-// beforehand and answers are thrown away, so that nothing of a client counts.
+// allocations counts the server's allocations per claim, including the store's background work. It
+// encodes the requests in advance and discards the responses, so that no client code is counted.
 func allocations(ctx context.Context, j *job) (s measure.Sample, err error) {
 	batches := j.Keys / allocationBatch
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) (err error) {
@@ -70,7 +69,8 @@ func allocations(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// serverOn is the product's server on a store, with one tenant and its key.
+// serverOn runs a single-tenant server on store. It returns the handler, the API key and a stop
+// function.
 func serverOn(ctx context.Context, store *pebble.Store) (http.Handler, string, func() error, error) {
 	text, key := tenant.NewKey("bench")
 	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "bench", Keys: []tenant.Key{key}}})
@@ -107,8 +107,7 @@ func encodedBatches(n int) ([][]byte, error) {
 	return bodies, nil
 }
 
-// post has the handler answer one batch. The little that it allocates itself
-// is spread over the claims of the batch.
+// post passes one batch request to h. Its few allocations are amortized over the batch.
 func post(ctx context.Context, h http.Handler, key string, body []byte) error {
 	r := httptest.NewRequestWithContext(ctx, http.MethodPost, warifuv1connect.ClaimServiceBatchClaimProcedure, bytes.NewReader(body))
 	r.Header.Set("Content-Type", "application/proto")
@@ -121,7 +120,7 @@ func post(ctx context.Context, h http.Handler, key string, body []byte) error {
 	return nil
 }
 
-// discard is a response nobody reads.
+// discard is an http.ResponseWriter that drops the body.
 type discard struct {
 	header http.Header
 	status int

@@ -17,10 +17,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// resultLen is the size of a small result.
+// resultLen is the result size in the component benchmarks, in bytes.
 const resultLen = 64
 
-// event is what a user of the SDK would make of a message.
+// event returns event n in the form that the SDK takes.
 func (e *events) event(n uint64) warifu.Event {
 	return warifu.Event{
 		Consumer: consumer, ID: e.id(n),
@@ -28,14 +28,14 @@ func (e *events) event(n uint64) warifu.Event {
 	}
 }
 
-// What a job has made in all, the warm-up included: parents compare it with the
-// rows of a database.
+// Keys of Sample.Extra for a job's totals, including the warm-up. The parent process checks them
+// against the database's row counts.
 const (
 	madeClaims      = "claims_made"
 	madeCompletions = "completions_made"
 )
 
-// made reports that every event that was taken was claimed.
+// made returns a Sample.Extra that counts one claim per generated event.
 func (e *events) made() map[string]float64 {
 	return map[string]float64{madeClaims: float64(e.next.Load())}
 }
@@ -50,7 +50,7 @@ func withSDK(ctx context.Context, j *job, op func(*warifu.Client) measure.Op) (s
 	return measure.Loop(ctx, j.plan(), op(client))
 }
 
-// claimed claims an event that has to be fresh.
+// claimed claims e and fails unless the claim is granted.
 func claimed(ctx context.Context, client *warifu.Client, e warifu.Event) (warifu.Grant, error) {
 	answer, err := client.Claim(ctx, e)
 	if err == nil && answer.Decision != warifu.Granted {
@@ -100,10 +100,9 @@ func sdkReplay(ctx context.Context, j *job) (measure.Sample, error) {
 	})
 }
 
-// unary claims fresh events one by one, with nothing between the generated
-// client and the wire.
+// unary claims new events with one RPC each, using the generated client without the SDK.
 func unary(ctx context.Context, j *job) (measure.Sample, error) {
-	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
+	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // the default is an *http.Transport
 	transport.DisableCompression = true
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, j.Callers
 	defer transport.CloseIdleConnections()
@@ -117,7 +116,7 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, n)}},
 		})
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {
-			return 0, nil // it took its time, and is no claim
+			return 0, nil // a shed request does not count as a claim
 		}
 		if err == nil && answer.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 			err = fmt.Errorf("a new event got the decision %s", answer.GetDecision())

@@ -11,14 +11,13 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Roles of children beside those of job.go.
 const (
 	roleClientClaim = "client-claim"
 	roleClientLife  = "client-life"
 	roleClientDo    = "client-do"
 )
 
-// small is what every event comes to.
+// small is the result of every event in the component benchmarks.
 var small = warifu.Completion{Body: make([]byte, resultLen), ContentType: "application/json"}
 
 func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { return small, nil }
@@ -47,14 +46,14 @@ func lifeOfEvent(ctx context.Context, client *warifu.Client, e warifu.Event) err
 // clientEvents is how many events are counted.
 const clientEvents = 40_000
 
-// Numbers that the client's sides report.
+// Keys of Sample.Extra.
 const (
 	clientAllocs = "client_allocs_per_event"
 	clientBytes  = "client_alloc_bytes_per_event"
 )
 
-// countClientAllocations has no budget: it is written down, so that it is seen to
-// change. Requests are shared, so the numbers are of 256 callers at once.
+// countClientAllocations reports the Go SDK's allocations per event. It has no target. The figures
+// depend on the number of callers, because concurrent calls share requests.
 func countClientAllocations(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
@@ -75,9 +74,9 @@ func countClientAllocations(ctx context.Context, f *folder) (*ratio.Experiment, 
 	return e, nil
 }
 
-// clientAllocations counts what the client allocates for each of the job's events,
-// its HTTP transport included. The server is another process, and events are made
-// beforehand: nothing else counts.
+// clientAllocations returns a role that counts the allocations per call of op, including the HTTP
+// transport. The server runs in another process and the events are generated in advance, so neither
+// is counted.
 func clientAllocations(op func(context.Context, *warifu.Client, warifu.Event) error) func(context.Context, *job) (measure.Sample, error) {
 	return func(ctx context.Context, j *job) (s measure.Sample, err error) {
 		client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))

@@ -53,7 +53,7 @@ func console(kind storeKind) builder {
 	}
 }
 
-// consoleReader calls a server that has completed the first count of its events.
+// consoleReader queries a server on which events 0 to count-1 are completed.
 type consoleReader struct {
 	store  string
 	server *target

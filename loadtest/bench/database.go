@@ -16,11 +16,10 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// connsMax is room for a pool of 64 beside the server's own.
+// connsMax allows for the baseline's pool of 64 connections plus the server's pool.
 const connsMax = "200"
 
-// postgres is a PostgreSQL that all sides of an experiment share. Every commit
-// reaches its disk before it is answered.
+// postgres is a PostgreSQL server with synchronous commits, shared by all sides of an experiment.
 type postgres struct {
 	server *pgtest.Server
 	url    string
@@ -28,8 +27,8 @@ type postgres struct {
 	admin  *pgxpool.Pool
 }
 
-// startPostgres starts one, without a schema. It lies beside the folder, not in
-// it: its own user has to be able to get there.
+// startPostgres starts an empty database. Its files are outside the experiment's private directory,
+// because PostgreSQL may run as another user.
 func (f *folder) startPostgres(ctx context.Context) (*postgres, error) {
 	server, err := pgtest.New(ctx, pgtest.Config{
 		Durable: true, Dir: f.opts.dir,
@@ -65,7 +64,7 @@ func (f *folder) startWarifuOn(ctx context.Context, p *postgres) (*target, error
 	return t, nil
 }
 
-// job is one without a server of ours between it and the database.
+// job returns a job that connects directly to the database.
 func (p *postgres) job(role, url string, callers int) job {
 	return job{Role: role, Callers: callers, Address: url, Database: p.pid}
 }
@@ -99,10 +98,10 @@ func migrated(ctx context.Context, url string) error {
 	return err
 }
 
-// rows are what a table has of whole lives.
+// rows holds the number of claimed and of completed events in a table.
 type rows struct{ claims, completions int64 }
 
-// The tables of the sides.
+// Queries that return the rowCounts of Warifu's table and of the baseline's.
 const (
 	ourTable   = `SELECT count(*), count(*) FILTER (WHERE state = 4) FROM claims`
 	plainTable = `SELECT count(*), count(*) FILTER (WHERE done) FROM plain_events`
@@ -115,9 +114,9 @@ func (p *postgres) count(ctx context.Context, table string) (r rows, err error) 
 	return r, nil
 }
 
-// side is a side whose every measurement begins with a checkpoint, so that each
-// has as many pages to write to the log in full, and none of another's to write
-// to its table. It fails unless the table then has what the job says it made.
+// side returns a side that runs j and then checks the table's new rows against the job's totals.
+// Each measurement starts with a checkpoint, so that all of them pay equally for full-page writes
+// and none flushes another's dirty pages.
 func (p *postgres) side(f *folder, name, table string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		before, err := p.count(ctx, table)
@@ -147,10 +146,10 @@ func (p *postgres) side(f *folder, name, table string, j job) ratio.Side {
 	}}
 }
 
-// writesPerCommit is how many claims and completions share a transaction.
+// writesPerCommit is the Sample.Extra key for claims and completions per transaction.
 const writesPerCommit = "writes_per_commit"
 
-// writers is the number of transactions that ever wrote anything.
+// writers returns a counter that increases with each write transaction.
 func (p *postgres) writers(ctx context.Context) (n int64, err error) {
 	if err = p.admin.QueryRow(ctx, `SELECT pg_snapshot_xmax(pg_current_snapshot())::TEXT::INT8`).Scan(&n); err != nil {
 		return n, fmt.Errorf("postgres: count transactions: %w", err)
@@ -165,7 +164,7 @@ func (p *postgres) exec(ctx context.Context, statement string) error {
 	return nil
 }
 
-// checkRows holds what a table has gained against what a job has made.
+// checkRows fails unless the table grew by exactly the totals that the job reported.
 func checkRows(before, after rows, made map[string]float64) error {
 	got := rows{after.claims - before.claims, after.completions - before.completions}
 	want := rows{int64(made[madeClaims]), int64(made[madeCompletions])}
@@ -176,7 +175,7 @@ func checkRows(before, after rows, made map[string]float64) error {
 	return nil
 }
 
-// execAt runs one statement on a connection of its own.
+// execAt runs one statement on a new connection.
 func execAt(ctx context.Context, url, statement string) error {
 	return withConn(ctx, url, func(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, statement); err != nil {
@@ -186,7 +185,7 @@ func execAt(ctx context.Context, url, statement string) error {
 	})
 }
 
-// withConn does something on a connection of its own.
+// withConn calls do with a new connection and then closes it.
 func withConn(ctx context.Context, url string, do func(context.Context, *pgx.Conn) error) error {
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {

@@ -13,10 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// batchLen is how many claims a batch has: the most that there may be.
 const batchLen = claim.BatchItemsMax
 
-// withStore runs the store's background work, and do beside it.
+// withStore opens the job's embedded store and calls do while the store's background work runs.
 func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Store) error) error {
 	store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: time.Now, NoFilter: j.NoFilter, StallMax: stallMax})
 	if err != nil {
@@ -25,7 +24,7 @@ func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Sto
 	return errors.Join(beside(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
 }
 
-// fill stores the job's number of claims: what a store retains.
+// fill inserts j.Keys claims into the embedded store.
 func fill(ctx context.Context, j *job) (s measure.Sample, err error) {
 	began := time.Now()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error { return insertFresh(ctx, store, j.Keys) })
@@ -41,7 +40,7 @@ func insertFresh(ctx context.Context, store storage.Store, n int) error {
 	})
 }
 
-// retained inserts fresh claims into a store that holds many, at the driver.
+// retained measures inserts of new claims into a prefilled store, calling the driver directly.
 func retained(ctx context.Context, j *job) (s measure.Sample, err error) {
 	ev := newEvents()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error {
@@ -74,13 +73,12 @@ func retained(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// skippedShare is the share of reads, in percent, that the filter made
-// unnecessary.
+// skippedShare is the Sample.Extra key for the percentage of reads that the Bloom filter avoided.
 const skippedShare = "reads_skipped_percent"
 
 func filterUse(before, after *storage.FilterStats) map[string]float64 {
 	skipped, passed := after.Skipped-before.Skipped, after.Passed-before.Passed
-	audited := after.Audited - before.Audited // skipped, and read all the same
+	audited := after.Audited - before.Audited // counted as skipped, but read to verify the filter
 	use := map[string]float64{"filter_keys": float64(after.Keys), "filter_bytes": float64(after.Bytes)}
 	if asked := skipped + passed; asked > 0 {
 		use[skippedShare] = 100 * float64(skipped-audited) / float64(asked)
@@ -88,8 +86,8 @@ func filterUse(before, after *storage.FilterStats) map[string]float64 {
 	return use
 }
 
-// Bounds of the wait for the filter. A filter with more of its bits set passes
-// over 0.4 % of fresh keys: it is about to be replaced by a larger one.
+// Limits for awaitFilter. Above filterFillMax, the filter has more than 0.4% false positives and
+// the store is about to replace it with a larger one.
 const (
 	filterWait    = time.Minute
 	filterBuild   = 10 * time.Minute
@@ -97,8 +95,9 @@ const (
 	filterFillMax = 0.25
 )
 
-// awaitFilter waits until the filter is built, and for as long as filterWait until it is
-// large enough. It takes what there is then; the share of skipped reads says so.
+// awaitFilter waits up to filterBuildTimeout for the Bloom filter to be built, and up to
+// filterResizeTimeout for it to be large enough. A timeout is not an error. It shows in the report
+// as fewer skipped reads.
 func awaitFilter(ctx context.Context, store *pebble.Store) error {
 	ticker := time.NewTicker(filterPoll)
 	defer ticker.Stop()

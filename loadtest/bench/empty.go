@@ -21,11 +21,11 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// roleEmpty is the job of serving claims without deciding anything.
+// roleEmpty is the role of a child process that runs serveEmpty.
 const roleEmpty = "empty"
 
-// emptyClaims answers every claim with the same grant: what the transport and
-// the messages cost when nothing is behind them.
+// emptyClaims returns the same grant for every claim, to isolate the cost of transport and
+// encoding.
 type emptyClaims struct {
 	warifuv1connect.UnimplementedClaimServiceHandler
 	answer *warifuv1.ClaimResponse
@@ -35,7 +35,7 @@ func (e *emptyClaims) Claim(context.Context, *warifuv1.ClaimRequest) (*warifuv1.
 	return e.answer, nil
 }
 
-// cannedGrant is as long as a true one.
+// cannedGrant returns a response of the same size as a real grant.
 func cannedGrant() *warifuv1.ClaimResponse {
 	now := time.Now()
 	return &warifuv1.ClaimResponse{
@@ -48,9 +48,8 @@ func cannedGrant() *warifuv1.ClaimResponse {
 	}
 }
 
-// serveEmpty serves on a free loopback port, which it writes to out, until ctx
-// ends. The HTTP server is the product's; interceptors and further handlers
-// there are none.
+// serveEmpty serves on a free loopback port until ctx is done, and prints its URL to out. It uses
+// Warifu's HTTP server settings, but no interceptors.
 func serveEmpty(ctx context.Context, out io.Writer) error {
 	dispatcher := connect.NewServer()
 	warifuv1connect.RegisterClaimServiceHandler(dispatcher, &emptyClaims{answer: cannedGrant()})
@@ -65,7 +64,7 @@ func serveEmpty(ctx context.Context, out io.Writer) error {
 		return errors.Join(err, listener.Close())
 	}
 	api := server.NewHTTPServer(mux)
-	stop := context.AfterFunc(ctx, func() { _ = api.Close() }) // connections are cut: nobody counts any more
+	stop := context.AfterFunc(ctx, func() { _ = api.Close() }) // the measurement is over, so there is no need to drain
 	defer stop()
 	if err := api.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("empty server: %w", err)

@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The event that every side is asked about: a UUID-like ID and one SHA-256
-// digest, of one consumer.
+// Benchmark events belong to one consumer, and have a UUID-like ID and a digest the size of a
+// SHA-256.
 const (
 	consumer     = "inventory"
 	digestScheme = "jcs-sha256/order.v2"
@@ -18,17 +18,16 @@ const (
 	eventIDLen   = 33
 )
 
-// events makes the IDs of a run: event n of a seed is always the same, and no
-// two are alike.
+// events generates distinct events. Event n depends only on n and the seed.
 type events struct {
 	seed uint64
 	next atomic.Uint64
 }
 
-// newEvents returns events that no earlier run has had.
+// newEvents returns a generator with a random seed, so that its events are new to any store.
 func newEvents() *events { return &events{seed: rand.Uint64()} }
 
-// take returns the number of the first of n events that nobody else takes.
+// take reserves n consecutive event numbers and returns the first.
 func (e *events) take(n int) uint64 { return e.next.Add(uint64(n)) - uint64(n) } //nolint:gosec // a count
 
 // mix is splitmix64: a bijection, so that different numbers stay different.
@@ -61,8 +60,8 @@ func (e *events) appendDigest(dst []byte, n uint64) []byte {
 	return dst
 }
 
-// requests fills a batch for the layers below the wire with fresh events. Like
-// a decoded message it is new memory each time, in few pieces.
+// requests returns store-level requests for n new events. Like the server's decoder, it allocates a
+// few new buffers per batch.
 func (e *events) requests(n int) []claim.Request {
 	first := e.take(n)
 	ids := make([]byte, 0, n*eventIDLen)

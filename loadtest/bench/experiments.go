@@ -13,20 +13,20 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// The callers of each budget.
+// Numbers of concurrent callers.
 const (
 	callersSDK   = 256
 	callersUnary = 64
 	submitters   = 8
 )
 
-// experiment prepares what is measured. What it starts ends with its folder.
+// experiment is a benchmark that -only can select by name.
 type experiment struct {
 	name  string
 	build builder
 }
 
-// all experiments, in the order in which they run.
+// all lists the experiments in running order. The names are the IDs in docs/performance.md.
 var all = []experiment{
 	{"W1", againstRedis(callersSDK, 1.25)}, {"W2", againstRedis(16, 1)}, {"W2-1", againstRedis(1, 0.8)},
 	{"W3", againstTable(callersSQL, 3)}, {"W4", againstTable(1, 0.55)}, {"W5", w5},
@@ -34,28 +34,28 @@ var all = []experiment{
 	{"P3", p3}, {"P6", p6}, {"P8", p8}, {"P8-sql", p8SQL},
 	{"allocations", countAllocations}, {"client", countClientAllocations},
 	{"P7", p7}, {"P7-sql", p7SQL}, {"P10", p10}, {"neighbours", neighbours},
-	// Last, because the loaded databases stay up and autovacuum would disturb the others.
+	// These run late, because their databases stay up and autovacuum would disturb the others.
 	{"W6", w6(embedded)}, {"W7", w7}, {"W6-sql", w6(postgreSQL)}, {"idle", idle},
-	// After those, because they add records to the loaded stores.
+	// These run last, because they add records to the preloaded stores.
 	{"console", console(embedded)}, {"console-sql", console(postgreSQL)},
 }
 
-// side is a side whose every measurement is a job of its own.
+// side returns a side that runs j in a new child process for each measurement.
 func (f *folder) side(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		return f.measured(ctx, name, round, j)
 	}}
 }
 
-// fresh is a side whose every measurement has a folder of its own, made by
-// copy from nothing or from a template.
+// fresh returns a side that gets a new data directory for each measurement. The directory is a copy
+// of template, or empty if template is "".
 func (f *folder) fresh(name, template string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		dir, err := os.MkdirTemp(f.dir, "side-")
 		if err != nil {
 			return measure.Sample{}, err
 		}
-		defer os.RemoveAll(dir) //nolint:errcheck // all of it goes at the end
+		defer os.RemoveAll(dir) //nolint:errcheck // close removes the parent directory
 		j := j
 		j.Dir = filepath.Join(dir, "data")
 		if template != "" {
@@ -67,10 +67,9 @@ func (f *folder) fresh(name, template string, j job) ratio.Side {
 	}}
 }
 
-// unfit is what does not belong in the name of a file.
 var unfit = regexp.MustCompile(`[^A-Za-z0-9]+`)
 
-// measured runs the job, profiled if asked to.
+// measured runs j, and saves CPU profiles if -profile is set.
 func (f *folder) measured(ctx context.Context, name string, round int, j job) (measure.Sample, error) {
 	if j.Seconds == 0 {
 		j.Seconds = f.opts.seconds
@@ -90,7 +89,7 @@ func (f *folder) measured(ctx context.Context, name string, round int, j job) (m
 	return s, errors.Join(err, <-ended)
 }
 
-// p3: single claims against the transport alone.
+// p3 compares unbatched claims with calls to a handler that does no work.
 func p3(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
@@ -112,7 +111,7 @@ func p3(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	}, nil
 }
 
-// p6: fresh keys among many, with the filter and without.
+// p6 compares the insert rates of a large embedded store with and without its Bloom filter.
 func p6(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	template := f.sub("template")
 	if _, err := (&job{Role: "fill", Dir: template, Keys: f.opts.retained}).run(ctx); err != nil {
@@ -130,7 +129,7 @@ func p6(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	}, nil
 }
 
-// p8: replays against fresh claims.
+// p8 compares replays of stored results with new claims on the embedded store.
 func p8(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
@@ -139,7 +138,8 @@ func p8(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return replays(ctx, f, ours, f.side)
 }
 
-// replays completes -completed events, and compares claiming them again with claiming new ones.
+// replays completes as many events as the -completed flag specifies, and compares claiming them
+// again with claiming new ones.
 func replays(ctx context.Context, f *folder, ours *target, side func(string, job) ratio.Side) (*ratio.Experiment, error) {
 	j := ours.job("sdk-prepare", callersSDK)
 	j.Seed, j.Keys = rand.Uint64(), f.opts.completed
@@ -150,7 +150,7 @@ func replays(ctx context.Context, f *folder, ours *target, side func(string, job
 	return versus(f.name, side("replays, 256 callers", j), side("fresh claims, 256 callers", ours.job("sdk-claim", callersSDK)), 1), nil
 }
 
-// countAllocations has one side: it is written down, not compared.
+// countAllocations reports the server's allocations per claim. It has no target.
 func countAllocations(_ context.Context, f *folder) (*ratio.Experiment, error) {
 	const side = "server, batches of 256"
 	j := job{Role: "allocations", Keys: allocationBatch * allocationBatches}
@@ -163,7 +163,7 @@ func countAllocations(_ context.Context, f *folder) (*ratio.Experiment, error) {
 	}, nil
 }
 
-// count writes 2000000 as "2 M".
+// count formats 2000000 as "2 M".
 func count(n int) string {
 	switch {
 	case n >= 1_000_000 && n%100_000 == 0:

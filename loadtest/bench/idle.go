@@ -61,8 +61,8 @@ type idler struct {
 
 	before  counters // before the server starts
 	started counters // once its scan for the Bloom filter is over
-	idled   counters // -idle later
-	ready   float64  // 1 if the Bloom filter was ready at started; otherwise idled may include its scan
+	idled   counters // at the end of the idle period
+	ready   float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
 }
 
 // idle measures what servers without traffic read: at their start, and per minute
@@ -138,7 +138,7 @@ func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
 	return nil
 }
 
-// report adds the idler to e.
+// report adds the server's counts to e.
 func (i *idler) report(e *ratio.Experiment, window time.Duration) {
 	s := measure.Sample{Ops: 1, Seconds: window.Seconds(), Extra: map[string]float64{}}
 	add := func(label string, value float64) {

@@ -19,29 +19,28 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// job is one measurement, done by a process of its own: no side inherits the
-// heap, the connections or the warm caches of another.
+// job describes one measurement. Each job runs in a new child process, so that no side inherits
+// another's heap, connections or caches.
 type job struct {
 	Role    string
 	Callers int
 	Seconds float64
-	// Address is the server's; Key its API key; PID its process. Database is
-	// the process of a database behind it.
+	// Address, Key and PID are the server's address, API key and process ID. Database is the
+	// process ID of its database, if any.
 	Address  string
 	Key      string
 	PID      int
 	Database int
-	// Dir is a folder of the job's own.
+	// Dir is the directory of the job's embedded store.
 	Dir string
-	// Seed names the events of jobs that must know each other's; Keys is how
-	// many there are.
+	// Jobs with the same Seed use the same events. Keys is the number of events.
 	Seed uint64
 	Keys int
 	// NoFilter turns the store's filter off.
 	NoFilter bool
 	// Ordered makes whole-job IDs time-ordered UUIDs instead of random ones.
 	Ordered bool
-	// Profile is the file of a CPU profile; empty: none.
+	// Profile is the path for a CPU profile, or empty for none.
 	Profile string
 }
 
@@ -50,10 +49,10 @@ func (j *job) plan() measure.Plan {
 	return measure.Plan{Callers: j.Callers, Warm: min(warmMax, window), Window: window, ServerPID: j.PID, DatabasePID: j.Database}
 }
 
-// warmMax is how long a measurement runs before it counts.
+// warmMax limits the uncounted warm-up at the start of each measurement.
 const warmMax = 400 * time.Millisecond
 
-// roles are what a job may be.
+// roles maps job.Role to the function that the child process runs.
 var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"whole-sdk":      wholeSDK,
 	"whole-redis":    wholeRedis,
@@ -98,11 +97,11 @@ func parallel(ctx context.Context, goroutines, n int, do func(i int) error) erro
 	return context.Cause(ctx)
 }
 
-// childArgument makes this program one of its own children.
+// childArgument is the command-line argument that runs this program as a child process.
 const childArgument = "child"
 
-// child does the job that it reads from in and writes the sample to out. It
-// ends when in does: its parent is gone then.
+// child reads a job from in, runs it and writes the sample to out. EOF on in cancels the job, so
+// that a child stops when its parent exits.
 func child(ctx context.Context, in io.Reader, out io.Writer) error {
 	lines := bufio.NewReader(in)
 	line, err := lines.ReadBytes('\n')
@@ -115,7 +114,7 @@ func child(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go func() { // ends with the process: a read cannot be interrupted
+	go func() { // not awaited, because the read cannot be interrupted
 		_, err := io.Copy(io.Discard, lines)
 		cancel(fmt.Errorf("the parent process exited: %w", errors.Join(err, io.EOF)))
 	}()
@@ -153,7 +152,7 @@ func (j *job) do(ctx context.Context) (s measure.Sample, err error) {
 	return role(ctx, j)
 }
 
-// run does the job in a child process.
+// run executes the job in a child process.
 func (j *job) run(ctx context.Context) (measure.Sample, error) {
 	c, err := startChild(ctx, j)
 	if err != nil {
@@ -167,10 +166,9 @@ func (j *job) run(ctx context.Context) (measure.Sample, error) {
 	return s, nil
 }
 
-// childProcess is a child that was given its job.
 type childProcess struct {
 	cmd *exec.Cmd
-	in  io.WriteCloser // open as long as the child may live
+	in  io.WriteCloser // closing it stops the child
 	out io.Reader
 	err bytes.Buffer
 }
@@ -202,10 +200,10 @@ func startChild(ctx context.Context, j *job) (*childProcess, error) {
 	return c, nil
 }
 
-// end lets the child go and waits for it.
+// end closes the child's standard input and waits for it to exit.
 func (c *childProcess) end() error {
 	closeErr := c.in.Close()
-	_, _ = io.Copy(io.Discard, c.out) // what it still says; its status tells the rest
+	_, _ = io.Copy(io.Discard, c.out) // drain the pipe; Wait reports any failure
 	if err := c.cmd.Wait(); err != nil {
 		return fmt.Errorf("%w: %s", err, c.err.String())
 	}

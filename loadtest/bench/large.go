@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// What W6 and W7 report.
+// Keys of Sample.Extra.
 const (
 	listMillis  = "list_ms"
 	firstMillis = "first_list_ms"
@@ -37,7 +37,8 @@ func w6(kind storeKind) builder {
 			if err := awaitIdle(ctx, t.cpu); err != nil {
 				return nil, err
 			}
-			// Reported apart: the first scan of an index marks its dead entries for later scans.
+			// The first list is reported separately, because it marks dead index entries that later
+			// scans skip.
 			first, err := f.timeList(ctx, t, 0)
 			if err != nil {
 				return nil, err
@@ -94,13 +95,13 @@ func checkList(out []byte) error {
 	return nil
 }
 
-// w7 compares W1's rate on the large embedded store with that on an empty one.
+// w7 compares the whole job's rate on the large embedded store with that on an empty one.
 func w7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	large, err := f.preloads.get(ctx, embedded, f.opts.records)
 	if err != nil {
 		return nil, err
 	}
-	// W7 adds records, so it works on a copy.
+	// This experiment adds records, so it works on a copy.
 	dir := filepath.Join(f.dir, "copy")
 	if err := linkTree(large.dir, dir); err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
-// Command bench measures Warifu against baselines on the same machine, in
-// alternating rounds, and writes its report to loadtest/results/. The method is
-// in docs/performance.md. Run it from the root of the module:
+// Command bench measures Warifu against baselines on the same machine and writes a report to
+// loadtest/results/. An experiment has one or more sides, such as Warifu and Redis, which it
+// measures in alternating rounds. The main workload is the "whole job": claiming and completing an
+// event. See docs/performance.md for the method. Run it from the root of the module:
 //
 //	go run ./loadtest/bench
 package main
@@ -117,15 +118,14 @@ func (o *options) wants(name string) bool {
 	return o.only == "" || slices.ContainsFunc(strings.Split(o.only, ","), func(word string) bool { return selects(word, name) })
 }
 
-// selects reports whether a word of -only names an experiment.
+// selects reports whether an element of -only matches the experiment's name.
 func selects(word, name string) bool {
 	return word == name || word == "W" && strings.HasPrefix(name, word)
 }
 
-// totalMax ends a run that hangs.
 const totalMax = 2 * time.Hour
 
-// bench runs what was asked for and reports it.
+// bench parses the flags, runs the selected experiments and writes the report.
 func bench(ctx context.Context, args []string, out io.Writer) (err error) {
 	o, err := parseOptions(args, out)
 	if errors.Is(err, flag.ErrHelp) {
@@ -168,7 +168,7 @@ func measureAll(ctx context.Context, o *options, about *run, dir string, out io.
 	if err != nil {
 		return nil, err
 	}
-	say := func(line string) { _, _ = fmt.Fprintln(out, line) } // progress: nobody may be watching
+	say := func(line string) { _, _ = fmt.Fprintln(out, line) } // progress output is best effort
 	newFolder := func(name string) *folder {
 		return &folder{name: name, dir: filepath.Join(dir, name), opts: o, program: program, profiled: map[int]string{}}
 	}

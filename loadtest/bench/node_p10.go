@@ -17,20 +17,19 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// Roles of children that have a Node program do their job.
+// Roles that delegate the measurement to a Node program.
 const (
 	roleNodeClaim = "node-claim"
 	roleNodeRedis = "node-redis"
 )
 
-// The program that calls, and what it calls with; from the top of the repository.
+// The Node benchmark script and the built SDK that it imports, relative to the repository root.
 const (
 	nodeProgram = "sdk/typescript/bench/claims.mjs"
 	nodePackage = "sdk/typescript/dist/index.mjs"
 )
 
-// p10: claims through the TypeScript SDK against the client of Redis that Node's
-// users have.
+// p10 compares claims through the TypeScript SDK with SET NX through ioredis.
 func p10(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	if _, err := os.Stat(nodePackage); err != nil {
 		return nil, fmt.Errorf("%w; run `make ts-build`, or use -only to skip P10", err)
@@ -51,7 +50,7 @@ func p10(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	}, nil
 }
 
-// nodeClaims has Node put the load on, and counts what the server spends meanwhile.
+// nodeClaims returns a role that generates load from Node and measures the server's CPU time.
 func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error) {
 	return func(ctx context.Context, j *job) (s measure.Sample, err error) {
 		plan := j.plan()
@@ -76,7 +75,8 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 	}
 }
 
-// readNode reads what the program says, and what the server has spent when it does.
+// readNode reads the script's start marker and then its sample. It records the server's CPU time
+// between the two.
 func readNode(out *bufio.Reader, server int, s *measure.Sample) error {
 	if line, err := out.ReadString('\n'); err != nil || line != "counting\n" {
 		return fmt.Errorf("unexpected output %q: %w", line, err)

@@ -72,8 +72,8 @@ func (t *target) filterReady(ctx context.Context) (float64, error) {
 	return valueOf(text, "warifu_filter_ready")
 }
 
-// awaitFilter waits up to ten minutes for the server's Bloom filter. The reports of
-// W7 and idle say whether it was ready.
+// awaitFilter waits up to ten minutes for the server's Bloom filter. A timeout is not an error,
+// because the reports show whether the filter was ready.
 func (t *target) awaitFilter(ctx context.Context) error {
 	for began := time.Now(); time.Since(began) < 10*time.Minute; {
 		if ready, err := t.filterReady(ctx); err != nil || ready == 1 {

@@ -18,15 +18,15 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// What a shared installation has: the tenant that is measured is one of many.
+// The multi-tenant installation that the neighbours experiment runs against.
 const (
 	platformTenants   = 1000
-	platformConsumers = 10 // of each
+	platformConsumers = 10 // per tenant
 	platformQuota     = 1_000_000
-	noisyQuota        = 100 // claims a second of the tenant that makes noise
+	noisyQuota        = 100 // claims per second allowed to the noisy tenant
 )
 
-// served is a handler on a store, and the keys of its two tenants.
+// served is a server with the API keys of the measured tenant and the noisy tenant.
 type served struct {
 	handler    http.Handler
 	key, noisy string
@@ -57,7 +57,7 @@ func servePlatform(ctx context.Context, j *job, out io.Writer) error {
 			err = errors.Join(err, <-ended)
 		}()
 		api := server.NewHTTPServer(s.handler)
-		stop := context.AfterFunc(ctx, func() { _ = api.Close() }) // nobody counts any more
+		stop := context.AfterFunc(ctx, func() { _ = api.Close() }) // the measurement is over, so there is no need to drain
 		defer stop()
 		if _, err := fmt.Fprintf(out, "http://%s %s %s\n", listener.Addr(), s.key, s.noisy); err != nil {
 			return errors.Join(err, listener.Close())
@@ -69,8 +69,7 @@ func servePlatform(ctx context.Context, j *job, out io.Writer) error {
 	})
 }
 
-// platformHandler is the product with many tenants, all of which have quotas,
-// and declared consumers.
+// platformHandler builds a server whose tenants all have quotas and declared consumers.
 func platformHandler(store *pebble.Store) (*served, error) {
 	s := &served{}
 	var configs []tenant.Config
@@ -93,7 +92,7 @@ func platformHandler(store *pebble.Store) (*served, error) {
 		return nil, err
 	}
 	noisy, _ := table.TenantByID(platformTenants/3 + 1)
-	noisy.Limits.ItemsPerSecond = noisyQuota // nobody has seen it yet
+	noisy.Limits.ItemsPerSecond = noisyQuota // safe, because the table is not shared yet
 	began := time.Now()
 	quotas, err := quota.New(quota.Config{Monotonic: func() time.Duration { return time.Since(began) }})
 	if err != nil {
@@ -111,8 +110,7 @@ func platformHandler(store *pebble.Store) (*served, error) {
 	return s, nil
 }
 
-// startServed starts a server of one of the roles above; noisy is the key of its
-// other tenant.
+// startServed runs servePlatform in a child process. It also returns the noisy tenant's API key.
 func (f *folder) startServed(ctx context.Context) (t *target, noisy string, err error) {
 	c, err := startChild(ctx, &job{Role: rolePlatform, Dir: f.sub(rolePlatform)})
 	if err != nil {

@@ -23,19 +23,19 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// What neighbours do. All of it is done by this process, on the same machine:
-// what it costs here is in the ratios too.
+// This process generates the neighbours' traffic on the same machine, so the ratios include the
+// cost of generating it.
 const (
-	callersQuiet = 4 // whose claims are measured: they leave CPU to others
+	callersQuiet = 4 // measured callers; few enough to leave CPU for the neighbours
 	slowConns    = 200
 	slowTick     = time.Second
-	bombsPer     = 10 // bombs a second, which are a MiB together
+	bombsPer     = 10 // 1 MiB of compressed data per second in total
 	bombBytes    = 1 << 20 / bombsPer
 )
 
-// neighbours: what claims take beside a tenant at its quota, beside one that
-// sends ten times that, and beside bombs and slow connections. Callers wait for
-// their answers, so that the ratio of rates is that of times.
+// neighbours measures how much other traffic slows a tenant's claims: a tenant at its quota, one at
+// ten times its quota, and gzip bombs with slow connections. The callers run in a closed loop, so
+// the rate ratio is the inverse of the latency ratio.
 func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	t, noisy, err := f.startServed(ctx)
 	if err != nil {
@@ -65,17 +65,17 @@ func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return e, nil
 }
 
-// noiseTick is how often noise is made: as many calls as the rate says since.
+// noiseTick is how often the noisy tenant sends the claims that are due.
 const noiseTick = 10 * time.Millisecond
 
-// noise asks at a rate, whatever it hears, until ctx ends.
+// noise sends claims at a fixed rate until ctx is done, even if the server rejects them.
 func noise(ctx context.Context, url, key string, perSecond int) error {
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, callersSDK
 	defer transport.CloseIdleConnections()
 	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(
 		connecthttp.NewTransport(&http.Client{Transport: transport}, url, connecthttp.WithCompressors()), bearer(key)))
-	slots := make(chan struct{}, callersSDK) // calls under way
+	slots := make(chan struct{}, callersSDK) // limits the calls in flight
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	ticker := time.NewTicker(noiseTick)
@@ -86,10 +86,10 @@ func noise(ctx context.Context, url, key string, perSecond int) error {
 			case slots <- struct{}{}:
 				calls.Go(func() {
 					defer func() { <-slots }()
-					// What it hears is not what is measured.
+					// Rejections are expected.
 					_, _ = rpc.Claim(ctx, &warifuv1.ClaimRequest{Consumer: consumer, EventId: uuid.NewString(), AttemptId: uuid.NewString()})
 				})
-			default: // all are waiting
+			default: // at the limit: skip this call
 			}
 		}
 		select {
@@ -100,8 +100,8 @@ func noise(ctx context.Context, url, key string, perSecond int) error {
 	}
 }
 
-// attack sends bombs, and lets headers and bodies drip, until ctx ends. A bomb
-// that is not refused is an error.
+// attack sends gzip bombs and trickles request headers and bodies until ctx is done. It fails if
+// the server does not reject a bomb.
 func attack(ctx context.Context, url, key string) error {
 	bomb, err := bombOf(bombBytes)
 	if err != nil {
@@ -136,7 +136,7 @@ func attack(ctx context.Context, url, key string) error {
 }
 
 func drip(ctx context.Context, conn net.Conn, start string) {
-	defer conn.Close() //nolint:errcheck // it is cut
+	defer conn.Close() //nolint:errcheck // the request is abandoned
 	ticker := time.NewTicker(slowTick)
 	defer ticker.Stop()
 	for _, err := conn.Write([]byte(start)); err == nil; _, err = conn.Write([]byte("x")) {
@@ -148,8 +148,7 @@ func drip(ctx context.Context, conn net.Conn, start string) {
 	}
 }
 
-// bombOf is a file of gzip of so many bytes that becomes a thousand times as
-// long. It may have many parts.
+// bombOf returns length bytes of concatenated gzip members that expand about a thousandfold.
 func bombOf(length int) ([]byte, error) {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)

@@ -26,7 +26,7 @@ const (
 // loaded is a store with many completed records and one in doubt.
 type loaded struct {
 	name string // unique in a run
-	dir  string // the embedded store
+	dir  string // directory of the embedded store
 	url  string // the database; empty for the embedded store
 	db   *postgres
 }
@@ -111,11 +111,11 @@ func (f *folder) withServer(ctx context.Context, l *loaded, do func(*target) err
 // loadCallers keeps the SDK's batches full when a store is loaded through a server.
 const loadCallers = 2 * batchLen
 
-// load fills l and says how. The driver in this process is the fastest way, but
-// another binary may not read what it writes.
+// load fills l and returns a description of the method. Writing through the driver is fastest. With
+// -binary it writes through the server, which may not read this checkout's format.
 func (f *folder) load(ctx context.Context, l *loaded, records int) (how string, err error) {
-	// Random IDs would make PostgreSQL's load many times slower once the primary key
-	// outgrows the cache. W7 needs them, because they shape the embedded store's levels.
+	// Random IDs would make PostgreSQL's load many times slower once the primary key outgrows the
+	// cache. The embedded store needs them to get realistic LSM levels.
 	j := job{Role: "preload", Dir: l.dir, Address: l.url, Keys: records, Ordered: l.url != ""}
 	how = "through the driver, in batches of 500"
 	if err := f.withServer(ctx, l, func(t *target) error { return leaveInDoubt(ctx, t) }); err != nil {
@@ -141,10 +141,11 @@ func (f *folder) load(ctx context.Context, l *loaded, records int) (how string, 
 	return how + ", with random UUIDs", f.withServer(ctx, l, func(t *target) error { return awaitIdle(ctx, t.cpu) })
 }
 
-// inDoubtID is the one event that W6 finds.
+// inDoubtID is the ID of the only in-doubt event in a preloaded store.
 const inDoubtID = "abandoned-event"
 
-// leaveInDoubt abandons a claim of the HOLD consumer of `warifu dev`.
+// leaveInDoubt claims an event and lets the lease expire. The consumer's HOLD policy then leaves
+// the event in doubt.
 func leaveInDoubt(ctx context.Context, t *target) (err error) {
 	client, err := warifu.New(t.url, warifu.WithAPIKey(t.key))
 	if err != nil {

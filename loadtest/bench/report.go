@@ -18,8 +18,7 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// run describes where and when results were made. What cannot be found out is
-// empty.
+// run describes the machine, software and time of a benchmark run. Unknown values are empty.
 type run struct {
 	Commit     string    `json:"commit"`
 	Changed    bool      `json:"changed"` // there were uncommitted changes
@@ -39,7 +38,7 @@ type run struct {
 }
 
 func describe(ctx context.Context, dir string) *run {
-	status, _ := command(ctx, "git", "status", "--porcelain") // not a checkout: unknown
+	status, _ := command(ctx, "git", "status", "--porcelain") // empty outside a Git checkout
 	commit, _ := command(ctx, "git", "rev-parse", "--short=12", "HEAD")
 	redis, _ := command(ctx, peers.RedisProgram, "--version")
 	return &run{
@@ -54,7 +53,7 @@ func (r *run) finish() {
 	r.Ended, r.LoadAfter = time.Now().UTC().Truncate(time.Second), machine.LoadAverage()
 }
 
-// usable refuses to measure syncs where there are none.
+// usable rejects in-memory file systems, on which syncs cost nothing.
 func (r *run) usable() error {
 	if r.FileSystem == "tmpfs" || r.FileSystem == "ramfs" {
 		return fmt.Errorf("the store directory is on %s, where syncs cost nothing; use -dir to choose a directory on a disk", r.FileSystem)

@@ -18,31 +18,32 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// folder is where one experiment keeps its data, and what it has started.
+// folder holds one experiment's data directory and the processes that it has started.
 type folder struct {
 	name     string
 	dir      string
 	opts     *options
 	program  string         // the warifu binary
-	profiled map[int]string // by process: where its profiles are served
-	postgres string         // its version, once one was started
-	stops    []func() error // in the order of the starts
+	profiled map[int]string // pprof base URL by server PID
+	postgres string         // set once a database was started
+	stops    []func() error // close calls them in reverse order
 	preloads *preloads      // shared by all experiments
 }
 
-// sub makes a folder inside. Its error shows when it is used.
+// sub creates a subdirectory and returns its path. A failure surfaces when the path is used.
 func (f *folder) sub(name string) string {
 	dir := filepath.Join(f.dir, name)
 	_ = os.MkdirAll(dir, 0o700)
 	return dir
 }
 
-// nested returns a folder inside f, which the caller closes before it asks for another.
+// nested returns a child fixture. Children use the same directory, so only one may be open at a
+// time.
 func (f *folder) nested() *folder {
 	return &folder{name: f.name, dir: f.sub("nested"), opts: f.opts, program: f.program, profiled: f.profiled}
 }
 
-// close ends what was started and deletes all data.
+// close stops the fixture's processes and deletes its data.
 func (f *folder) close() error {
 	var errs []error
 	for _, stop := range slices.Backward(f.stops) {
@@ -56,7 +57,7 @@ type target struct {
 	url, key string
 	metrics  string // base URL of /metrics
 	pid      int
-	database int // the process of the one behind it, if there is one
+	database int // 0 if the server has no database
 }
 
 func (t *target) job(role string, callers int) job {
@@ -77,12 +78,12 @@ func matchOf(re *regexp.Regexp) func([]byte) string {
 	}
 }
 
-// startWarifu starts `warifu dev`: the product as a user gets it.
+// startWarifu starts `warifu dev` on a new embedded store.
 func (f *folder) startWarifu(ctx context.Context) (*target, error) {
 	return f.startDev(ctx, "--data", f.sub("warifu"))
 }
 
-// startDev starts `warifu dev` with a store. It keeps its key in the folder.
+// startDev starts `warifu dev` in the fixture's directory, with the given store flags.
 func (f *folder) startDev(ctx context.Context, store ...string) (*target, error) {
 	args := slices.Concat([]string{"dev", "--listen", "127.0.0.1:0"}, store, strings.Fields(f.opts.server))
 	var profiles string
@@ -131,7 +132,7 @@ func (f *folder) cli(ctx context.Context, env []string, args ...string) ([]byte,
 	return out, nil
 }
 
-// startEmpty starts the server that decides nothing.
+// startEmpty runs serveEmpty in a child process.
 func (f *folder) startEmpty(ctx context.Context) (*target, error) {
 	c, err := startChild(ctx, &job{Role: roleEmpty})
 	if err != nil {
@@ -172,8 +173,7 @@ func (o *options) program(ctx context.Context, dir string) (string, error) {
 	return program, nil
 }
 
-// fetchProfile keeps a CPU profile of a server. It begins when the warm-up
-// ends, or nearly so.
+// fetchProfile saves a CPU profile of a server, starting at about the end of the warm-up.
 func fetchProfile(ctx context.Context, base string, seconds float64, file string) error {
 	if err := backoff.Sleep(ctx, warmMax); err != nil {
 		return err
@@ -201,9 +201,9 @@ func linkTree(from, to string) error {
 		case d.IsDir():
 			return os.MkdirAll(target, 0o700)
 		case filepath.Ext(path) == ".sst", filepath.Ext(path) == ".blob":
-			return os.Link(path, target) //nolint:gosec // both are folders of this run
+			return os.Link(path, target) //nolint:gosec // this run created both directories
 		}
-		data, err := os.ReadFile(path) //nolint:gosec // a folder of this run
+		data, err := os.ReadFile(path) //nolint:gosec // this run created the directory
 		if err != nil {
 			return err
 		}

@@ -6,10 +6,10 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// callersSQL is the number of callers in W3 and W5.
+// callersSQL is the number of concurrent whole-job callers on PostgreSQL.
 const callersSQL = 64
 
-// p8SQL: replays against fresh claims, on PostgreSQL.
+// p8SQL compares replays of stored results with new claims on PostgreSQL.
 func p8SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {

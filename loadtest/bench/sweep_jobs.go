@@ -18,16 +18,15 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// swept is a store with its registry.
 type swept interface {
 	storage.Store
 	Registry() registry.Registry
 }
 
-// sweepAge is how long ago the keys were claimed that a sweep finds due.
+// sweepAge is an age at which records are due for deletion.
 const sweepAge = claim.RetentionDefault + claim.SweepGrace + time.Hour
 
-// withSwept does something with the job's store, whichever it is, at a time.
+// withSwept opens the job's embedded or SQL store, with its clock set back by ago, and calls do.
 func withSwept(ctx context.Context, j *job, ago time.Duration, do func(context.Context, swept) error) error {
 	clock := func() time.Time { return time.Now().Add(-ago) }
 	if j.Address == "" {
@@ -48,7 +47,7 @@ func withSwept(ctx context.Context, j *job, ago time.Duration, do func(context.C
 	return errors.Join(do(ctx, store), store.Close())
 }
 
-// beside does something while run runs.
+// beside starts run in a goroutine and calls do. It then cancels run and waits for it.
 func beside(ctx context.Context, run, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
@@ -58,14 +57,14 @@ func beside(ctx context.Context, run, do func(context.Context) error) error {
 	return errors.Join(err, <-ended)
 }
 
-// sweepFill claims the job's number of keys, long ago.
+// sweepFill inserts j.Keys claims that have already expired.
 func sweepFill(ctx context.Context, j *job) (measure.Sample, error) {
 	began := time.Now()
 	err := withSwept(ctx, j, sweepAge, func(ctx context.Context, store swept) error { return insertFresh(ctx, store, j.Keys) })
 	return measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}, err
 }
 
-// sweepWithout claims fresh events one by one through the arbiter.
+// sweepWithout measures claims while no sweeper runs.
 func sweepWithout(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
 	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
@@ -75,8 +74,8 @@ func sweepWithout(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// sweepBeside does the same beside the product's sweeper, which is told how many
-// claims there are, as it is in a server.
+// sweepBeside measures claims while a sweeper runs. As in a server, the sweeper paces itself by the
+// claim rate.
 func sweepBeside(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
 	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
@@ -129,12 +128,12 @@ func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, claim
 	return s, err
 }
 
-// returnMax is how long the engine has to give space back by itself.
+// returnMax limits the wait for compactions to free disk space.
 const returnMax = 5 * time.Second
 
-// sweepAlone sweeps all that is due, as fast as steps go, and looks at the disk
-// before and after. On PostgreSQL a vacuum of the table is part of it: what it
-// has made free is used again, and given back only where it lies at the end.
+// sweepAlone deletes all expired records at full speed and reports the disk usage before and after.
+// On PostgreSQL the usage may not fall, because VACUUM releases only the free pages at the end of a
+// table.
 func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
 	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
 		before, err := store.Stats(ctx)
@@ -163,7 +162,7 @@ func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// spaceReturns waits for the engine's compactions, or has a database vacuum.
+// spaceReturns vacuums a SQL store, or waits for compactions to halve an embedded store.
 func spaceReturns(ctx context.Context, j *job, store storage.Store, before int64) error {
 	if j.Address != "" {
 		return execAt(ctx, j.Address, "VACUUM claims")

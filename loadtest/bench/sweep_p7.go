@@ -8,11 +8,10 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// callersSweep is how many claims are under way beside a sweep: the disk is busy,
-// and the machine is not. Who takes all of it measures the scheduler.
+// callersSweep is enough callers to keep the disk busy without saturating the CPU. With more, the
+// experiment would measure the scheduler.
 const callersSweep = 16
 
-// Roles of children beside those of job.go.
 const (
 	roleSweepFill    = "sweep-fill"
 	roleSweepWithout = "sweep-without"
@@ -20,7 +19,7 @@ const (
 	roleSweepAlone   = "sweep-alone"
 )
 
-// What the sides report.
+// Keys of Sample.Extra.
 const (
 	sweptPerSecond = "swept_per_s"
 	sweptKeys      = "swept_keys"
@@ -30,7 +29,7 @@ const (
 	diskAfter      = "disk_after_mib"
 )
 
-// p7: the median claim while a sweep deletes half as much again as is claimed.
+// p7 measures how much a sweep slows claims on the embedded store.
 func p7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	template := f.sub("template")
 	keys := f.opts.completed * 10 // must outlast the measurement, or it caps the keys swept per claim
@@ -43,7 +42,8 @@ func p7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return sweeps(f.name, "embedded", keys, side), nil
 }
 
-// p7SQL: the same on PostgreSQL. Each measurement finds as many keys that are due.
+// p7SQL measures how much a sweep slows claims on PostgreSQL. Each measurement gets a new database
+// with the same number of expired records.
 func p7SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {
@@ -73,9 +73,9 @@ func p7SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	return sweeps(f.name, "PostgreSQL", keys, side), nil
 }
 
-// sweeps compares claims without a sweep, beside one, and has one run alone. The
-// budget is of medians: it is taken round by round, and as its reciprocal, since
-// what is reported has a least value.
+// sweeps builds an experiment with three sides: claims alone, claims during a sweep, and a sweep
+// alone. The latency target applies to each round's median without a sweep divided by its median
+// during one, so higher is better.
 func sweeps(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
 	without := fmt.Sprintf("%s: claims, %d callers, no sweep", store, callersSweep)
 	beside := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)

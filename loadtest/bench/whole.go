@@ -21,7 +21,7 @@ func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experime
 	}
 }
 
-// then runs after on each sample of a side.
+// then wraps a side so that the function after can amend each sample.
 func then(side ratio.Side, after func(context.Context, *measure.Sample) error) ratio.Side {
 	return ratio.Side{Name: side.Name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		s, err := side.Measure(ctx, round)
@@ -67,7 +67,7 @@ func callersText(n int) string {
 	return fmt.Sprintf("%d callers", n)
 }
 
-// againstRedis is W1 and W2: the whole job on the embedded store against Redis.
+// againstRedis compares the whole job (claim and complete) on the embedded store with Redis.
 func againstRedis(callers int, budget float64) builder {
 	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		ours, err := f.startWarifu(ctx)
@@ -107,7 +107,7 @@ func (f *folder) startBesideTable(ctx context.Context) (*postgres, *target, erro
 	return db, ours, db.exec(ctx, peers.PostgresDoSchema)
 }
 
-// againstTable is W3 and W4: the whole job on PostgreSQL against a plain table.
+// againstTable compares the whole job on PostgreSQL with a plain table.
 func againstTable(callers int, budget float64) builder {
 	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		db, ours, err := f.startBesideTable(ctx)
@@ -122,18 +122,19 @@ func againstTable(callers int, budget float64) builder {
 	}
 }
 
-// What W5 reports.
+// Keys of Sample.Extra.
 const (
 	ourBytes   = "warifu_bytes_per_event"
 	plainBytes = "plain_bytes_per_event"
 	bytesRatio = "warifu_over_plain"
 )
 
-// tableSizes sums all of Warifu's tables, wherever it keeps a record's parts.
+// tableSizes selects the total size of Warifu's tables and the size of the plain table.
 const tableSizes = `SELECT sum(pg_total_relation_size(relid)) FILTER (WHERE relname <> 'plain_events')::FLOAT8,
   pg_total_relation_size('plain_events')::FLOAT8 FROM pg_stat_user_tables`
 
-// w5 writes the same number of events on each side of W3 and compares the sizes.
+// w5 writes the same number of events to Warifu on PostgreSQL and to the plain table, and compares
+// the sizes.
 func w5(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	db, ours, err := f.startBesideTable(ctx)
 	if err != nil {

@@ -45,8 +45,8 @@ func randomResult() []byte {
 	return hex.AppendEncode(make([]byte, 0, wholeResultLen), raw[:wholeResultLen/2])
 }
 
-// wholeJob has the job's callers pass new events to do: Keys events if the job
-// sets that, and otherwise as many as fit in its window.
+// wholeJob calls do concurrently with new events. It stops after j.Keys events if that is set, and
+// otherwise at the end of the measurement window.
 func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err error) {
 	// A context that can be cancelled takes rueidis and pgx off their fastest
 	// paths. The parent kills a child that hangs.

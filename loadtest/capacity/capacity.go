@@ -1,5 +1,7 @@
-// Package capacity forwards to retention/capacity, so that programs that import
-// this path keep working. New code should import that package.
+// Package capacity forwards to retention/capacity, so that programs that import this path keep
+// working.
+//
+// Deprecated: Use [github.com/warifu/warifu/retention/capacity].
 package capacity
 
 import (

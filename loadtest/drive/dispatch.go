@@ -5,29 +5,28 @@ import (
 	"time"
 )
 
-// dispatcher keeps arrivals until there is room to send them. Goroutines exist
-// only while there is something to send: slots of them at most, and each takes up
-// to take arrivals at once.
+// dispatcher queues up to backlogMax arrivals and sends them in batches of up to batchMax. It
+// starts up to workersMax goroutines on demand, which exit when the queue is empty.
 type dispatcher struct {
 	slots, take, room int
 	send              func([]Arrival)
 
 	mu      sync.Mutex
-	waiting []Arrival // from head on
+	waiting []Arrival // the queue is waiting[head:]
 	head    int
 	running int
-	sending int // arrivals under way
-	most    int // of them, ever
+	sending int // arrivals being sent
+	most    int // maximum of inFlight since the last takePeak
 	done    sync.WaitGroup
 }
 
-// push takes what has come due and returns what there is no room for.
+// push queues arrivals and returns the ones that do not fit in the backlog.
 func (d *dispatcher) push(due []Arrival) (lost []Arrival) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fits := min(len(due), d.room-(len(d.waiting)-d.head))
 	d.waiting = append(d.waiting, due[:fits]...)
-	// One goroutine for each load, as far as there are slots.
+	// Start one worker per queued batch, up to the limit.
 	loads := (len(d.waiting) - d.head + d.take - 1) / d.take
 	for ; d.running < d.slots && loads > 0; loads-- {
 		d.running++
@@ -36,7 +35,7 @@ func (d *dispatcher) push(due []Arrival) (lost []Arrival) {
 	return due[fits:]
 }
 
-// work sends until nothing waits.
+// work sends batches until the queue is empty.
 func (d *dispatcher) work() {
 	var load []Arrival
 	for {
@@ -48,8 +47,8 @@ func (d *dispatcher) work() {
 	}
 }
 
-// next returns what is to be sent now; the load before has been. When there is
-// nothing, its caller has ended.
+// next marks the worker's previous batch as finished and refills that slice from the queue. If the
+// result is empty, the worker must exit.
 func (d *dispatcher) next(load []Arrival) []Arrival {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,7 +56,7 @@ func (d *dispatcher) next(load []Arrival) []Arrival {
 	n := min(d.take, len(d.waiting)-d.head)
 	load = append(load[:0], d.waiting[d.head:d.head+n]...)
 	d.head += n
-	if d.head > len(d.waiting)/2 { // at most as many moves as arrivals
+	if d.head > len(d.waiting)/2 { // keeps the cost of compaction amortized O(1)
 		d.waiting = append(d.waiting[:0], d.waiting[d.head:]...)
 		d.head = 0
 	}
@@ -69,8 +68,8 @@ func (d *dispatcher) next(load []Arrival) []Arrival {
 	return load
 }
 
-// drop takes back what waits, but for one more load of each slot: a stage may end
-// while all of them are busy for a moment.
+// drop removes and returns the queued arrivals at the end of a stage. It leaves one batch per
+// worker, because the workers may be only briefly busy.
 func (d *dispatcher) drop() []Arrival {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -86,7 +85,7 @@ func (d *dispatcher) length() int {
 	return len(d.waiting) - d.head
 }
 
-// oldest is when the first arrival that waits was due; now when none waits.
+// oldest returns the due time of the first queued arrival, or now if the queue is empty.
 func (d *dispatcher) oldest(now time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -96,8 +95,7 @@ func (d *dispatcher) oldest(now time.Duration) time.Duration {
 	return d.waiting[d.head].Due
 }
 
-// highest returns the most arrivals that were under way at once since it was
-// asked last.
+// highest returns the peak number of arrivals in flight since the previous call.
 func (d *dispatcher) highest() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -8,12 +8,10 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// headroomArrivals are made to see how fast one can.
 const headroomArrivals = 40_000
 
-// IdleRate is how many arrivals a second one core of this machine can draw, name,
-// watch and count, with nobody asked: what the generator could do if the rest cost
-// nothing.
+// IdleRate measures how many arrivals per second one core can generate, check and record without
+// sending them. It is an upper bound on the generator's rate per core.
 func IdleRate(of *scenario.Stream) float64 {
 	began := time.Now()
 	clock := func() time.Duration { return time.Since(began) }

@@ -13,10 +13,9 @@ import (
 	"github.com/warifu/warifu/loadtest/oracle"
 )
 
-// digestScheme names the digests of load tests.
 const digestScheme = "sha256/loadtest.v1"
 
-// callUnary claims with one RPC, with nothing between, and completes with another.
+// callUnary claims an event with one RPC and completes it with another, without the SDK.
 func (s *Stream) callUnary(ctx context.Context, load []Arrival) {
 	a := answer{Arrival: load[0]}
 	s.oracle.Asking(a.N)
@@ -42,8 +41,7 @@ func (s *Stream) callUnary(ctx context.Context, load []Arrival) {
 	}
 }
 
-// callBatch claims all that has come due with one RPC, and completes what was
-// granted with another.
+// callBatch claims all arrivals with one RPC and completes the granted ones with another.
 func (s *Stream) callBatch(ctx context.Context, load []Arrival) {
 	answers := make([]answer, len(load))
 	m := &warifuv1.BatchClaimRequest{Items: make([]*warifuv1.ClaimRequest, len(load))}
@@ -107,8 +105,7 @@ func (s *Stream) completeBatch(ctx context.Context, answers []answer, granted []
 	}
 }
 
-// completionCode is what a completion that was answered is counted under: nothing
-// when it is stored.
+// completionCode returns the error code to report for a completion, or "" if it was stored.
 func completionCode(m *warifuv1.CompleteResponse) string {
 	if m.GetStatus() == warifuv1.Status_STATUS_OK {
 		return ""
@@ -134,11 +131,11 @@ func (s *Stream) completion(a *answer, attempt string) *warifuv1.CompleteRequest
 	}
 }
 
-// codeOther is an answer about another event, or a grant of another attempt: a
-// failure of the claim, and a broken promise.
+// codeOther is the error code for a response that names another event or attempt. Such a response
+// counts as both a failed claim and a guarantee violation.
 const codeOther = "answer about another"
 
-// ofMessage is an answer of the wire. One about another event is none.
+// ofMessage fills in a from an RPC response, after checking that the response matches the request.
 func (a *answer) ofMessage(asked *warifuv1.ClaimRequest, m *warifuv1.ClaimResponse) {
 	c := &a.claim
 	if m.GetEventId() != asked.GetEventId() || m.GetConsumer() != asked.GetConsumer() {
@@ -171,7 +168,7 @@ func (a *answer) ofMessage(asked *warifuv1.ClaimRequest, m *warifuv1.ClaimRespon
 	}
 }
 
-// words are decisions without their prefix, as the SDK says them.
+// words holds the decision names as the SDK prints them, without the DECISION_ prefix.
 var words = func() map[warifuv1.Decision]string {
 	all := map[warifuv1.Decision]string{}
 	for value, name := range warifuv1.Decision_name {
@@ -180,7 +177,7 @@ var words = func() map[warifuv1.Decision]string {
 	return all
 }()
 
-// ended notes how a completion ended.
+// ended records the outcome of a completion that was sent through the SDK.
 func (s *Stream) ended(n uint64, fence int64, sent time.Duration, err error) {
 	code := ""
 	if err != nil {

@@ -9,35 +9,35 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// Arrival is one that is due at a time since the run began, about event N.
+// Arrival is a scheduled claim of event N. Due is relative to the start of the run.
 type Arrival struct {
 	N   uint64
 	Due time.Duration
 }
 
-// answer is what became of an arrival.
+// answer is the outcome of an arrival's claim.
 type answer struct {
 	Arrival
 	claim oracle.Claim
-	code  string // of an error, with oracle.Failed
+	code  string // error code, if the claim failed
 }
 
-// Second is what happened within an interval, all told.
+// Second holds the counts and latencies of one reporting interval.
 type Second struct {
 	report.Tally
 	Intended, Service latency.Histogram
 }
 
-// recorder counts what happened to one stream, for the stage and for the interval
-// that is under way. It is safe for concurrent use.
+// recorder accumulates one stream's results for the current stage and the current interval. It is
+// safe for concurrent use.
 type recorder struct {
 	mu       sync.Mutex
-	end      time.Duration // of the stage: what is answered later is not in time
+	end      time.Duration // later responses do not count toward InTime
 	stage    report.Stream
 	interval Second
 }
 
-// begin starts a stage. What the last one had was taken.
+// begin resets the stage results for a new stage.
 func (r *recorder) begin(name string, offered float64, end time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -45,12 +45,12 @@ func (r *recorder) begin(name string, offered float64, end time.Duration) {
 	r.stage = report.Stream{Name: name, Offered: offered, Tally: NewTally()}
 }
 
-// NewTally returns a tally that counts from nothing.
+// NewTally returns an empty tally with its maps allocated.
 func NewTally() report.Tally {
 	return report.Tally{Decisions: map[string]int64{}, Errors: map[string]int64{}}
 }
 
-// take returns the stage that has ended.
+// take returns the stage's results and resets them.
 func (r *recorder) take() report.Stream {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,7 +59,7 @@ func (r *recorder) take() report.Stream {
 	return s
 }
 
-// addInterval adds what happened since the last call to s.
+// addInterval adds the current interval's results to s and starts a new interval.
 func (r *recorder) addInterval(s *Second) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -78,7 +78,7 @@ func (r *recorder) addInterval(s *Second) {
 	i.Service.Reset()
 }
 
-// arrived notes arrivals that came due, and how late they were taken up.
+// arrived counts due arrivals and records how late the generator picked them up.
 func (r *recorder) arrived(due []Arrival, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +89,7 @@ func (r *recorder) arrived(due []Arrival, now time.Duration) {
 	}
 }
 
-// unstarted notes arrivals that will never be sent. They had waited until now.
+// unstarted counts arrivals that will never be sent, with their waiting time as their latency.
 func (r *recorder) unstarted(lost []Arrival, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -106,8 +106,8 @@ func (r *recorder) answered(all []answer) {
 	defer r.mu.Unlock()
 	for i := range all {
 		a := &all[i]
-		// Without those that failed, a server that answers nothing for longer than a
-		// call waits would look as fast as it was before.
+		// Failed claims count too. Otherwise a stall that makes calls time out would not show in
+		// the latency.
 		intended := a.claim.Answered - a.Due
 		r.stage.Intended.Record(intended)
 		r.interval.Intended.Record(intended)

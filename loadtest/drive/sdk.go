@@ -34,7 +34,7 @@ func (s *Stream) completeSDK(ctx context.Context, n uint64, g *warifu.Grant) {
 	s.ended(n, g.Fence, sent, err)
 }
 
-// callDo runs a handler under Do, which keeps the lease meanwhile.
+// callDo runs a simulated handler through the SDK's Do, which renews the lease.
 func (s *Stream) callDo(ctx context.Context, load []Arrival) {
 	n := load[0].N
 	a := answer{Arrival: load[0]}
@@ -49,7 +49,7 @@ func (s *Stream) callDo(ctx context.Context, load []Arrival) {
 		}
 		a.ofSDK(&got, nil)
 		s.judge(&a)
-		sent = s.clock() // of a completion that never is
+		sent = s.clock() // used only if the handler is canceled
 		if !s.handle(ctx) {
 			return warifu.Completion{}, context.Cause(ctx)
 		}
@@ -64,18 +64,18 @@ func (s *Stream) callDo(ctx context.Context, load []Arrival) {
 		s.judge(&a)
 	case a.claim.Answer == oracle.Granted:
 		s.ended(n, a.claim.Fence, sent, err)
-	case err != nil: // unprotected: it is journaled, which completes nothing, or could not be
+	case err != nil: // an unprotected run is only journaled, so its success is not counted as a completion
 		s.record.completed(0, codeOf(err))
 	}
 }
 
-// refusals are errors of Do that are answers.
+// refusals maps the errors of Do that stand for a decision rather than a failure.
 var refusals = map[error]warifu.Decision{
 	warifu.ErrInProgress: warifu.InProgress, warifu.ErrMismatch: warifu.Mismatch,
 	warifu.ErrInDoubt: warifu.InDoubt, warifu.ErrTooOld: warifu.TooOld,
 }
 
-// ofDo is the answer of a Do whose handler did not run.
+// ofDo fills in a from a call of Do that did not run the handler.
 func (a *answer) ofDo(res *warifu.Result, err error) {
 	got := warifu.Claim{Decision: warifu.Duplicate, Stored: res.Stored}
 	for sentinel, decision := range refusals {
@@ -96,7 +96,7 @@ func (a *answer) ofSDK(got *warifu.Claim, err error) {
 	switch got.Decision {
 	case warifu.Granted:
 		c.Answer, c.Fence, c.Takeover = oracle.Granted, got.Grant.Fence, got.Grant.Takeover == warifu.LeaseLapsed
-		// The attempt is one that nobody else has.
+		// The oracle needs the ID to distinguish attempts.
 		id, parseErr := uuid.Parse(got.Grant.AttemptID)
 		if parseErr != nil {
 			c.Answer, a.code = oracle.Failed, "no attempt"
@@ -131,7 +131,7 @@ func (s *Stream) leaseOption() []warifu.ClaimOption {
 	return []warifu.ClaimOption{warifu.WithLease(s.Lease)}
 }
 
-// handle takes the time that a handler would; false when the run ended first.
+// handle sleeps for the stream's handler time. It returns false if ctx is done first.
 func (s *Stream) handle(ctx context.Context) bool {
 	if s.HandlerTime == 0 {
 		return true

@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Stream is one kind of traffic of one process, for a whole run.
+// Stream generates and checks the traffic of one scenario stream, for all stages of a run.
 type Stream struct {
 	scenario.Stream
 	complete bool
@@ -29,23 +29,23 @@ type Stream struct {
 	found func(report.Violation)
 
 	stages  uint64
-	settled time.Duration // when what is over was last forgotten
+	settled time.Duration
 	queue   atomic.Pointer[dispatcher]
 }
 
-// StreamConfig is what a Stream needs. All of it is required.
+// StreamConfig configures a Stream. All fields are required.
 type StreamConfig struct {
 	Stream scenario.Stream
 	Target *Target
-	// Prefix begins all event IDs: no other process, stream or run may have it.
+	// Prefix starts every event ID. It must be unique across processes, streams and runs.
 	Prefix string
 	Seed   uint64
 	Clock  func() time.Duration
-	// Found is told of broken promises, from many goroutines.
+	// Found is called for each guarantee violation, possibly concurrently.
 	Found func(report.Violation)
 }
 
-// NewStream returns a stream that has sent nothing.
+// NewStream returns a stream. It sends nothing until Run is called.
 func NewStream(c *StreamConfig) *Stream {
 	s := &Stream{
 		Stream: c.Stream, complete: c.Stream.Work == scenario.WorkComplete, target: c.Target, seed: c.Seed,
@@ -57,13 +57,13 @@ func NewStream(c *StreamConfig) *Stream {
 	return s
 }
 
-// tick is how exact arrivals are where many come: all that are due are sent
-// together. A timer for each would cost more than what is measured.
+// tick is the scheduling resolution. Arrivals that are due within a tick are dispatched together,
+// because a timer per arrival would cost more than the claim.
 const tick = time.Millisecond
 
-// Run sends the arrivals of one stage, which begins now and lasts so long, waits
-// for what is under way then, and returns what happened. drain ends what has not
-// been answered.
+// Run runs one stage: it sends rate arrivals per second for the given duration, waits for the calls
+// in flight and returns the results. Canceling ctx stops new arrivals. Canceling drain aborts the
+// calls in flight.
 func (s *Stream) Run(ctx, drain context.Context, rate float64, lasts time.Duration) report.Stream {
 	from := s.clock()
 	s.record.begin(s.Name, rate, from+lasts)
@@ -91,11 +91,10 @@ func (s *Stream) Run(ctx, drain context.Context, rate float64, lasts time.Durati
 	return s.record.take()
 }
 
-// settleEvery is how often what is over is forgotten: a run may last for days.
 const settleEvery = time.Second
 
-// settle forgets the events that come no more. Those whose arrivals wait may still
-// be sent.
+// settle drops the state of events that will not be claimed again, so that a run of several days
+// uses bounded memory. It keeps the events of queued arrivals.
 func (s *Stream) settle(queue *dispatcher, now time.Duration) {
 	if now-s.settled < settleEvery {
 		return
@@ -104,8 +103,8 @@ func (s *Stream) settle(queue *dispatcher, now time.Duration) {
 	s.oracle.Settle(s.draw.Settled(queue.oldest(now)), s.loser)
 }
 
-// await waits until an arrival is due; false when the stage is over. That is not with
-// its last arrival: what waits may be sent until the end.
+// await sleeps until an arrival is due, and returns false when the stage is over. After the last
+// arrival it waits out the stage, so that queued arrivals can still be sent.
 func (s *Stream) await(ctx context.Context, from, lasts time.Duration, schedule *arrival.Schedule) bool {
 	next, now := schedule.Peek(), s.clock()-from
 	if next >= lasts && now >= lasts || ctx.Err() != nil {
@@ -137,8 +136,8 @@ func (s *Stream) dispatcher(ctx context.Context) *dispatcher {
 	return d
 }
 
-// AddInterval adds what happened since it was asked last, and how many arrivals
-// wait.
+// AddInterval adds the results since the previous call to its argument, and returns the number of
+// queued arrivals.
 func (s *Stream) AddInterval(to *Second) (waiting int) {
 	s.record.addInterval(to)
 	if queue := s.queue.Load(); queue != nil {
@@ -147,10 +146,10 @@ func (s *Stream) AddInterval(to *Second) (waiting int) {
 	return 0
 }
 
-// Known is how many events are remembered, about.
+// Known returns the approximate number of events that the stream tracks.
 func (s *Stream) Known() int { return s.oracle.Known() }
 
-// Finish looks at all events once more: each that was asked for had a winner.
+// Finish checks that every claimed event was granted to some attempt. Call it after the last stage.
 func (s *Stream) Finish() { s.oracle.Settle(oracle.All, s.loser) }
 
 func (s *Stream) loser(n uint64) {
@@ -160,7 +159,7 @@ func (s *Stream) loser(n uint64) {
 	})
 }
 
-// judge holds an answer against what is known, and counts it.
+// judge checks a response for guarantee violations and records it.
 func (s *Stream) judge(a *answer) {
 	one := [1]answer{*a}
 	s.judgeAll(one[:])
@@ -177,7 +176,7 @@ func (s *Stream) judgeAll(all []answer) {
 	s.record.answered(all)
 }
 
-// broken tells of a violation, if there is one.
+// broken reports v unless it is nil.
 func (s *Stream) broken(v *oracle.Violation, sent, answered time.Duration) {
 	if v == nil {
 		return

@@ -1,5 +1,5 @@
-// Package drive makes the load: it sends claims when they are due, whatever has
-// been answered, and watches what comes back.
+// Package drive generates open-loop load. It sends claims on schedule without waiting for earlier
+// responses, and checks and records each response.
 package drive
 
 import (
@@ -16,35 +16,35 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Target is a server as one tenant sees it.
+// Target holds one tenant's clients for the server under test.
 type Target struct {
 	rpc  warifuv1connect.ClaimServiceClient
 	sdk  *warifu.Client
 	idle func()
 }
 
-// TargetConfig says whom to ask.
+// TargetConfig configures a Target. Key is the tenant's API key.
 type TargetConfig struct {
 	URL string
 	Key string
-	// Transport is how to reach it; nil: plain HTTP as usual.
+	// Transport defaults to http.DefaultTransport.
 	Transport *http.Transport
-	// Through has a say in where requests go, as a load balancer does; nil: nobody has.
+	// Through optionally wraps the transport, for example in a load balancer.
 	Through func(http.RoundTripper) http.RoundTripper
-	// Timeout bounds one RPC. 10 s.
+	// Timeout limits each RPC. The default is 10 s.
 	Timeout time.Duration
-	// Connections is how many are kept open while nobody uses them. 4,096, the
-	// default of in_flight_max: one that is made for each call would be measured too.
+	// Connections is the maximum number of idle connections. The default of 4,096 matches that of
+	// in_flight_max, so that reconnecting does not distort the results.
 	Connections int
 }
 
 const connectionsDefault = 4096
 
-// NewTarget reaches for nobody yet.
+// NewTarget creates the clients. It opens no connection.
 func NewTarget(c TargetConfig) (*Target, error) {
 	transport := c.Transport
 	if transport == nil {
-		transport = http.DefaultTransport.(*http.Transport) //nolint:forcetypeassert // it is one
+		transport = http.DefaultTransport.(*http.Transport) //nolint:forcetypeassert // the default is an *http.Transport
 	}
 	transport = transport.Clone()
 	transport.DisableCompression, transport.MaxIdleConns = true, 0
@@ -57,7 +57,7 @@ func NewTarget(c TargetConfig) (*Target, error) {
 	}
 	client := &http.Client{
 		Transport: transport,
-		// The API key goes where it was meant to go.
+		// Following a redirect could send the API key to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	if c.Through != nil {
@@ -76,15 +76,15 @@ func NewTarget(c TargetConfig) (*Target, error) {
 	}, nil
 }
 
-// Close ends what is left to end.
+// Close closes the SDK client and the idle connections.
 func (t *Target) Close() error {
 	err := t.sdk.Close()
 	t.idle()
 	return err
 }
 
-// Policy asks for a consumer's policy: the server can be reached, the key is good
-// and the consumer is known.
+// Policy fetches a consumer's policy. Success shows that the server is reachable and accepts the
+// API key and the consumer.
 func (t *Target) Policy(ctx context.Context, consumer string) (warifu.Policy, error) {
 	return t.sdk.Policy(ctx, consumer)
 }
@@ -99,7 +99,7 @@ func bearer(key string) connect.ClientInterceptor {
 	}
 }
 
-// codeOf is the word that a failure is counted under.
+// codeOf returns the code under which the report counts err.
 func codeOf(err error) string {
 	if e, ok := errors.AsType[*warifu.Error](err); ok && e.Code != "" {
 		return e.Code
@@ -118,7 +118,7 @@ func codeOf(err error) string {
 	return connect.CodeOf(err).String()
 }
 
-// sentinels in this order: an error may be several.
+// sentinels is ordered by precedence, because an error may match several.
 var sentinels = []struct {
 	err  error
 	word string

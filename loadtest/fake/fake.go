@@ -1,6 +1,6 @@
-// Package fake is a server for tests of the load generator: small enough to be read,
-// with a known capacity, and with every lie that the generator has to find. It is
-// reached over pipes in memory, so that it works in a bubble of testing/synctest.
+// Package fake provides a claim server for testing the load generator. It has a configurable
+// capacity and can violate guarantees on purpose. It uses in-memory pipes, so it works under
+// testing/synctest.
 package fake
 
 import (
@@ -21,33 +21,34 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// URL is where it is, for who asks through its Transport.
+// URL is the base URL to use with the transport that [Server.Start] returns.
 const URL = "http://fake.invalid"
 
-// Server answers claims. Its fields are set before it is asked, the functions must be
-// safe for concurrent use; times are the process's.
+// Server is an in-memory claim service. Set its fields before the first request.
 type Server struct {
 	warifuv1connect.UnimplementedClaimServiceHandler
 
-	// Before runs ahead of every call but GetPolicy: what it returns is answered.
+	// Before, if set, runs before every call except GetPolicy. If it returns an error, the call
+	// fails with it. It must be safe for concurrent use.
 	Before func(ctx context.Context, method string) error
-	// Gap is how long it is busy with a claim: 1 ÷ capacity. 0: no time.
+	// Gap is the service time per claim, the inverse of the capacity. Zero means unlimited
+	// capacity.
 	Gap time.Duration
-	// Twice grants what others hold; OtherBytes replays what nobody stored; Stale
-	// answers that completions are.
+	// Twice grants events that another attempt holds. OtherBytes replays a wrong result. Stale
+	// rejects every completion as stale.
 	Twice, OtherBytes, Stale bool
-	// OtherEvent answers about an event that was not asked for.
+	// OtherEvent puts a wrong event ID in claim responses.
 	OtherEvent bool
-	// Labels and Retention are of every consumer.
+	// Labels and Retention apply to every consumer.
 	Labels    []string
 	Retention time.Duration
-	// Key, unless empty, is the only one that it knows.
+	// Key, if set, is the only API key that the server accepts.
 	Key string
 
 	mu      sync.Mutex
 	records map[string]*record
 	fence   int64
-	free    time.Time // when it has done all that it was given
+	free    time.Time // when all queued claims will have been served
 	calls   map[string]int
 }
 
@@ -59,7 +60,7 @@ type record struct {
 	done    bool
 }
 
-// Start has it listen until stop is called, and returns the way to it.
+// Start serves until stop is called, and returns a transport that connects to the server.
 func (s *Server) Start() (way *http.Transport, stop func()) {
 	s.records, s.calls = map[string]*record{}, map[string]int{}
 	rpc := connect.NewServer()
@@ -89,7 +90,7 @@ func (s *Server) Calls(method string) int {
 	return s.calls[method]
 }
 
-// begin waits for the server's turn, with so many claims to be made.
+// begin counts a call, runs Before, and sleeps for the simulated queueing and service time.
 func (s *Server) begin(ctx context.Context, method string, claims int) error {
 	s.mu.Lock()
 	s.calls[method]++
@@ -241,7 +242,7 @@ func (s *Server) GetPolicy(_ context.Context, r *warifuv1.GetPolicyRequest) (*wa
 	}, nil
 }
 
-// listener takes connections that are pipes.
+// listener is a net.Listener whose connections come from net.Pipe.
 type listener struct {
 	conns  chan net.Conn
 	once   sync.Once

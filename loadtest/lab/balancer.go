@@ -10,15 +10,13 @@ import (
 	"time"
 )
 
-// restAfterRefusal is how long a replica is left alone that has refused a connection.
+// restAfterRefusal is how long the balancer avoids a replica that refused a connection.
 const restAfterRefusal = time.Second
 
-// Balancer spreads requests over replicas as a load balancer does that looks at
-// nothing but its own connections: to the one with the fewest requests under way, in
-// turn where there are several. A replica that refuses a connection is left alone for
-// a second, as long as there is another, and its request goes on to the next: it was
-// never sent. A request that was is sent again by nobody here. It is safe for
-// concurrent use.
+// Balancer is a client-side load balancer. It picks the replica with the fewest requests in flight,
+// and breaks ties round-robin. If a replica refuses the connection, the request goes to another
+// one, and the balancer avoids that replica for a second. It never retries a request that may have
+// been sent. It is safe for concurrent use.
 type Balancer struct {
 	over  http.RoundTripper
 	clock func() time.Time
@@ -31,10 +29,11 @@ type Balancer struct {
 type endpoint struct {
 	address string
 	open    int
-	rests   time.Time // until then
+	rests   time.Time
 }
 
-// NewBalancer spreads over the addresses, at least one, on the connections of over.
+// NewBalancer returns a balancer that sends requests through transport. It needs at least one
+// address.
 func NewBalancer(over http.RoundTripper, clock func() time.Time, addresses ...string) *Balancer {
 	b := &Balancer{over: over, clock: clock}
 	for _, a := range addresses {
@@ -43,8 +42,7 @@ func NewBalancer(over http.RoundTripper, clock func() time.Time, addresses ...st
 	return b
 }
 
-// RoundTrip implements http.RoundTripper. Whatever host the request names, it goes to
-// a replica.
+// RoundTrip implements http.RoundTripper. It replaces the request's host with a replica's address.
 func (b *Balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	body := req.Body
 	var tried []int
@@ -64,8 +62,8 @@ func (b *Balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// choose takes a replica that was not tried and has the fewest requests under way;
-// one that rests only when all others do or were tried.
+// choose returns the untried replica with the fewest requests in flight. It picks one that is
+// cooling down only as a last resort.
 func (b *Balancer) choose(tried []int) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,7 +90,7 @@ func (b *Balancer) ask(req *http.Request, body io.ReadCloser, i int) (*http.Resp
 		defer b.mu.Unlock()
 		b.replicas[i].open--
 	}()
-	to := req.Clone(req.Context()) // a RoundTripper may not change what it was given
+	to := req.Clone(req.Context()) // a RoundTripper must not modify the request
 	to.URL.Host, to.Host, to.Body = b.replicas[i].address, "", body
 	return b.over.RoundTrip(to)
 }
@@ -103,13 +101,13 @@ func (b *Balancer) refusedBy(i int) {
 	b.replicas[i].rests = b.clock().Add(restAfterRefusal)
 }
 
-// refused says that there was no connection, so that nothing can have been sent.
+// refused reports whether connecting failed, in which case the request was not sent.
 func refused(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
 }
 
-// reread is the body of a request once more; false where it can be read only once.
+// reread returns a new copy of the request body, or false if the body can be read only once.
 func reread(req *http.Request) (io.ReadCloser, bool) {
 	if req.Body == nil || req.Body == http.NoBody {
 		return req.Body, true

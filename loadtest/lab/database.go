@@ -12,14 +12,12 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// commitDelayMax is the longest that PostgreSQL lets a flush of its log wait.
+// commitDelayMax is PostgreSQL's upper limit for commit_delay.
 const commitDelayMax = 100 * time.Millisecond
 
-// askWait bounds a question to the database.
 const askWait = 10 * time.Second
 
-// database is a PostgreSQL of the lab's own. Every commit reaches its disk before it
-// is answered.
+// database is the lab's PostgreSQL server. Its commits are synchronous.
 type database struct {
 	server *pgtest.Server
 
@@ -32,8 +30,7 @@ type database struct {
 func startDatabase(ctx context.Context, dir string) (*database, error) {
 	server, err := pgtest.New(ctx, pgtest.Config{
 		Durable: true, Dir: dir,
-		// commit_siblings: a delay is one for every flush, however few transactions there
-		// are.
+		// With commit_siblings at 0, commit_delay applies even without concurrent transactions.
 		Settings: map[string]string{"synchronous_commit": "on", "commit_siblings": "0"},
 	})
 	if err != nil {
@@ -46,7 +43,7 @@ func startDatabase(ctx context.Context, dir string) (*database, error) {
 	return d, nil
 }
 
-// started notes the process that runs now.
+// started stores the new process ID and counts the start.
 func (d *database) started(ctx context.Context) error {
 	pid := 0
 	err := d.ask(ctx, func(ctx context.Context, c *pgx.Conn) error {
@@ -76,12 +73,11 @@ func (d *database) start(ctx context.Context) error {
 	return d.started(ctx)
 }
 
-// slow has each flush of the log take so much longer. It is what PostgreSQL itself
-// offers to gather commits with: whoever flushes sleeps first, and holds the lock that
-// all others wait for, as with a disk that takes its time.
+// slow simulates a slow disk with commit_delay. The backend that flushes the WAL first sleeps while
+// it holds the write lock, so all other commits wait too.
 func (d *database) slow(ctx context.Context, by time.Duration) error {
 	err := d.ask(ctx, func(ctx context.Context, c *pgx.Conn) error {
-		// Neither takes parameters, nor may the first be in a transaction.
+		// ALTER SYSTEM takes no bind parameters and cannot run in a transaction.
 		if _, err := c.Exec(ctx, fmt.Sprintf(`ALTER SYSTEM SET commit_delay = %d`, by.Microseconds())); err != nil {
 			return err
 		}
@@ -94,7 +90,7 @@ func (d *database) slow(ctx context.Context, by time.Duration) error {
 	return nil
 }
 
-// ask does something on a connection of its own.
+// ask calls do with a new connection and then closes it.
 func (d *database) ask(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()

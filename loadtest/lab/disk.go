@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// SlowDisk is a file system whose syncs take as much longer as a file says, in Go's
-// words for durations; no longer while there is no such file. It looks at each sync,
-// which costs some microseconds of its milliseconds.
+// SlowDisk wraps a file system and delays each sync by the duration in file, such as "50ms". There
+// is no delay while file does not exist. It reads file at every sync, which takes a few
+// microseconds.
 func SlowDisk(under vfs.FS, file string) vfs.FS {
 	return errorfs.Wrap(under, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {

@@ -1,8 +1,7 @@
-// Package lab is servers that a load test starts for itself, to do to them what may
-// be done to nobody else's: it kills, pauses and slows them while the load goes on.
+// Package lab starts dedicated servers for a load test, and kills, pauses or slows them under load.
 //
-// They are processes of the program that is tested, on loopback, with data in a
-// temporary folder. None outlives this process, however that ends.
+// The servers are child processes that listen on loopback and keep their data in a temporary
+// directory. They exit with this process, even if it is killed.
 package lab
 
 import (
@@ -23,42 +22,42 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// The stores of scenario.Lab.
+// Values of scenario.Lab.Store.
 const (
 	storeEmbedded   = "embedded"
 	storePostgreSQL = "postgresql"
 )
 
-// Names within the temporary folder: where `warifu dev` keeps its data, and the
-// file whose text is how much longer syncs take.
+// Paths in the lab's directory: the API key that the server generates, and the delay that SlowDisk
+// reads.
 const (
 	keyFile   = "warifu-data/dev.key"
 	delayFile = "sync-delay"
 )
 
-// Config is a lab. Dir may be empty; all else is required.
+// Config configures a Lab. Scenario, Program and Clock are required.
 type Config struct {
-	// Scenario says which servers and which faults.
+	// Scenario specifies the servers and the faults.
 	Scenario *scenario.Scenario
-	// Program is the warifu binary, and Env what it runs with: no setting of its own.
+	// Program is the warifu binary. Env is its environment, which must contain no Warifu settings.
 	Program string
 	Env     []string
-	// Dir is where the temporary folder is made; the system's place for those.
+	// Dir is the parent of the temporary directory. It defaults to os.TempDir.
 	Dir   string
 	Clock func() time.Time
 }
 
-// Lab is servers, once Start has started them. Make is for one fault at a time on
-// each of them; the rest is safe for concurrent use.
+// Lab is a set of servers and their database. After Start it is safe for concurrent use, but each
+// process can have only one fault at a time.
 type Lab struct {
 	config   Config
 	folder   string
 	replicas []*replica
-	database *database // nil: the store is embedded
+	database *database // nil for the embedded store
 	client   http.Client
 }
 
-// New checks the configuration and starts nothing. It names every fault of it.
+// New validates the configuration and reports all errors together. It starts nothing.
 func New(c Config) (*Lab, error) {
 	if c.Scenario == nil || c.Scenario.Lab == nil || c.Program == "" || c.Clock == nil {
 		return nil, errors.New("lab: the configuration needs a scenario with a lab section, a program and a clock")
@@ -69,8 +68,7 @@ func New(c Config) (*Lab, error) {
 	return &Lab{config: c}, nil
 }
 
-// Start starts the servers and returns when they answer. After an error nothing
-// runs.
+// Start starts the servers and waits until they listen. If it fails, it leaves nothing running.
 func (l *Lab) Start(ctx context.Context) (err error) {
 	if l.folder, err = os.MkdirTemp(l.config.Dir, "warifu-lab-"); err != nil {
 		return fmt.Errorf("lab: create a temporary directory: %w", err)
@@ -106,7 +104,7 @@ func (l *Lab) start(ctx context.Context) error {
 	return nil
 }
 
-// run runs a command of the program to its end.
+// run runs a warifu command and waits for it to exit.
 func (l *Lab) run(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, l.config.Program, args...)
 	cmd.Dir, cmd.Env = l.folder, l.config.Env
@@ -117,8 +115,8 @@ func (l *Lab) run(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// Close ends the servers and deletes their data. That one of them had ended by
-// itself is an error.
+// Close stops the servers and deletes their data. It returns an error if a server had exited
+// unexpectedly.
 func (l *Lab) Close() error {
 	var errs []error
 	for _, r := range l.replicas {
@@ -133,14 +131,13 @@ func (l *Lab) Close() error {
 	return errors.Join(errs...)
 }
 
-// URL stands for all replicas. It is that of the first, and Balance is how to reach
-// the others.
+// URL returns the first replica's URL. Use [Lab.Balance] to reach all replicas through it.
 func (l *Lab) URL() string { return "http://" + l.replicas[0].address }
 
-// KeyFile holds the API key of the tenant that all replicas have.
+// KeyFile returns the path of a file with an API key that all replicas accept.
 func (l *Lab) KeyFile() string { return filepath.Join(l.folder, keyFile) }
 
-// Balance spreads requests over the replicas, on the connections of over.
+// Balance wraps transport in a [Balancer] for the lab's replicas.
 func (l *Lab) Balance(over http.RoundTripper) http.RoundTripper {
 	addresses := make([]string, len(l.replicas))
 	for i, r := range l.replicas {
@@ -149,8 +146,7 @@ func (l *Lab) Balance(over http.RoundTripper) http.RoundTripper {
 	return NewBalancer(over, l.config.Clock, addresses...)
 }
 
-// Scrape is the metrics of all replicas together. It is an error while one of them
-// does not answer.
+// Scrape returns the combined metrics of all replicas. It fails if any replica does not respond.
 func (l *Lab) Scrape(ctx context.Context) (*scrape.Sample, error) {
 	samples := make([]*scrape.Sample, len(l.replicas))
 	errs := make([]error, len(l.replicas))
@@ -167,9 +163,8 @@ func (l *Lab) Scrape(ctx context.Context) (*scrape.Sample, error) {
 	return together(samples), nil
 }
 
-// together adds what each replica does and takes what all see of one store, or of one
-// machine, from the one that sees most. Started is another one as soon as one of them has started
-// again.
+// together sums the per-replica metrics, and takes the maximum of the metrics of the shared store
+// and machine. It sums Started too, so that a restart of any replica changes it.
 func together(samples []*scrape.Sample) *scrape.Sample {
 	sum := *samples[0]
 	for _, s := range samples[1:] {
@@ -186,8 +181,8 @@ func together(samples []*scrape.Sample) *scrape.Sample {
 	return &sum
 }
 
-// Spent is what servers and database have used. It is an error while one of them is
-// gone. What this user may not look into is not counted as written.
+// Spent returns the database's CPU time and the bytes that all lab processes wrote. It fails while
+// a process is down. It omits the writes of processes that this user may not inspect.
 func (l *Lab) Spent() (run.LabCosts, error) {
 	var c run.LabCosts
 	pids := make([]int, 0, len(l.replicas)+1)

@@ -14,17 +14,16 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// Ports are drawn below those that the kernel gives to outgoing connections (from
-// 32768 on). Otherwise a client that tries to reach a server that is down can be given
-// its port for its own end: it is connected to itself, and the server cannot have it
-// back.
+// Replicas listen below the kernel's ephemeral port range, which starts at 32768. Otherwise a
+// client that dials a stopped replica could be assigned the same port and connect to itself, and
+// the replica could not bind it again.
 const (
 	portMin   = 12000
 	portMax   = 32000
 	portTries = 20
 )
 
-// replica is one server, on the same port and data whenever it runs.
+// replica is one server. It keeps its port and data across restarts.
 type replica struct {
 	name    string
 	address string
@@ -33,7 +32,7 @@ type replica struct {
 
 	mu struct {
 		sync.Mutex
-		process *process.Process // nil: it has not been started, or was killed
+		process *process.Process // nil before start and after kill
 		pid     int
 		starts  int
 	}
@@ -53,7 +52,7 @@ func (l *Lab) newReplica(ctx context.Context, number int, store []string) (*repl
 
 func (l *Lab) delayFile() string { return filepath.Join(l.folder, delayFile) }
 
-// freeAddress is one on loopback that was free a moment ago.
+// freeAddress returns a loopback address whose port was free when it was checked.
 func freeAddress(ctx context.Context) (string, error) {
 	var lc net.ListenConfig
 	var err error
@@ -69,8 +68,8 @@ func freeAddress(ctx context.Context) (string, error) {
 
 var listens = regexp.MustCompile(`listens on (http://\S+)`)
 
-// start starts the server and returns when it says that it listens. It outlives the
-// context, which bounds the wait only.
+// start starts the server and waits until it prints its address. ctx limits only the wait, not the
+// server's lifetime.
 func (r *replica) start(ctx context.Context) error {
 	p, err := process.Start(context.WithoutCancel(ctx), r.name, r.lab.folder, r.lab.config.Env, r.lab.config.Program, r.args...)
 	if err != nil {
@@ -93,14 +92,14 @@ func (r *replica) running() (*process.Process, error) {
 	return r.mu.process, nil
 }
 
-// now is the process that runs, or ran last, and how many have been started.
+// now returns the latest process ID and the number of starts.
 func (r *replica) now() (pid, starts int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.pid, r.mu.starts
 }
 
-// kill ends the server as a crash does. One that has ended by itself is an error.
+// kill sends SIGKILL. It returns an error if the server had already exited.
 func (r *replica) kill() error {
 	p, err := r.running()
 	if err != nil {
@@ -114,10 +113,10 @@ func (r *replica) kill() error {
 	return err
 }
 
-// close is kill for a server that need not run: its data is not kept.
+// close kills the server if it is running. Its data is discarded, so it needs no graceful shutdown.
 func (r *replica) close() error {
 	if _, err := r.running(); err != nil {
-		return nil //nolint:nilerr // there is nothing to end
+		return nil //nolint:nilerr // already stopped
 	}
 	return r.kill()
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// check names what of a scenario this lab cannot do.
+// check returns an error for each part of the scenario that a lab does not support.
 func check(s *scenario.Scenario) error {
 	var errs []error
 	for i := range s.Streams {
@@ -33,19 +33,18 @@ func check(s *scenario.Scenario) error {
 	return errors.Join(errs...)
 }
 
-// settle is how far faults of one process lie apart: it has to have started again.
+// settle is the minimum time between two faults on one process, which lets it restart.
 const settle = 2 * time.Second
 
-// database is a victim; replicas are numbered.
 const databaseVictim = -1
 
-// victim is the process that a fault is on.
+// victim returns the index of the replica that f affects, or targetDatabase.
 func victim(l *scenario.Lab, f *scenario.Fault) int {
 	switch {
 	case f.Kind == scenario.FaultRestartDatabase, f.Kind == scenario.FaultSlowDisk && l.Store == storePostgreSQL:
 		return databaseVictim
 	case f.Kind == scenario.FaultSlowDisk:
-		return 0 // the one server of an embedded store
+		return 0 // an embedded store has only one replica
 	}
 	return f.Replica
 }
@@ -59,8 +58,8 @@ func slowsDisk(s *scenario.Scenario) bool {
 	return false
 }
 
-// Make makes one fault, waits, and undoes it, which it does too when ctx ends before.
-// It returns when the servers are as they were.
+// Make injects a fault and undoes it after f.For, or earlier if ctx is done. It returns when the
+// servers are restored.
 func (l *Lab) Make(ctx context.Context, f *scenario.Fault) error {
 	undoing := context.WithoutCancel(ctx)
 	switch f.Kind {
@@ -86,12 +85,12 @@ func during(ctx context.Context, lasts time.Duration, begin, end func() error) e
 	return end()
 }
 
-// slow has each sync of the store take so much longer.
+// slow adds a delay to each of the store's syncs.
 func (l *Lab) slow(ctx context.Context, by time.Duration) error {
 	if l.database != nil {
 		return l.database.slow(ctx, by)
 	}
-	// A new name for a whole file: a sync that looks meanwhile sees the old or the new.
+	// Replace the file atomically, because a sync may read it at any time.
 	next := l.delayFile() + ".new"
 	if err := os.WriteFile(next, []byte(by.String()), 0o600); err != nil {
 		return fmt.Errorf("slow the disk: %w", err)

@@ -1,5 +1,4 @@
-// Package latency records how long things took, in histograms that can be merged
-// and written down whole.
+// Package latency provides latency histograms that can be merged and serialized without loss.
 package latency
 
 import (
@@ -11,16 +10,16 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// What a histogram tells apart: microseconds, to three digits, up to an hour.
-// What took longer counts as an hour.
+// Histograms record microseconds to three significant digits. Durations above an hour count as an
+// hour.
 const (
 	unit   = time.Microsecond
 	most   = int64(time.Hour / unit)
 	digits = 3
 )
 
-// Histogram is durations. It is not safe for concurrent use. The zero value is
-// empty and ready.
+// Histogram is a distribution of durations. The zero value is ready to use. It is not safe for
+// concurrent use.
 type Histogram struct{ h *hdrhistogram.Histogram }
 
 func (h *Histogram) made() *hdrhistogram.Histogram {
@@ -30,9 +29,9 @@ func (h *Histogram) made() *hdrhistogram.Histogram {
 	return h.h
 }
 
-// Record notes a duration. Negative ones are 0.
+// Record adds a duration. A negative one counts as 0.
 func (h *Histogram) Record(d time.Duration) {
-	// The only error is a value out of range.
+	// RecordValue cannot fail, because the value is clamped to its range.
 	_ = h.made().RecordValue(min(max(int64(d/unit), 0), most))
 }
 
@@ -44,8 +43,7 @@ func (h *Histogram) Count() int64 {
 	return h.h.TotalCount()
 }
 
-// Quantile is the duration that a share of all, 0-1, did not exceed; 0 when there
-// are none.
+// Quantile returns the q-quantile for q from 0 to 1, or 0 if h is empty.
 func (h *Histogram) Quantile(share float64) time.Duration {
 	if h.Count() == 0 {
 		return 0
@@ -53,7 +51,7 @@ func (h *Histogram) Quantile(share float64) time.Duration {
 	return time.Duration(h.h.ValueAtQuantile(share*100)) * unit
 }
 
-// Mean is the average; 0 when there are none.
+// Mean returns the average, or 0 if h is empty.
 func (h *Histogram) Mean() time.Duration {
 	if h.Count() == 0 {
 		return 0
@@ -61,25 +59,24 @@ func (h *Histogram) Mean() time.Duration {
 	return time.Duration(h.h.Mean() * float64(unit))
 }
 
-// Max is the longest.
+// Max returns the longest recorded duration.
 func (h *Histogram) Max() time.Duration { return h.Quantile(1) }
 
-// Merge adds what another has.
+// Merge adds the durations of other to h.
 func (h *Histogram) Merge(other *Histogram) {
 	if other.Count() > 0 {
 		h.made().Merge(other.h)
 	}
 }
 
-// Reset empties it and keeps its memory.
+// Reset empties h and keeps its memory for reuse.
 func (h *Histogram) Reset() {
 	if h.h != nil {
 		h.h.Reset()
 	}
 }
 
-// MarshalJSON writes the histogram whole, in the compressed form that HdrHistogram
-// tools read (V2, base64).
+// MarshalJSON encodes h in the compressed format that HdrHistogram tools read (V2, base64).
 func (h Histogram) MarshalJSON() ([]byte, error) {
 	if h.Count() == 0 {
 		return []byte(`""`), nil

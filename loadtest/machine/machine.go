@@ -1,5 +1,5 @@
-// Package machine says what a measurement ran on, as Linux tells. What cannot be
-// found out is empty, or 0.
+// Package machine describes the host from Linux's /proc. Its functions return the zero value if the
+// information is unavailable.
 package machine
 
 import (
@@ -9,20 +9,20 @@ import (
 	"strings"
 )
 
-// CPU is the model of the first one.
+// CPU returns the model name of the first processor.
 func CPU() string { return procLine("/proc/cpuinfo", "model name") }
 
-// Memory is bytes of it.
+// Memory returns the total RAM in bytes.
 func Memory() int64 {
 	number, _, _ := strings.Cut(procLine("/proc/meminfo", "MemTotal"), " ")
 	kB, _ := strconv.ParseInt(number, 10, 64)
 	return kB << 10
 }
 
-// Kernel is its release.
+// Kernel returns the kernel release.
 func Kernel() string { return firstLine("/proc/sys/kernel/osrelease") }
 
-// LoadAverage is that of the last 1, 5 and 15 minutes.
+// LoadAverage returns the 1, 5 and 15 minute load averages.
 func LoadAverage() string {
 	fields := strings.Fields(firstLine("/proc/loadavg"))
 	return strings.Join(fields[:min(3, len(fields))], " ")

@@ -1,6 +1,5 @@
-// Package measure runs one operation from many callers for a while and says
-// how often it was done, how long it took, and what it cost in CPU time, in
-// this process and in the server's.
+// Package measure runs an operation in a closed loop from concurrent callers. It reports the
+// throughput, the latency and the CPU time of client and server.
 package measure
 
 import (
@@ -16,60 +15,57 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// Plan says how an operation is run.
+// Plan configures a measurement.
 type Plan struct {
 	Callers int
-	// Warm passes before anything is counted, so that connections are open and
-	// queues are filled.
+	// Warm is the uncounted warm-up time, in which connections open and queues fill.
 	Warm time.Duration
-	// Window is how long operations are counted. It lasts until one was, for
-	// firstMax at most: a machine with much else to do may need longer.
+	// Window is how long operations are counted. If none has finished by then, as can happen on a
+	// busy machine, the window is extended by up to a minute.
 	Window time.Duration
-	// ServerPID is the process that answers; 0 when it is this one.
+	// ServerPID is the server's process ID, or 0 if there is no separate server process.
 	ServerPID int
-	// DatabasePID is the process behind the server, whose children work for it
-	// too; 0 when there is none. It counts as part of the server.
+	// DatabasePID is the database's main process, or 0 for none. Its CPU time and that of its
+	// children count toward the server's.
 	DatabasePID int
 }
 
-// Op does one operation, or a batch of n, for a caller: 0 to Callers-1.
+// Op performs one or more operations and returns their number. caller ranges from 0 to Callers-1.
 type Op func(ctx context.Context, caller int) (n int, err error)
 
-// Sample is what one window showed.
+// Sample is the result of one measurement window.
 type Sample struct {
 	Ops     int64   `json:"ops"`
 	Seconds float64 `json:"seconds"`
-	// P50 and P99 are of calls of Op, in microseconds.
+	// P50 and P99 are latency percentiles of the Op calls, in microseconds.
 	P50 float64 `json:"p50_us"`
 	P99 float64 `json:"p99_us"`
 	// ClientCPU and ServerCPU are CPU seconds spent within the window.
 	ClientCPU float64 `json:"client_cpu_s"`
 	ServerCPU float64 `json:"server_cpu_s"`
-	// DatabaseCPU is what of ServerCPU the database used.
+	// DatabaseCPU is the database's part of ServerCPU.
 	DatabaseCPU float64 `json:"database_cpu_s,omitempty"`
-	// ServerCPUAfter is what the server spent after the window until it was
-	// quiet: compactions, for one, that the window left to be done.
+	// ServerCPUAfter is the server's CPU time from the end of the window until it was idle. It
+	// covers deferred work such as compactions.
 	ServerCPUAfter float64 `json:"server_cpu_after_s"`
-	// Extra holds what only this side knows.
+	// Extra holds values that are specific to an experiment.
 	Extra map[string]float64 `json:"extra,omitempty"`
 }
 
 // Rate is operations per second.
 func (s *Sample) Rate() float64 { return float64(s.Ops) / s.Seconds }
 
-// CPUPerOp is what one operation cost both processes within the window, in CPU
-// seconds.
+// CPUPerOp returns the CPU seconds of client and server per operation.
 func (s *Sample) CPUPerOp() float64 { return (s.ClientCPU + s.ServerCPU) / float64(s.Ops) }
 
-// The phases of a run. Callers look at them after every operation.
+// The phases of a run. Callers check the phase after every operation.
 const (
 	warming int32 = iota
 	counting
 	over
 )
 
-// caller is what one caller did. The padding keeps callers off each other's
-// cache lines.
+// caller holds one goroutine's results. The padding prevents false sharing.
 type caller struct {
 	ops       int64
 	latencies []float32 // microseconds
@@ -89,8 +85,8 @@ type loop struct {
 	first   chan struct{} // closed when an operation was counted
 }
 
-// Loop runs op from plan.Callers goroutines and returns when all of them have.
-// The first error ends the run.
+// Loop calls op repeatedly from plan.Callers goroutines, and returns after they have all stopped.
+// The first error aborts the run.
 func Loop(ctx context.Context, plan Plan, op Op) (Sample, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -131,7 +127,7 @@ func (l *loop) call(ctx context.Context, i int) {
 	}
 }
 
-// window waits for the warm-up and the window to pass and takes the times.
+// window waits out the warm-up and the window, and returns the window's elapsed and CPU times.
 func (l *loop) window(ctx context.Context) (Sample, error) {
 	if err := backoff.Sleep(ctx, l.plan.Warm); err != nil {
 		return Sample{}, err
@@ -149,7 +145,7 @@ func (l *loop) window(ctx context.Context) (Sample, error) {
 	case <-l.first:
 	case <-ctx.Done():
 		return Sample{}, context.Cause(ctx)
-	case <-time.After(firstMax): // nothing was done, as the sample says
+	case <-time.After(firstMax): // the sample will show zero operations
 	}
 	l.phase.Store(over)
 	took := time.Since(began)
@@ -160,8 +156,7 @@ func (l *loop) window(ctx context.Context) (Sample, error) {
 	}, err
 }
 
-// spent is CPU seconds: of this process, of server and database together, and
-// of the database alone.
+// spent holds cumulative CPU seconds. server includes database.
 type spent struct{ client, server, database float64 }
 
 func (l *loop) cpu() (s spent, err error) {
@@ -192,8 +187,8 @@ func (l *loop) collect(s *Sample) {
 	}
 }
 
-// after waits until the server is quiet, so that what it still has to do is
-// neither lost from its account nor charged to whoever is measured next.
+// after waits until the server is idle and records its CPU time until then, so that deferred work
+// is charged to this measurement and not to the next.
 func (l *loop) after(ctx context.Context, s *Sample) error {
 	if l.plan.ServerPID == 0 && l.plan.DatabasePID == 0 {
 		return nil

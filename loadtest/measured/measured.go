@@ -1,4 +1,4 @@
-// Package measured takes out of a load test's report what plans are made from.
+// Package measured converts a load test report into the input for capacity planning.
 package measured
 
 import (
@@ -14,20 +14,19 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// shortest is a stage that says anything.
+// shortest is the length below which a stage is ignored.
 const shortest = 100 * time.Millisecond
 
-// ErrNotEnough says that a report has too little to plan from.
+// ErrNotEnough means that a report has too little data for a capacity plan.
 var ErrNotEnough = errors.New("not enough data for a capacity plan")
 
-// tally is what the stages of a measurement come to together.
+// tally sums the claim counts of the stages that the measurement uses.
 type tally struct{ answered, fresh, completed float64 }
 
-// of is a measurement under way.
 type of struct{ *capacity.Measurement }
 
-// Of takes out of a report what a plan needs. It uses stages that kept up and were not
-// for warming up.
+// Of extracts a measurement from a report. It skips warm-up stages and stages in which the server
+// did not keep up.
 func Of(r *report.Report) (*capacity.Measurement, error) {
 	m := of{&capacity.Measurement{
 		About: fmt.Sprintf("scenario %q, %s, %s, %d cores, %s", r.Scenario.Name, cmp.Or(r.Server.Version, r.Generator.Version),
@@ -35,7 +34,7 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 		Store: r.Server.Store, Cores: float64(r.Server.Cores),
 	}}
 	if r.Server.Rest != nil {
-		rest := max(0, *r.Server.Rest) // below 0 is noise of the clocks
+		rest := max(0, *r.Server.Rest) // timing noise can make it negative
 		m.Rest = &rest
 	}
 	var t tally
@@ -85,8 +84,8 @@ func (m of) knee(r *report.Report) {
 	}
 }
 
-// mix is what claims did: by the scenario's streams, weighted by their shares, and
-// by what became of them.
+// mix describes the workload, as a weighted average of the scenario's streams. It prefers the
+// observed duplicate fraction to the configured one.
 func (m of) mix(s *scenario.Scenario, t *tally) {
 	total, most := 0.0, 0.0
 	m.CallsBounded = true
@@ -119,8 +118,8 @@ func (m of) mix(s *scenario.Scenario, t *tally) {
 	m.fill(most / (1 + t.completed/t.answered))
 }
 
-// fill bounds claims in a call. What was measured is possible, whatever a scenario
-// says.
+// fill sets the maximum number of claims per call. It is never below the batch size that was
+// observed at the highest rate.
 func (m of) fill(most float64) {
 	highest, measured := 0.0, 0.0
 	for i := range m.Points {
@@ -135,33 +134,32 @@ func (m of) fill(most float64) {
 	m.ClaimsPerCallMax = max(most, measured)
 }
 
-// stage adds the windows of a stage, and its figures.
+// stage adds a stage's data points and per-claim costs to the measurement.
 func (m of) stage(s *report.Stage, usage []report.Usage, t *tally) {
 	all := s.All()
 	if all.Answered == 0 || s.Achieved() == 0 {
 		return
 	}
 	points := cut(s, &all, usage)
-	// What a stage left to be done is part of its claims' cost: a server that is loaded
-	// all day has to do it meanwhile.
+	// Include deferred work such as compactions, because a server under constant load cannot
+	// postpone it.
 	for i := range points {
 		points[i].ServerCPU += points[i].Rate * s.Costs.ServerCPUAfter / float64(all.Answered)
 	}
-	// What no machine does is no measurement, and would spoil the others.
+	// Implausible points would distort the fit.
 	if len(points) == 0 || model.Check(points) != nil {
 		return
 	}
 	m.Points, m.Levels = append(m.Points, points...), append(m.Levels, levelOf(s, &all))
 	t.answered += float64(all.Answered)
 	t.completed += float64(all.Completed)
-	// A takeover is granted a second time, and stored once.
+	// A takeover is a second grant for the same record.
 	t.fresh += max(0, float64(all.Decisions[granted]-all.Takeovers))
 }
 
-// granted is the decision that stores something new.
 const granted = "GRANTED"
 
-// grown is what grew while the run lasted.
+// grown records the peak resource usage, and fits the disk usage to the number of records.
 func (m of) grown(r *report.Report) {
 	var samples []model.Sample
 	for _, u := range r.Usage {
@@ -176,12 +174,12 @@ func (m of) grown(r *report.Report) {
 			samples = append(samples, model.Sample{Keys: u.Records, Bytes: u.Disk - u.Log, Settled: true})
 		}
 	}
-	if g, err := model.FitGrowth(samples); err == nil { // without growth there is none to plan from
+	if g, err := model.FitGrowth(samples); err == nil { // Growth stays nil if the data cannot be fitted
 		m.Growth = &g
 	}
 }
 
-// doubt says why figures may be wrong.
+// doubt adds the reasons why the measurement may be unreliable.
 func (m of) doubt(r *report.Report) {
 	say := func(when bool, format string, args ...any) {
 		if when {

@@ -20,12 +20,12 @@ func levelOf(s *report.Stage, all *report.Stream) capacity.Level {
 	return l
 }
 
-// windows a stage is cut into, so that its figures have residuals.
+// windows is the number of data points per stage. Several points let the fit estimate its error.
 const windows = 3
 
-// cut makes points of a stage: of windows between looks at the server, or of the
-// whole stage where there were too few. Calls are of claims and of completions:
-// the server pays for both.
+// cut splits a stage into windows between metric scrapes and returns a data point for each. With
+// too few scrapes, it returns one point for the whole stage. Point.Calls counts both claim and
+// completion RPCs.
 func cut(s *report.Stage, all *report.Stream, usage []report.Usage) []model.Point {
 	var within []report.Usage
 	end := s.From + time.Duration(s.Seconds*float64(time.Second))
@@ -50,7 +50,7 @@ func cut(s *report.Stage, all *report.Stream, usage []report.Usage) []model.Poin
 	for i := range windows {
 		a, b := within[i*(len(within)-1)/windows], within[(i+1)*(len(within)-1)/windows]
 		took := (b.At - a.At).Seconds()
-		if took <= 0 || b.CPU < a.CPU || b.Answered <= a.Answered { // another process since
+		if took <= 0 || b.CPU < a.CPU || b.Answered <= a.Answered { // the server restarted or made no progress
 			continue
 		}
 		p := whole

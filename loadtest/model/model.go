@@ -1,5 +1,7 @@
-// Package model forwards to retention/capacity/model, so that programs that import
-// this path keep working. New code should import that package.
+// Package model forwards to retention/capacity/model, so that programs that import this path keep
+// working.
+//
+// Deprecated: Use [github.com/warifu/warifu/retention/capacity/model].
 package model
 
 import (

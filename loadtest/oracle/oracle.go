@@ -1,11 +1,10 @@
-// Package oracle watches a load test's answers for broken promises: more than one
-// winner of an event, a fence that did not grow, a grant after a completion that
-// was acknowledged, a replay that is not what was stored.
+// Package oracle checks a load test's responses for guarantee violations: two winners for one
+// event, a fencing token that did not increase, a grant after an acknowledged completion, or a
+// replay that differs from the stored result.
 //
-// What it may conclude depends on order. A claim that was sent after another's
-// answer had come must know of it; two that overlapped may be answered in either
-// order. So it keeps for every event when things were sent and answered, on this
-// process's monotonic clock.
+// The checks depend on real-time order. A call that was sent after another one returned must see
+// its effect, but overlapping calls may be applied in either order. The oracle therefore records
+// send and response times from this process's monotonic clock.
 package oracle
 
 import (
@@ -13,10 +12,11 @@ import (
 	"time"
 )
 
-// Answer is what came back for a claim.
+// Answer classifies the response to a claim.
 type Answer uint8
 
-// The answers, and Failed: nobody knows whether the claim was granted.
+// Values of Answer. Failed means that the call returned an error, so the claim may or may not have
+// been granted.
 const (
 	Failed Answer = iota
 	Granted
@@ -24,57 +24,57 @@ const (
 	InProgress
 	InDoubt
 	Unprotected
-	Unexpected // MISMATCH, TOO_OLD: no arrival of a load test deserves one
+	Unexpected // MISMATCH or TOO_OLD, which load test traffic should never cause
 )
 
 // Claim is one claim and its answer. Times are since the run began.
 type Claim struct {
 	Sent, Answered time.Duration
 	Answer         Answer
-	Word           string // of the decision
+	Word           string // the decision's name
 	Attempt        [16]byte
 	Fence          int64
-	Takeover       bool          // a grant after a lapsed lease
-	Lease          time.Duration // of the grant, from Sent: it lapses no earlier
-	Result         []byte        // of a duplicate
-	Omitted        bool          // a duplicate without its result, for a reason
+	Takeover       bool          // granted after an earlier lease expired
+	Lease          time.Duration // the lease lasts at least until Sent+Lease
+	Result         []byte        // the result replayed for a duplicate
+	Omitted        bool          // the server marked a duplicate's result as omitted
 }
 
-// Completion is one completion and how it ended.
+// Completion is one Complete call and its outcome.
 type Completion struct {
 	Sent, Answered time.Duration
 	Fence          int64
-	// Acknowledged: it is stored. Otherwise nobody knows, or it was refused.
+	// Acknowledged is true if the server confirmed the completion. Otherwise it was rejected or its
+	// outcome is unknown.
 	Acknowledged bool
 }
 
-// event is what is known of one event. Zero: nothing.
+// event is the observed history of one event.
 type event struct {
-	fence     int64         // the largest granted; 0: nobody was granted
-	attempt   [16]byte      // that has it
-	granted   time.Duration // when its answer came
-	leaseEnd  time.Duration // the earliest that its lease may lapse
-	completed time.Duration // when it was first known to be completed; 0: it is not
-	done      int64         // the fence of the acknowledged completion; 0: none
-	asking    int32         // claims that are under way
-	asked     bool          // some claim was sent
-	// unsure: a claim failed, so that a grant may exist that nobody was told of.
+	fence     int64         // highest fencing token granted, or 0
+	attempt   [16]byte      // the attempt that holds fence
+	granted   time.Duration // when the grant of fence was received
+	leaseEnd  time.Duration // earliest possible expiry of that grant's lease
+	completed time.Duration // when a response first showed the event as completed, or 0
+	done      int64         // fencing token of the acknowledged completion, or 0
+	asking    int32         // claims awaiting a response
+	asked     bool          // at least one claim was sent
+	// unsure is set once a claim fails. The server may then hold a grant that no client received.
 	unsure bool
-	// alone: somebody ran unprotected, and may have completed without a fence.
+	// alone is set once a handler runs unprotected. It may complete without a fencing token.
 	alone bool
-	// completing: a completion was sent. Until then a duplicate is a lie.
+	// completing is set once a completion is sent. A DUPLICATE before that is a violation.
 	completing bool
 }
 
-// Violation is a broken promise.
+// Violation describes a response that violates a guarantee.
 type Violation struct {
 	Event uint64
 	Rule  string
 	What  string
 }
 
-// Events are numbered from 0 without gaps, so they are kept in chunks: nothing is
-// allocated for a single one.
+// Event numbers are dense, so events are stored in chunks to avoid an allocation per event.
 const (
 	chunkLen = 1024
 	locks    = 16
@@ -83,25 +83,25 @@ const (
 type chunk struct {
 	locks   [locks]sync.Mutex
 	events  [chunkLen]event
-	settled bool // with all locks
+	settled bool // written with all locks held
 }
 
-// Oracle knows the events of one stream. It is safe for concurrent use.
+// Oracle tracks the events of one stream. It is safe for concurrent use.
 type Oracle struct {
 	result func(n uint64, fence int64) []byte
 
 	mu     sync.RWMutex
 	chunks map[uint64]*chunk
-	lowest uint64 // chunks below that are not there are settled
+	lowest uint64 // a missing chunk below this index was dropped by Settle
 }
 
-// New returns an oracle. result is what the attempt with this fence stores for
-// event n: the same bytes for the same arguments.
+// New returns an oracle. result must deterministically return the result that the attempt with the
+// given fencing token stores for event n.
 func New(result func(n uint64, fence int64) []byte) *Oracle {
 	return &Oracle{result: result, chunks: map[uint64]*chunk{}}
 }
 
-// lock returns an event and its lock, held; nil for one that is settled.
+// lock locks event n and returns it with its mutex. It returns nil if Settle has dropped the event.
 func (o *Oracle) lock(n uint64) (*event, *sync.Mutex) {
 	at := n / chunkLen
 	o.mu.RLock()
@@ -122,7 +122,8 @@ func (o *Oracle) lock(n uint64) (*event, *sync.Mutex) {
 	return &c.events[n%chunkLen], mu
 }
 
-// chunk makes a chunk; nil where it is settled.
+// chunk returns the chunk with the given index and creates it if needed. It returns nil if Settle
+// has dropped it.
 func (o *Oracle) chunk(at uint64) *chunk {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -151,7 +152,7 @@ func (o *Oracle) Completing(n uint64) {
 	}
 }
 
-// Completed notes how a completion ended and returns what is wrong with it, or nil.
+// Completed records the outcome of a completion, and returns a violation or nil.
 func (o *Oracle) Completed(n uint64, c *Completion) *Violation {
 	e, mu := o.lock(n)
 	if e == nil {
@@ -167,7 +168,7 @@ func (o *Oracle) Completed(n uint64, c *Completion) *Violation {
 	return violation(n, rule, what)
 }
 
-// Claimed notes an answer and returns what is wrong with it, or nil.
+// Claimed records the outcome of a claim, and returns a violation or nil.
 func (o *Oracle) Claimed(n uint64, c *Claim) *Violation {
 	e, mu := o.lock(n)
 	if e == nil {
@@ -186,10 +187,10 @@ func violation(n uint64, rule, what string) *Violation {
 	return &Violation{Event: n, Rule: rule, What: what}
 }
 
-// Settle drops what is known of the events below n, which will not be asked for
-// again, in whole chunks; those with claims under way stay until the next time. It
-// tells of events that had no winner: everybody was told that somebody else is at
-// it, and nobody failed.
+// Settle drops the state of the events below n, which must not be claimed again. It drops only
+// whole chunks, and leaves chunks with claims in flight for a later call. It calls onNoWinner for
+// each event that was claimed but never granted, unless a failed or unprotected claim explains
+// that.
 func (o *Oracle) Settle(n uint64, loser func(n uint64)) {
 	below := n / chunkLen
 	o.mu.Lock()
@@ -215,7 +216,8 @@ func (o *Oracle) Settle(n uint64, loser func(n uint64)) {
 	}
 }
 
-// settle ends a chunk, unless claims of it are under way and must be awaited.
+// settle marks the chunk as dropped and returns the indexes of its events without a winner. Unless
+// force is set, it does nothing while claims are in flight.
 func (c *chunk) settle(anyway bool) (losers []uint64, settled bool) {
 	for i := range c.locks {
 		c.locks[i].Lock()
@@ -234,10 +236,10 @@ func (c *chunk) settle(anyway bool) (losers []uint64, settled bool) {
 	return losers, true
 }
 
-// All settles every event.
+// All makes [Oracle.Settle] drop every event, even with claims in flight.
 const All = ^uint64(0)
 
-// Known is how many events are remembered, in whole chunks.
+// Known returns the number of tracked events, rounded up to whole chunks.
 func (o *Oracle) Known() int {
 	o.mu.RLock()
 	defer o.mu.RUnlock()

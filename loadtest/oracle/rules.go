@@ -14,8 +14,8 @@ const (
 	RuleReplay     = "replays are what was stored"
 	RuleUnfounded  = "no answer without a cause"
 	RuleUnexpected = "no unexpected decision"
-	// RuleAnswer is for those who read answers: the oracle sees only what is about its
-	// event.
+	// RuleAnswer requires a response to name the requested event. The caller checks it, because the
+	// oracle does not see event IDs.
 	RuleAnswer = "answers are about what was asked"
 )
 
@@ -41,21 +41,22 @@ func (e *event) judge(n uint64, c *Claim, result func(uint64, int64) []byte) (ru
 
 func (e *event) judgeDuplicate(n uint64, c *Claim, result func(uint64, int64) []byte) (rule, what string) {
 	switch {
-	case e.alone: // whose result it is, nobody can say
+	case e.alone: // the result may come from an unprotected run, so it cannot be checked
 		return "", ""
 	case !e.completing:
 		return RuleUnfounded, "DUPLICATE, but no completion was sent"
 	case c.Omitted:
 		return "", ""
 	case !bytes.Equal(c.Result, result(n, e.fence)):
-		// Only the last grant can complete, and who completes was told of his grant.
+		// Only the latest grant can complete, and the oracle sees each grant before its completion
+		// is sent.
 		return RuleReplay, fmt.Sprintf("a replay of %d bytes differs from what the attempt with fence %d stored", len(c.Result), e.fence)
 	}
 	return "", ""
 }
 
-// mayBeInDoubt says whether some lease may have lapsed: of the last grant, or of
-// one that nobody was told of, or not yet.
+// mayBeInDoubt reports whether a lease may have expired. It may belong to the latest known grant,
+// to a failed claim or to a claim still in flight.
 func (e *event) mayBeInDoubt(c *Claim) bool {
 	return e.unsure || e.asking > 1 || e.fence != 0 && c.Answered >= e.leaseEnd
 }
@@ -69,7 +70,7 @@ func (e *event) judgeGrant(c *Claim) (rule, what string) {
 	case e.fence == 0:
 		return "", ""
 	case c.Attempt == e.attempt && c.Fence == e.fence:
-		return "", "" // its own grant again
+		return "", "" // a retry received the same grant
 	case c.Attempt == e.attempt:
 		return RuleFence, fmt.Sprintf("one attempt was granted fence %d and then %d", e.fence, c.Fence)
 	case c.Fence == e.fence:
@@ -77,8 +78,8 @@ func (e *event) judgeGrant(c *Claim) (rule, what string) {
 	case c.Fence < e.fence && c.Sent > e.granted:
 		return RuleFence, fmt.Sprintf("fence %d was granted after %d", c.Fence, e.fence)
 	}
-	// Fences tell which grant came first, whichever answer did. The second was
-	// decided before its answer came; was the lease of the first over by then?
+	// Fencing tokens give the order of the two grants, even if the responses were reordered. The
+	// second grant must not arrive before the first lease can have expired.
 	second, lapses := c.Answered, e.leaseEnd
 	if c.Fence < e.fence {
 		second, lapses = e.granted, c.Sent+c.Lease
@@ -107,8 +108,7 @@ func (e *event) note(c *Claim) {
 		e.unsure = true
 	case Granted:
 		if c.Fence > e.fence {
-			// The lease began when the store decided: after it was sent. It cannot lapse
-			// before so long after that.
+			// The lease started after the claim was sent, so Sent+Lease is its earliest expiry.
 			e.fence, e.attempt, e.granted, e.leaseEnd = c.Fence, c.Attempt, c.Answered, c.Sent+c.Lease
 		}
 	case Unprotected:
@@ -121,7 +121,7 @@ func (e *event) note(c *Claim) {
 	}
 }
 
-// known notes that the event is completed.
+// known keeps the earliest time at which the event was seen to be completed.
 func (e *event) known(at time.Duration) {
 	if e.completed == 0 || at < e.completed {
 		e.completed = at

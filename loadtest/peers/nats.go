@@ -16,14 +16,13 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// NATSVersion is the server that is measured. It is built once into a folder
-// of tools; this module never depends on it.
+// NATSVersion is the server version that [NATSProgram] builds. The server is not a dependency of
+// this module.
 const NATSVersion = "v2.15.3"
 
 const natsPackage = "github.com/nats-io/nats-server/v2"
 
-// NATSProgram returns the server's program in dir, building it when it is not
-// there yet.
+// NATSProgram returns the path of the NATS server binary in dir, and builds it if it is missing.
 func NATSProgram(ctx context.Context, dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -37,7 +36,7 @@ func NATSProgram(ctx context.Context, dir string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("nats: %w", err)
 	}
-	defer os.RemoveAll(build) //nolint:errcheck // a temporary folder
+	defer os.RemoveAll(build) //nolint:errcheck // a temporary directory
 	cmd := exec.CommandContext(ctx, "go", "install", natsPackage+"@"+NATSVersion)
 	cmd.Dir, cmd.Env = build, append(os.Environ(), "GOBIN="+build, "GOFLAGS=")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -56,9 +55,8 @@ func NATSProgram(ctx context.Context, dir string) (string, error) {
 	return program, nil
 }
 
-// install puts a program under its name when it is whole: one that was cut
-// short would be taken for good by every later run, and one that is being run
-// cannot be written to.
+// install writes the binary atomically. Later runs would reuse a truncated file, and a running
+// binary cannot be overwritten in place.
 func install(program string, data []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(program), "nats-install-")
 	if err != nil {
@@ -75,7 +73,8 @@ func install(program string, data []byte) error {
 	return err
 }
 
-// StartNATS starts a JetStream that syncs every message before it acknowledges.
+// StartNATS starts a JetStream server that syncs every message before it acknowledges it. It
+// returns the process and its address.
 func StartNATS(ctx context.Context, program, dir string) (*process.Process, string, error) {
 	port, err := process.FreePort(ctx)
 	if err != nil {
@@ -94,12 +93,14 @@ func StartNATS(ctx context.Context, program, dir string) (*process.Process, stri
 	return ready(ctx, p, address)
 }
 
-// natsWindow is how long message IDs are remembered; the server's default. A
-// longer one would cost the server memory.
+// natsWindow is JetStream's default deduplication window. A longer one would cost the server
+// memory.
 const natsWindow = 2 * time.Minute
 
-// NATSClaims publishes a message whose ID is the event's. A second one within
-// the window is dropped and its acknowledgement says so.
+// NATSClaims returns an operation that publishes a message with key() as its ID, and a function
+// that closes the connection. The operation fails if JetStream reports a duplicate.
+//
+// Deprecated: No benchmark uses this baseline. It remains for compatibility.
 func NATSClaims(ctx context.Context, address string, key func() string) (measure.Op, func() error, error) {
 	conn, err := nats.Connect("nats://" + address)
 	if err != nil {
@@ -116,7 +117,7 @@ func NATSClaims(ctx context.Context, address string, key func() string) (measure
 		conn.Close()
 		return nil, nil, fmt.Errorf("nats: create stream: %w", err)
 	}
-	body := make([]byte, 32) // a digest's worth
+	body := make([]byte, 32) // the size of a digest
 	op := func(ctx context.Context, _ int) (int, error) {
 		ack, err := js.Publish(ctx, "claims", body, jetstream.WithMsgID(key()))
 		if err == nil && ack.Duplicate {

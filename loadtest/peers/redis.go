@@ -1,6 +1,5 @@
-// Package peers runs the systems that people use today for what Warifu is for,
-// as carefully as their own documentation asks, and puts the same load on
-// them.
+// Package peers provides the baselines for Warifu's benchmarks: do-it-yourself deduplication on
+// Redis, PostgreSQL and NATS, with every write synced to disk.
 package peers
 
 import (
@@ -16,14 +15,15 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// RedisProgram comes from the Debian package of the same name.
+// RedisProgram is the name of the Redis server binary, and of its Debian package.
 const RedisProgram = "redis-server"
 
-// keep is how long a key is remembered: as long as Warifu does by default.
+// keep matches Warifu's default retention.
 const keep = 48 * time.Hour
 
-// StartRedis starts a Redis that syncs every write before it answers. It has
-// neither snapshots nor rewrites of its log to do: those would only slow it.
+// StartRedis starts a Redis server that syncs every write before it responds, and returns the
+// process and its address. Snapshots and log rewrites are off, because they would slow the
+// baseline.
 func StartRedis(ctx context.Context, dir string) (*process.Process, string, error) {
 	program, err := exec.LookPath(RedisProgram)
 	if err != nil {
@@ -43,8 +43,8 @@ func StartRedis(ctx context.Context, dir string) (*process.Process, string, erro
 	return ready(ctx, p, address)
 }
 
-// ready returns a server once it listens. One that does not in time is ended:
-// it would take its share of the machine from what is measured next.
+// ready waits until p accepts connections. On failure it stops p, which would otherwise disturb the
+// next measurement.
 func ready(ctx context.Context, p *process.Process, address string) (*process.Process, string, error) {
 	if err := p.AwaitTCP(ctx, address); err != nil {
 		return nil, "", errors.Join(err, p.Stop())
@@ -52,8 +52,10 @@ func ready(ctx context.Context, p *process.Process, address string) (*process.Pr
 	return p, address, nil
 }
 
-// RedisClaims is the usual idiom: SET NX with a time to live. Every caller has
-// a connection, so that as many claims as there are callers share one sync.
+// RedisClaims returns an operation that runs SET NX with a TTL, and a function that closes the
+// client. Each caller gets a connection, so that concurrent claims can share a sync.
+//
+// Deprecated: Use [RedisDo], which also stores a result.
 func RedisClaims(address string, callers int, key func() string) (measure.Op, func() error) {
 	client := redis.NewClient(&redis.Options{Addr: address, PoolSize: callers, MinIdleConns: callers})
 	return func(ctx context.Context, _ int) (int, error) {

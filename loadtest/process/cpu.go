@@ -22,9 +22,9 @@ func CPUSeconds(pid int) (float64, error) {
 	return s.own, err
 }
 
-// FamilyCPUSeconds is CPUSeconds of a process with all children that it has and
-// has had: of a server that works in a process for each connection. Children of
-// children count once they have ended.
+// FamilyCPUSeconds returns the CPU time of a process and of its running and exited children. It
+// suits servers such as PostgreSQL that fork for each connection. Grandchildren count only after
+// they exit.
 func FamilyCPUSeconds(pid int) (float64, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -43,19 +43,19 @@ func FamilyCPUSeconds(pid int) (float64, error) {
 			total += s.own + s.children
 		}
 	}
-	// Last: the time of a child that ends meanwhile may count twice, and is not
-	// lost.
+	// Read the parent last. A child that exits during the scan may then count twice, but is never
+	// missed.
 	s, err := readStat(strconv.Itoa(pid))
 	return total + s.own + s.children, err
 }
 
-// stat is what is read of /proc/<pid>/stat.
+// stat holds selected fields of /proc/<pid>/stat.
 type stat struct {
 	parent        int
-	own, children float64 // seconds; of the children that have ended
+	own, children float64 // CPU seconds of the process, and of its exited children
 }
 
-// errGone: a process ended between the opening of its file and the reading.
+// errGone means that a process exited before its /proc file could be read.
 var errGone = errors.New("the process has exited")
 
 func readStat(pid string) (stat, error) {
@@ -69,8 +69,8 @@ func readStat(pid string) (stat, error) {
 	return parseStat(text)
 }
 
-// parseStat reads fields 4 and 14 to 17. The second is a name in parentheses
-// that may hold anything, so counting begins behind its end.
+// parseStat reads fields 4 and 14 to 17. Field 2 is the command name in parentheses and may contain
+// any character, so parsing starts after the last ")".
 func parseStat(text []byte) (stat, error) {
 	end := bytes.LastIndexByte(text, ')')
 	fields := bytes.Fields(text[end+1:])
@@ -87,16 +87,15 @@ func parseStat(text []byte) (stat, error) {
 	return stat{parent: n[0], own: float64(n[1]+n[2]) / ticksPerSecond, children: float64(n[3]+n[4]) / ticksPerSecond}, nil
 }
 
-// Servers count as quiet when they used less than quietTicks of CPU time in
-// quietLook. settleMax bounds the wait.
+// A process is idle if it uses less than idleCPUSeconds in one idlePollInterval.
 const (
 	quietLook  = 200 * time.Millisecond
 	quietTicks = 2.0 / ticksPerSecond
 	settleMax  = 3 * time.Second
 )
 
-// Settle waits until what cpu counts is quiet and returns the CPU seconds that
-// were spent until then.
+// Settle waits up to 3 seconds for a process to become idle, and returns the CPU seconds that it
+// used meanwhile. cpu must return its cumulative CPU seconds.
 func Settle(ctx context.Context, cpu func() (float64, error)) (float64, error) {
 	first, err := cpu()
 	if err != nil {

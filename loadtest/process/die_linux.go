@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// DieTogether has the kernel kill a child whose parent was killed. A terminal's Ctrl-C
-// reaches the parent alone, which ends its children in order.
+// DieTogether makes the kernel kill cmd when this process dies. It also puts cmd in a new process
+// group, so that Ctrl-C reaches only the parent, which can then stop its children in order.
 func DieTogether(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

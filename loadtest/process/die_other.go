@@ -4,6 +4,6 @@ package process
 
 import "os/exec"
 
-// DieTogether has the kernel kill a child whose parent was killed, where the
-// kernel can.
+// DieTogether does nothing on this platform. On Linux, it makes the kernel kill the command when
+// this process dies.
 func DieTogether(*exec.Cmd) {}

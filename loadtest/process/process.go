@@ -1,5 +1,5 @@
-// Package process starts the programs that are measured, tells what they cost
-// in CPU time, and ends them. Nothing that it starts outlives this process.
+// Package process starts, signals and stops the programs under test, and measures their CPU time
+// and disk writes. On Linux, they never outlive this process.
 package process
 
 import (
@@ -15,16 +15,15 @@ import (
 	"time"
 )
 
-// Bounds of a program's start and end.
+// Limits for child processes. ReadyWait is the timeout of the Await methods.
 const (
 	ReadyWait = 20 * time.Second
 	readyPoll = 10 * time.Millisecond
-	stopWait  = 10 * time.Second // then it is killed
-	outputMax = 64 << 10         // of what it printed, kept for errors
+	stopWait  = 10 * time.Second // time between SIGTERM and SIGKILL
+	outputMax = 64 << 10         // bytes of output kept for error messages
 )
 
-// Process is a program that was started. It ends with the context that it was
-// started with, or with Stop.
+// Process is a child process. It runs until Stop is called or the context passed to Start is done.
 type Process struct {
 	name   string
 	cmd    *exec.Cmd
@@ -33,8 +32,8 @@ type Process struct {
 	err    error // set before ended is closed
 }
 
-// Start starts a program in a process of its own, in folder dir; a nil env is
-// this process's. What it prints is kept.
+// Start runs program in dir and captures its output. A nil env inherits this process's environment.
+// name is used in errors.
 func Start(ctx context.Context, name, dir string, env []string, program string, args ...string) (*Process, error) {
 	p := &Process{name: name, ended: make(chan struct{})}
 	p.cmd = exec.CommandContext(ctx, program, args...)
@@ -53,16 +52,16 @@ func Start(ctx context.Context, name, dir string, env []string, program string, 
 	return p, nil
 }
 
-// PID is the process's.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Stop ends the process and waits for it. That it died of the signal is no
-// error.
+// Stop sends SIGTERM, then SIGKILL after 10 seconds, and waits for the process to exit. It ignores
+// the exit status.
 func (p *Process) Stop() error {
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop %s: %w", p.name, err)
 	}
-	kill := time.AfterFunc(stopWait, func() { _ = p.cmd.Process.Kill() }) // it may have ended meanwhile
+	kill := time.AfterFunc(stopWait, func() { _ = p.cmd.Process.Kill() }) // fails if the process has just exited
 	defer kill.Stop()
 	<-p.ended
 	return nil
@@ -77,7 +76,7 @@ func (p *Process) AwaitTCP(ctx context.Context, address string) error {
 	})
 }
 
-// await polls until done says so, the process ends, or ReadyWait passes.
+// await polls until done returns true, the process exits, or ReadyWait passes.
 func (p *Process) await(ctx context.Context, what string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, ReadyWait)
 	defer cancel()
@@ -95,7 +94,8 @@ func (p *Process) await(ctx context.Context, what string, done func() bool) erro
 	return nil
 }
 
-// AwaitOutput returns the first match of find in what the process prints.
+// AwaitOutput calls find on the process's output until it returns a non-empty string, and returns
+// that string.
 func (p *Process) AwaitOutput(ctx context.Context, what string, find func([]byte) string) (string, error) {
 	var found string
 	err := p.await(ctx, what, func() bool {
@@ -105,14 +105,14 @@ func (p *Process) AwaitOutput(ctx context.Context, what string, find func([]byte
 	return found, err
 }
 
-// Output is the beginning of what the process printed so far.
+// Output returns the first 64 KiB of the combined standard output and standard error.
 func (p *Process) Output() []byte {
 	p.output.Lock()
 	defer p.output.Unlock()
 	return bytes.Clone(p.output.kept)
 }
 
-// output keeps the beginning of what is written to it.
+// output is a writer that keeps the first outputMax bytes.
 type output struct {
 	sync.Mutex
 	kept []byte

@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// Kill ends the process at once, wherever it is, and waits for it. It works on a
-// paused one.
+// Kill sends SIGKILL and waits for the process to exit. It also works on a paused process.
 func (p *Process) Kill() error {
 	if err := p.signal(syscall.SIGKILL); err != nil {
 		return err
@@ -31,16 +30,16 @@ func (p *Process) Pause() error {
 		return done || checkErr != nil
 	})
 	if p.Ended() != nil {
-		return nil //nolint:nilerr // Ended reports the exit to callers that ask
+		return nil //nolint:nilerr // callers detect the exit with Ended
 	}
 	return errors.Join(err, checkErr)
 }
 
-// Resume has a paused process go on.
+// Resume continues a paused process.
 func (p *Process) Resume() error { return p.signal(syscall.SIGCONT) }
 
-// Ended is what became of a process that has ended, with what it said; nil while it
-// runs.
+// Ended returns nil while the process runs. Afterwards it returns an error with the exit status and
+// the output.
 func (p *Process) Ended() error {
 	select {
 	case <-p.ended:
@@ -50,7 +49,7 @@ func (p *Process) Ended() error {
 	}
 }
 
-// signal is nil for a process that has ended.
+// signal sends s. It is not an error if the process has exited.
 func (p *Process) signal(s syscall.Signal) error {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("send %v to %s: %w", s, p.name, err)

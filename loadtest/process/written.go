@@ -11,9 +11,9 @@ import (
 	"strconv"
 )
 
-// FamilyWrittenBytes is what a process, its children, and those of them that have
-// ended gave to the disk, at most: what servers write to sockets may be in it. Linux
-// only; processes of another user need the right to look into them.
+// FamilyWrittenBytes returns an upper bound on the bytes that a process and its running and exited
+// children wrote to disk. It may include socket writes. It works only on Linux, and needs
+// permission to read /proc/<pid>/io.
 func FamilyWrittenBytes(pid int) (int64, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -37,13 +37,13 @@ func FamilyWrittenBytes(pid int) (int64, error) {
 			total += n
 		}
 	}
-	// Last: what a child that ends meanwhile has written may count twice, and is not
-	// lost.
+	// Read the parent last. A child that exits during the scan may then count twice, but is never
+	// missed.
 	n, err := written(strconv.Itoa(pid))
 	return total + n, err
 }
 
-// written is 0 for a process that has ended.
+// written returns one process's count, or errGone if the process has exited.
 func written(pid string) (int64, error) {
 	text, err := os.ReadFile("/proc/" + pid + "/io")
 	if err != nil {
@@ -55,10 +55,9 @@ func written(pid string) (int64, error) {
 	return parseWritten(text)
 }
 
-// parseWritten reads /proc/<pid>/io. Two lines there are too large, each in its own
-// way: wchar is what was given to any write, of sockets too, and write_bytes counts
-// pages that became dirty, where newer kernels take 2 MiB for one. What went to the
-// disk is no more than the smaller of them.
+// parseWritten returns the smaller of two counters in /proc/<pid>/io, because both overestimate
+// disk writes. wchar includes socket writes. write_bytes counts whole dirtied pages, which can be 2
+// MiB each on newer kernels.
 func parseWritten(text []byte) (int64, error) {
 	least, found := int64(math.MaxInt64), 0
 	for line := range bytes.Lines(text) {

@@ -1,6 +1,5 @@
-// Package ratio measures two or more sides by turns and compares them. Machines
-// are noisy and differ; what both sides met within seconds of each other is
-// what can be compared.
+// Package ratio benchmarks several systems in alternating rounds and reports the ratios of their
+// rates. A machine's speed varies, so only samples from the same round are compared.
 package ratio
 
 import (
@@ -13,22 +12,24 @@ import (
 	"github.com/warifu/warifu/loadtest/measure"
 )
 
-// Side is one of the things that are compared.
+// Side is one system or configuration under test.
 type Side struct {
 	Name    string
 	Measure func(ctx context.Context, round int) (measure.Sample, error)
 }
 
-// Comparison says which side has to reach which multiple of another's rate.
+// Comparison sets a target for the rate of the side named Ours, divided by that of the side named
+// Against.
 type Comparison struct {
 	ID      string
 	Unit    string // what is counted: "claims", "events"
 	Ours    string
 	Against string
-	Budget  float64 // least ratio of rates; 0: for information only
+	Budget  float64 // minimum ratio, or 0 for no target
 }
 
-// Floor is a least value of what a side reports in Sample.Extra.
+// Floor is a report row, labelled What, for one side's Sample.Extra[Key]. Budget is the minimum
+// value, or 0 for no target.
 type Floor struct {
 	ID     string
 	What   string
@@ -38,7 +39,7 @@ type Floor struct {
 	AtMost bool // Budget is an upper limit instead
 }
 
-// Experiment is a set of sides that are measured by turns.
+// Experiment is a set of sides that are measured in alternating rounds.
 type Experiment struct {
 	Name        string
 	Sides       []Side
@@ -54,15 +55,15 @@ type Experiment struct {
 type Result struct {
 	Name        string                      `json:"name"`
 	Samples     map[string][]measure.Sample `json:"samples"`
-	Order       []string                    `json:"order"` // of the sides
+	Order       []string                    `json:"order"` // side names, in measurement order
 	Comparisons []Comparison                `json:"-"`
 	Floors      []Floor                     `json:"-"`
 
-	once bool // its samples hold sizes or counts, and no costs
+	once bool // copied from Experiment.Once
 }
 
-// Run measures the sides by turns, A B A B …: one round that does not count,
-// and then as many as pairs says. note is told of every sample.
+// Run measures the sides alternately (A B A B …) for one warm-up round and then for pairs counted
+// rounds. It calls progress with one line per sample.
 func (e *Experiment) Run(ctx context.Context, pairs int, note func(string)) (*Result, error) {
 	r := &Result{Name: e.Name, Samples: map[string][]measure.Sample{}, Comparisons: e.Comparisons, Floors: e.Floors, once: e.Once}
 	for _, side := range e.Sides {
@@ -107,7 +108,7 @@ func cpuNote(s *measure.Sample) string {
 // Spread is a median with the least and the greatest value.
 type Spread struct{ Median, Min, Max float64 }
 
-// SpreadOf sorts values, which must not be empty, and looks at their middle.
+// SpreadOf returns the spread of values. All fields are NaN if values is empty.
 func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{Median: math.NaN(), Min: math.NaN(), Max: math.NaN()}
@@ -121,7 +122,7 @@ func SpreadOf(values []float64) Spread {
 	return Spread{Median: median, Min: v[0], Max: v[n-1]}
 }
 
-// Of is the spread of a number of each of a side's samples.
+// Of applies number to each of a side's samples and returns the spread.
 func (r *Result) Of(side string, number func(*measure.Sample) float64) Spread {
 	var values []float64
 	for i := range r.Samples[side] {
@@ -140,9 +141,8 @@ func (r *Result) Ratio(c *Comparison) Spread {
 	return SpreadOf(values)
 }
 
-// CPURatio is the spread of how much more CPU time an operation costs the other
-// side, client and server together, each taken within one round. On a machine
-// that has other work to do it says more than the ratio of rates.
+// CPURatio returns the spread of the baseline's CPU time per operation divided by ours, per round.
+// It covers client and server. On a busy machine it is steadier than [Result.Ratio].
 func (r *Result) CPURatio(c *Comparison) Spread {
 	ours, theirs := r.Samples[c.Ours], r.Samples[c.Against]
 	var values []float64
@@ -152,7 +152,7 @@ func (r *Result) CPURatio(c *Comparison) Spread {
 	return SpreadOf(values)
 }
 
-// Verdict says whether a value reaches its budget.
+// Verdict returns the Markdown table cell for a value whose minimum is budget.
 func Verdict(value, budget float64) string {
 	switch {
 	case budget == 0:

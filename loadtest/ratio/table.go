@@ -38,7 +38,7 @@ func Table(results []*Result) string {
 	return b.String()
 }
 
-// Costs renders what each side cost, as Markdown.
+// Costs renders each side's latency and CPU time as a Markdown table.
 func Costs(results []*Result) string {
 	var b strings.Builder
 	b.WriteString("| ID | side | per s | p50 ms | p99 ms | client CPU s / 1k | server CPU s / 1k | database part | server with deferred work | cores busy |\n")
@@ -89,7 +89,7 @@ func rates(s Spread) string {
 	return fmt.Sprintf("%s (%s–%s)", short(s.Median), short(s.Min), short(s.Max))
 }
 
-// short writes a rate with three digits that count: 948, 12.3 k, 1.05 M.
+// short formats a rate with three significant digits: 948, 12.3 k, 1.05 M.
 func short(v float64) string {
 	for _, unit := range []struct {
 		size float64

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// fewAnswers leave so few above the 99th percentile that it is an anecdote.
+// fewAnswers is the number of responses below which the 99th percentile is unreliable.
 const fewAnswers = 2000
 
-// figures are what a stage is compared by; 0: not known, but for shares.
+// figures holds the values by which stages are compared. Zero means unknown, except in the two
+// fractions.
 type figures struct {
 	all                       Stream
 	achieved                  float64
@@ -58,7 +59,7 @@ func stageChange(a, b *Stage, tolerance float64) StageChange {
 	}}
 }
 
-// change is of a quantity that is not known where it is 0.
+// change compares two values of a quantity for which 0 means unknown.
 func change(q Quantity, a, b float64, more bool, tolerance float64) Change {
 	c := Change{Quantity: q, A: a, B: b, Trend: trend(a, b, more, tolerance)}
 	if a > 0 && b > 0 {
@@ -83,7 +84,7 @@ func kneeChange(a, b *Knee, tolerance float64) *Change {
 	return &c
 }
 
-// trend says what it means that a became b, where more of it is better or worse.
+// trend classifies the change from a to b.
 func trend(a, b float64, more bool, tolerance float64) Trend {
 	switch {
 	case a <= 0 || b <= 0:
@@ -103,8 +104,8 @@ func better(yes bool) Trend {
 	return TrendWorse
 }
 
-// shareStep is the least change of a share that means something: one in a thousand
-// arrivals. Ratios of shares near 0 do not.
+// shareStep is the smallest significant change in a fraction of arrivals. Fractions are compared by
+// difference, because their ratio is unstable near 0.
 const shareStep = 0.001
 
 func shareChange(q Quantity, a, b float64) Change {
@@ -122,7 +123,7 @@ func shareChange(q Quantity, a, b float64) Change {
 	return c
 }
 
-// differences are why two runs are not the same experiment.
+// differences lists the ways in which the setups of two runs differ.
 func differences(a, b *Report) []string {
 	var all []string
 	say := func(what string, x, y any) {
@@ -172,7 +173,7 @@ func thresholdChanges(a, b *Report) []ThresholdChange {
 	return all
 }
 
-// Percent is the change as people say it: +12 %.
+// Percent formats the relative change, such as "+12 %".
 func (c *Change) Percent() string {
 	if c.Ratio == nil {
 		return "–"
@@ -180,13 +181,13 @@ func (c *Change) Percent() string {
 	return fmt.Sprintf("%+.0f %%", 100*(*c.Ratio-1))
 }
 
-// String is the change in a line.
+// String formats the change on one line.
 func (c *Change) String() string {
 	a, b := c.Amounts()
 	return fmt.Sprintf("%s %s → %s (%s)", c.Quantity, a, b, c.Percent())
 }
 
-// Amounts are A and B in the quantity's own unit.
+// Amounts formats A and B with their unit.
 func (c *Change) Amounts() (a, b string) {
 	a, b = c.Quantity.amount(c.A), c.Quantity.amount(c.B)
 	if c.ALowerBound {

@@ -8,15 +8,15 @@ import (
 	"github.com/warifu/warifu/loadtest/latency"
 )
 
-// Bounds of a report. They are beyond what a run can show, and keep sums and
-// quotients finite.
+// Limits for a report that is read from a file. They exceed the values of any real run, and keep
+// sums and quotients finite.
 const (
 	streamsMax   = 32
-	stagesMax    = 100 * 110 // stages, and steps of their ramps
+	stagesMax    = 100 * 110 // each ramp step counts as a stage
 	intervalsMax = 14 * 24 * 3600
 	faultsMax    = 100
 	firstMax     = 1000
-	namesMax     = 1000 // of decisions, of errors
+	namesMax     = 1000 // distinct decision names or error codes
 	wordMax      = 64 << 10
 	longestMax   = 60 * 24 * time.Hour
 	latencyMax   = 2 * time.Hour
@@ -25,8 +25,7 @@ const (
 	coresMax     = 1 << 16
 )
 
-// flaws gathers what is wrong with a report, and stops at some: a file that is no
-// report has thousands.
+// flaws collects the first errorsMax errors. A corrupt file could produce thousands.
 type flaws []error
 
 const flawsMax = 10
@@ -37,7 +36,7 @@ func (f *flaws) refuse(broken bool, format string, args ...any) {
 	}
 }
 
-// check says what is wrong with a report that was read.
+// check returns an error if any value of a decoded report is out of bounds.
 func (r *Report) check() error {
 	var f flaws
 	f.refuse(len(r.Stages) > stagesMax, "there are more than %d stages", stagesMax)
@@ -53,7 +52,7 @@ func (r *Report) check() error {
 	f.refuse(max(r.Generator.Cores, r.Generator.GOMAXPROCS, r.Generator.Processes, r.Server.Cores) > coresMax, "a machine has more than %d cores", coresMax)
 	f.amount("generator", r.Generator.IdleRate, float64(r.Generator.Memory))
 	if r.Server.Rest != nil {
-		// Clocks and counters are read one after the other: noise may be below 0.
+		// Timing noise can make the value negative.
 		f.refuse(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
 	}
 	if r.Knee != nil {
@@ -69,7 +68,6 @@ func (r *Report) check() error {
 	return errors.Join(f...)
 }
 
-// checkScenario refuses one that no run could have carried out.
 func (r *Report) checkScenario(f *flaws) {
 	for i := range r.Scenario.Streams {
 		s := &r.Scenario.Streams[i]
@@ -83,7 +81,7 @@ func (r *Report) checkScenario(f *flaws) {
 	}
 }
 
-// checkTimes is for all that has a time of the run.
+// checkTimes validates the intervals, usage samples, faults and violations.
 func (r *Report) checkTimes(f *flaws) {
 	last := time.Duration(0)
 	for i := range r.Intervals {
@@ -110,7 +108,7 @@ func (r *Report) checkTimes(f *flaws) {
 		f.within("fault", x.Began, x.Ended)
 		f.refuse(x.Ended < x.Began, "fault %d ends before it starts", i+1)
 		if x.Recovered != nil {
-			// What was over before a fault's end has recovered by then.
+			// A negative value means that the server recovered before the fault ended.
 			f.refuse(*x.Recovered < -longestMax || *x.Recovered > longestMax, "fault %d: recovery time is out of bounds", i+1)
 		}
 	}
@@ -150,8 +148,8 @@ func (u *Usage) check(f *flaws) {
 
 func finite(v float64) bool { return v >= -amountMax && v <= amountMax }
 
-// amount refuses what is not from 0 to amountMax. Costs are differences of
-// counters, and those of one process never go back.
+// amount requires values from 0 to amountMax. Costs are differences of monotonic counters, so they
+// are never negative.
 func (f *flaws) amount(what string, all ...float64) {
 	for _, v := range all {
 		f.refuse(!(v >= 0 && v <= amountMax), "%s: %v is out of bounds", what, v)

@@ -2,26 +2,26 @@ package report
 
 import "fmt"
 
-// ToleranceDefault is the change that is taken for the same: what two runs of one
-// build differ by on a quiet machine.
+// ToleranceDefault is the relative change that counts as noise. Two runs of one build differ by
+// about this much on an idle machine.
 const ToleranceDefault = 0.10
 
-// Trend is what a change means.
+// Trend classifies a change between two runs.
 type Trend string
 
-// The trends.
+// Values of Trend.
 const (
 	TrendBetter  Trend = "better"
 	TrendWorse   Trend = "worse"
 	TrendSame    Trend = "same"
-	TrendUnknown Trend = "unknown" // one of them was not measured
+	TrendUnknown Trend = "unknown" // a value is missing or only a lower bound
 )
 
-// Quantity is what is compared.
+// Quantity names a compared metric.
 type Quantity string
 
-// The quantities, of a stage. CPU is of an answered claim; errors and unstarted are
-// shares of arrivals.
+// Quantities of a stage. CPU time is per answered claim. Errors and unstarted are fractions of all
+// arrivals.
 const (
 	QuantityAchieved     Quantity = "achieved"
 	QuantityIntendedP50  Quantity = "intended_p50"
@@ -31,7 +31,7 @@ const (
 	QuantityGeneratorCPU Quantity = "generator_cpu_us"
 	QuantityErrors       Quantity = "errors"
 	QuantityUnstarted    Quantity = "unstarted"
-	// QuantityKnee is of the run.
+	// QuantityKnee, the highest sustained rate, applies to the whole run.
 	QuantityKnee Quantity = "knee"
 )
 
@@ -46,32 +46,33 @@ type Change struct {
 	// Ratio is B ÷ A. It is absent if either is 0, unknown or a lower bound.
 	Ratio *float64 `json:"ratio,omitempty"`
 	Trend Trend    `json:"trend"`
-	// Noise says why not to make much of it.
+	// Noise, if set, explains why the change is unreliable.
 	Noise string `json:"noise,omitempty"`
 }
 
-// StageChange is a stage that both runs have.
+// StageChange compares a stage that both runs have.
 type StageChange struct {
 	Name   string `json:"name"`
 	Step   int    `json:"step,omitempty"`
 	WarmUp bool   `json:"warm_up,omitempty"`
-	// Apart: other rates were offered, as steps of a ramp are that found its way. The
-	// figures are not of the same load.
+	// Apart is true if the runs offered different rates in this stage, as two ramps can. The
+	// results are then not comparable.
 	Apart   bool     `json:"apart,omitempty"`
 	Changes []Change `json:"changes"`
 }
 
-// ThresholdChange is a threshold by its text; nil: that run does not have it.
+// ThresholdChange records whether each run met a threshold. A or B is nil if that run does not have
+// the threshold.
 type ThresholdChange struct {
 	Text string `json:"text"`
 	A    *bool  `json:"a,omitempty"`
 	B    *bool  `json:"b,omitempty"`
 }
 
-// Comparison is two runs beside each other.
+// Comparison is the result of [Compare].
 type Comparison struct {
 	Tolerance float64 `json:"tolerance"`
-	// Differences are why the two are not the same experiment.
+	// Differences lists the ways in which the setups of the runs differ.
 	Differences []string          `json:"differences,omitempty"`
 	Stages      []StageChange     `json:"stages"`
 	OnlyA       []string          `json:"only_a,omitempty"`
@@ -79,12 +80,12 @@ type Comparison struct {
 	Knee        *Change           `json:"knee,omitempty"`
 	Violations  [2]int64          `json:"violations"`
 	Thresholds  []ThresholdChange `json:"thresholds,omitempty"`
-	// Notes hold for all figures.
+	// Notes are caveats for the whole comparison.
 	Notes []string `json:"notes"`
 }
 
-// Compare holds run b against run a. A change within tolerance, a share of a's
-// value, is none.
+// Compare compares run b with the baseline a. Changes within tolerance, a fraction of a's value,
+// get [TrendSame].
 func Compare(a, b *Report, tolerance float64) *Comparison {
 	c := &Comparison{Tolerance: tolerance, Differences: differences(a, b), Violations: [2]int64{a.Violations, b.Violations}}
 	type key struct {
@@ -119,13 +120,12 @@ func Compare(a, b *Report, tolerance float64) *Comparison {
 	return c
 }
 
-// judged are the quantities that a regression is told by, and whether more is better.
+// judged has the quantities that Regressions checks. The value is true if higher is better.
 var judged = map[Quantity]bool{QuantityAchieved: true, QuantityIntendedP50: false, QuantityServerCPU: false, QuantityKnee: true}
 
-// Regressions names the stages in which b achieves less than a, takes longer (p50) or
-// costs the server more CPU, by more than a share of a's value, and the knee if it is
-// that much lower. Stages for warming up do not count, nor do those that were offered
-// other rates: their knee does.
+// Regressions lists each achieved rate, median latency, server CPU time and knee that is worse in
+// run B by more than the given fraction. It skips warm-up stages and stages whose offered rates
+// differ.
 func (c *Comparison) Regressions(share float64) []string {
 	var all []string
 	for i := range c.Stages {
@@ -147,9 +147,9 @@ func (c *Change) regressed(share float64) bool {
 		return false
 	}
 	more, ok := judged[c.Quantity]
-	// What was achieved and is nothing now is no unknown.
+	// Zero normally means unknown, but a rate that fell to zero is a regression.
 	return ok && (more && c.A > 0 && c.B == 0 || trend(c.A, c.B, more, share) == TrendWorse)
 }
 
-// Title names the stage, and the step of a ramp.
+// Title returns the stage's name, followed by the step number in a ramp.
 func (s *StageChange) Title() string { return (&Stage{Name: s.Name, Step: s.Step}).Title() }

@@ -5,48 +5,48 @@ import (
 	"time"
 )
 
-// Verdict is whether the load was the scenario's, or what the generator could make.
+// Verdict rates how much the load generator's own limits affected the results.
 type Verdict string
 
 // The verdicts, best first.
 const (
-	// HeadroomOK: figures are the server's.
+	// HeadroomOK means that the results reflect the server.
 	HeadroomOK Verdict = "ok"
-	// HeadroomSuspect: some part of them may be the generator's.
+	// HeadroomSuspect means that the generator may have affected the results.
 	HeadroomSuspect Verdict = "suspect"
-	// HeadroomBound: a good part of them is. Give the generator a machine of its own,
-	// more cores, or processes beside it.
+	// HeadroomBound means that the generator was a bottleneck. Give it a dedicated machine, more
+	// cores or more processes.
 	HeadroomBound Verdict = "generator-bound"
 )
 
-// Headroom is a verdict, and what speaks against the generator.
+// Headroom describes whether the generator had spare capacity, and if not, why.
 type Headroom struct {
 	Verdict Verdict  `json:"verdict"`
 	Reasons []string `json:"reasons,omitempty"`
 }
 
-// When a generator is in its own way. Cores are of all that it may use
-// (GOMAXPROCS of each process); above four fifths of them the collector and the
-// scheduler make arrivals wait. Lateness is how long after it was due an arrival was
-// taken up though there was room. Arrivals come in ticks of a millisecond, and batches
-// gather for their linger on purpose: neither counts.
+// Thresholds for the verdicts. coresSuspect and coresBound are fractions of the cores that the
+// generator may use (GOMAXPROCS × processes). Above 80%, the garbage collector and the scheduler
+// delay arrivals.
 const (
 	coresSuspect = 0.6
 	coresBound   = 0.8
-	// idleSuspect and idleBound are of the arrivals that could be made with nobody asked.
+	// idleSuspect and idleBound are fractions of the generator's maximum rate (see
+	// Generator.IdleRate).
 	idleSuspect = 0.5
 	idleBound   = 0.8
-	// machineSuspect is of a machine that generator and server share.
+	// machineSuspect is the CPU utilization of a machine that generator and server share.
 	machineSuspect = 0.85
 	lateTicks      = 2 * time.Millisecond
 	lateSuspect    = 10 * time.Millisecond
-	// lateShare and lateMost are of the 99th percentile of intended latency, which has
-	// lateness in it.
+	// These two are the p99 start delay as a fraction of the p99 intended latency, which includes
+	// it.
 	lateShare = 0.1
 	lateMost  = 0.5
 )
 
-// Headroom is the worst of the stages that count. Reasons name their stages.
+// Headroom returns the worst verdict of all stages except warm-up. Each reason starts with its
+// stage's title.
 func (r *Report) Headroom() Headroom {
 	all := Headroom{Verdict: HeadroomOK}
 	for i := range r.Stages {
@@ -62,11 +62,11 @@ func (r *Report) Headroom() Headroom {
 	return all
 }
 
-// StageHeadroom judges one stage by what the generator used of its cores, how near
-// it was to what it can make at all, and how late arrivals were taken up.
+// StageHeadroom rates one stage by the generator's CPU use, the offered rate relative to the
+// generator's maximum, and the start delays.
 func (r *Report) StageHeadroom(s *Stage) Headroom {
 	h := Headroom{Verdict: HeadroomOK}
-	if s.Seconds <= 0 || s.Counts().Arrivals == 0 { // as of one that was interrupted at once
+	if s.Seconds <= 0 || s.Counts().Arrivals == 0 { // the stage was interrupted at its start, for example
 		return h
 	}
 	g := &r.Generator
@@ -87,7 +87,8 @@ func (r *Report) StageHeadroom(s *Stage) Headroom {
 	return h
 }
 
-// late judges how late a stream's arrivals were taken up, beyond what is meant.
+// late rates how late the generator picked up a stream's arrivals. The batching linger and the
+// scheduler's 1 ms ticks are intentional, so they do not count.
 func (h *Headroom) late(s *Stream, meant time.Duration) {
 	late, whole := s.Late.Quantile(0.99)-meant, s.Intended.Quantile(0.99)
 	if late <= lateTicks || whole <= 0 {
@@ -102,7 +103,7 @@ func (h *Headroom) late(s *Stream, meant time.Duration) {
 	}
 }
 
-// linger is how long a stream gathers on purpose.
+// linger returns how long a stream waits to fill a batch.
 func (r *Report) linger(stream string) time.Duration {
 	for i := range r.Scenario.Streams {
 		if s := &r.Scenario.Streams[i]; s.Name == stream {

@@ -9,15 +9,16 @@ import (
 	"github.com/warifu/warifu/api/input"
 )
 
-// bytesMax bounds a report that is read: a second of a run takes some 600 bytes, so
-// this is five days of them.
+// bytesMax limits the size of a report file. At about 600 bytes per second, it allows for a run of
+// five days.
 const bytesMax = 256 << 20
 
-// Why a report is not read.
+// Errors that Read returns.
 var (
-	// ErrNoReport: it is something else, or was changed since. Make it again.
+	// ErrNoReport means that the input is not a report, or is corrupt.
 	ErrNoReport = errors.New("not a valid load test report")
-	// ErrVersion: another version of this program wrote it. Read it with that one.
+	// ErrVersion means that the report has another format version. Read it with the release that
+	// wrote it.
 	ErrVersion = errors.New("unsupported report version; use the Warifu release that wrote it")
 )
 
@@ -31,9 +32,8 @@ func (r *Report) Write(w io.Writer) error {
 	return nil
 }
 
-// Read reads what Write wrote and checks it: what it returns is safe to compute
-// with, whoever made the file. Names it does not know are left out, since a newer
-// version may have added them.
+// Read decodes and validates a report, so that the result is safe to compute with even if the file
+// is untrusted. It ignores unknown fields, which a newer release may have added.
 func Read(from io.Reader) (*Report, error) { return read(from, bytesMax) }
 
 func read(from io.Reader, most int64) (*Report, error) {

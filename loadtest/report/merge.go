@@ -10,27 +10,24 @@ import (
 	"time"
 )
 
-// Bounds of merging.
 const (
-	// ProcessesMax is how many parts a run may have.
+	// ProcessesMax is the maximum number of generator processes in a run.
 	ProcessesMax = 32
-	// ViolationsKept of all violations are in a report, the first ones.
+	// ViolationsKept is how many violations a report lists. Later ones are only counted.
 	ViolationsKept = 100
-	// apartMax is how far apart processes may begin, each by its own clock: intervals
-	// are a second long.
+	// apartMax limits the difference between the processes' start times to one reporting interval.
 	apartMax = time.Second
 )
 
-// ErrParts says that reports are not the parts of one run. Give those of all its
-// processes.
+// ErrParts means that Merge did not get exactly one report from each process of one run.
 var ErrParts = errors.New("the reports do not form one complete run")
 
-// Merge makes one report of those of all processes of a run, in any order. It leaves
-// them as they are, and thresholds to be judged.
+// Merge combines the reports of all processes of a run, in any order. It does not modify them, and
+// does not evaluate thresholds.
 //
-// Counts and the generators' CPU are sums, histograms are merged whole. What is known
-// of the server is what process 0 knows. An interval has no histogram, so its
-// percentiles are the highest of all processes': never below the true ones.
+// It sums the counts and the generator CPU time, merges the histograms, and takes the server
+// metrics from process 0. Intervals have no histograms, so each of their percentiles is the maximum
+// over all processes, which is an upper bound.
 func Merge(parts []*Report) (*Report, error) {
 	parts = slices.Clone(parts)
 	slices.SortFunc(parts, func(a, b *Report) int { return cmp.Compare(a.Process, b.Process) })
@@ -61,7 +58,7 @@ func Merge(parts []*Report) (*Report, error) {
 	return &m, nil
 }
 
-// checkParts wants each process of one run once, in order.
+// checkParts requires exactly one report from each process of one run, sorted by process.
 func checkParts(parts []*Report) error {
 	if len(parts) < 2 || len(parts) > ProcessesMax {
 		return fmt.Errorf("got %d reports, expected 2-%d", len(parts), ProcessesMax)
@@ -120,8 +117,8 @@ func (r *Report) ramps() bool {
 	return false
 }
 
-// mergeStages has the stages that any process has reached: some may have been
-// interrupted before others.
+// mergeStages merges every stage that any process reached. In an interrupted run, some processes
+// may have fewer stages.
 func mergeStages(parts []*Report, m *Report) []Stage {
 	longest := slices.MaxFunc(parts, func(a, b *Report) int { return cmp.Compare(len(a.Stages), len(b.Stages)) })
 	all := make([]Stage, len(longest.Stages))
@@ -151,7 +148,7 @@ func emptyStreams(of []Stream) []Stream {
 	return empty
 }
 
-// add counts the same stage of another process in.
+// add adds another process's results for the same stage.
 func (s *Stage) add(o *Stage) {
 	s.From, s.Seconds = min(s.From, o.From), max(s.Seconds, o.Seconds)
 	s.Costs.GeneratorCPU += o.Costs.GeneratorCPU
@@ -160,7 +157,7 @@ func (s *Stage) add(o *Stage) {
 	}
 }
 
-// mergeIntervals puts what came within the same second of the run together.
+// mergeIntervals combines the intervals that end in the same second of the run.
 func mergeIntervals(parts []*Report) []Interval {
 	seconds := map[time.Duration]*Interval{}
 	for _, p := range parts {
@@ -171,8 +168,8 @@ func mergeIntervals(parts []*Report) []Interval {
 			if seconds[at] == nil {
 				seconds[at] = &Interval{At: at, Decisions: map[string]int64{}}
 			}
-			// A process that was held up has two in one second, and was not to do twice
-			// as much.
+			// A delayed process can have two intervals in one second. Count its offered rate only
+			// once.
 			seconds[at].Offered += max(x.Offered, offered[at]) - offered[at]
 			offered[at] = max(x.Offered, offered[at])
 			seconds[at].add(x)
@@ -186,7 +183,8 @@ func mergeIntervals(parts []*Report) []Interval {
 	return all
 }
 
-// wholeSecond is at least the first: a run has no second 0.
+// wholeSecond rounds an interval's end time to seconds. The first interval ends at 1 s, so that is
+// the minimum.
 func wholeSecond(at time.Duration) time.Duration {
 	return max(at.Round(time.Second), time.Second)
 }
@@ -204,8 +202,8 @@ func (s *Interval) add(o *Interval) {
 	s.ServiceP50, s.ServiceP99 = max(s.ServiceP50, o.ServiceP50), max(s.ServiceP99, o.ServiceP99)
 }
 
-// withAnswers has looks at the server know of all answers up to their second, not only
-// of those that whoever looked has had.
+// withAnswers returns a copy of usage in which Answered counts the responses of all processes, not
+// only of the one that scraped the server.
 func withAnswers(usage []Usage, intervals []Interval) []Usage {
 	usage = slices.Clone(usage)
 	next, answered := 0, int64(0)

@@ -1,5 +1,5 @@
-// Package report is what a load test found: its figures, whole enough to be
-// merged, compared, planned from and drawn. It measures nothing.
+// Package report defines the results of a load test, and reads, writes, merges and compares them.
+// An arrival is one scheduled claim. loadtest/README.md defines the other terms.
 package report
 
 import (
@@ -9,24 +9,24 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Version is that of the JSON form: it changes when old readers would misread it.
+// Version is the version of the JSON format. It changes when older readers would misread a report.
 const Version = 1
 
-// Report is one run.
+// Report holds the results of one run.
 type Report struct {
 	Version  int               `json:"version"`
 	Scenario scenario.Scenario `json:"scenario"`
-	// RunID is in all event IDs of the run. Seed gives its draws again.
+	// RunID is part of every event ID of the run. Seed reproduces the run's arrivals.
 	RunID string `json:"run_id"`
 	Seed  uint64 `json:"seed"`
-	// Process is which of Processes has made this report, of its part of the load:
-	// Merge makes one of all. Processes is 0 where the report is whole.
+	// Process is the index of the process that wrote this partial report, out of Processes. Both
+	// are 0 in a complete report. See [Merge].
 	Process   int `json:"process,omitempty"`
 	Processes int `json:"processes,omitempty"`
 
 	Began time.Time `json:"began"`
 	Ended time.Time `json:"ended"`
-	// Interrupted: it was ended before its stages were.
+	// Interrupted is true if the run was stopped before the end of its last stage.
 	Interrupted bool `json:"interrupted,omitempty"`
 
 	Generator Generator `json:"generator"`
@@ -36,20 +36,20 @@ type Report struct {
 	Intervals []Interval `json:"intervals"`
 	Usage     []Usage    `json:"usage,omitempty"`
 	Faults    []Fault    `json:"faults,omitempty"`
-	// Settled is the server after each stage, once it had nothing left to do: what a
-	// store takes when its compactions are done. Only where the scenario asks for it.
+	// Settled has a sample for each stage that sets settle, taken once the server was idle. It
+	// shows the disk usage after compaction.
 	Settled []Usage `json:"settled,omitempty"`
-	// Knee is absent when no ramp looked for one.
+	// Knee is nil if the run measured no ramp.
 	Knee *Knee `json:"knee,omitempty"`
 
-	// Violations are broken promises: their number, and the first of them.
+	// Violations counts the guarantee violations. ViolationsFirst lists the first [ViolationsKept].
 	Violations      int64       `json:"violations"`
 	ViolationsFirst []Violation `json:"violations_first,omitempty"`
 
 	Thresholds []Threshold `json:"thresholds,omitempty"`
 }
 
-// Generator is who made the load, and whether it could have made more.
+// Generator describes the load generator's build and machine.
 type Generator struct {
 	Version    string `json:"version"`
 	Commit     string `json:"commit,omitempty"`
@@ -60,111 +60,111 @@ type Generator struct {
 	GOMAXPROCS int    `json:"gomaxprocs"`
 	Memory     int64  `json:"memory_bytes,omitempty"`
 	Kernel     string `json:"kernel,omitempty"`
-	// Processes is how many made load together.
+	// Processes is the number of generator processes.
 	Processes int `json:"processes"`
-	// Loopback: generator and server share a machine, and its CPU.
+	// Loopback is true if the generator and the server share a machine.
 	Loopback bool `json:"loopback"`
-	// IdleRate is how many arrivals a second one process could schedule, draw and
-	// record, with nobody asked: measured before the load.
+	// IdleRate is how many arrivals per second one core can generate and record without sending
+	// them. It is measured before the load starts.
 	IdleRate float64 `json:"idle_rate"`
 }
 
-// Server is who was asked.
+// Server describes the server under test.
 type Server struct {
 	URL     string `json:"url"`
 	Version string `json:"version,omitempty"`
 	Store   string `json:"store,omitempty"`
-	// Metrics says where the figures of Usage are from; empty: there are none.
+	// Metrics is the source of Report.Usage, or empty if no metrics were read.
 	Metrics string `json:"metrics,omitempty"`
 	Cores   int    `json:"cores,omitempty"`
-	// Rest is cores in use before the load; absent when it is not known.
+	// Rest is the idle server's CPU use before the load, in cores, or nil if unknown.
 	Rest *float64 `json:"rest_cores,omitempty"`
 	Lab  bool     `json:"lab,omitempty"`
 }
 
-// Stage is what one stage, or one step of a ramp, showed.
+// Stage holds the results of one stage, or of one step of a ramp.
 type Stage struct {
-	// Name is the stage's; Step counts from 1 in a ramp and is 0 elsewhere.
+	// Name is the stage's name in the scenario. Step counts from 1 in a ramp and is 0 otherwise.
 	Name   string `json:"name"`
 	Step   int    `json:"step,omitempty"`
 	WarmUp bool   `json:"warm_up,omitempty"`
-	// From is when it began, after the run did; Seconds is how long arrivals came.
+	// From is the start time relative to the run. Seconds is how long arrivals were generated.
 	From    time.Duration `json:"from"`
 	Seconds float64       `json:"seconds"`
-	// KeptUp is what the scenario's knee says of it.
+	// KeptUp is true if the stage met the criteria in [scenario.Knee].
 	KeptUp  bool     `json:"kept_up"`
 	Streams []Stream `json:"streams"`
-	// Costs are of generator and server while it lasted.
-	Costs Costs `json:"costs"`
+	Costs   Costs    `json:"costs"`
 }
 
-// Stream is what one kind of traffic showed within a stage.
+// Stream holds the results of one stream in one stage.
 type Stream struct {
 	Name string `json:"name"`
-	// Offered is the rate that was asked for, a second.
+	// Offered is the configured number of arrivals per second.
 	Offered float64 `json:"offered"`
 	Tally
-	// Intended is from when an arrival was due until its answer, waiting for its
-	// turn in the generator included. Arrivals that failed or were never started are in
-	// it with the time they had waited, so that all arrivals are.
+	// Intended is the latency from the scheduled start to the response, including queueing in the
+	// generator. Failed and unstarted arrivals count with the time that they waited.
 	Intended latency.Histogram `json:"intended"`
-	// Service is from when the claim was sent until its answer.
+	// Service is the latency from sending a claim to its response.
 	Service latency.Histogram `json:"service"`
-	// Completion is from when the completion was sent until its answer.
+	// Completion is the latency from sending a completion to its response.
 	Completion latency.Histogram `json:"completion"`
-	// Late is how long after it was due an arrival was taken up, although there was
-	// room: what the generator itself adds.
+	// Late is the generator's own start delay, from an arrival's scheduled time until it was
+	// queued.
 	Late latency.Histogram `json:"late"`
 }
 
-// Tally counts what became of arrivals.
+// Tally counts arrivals by outcome.
 type Tally struct {
 	// Arrivals = Answered + Failed + Unstarted.
 	Arrivals int64 `json:"arrivals"`
-	// Answered have a decision. InTime are those that were answered before the
-	// stage ended.
+	// Answered counts the claims that got a decision. InTime counts the subset that got it before
+	// the stage ended.
 	Answered int64 `json:"answered"`
 	InTime   int64 `json:"in_time"`
 	Failed   int64 `json:"failed"`
-	// Unstarted found no room to wait, or their turn never came.
+	// Unstarted counts the arrivals that were never sent, because the backlog was full or the stage
+	// ended.
 	Unstarted int64 `json:"unstarted"`
-	// Decisions counts answers by name. Errors counts failures by code, those of
-	// completions too, which have claims of their own.
+	// Decisions counts responses by decision. Errors counts failed claims and failed completions by
+	// code, so its sum can exceed Failed.
 	Decisions map[string]int64 `json:"decisions,omitempty"`
 	Errors    map[string]int64 `json:"errors,omitempty"`
 	// Completed is how many completions were accepted.
 	Completed int64 `json:"completed"`
-	// Replays is how many results came back, each compared byte for byte.
+	// Replays counts the stored results that the server returned for duplicates.
 	Replays int64 `json:"replays"`
-	// Takeovers are grants after a lease had lapsed.
+	// Takeovers counts the grants that followed an expired lease.
 	Takeovers int64 `json:"takeovers"`
-	// InFlightMost is the most arrivals under way at once.
+	// InFlightMost is the peak number of arrivals in flight.
 	InFlightMost int64 `json:"in_flight_most"`
 }
 
-// Costs is what a stage cost.
+// Costs holds the resources that a stage used. Unknown values are 0.
 type Costs struct {
-	// GeneratorCPU and ServerCPU are CPU seconds, DatabaseCPU those of a database
-	// that the load test started; 0 where they are not known.
+	// GeneratorCPU, ServerCPU and DatabaseCPU are CPU seconds. DatabaseCPU is known only if the
+	// load test started the database.
 	GeneratorCPU float64 `json:"generator_cpu_s"`
 	ServerCPU    float64 `json:"server_cpu_s,omitempty"`
 	DatabaseCPU  float64 `json:"database_cpu_s,omitempty"`
-	// ServerCPUAfter is CPU seconds of the server after a stage that settles, until it
-	// had nothing left to do: compactions, for one, that the stage left behind.
+	// ServerCPUAfter is the CPU seconds of deferred work, such as compactions, from the end of the
+	// stage until the server was idle. It is measured only if the stage sets settle.
 	ServerCPUAfter float64 `json:"server_cpu_after_s,omitempty"`
-	// Trips are calls of the store; Items what they were about.
+	// Trips counts the server's store calls, and Items the items in those calls.
 	Trips float64 `json:"store_trips,omitempty"`
 	Items float64 `json:"store_items,omitempty"`
-	// TripSeconds is how long the trips took together.
+	// TripSeconds is the total duration of the store calls.
 	TripSeconds float64 `json:"store_trip_s,omitempty"`
 	// RPCs are calls that the server answered.
 	RPCs float64 `json:"rpcs,omitempty"`
-	// Written is bytes given to the disk, at most, by servers and database.
+	// Written is an upper bound on the bytes that the servers and the database wrote to disk.
 	Written float64 `json:"written_bytes,omitempty"`
-	// NetworkIn and NetworkOut are bytes of the server's process.
+	// NetworkIn and NetworkOut are the bytes received and sent in the server's network namespace.
 	NetworkIn  float64 `json:"network_in_bytes,omitempty"`
 	NetworkOut float64 `json:"network_out_bytes,omitempty"`
-	// Skipped and Read are fresh keys that the filter spared a read, and reads.
+	// Skipped counts the store reads that the Bloom filter avoided, and Read the ones that it let
+	// through.
 	Skipped float64 `json:"filter_skipped,omitempty"`
 	Read    float64 `json:"filter_passed,omitempty"`
 }
@@ -176,7 +176,8 @@ type Interval struct {
 	Arrivals int64         `json:"arrivals"`
 	Answered int64         `json:"answered"`
 	Failed   int64         `json:"failed"`
-	// Unstarted, and Waiting in the generator at its end.
+	// Unstarted counts dropped arrivals. Waiting is the generator's backlog at the end of the
+	// interval.
 	Unstarted   int64            `json:"unstarted"`
 	Waiting     int64            `json:"waiting"`
 	Decisions   map[string]int64 `json:"decisions,omitempty"`
@@ -186,50 +187,49 @@ type Interval struct {
 	ServiceP99  time.Duration    `json:"service_p99"`
 }
 
-// Usage is what the server said of itself at one time.
+// Usage is one sample of the server's metrics.
 type Usage struct {
 	At     time.Duration `json:"at"`
-	CPU    float64       `json:"cpu_s"` // since it began
+	CPU    float64       `json:"cpu_s"` // total since the server started
 	Memory float64       `json:"memory_bytes"`
 	Disk   float64       `json:"disk_bytes"`
-	// Log is what of Disk the store's log takes, which does not grow with the records.
+	// Log is the write-ahead log's part of Disk. It does not grow with the number of records.
 	Log         float64 `json:"log_bytes,omitempty"`
 	Records     float64 `json:"records"`
 	FilterBytes float64 `json:"filter_bytes"`
 	Goroutines  float64 `json:"goroutines"`
-	// RPCs, Trips and TripSeconds are since it began: calls it answered, calls of its
-	// store, and the time that those took together.
+	// RPCs, Trips and TripSeconds are as in [Costs], but are totals since the server started.
 	RPCs        float64 `json:"rpcs"`
 	Trips       float64 `json:"store_trips"`
 	TripSeconds float64 `json:"store_trip_s"`
-	// Answered is how many claims had been answered, as the generator counts.
+	// Answered is the generator's count of answered claims at this time.
 	Answered int64 `json:"answered"`
 }
 
-// Fault is a trouble that was made.
+// Fault records an injected fault.
 type Fault struct {
 	scenario.Fault
 	Began time.Duration `json:"began"`
 	Ended time.Duration `json:"ended"`
-	// Recovered is how long after its end claims kept up again; absent when they
-	// did not.
+	// Recovered is the time from the end of the fault until the server kept up again, or nil if it
+	// never did.
 	Recovered *time.Duration `json:"recovered,omitempty"`
 }
 
-// Knee is where a ramp stopped keeping up.
+// Knee is the point of a ramp at which the server stopped keeping up.
 type Knee struct {
-	// Rate is the highest rate that was kept up, in answers a second.
+	// Rate is the highest sustained rate, in responses per second.
 	Rate float64 `json:"rate"`
-	// Broke is the first offered rate that was not; 0 when all were.
+	// Broke is the lowest offered rate at which the server did not keep up, or 0 if it always did.
 	Broke float64 `json:"broke,omitempty"`
-	// Why says what was missed there.
+	// Why names the criterion that was missed at that rate.
 	Why string `json:"why,omitempty"`
 }
 
 // Reached reports whether a step of the ramp failed. If none did, Rate is only a lower bound.
 func (k *Knee) Reached() bool { return k.Broke > 0 }
 
-// Violation is a promise that was broken.
+// Violation describes a response that violated a guarantee.
 type Violation struct {
 	At      time.Duration `json:"at"`
 	Stream  string        `json:"stream"`
@@ -238,11 +238,11 @@ type Violation struct {
 	What    string        `json:"what"`
 }
 
-// Threshold is what had to hold, and what was.
+// Threshold is a scenario's threshold with the measured value and the outcome.
 type Threshold struct {
 	scenario.Threshold
 	Value float64 `json:"value_found"`
 	Held  bool    `json:"held"`
-	// Why is set when there was nothing to compare.
+	// Why is set if the value could not be measured, and gives the reason.
 	Why string `json:"why,omitempty"`
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// All is the stage's streams together.
+// All returns the combined results of the stage's streams.
 func (s *Stage) All() Stream {
 	all := Stream{Tally: Tally{Decisions: map[string]int64{}, Errors: map[string]int64{}}}
 	for i := range s.Streams {
@@ -26,7 +26,7 @@ func (s *Stage) Counts() Tally {
 	return all.Tally
 }
 
-// Add counts another stream in.
+// Add adds the counts and histograms of o to s.
 func (s *Stream) Add(o *Stream) {
 	s.Offered += o.Offered
 	s.Arrivals += o.Arrivals
@@ -51,7 +51,7 @@ func (s *Stream) Add(o *Stream) {
 	}
 }
 
-// Achieved is answers a second, of those that came before the stage ended.
+// Achieved returns the responses per second, excluding responses after the end of the stage.
 func (s *Stage) Achieved() float64 {
 	inTime := int64(0)
 	for i := range s.Streams {
@@ -63,7 +63,7 @@ func (s *Stage) Achieved() float64 {
 	return float64(inTime) / s.Seconds
 }
 
-// Offered is arrivals a second that were asked for.
+// Offered returns the configured arrivals per second of all streams.
 func (s *Stage) Offered() float64 {
 	offered := 0.0
 	for i := range s.Streams {
@@ -72,7 +72,8 @@ func (s *Stage) Offered() float64 {
 	return offered
 }
 
-// Missed says what of keeping up a stage has missed; nothing when it kept up.
+// Missed describes the first criterion of k that the stage missed. It returns "" if the server kept
+// up.
 func (s *Stage) Missed(k *scenario.Knee) string {
 	all := s.All()
 	if all.Arrivals == 0 {

@@ -8,8 +8,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Passed says that the run went to its end, no promise was broken, and every threshold
-// held.
+// Passed reports whether the run finished, violated no guarantee and met every threshold.
 func (r *Report) Passed() bool {
 	return !r.Interrupted && r.Violations == 0 && len(r.missed()) == 0
 }
@@ -60,7 +59,8 @@ func (r *Report) missed() []Threshold {
 	return missed
 }
 
-// Bend says where the knee is; empty: nobody looked for it.
+// Bend describes the knee (the highest sustained rate) in prose. It returns "" if the run measured
+// no ramp.
 func (r *Report) Bend() string {
 	k := r.Knee
 	switch {
@@ -75,8 +75,8 @@ func (r *Report) Bend() string {
 	return fmt.Sprintf("The knee is at %s claims/s. At %s/s offered, %s.", Number(k.Rate), Number(k.Broke), k.Why)
 }
 
-// Price is CPU time for an answered claim, in microseconds; ok is false where it is
-// not known.
+// Price converts CPU seconds to microseconds per answered claim. ok is false if cpu is unknown or
+// no claim was answered.
 func (s *Stage) Price(cpu float64) (micros float64, ok bool) {
 	answered := int64(0)
 	for i := range s.Streams {
@@ -88,7 +88,7 @@ func (s *Stage) Price(cpu float64) (micros float64, ok bool) {
 	return cpu * 1e6 / float64(answered), true
 }
 
-// Found is a threshold's value in its own unit.
+// Found formats the measured value with its unit, or returns the reason why there is none.
 func (t *Threshold) Found() string {
 	if t.Why != "" {
 		return t.Why

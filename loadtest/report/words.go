@@ -11,8 +11,7 @@ import (
 	"time"
 )
 
-// Number is a rate or a count for people: thousands apart, decimals only where they
-// say something.
+// Number formats a rate or count with thousands separators. Only values below 100 get decimals.
 func Number(v float64) string {
 	switch size := math.Abs(v); {
 	case math.IsNaN(v) || math.IsInf(v, 0):
@@ -38,7 +37,7 @@ func Number(v float64) string {
 	return b.String()
 }
 
-// Took is a duration to three digits.
+// Took formats a duration to three significant digits.
 func Took(d time.Duration) string {
 	for _, u := range []struct {
 		unit time.Duration
@@ -51,7 +50,7 @@ func Took(d time.Duration) string {
 	return "0"
 }
 
-// Bytes is a size to three digits, in powers of 1,024.
+// Bytes formats a size to three significant digits, in powers of 1,024.
 func Bytes(v float64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
 	n := 0
@@ -61,7 +60,7 @@ func Bytes(v float64) string {
 	return three(v) + " " + units[n]
 }
 
-// Share is a part of a whole, in percent.
+// Share formats a fraction as a percentage.
 func Share(v float64) string {
 	if v > 0 && v < 0.0001 {
 		return "< 0.01 %"
@@ -81,7 +80,7 @@ func decimals(v float64) int {
 	return 2
 }
 
-// Counts lists counts by name, the greatest first.
+// Counts formats counts as a list of names and numbers, highest first.
 func Counts(counts map[string]int64) string {
 	names := Names(counts)
 	for i, name := range names {
@@ -90,7 +89,7 @@ func Counts(counts map[string]int64) string {
 	return strings.Join(names, ", ")
 }
 
-// Names are those of counts, the greatest first.
+// Names returns the keys of counts, highest count first.
 func Names(counts map[string]int64) []string {
 	names := slices.Collect(maps.Keys(counts))
 	slices.SortFunc(names, func(x, y string) int {
@@ -99,7 +98,7 @@ func Names(counts map[string]int64) []string {
 	return names
 }
 
-// Title names a stage, and the step of a ramp.
+// Title returns the stage's name, followed by the step number in a ramp.
 func (s *Stage) Title() string {
 	if s.Step == 0 {
 		return s.Name

@@ -9,34 +9,32 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// spent is what generator and server have used up to now.
+// spent is a snapshot of the cumulative resource use of the generator and the server.
 type spent struct {
 	generator float64
-	server    *scrape.Sample // nil: not known
-	lab       *LabCosts      // nil: not known
+	server    *scrape.Sample // nil if unknown
+	lab       *LabCosts      // nil if unknown
 }
 
-// scrapeMax bounds a look at a server that may be stopped: intervals are to be a
-// second long then, too.
+// scrapeMax is short, so that a paused server does not stretch the one-second intervals.
 const scrapeMax = second / 2
 
 func (r *Run) spent(ctx context.Context) (s spent) {
 	if r.config.CPU != nil {
-		if cpu, err := r.config.CPU(); err == nil { // not known where it cannot be read
+		if cpu, err := r.config.CPU(); err == nil { // 0 stands for unknown
 			s.generator = cpu
 		}
 	}
 	s.server = r.scrape(context.WithoutCancel(ctx))
 	if r.config.Lab != nil {
-		if lab, err := r.config.Lab.Spent(); err == nil { // not known while one of them is gone
+		if lab, err := r.config.Lab.Spent(); err == nil { // fails while a lab process is down
 			s.lab = &lab
 		}
 	}
 	return s
 }
 
-// rest is the cores that the server uses with nothing to do; nil where it is not
-// known.
+// rest measures the idle server's CPU use in cores. It returns nil if it cannot.
 func (r *Run) rest(ctx context.Context) *float64 {
 	if r.config.Rest == 0 {
 		return nil
@@ -57,19 +55,17 @@ func (r *Run) rest(ctx context.Context) *float64 {
 	return &cores
 }
 
-// Bounds of settling.
 const (
 	settleLook  = second
 	settleMax   = 2 * time.Minute
-	settleCores = 0.05 // above rest: quiet
-	// settleQuiet looks in a row have to find it so: stores write out what rests in
-	// memory some seconds after the last write.
+	settleCores = 0.05 // the server is idle if it uses less than this above its CPU use before the load
+	// settleQuiet is how many consecutive polls must find the server idle. The store flushes its
+	// memtable several seconds after the last write.
 	settleQuiet = 6
 )
 
-// settle waits until the server has nothing left to do, notes what it takes then, and
-// returns the CPU seconds that it took until then beside those of a server at rest.
-// Where nothing is known of it there is nothing to wait for.
+// settle waits until the server is idle and adds its metrics to Report.Settled. It returns the CPU
+// seconds used meanwhile, beyond those of an idle server. Without metrics, it returns at once.
 func (r *Run) settle(ctx context.Context) (left float64) {
 	ticker := time.NewTicker(settleLook)
 	defer ticker.Stop()
@@ -86,7 +82,7 @@ func (r *Run) settle(ctx context.Context) (left float64) {
 			return left
 		}
 		now := r.usage(ctx)
-		if now == nil || now.CPU < first.CPU { // gone, or another process
+		if now == nil || now.CPU < first.CPU { // the server is down or has restarted
 			return left
 		}
 		left = max(0, now.CPU-first.CPU-rest*(now.At-first.At).Seconds())
@@ -101,8 +97,8 @@ func (r *Run) settle(ctx context.Context) (left float64) {
 	return left
 }
 
-// scrape is nil where nothing is known: there are no metrics, or the server is
-// gone, as it is while a fault lasts.
+// scrape reads the server's metrics. It returns nil if none are configured or the server is down,
+// as during a fault.
 func (r *Run) scrape(ctx context.Context) *scrape.Sample {
 	if r.config.Scrape == nil {
 		return nil
@@ -133,8 +129,8 @@ func (r *Run) usage(ctx context.Context) *report.Usage {
 	}
 }
 
-// costs is what was used between two looks. Of a server that was started again
-// meanwhile nothing is known.
+// costs returns the difference between two snapshots. It omits the counters of processes that
+// restarted in between.
 func costs(before, after spent) report.Costs {
 	c := report.Costs{GeneratorCPU: after.generator - before.generator}
 	if x, y := before.lab, after.lab; x != nil && y != nil && x.Starts == y.Starts {

@@ -7,8 +7,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Judge holds a report against its scenario's thresholds, and finds its recoveries. Of
-// what was merged it is called again: parts are not judged.
+// Judge computes the recovery time of each fault and evaluates the scenario's thresholds. [Run.Do]
+// calls it for a single-process run. Otherwise, call it on the merged report.
 func Judge(r *report.Report) {
 	findRecoveries(r)
 	r.Thresholds = nil
@@ -20,7 +20,7 @@ func Judge(r *report.Report) {
 	}
 }
 
-// value is what a threshold is compared with, or why there is nothing.
+// value returns the measured value for a threshold, or the reason why there is none.
 func value(r *report.Report, t *scenario.Threshold) (v float64, why string) {
 	if t.Metric == scenario.MetricViolations {
 		return float64(r.Violations), ""
@@ -37,7 +37,8 @@ func value(r *report.Report, t *scenario.Threshold) (v float64, why string) {
 		all.Seconds += s.Seconds
 		all.Costs.GeneratorCPU += s.Costs.GeneratorCPU
 		all.Costs.ServerCPU += s.Costs.ServerCPU
-		// A server that was started again lost its count: its answers have no price.
+		// A restart resets the server's CPU counter. If one stage lacks the CPU time, the total is
+		// unknown.
 		dark = dark || s.Costs.ServerCPU == 0
 		for j := range s.Streams {
 			if t.Stream == "" || t.Stream == s.Streams[j].Name {
@@ -84,7 +85,7 @@ func metric(m scenario.Metric, stage *report.Stage, sum *report.Stream) (v float
 		return perAnswer(stage.Costs.ServerCPU, sum)
 	case scenario.MetricGeneratorCPU:
 		return perAnswer(stage.Costs.GeneratorCPU, sum)
-	case scenario.MetricViolations, scenario.MetricRecovery: // of the whole run
+	case scenario.MetricViolations, scenario.MetricRecovery: // handled by thresholdValue
 	}
 	return math.NaN(), "unknown metric"
 }

@@ -11,20 +11,21 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Label is what a consumer must carry to be used by a load test.
+// Label is the consumer label that permits load tests.
 const Label = "loadtest"
 
-// Why a consumer is not used.
+// Errors for consumers that a load test cannot use.
 var (
-	// ErrNotForLoadTests: it does not carry the label.
+	// ErrNotForLoadTests means that the consumer lacks [Label].
 	ErrNotForLoadTests = errors.New("the consumer is not marked for load tests")
-	// ErrForgets: events would rightly be granted again, and nobody could tell that
-	// from a broken promise.
+	// ErrForgets means that the consumer's retention is too short for the scenario. Expired events
+	// would be granted again, which would look like a guarantee violation.
 	ErrForgets = errors.New("increase the retention or shorten the scenario")
 )
 
-// Preflight asks before any load whether the server can be reached, the keys are
-// good, and the consumers are for load tests. It names every fault.
+// Preflight checks that the server is reachable, the API keys are valid and the consumers suit the
+// load test. It reports all errors together. [Run.Do] calls it too. Call it before starting several
+// processes, so that they do not all report the same error.
 func (r *Run) Preflight(ctx context.Context) error {
 	type pair struct{ tenant, consumer string }
 	type answer struct {
@@ -52,7 +53,7 @@ func (r *Run) Preflight(ctx context.Context) error {
 	return errors.Join(faults...)
 }
 
-// repeats is how long after its first arrival an event of a stream may come again.
+// repeats returns how long after its first arrival an event of s may be claimed again.
 func (r *Run) repeats(s *scenario.Stream) time.Duration {
 	switch {
 	case s.Keys != scenario.KeysFresh:
@@ -63,8 +64,8 @@ func (r *Run) repeats(s *scenario.Stream) time.Duration {
 	return 0
 }
 
-// policy asks for a consumer's policy, and refuses those that are not for load
-// tests.
+// policy fetches a consumer's policy. Unless Config.Force is set, it fails if the consumer lacks
+// Label.
 func (r *Run) policy(ctx context.Context, tenant, consumer string) (warifu.Policy, error) {
 	p, err := r.config.Targets[tenant].Policy(ctx, consumer)
 	switch {

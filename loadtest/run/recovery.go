@@ -7,13 +7,12 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// recoveredIntervals have to keep up in a row: a single one may lie between two
-// batches of failures.
+// recoveredIntervals is how many consecutive intervals must keep up to count as a recovery. A
+// single one may fall between two bursts of failures.
 const recoveredIntervals = 2
 
-// findRecoveries finds for each fault how long after its end claims kept up again.
-// While another fault lasts nothing can recover, so of faults that overlap it counts
-// from the end of the last.
+// findRecoveries sets each fault's recovery time. For overlapping faults, it counts from the end of
+// the last one.
 func findRecoveries(r *report.Report) {
 	for i := range r.Faults {
 		f := &r.Faults[i]
@@ -26,8 +25,7 @@ func findRecoveries(r *report.Report) {
 	}
 }
 
-// overWith is when the faults that last at this time are over, and those that began
-// meanwhile.
+// overWith returns the first time, not before at, when no fault is active.
 func overWith(faults []report.Fault, at time.Duration) time.Duration {
 	for again := true; again; {
 		again = false
@@ -40,9 +38,9 @@ func overWith(faults []report.Fault, at time.Duration) time.Duration {
 	return at
 }
 
-// keptUpFrom is when the first intervals in a row began that kept up, of those that
-// began at this time or later: up to an interval late, never early. Intervals in which
-// nothing arrived say nothing.
+// keptUpFrom returns the start of the first streak of recoveredIntervals intervals in which the
+// server kept up. It skips intervals that have no arrivals or start before the given time. The
+// result can be up to one interval late, but is never early.
 func keptUpFrom(all []report.Interval, k *scenario.Knee, after time.Duration) (from time.Duration, ok bool) {
 	row, began := 0, time.Duration(0)
 	for i := range all {
@@ -66,18 +64,17 @@ func keptUpFrom(all []report.Interval, k *scenario.Knee, after time.Duration) (f
 	return 0, false
 }
 
-// answeredLeast is the share of an interval's arrivals that is answered within it,
-// where claims keep up. It is less than a stage's: answers of what came last are the
-// next interval's.
+// answeredLeast is the fraction of an interval's arrivals that must be answered within it. It is
+// lower than for a stage, because the last responses fall into the next interval.
 const answeredLeast = 0.7
 
-// keptUp says whether nothing failed within an interval, and what came was answered as
-// soon as the scenario's knee wants: it is not at work on what came long ago.
+// keptUp reports whether an interval had no failures, enough responses, and a latency within the
+// limit of k. The latency check excludes a server that is still clearing a backlog.
 func keptUp(s *report.Interval, k *scenario.Knee) bool {
 	return s.Failed == 0 && s.Unstarted == 0 && float64(s.Answered) >= answeredLeast*float64(s.Arrivals) && s.IntendedP99 <= k.P99
 }
 
-// recovery is the slowest of all faults, in seconds.
+// recovery returns the longest recovery time in seconds, or the reason why there is none.
 func recovery(r *report.Report) (v float64, why string) {
 	if len(r.Faults) == 0 {
 		return 0, "no fault was injected"

@@ -1,5 +1,5 @@
-// Package run carries out a scenario: it asks first whether all is well, makes the
-// load stage by stage, looks at the server meanwhile, and judges what was found.
+// Package run executes a load test scenario. It checks the setup, generates the load stage by
+// stage, samples the server's metrics and evaluates the thresholds.
 package run
 
 import (
@@ -18,103 +18,101 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// Config is a run. All is required unless it says otherwise.
+// Config configures a run. Scenario, Targets, URL, RunID, Processes and Clock are required.
 type Config struct {
 	Scenario *scenario.Scenario
-	// Targets are the server as each tenant of the scenario sees it; "" is that of
-	// streams without one.
+	// Targets has the clients for each tenant of the scenario. Streams without a tenant use the key
+	// "".
 	Targets map[string]*drive.Target
 	URL     string
-	// Seed of all draws.
+	// Seed determines the arrival times and the choice of events.
 	Seed uint64
-	// RunID is 8 characters that no other run has. Process is which of Processes
-	// this is: each makes its part of the load.
+	// RunID is a unique ID of 8 characters. The load is split evenly among Processes processes, and
+	// Process is the index of this one.
 	RunID              string
 	Process, Processes int
-	// StartAt is asked, when all is ready, when the load begins, by Clock: several
-	// processes begin together. A time that has passed fails. nil: at once.
+	// StartAt, if set, is called after setup and returns the time at which all processes start the
+	// load. A time in the past fails the run with [ErrLate].
 	StartAt func(context.Context) (time.Time, error)
-	// Scrape reads the server's metrics; nil: there are none.
+	// Scrape, if set, reads the server's metrics.
 	Scrape func(context.Context) (*scrape.Sample, error)
-	// Metrics says where from.
+	// Metrics names the source of the metrics in the report.
 	Metrics string
-	// Rest is how long the server is watched before the load, with nothing to do; 0:
-	// it is not.
+	// Rest is how long to measure the idle server's CPU use before the load. Zero skips that
+	// measurement.
 	Rest time.Duration
-	// Lab is the servers that the load test has started for itself; nil: they are
-	// somebody else's. Store is what they keep claims in, where that is known.
+	// Lab is set if the load test started the servers itself. Store is their kind of store, if
+	// known.
 	Lab   Lab
 	Store string
-	// CPU is the CPU time of this process, in seconds; nil: it is not known.
+	// CPU, if set, returns the CPU seconds that this process has used.
 	CPU func() (float64, error)
-	// Generator is what is said of this process in the report. An IdleRate of 0 is
-	// measured before the load.
+	// Generator describes this process in the report. If its IdleRate is 0, Do measures it.
 	Generator report.Generator
 	// Force runs against consumers that are not labelled for load tests.
 	Force bool
-	// Observe is told every second how things stand; nil: nobody.
+	// Observe, if set, receives the progress every second.
 	Observe func(Progress)
-	// Troubles makes the scenario's faults; nil where there are none.
+	// Troubles injects the scenario's faults. It is required if there are any.
 	Troubles Troubles
 	Clock    func() time.Time
 }
 
-// Lab says what the operating system knows of servers on this machine.
+// Lab reports the resource use of the servers that the load test started.
 type Lab interface{ Spent() (LabCosts, error) }
 
-// LabCosts are counted since the servers were started, which was Starts times: after
-// another start the counters have begun anew.
+// LabCosts holds cumulative resource use. Starts counts process starts. A restart resets the
+// counters, so two values are comparable only if their Starts are equal.
 type LabCosts struct {
 	Starts      int
-	DatabaseCPU float64 // seconds; 0: there is no database
-	Written     float64 // bytes given to the disk, at most, by servers and database
+	DatabaseCPU float64 // seconds, or 0 without a database
+	Written     float64 // upper bound on the bytes that servers and database wrote to disk
 }
 
-// Troubles makes one fault and undoes it: it returns when it is over.
+// Troubles injects faults. Make injects f and returns after it has undone it.
 type Troubles interface {
 	Make(ctx context.Context, f *scenario.Fault) error
 }
 
-// Progress is how things stand.
+// Progress is the current state of a run.
 type Progress struct {
 	Stage      string
 	Step       int
 	Interval   report.Interval
 	Violations int64
-	Usage      *report.Usage // the latest; nil: not known
-	Left       time.Duration // of the stage
+	Usage      *report.Usage // latest server metrics, or nil
+	Left       time.Duration // time remaining in the stage
 }
 
-// ErrLate says that the others have begun without this process. End them, and name a
-// later time to start.
+// ErrLate means that the common start time passed before this process was ready. Stop the other
+// processes and retry with a later time.
 var ErrLate = errors.New("this process would start later than the others")
 
-// Bounds of a run.
 const (
-	// drainMax is how long answers are awaited after a stage.
+	// drainMax is how long to wait for responses after a stage.
 	drainMax = 30 * time.Second
-	// interruptedMax is the same for a run that somebody ended.
+	// interruptedMax replaces drainMax when the run is interrupted.
 	interruptedMax = 5 * time.Second
-	// rungTries is how often a ramp tries a rate before it goes no higher.
+	// rungTries is how often a rate must fail before a ramp stops rising.
 	rungTries = 2
 	second    = time.Second
 )
 
-// Run is a scenario that is carried out.
+// Run is one execution of a scenario.
 type Run struct {
 	config  Config
 	began   time.Time
 	streams []*drive.Stream
 	report  *report.Report
 
-	mu      sync.Mutex // of what follows
+	mu      sync.Mutex // guards the fields below
 	at      place
 	samples []report.Usage
-	// answered is how many claims have been, as far as was counted.
+	// answered counts the responses in all finished intervals.
 	answered int64
 }
 
-// place is where in the scenario a run is.
+// place describes the stage or ramp step that is running.
 type place struct {
 	stage   string
 	step    int
@@ -122,7 +120,7 @@ type place struct {
 	offered float64
 }
 
-// New checks the configuration and asks nobody.
+// New validates the configuration. It sends no request.
 func New(c Config) (*Run, error) {
 	if c.Scenario == nil || c.Clock == nil || c.URL == "" || len(c.RunID) != 8 || c.Processes < 1 || c.Process < 0 || c.Process >= c.Processes {
 		return nil, errors.New("load test: the configuration needs a scenario, a clock, a server, an 8-character run ID and a valid process index")
@@ -160,8 +158,8 @@ func adaptive(s *scenario.Scenario) bool {
 	return false
 }
 
-// Do carries the scenario out. A run that was interrupted has a report too. That of
-// one process among several is a part, for report.Merge: its thresholds are not judged.
+// Do runs the scenario and returns its report, even if the load is interrupted. With several
+// processes, the report is partial: combine the parts with [report.Merge] and then call [Judge].
 func (r *Run) Do(ctx context.Context) (*report.Report, error) {
 	if err := r.Preflight(ctx); err != nil {
 		return nil, err
@@ -198,7 +196,7 @@ func (r *Run) Do(ctx context.Context) (*report.Report, error) {
 	return r.report, err
 }
 
-// awaitStart returns at the time that was agreed upon.
+// awaitStart sleeps until the time that Config.StartAt returns.
 func (r *Run) awaitStart(ctx context.Context) error {
 	c := &r.config
 	if c.StartAt == nil {

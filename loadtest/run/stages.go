@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// carryOut runs the stages, with a watch and the faults beside them.
+// carryOut runs the stages in order, while other goroutines record intervals and inject faults.
 func (r *Run) carryOut(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -40,7 +40,6 @@ func (r *Run) carryOut(ctx context.Context) error {
 	return err
 }
 
-// stage runs a stage, or the steps of a ramp until one does not keep up.
 func (r *Run) stage(ctx context.Context, st *scenario.Stage) error {
 	switch {
 	case st.Ramp != nil:
@@ -54,8 +53,8 @@ func (r *Run) stage(ctx context.Context, st *scenario.Stage) error {
 	return r.step(ctx, st, 0, st.Rate)
 }
 
-// ramp goes up until a rate is not kept up twice, because one hiccup of a machine is
-// no knee, and then halves what lies between.
+// ramp raises the rate until the server fails to keep up, and then bisects to find the knee. While
+// rising, it retries a failed rate once, so that a brief stall is not mistaken for the knee.
 func (r *Run) ramp(ctx context.Context, st *scenario.Stage) error {
 	kept, broke := 0.0, 0.0
 	number := 0
@@ -92,7 +91,7 @@ func (r *Run) ramp(ctx context.Context, st *scenario.Stage) error {
 	return nil
 }
 
-// bend notes what a step of a ramp says of the knee.
+// bend updates the report's knee with the result of a ramp step.
 func (r *Run) bend(s *report.Stage, rate float64) {
 	if s.WarmUp {
 		return
@@ -109,7 +108,7 @@ func (r *Run) bend(s *report.Stage, rate float64) {
 	}
 }
 
-// step makes the load of one stage and adds what it showed to the report.
+// step runs one stage or ramp step at a fixed rate and adds its results to the report.
 func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate float64) error {
 	before := r.spent(ctx)
 	from := r.clock()
@@ -126,7 +125,7 @@ func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate flo
 	defer stop()
 	limit := time.AfterFunc(st.For+r.patience(), stop)
 	defer limit.Stop()
-	var cut atomic.Int64 // when arrivals ended before the stage did; 0: they did not
+	var cut atomic.Int64 // time into the stage at which it was interrupted, or 0
 	defer context.AfterFunc(ctx, func() {
 		cut.Store(int64(r.clock() - from))
 		limit.Reset(interruptedMax)
@@ -153,8 +152,8 @@ func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate flo
 	return nil
 }
 
-// patience is how long answers are awaited after a stage: handlers may have begun
-// at its end.
+// patience returns how long to wait for calls after a stage. It allows for a handler that started
+// at the very end.
 func (r *Run) patience() time.Duration {
 	longest := time.Duration(0)
 	for i := range r.config.Scenario.Streams {
@@ -163,8 +162,8 @@ func (r *Run) patience() time.Duration {
 	return longest + drainMax
 }
 
-// rates are what each stream does of a stage's rate, in this process; 0: it does
-// not run.
+// rates returns each stream's rate in this process. It is 0 for streams that do not run in the
+// stage.
 func (r *Run) rates(st *scenario.Stage, rate float64) []float64 {
 	streams := r.config.Scenario.Streams
 	rates, shares := make([]float64, len(streams)), 0.0

@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// watch writes down every second what happened. What came after the last whole second
-// is in the stages alone: as an interval it would look like a slow one.
+// watch adds an interval to the report every second until ctx is done. It omits the final partial
+// second, which would look like a drop in throughput.
 func (r *Run) watch(ctx context.Context) {
 	ticker := time.NewTicker(second)
 	defer ticker.Stop()
@@ -55,14 +55,14 @@ func intervalOf(at time.Duration, offered float64, s *drive.Second, waiting int)
 	}
 }
 
-// trouble makes one fault when its time has come.
+// trouble waits until f is due, injects it and adds it to the report.
 func (r *Run) trouble(ctx context.Context, f *scenario.Fault) error {
 	if backoff.Sleep(ctx, f.At) != nil {
 		return nil //nolint:nilerr // the run ended before the fault was due
 	}
 	made := report.Fault{Fault: *f, Began: r.clock()}
 	err := r.config.Troubles.Make(ctx, f)
-	// What starting again takes longer is a part of the recovery.
+	// The time that a restart takes counts toward the recovery, not the fault.
 	made.Ended = min(r.clock(), made.Began+f.For)
 	r.mu.Lock()
 	r.report.Faults = append(r.report.Faults, made)

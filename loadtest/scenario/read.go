@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/api/input"
 )
 
-// Bounds of a scenario.
+// Limits of a scenario.
 const (
 	streamsMax    = 32
 	stagesMax     = 100
@@ -25,14 +25,14 @@ const (
 	spaceMax      = 10_000_000
 	inFlightMax   = 100_000
 	backlogMax    = 10_000_000
-	batchMax      = 500     // of the server
-	requestMax    = 1 << 20 // bytes of a batch, of the server
-	itemBytes     = 160     // of a completion in a batch at most, without its ID and result
+	batchMax      = 500     // the server's limit on items per batch
+	requestMax    = 1 << 20 // the server's limit on bytes per batch
+	itemBytes     = 160     // maximum size of a batched completion, excluding its event ID and result
 	sendersMax    = 64
 	resultMax     = 512 << 10
 	rampStepsMax  = 100
 	refineMax     = 10
-	bytesMax      = 1 << 20 // of the YAML
+	bytesMax      = 1 << 20 // size of the YAML file
 )
 
 // Defaults of a scenario.
@@ -55,8 +55,8 @@ const (
 
 var nameForm = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,63}$`)
 
-// Read reads a scenario from YAML, fills in its defaults and checks it. Its error
-// names every fault.
+// Read parses a YAML scenario, applies the defaults and validates it. It reports all validation
+// errors together.
 func Read(r io.Reader) (*Scenario, error) {
 	s := &Scenario{}
 	text, err := input.Read(r, bytesMax)
@@ -122,10 +122,10 @@ func (s *Stream) withDefaults() {
 	s.Linger = cmp.Or(s.Linger, lingerDefault)
 }
 
-// word returns an enum value in the spelling of its constant.
+// word normalizes the spelling of an enum value, and returns fallback if it is empty.
 func word[T ~string](v, fallback T) T { return cmp.Or(T(input.Fold(string(v))), fallback) }
 
-// faults gathers what is wrong.
+// faults collects validation errors.
 type faults []error
 
 func (f *faults) refuse(broken bool, format string, args ...any) {
@@ -134,10 +134,11 @@ func (f *faults) refuse(broken bool, format string, args ...any) {
 	}
 }
 
-// within says whether a number is one and in its range: NaN is in none.
+// within reports whether v is in the inclusive range. It is false for NaN.
 func within(v, least, most float64) bool { return v >= least && v <= most }
 
-// Validate returns every fault of a scenario that has its defaults.
+// Validate returns all errors in the scenario. The defaults must already be applied, as [Read]
+// does.
 func (s *Scenario) Validate() error {
 	var f faults
 	f.refuse(!nameForm.MatchString(s.Name), "name %q must be 1-64 characters of a-z, 0-9 and -", s.Name)
@@ -287,20 +288,20 @@ func (s *Scenario) checkThresholds(f *faults, streams map[string]bool) {
 	}
 }
 
-// SlowestPass is how long the stages last together: a ramp takes all its steps.
+// SlowestPass returns the total duration of the stages, assuming that each ramp runs all its steps.
 func (s *Scenario) SlowestPass() time.Duration {
 	var all time.Duration
 	for i := range s.Stages {
 		steps := 1
 		if r := s.Stages[i].Ramp; r != nil {
-			steps = r.Steps + 1 + r.Refines() // the step that was not kept up is tried again
+			steps = r.Steps + 1 + r.Refines() // the failed step is retried once
 		}
 		all += s.Stages[i].For * time.Duration(steps)
 	}
 	return all
 }
 
-// Rates are the rates of a ramp's steps, the same factor apart.
+// Rates returns the rates of the ramp's steps, in geometric progression.
 func (r *Ramp) Rates() []float64 {
 	rates := make([]float64, r.Steps)
 	for i := range rates {
@@ -309,7 +310,7 @@ func (r *Ramp) Rates() []float64 {
 	return rates
 }
 
-// Refines is Refine, or its default.
+// Refines returns Refine, or its default if it is nil.
 func (r *Ramp) Refines() int {
 	if r.Refine == nil {
 		return refineDefault

@@ -13,40 +13,40 @@ import (
 	"github.com/warifu/warifu/api/input"
 )
 
-// Metric is what a threshold is about.
+// Metric names the value that a threshold limits.
 type Metric string
 
-// The metrics. Shares are of arrivals, 0-1; times are of the claim alone.
+// Values of Metric. Fractions range from 0 to 1. Latencies cover the claim but not its completion.
 const (
 	MetricAchieved     Metric = "achieved"     // answered before the stage ended ÷ arrivals
 	MetricErrors       Metric = "errors"       // failed ÷ arrivals
 	MetricUnstarted    Metric = "unstarted"    // never sent ÷ arrivals
-	MetricViolations   Metric = "violations"   // broken promises, a count
-	MetricRate         Metric = "rate"         // such answers a second
-	MetricIntendedP50  Metric = "intended_p50" // from when it was due
+	MetricViolations   Metric = "violations"   // number of guarantee violations
+	MetricRate         Metric = "rate"         // responses per second before the stage ended
+	MetricIntendedP50  Metric = "intended_p50" // latency from the scheduled start
 	MetricIntendedP90  Metric = "intended_p90"
 	MetricIntendedP99  Metric = "intended_p99"
 	MetricIntendedP999 Metric = "intended_p999"
-	MetricServiceP50   Metric = "service_p50" // from when it was sent
+	MetricServiceP50   Metric = "service_p50" // latency from sending
 	MetricServiceP99   Metric = "service_p99"
-	MetricServerCPU    Metric = "server_cpu_us"    // microseconds of CPU for a claim
-	MetricGeneratorCPU Metric = "generator_cpu_us" // the same, of the generator
-	MetricRecovery     Metric = "recovery"         // from the end of the last fault until claims keep up again
+	MetricServerCPU    Metric = "server_cpu_us"    // the server's CPU microseconds per claim
+	MetricGeneratorCPU Metric = "generator_cpu_us" // the generator's CPU microseconds per claim
+	MetricRecovery     Metric = "recovery"         // longest time from the end of a fault until the server keeps up
 	MetricUnprotected  Metric = "unprotected"      // answered UNPROTECTED ÷ arrivals
 )
 
-// times are the metrics that are durations; counts have neither unit nor bound.
+// The metrics, grouped by the syntax of their values.
 var (
 	times  = []Metric{MetricIntendedP50, MetricIntendedP90, MetricIntendedP99, MetricIntendedP999, MetricServiceP50, MetricServiceP99, MetricRecovery}
 	shares = []Metric{MetricAchieved, MetricErrors, MetricUnstarted, MetricUnprotected}
 	counts = []Metric{MetricViolations, MetricRate, MetricServerCPU, MetricGeneratorCPU}
-	// wholes have no stage and no stream, prices no stream.
+	// wholes accept neither a stage nor a stream. cpuMetrics accept no stream.
 	wholes = []Metric{MetricViolations, MetricRecovery}
 	prices = []Metric{MetricServerCPU, MetricGeneratorCPU}
 )
 
-// Threshold is what must hold: "steady/orders: intended_p99 < 250ms". Without a
-// stage it is about all stages that count, without a stream about all streams
+// Threshold is a condition that a run must meet, such as "steady/orders: intended_p99 < 250ms".
+// Without a stage, it covers all stages except warm-up. Without a stream, it covers all streams
 // together.
 type Threshold struct {
 	Text   string `json:"text"`
@@ -54,13 +54,13 @@ type Threshold struct {
 	Stream string `json:"stream,omitempty"`
 	Metric Metric `json:"metric"`
 	Op     string `json:"op"` // <, <=, >, >=, ==
-	// Value is seconds, a share, or a count.
+	// Value is in seconds, a fraction or a plain number, depending on Metric.
 	Value float64 `json:"value"`
 }
 
 var thresholdForm = regexp.MustCompile(`^(?:([a-z0-9-]+)?(?:/([a-z0-9-]+))?:)?\s*([a-z_0-9]+)\s*(<=|>=|==|<|>)\s*(\S+)$`)
 
-// ParseThreshold reads a threshold as it stands in a scenario.
+// ParseThreshold parses the form "[stage][/stream]: metric op value".
 func ParseThreshold(text string) (Threshold, error) {
 	parts := thresholdForm.FindStringSubmatch(strings.TrimSpace(text))
 	if parts == nil {
@@ -86,7 +86,7 @@ func ParseThreshold(text string) (Threshold, error) {
 	return t, nil
 }
 
-// refusal says what is wrong with a threshold whose value was read, or not.
+// refusal checks the threshold's value and scope. parseErr is the error from parsing value, if any.
 func (t *Threshold) refusal(unread error, value string) error {
 	switch {
 	case unread != nil || !within(t.Value, 0, math.MaxFloat64):
@@ -119,7 +119,7 @@ func allMetrics() string {
 	return strings.Join(names, ", ")
 }
 
-// Holds says whether a value is within the threshold.
+// Holds reports whether value meets the threshold.
 func (t *Threshold) Holds(value float64) bool {
 	switch t.Op {
 	case "<":
@@ -148,5 +148,5 @@ func (t *Threshold) UnmarshalYAML(node *yaml.Node) error {
 	return nil
 }
 
-// MarshalYAML writes it as it was read.
+// MarshalYAML returns the threshold's original text.
 func (t Threshold) MarshalYAML() (any, error) { return t.Text, nil }

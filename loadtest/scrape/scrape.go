@@ -1,4 +1,4 @@
-// Package scrape reads what a server says of itself at its metrics address.
+// Package scrape reads a Warifu server's Prometheus metrics.
 package scrape
 
 import (
@@ -16,31 +16,28 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Sample is a server's counters and levels at one moment. What it does not say is 0.
+// Sample is a snapshot of a server's counters and gauges. Missing metrics are 0.
 type Sample struct {
-	CPU, Memory, Goroutines           float64 // seconds since its start; bytes; a count
-	NetworkIn, NetworkOut             float64 // bytes since its start
-	Disk, Log, Records, FilterBytes   float64 // Log is a part of Disk
-	Trips, Items, RPCs, Skipped, Read float64 // since its start
-	// TripSeconds is how long Trips took together. Trips and Items are those of claims
-	// and completions.
+	CPU, Memory, Goroutines           float64 // CPU is cumulative seconds, and Memory is resident bytes
+	NetworkIn, NetworkOut             float64 // cumulative bytes
+	Disk, Log, Records, FilterBytes   float64 // Disk includes Log, the size of the write-ahead log
+	Trips, Items, RPCs, Skipped, Read float64 // cumulative; Skipped and Read are reads that the Bloom filter avoided and let through
+	// TripSeconds is the total duration of the store calls for claims and completions. Trips counts
+	// those calls, and Items the items in them.
 	TripSeconds float64
-	Cores       float64 // that the server's Go runtime uses at most
+	Cores       float64 // the server's GOMAXPROCS
 	Version     string
 	SQL         bool // the store is a database
-	// Started is when the process began, in seconds since 1970: another one means
-	// that the counters began anew.
+	// Started is the process's start time in Unix seconds. If it changes, the counters were reset.
 	Started float64
 }
 
-// Bounds of a scrape.
 const (
 	timeout  = 5 * time.Second
 	bytesMax = 16 << 20
 )
 
-// ErrNoMetrics says that something answers there, and not with the metrics of a
-// Warifu server.
+// ErrNoMetrics means that the URL responded, but not with a Warifu server's metrics.
 var ErrNoMetrics = errors.New("the response does not contain Warifu metrics")
 
 // Get reads the metrics at url.
@@ -63,7 +60,7 @@ func Get(ctx context.Context, client *http.Client, url string) (*Sample, error) 
 	if err != nil {
 		return nil, fmt.Errorf("read metrics at %s: %w", url, err)
 	}
-	if len(text) > bytesMax { // half of the figures would be worse than none
+	if len(text) > bytesMax { // truncated metrics would give wrong totals
 		return nil, fmt.Errorf("read metrics at %s: more than %d MiB: %w", url, bytesMax>>20, ErrNoMetrics)
 	}
 	s, err := Parse(bytes.NewReader(text))
@@ -106,13 +103,13 @@ func Parse(r io.Reader) (*Sample, error) {
 	return s, nil
 }
 
-// claimOperations are the calls of the store that claims and completions make; the
-// others are sweeps, counts and the like.
+// claimOperations are the store operations that serve claims and completions, as opposed to
+// background work.
 var claimOperations = []string{"get", "insert_or_get", "replace", "transition"}
 
 func ofClaims(m *dto.Metric) bool { return slices.Contains(claimOperations, labelOf(m, "operation")) }
 
-// sum is a family's series together: all, or those that are wanted.
+// sum adds up the series of f for which wanted returns true, or all of them if wanted is nil.
 func sum(f *dto.MetricFamily, wanted func(*dto.Metric) bool) float64 {
 	total := 0.0
 	for _, m := range f.GetMetric() {

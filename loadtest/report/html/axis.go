@@ -12,11 +12,11 @@ import (
 type axis struct {
 	low, high float64
 	log       bool
-	from, to  float64 // pixels of low and high
+	from, to  float64 // pixel positions of low and high
 }
 
-// newAxis spans the values that are numbers; those of a logarithmic one are above
-// 0. Without values it is from 0, or 1, on.
+// newAxis returns an axis that covers the plottable values. If there are none, it spans 0 to 1, or
+// 1 to 10 if it is logarithmic.
 func newAxis(values []float64, log bool, from, to float64) axis {
 	a := axis{low: math.Inf(1), high: math.Inf(-1), log: log, from: from, to: to}
 	for _, v := range values {
@@ -29,12 +29,12 @@ func newAxis(values []float64, log bool, from, to float64) axis {
 		a.low, a.high = 1, 10
 	case a.low > a.high:
 		a.low, a.high = 0, 1
-	case log: // whole decades are easy to read
+	case log: // round outward to powers of ten
 		a.low, a.high = math.Pow(10, math.Floor(math.Log10(a.low))), math.Pow(10, math.Ceil(math.Log10(a.high)))
 		if a.low == a.high {
 			a.high *= 10
 		}
-	default: // amounts are seen against nothing
+	default: // a linear axis starts at zero
 		if a.low, a.high = 0, a.high*1.05; a.high <= 0 {
 			a.high = 1
 		}
@@ -46,7 +46,7 @@ func usable(v float64, log bool) bool {
 	return !math.IsNaN(v) && !math.IsInf(v, 0) && (!log || v > 0)
 }
 
-// at is a value's pixel, within the axis.
+// at returns the pixel position of v, clamped to the axis.
 func (a axis) at(v float64) float64 {
 	part := (v - a.low) / (a.high - a.low)
 	if a.log {
@@ -55,7 +55,7 @@ func (a axis) at(v float64) float64 {
 	return a.from + (a.to-a.from)*min(max(part, 0), 1)
 }
 
-// ticksMost keeps labels apart.
+// ticksMost limits the ticks so that their labels do not overlap.
 const ticksMost = 7
 
 type tick struct {
@@ -70,7 +70,7 @@ func (a axis) ticks(format func(float64) string) []tick {
 	return a.every(niceStep((a.high-a.low)/ticksMost), format)
 }
 
-// sizes are of bytes: steps are nice in the unit that they are said in.
+// sizes returns ticks at round numbers of the displayed unit, such as MiB.
 func (a axis) sizes() []tick {
 	unit := 1.0
 	for a.high/unit >= 1024 && unit < 1<<50 {
@@ -102,7 +102,7 @@ func (a axis) decades(format func(float64) string) []tick {
 	return ticks
 }
 
-// niceStep is the next of 1, 2 and 5 times a power of ten.
+// niceStep rounds up to 1, 2 or 5 times a power of ten.
 func niceStep(least float64) float64 {
 	power := math.Pow(10, math.Floor(math.Log10(least)))
 	for _, n := range []float64{1, 2, 5} {
@@ -113,7 +113,7 @@ func niceStep(least float64) float64 {
 	return 10 * power
 }
 
-// timeSteps are distances of times that people count in, in seconds.
+// timeSteps are the tick spacings for a time axis, in seconds.
 var timeSteps = []float64{1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 21600, 43200, 86400}
 
 func (a axis) times() []tick {
@@ -125,7 +125,7 @@ func (a axis) times() []tick {
 	return a.every(niceStep((a.high-a.low)/ticksMost/86400)*86400, clockText)
 }
 
-// clockText is a time of the run: 45 s, 2:30, 1:15:00.
+// clockText formats elapsed seconds as "45 s", "2:30" or "1:15:00".
 func clockText(s float64) string {
 	n := int(s)
 	switch {

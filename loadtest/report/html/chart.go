@@ -6,45 +6,46 @@ import (
 	"strings"
 )
 
-// Sizes of a chart, in pixels of its own.
+// Chart size and margins, in SVG units.
 const (
 	wide, high                   = 560.0, 260.0
 	left, right, top, bottomEdge = 88.0, 16.0, 24.0, 46.0
 )
 
-// plot says what to draw.
+// plot describes a chart in data coordinates.
 type plot struct {
 	id, title, about string
 	xLabel, yLabel   string
-	// timed: x is seconds of the run. logY: y is logarithmic. bytes: y is bytes.
+	// timeX means that x is elapsed seconds, logY that y is logarithmic, and bytesY that y is a
+	// size.
 	timed, logY, bytes bool
-	format             func(float64) string // of y
+	format             func(float64) string // formats y values
 	series             []series
 	bands              []span
 	rule               *mark
-	xs                 []float64 // that the axis spans beside those of series
+	xs                 []float64 // extra values that the x axis must cover
 	table              *table
 }
 
-// series is one line, or one layer of a stack. y is NaN where nothing is known.
+// series is a line, or one layer of a stacked chart. Missing y values are NaN.
 type series struct {
 	name   string
-	colour int // 1-6
+	colour int // palette index, 1-6
 	dashed bool
 	dots   bool
 	x, y   []float64
-	// base is what a layer stands on; nil: it is a line.
+	// base is the lower edge of a stacked layer, or nil for a line.
 	base []float64
-	// tips say what a dot is; hollow dots are not kept up.
+	// tips has each dot's tooltip. hollow marks the dots at which the server did not keep up.
 	tips   []string
 	hollow []bool
 }
 
-// span is a time in which something was so.
+// span is a shaded time range, such as a stage or a fault.
 type span struct {
 	from, to     float64
 	label, short string
-	kind         string // stage, other, warm, fault
+	kind         string // CSS class: stage, other (every second stage), warm or fault
 }
 
 type mark struct {
@@ -52,7 +53,7 @@ type mark struct {
 	label string
 }
 
-// chart is a plot worked out: the template writes it down.
+// chart is a plot in SVG coordinates, ready for the template.
 type chart struct {
 	ID, Title, About       string
 	Wide, High             float64
@@ -99,7 +100,7 @@ func (p *plot) draw() *chart {
 	}
 	x, y := newAxis(xs, false, left, wide-right), newAxis(ys, p.logY, high-bottomEdge, top)
 	if p.timed && x.high > 0 {
-		x.high /= 1.05 // a run has no room behind its end
+		x.high /= 1.05 // undo newAxis's padding, so that the axis ends with the run
 	}
 	c := &chart{
 		ID: p.id, Title: p.title, About: p.about, Wide: wide, High: high, Left: left, Right: wide - right, Top: top, Base: high - bottomEdge,
@@ -127,14 +128,14 @@ func (p *plot) draw() *chart {
 	return c
 }
 
-// letter is how wide one is, at most, in a band's label.
+// letter is the maximum width of a character in a band's label.
 const letter = 6.6
 
 func (s *span) drawn(x axis) band {
 	from, to := x.at(s.from), x.at(s.to)
 	b := band{X: from, Wide: max(to-from, 1), Label: s.label, Kind: s.kind, Middle: (from + to) / 2}
 	for _, b.Label = range []string{s.label, s.short, ""} {
-		if letter*float64(len([]rune(b.Label))) <= b.Wide { // not in its neighbour's way
+		if letter*float64(len([]rune(b.Label))) <= b.Wide { // use the longest label that fits
 			break
 		}
 	}
@@ -154,8 +155,8 @@ func (s *series) drawn(x, y axis) drawn {
 	return d
 }
 
-// path has a gap where a value is not known, and leaves hollow dots alone: past the
-// knee more load gives less, and a line would go back and forth.
+// path returns the line's SVG path, with gaps at missing values. It skips hollow dots, because
+// throughput falls under overload and the line would double back.
 func (s *series) path(x, y axis) string {
 	var b strings.Builder
 	pen := "M"
@@ -173,7 +174,7 @@ func (s *series) path(x, y axis) string {
 	return b.String()
 }
 
-// area is between a layer's top and what it stands on.
+// area returns the SVG path that encloses a stacked layer.
 func (s *series) area(x, y axis) string {
 	if len(s.x) == 0 {
 		return ""

@@ -1,6 +1,5 @@
-// Package html draws the report of a load test as one page: no script, no request,
-// charts as SVG with their figures behind them. It computes nothing that the report
-// and the model do not say.
+// Package html renders a load test report as a self-contained HTML page without scripts. Each chart
+// is inline SVG with a table of its data.
 package html
 
 import (
@@ -18,7 +17,7 @@ var source string
 
 var page = template.Must(template.New("page").Parse(source))
 
-// Write draws a report. All text in it may be anybody's.
+// Write renders r to w. It escapes all text, so r may be untrusted.
 func Write(w io.Writer, r *report.Report) error {
 	buffered := bufio.NewWriter(w)
 	if err := page.Execute(buffered, pageOf(r)); err != nil {
@@ -30,7 +29,7 @@ func Write(w io.Writer, r *report.Report) error {
 	return nil
 }
 
-// document is what the template shows.
+// document is the data for the page template.
 type document struct {
 	Title, Description string
 	Passed             bool
@@ -43,16 +42,16 @@ type document struct {
 
 type tile struct{ Name, Value, Note string }
 
-// section is a part of the page. What it has is shown in this order.
+// section is a titled part of the page.
 type section struct {
 	ID, Title string
 	Lead      string
 	Tables    []*table
 	Charts    []*chart
 	Notes     []string
-	// Missing says why there is nothing; then there is nothing else.
+	// Missing explains why the section has no content.
 	Missing string
-	Source  string // as it is, in a box that can be opened
+	Source  string // shown verbatim in a collapsible box
 	SourceName,
 	Command string
 }
@@ -61,13 +60,13 @@ type table struct {
 	Caption string
 	Head    []string
 	Rows    []line
-	// Words is how many columns are text, from the left; others are figures.
+	// Words is the number of leading text columns. The remaining columns are numeric.
 	Words int
 }
 
 type line struct {
 	Cells []string
-	// Kind is good, bad, doubtful or quiet; empty: none of it.
+	// Kind is the row's CSS class: good, bad, doubtful, quiet or none.
 	Kind string
 }
 
@@ -75,7 +74,7 @@ func (t *table) add(kind string, cells ...string) {
 	t.Rows = append(t.Rows, line{Cells: cells, Kind: kind})
 }
 
-// Text says whether a column is text.
+// Text reports whether a column holds text rather than numbers.
 func (t *table) Text(column int) bool { return column < t.Words }
 
 func number(v float64) string { return report.Number(v) }

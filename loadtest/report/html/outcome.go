@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// layersMost is how many decisions are told apart: the colours there are.
+// layersMost is the number of colours in the palette.
 const layersMost = 6
 
 func decisions(r *report.Report) section {
@@ -43,7 +43,8 @@ func decisions(r *report.Report) section {
 	return s
 }
 
-// stack has the most frequent at the bottom, and the rarest together.
+// stack returns one layer per decision, with the most frequent at the bottom. If there are too
+// many, it combines the rarest as "others".
 func stack(all []spell, names []string) []series {
 	shown := names[:min(len(names), layersMost)]
 	if len(names) > layersMost {
@@ -152,7 +153,7 @@ func ofBytes(r *report.Report, id, title, about string, all ...series) *chart {
 	return p.draw()
 }
 
-// looks leaves some out where there are too many.
+// looks keeps one in every stride samples, so that at most pointsMax remain.
 func looks(all []report.Usage) (some []report.Usage, each int) {
 	each = (len(all) + pointsMost - 1) / pointsMost
 	for i := 0; i < len(all); i += each {
@@ -161,7 +162,8 @@ func looks(all []report.Usage) (some []report.Usage, each int) {
 	return some, each
 }
 
-// cores is CPU time by time; NaN where a process began anew.
+// cores returns the cores in use between consecutive samples. The value is NaN for the first sample
+// and after a restart.
 func cores(all []report.Usage) []float64 {
 	y := make([]float64, len(all))
 	for i := range all {

@@ -31,8 +31,8 @@ func pageOf(r *report.Report) *document {
 	return d
 }
 
-// tiles are the figures that people ask for first, of the highest stage that kept
-// up, or of the highest.
+// tiles returns the headline figures. They come from the highest-rate stage in which the server
+// kept up, or from the highest-rate stage if it never did.
 func tiles(r *report.Report) []tile {
 	steps := counted(r)
 	if len(steps) == 0 {
@@ -172,7 +172,7 @@ func again(r *report.Report) section {
 	return s
 }
 
-// shellQuoted is a word of a command, whatever is in it.
+// shellQuoted quotes text as one shell argument.
 func shellQuoted(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

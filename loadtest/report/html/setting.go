@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// setting is what was run, where.
+// setting describes the builds, the machine and the scenario.
 func setting(r *report.Report) section {
 	g, v := &r.Generator, &r.Server
 	facts := &table{Caption: "Build and machine", Words: 2}
@@ -110,7 +110,7 @@ func stagesOf(s *scenario.Scenario) *table {
 	return t
 }
 
-// fitted is what the model makes of the run.
+// fitted shows the capacity model that was fitted to the run.
 func fitted(r *report.Report) section {
 	s := section{ID: "model", Title: "Capacity model", Lead: "'warifu plan capacity' uses this model and shows the full calculation."}
 	m, err := measured.Of(r)
@@ -154,10 +154,10 @@ func costText(c *model.Cost) string {
 	return text + fmt.Sprintf("; residuals of ± %.3f cores over %d windows.", c.Spread, len(c.Residuals))
 }
 
-// soakLeast is what is called one.
+// soakLeast is the shortest run that shows long-term effects.
 const soakLeast = time.Hour
 
-// caveats says what to make of the figures, and what nobody measured.
+// caveats lists the limitations of the results.
 func caveats(r *report.Report) section {
 	s := section{ID: "caveats", Title: "Caveats"}
 	say := func(when bool, text string) {
@@ -185,12 +185,11 @@ func caveats(r *report.Report) section {
 	return s
 }
 
-// network says whether bytes were counted.
 func network(r *report.Report) bool {
 	return slices.ContainsFunc(r.Stages, func(s report.Stage) bool { return s.Costs.NetworkIn > 0 })
 }
 
-// gaps are the points of a capacity report that this run says nothing of.
+// gaps lists the aspects of capacity that the run did not measure.
 func gaps(r *report.Report) []string {
 	var all []string
 	say := func(when bool, text string) {

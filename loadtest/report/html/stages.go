@@ -55,7 +55,7 @@ func streamsTable(r *report.Report) *table {
 	return t
 }
 
-// curve is latency by throughput.
+// curve plots latency against throughput.
 func curve(r *report.Report) section {
 	s := section{ID: "curve", Title: "Latency by throughput", Lead: r.Bend()}
 	steps := counted(r)
@@ -99,8 +99,7 @@ func curve(r *report.Report) section {
 	return s
 }
 
-// counted are the stages that count and in which something was answered, by what was
-// offered.
+// counted returns the stages that had responses, except warm-up, sorted by offered rate.
 func counted(r *report.Report) []*report.Stage {
 	var all []*report.Stage
 	for i := range r.Stages {
@@ -112,7 +111,7 @@ func counted(r *report.Report) []*report.Stage {
 	return all
 }
 
-// costs is what an operation took of everything.
+// costs shows each stage's resource use per claim.
 func costs(r *report.Report) section {
 	s := section{ID: "costs", Title: "Cost per claim", Lead: "Costs are per answered claim. They include its completion and background work during the stage. A dash means not measured."}
 	t := &table{Caption: "By stage", Words: 1, Head: []string{

@@ -9,23 +9,22 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// pointsMost bounds what a chart and the table behind it show: a soak of days has
-// hundreds of thousands of seconds.
+// pointsMost limits the points of a chart and the rows of its table. A run of several days has
+// hundreds of thousands of intervals.
 const pointsMost = 240
 
-// spell is some intervals in a row.
+// spell aggregates consecutive intervals into one chart point.
 type spell struct {
-	at, seconds               float64 // its end, and how long it was
-	arrivals, answered        float64 // a second
+	at, seconds               float64 // end time and length
+	arrivals, answered        float64 // per second
 	offered                   float64
-	failed, unstarted         float64 // a second
+	failed, unstarted         float64 // per second
 	waiting                   float64
-	decisions                 map[string]float64 // a second
-	p50, p99, service50, ser9 time.Duration      // the most of its intervals
+	decisions                 map[string]float64 // per second
+	p50, p99, service50, ser9 time.Duration      // maximum over the intervals
 }
 
-// spells gathers intervals so that there are not too many, and says how many seconds
-// one has at most.
+// spells groups the intervals into at most pointsMax buckets of up to stride intervals each.
 func spells(all []report.Interval) (out []spell, each int) {
 	each = (len(all) + pointsMost - 1) / pointsMost
 	began := time.Duration(0)
@@ -56,7 +55,7 @@ func spellOf(some []report.Interval, began time.Duration) spell {
 	return s
 }
 
-// ofSpells is a series of one figure.
+// ofSpells returns a series with one value from each bucket.
 func ofSpells(all []spell, name string, colour int, of func(*spell) float64) series {
 	s := series{name: name, colour: colour, x: make([]float64, len(all)), y: make([]float64, len(all))}
 	for i := range all {
@@ -65,7 +64,7 @@ func ofSpells(all []spell, name string, colour int, of func(*spell) float64) ser
 	return s
 }
 
-// bands are the stages and the faults of a run.
+// bands returns the time ranges of the run's stages and faults.
 func bands(r *report.Report) []span {
 	var all []span
 	for i := range r.Stages {
@@ -87,7 +86,7 @@ func bands(r *report.Report) []span {
 	return all
 }
 
-// timed is a plot over the time of a run.
+// timed returns a plot whose x axis is the run's elapsed time.
 func timed(r *report.Report, id, title, about, unit string, format func(float64) string, all ...series) *plot {
 	p := &plot{id: id, title: title, about: about, xLabel: "elapsed time", yLabel: unit, timed: true, format: format, series: all, bands: bands(r)}
 	if len(r.Faults) > 0 {
@@ -97,7 +96,7 @@ func timed(r *report.Report, id, title, about, unit string, format func(float64)
 	return p
 }
 
-// tableOf is the figures of a plot whose series have the same x.
+// tableOf returns a plot's data as a table. All series must have the same x values.
 func tableOf(caption, first string, of func(float64) string, p *plot) *table {
 	t := &table{Caption: caption, Head: []string{first}, Words: 1}
 	for i := range p.series {
@@ -108,7 +107,7 @@ func tableOf(caption, first string, of func(float64) string, p *plot) *table {
 		for j := range p.series {
 			s := &p.series[j]
 			v := s.y[i]
-			if s.base != nil { // a layer is what it adds
+			if s.base != nil { // show the layer's own value, not the stacked total
 				v -= s.base[i]
 			}
 			text := p.format(v)

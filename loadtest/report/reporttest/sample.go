@@ -1,4 +1,4 @@
-// Package reporttest makes reports for tests.
+// Package reporttest provides a sample load test report for tests.
 package reporttest
 
 import (
@@ -24,8 +24,8 @@ faults:
 thresholds: ["violations == 0", "steady: intended_p99 < 500ms", "server_cpu_us < 50"]
 `
 
-// Sample is a report in which everything is good: a warm-up, a rate of 2,000, and a
-// ramp of 3,000, which is kept up, and 6,000, which is not.
+// Sample returns the report of a passing run: a warm-up, a stage at 2,000 claims/s, and a ramp in
+// which the server keeps up with 3,000 but not with 6,000.
 func Sample() *report.Report {
 	s, err := scenario.Read(strings.NewReader(text))
 	if err != nil {
@@ -53,9 +53,9 @@ func Sample() *report.Report {
 	return r
 }
 
-// stage has an intended latency of a millisecond and, for one in ten, ten; service
-// latency is half of that. One in a hundred is in the histograms, which takes less
-// time. A stage that is not kept up answers seven of ten in time.
+// stage returns a stage whose intended latency is 1 ms, or 10 ms for a tenth of the claims. The
+// service latency is half of that. For speed, the histograms hold only 1% of the claims. Unless
+// keptUp is set, only 70% are answered in time.
 func stage(name string, step, from, lasts int, rate float64, keptUp bool) report.Stage {
 	n := int64(rate) * int64(lasts)
 	inTime := n
@@ -87,7 +87,7 @@ func stage(name string, step, from, lasts int, rate float64, keptUp bool) report
 	}
 }
 
-// seconds are as many intervals of a run, and looks at its server.
+// seconds returns n one-second intervals and the matching server metrics.
 func seconds(n int) (intervals []report.Interval, usage []report.Usage) {
 	for i := 1; i <= n; i++ {
 		at, x := time.Duration(i)*time.Second, int64(i)
