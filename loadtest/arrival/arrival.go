@@ -12,16 +12,16 @@ import (
 // Schedule yields arrival times relative to the start of a stage. The load is open-loop: the times
 // do not depend on the server's responses.
 type Schedule struct {
-	gap   float64 // seconds
-	even  bool
-	taken int64
-	next  float64
-	rng   *rand.Rand
+	meanGap float64 // seconds
+	even    bool
+	taken   int64
+	next    float64
+	rng     *rand.Rand
 }
 
 // NewSchedule returns a schedule with rate arrivals per second.
 func NewSchedule(rate float64, spacing scenario.Arrivals, seed uint64) *Schedule {
-	s := &Schedule{gap: 1 / rate, even: spacing == scenario.ArrivalsEven, rng: rand.New(rand.NewPCG(seed, 0x5c4ed))}
+	s := &Schedule{meanGap: 1 / rate, even: spacing == scenario.ArrivalsEven, rng: rand.New(rand.NewPCG(seed, 0x5c4ed))}
 	s.Take()
 	return s
 }
@@ -34,10 +34,10 @@ func (s *Schedule) Peek() time.Duration { return time.Duration(s.next * float64(
 func (s *Schedule) Take() {
 	s.taken++
 	if s.even {
-		s.next = float64(s.taken) * s.gap // repeated addition would accumulate rounding errors
+		s.next = float64(s.taken) * s.meanGap // repeated addition would accumulate rounding errors
 		return
 	}
-	s.next += s.rng.ExpFloat64() * s.gap
+	s.next += s.rng.ExpFloat64() * s.meanGap
 }
 
 // Draw chooses the event of each arrival.
@@ -47,20 +47,20 @@ type Draw struct {
 	space uint64
 	zipf  *rand.Zipf
 
-	share float64
-	lag   time.Duration
+	duplicateFraction float64
+	lag               time.Duration
 	// firstSeen[i] is the time of the first arrival of event first+i. Events numbered below recent
 	// are too old to be redelivered.
-	born   []time.Duration
-	first  uint64
-	recent uint64
+	firstSeen []time.Duration
+	first     uint64
+	recent    uint64
 }
 
 // NewDraw returns the Draw for a stream. Use the same one for all stages of a run.
 func NewDraw(s *scenario.Stream, seed uint64) *Draw {
 	d := &Draw{
 		rng: rand.New(rand.NewPCG(seed, 0xd4a3)), keys: s.Keys, space: uint64(max(s.Space, 0)),
-		share: s.Duplicates.Share, lag: s.Duplicates.Lag,
+		duplicateFraction: s.Duplicates.Share, lag: s.Duplicates.Lag,
 	}
 	if s.Keys == scenario.KeysZipf {
 		d.zipf = rand.NewZipf(d.rng, s.Exponent, 1, d.space-1)
@@ -78,20 +78,20 @@ func (d *Draw) Next(at time.Duration) uint64 {
 		return d.zipf.Uint64()
 	case scenario.KeysFresh:
 	}
-	next := d.first + uint64(len(d.born))
-	for d.recent < next && d.born[d.recent-d.first] < at-d.lag {
+	next := d.first + uint64(len(d.firstSeen))
+	for d.recent < next && d.firstSeen[d.recent-d.first] < at-d.lag {
 		d.recent++
 	}
-	if d.share > 0 && d.recent < next && d.rng.Float64() < d.share {
+	if d.duplicateFraction > 0 && d.recent < next && d.rng.Float64() < d.duplicateFraction {
 		return d.recent + d.rng.Uint64N(next-d.recent)
 	}
-	d.born = append(d.born, at)
+	d.firstSeen = append(d.firstSeen, at)
 	return next
 }
 
-// settledAfter is how long an event is tracked after its last possible redelivery, to allow for
+// responseGrace is how long an event is tracked after its last possible redelivery, to allow for
 // slow responses.
-const settledAfter = 2 * time.Minute
+const responseGrace = 2 * time.Minute
 
 // Settled returns n such that no event below n will be claimed again, provided that all arrivals
 // due before at have been sent. It returns 0 for uniform and zipf keys, which can always repeat.
@@ -100,11 +100,11 @@ func (d *Draw) Settled(at time.Duration) (n uint64) {
 		return 0
 	}
 	i := 0
-	for i < len(d.born) && d.born[i] < at-d.lag-settledAfter && d.first+uint64(i) < d.recent {
+	for i < len(d.firstSeen) && d.firstSeen[i] < at-d.lag-responseGrace && d.first+uint64(i) < d.recent {
 		i++
 	}
-	if i > len(d.born)/2 { // keeps the cost of compaction amortized O(1)
-		d.born, d.first = append(d.born[:0], d.born[i:]...), d.first+uint64(i)
+	if i > len(d.firstSeen)/2 { // keeps the cost of compaction amortized O(1)
+		d.firstSeen, d.first = append(d.firstSeen[:0], d.firstSeen[i:]...), d.first+uint64(i)
 	}
 	return d.first
 }

@@ -8,11 +8,11 @@ import (
 
 // Events derives the ID, digest and result of each of a stream's events from the event's number.
 type Events struct {
-	prefix string
-	pad    string
-	seed   uint64
-	digest int
-	result int
+	prefix    string
+	pad       string
+	seed      uint64
+	digestLen int
+	resultLen int
 }
 
 // numberLen is the number of base-36 digits in an event ID.
@@ -22,7 +22,7 @@ const numberLen = 12
 func NewEvents(prefix string, seed uint64, idLen, digestLen, resultLen int) *Events {
 	return &Events{
 		prefix: prefix, pad: strings.Repeat("x", max(0, idLen-len(prefix)-numberLen)),
-		seed: seed, digest: digestLen, result: resultLen,
+		seed: seed, digestLen: digestLen, resultLen: resultLen,
 	}
 }
 
@@ -40,15 +40,17 @@ func (e *Events) ID(n uint64) string {
 }
 
 // Digest returns the digest of event n, or nil if the digest length is 0.
-func (e *Events) Digest(n uint64) []byte { return fill(e.digest, e.seed^n*0x9e3779b97f4a7c15) }
+func (e *Events) Digest(n uint64) []byte {
+	return seededBytes(e.digestLen, e.seed^n*0x9e3779b97f4a7c15)
+}
 
 // Result returns the result that the attempt with this fencing token stores for event n.
 func (e *Events) Result(n uint64, fence int64) []byte {
-	return fill(e.result, e.seed+n*0xbf58476d1ce4e5b9+uint64(fence)) //nolint:gosec // only used as a seed
+	return seededBytes(e.resultLen, e.seed+n*0xbf58476d1ce4e5b9+uint64(fence)) //nolint:gosec // only used as a seed
 }
 
-// fill returns length pseudorandom bytes, generated from seed with splitmix64.
-func fill(length int, seed uint64) []byte {
+// seededBytes returns length pseudorandom bytes, generated from seed with splitmix64.
+func seededBytes(length int, seed uint64) []byte {
 	if length == 0 {
 		return nil
 	}

@@ -33,12 +33,12 @@ const (
 	bytesPerClaim  = "alloc_bytes_per_claim"
 )
 
-// allocations counts the server's allocations per claim, including the store's background work. It
+// measureServerAllocations counts the server's allocations per claim, including the store's background work. It
 // encodes the requests in advance and discards the responses, so that no client code is counted.
-func allocations(ctx context.Context, j *job) (s measure.Sample, err error) {
+func measureServerAllocations(ctx context.Context, j *job) (s measure.Sample, err error) {
 	batches := j.Keys / allocationBatch
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) (err error) {
-		handler, key, end, err := serverOn(ctx, store)
+		handler, key, end, err := startInProcessServer(ctx, store)
 		if err != nil {
 			return err
 		}
@@ -47,14 +47,14 @@ func allocations(ctx context.Context, j *job) (s measure.Sample, err error) {
 		if err != nil {
 			return err
 		}
-		if err := post(ctx, handler, key, bodies[0]); err != nil {
+		if err := postBatch(ctx, handler, key, bodies[0]); err != nil {
 			return err
 		}
 		var before, after runtime.MemStats
 		began := time.Now()
 		runtime.ReadMemStats(&before)
 		for _, body := range bodies[1:] {
-			if err := post(ctx, handler, key, body); err != nil {
+			if err := postBatch(ctx, handler, key, body); err != nil {
 				return err
 			}
 		}
@@ -69,9 +69,9 @@ func allocations(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// serverOn runs a single-tenant server on store. It returns the handler, the API key and a stop
+// startInProcessServer runs a single-tenant server on store. It returns the handler, the API key and a stop
 // function.
-func serverOn(ctx context.Context, store *pebble.Store) (http.Handler, string, func() error, error) {
+func startInProcessServer(ctx context.Context, store *pebble.Store) (http.Handler, string, func() error, error) {
 	text, key := tenant.NewKey("bench")
 	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "bench", Keys: []tenant.Key{key}}})
 	if err != nil {
@@ -88,7 +88,7 @@ func serverOn(ctx context.Context, store *pebble.Store) (http.Handler, string, f
 }
 
 func encodedBatches(n int) ([][]byte, error) {
-	ev := newEvents()
+	ev := newEventGenerator()
 	bodies := make([][]byte, n)
 	for i := range bodies {
 		m := &warifuv1.BatchClaimRequest{}
@@ -107,12 +107,12 @@ func encodedBatches(n int) ([][]byte, error) {
 	return bodies, nil
 }
 
-// post passes one batch request to h. Its few allocations are amortized over the batch.
-func post(ctx context.Context, h http.Handler, key string, body []byte) error {
+// postBatch passes one batch request to h. Its few allocations are amortized over the batch.
+func postBatch(ctx context.Context, h http.Handler, key string, body []byte) error {
 	r := httptest.NewRequestWithContext(ctx, http.MethodPost, warifuv1connect.ClaimServiceBatchClaimProcedure, bytes.NewReader(body))
 	r.Header.Set("Content-Type", "application/proto")
 	r.Header.Set("Authorization", "Bearer "+key)
-	w := discard{header: http.Header{}, status: http.StatusOK}
+	w := discardWriter{header: http.Header{}, status: http.StatusOK}
 	h.ServeHTTP(&w, r)
 	if w.status != http.StatusOK {
 		return fmt.Errorf("a batch request returned status %d", w.status)
@@ -120,12 +120,12 @@ func post(ctx context.Context, h http.Handler, key string, body []byte) error {
 	return nil
 }
 
-// discard is an http.ResponseWriter that drops the body.
-type discard struct {
+// discardWriter is an http.ResponseWriter that drops the body.
+type discardWriter struct {
 	header http.Header
 	status int
 }
 
-func (d *discard) Header() http.Header         { return d.header }
-func (d *discard) WriteHeader(status int)      { d.status = status }
-func (d *discard) Write(b []byte) (int, error) { return len(b), nil }
+func (d *discardWriter) Header() http.Header         { return d.header }
+func (d *discardWriter) WriteHeader(status int)      { d.status = status }
+func (d *discardWriter) Write(b []byte) (int, error) { return len(b), nil }

@@ -27,10 +27,10 @@ func TestMain(m *testing.M) {
 func TestEvents(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
-	a, b := &events{seed: seed}, &events{seed: seed + 1}
+	a, b := &eventGenerator{seed: seed}, &eventGenerator{seed: seed + 1}
 	seen := map[string]bool{}
 	for n := range uint64(20_000) {
-		for _, e := range []*events{a, b} {
+		for _, e := range []*eventGenerator{a, b} {
 			id := e.id(n)
 			if len(id) != eventIDLen || seen[id] {
 				t.Fatalf("seed %d: event %d is %q: repeated, or of another length", seed, n, id)
@@ -38,7 +38,7 @@ func TestEvents(t *testing.T) {
 			seen[id] = true
 		}
 	}
-	if a.id(7) != (&events{seed: seed}).id(7) {
+	if a.id(7) != (&eventGenerator{seed: seed}).id(7) {
 		t.Error("the same event has two IDs")
 	}
 	if d := a.appendDigest(nil, 7); len(d) != digestLen || bytes.Equal(d, a.appendDigest(nil, 8)) {
@@ -48,7 +48,7 @@ func TestEvents(t *testing.T) {
 
 func TestRequests(t *testing.T) {
 	t.Parallel()
-	e := newEvents()
+	e := newEventGenerator()
 	first, second := e.requests(3), e.requests(3)
 	seen := map[string]bool{}
 	for i, r := range append(first, second...) {
@@ -69,8 +69,8 @@ func TestSmoke(t *testing.T) {
 		t.Skip("integration tier: needs /proc")
 	}
 	o := &options{pairs: 1, seconds: 0.4, retained: 2000}
-	e := experiment{"P6", p6}
-	f := &folder{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
+	e := experiment{"P6", bloomFilterGain}
+	f := &fixture{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
 	r, err := f.run(t.Context(), e, func(string) {})
 	if err != nil {
 		t.Fatal(err)
@@ -81,10 +81,10 @@ func TestSmoke(t *testing.T) {
 		}
 	}
 	with := r.Samples[r.Order[0]][0].Extra
-	if with[skippedShare] < 90 || with["filter_keys"] < 2000 {
+	if with[skippedPercent] < 90 || with["filter_keys"] < 2000 {
 		t.Errorf("with the filter: %v", with)
 	}
-	if _, used := r.Samples[r.Order[1]][0].Extra[skippedShare]; used {
+	if _, used := r.Samples[r.Order[1]][0].Extra[skippedPercent]; used {
 		t.Error("the filter was used where it was to be off")
 	}
 	if err := f.close(); err != nil {
@@ -98,7 +98,7 @@ func TestSmokeServers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
-	f := &folder{dir: t.TempDir(), opts: &options{}}
+	f := &fixture{dir: t.TempDir(), opts: &options{}}
 	empty, err := f.startEmpty(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -199,10 +199,10 @@ func TestDescribe(t *testing.T) {
 	if got := redisVersion("Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc"); got != "7.0.15" {
 		t.Errorf("Redis %q", got)
 	}
-	if err := (&run{FileSystem: "tmpfs"}).usable(); err == nil {
+	if err := (&runInfo{FileSystem: "tmpfs"}).checkFileSystem(); err == nil {
 		t.Error("syncs were to be measured in memory")
 	}
-	if err := (&run{FileSystem: "ext4"}).usable(); err != nil {
+	if err := (&runInfo{FileSystem: "ext4"}).checkFileSystem(); err != nil {
 		t.Error(err)
 	}
 }
@@ -211,7 +211,7 @@ func TestDescribe(t *testing.T) {
 func TestPublish(t *testing.T) {
 	t.Parallel()
 	o := &options{out: t.TempDir(), pairs: 1, seconds: 1}
-	about := &run{Commit: "abc", Changed: true, Began: time.Unix(0, 0).UTC()}
+	about := &runInfo{Commit: "abc", Changed: true, Began: time.Unix(0, 0).UTC()}
 	one := &ratio.Result{
 		Name: "P0", Order: []string{"a"}, Samples: map[string][]measure.Sample{"a": {{Ops: 10, Seconds: 1}}},
 		Comparisons: []ratio.Comparison{{ID: "P0", Unit: "claims", Ours: "a", Against: "a", Budget: 1}},
@@ -265,7 +265,7 @@ func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	o := &options{only: "P6,P7", pairs: 1, seconds: 0.1, retained: 2000, completed: 200, binary: os.Args[0], out: t.TempDir()}
-	if err := o.measure(ctx, &run{}, t.TempDir(), cancelOn{"P6 took", cancel}); err == nil {
+	if err := o.measure(ctx, &runInfo{}, t.TempDir(), cancelOn{"P6 took", cancel}); err == nil {
 		t.Error("the interrupted run succeeded")
 	}
 	reports, err := filepath.Glob(filepath.Join(o.out, "results", "*.md"))

@@ -21,7 +21,7 @@ import (
 const resultLen = 64
 
 // event returns event n in the form that the SDK takes.
-func (e *events) event(n uint64) warifu.Event {
+func (e *eventGenerator) event(n uint64) warifu.Event {
 	return warifu.Event{
 		Consumer: consumer, ID: e.id(n),
 		Digests: []warifu.Digest{{Scheme: digestScheme, Value: e.appendDigest(make([]byte, 0, digestLen), n)}},
@@ -31,13 +31,13 @@ func (e *events) event(n uint64) warifu.Event {
 // Keys of Sample.Extra for a job's totals, including the warm-up. The parent process checks them
 // against the database's row counts.
 const (
-	madeClaims      = "claims_made"
-	madeCompletions = "completions_made"
+	totalClaims      = "claims_made"
+	totalCompletions = "completions_made"
 )
 
-// made returns a Sample.Extra that counts one claim per generated event.
-func (e *events) made() map[string]float64 {
-	return map[string]float64{madeClaims: float64(e.next.Load())}
+// claimTotals returns a Sample.Extra that counts one claim per generated event.
+func (e *eventGenerator) claimTotals() map[string]float64 {
+	return map[string]float64{totalClaims: float64(e.next.Load())}
 }
 
 // withSDK runs op against the job's server through the Go SDK.
@@ -50,25 +50,25 @@ func withSDK(ctx context.Context, j *job, op func(*warifu.Client) measure.Op) (s
 	return measure.Loop(ctx, j.plan(), op(client))
 }
 
-// claimed claims e and fails unless the claim is granted.
-func claimed(ctx context.Context, client *warifu.Client, e warifu.Event) (warifu.Grant, error) {
-	answer, err := client.Claim(ctx, e)
-	if err == nil && answer.Decision != warifu.Granted {
-		err = fmt.Errorf("a new event got the decision %s", answer.Decision)
+// claimNew claims e and fails unless the claim is granted.
+func claimNew(ctx context.Context, client *warifu.Client, e warifu.Event) (warifu.Grant, error) {
+	resp, err := client.Claim(ctx, e)
+	if err == nil && resp.Decision != warifu.Granted {
+		err = fmt.Errorf("a new event got the decision %s", resp.Decision)
 	}
-	return answer.Grant, err
+	return resp.Grant, err
 }
 
 // sdkClaim claims fresh events.
 func sdkClaim(ctx context.Context, j *job) (measure.Sample, error) {
-	ev := newEvents()
+	ev := newEventGenerator()
 	s, err := withSDK(ctx, j, func(client *warifu.Client) measure.Op {
 		return func(ctx context.Context, _ int) (int, error) {
-			_, err := claimed(ctx, client, ev.event(ev.take(1)))
+			_, err := claimNew(ctx, client, ev.event(ev.take(1)))
 			return 1, err
 		}
 	})
-	s.Extra = ev.made()
+	s.Extra = ev.claimTotals()
 	return s, err
 }
 
@@ -79,21 +79,21 @@ func sdkPrepare(ctx context.Context, j *job) (s measure.Sample, err error) {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
-	ev := &events{seed: j.Seed}
+	ev := &eventGenerator{seed: j.Seed}
 	err = parallel(ctx, j.Callers, j.Keys, func(n int) error {
-		return lifeOfEvent(ctx, client, ev.event(uint64(n))) //nolint:gosec // an index
+		return claimAndCompleteEvent(ctx, client, ev.event(uint64(n))) //nolint:gosec // an index
 	})
 	return measure.Sample{Ops: int64(j.Keys), Seconds: 1}, err
 }
 
 // sdkReplay claims events that sdkPrepare completed.
 func sdkReplay(ctx context.Context, j *job) (measure.Sample, error) {
-	ev := &events{seed: j.Seed}
+	ev := &eventGenerator{seed: j.Seed}
 	return withSDK(ctx, j, func(client *warifu.Client) measure.Op {
 		return func(ctx context.Context, _ int) (int, error) {
-			answer, err := client.Claim(ctx, ev.event(rand.Uint64N(uint64(j.Keys)))) //nolint:gosec // a count
-			if err == nil && (answer.Decision != warifu.Duplicate || len(answer.Stored.Body) != resultLen) {
-				err = fmt.Errorf("a completed event got the decision %s with %d bytes", answer.Decision, len(answer.Stored.Body))
+			resp, err := client.Claim(ctx, ev.event(rand.Uint64N(uint64(j.Keys)))) //nolint:gosec // a count
+			if err == nil && (resp.Decision != warifu.Duplicate || len(resp.Stored.Body) != resultLen) {
+				err = fmt.Errorf("a completed event got the decision %s with %d bytes", resp.Decision, len(resp.Stored.Body))
 			}
 			return 1, err
 		}
@@ -108,18 +108,18 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 	defer transport.CloseIdleConnections()
 	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(
 		connecthttp.NewTransport(&http.Client{Transport: transport}, j.Address, connecthttp.WithCompressors()), bearer(j.Key)))
-	ev := newEvents()
+	ev := newEventGenerator()
 	return measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
 		n := ev.take(1)
-		answer, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
+		resp, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
 			Consumer: consumer, EventId: ev.id(n), AttemptId: uuid.NewString(),
 			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, n)}},
 		})
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {
 			return 0, nil // a shed request does not count as a claim
 		}
-		if err == nil && answer.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-			err = fmt.Errorf("a new event got the decision %s", answer.GetDecision())
+		if err == nil && resp.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
+			err = fmt.Errorf("a new event got the decision %s", resp.GetDecision())
 		}
 		return 1, err
 	})

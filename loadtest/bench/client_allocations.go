@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	roleClientClaim = "client-claim"
-	roleClientLife  = "client-life"
-	roleClientDo    = "client-do"
+	roleClientClaim    = "client-claim"
+	roleClientComplete = "client-life"
+	roleClientDo       = "client-do"
 )
 
-// small is the result of every event in the component benchmarks.
-var small = warifu.Completion{Body: make([]byte, resultLen), ContentType: "application/json"}
+// smallResult is the result of every event in the component benchmarks.
+var smallResult = warifu.Completion{Body: make([]byte, resultLen), ContentType: "application/json"}
 
-func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { return small, nil }
+func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { return smallResult, nil }
 
 func doEvent(ctx context.Context, client *warifu.Client, e warifu.Event) error {
 	result, err := client.Do(ctx, e, emptyHandler)
@@ -31,16 +31,16 @@ func doEvent(ctx context.Context, client *warifu.Client, e warifu.Event) error {
 }
 
 func claimEvent(ctx context.Context, client *warifu.Client, e warifu.Event) error {
-	_, err := claimed(ctx, client, e)
+	_, err := claimNew(ctx, client, e)
 	return err
 }
 
-func lifeOfEvent(ctx context.Context, client *warifu.Client, e warifu.Event) error {
-	grant, err := claimed(ctx, client, e)
+func claimAndCompleteEvent(ctx context.Context, client *warifu.Client, e warifu.Event) error {
+	grant, err := claimNew(ctx, client, e)
 	if err != nil {
 		return err
 	}
-	return client.Complete(ctx, grant, small)
+	return client.Complete(ctx, grant, smallResult)
 }
 
 // clientEvents is how many events are counted.
@@ -52,16 +52,16 @@ const (
 	clientBytes  = "client_alloc_bytes_per_event"
 )
 
-// countClientAllocations reports the Go SDK's allocations per event. It has no target. The figures
+// clientAllocationsExperiment reports the Go SDK's allocations per event. It has no target. The figures
 // depend on the number of callers, because concurrent calls share requests.
-func countClientAllocations(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+func clientAllocationsExperiment(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
 		return nil, err
 	}
 	e := &ratio.Experiment{Name: f.name}
 	for _, s := range []struct{ name, role string }{
-		{"Claim", roleClientClaim}, {"Claim + Complete", roleClientLife}, {"Do", roleClientDo},
+		{"Claim", roleClientClaim}, {"Claim + Complete", roleClientComplete}, {"Do", roleClientDo},
 	} {
 		j := ours.job(s.role, callersSDK)
 		j.Keys = clientEvents
@@ -105,10 +105,10 @@ func clientAllocations(op func(context.Context, *warifu.Client, warifu.Event) er
 }
 
 func eventsFor(n int) []warifu.Event {
-	ev := newEvents()
-	made := make([]warifu.Event, n)
-	for i := range made {
-		made[i] = ev.event(ev.take(1))
+	ev := newEventGenerator()
+	events := make([]warifu.Event, n)
+	for i := range events {
+		events[i] = ev.event(ev.take(1))
 	}
-	return made
+	return events
 }

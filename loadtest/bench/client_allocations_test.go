@@ -19,7 +19,7 @@ func TestSmokeDo(t *testing.T) {
 	}
 	const callers, keys = 8, 200
 	err := withStore(t.Context(), &job{Dir: t.TempDir()}, func(ctx context.Context, store *pebble.Store) error {
-		handler, key, end, err := serverOn(ctx, store)
+		handler, key, end, err := startInProcessServer(ctx, store)
 		if err != nil {
 			return err
 		}
@@ -29,7 +29,7 @@ func TestSmokeDo(t *testing.T) {
 		do := ours.job("whole-sdk", callers)
 		do.Seconds = 0.1
 		s, err := do.do(ctx)
-		if err != nil || s.Ops == 0 || s.Extra[madeCompletions] < float64(s.Ops) {
+		if err != nil || s.Ops == 0 || s.Extra[totalCompletions] < float64(s.Ops) {
 			t.Errorf("Do: %+v, %v", s, err)
 		}
 		count := func(role string, callers int, run func(*job) (measure.Sample, error)) float64 {
@@ -43,7 +43,7 @@ func TestSmokeDo(t *testing.T) {
 		}
 		here := func(j *job) (measure.Sample, error) { return j.do(ctx) } // what others allocate counts too
 		child := func(j *job) (measure.Sample, error) { return j.run(ctx) }
-		count(roleClientLife, callers, here)
+		count(roleClientComplete, callers, here)
 		// Concurrent callers share requests, so their allocations depend on scheduling.
 		if one, whole := count(roleClientClaim, 1, child), count(roleClientDo, 1, child); whole < 1.5*one {
 			t.Errorf("%.1f allocations for Do, %.1f for its claim alone", whole, one)
@@ -60,7 +60,7 @@ func TestSmokeDo(t *testing.T) {
 func TestWhatIsDoneOnceIsNoFreshEvent(t *testing.T) {
 	t.Parallel()
 	err := withStore(t.Context(), &job{Dir: t.TempDir()}, func(ctx context.Context, store *pebble.Store) error {
-		handler, key, end, err := serverOn(ctx, store)
+		handler, key, end, err := startInProcessServer(ctx, store)
 		if err != nil {
 			return err
 		}
@@ -70,12 +70,12 @@ func TestWhatIsDoneOnceIsNoFreshEvent(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		e := newEvents().event(0)
+		e := newEventGenerator().event(0)
 		if err := doEvent(ctx, client, e); err != nil {
 			t.Error(err)
 		}
 		for name, op := range map[string]func(context.Context, *warifu.Client, warifu.Event) error{
-			"Claim": claimEvent, "Claim + Complete": lifeOfEvent, "Do": doEvent,
+			"Claim": claimEvent, "Claim + Complete": claimAndCompleteEvent, "Do": doEvent,
 		} {
 			if err := op(ctx, client, e); err == nil {
 				t.Errorf("%s took a repeated event for a fresh one", name)

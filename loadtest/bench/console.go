@@ -28,7 +28,7 @@ const (
 // console times the two calls behind the console's search and overview on two
 // stores, one ten times the other. It adds records to the stores.
 func console(kind storeKind) builder {
-	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		var readers []*consoleReader
 		for _, records := range []int{f.opts.records / 10, f.opts.records} {
 			r, err := f.startConsoleReader(ctx, kind, records)
@@ -58,13 +58,13 @@ type consoleReader struct {
 	store  string
 	server *target
 	client *connect.Client
-	events *events
+	events *eventGenerator
 	count  int
 }
 
 // startConsoleReader sends one event for every 20 records through a server. Records
 // that the driver loaded have no known IDs and are not in the traffic counts.
-func (f *folder) startConsoleReader(ctx context.Context, kind storeKind, records int) (*consoleReader, error) {
+func (f *fixture) startConsoleReader(ctx context.Context, kind storeKind, records int) (*consoleReader, error) {
 	l, err := f.preloads.get(ctx, kind, records)
 	if err != nil {
 		return nil, err
@@ -74,9 +74,9 @@ func (f *folder) startConsoleReader(ctx context.Context, kind storeKind, records
 		return nil, err
 	}
 	web := &http.Client{Transport: &http.Transport{}}
-	f.stops = append(f.stops, func() error { web.CloseIdleConnections(); return nil })
+	f.cleanups = append(f.cleanups, func() error { web.CloseIdleConnections(); return nil })
 	r := &consoleReader{
-		store: l.name, server: t, events: newEvents(), count: max(records/20, 1),
+		store: l.name, server: t, events: newEventGenerator(), count: max(records/20, 1),
 		client: connect.NewClient(connecthttp.NewTransport(web, t.url), bearer(t.key)),
 	}
 	j := t.job("sdk-prepare", callersSDK)
@@ -94,7 +94,7 @@ func (f *folder) startConsoleReader(ctx context.Context, kind storeKind, records
 	return r, errors.Join(t.awaitFilter(ctx), awaitIdle(ctx, t.cpu))
 }
 
-func (r *consoleReader) side(f *folder, rpc string, call func(*consoleReader, context.Context) error) ratio.Side {
+func (r *consoleReader) side(f *fixture, rpc string, call func(*consoleReader, context.Context) error) ratio.Side {
 	j := r.server.job("", 1)
 	j.Seconds = f.opts.seconds / 3
 	return ratio.Side{Name: rpc + ", " + r.store, Measure: func(ctx context.Context, _ int) (measure.Sample, error) {

@@ -29,7 +29,7 @@ type postgres struct {
 
 // startPostgres starts an empty database. Its files are outside the experiment's private directory,
 // because PostgreSQL may run as another user.
-func (f *folder) startPostgres(ctx context.Context) (*postgres, error) {
+func (f *fixture) startPostgres(ctx context.Context) (*postgres, error) {
 	server, err := pgtest.New(ctx, pgtest.Config{
 		Durable: true, Dir: f.opts.dir,
 		Settings: map[string]string{"max_connections": connsMax, "synchronous_commit": "on"},
@@ -37,14 +37,14 @@ func (f *folder) startPostgres(ctx context.Context) (*postgres, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.stops = append(f.stops, server.Close)
+	f.cleanups = append(f.cleanups, server.Close)
 	p := &postgres{server: server, url: server.URL()}
 	if p.admin, err = pgxpool.New(ctx, p.url); err != nil {
 		return nil, fmt.Errorf("postgres: %w", err)
 	}
-	f.stops = append(f.stops, func() error { p.admin.Close(); return nil })
+	f.cleanups = append(f.cleanups, func() error { p.admin.Close(); return nil })
 	err = p.admin.QueryRow(ctx, `SELECT split_part(pg_read_file('postmaster.pid'), E'\n', 1)::INT8, current_setting('server_version')`).
-		Scan(&p.pid, &f.postgres)
+		Scan(&p.pid, &f.postgresVersion)
 	if err != nil {
 		return nil, fmt.Errorf("postgres: find its process: %w", err)
 	}
@@ -52,7 +52,7 @@ func (f *folder) startPostgres(ctx context.Context) (*postgres, error) {
 }
 
 // startWarifuOn starts `warifu dev` on a database.
-func (f *folder) startWarifuOn(ctx context.Context, p *postgres) (*target, error) {
+func (f *fixture) startWarifuOn(ctx context.Context, p *postgres) (*target, error) {
 	if err := f.migrate(ctx, p.url); err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (f *folder) startWarifuOn(ctx context.Context, p *postgres) (*target, error
 	if err != nil {
 		return nil, err
 	}
-	t.database = p.pid
+	t.databasePID = p.pid
 	return t, nil
 }
 
@@ -70,13 +70,13 @@ func (p *postgres) job(role, url string, callers int) job {
 }
 
 // migrate has the measured binary create its schema, which may differ from this checkout's.
-func (f *folder) migrate(ctx context.Context, url string) error {
+func (f *fixture) migrate(ctx context.Context, url string) error {
 	_, err := f.cli(ctx, nil, "migrate", "up", "--store", url)
 	return err
 }
 
-// migrated creates this checkout's schema, for jobs that call the driver.
-func migrated(ctx context.Context, url string) error {
+// applyMigrations creates this checkout's schema, for jobs that call the driver.
+func applyMigrations(ctx context.Context, url string) error {
 	files, err := fs.Sub(sqlstore.Migrations, "migrations")
 	if err != nil {
 		return fmt.Errorf("migrate: %w", err)
@@ -98,17 +98,17 @@ func migrated(ctx context.Context, url string) error {
 	return err
 }
 
-// rows holds the number of claimed and of completed events in a table.
-type rows struct{ claims, completions int64 }
+// rowCounts holds the number of claimed and of completed events in a table.
+type rowCounts struct{ claims, completions int64 }
 
 // Queries that return the rowCounts of Warifu's table and of the baseline's.
 const (
-	ourTable   = `SELECT count(*), count(*) FILTER (WHERE state = 4) FROM claims`
-	plainTable = `SELECT count(*), count(*) FILTER (WHERE done) FROM plain_events`
+	countWarifuRows = `SELECT count(*), count(*) FILTER (WHERE state = 4) FROM claims`
+	countPlainRows  = `SELECT count(*), count(*) FILTER (WHERE done) FROM plain_events`
 )
 
-func (p *postgres) count(ctx context.Context, table string) (r rows, err error) {
-	if err = p.admin.QueryRow(ctx, table).Scan(&r.claims, &r.completions); err != nil {
+func (p *postgres) count(ctx context.Context, countQuery string) (r rowCounts, err error) {
+	if err = p.admin.QueryRow(ctx, countQuery).Scan(&r.claims, &r.completions); err != nil {
 		return r, fmt.Errorf("postgres: count: %w", err)
 	}
 	return r, nil
@@ -117,31 +117,31 @@ func (p *postgres) count(ctx context.Context, table string) (r rows, err error) 
 // side returns a side that runs j and then checks the table's new rows against the job's totals.
 // Each measurement starts with a checkpoint, so that all of them pay equally for full-page writes
 // and none flushes another's dirty pages.
-func (p *postgres) side(f *folder, name, table string, j job) ratio.Side {
+func (p *postgres) side(f *fixture, name, countQuery string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
-		before, err := p.count(ctx, table)
+		before, err := p.count(ctx, countQuery)
 		if err != nil {
 			return measure.Sample{}, err
 		}
 		if err := p.exec(ctx, "CHECKPOINT"); err != nil {
 			return measure.Sample{}, err
 		}
-		began, err := p.writers(ctx)
+		began, err := p.writeTransactions(ctx)
 		if err != nil {
 			return measure.Sample{}, err
 		}
-		s, err := f.measured(ctx, name, round, j)
+		s, err := f.runJob(ctx, name, round, j)
 		if err != nil {
 			return s, err
 		}
-		ended, err := p.writers(ctx)
+		ended, err := p.writeTransactions(ctx)
 		if err != nil {
 			return s, err
 		}
-		if made := s.Extra[madeClaims] + s.Extra[madeCompletions]; made > 0 && ended > began {
-			s.Extra[writesPerCommit] = made / float64(ended-began)
+		if writes := s.Extra[totalClaims] + s.Extra[totalCompletions]; writes > 0 && ended > began {
+			s.Extra[writesPerCommit] = writes / float64(ended-began)
 		}
-		after, err := p.count(ctx, table)
+		after, err := p.count(ctx, countQuery)
 		return s, errors.Join(err, checkRows(before, after, s.Extra))
 	}}
 }
@@ -149,8 +149,8 @@ func (p *postgres) side(f *folder, name, table string, j job) ratio.Side {
 // writesPerCommit is the Sample.Extra key for claims and completions per transaction.
 const writesPerCommit = "writes_per_commit"
 
-// writers returns a counter that increases with each write transaction.
-func (p *postgres) writers(ctx context.Context) (n int64, err error) {
+// writeTransactions returns a counter that increases with each write transaction.
+func (p *postgres) writeTransactions(ctx context.Context) (n int64, err error) {
 	if err = p.admin.QueryRow(ctx, `SELECT pg_snapshot_xmax(pg_current_snapshot())::TEXT::INT8`).Scan(&n); err != nil {
 		return n, fmt.Errorf("postgres: count transactions: %w", err)
 	}
@@ -165,9 +165,9 @@ func (p *postgres) exec(ctx context.Context, statement string) error {
 }
 
 // checkRows fails unless the table grew by exactly the totals that the job reported.
-func checkRows(before, after rows, made map[string]float64) error {
-	got := rows{after.claims - before.claims, after.completions - before.completions}
-	want := rows{int64(made[madeClaims]), int64(made[madeCompletions])}
+func checkRows(before, after rowCounts, totals map[string]float64) error {
+	got := rowCounts{after.claims - before.claims, after.completions - before.completions}
+	want := rowCounts{int64(totals[totalClaims]), int64(totals[totalCompletions])}
 	if got != want {
 		return fmt.Errorf("the table has gained %d claims and %d completions; %d and %d were acknowledged",
 			got.claims, got.completions, want.claims, want.completions)

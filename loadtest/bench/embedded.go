@@ -21,11 +21,11 @@ func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Sto
 	if err != nil {
 		return err
 	}
-	return errors.Join(beside(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
+	return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
 }
 
-// fill inserts j.Keys claims into the embedded store.
-func fill(ctx context.Context, j *job) (s measure.Sample, err error) {
+// fillStore inserts j.Keys claims into the embedded store.
+func fillStore(ctx context.Context, j *job) (s measure.Sample, err error) {
 	began := time.Now()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error { return insertFresh(ctx, store, j.Keys) })
 	return measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}, err
@@ -33,16 +33,16 @@ func fill(ctx context.Context, j *job) (s measure.Sample, err error) {
 
 // insertFresh claims at least n new events, in whole batches.
 func insertFresh(ctx context.Context, store storage.Store, n int) error {
-	ev := newEvents()
+	ev := newEventGenerator()
 	return parallel(ctx, runtime.NumCPU(), (n+batchLen-1)/batchLen, func(int) error {
 		_, err := store.InsertOrGet(ctx, ev.requests(batchLen))
 		return err
 	})
 }
 
-// retained measures inserts of new claims into a prefilled store, calling the driver directly.
-func retained(ctx context.Context, j *job) (s measure.Sample, err error) {
-	ev := newEvents()
+// measureInserts measures inserts of new claims into a prefilled store, calling the driver directly.
+func measureInserts(ctx context.Context, j *job) (s measure.Sample, err error) {
+	ev := newEventGenerator()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error {
 		began := time.Now()
 		if !j.NoFilter {
@@ -73,15 +73,15 @@ func retained(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// skippedShare is the Sample.Extra key for the percentage of reads that the Bloom filter avoided.
-const skippedShare = "reads_skipped_percent"
+// skippedPercent is the Sample.Extra key for the percentage of reads that the Bloom filter avoided.
+const skippedPercent = "reads_skipped_percent"
 
 func filterUse(before, after *storage.FilterStats) map[string]float64 {
 	skipped, passed := after.Skipped-before.Skipped, after.Passed-before.Passed
 	audited := after.Audited - before.Audited // counted as skipped, but read to verify the filter
 	use := map[string]float64{"filter_keys": float64(after.Keys), "filter_bytes": float64(after.Bytes)}
 	if asked := skipped + passed; asked > 0 {
-		use[skippedShare] = 100 * float64(skipped-audited) / float64(asked)
+		use[skippedPercent] = 100 * float64(skipped-audited) / float64(asked)
 	}
 	return use
 }
@@ -89,21 +89,21 @@ func filterUse(before, after *storage.FilterStats) map[string]float64 {
 // Limits for awaitFilter. Above filterFillMax, the filter has more than 0.4% false positives and
 // the store is about to replace it with a larger one.
 const (
-	filterWait    = time.Minute
-	filterBuild   = 10 * time.Minute
-	filterPoll    = 20 * time.Millisecond
-	filterFillMax = 0.25
+	filterResizeTimeout = time.Minute
+	filterBuildTimeout  = 10 * time.Minute
+	statsPollInterval   = 20 * time.Millisecond
+	filterFillMax       = 0.25
 )
 
 // awaitFilter waits up to filterBuildTimeout for the Bloom filter to be built, and up to
 // filterResizeTimeout for it to be large enough. A timeout is not an error. It shows in the report
 // as fewer skipped reads.
 func awaitFilter(ctx context.Context, store *pebble.Store) error {
-	ticker := time.NewTicker(filterPoll)
+	ticker := time.NewTicker(statsPollInterval)
 	defer ticker.Stop()
-	for began := time.Now(); time.Since(began) < filterBuild; {
+	for began := time.Now(); time.Since(began) < filterBuildTimeout; {
 		stats, err := store.Stats(ctx)
-		if err != nil || (stats.Filter.Ready && (stats.Filter.Fill <= filterFillMax || time.Since(began) >= filterWait)) {
+		if err != nil || (stats.Filter.Ready && (stats.Filter.Fill <= filterFillMax || time.Since(began) >= filterResizeTimeout)) {
 			return err
 		}
 		select {

@@ -28,18 +28,18 @@ const roleEmpty = "empty"
 // encoding.
 type emptyClaims struct {
 	warifuv1connect.UnimplementedClaimServiceHandler
-	answer *warifuv1.ClaimResponse
+	response *warifuv1.ClaimResponse
 }
 
 func (e *emptyClaims) Claim(context.Context, *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
-	return e.answer, nil
+	return e.response, nil
 }
 
 // cannedGrant returns a response of the same size as a real grant.
 func cannedGrant() *warifuv1.ClaimResponse {
 	now := time.Now()
 	return &warifuv1.ClaimResponse{
-		Decision: warifuv1.Decision_DECISION_GRANTED, Consumer: consumer, EventId: newEvents().id(0),
+		Decision: warifuv1.Decision_DECISION_GRANTED, Consumer: consumer, EventId: newEventGenerator().id(0),
 		Accepted: proto.Bool(false), ProtocolVersion: 1,
 		Grant: &warifuv1.Grant{
 			Fence: now.UnixMicro(), Attempt: 1, LeaseRemaining: durationpb.New(30 * time.Second), AttemptId: uuid.NewString(),
@@ -52,7 +52,7 @@ func cannedGrant() *warifuv1.ClaimResponse {
 // Warifu's HTTP server settings, but no interceptors.
 func serveEmpty(ctx context.Context, out io.Writer) error {
 	dispatcher := connect.NewServer()
-	warifuv1connect.RegisterClaimServiceHandler(dispatcher, &emptyClaims{answer: cannedGrant()})
+	warifuv1connect.RegisterClaimServiceHandler(dispatcher, &emptyClaims{response: cannedGrant()})
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, dispatcher, connecthttp.WithCompressors())
 	var lc net.ListenConfig

@@ -18,17 +18,17 @@ const (
 	eventIDLen   = 33
 )
 
-// events generates distinct events. Event n depends only on n and the seed.
-type events struct {
+// eventGenerator generates distinct events. Event n depends only on n and the seed.
+type eventGenerator struct {
 	seed uint64
 	next atomic.Uint64
 }
 
-// newEvents returns a generator with a random seed, so that its events are new to any store.
-func newEvents() *events { return &events{seed: rand.Uint64()} }
+// newEventGenerator returns a generator with a random seed, so that its events are new to any store.
+func newEventGenerator() *eventGenerator { return &eventGenerator{seed: rand.Uint64()} }
 
 // take reserves n consecutive event numbers and returns the first.
-func (e *events) take(n int) uint64 { return e.next.Add(uint64(n)) - uint64(n) } //nolint:gosec // a count
+func (e *eventGenerator) take(n int) uint64 { return e.next.Add(uint64(n)) - uint64(n) } //nolint:gosec // a count
 
 // mix is splitmix64: a bijection, so that different numbers stay different.
 func mix(x uint64) uint64 {
@@ -39,7 +39,7 @@ func mix(x uint64) uint64 {
 }
 
 // appendID appends the event ID of event n.
-func (e *events) appendID(dst []byte, n uint64) []byte {
+func (e *eventGenerator) appendID(dst []byte, n uint64) []byte {
 	var raw [8]byte
 	binary.BigEndian.PutUint64(raw[:], mix(e.seed^n))
 	dst = append(hex.AppendEncode(dst, raw[:]), '-')
@@ -47,13 +47,13 @@ func (e *events) appendID(dst []byte, n uint64) []byte {
 	return hex.AppendEncode(dst, raw[:])
 }
 
-func (e *events) id(n uint64) string {
-	var room [eventIDLen]byte
-	return string(e.appendID(room[:0], n))
+func (e *eventGenerator) id(n uint64) string {
+	var buf [eventIDLen]byte
+	return string(e.appendID(buf[:0], n))
 }
 
 // appendDigest appends the digest of event n.
-func (e *events) appendDigest(dst []byte, n uint64) []byte {
+func (e *eventGenerator) appendDigest(dst []byte, n uint64) []byte {
 	for i := range uint64(digestLen / 8) {
 		dst = binary.BigEndian.AppendUint64(dst, mix(e.seed^n^(i+1)<<56))
 	}
@@ -62,7 +62,7 @@ func (e *events) appendDigest(dst []byte, n uint64) []byte {
 
 // requests returns store-level requests for n new events. Like the server's decoder, it allocates a
 // few new buffers per batch.
-func (e *events) requests(n int) []claim.Request {
+func (e *eventGenerator) requests(n int) []claim.Request {
 	first := e.take(n)
 	ids := make([]byte, 0, n*eventIDLen)
 	digests := make([]byte, 0, n*digestLen)

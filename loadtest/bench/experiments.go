@@ -26,30 +26,30 @@ type experiment struct {
 	build builder
 }
 
-// all lists the experiments in running order. The names are the IDs in docs/performance.md.
-var all = []experiment{
+// experiments lists the experiments in running order. The names are the IDs in docs/performance.md.
+var experiments = []experiment{
 	{"W1", againstRedis(callersSDK, 1.25)}, {"W2", againstRedis(16, 1)}, {"W2-1", againstRedis(1, 0.8)},
-	{"W3", againstTable(callersSQL, 3)}, {"W4", againstTable(1, 0.55)}, {"W5", w5},
+	{"W3", againstTable(callersSQL, 3)}, {"W4", againstTable(1, 0.55)}, {"W5", storageSize},
 	{"regression", regression(embedded)}, {"regression-sql", regression(postgreSQL)},
-	{"P3", p3}, {"P6", p6}, {"P8", p8}, {"P8-sql", p8SQL},
-	{"allocations", countAllocations}, {"client", countClientAllocations},
-	{"P7", p7}, {"P7-sql", p7SQL}, {"P10", p10}, {"neighbours", neighbours},
+	{"P3", unaryOverhead}, {"P6", bloomFilterGain}, {"P8", embeddedReplays}, {"P8-sql", sqlReplays},
+	{"allocations", serverAllocationsExperiment}, {"client", clientAllocationsExperiment},
+	{"P7", embeddedSweep}, {"P7-sql", sqlSweep}, {"P10", typeScriptClient}, {"neighbours", neighbours},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
-	{"W6", w6(embedded)}, {"W7", w7}, {"W6-sql", w6(postgreSQL)}, {"idle", idle},
+	{"W6", listScaling(embedded)}, {"W7", largeStoreThroughput}, {"W6-sql", listScaling(postgreSQL)}, {"idle", idle},
 	// These run last, because they add records to the preloaded stores.
 	{"console", console(embedded)}, {"console-sql", console(postgreSQL)},
 }
 
 // side returns a side that runs j in a new child process for each measurement.
-func (f *folder) side(name string, j job) ratio.Side {
+func (f *fixture) side(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
-		return f.measured(ctx, name, round, j)
+		return f.runJob(ctx, name, round, j)
 	}}
 }
 
-// fresh returns a side that gets a new data directory for each measurement. The directory is a copy
+// freshStoreSide returns a side that gets a new data directory for each measurement. The directory is a copy
 // of template, or empty if template is "".
-func (f *folder) fresh(name, template string, j job) ratio.Side {
+func (f *fixture) freshStoreSide(name, template string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		dir, err := os.MkdirTemp(f.dir, "side-")
 		if err != nil {
@@ -63,23 +63,23 @@ func (f *folder) fresh(name, template string, j job) ratio.Side {
 				return measure.Sample{}, err
 			}
 		}
-		return f.measured(ctx, name, round, j)
+		return f.runJob(ctx, name, round, j)
 	}}
 }
 
-var unfit = regexp.MustCompile(`[^A-Za-z0-9]+`)
+var unsafeFileChars = regexp.MustCompile(`[^A-Za-z0-9]+`)
 
-// measured runs j, and saves CPU profiles if -profile is set.
-func (f *folder) measured(ctx context.Context, name string, round int, j job) (measure.Sample, error) {
+// runJob runs j, and saves CPU profiles if -profile is set.
+func (f *fixture) runJob(ctx context.Context, name string, round int, j job) (measure.Sample, error) {
 	if j.Seconds == 0 {
 		j.Seconds = f.opts.seconds
 	}
 	if f.opts.profile == "" {
 		return j.run(ctx)
 	}
-	base := filepath.Join(f.opts.profile, fmt.Sprintf("%s-%s-%d", f.name, unfit.ReplaceAllString(name, "-"), round))
+	base := filepath.Join(f.opts.profile, fmt.Sprintf("%s-%s-%d", f.name, unsafeFileChars.ReplaceAllString(name, "-"), round))
 	j.Profile = base + ".client.pprof"
-	server := f.profiled[j.PID]
+	server := f.pprofURLs[j.PID]
 	if server == "" {
 		return j.run(ctx)
 	}
@@ -89,8 +89,8 @@ func (f *folder) measured(ctx context.Context, name string, round int, j job) (m
 	return s, errors.Join(err, <-ended)
 }
 
-// p3 compares unbatched claims with calls to a handler that does no work.
-func p3(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+// unaryOverhead compares unbatched claims with calls to a handler that does no work.
+func unaryOverhead(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
 		return nil, err
@@ -111,26 +111,26 @@ func p3(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	}, nil
 }
 
-// p6 compares the insert rates of a large embedded store with and without its Bloom filter.
-func p6(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	template := f.sub("template")
+// bloomFilterGain compares the insert rates of a large embedded store with and without its Bloom filter.
+func bloomFilterGain(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	template := f.subdir("template")
 	if _, err := (&job{Role: "fill", Dir: template, Keys: f.opts.retained}).run(ctx); err != nil {
 		return nil, err
 	}
-	with := fmt.Sprintf("with filter, %s retained", count(f.opts.retained))
+	with := fmt.Sprintf("with filter, %s retained", formatCount(f.opts.retained))
 	return &ratio.Experiment{
 		Name: f.name,
 		Sides: []ratio.Side{
-			f.fresh(with, template, job{Role: "retained", Callers: submitters}),
-			f.fresh("without filter", template, job{Role: "retained", Callers: submitters, NoFilter: true}),
+			f.freshStoreSide(with, template, job{Role: "retained", Callers: submitters}),
+			f.freshStoreSide("without filter", template, job{Role: "retained", Callers: submitters, NoFilter: true}),
 		},
 		Comparisons: []ratio.Comparison{{ID: "P6", Unit: "claims", Ours: with, Against: "without filter", Budget: 3}},
-		Floors:      []ratio.Floor{{ID: "P6", What: "reads skipped, %", Side: with, Key: skippedShare, Budget: 99}},
+		Floors:      []ratio.Floor{{ID: "P6", What: "reads skipped, %", Side: with, Key: skippedPercent, Budget: 99}},
 	}, nil
 }
 
-// p8 compares replays of stored results with new claims on the embedded store.
-func p8(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+// embeddedReplays compares replays of stored results with new claims on the embedded store.
+func embeddedReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func p8(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 
 // replays completes as many events as the -completed flag specifies, and compares claiming them
 // again with claiming new ones.
-func replays(ctx context.Context, f *folder, ours *target, side func(string, job) ratio.Side) (*ratio.Experiment, error) {
+func replays(ctx context.Context, f *fixture, ours *target, side func(string, job) ratio.Side) (*ratio.Experiment, error) {
 	j := ours.job("sdk-prepare", callersSDK)
 	j.Seed, j.Keys = rand.Uint64(), f.opts.completed
 	if _, err := j.run(ctx); err != nil {
@@ -150,12 +150,12 @@ func replays(ctx context.Context, f *folder, ours *target, side func(string, job
 	return versus(f.name, side("replays, 256 callers", j), side("fresh claims, 256 callers", ours.job("sdk-claim", callersSDK)), 1), nil
 }
 
-// countAllocations reports the server's allocations per claim. It has no target.
-func countAllocations(_ context.Context, f *folder) (*ratio.Experiment, error) {
+// serverAllocationsExperiment reports the server's allocations per claim. It has no target.
+func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experiment, error) {
 	const side = "server, batches of 256"
 	j := job{Role: "allocations", Keys: allocationBatch * allocationBatches}
 	return &ratio.Experiment{
-		Name: f.name, Sides: []ratio.Side{f.fresh(side, "", j)},
+		Name: f.name, Sides: []ratio.Side{f.freshStoreSide(side, "", j)},
 		Floors: []ratio.Floor{
 			{ID: "–", What: "allocations per claim in the server", Side: side, Key: allocsPerClaim},
 			{ID: "–", What: "bytes allocated per claim in the server", Side: side, Key: bytesPerClaim},
@@ -163,8 +163,8 @@ func countAllocations(_ context.Context, f *folder) (*ratio.Experiment, error) {
 	}, nil
 }
 
-// count formats 2000000 as "2 M".
-func count(n int) string {
+// formatCount formats 2000000 as "2 M".
+func formatCount(n int) string {
 	switch {
 	case n >= 1_000_000 && n%100_000 == 0:
 		return fmt.Sprintf("%g M", float64(n)/1e6)

@@ -31,7 +31,7 @@ const databaseReads = `SELECT
   (SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0)) FROM pg_statio_user_tables)::FLOAT8`
 
 // readCounters returns the counters of store l, and those of its server unless t is nil.
-func readCounters(ctx context.Context, l *loaded, t *target) (counters, error) {
+func readCounters(ctx context.Context, l *preloadedStore, t *target) (counters, error) {
 	c := counters{}
 	if l.url != "" {
 		var rows, pages float64
@@ -48,35 +48,35 @@ func readCounters(ctx context.Context, l *loaded, t *target) (counters, error) {
 	seconds, err := t.cpu()
 	c[cpuMillis] = seconds * 1000
 	if err == nil && l.url == "" {
-		c[kibRead], err = t.proc("io", "rchar:")
+		c[kibRead], err = t.readProc("io", "rchar:")
 		c[kibRead] /= 1024
 	}
 	return c, err
 }
 
-// idler is an idle server and its counters.
-type idler struct {
-	store  *loaded
+// idleServer is an idle server and its counters.
+type idleServer struct {
+	store  *preloadedStore
 	server *target
 
-	before  counters // before the server starts
-	started counters // once its scan for the Bloom filter is over
-	idled   counters // at the end of the idle period
-	ready   float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
+	before    counters // before the server starts
+	started   counters // once its scan for the Bloom filter is over
+	afterIdle counters // at the end of the idle period
+	ready     float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
 }
 
 // idle measures what servers without traffic read: at their start, and per minute
 // after it. These are counts and not rates, so the servers run at the same time.
-func idle(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	var idlers []*idler
+func idle(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	var idlers []*idleServer
 	for _, kind := range []storeKind{embedded, postgreSQL} {
-		small, large, err := f.preloads.both(ctx, kind)
+		small, large, err := f.preloads.smallAndLarge(ctx, kind)
 		if err != nil {
 			return nil, err
 		}
-		idlers = append(idlers, &idler{store: small}, &idler{store: large})
+		idlers = append(idlers, &idleServer{store: small}, &idleServer{store: large})
 	}
-	if err := f.watch(ctx, idlers); err != nil {
+	if err := f.sampleIdleServers(ctx, idlers); err != nil {
 		return nil, err
 	}
 	e := &ratio.Experiment{Name: f.name, Once: true}
@@ -88,15 +88,15 @@ func idle(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 
 // vacuum removes the dead rows of the load. Autovacuum would otherwise read the
 // whole table while the server's own reads are counted.
-func (l *loaded) vacuum(ctx context.Context) error {
+func (l *preloadedStore) vacuum(ctx context.Context) error {
 	if l.url == "" {
 		return nil
 	}
 	return execAt(ctx, l.url, "VACUUM (ANALYZE) claims")
 }
 
-// watch starts the servers and reads their counters.
-func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
+// sampleIdleServers starts the servers and reads their counters.
+func (f *fixture) sampleIdleServers(ctx context.Context, idlers []*idleServer) (err error) {
 	for _, i := range idlers {
 		if err := i.store.vacuum(ctx); err != nil {
 			return err
@@ -131,7 +131,7 @@ func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
 		return err
 	}
 	for _, i := range idlers {
-		if i.idled, err = readCounters(ctx, i.store, i.server); err != nil {
+		if i.afterIdle, err = readCounters(ctx, i.store, i.server); err != nil {
 			return err
 		}
 	}
@@ -139,15 +139,15 @@ func (f *folder) watch(ctx context.Context, idlers []*idler) (err error) {
 }
 
 // report adds the server's counts to e.
-func (i *idler) report(e *ratio.Experiment, window time.Duration) {
+func (i *idleServer) report(e *ratio.Experiment, window time.Duration) {
 	s := measure.Sample{Ops: 1, Seconds: window.Seconds(), Extra: map[string]float64{}}
 	add := func(label string, value float64) {
 		s.Extra[label] = value
 		e.Floors = append(e.Floors, ratio.Floor{ID: e.Name, What: i.store.name + ": " + label, Side: i.store.name, Key: label})
 	}
-	for _, label := range slices.Sorted(maps.Keys(i.idled)) {
+	for _, label := range slices.Sorted(maps.Keys(i.afterIdle)) {
 		add(label+", at the start", i.started[label]-i.before[label])
-		add(label+", per idle minute", (i.idled[label]-i.started[label])/window.Minutes())
+		add(label+", per idle minute", (i.afterIdle[label]-i.started[label])/window.Minutes())
 	}
 	add(readyAtCount, i.ready)
 	e.Sides = append(e.Sides, ratio.Side{Name: i.store.name, Measure: func(context.Context, int) (measure.Sample, error) { return s, nil }})

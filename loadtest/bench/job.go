@@ -54,26 +54,26 @@ const warmMax = 400 * time.Millisecond
 
 // roles maps job.Role to the function that the child process runs.
 var roles = map[string]func(context.Context, *job) (measure.Sample, error){
-	"whole-sdk":      wholeSDK,
-	"whole-redis":    wholeRedis,
-	"whole-table":    wholeTable,
-	"preload":        preload,
-	"sdk-claim":      sdkClaim,
-	"sdk-replay":     sdkReplay,
-	"sdk-prepare":    sdkPrepare,
-	"unary":          unary,
-	"fill":           fill,
-	"retained":       retained,
-	"allocations":    allocations,
-	roleClientClaim:  clientAllocations(claimEvent),
-	roleClientLife:   clientAllocations(lifeOfEvent),
-	roleClientDo:     clientAllocations(doEvent),
-	roleNodeClaim:    nodeClaims("warifu"),
-	roleNodeRedis:    nodeClaims("redis"),
-	roleSweepFill:    sweepFill,
-	roleSweepWithout: sweepWithout,
-	roleSweepBeside:  sweepBeside,
-	roleSweepAlone:   sweepAlone,
+	"whole-sdk":        wholeSDK,
+	"whole-redis":      wholeRedis,
+	"whole-table":      wholeTable,
+	"preload":          preload,
+	"sdk-claim":        sdkClaim,
+	"sdk-replay":       sdkReplay,
+	"sdk-prepare":      sdkPrepare,
+	"unary":            unary,
+	"fill":             fillStore,
+	"retained":         measureInserts,
+	"allocations":      measureServerAllocations,
+	roleClientClaim:    clientAllocations(claimEvent),
+	roleClientComplete: clientAllocations(claimAndCompleteEvent),
+	roleClientDo:       clientAllocations(doEvent),
+	roleNodeClaim:      nodeClaims("warifu"),
+	roleNodeRedis:      nodeClaims("redis"),
+	roleSweepFill:      sweepFill,
+	roleSweepWithout:   claimsWithoutSweep,
+	roleSweepDuring:    claimsDuringSweep,
+	roleSweepAlone:     sweepAlone,
 }
 
 // parallel calls do for 0 to n-1 from several goroutines. It stops at the first error.
@@ -160,17 +160,17 @@ func (j *job) run(ctx context.Context) (measure.Sample, error) {
 	}
 	var s measure.Sample
 	decodeErr := json.NewDecoder(c.out).Decode(&s)
-	if err := errors.Join(c.end(), decodeErr); err != nil {
+	if err := errors.Join(c.stop(), decodeErr); err != nil {
 		return s, fmt.Errorf("%s: %w", j.Role, err)
 	}
 	return s, nil
 }
 
 type childProcess struct {
-	cmd *exec.Cmd
-	in  io.WriteCloser // closing it stops the child
-	out io.Reader
-	err bytes.Buffer
+	cmd    *exec.Cmd
+	in     io.WriteCloser // closing it stops the child
+	out    io.Reader
+	stderr bytes.Buffer
 }
 
 func startChild(ctx context.Context, j *job) (*childProcess, error) {
@@ -179,7 +179,7 @@ func startChild(ctx context.Context, j *job) (*childProcess, error) {
 		return nil, fmt.Errorf("start child: %w", err)
 	}
 	c := &childProcess{cmd: exec.CommandContext(ctx, program, childArgument)}
-	c.cmd.Stderr, c.cmd.WaitDelay = &c.err, time.Second
+	c.cmd.Stderr, c.cmd.WaitDelay = &c.stderr, time.Second
 	process.DieTogether(c.cmd)
 	if c.in, err = c.cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("start child: %w", err)
@@ -195,17 +195,17 @@ func startChild(ctx context.Context, j *job) (*childProcess, error) {
 		_, err = c.in.Write(append(line, '\n'))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("start child: %w", err), c.end())
+		return nil, errors.Join(fmt.Errorf("start child: %w", err), c.stop())
 	}
 	return c, nil
 }
 
-// end closes the child's standard input and waits for it to exit.
-func (c *childProcess) end() error {
+// stop closes the child's standard input and waits for it to exit.
+func (c *childProcess) stop() error {
 	closeErr := c.in.Close()
 	_, _ = io.Copy(io.Discard, c.out) // drain the pipe; Wait reports any failure
 	if err := c.cmd.Wait(); err != nil {
-		return fmt.Errorf("%w: %s", err, c.err.String())
+		return fmt.Errorf("%w: %s", err, c.stderr.String())
 	}
 	return closeErr
 }

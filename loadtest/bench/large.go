@@ -21,15 +21,15 @@ const (
 	filterReady = "filter_ready"
 )
 
-// w6 times `warifu claims list --state IN_DOUBT` on two stores, one ten times the other.
-func w6(kind storeKind) builder {
-	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-		small, large, err := f.preloads.both(ctx, kind)
+// listScaling times `warifu claims list --state IN_DOUBT` on two stores, one ten times the other.
+func listScaling(kind storeKind) builder {
+	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+		small, large, err := f.preloads.smallAndLarge(ctx, kind)
 		if err != nil {
 			return nil, err
 		}
 		e := &ratio.Experiment{Name: f.name}
-		for _, l := range []*loaded{small, large} {
+		for _, l := range []*preloadedStore{small, large} {
 			t, err := f.startOn(ctx, l)
 			if err != nil {
 				return nil, err
@@ -62,7 +62,7 @@ func w6(kind storeKind) builder {
 
 // timeList repeats the command for the given seconds, and at least once. The
 // time includes the start of its process.
-func (f *folder) timeList(ctx context.Context, t *target, seconds float64) (s measure.Sample, err error) {
+func (f *fixture) timeList(ctx context.Context, t *target, seconds float64) (s measure.Sample, err error) {
 	before, err := t.cpu()
 	if err != nil {
 		return s, err
@@ -95,8 +95,8 @@ func checkList(out []byte) error {
 	return nil
 }
 
-// w7 compares the whole job's rate on the large embedded store with that on an empty one.
-func w7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+// largeStoreThroughput compares the whole job's rate on the large embedded store with that on an empty one.
+func largeStoreThroughput(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	large, err := f.preloads.get(ctx, embedded, f.opts.records)
 	if err != nil {
 		return nil, err
@@ -118,16 +118,16 @@ func w7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		j.Seconds = 10 * f.opts.seconds // shorter rounds end before their compactions begin
 		return f.side(name, j)
 	}
-	full := then(f.paused(side("Do, "+large.name, t), t), t.noteState)
+	full := afterEach(f.withCooldown(side("Do, "+large.name, t), t), t.recordState)
 	const emptyName = "Do, empty store"
 	empty := ratio.Side{Name: emptyName, Measure: func(ctx context.Context, round int) (s measure.Sample, err error) {
-		own := f.nested()
-		defer func() { err = errors.Join(err, own.close()) }()
-		t, err := own.startWarifu(ctx)
+		nested := f.nested()
+		defer func() { err = errors.Join(err, nested.close()) }()
+		t, err := nested.startWarifu(ctx)
 		if err != nil {
 			return s, err
 		}
-		return then(side(emptyName, t), t.noteState).Measure(ctx, round)
+		return afterEach(side(emptyName, t), t.recordState).Measure(ctx, round)
 	}}
 	e := versus(f.name, full, empty, 0.85)
 	e.Floors = []ratio.Floor{

@@ -94,36 +94,36 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 
 func (o *options) validate() error {
 	var errs []error
-	fault := func(bad bool, text string) {
+	failIf := func(bad bool, text string) {
 		if bad {
 			errs = append(errs, errors.New(text))
 		}
 	}
-	fault(o.pairs < 1 || o.pairs > 99, "-pairs must be 1-99")
-	fault(o.seconds <= 0 || o.seconds > 60, "-seconds must be above 0 and at most 60")
-	fault(o.retained < batchLen, "-retained must be at least one batch")
-	fault(o.completed < 200, "-completed must be at least 200")
-	fault(o.sized < 1, "-sized must be at least 1")
-	fault(o.records < 10, "-records must be at least 10")
-	fault(o.idle <= 0 || o.idle > 30*time.Minute, "-idle must be above 0s and at most 30m")
-	fault(o.pause < 0 || o.pause > time.Minute, "-pause must be 0s-1m")
+	failIf(o.pairs < 1 || o.pairs > 99, "-pairs must be 1-99")
+	failIf(o.seconds <= 0 || o.seconds > 60, "-seconds must be above 0 and at most 60")
+	failIf(o.retained < batchLen, "-retained must be at least one batch")
+	failIf(o.completed < 200, "-completed must be at least 200")
+	failIf(o.sized < 1, "-sized must be at least 1")
+	failIf(o.records < 10, "-records must be at least 10")
+	failIf(o.idle <= 0 || o.idle > 30*time.Minute, "-idle must be above 0s and at most 30m")
+	failIf(o.pause < 0 || o.pause > time.Minute, "-pause must be 0s-1m")
 	for name := range strings.SplitSeq(o.only, ",") {
-		known := slices.ContainsFunc(all, func(e experiment) bool { return selects(name, e.name) })
-		fault(o.only != "" && !known, fmt.Sprintf("-only: unknown experiment %q", name))
+		known := slices.ContainsFunc(experiments, func(e experiment) bool { return selects(name, e.name) })
+		failIf(o.only != "" && !known, fmt.Sprintf("-only: unknown experiment %q", name))
 	}
 	return errors.Join(errs...)
 }
 
 func (o *options) wants(name string) bool {
-	return o.only == "" || slices.ContainsFunc(strings.Split(o.only, ","), func(word string) bool { return selects(word, name) })
+	return o.only == "" || slices.ContainsFunc(strings.Split(o.only, ","), func(pattern string) bool { return selects(pattern, name) })
 }
 
 // selects reports whether an element of -only matches the experiment's name.
-func selects(word, name string) bool {
-	return word == name || word == "W" && strings.HasPrefix(name, word)
+func selects(pattern, name string) bool {
+	return pattern == name || pattern == "W" && strings.HasPrefix(name, pattern)
 }
 
-const totalMax = 2 * time.Hour
+const runTimeout = 2 * time.Hour
 
 // bench parses the flags, runs the selected experiments and writes the report.
 func bench(ctx context.Context, args []string, out io.Writer) (err error) {
@@ -134,15 +134,15 @@ func bench(ctx context.Context, args []string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, totalMax)
+	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	dir, err := os.MkdirTemp(o.dir, "warifu-bench-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	about := describe(ctx, dir)
-	if err := about.usable(); err != nil {
+	info := describeRun(ctx, dir)
+	if err := info.checkFileSystem(); err != nil {
 		return err
 	}
 	if o.profile != "" {
@@ -150,54 +150,54 @@ func bench(ctx context.Context, args []string, out io.Writer) (err error) {
 			return err
 		}
 	}
-	return o.measure(ctx, about, dir, out)
+	return o.measure(ctx, info, dir, out)
 }
 
 // measure runs the experiments. It reports the finished ones even if a later one fails.
-func (o *options) measure(ctx context.Context, about *run, dir string, out io.Writer) error {
-	results, err := measureAll(ctx, o, about, dir, out)
+func (o *options) measure(ctx context.Context, info *runInfo, dir string, out io.Writer) error {
+	results, err := measureAll(ctx, o, info, dir, out)
 	if len(results) == 0 {
 		return err
 	}
-	about.finish()
-	return errors.Join(err, o.publish(about, results, out))
+	info.finish()
+	return errors.Join(err, o.publish(info, results, out))
 }
 
-func measureAll(ctx context.Context, o *options, about *run, dir string, out io.Writer) (results []*ratio.Result, err error) {
+func measureAll(ctx context.Context, o *options, info *runInfo, dir string, out io.Writer) (results []*ratio.Result, err error) {
 	program, err := o.program(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	say := func(line string) { _, _ = fmt.Fprintln(out, line) } // progress output is best effort
-	newFolder := func(name string) *folder {
-		return &folder{name: name, dir: filepath.Join(dir, name), opts: o, program: program, profiled: map[int]string{}}
+	progress := func(line string) { _, _ = fmt.Fprintln(out, line) } // progress output is best effort
+	newFixture := func(name string) *fixture {
+		return &fixture{name: name, dir: filepath.Join(dir, name), opts: o, program: program, pprofURLs: map[int]string{}}
 	}
-	stores := &preloads{home: newFolder("preloads"), stores: map[string]*loaded{}, say: say}
+	stores := &preloads{home: newFixture("preloads"), stores: map[string]*preloadedStore{}, progress: progress}
 	defer func() {
-		about.Postgres, about.Preloads = cmp.Or(about.Postgres, stores.home.postgres), stores.notes
+		info.Postgres, info.Preloads = cmp.Or(info.Postgres, stores.home.postgresVersion), stores.notes
 		err = errors.Join(err, stores.home.close())
 	}()
-	for _, e := range all {
+	for _, e := range experiments {
 		if !o.wants(e.name) {
 			continue
 		}
 		began := time.Now()
-		f := newFolder(e.name)
+		f := newFixture(e.name)
 		f.preloads = stores
-		r, err := f.run(ctx, e, say)
+		r, err := f.run(ctx, e, progress)
 		if err = errors.Join(err, f.close()); err != nil {
 			return results, err
 		}
-		if f.postgres != "" {
-			about.Postgres = f.postgres
+		if f.postgresVersion != "" {
+			info.Postgres = f.postgresVersion
 		}
-		say(fmt.Sprintf("%s took %s", e.name, time.Since(began).Round(time.Second)))
+		progress(fmt.Sprintf("%s took %s", e.name, time.Since(began).Round(time.Second)))
 		results = append(results, r)
 	}
 	return results, nil
 }
 
-func (f *folder) run(ctx context.Context, e experiment, note func(string)) (*ratio.Result, error) {
+func (f *fixture) run(ctx context.Context, e experiment, progress func(string)) (*ratio.Result, error) {
 	if err := os.Mkdir(f.dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -205,5 +205,5 @@ func (f *folder) run(ctx context.Context, e experiment, note func(string)) (*rat
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", e.name, err)
 	}
-	return x.Run(ctx, f.opts.pairs, note)
+	return x.Run(ctx, f.opts.pairs, progress)
 }

@@ -29,8 +29,8 @@ const (
 	nodePackage = "sdk/typescript/dist/index.mjs"
 )
 
-// p10 compares claims through the TypeScript SDK with SET NX through ioredis.
-func p10(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+// typeScriptClient compares claims through the TypeScript SDK with SET NX through ioredis.
+func typeScriptClient(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	if _, err := os.Stat(nodePackage); err != nil {
 		return nil, fmt.Errorf("%w; run `make ts-build`, or use -only to skip P10", err)
 	}

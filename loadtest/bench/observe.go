@@ -39,8 +39,8 @@ func valueOf(text []byte, name string) (float64, error) {
 	return 0, fmt.Errorf("no value for %q", name)
 }
 
-// proc reads one number from a file in the server's /proc directory.
-func (t *target) proc(file, name string) (float64, error) {
+// readProc reads one number from a file in the server's /proc directory.
+func (t *target) readProc(file, name string) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", t.pid, file))
 	if err != nil {
 		return 0, err
@@ -86,9 +86,9 @@ func (t *target) awaitFilter(ctx context.Context) error {
 	return nil
 }
 
-// noteState adds the server's peak RSS and the state of its filter to a sample.
-func (t *target) noteState(ctx context.Context, s *measure.Sample) error {
-	kib, err := t.proc("status", "VmHWM:")
+// recordState adds the server's peak RSS and the state of its filter to a sample.
+func (t *target) recordState(ctx context.Context, s *measure.Sample) error {
+	kib, err := t.readProc("status", "VmHWM:")
 	if err != nil {
 		return err
 	}

@@ -26,11 +26,11 @@ const (
 	noisyQuota        = 100 // claims per second allowed to the noisy tenant
 )
 
-// served is a server with the API keys of the measured tenant and the noisy tenant.
-type served struct {
-	handler    http.Handler
-	key, noisy string
-	run        func(context.Context) error
+// platformServer is a server with the API keys of the measured tenant and the noisy tenant.
+type platformServer struct {
+	handler       http.Handler
+	key, noisyKey string
+	run           func(context.Context) error
 }
 
 // rolePlatform is the role of a child process that runs a multi-tenant server.
@@ -40,7 +40,7 @@ const rolePlatform = "platform"
 // the API keys of the measured tenant and the noisy tenant.
 func servePlatform(ctx context.Context, j *job, out io.Writer) error {
 	return withStore(ctx, j, func(ctx context.Context, store *pebble.Store) (err error) {
-		s, err := platformHandler(store)
+		s, err := newPlatformServer(store)
 		if err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func servePlatform(ctx context.Context, j *job, out io.Writer) error {
 		api := server.NewHTTPServer(s.handler)
 		stop := context.AfterFunc(ctx, func() { _ = api.Close() }) // the measurement is over, so there is no need to drain
 		defer stop()
-		if _, err := fmt.Fprintf(out, "http://%s %s %s\n", listener.Addr(), s.key, s.noisy); err != nil {
+		if _, err := fmt.Fprintf(out, "http://%s %s %s\n", listener.Addr(), s.key, s.noisyKey); err != nil {
 			return errors.Join(err, listener.Close())
 		}
 		if err := api.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -69,9 +69,9 @@ func servePlatform(ctx context.Context, j *job, out io.Writer) error {
 	})
 }
 
-// platformHandler builds a server whose tenants all have quotas and declared consumers.
-func platformHandler(store *pebble.Store) (*served, error) {
-	s := &served{}
+// newPlatformServer builds a server whose tenants all have quotas and declared consumers.
+func newPlatformServer(store *pebble.Store) (*platformServer, error) {
+	s := &platformServer{}
 	var configs []tenant.Config
 	for id := range claim.TenantID(platformTenants) {
 		text, key := tenant.NewKey("bench")
@@ -84,7 +84,7 @@ func platformHandler(store *pebble.Store) (*served, error) {
 		case platformTenants / 2:
 			s.key = text
 		case platformTenants / 3:
-			s.noisy = text
+			s.noisyKey = text
 		}
 	}
 	table, err := tenant.NewTable(configs)
@@ -110,13 +110,13 @@ func platformHandler(store *pebble.Store) (*served, error) {
 	return s, nil
 }
 
-// startServed runs servePlatform in a child process. It also returns the noisy tenant's API key.
-func (f *folder) startServed(ctx context.Context) (t *target, noisy string, err error) {
-	c, err := startChild(ctx, &job{Role: rolePlatform, Dir: f.sub(rolePlatform)})
+// startPlatform runs servePlatform in a child process. It also returns the noisy tenant's API key.
+func (f *fixture) startPlatform(ctx context.Context) (t *target, noisy string, err error) {
+	c, err := startChild(ctx, &job{Role: rolePlatform, Dir: f.subdir(rolePlatform)})
 	if err != nil {
 		return nil, "", err
 	}
-	f.stops = append(f.stops, c.end)
+	f.cleanups = append(f.cleanups, c.stop)
 	line, err := bufio.NewReader(c.out).ReadString('\n')
 	words := strings.Fields(line)
 	if err != nil || len(words) != 3 {

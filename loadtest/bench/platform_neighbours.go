@@ -26,26 +26,26 @@ import (
 // This process generates the neighbours' traffic on the same machine, so the ratios include the
 // cost of generating it.
 const (
-	callersQuiet = 4 // measured callers; few enough to leave CPU for the neighbours
-	slowConns    = 200
-	slowTick     = time.Second
-	bombsPer     = 10 // 1 MiB of compressed data per second in total
-	bombBytes    = 1 << 20 / bombsPer
+	callersQuiet   = 4 // measured callers; few enough to leave CPU for the neighbours
+	slowConns      = 200
+	slowTick       = time.Second
+	bombsPerSecond = 10 // 1 MiB of compressed data per second in total
+	bombBytes      = 1 << 20 / bombsPerSecond
 )
 
 // neighbours measures how much other traffic slows a tenant's claims: a tenant at its quota, one at
 // ten times its quota, and gzip bombs with slow connections. The callers run in a closed loop, so
 // the rate ratio is the inverse of the latency ratio.
-func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	t, noisy, err := f.startServed(ctx)
+func neighbours(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	t, noisy, err := f.startPlatform(ctx)
 	if err != nil {
 		return nil, err
 	}
 	quiet := f.side("4 callers alone", t.job("unary", callersQuiet))
-	sideWith := func(name string, trouble func(context.Context) error) ratio.Side {
+	sideWith := func(name string, disturb func(context.Context) error) ratio.Side {
 		s := f.side(name, t.job("unary", callersQuiet))
 		return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (sample measure.Sample, err error) {
-			err = beside(ctx, trouble, func(ctx context.Context) (err error) {
+			err = withBackground(ctx, disturb, func(ctx context.Context) (err error) {
 				sample, err = s.Measure(ctx, round)
 				return err
 			})
@@ -55,9 +55,9 @@ func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	const within, over, attacked = "with a tenant at its quota", "with a tenant at 10 times its quota", "with gzip bombs and 200 slow connections"
 	e := &ratio.Experiment{Name: f.name, Sides: []ratio.Side{
 		quiet,
-		sideWith(within, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*9/10) }),
-		sideWith(over, func(ctx context.Context) error { return noise(ctx, t.url, noisy, noisyQuota*10) }),
-		sideWith(attacked, func(ctx context.Context) error { return attack(ctx, t.url, noisy) }),
+		sideWith(within, func(ctx context.Context) error { return sendNoise(ctx, t.url, noisy, noisyQuota*9/10) }),
+		sideWith(over, func(ctx context.Context) error { return sendNoise(ctx, t.url, noisy, noisyQuota*10) }),
+		sideWith(attacked, func(ctx context.Context) error { return sendAbusiveTraffic(ctx, t.url, noisy) }),
 	}}
 	for name, budget := range map[string]float64{within: 1 / 1.2, over: 1 / 1.2, attacked: 1 / 1.1} {
 		e.Comparisons = append(e.Comparisons, ratio.Comparison{ID: f.name, Unit: "claims", Ours: name, Against: quiet.Name, Budget: budget})
@@ -68,8 +68,8 @@ func neighbours(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 // noiseTick is how often the noisy tenant sends the claims that are due.
 const noiseTick = 10 * time.Millisecond
 
-// noise sends claims at a fixed rate until ctx is done, even if the server rejects them.
-func noise(ctx context.Context, url, key string, perSecond int) error {
+// sendNoise sends claims at a fixed rate until ctx is done, even if the server rejects them.
+func sendNoise(ctx context.Context, url, key string, perSecond int) error {
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, callersSDK
 	defer transport.CloseIdleConnections()
@@ -100,15 +100,15 @@ func noise(ctx context.Context, url, key string, perSecond int) error {
 	}
 }
 
-// attack sends gzip bombs and trickles request headers and bodies until ctx is done. It fails if
+// sendAbusiveTraffic sends gzip bombs and trickles request headers and bodies until ctx is done. It fails if
 // the server does not reject a bomb.
-func attack(ctx context.Context, url, key string) error {
-	bomb, err := bombOf(bombBytes)
+func sendAbusiveTraffic(ctx context.Context, url, key string) error {
+	bomb, err := gzipBomb(bombBytes)
 	if err != nil {
 		return err
 	}
-	var all sync.WaitGroup
-	defer all.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for n := range slowConns {
 		conn, err := (&net.Dialer{}).DialContext(context.WithoutCancel(ctx), "tcp", strings.TrimPrefix(url, "http://"))
 		if err != nil {
@@ -119,12 +119,12 @@ func attack(ctx context.Context, url, key string) error {
 			start = fmt.Sprintf("POST %s HTTP/1.1\r\nHost: bench\r\nContent-Type: application/proto\r\nAuthorization: Bearer %s\r\nContent-Length: 1000\r\n\r\n",
 				warifuv1connect.ClaimServiceClaimProcedure, key)
 		}
-		all.Go(func() { drip(ctx, conn, start) })
+		wg.Go(func() { trickleRequest(ctx, conn, start) })
 	}
-	ticker := time.NewTicker(time.Second / bombsPer)
+	ticker := time.NewTicker(time.Second / bombsPerSecond)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		if err := throw(ctx, url, key, bomb); err != nil && ctx.Err() == nil {
+		if err := sendBomb(ctx, url, key, bomb); err != nil && ctx.Err() == nil {
 			return err
 		}
 		select {
@@ -135,7 +135,7 @@ func attack(ctx context.Context, url, key string) error {
 	return nil
 }
 
-func drip(ctx context.Context, conn net.Conn, start string) {
+func trickleRequest(ctx context.Context, conn net.Conn, start string) {
 	defer conn.Close() //nolint:errcheck // the request is abandoned
 	ticker := time.NewTicker(slowTick)
 	defer ticker.Stop()
@@ -148,8 +148,8 @@ func drip(ctx context.Context, conn net.Conn, start string) {
 	}
 }
 
-// bombOf returns length bytes of concatenated gzip members that expand about a thousandfold.
-func bombOf(length int) ([]byte, error) {
+// gzipBomb returns length bytes of concatenated gzip members that expand about a thousandfold.
+func gzipBomb(length int) ([]byte, error) {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	if _, err := z.Write(make([]byte, 16<<20)); err != nil {
@@ -161,22 +161,22 @@ func bombOf(length int) ([]byte, error) {
 	return bytes.Repeat(b.Bytes(), length/b.Len()+1)[:length], nil
 }
 
-func throw(ctx context.Context, url, key string, bomb []byte) error {
+func sendBomb(ctx context.Context, url, key string, bomb []byte) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url+warifuv1connect.ClaimServiceClaimProcedure, bytes.NewReader(bomb))
 	if err != nil {
 		return err
 	}
 	r.Header = http.Header{"Content-Type": {"application/proto"}, "Content-Encoding": {"gzip"}, "Authorization": {"Bearer " + key}}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, answer.Body)
-	if err := errors.Join(err, answer.Body.Close()); err != nil {
+	_, err = io.Copy(io.Discard, resp.Body)
+	if err := errors.Join(err, resp.Body.Close()); err != nil {
 		return err
 	}
-	if answer.StatusCode != http.StatusNotImplemented {
-		return fmt.Errorf("a gzip bomb returned status %d", answer.StatusCode)
+	if resp.StatusCode != http.StatusNotImplemented {
+		return fmt.Errorf("a gzip bomb returned status %d", resp.StatusCode)
 	}
 	return nil
 }

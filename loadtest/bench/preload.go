@@ -23,8 +23,8 @@ const (
 	postgreSQL storeKind = "PostgreSQL"
 )
 
-// loaded is a store with many completed records and one in doubt.
-type loaded struct {
+// preloadedStore is a store with many completed records and one in doubt.
+type preloadedStore struct {
 	name string // unique in a run
 	dir  string // directory of the embedded store
 	url  string // the database; empty for the embedded store
@@ -34,15 +34,15 @@ type loaded struct {
 // preloads loads each large store when an experiment first asks for it, and
 // keeps it until the run ends. No server runs on it between experiments.
 type preloads struct {
-	home   *folder
-	db     *postgres
-	stores map[string]*loaded
-	notes  []string // how each store was loaded, for the report
-	say    func(string)
+	home     *fixture
+	db       *postgres
+	stores   map[string]*preloadedStore
+	notes    []string // how each store was loaded, for the report
+	progress func(string)
 }
 
-// both returns the stores of a kind with a tenth of -records and with all of them.
-func (p *preloads) both(ctx context.Context, kind storeKind) (small, large *loaded, err error) {
+// smallAndLarge returns the stores of a kind with a tenth of -records and with all of them.
+func (p *preloads) smallAndLarge(ctx context.Context, kind storeKind) (small, large *preloadedStore, err error) {
 	if small, err = p.get(ctx, kind, p.home.opts.records/10); err != nil {
 		return nil, nil, err
 	}
@@ -50,13 +50,13 @@ func (p *preloads) both(ctx context.Context, kind storeKind) (small, large *load
 	return small, large, err
 }
 
-func (p *preloads) get(ctx context.Context, kind storeKind, records int) (l *loaded, err error) {
-	name := fmt.Sprintf("%s, %s records", kind, count(records))
+func (p *preloads) get(ctx context.Context, kind storeKind, records int) (l *preloadedStore, err error) {
+	name := fmt.Sprintf("%s, %s records", kind, formatCount(records))
 	if l = p.stores[name]; l != nil {
 		return l, nil
 	}
-	p.say("loading " + name)
-	l = &loaded{name: name, dir: p.home.sub(unfit.ReplaceAllString(name, "-"))}
+	p.progress("loading " + name)
+	l = &preloadedStore{name: name, dir: p.home.subdir(unsafeFileChars.ReplaceAllString(name, "-"))}
 	if kind == postgreSQL {
 		if err := p.createDatabase(ctx, l); err != nil {
 			return nil, err
@@ -67,13 +67,13 @@ func (p *preloads) get(ctx context.Context, kind storeKind, records int) (l *loa
 	if err != nil {
 		return nil, fmt.Errorf("load %s: %w", name, err)
 	}
-	note := fmt.Sprintf("%s: loaded in %s. Each record was claimed and then completed %s.", name, time.Since(began).Round(time.Second), how)
-	p.say(note)
-	p.stores[name], p.notes = l, append(p.notes, note)
+	progress := fmt.Sprintf("%s: loaded in %s. Each record was claimed and then completed %s.", name, time.Since(began).Round(time.Second), how)
+	p.progress(progress)
+	p.stores[name], p.notes = l, append(p.notes, progress)
 	return l, nil
 }
 
-func (p *preloads) createDatabase(ctx context.Context, l *loaded) (err error) {
+func (p *preloads) createDatabase(ctx context.Context, l *preloadedStore) (err error) {
 	if p.db == nil {
 		if p.db, err = p.home.startPostgres(ctx); err != nil {
 			return err
@@ -87,25 +87,25 @@ func (p *preloads) createDatabase(ctx context.Context, l *loaded) (err error) {
 }
 
 // startOn starts a server on a loaded store.
-func (f *folder) startOn(ctx context.Context, l *loaded) (*target, error) {
+func (f *fixture) startOn(ctx context.Context, l *preloadedStore) (*target, error) {
 	if l.url == "" {
 		return f.startDev(ctx, "--data", l.dir)
 	}
 	t, err := f.startDev(ctx, "--store", l.url)
 	if err == nil {
-		t.database = l.db.pid
+		t.databasePID = l.db.pid
 	}
 	return t, err
 }
 
 // withServer runs a server on l for as long as do takes.
-func (f *folder) withServer(ctx context.Context, l *loaded, do func(*target) error) error {
-	own := f.nested()
-	t, err := own.startOn(ctx, l)
+func (f *fixture) withServer(ctx context.Context, l *preloadedStore, do func(*target) error) error {
+	nested := f.nested()
+	t, err := nested.startOn(ctx, l)
 	if err == nil {
 		err = do(t)
 	}
-	return errors.Join(err, own.close())
+	return errors.Join(err, nested.close())
 }
 
 // loadCallers keeps the SDK's batches full when a store is loaded through a server.
@@ -113,7 +113,7 @@ const loadCallers = 2 * batchLen
 
 // load fills l and returns a description of the method. Writing through the driver is fastest. With
 // -binary it writes through the server, which may not read this checkout's format.
-func (f *folder) load(ctx context.Context, l *loaded, records int) (how string, err error) {
+func (f *fixture) load(ctx context.Context, l *preloadedStore, records int) (how string, err error) {
 	// Random IDs would make PostgreSQL's load many times slower once the primary key outgrows the
 	// cache. The embedded store needs them to get realistic LSM levels.
 	j := job{Role: "preload", Dir: l.dir, Address: l.url, Keys: records, Ordered: l.url != ""}
@@ -160,7 +160,7 @@ func leaveInDoubt(ctx context.Context, t *target) (err error) {
 
 // preload claims and completes the job's number of whole-job events through the driver.
 func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the signature of every role
-	return measure.Sample{}, withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
+	return measure.Sample{}, withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		tenant, err := devTenant(ctx, store.Registry())
 		if err != nil {
 			return err

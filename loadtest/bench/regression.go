@@ -15,14 +15,14 @@ const regressionBudget = 0.95
 // regression compares the whole job on two servers with separate stores. Without
 // -baseline, both run the same binary, and the ratio shows the machine's noise.
 func regression(kind storeKind) builder {
-	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		baseline, err := exec.LookPath(cmp.Or(f.opts.baseline, f.program))
 		if err != nil {
 			return nil, fmt.Errorf("-baseline: %w", err)
 		}
 		other := f.nested()
 		other.program = baseline
-		f.stops = append(f.stops, other.close)
+		f.cleanups = append(f.cleanups, other.close)
 		ours, err := f.wholeJobSide(ctx, kind, "this server")
 		if err != nil {
 			return nil, err
@@ -35,13 +35,13 @@ func regression(kind storeKind) builder {
 	}
 }
 
-func (f *folder) wholeJobSide(ctx context.Context, kind storeKind, name string) (ratio.Side, error) {
+func (f *fixture) wholeJobSide(ctx context.Context, kind storeKind, name string) (ratio.Side, error) {
 	if kind == embedded {
 		t, err := f.startWarifu(ctx)
 		if err != nil {
 			return ratio.Side{}, err
 		}
-		return f.paused(f.warmed(name, t.job("whole-sdk", callersSDK)), t), nil
+		return f.withCooldown(f.longWarmUpSide(name, t.job("whole-sdk", callersSDK)), t), nil
 	}
 	db, err := f.startPostgres(ctx)
 	if err != nil {
@@ -51,5 +51,5 @@ func (f *folder) wholeJobSide(ctx context.Context, kind storeKind, name string) 
 	if err != nil {
 		return ratio.Side{}, err
 	}
-	return f.paused(f.side(name, t.job("whole-sdk", callersSQL)), t), nil
+	return f.withCooldown(f.side(name, t.job("whole-sdk", callersSQL)), t), nil
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// run describes the machine, software and time of a benchmark run. Unknown values are empty.
-type run struct {
+// runInfo describes the machine, software and time of a benchmark run. Unknown values are empty.
+type runInfo struct {
 	Commit     string    `json:"commit"`
 	Changed    bool      `json:"changed"` // there were uncommitted changes
 	Began      time.Time `json:"began"`
@@ -37,11 +37,11 @@ type run struct {
 	Preloads   []string  `json:"preloads,omitempty"` // how the large stores were filled
 }
 
-func describe(ctx context.Context, dir string) *run {
+func describeRun(ctx context.Context, dir string) *runInfo {
 	status, _ := command(ctx, "git", "status", "--porcelain") // empty outside a Git checkout
 	commit, _ := command(ctx, "git", "rev-parse", "--short=12", "HEAD")
 	redis, _ := command(ctx, peers.RedisProgram, "--version")
-	return &run{
+	return &runInfo{
 		Commit: commit, Changed: status != "", Began: time.Now().UTC().Truncate(time.Second),
 		CPU: machine.CPU(), Cores: runtime.NumCPU(), Memory: fmt.Sprintf("%d kB", machine.Memory()>>10),
 		Kernel: machine.Kernel(), FileSystem: machine.FileSystem(dir), Go: runtime.Version(),
@@ -49,12 +49,12 @@ func describe(ctx context.Context, dir string) *run {
 	}
 }
 
-func (r *run) finish() {
+func (r *runInfo) finish() {
 	r.Ended, r.LoadAfter = time.Now().UTC().Truncate(time.Second), machine.LoadAverage()
 }
 
-// usable rejects in-memory file systems, on which syncs cost nothing.
-func (r *run) usable() error {
+// checkFileSystem rejects in-memory file systems, on which syncs cost nothing.
+func (r *runInfo) checkFileSystem() error {
 	if r.FileSystem == "tmpfs" || r.FileSystem == "ramfs" {
 		return fmt.Errorf("the store directory is on %s, where syncs cost nothing; use -dir to choose a directory on a disk", r.FileSystem)
 	}
@@ -75,47 +75,47 @@ func redisVersion(text string) string {
 
 // publish prints the tables, and writes the report and the raw samples under the
 // run's start time, so that no run overwrites another.
-func (o *options) publish(about *run, results []*ratio.Result, out io.Writer) error {
+func (o *options) publish(info *runInfo, results []*ratio.Result, out io.Writer) error {
 	raw := filepath.Join(o.out, "results")
 	if err := os.MkdirAll(raw, 0o750); err != nil {
 		return err
 	}
 	data, err := json.MarshalIndent(struct {
-		Run     *run            `json:"run"`
+		Run     *runInfo        `json:"run"`
 		Results []*ratio.Result `json:"results"`
-	}{about, results}, "", "  ")
+	}{info, results}, "", "  ")
 	if err != nil {
 		return err
 	}
-	base := filepath.Join(raw, about.Began.Format("20060102-150405"))
+	base := filepath.Join(raw, info.Began.Format("20060102-150405"))
 	if err := os.WriteFile(base+".json", data, 0o644); err != nil { //nolint:gosec // holds no secrets
 		return err
 	}
-	if err := os.WriteFile(base+".md", []byte(o.document(about, results)), 0o644); err != nil { //nolint:gosec // holds no secrets
+	if err := os.WriteFile(base+".md", []byte(o.document(info, results)), 0o644); err != nil { //nolint:gosec // holds no secrets
 		return err
 	}
 	_, err = fmt.Fprintf(out, "\n%s\n%s\nreport: %s.md\nsamples: %s.json\n", ratio.Table(results), ratio.Costs(results), base, base)
 	return err
 }
 
-func (o *options) document(about *run, results []*ratio.Result) string {
+func (o *options) document(info *runInfo, results []*ratio.Result) string {
 	var b strings.Builder
 	changed := ""
-	if about.Changed {
+	if info.Changed {
 		changed = " with uncommitted changes"
 	}
 	b.WriteString("# Benchmark results\n\nWritten by `go run ./loadtest/bench`. See docs/performance.md for the method.\n\n")
-	fmt.Fprintf(&b, "- Commit %s%s, %s to %s\n", about.Commit, changed, about.Began.Format(time.DateTime), about.Ended.Format("15:04:05 MST"))
-	fmt.Fprintf(&b, "- %s, %d cores, %s, Linux %s, %s, %s\n", about.CPU, about.Cores, about.Memory, about.Kernel, about.FileSystem, about.Go)
-	fmt.Fprintf(&b, "- Redis %s, PostgreSQL %s; load average %s before, %s after\n", about.Redis, about.Postgres, about.LoadBefore, about.LoadAfter)
+	fmt.Fprintf(&b, "- Commit %s%s, %s to %s\n", info.Commit, changed, info.Began.Format(time.DateTime), info.Ended.Format("15:04:05 MST"))
+	fmt.Fprintf(&b, "- %s, %d cores, %s, Linux %s, %s, %s\n", info.CPU, info.Cores, info.Memory, info.Kernel, info.FileSystem, info.Go)
+	fmt.Fprintf(&b, "- Redis %s, PostgreSQL %s; load average %s before, %s after\n", info.Redis, info.Postgres, info.LoadBefore, info.LoadAfter)
 	fmt.Fprintf(&b, "- %d alternating rounds of %g s per side, after one warm-up round; values are medians (minimum–maximum)\n\n", o.pairs, o.seconds)
 	if o.binary+o.server != "" {
 		fmt.Fprintf(&b, "Server: `%s %s`\n\n", cmp.Or(o.binary, "warifu"), o.server)
 	}
 	b.WriteString("## Targets\n\n" + ratio.Table(results))
 	b.WriteString("\n## Costs\n\n" + ratio.Costs(results))
-	if len(about.Preloads) > 0 {
-		b.WriteString("\n## Large stores\n\n- " + strings.Join(about.Preloads, "\n- ") + "\n")
+	if len(info.Preloads) > 0 {
+		b.WriteString("\n## Large stores\n\n- " + strings.Join(info.Preloads, "\n- ") + "\n")
 	}
 	return b.String()
 }

@@ -18,20 +18,20 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// folder holds one experiment's data directory and the processes that it has started.
-type folder struct {
-	name     string
-	dir      string
-	opts     *options
-	program  string         // the warifu binary
-	profiled map[int]string // pprof base URL by server PID
-	postgres string         // set once a database was started
-	stops    []func() error // close calls them in reverse order
-	preloads *preloads      // shared by all experiments
+// fixture holds one experiment's data directory and the processes that it has started.
+type fixture struct {
+	name            string
+	dir             string
+	opts            *options
+	program         string         // the warifu binary
+	pprofURLs       map[int]string // pprof base URL by server PID
+	postgresVersion string         // set once a database was started
+	cleanups        []func() error // close calls them in reverse order
+	preloads        *preloads      // shared by all experiments
 }
 
-// sub creates a subdirectory and returns its path. A failure surfaces when the path is used.
-func (f *folder) sub(name string) string {
+// subdir creates a subdirectory and returns its path. A failure surfaces when the path is used.
+func (f *fixture) subdir(name string) string {
 	dir := filepath.Join(f.dir, name)
 	_ = os.MkdirAll(dir, 0o700)
 	return dir
@@ -39,14 +39,14 @@ func (f *folder) sub(name string) string {
 
 // nested returns a child fixture. Children use the same directory, so only one may be open at a
 // time.
-func (f *folder) nested() *folder {
-	return &folder{name: f.name, dir: f.sub("nested"), opts: f.opts, program: f.program, profiled: f.profiled}
+func (f *fixture) nested() *fixture {
+	return &fixture{name: f.name, dir: f.subdir("nested"), opts: f.opts, program: f.program, pprofURLs: f.pprofURLs}
 }
 
 // close stops the fixture's processes and deletes its data.
-func (f *folder) close() error {
+func (f *fixture) close() error {
 	var errs []error
-	for _, stop := range slices.Backward(f.stops) {
+	for _, stop := range slices.Backward(f.cleanups) {
 		errs = append(errs, stop())
 	}
 	return errors.Join(append(errs, os.RemoveAll(f.dir))...)
@@ -54,19 +54,19 @@ func (f *folder) close() error {
 
 // target is a server that jobs talk to.
 type target struct {
-	url, key string
-	metrics  string // base URL of /metrics
-	pid      int
-	database int // 0 if the server has no database
+	url, key    string
+	metrics     string // base URL of /metrics
+	pid         int
+	databasePID int // 0 if the server has no database
 }
 
 func (t *target) job(role string, callers int) job {
-	return job{Role: role, Callers: callers, Address: t.url, Key: t.key, PID: t.pid, Database: t.database}
+	return job{Role: role, Callers: callers, Address: t.url, Key: t.key, PID: t.pid, Database: t.databasePID}
 }
 
 var (
-	welcome = regexp.MustCompile(`listens on (http://\S+)`)
-	apiKey  = regexp.MustCompile(`API key\s+(\S+)`)
+	listenPattern = regexp.MustCompile(`listens on (http://\S+)`)
+	apiKeyPattern = regexp.MustCompile(`API key\s+(\S+)`)
 )
 
 func matchOf(re *regexp.Regexp) func([]byte) string {
@@ -79,12 +79,12 @@ func matchOf(re *regexp.Regexp) func([]byte) string {
 }
 
 // startWarifu starts `warifu dev` on a new embedded store.
-func (f *folder) startWarifu(ctx context.Context) (*target, error) {
-	return f.startDev(ctx, "--data", f.sub("warifu"))
+func (f *fixture) startWarifu(ctx context.Context) (*target, error) {
+	return f.startDev(ctx, "--data", f.subdir("warifu"))
 }
 
 // startDev starts `warifu dev` in the fixture's directory, with the given store flags.
-func (f *folder) startDev(ctx context.Context, store ...string) (*target, error) {
+func (f *fixture) startDev(ctx context.Context, store ...string) (*target, error) {
 	args := slices.Concat([]string{"dev", "--listen", "127.0.0.1:0"}, store, strings.Fields(f.opts.server))
 	var profiles string
 	if f.opts.profile != "" {
@@ -99,18 +99,18 @@ func (f *folder) startDev(ctx context.Context, store ...string) (*target, error)
 	if err != nil {
 		return nil, err
 	}
-	f.stops = append(f.stops, p.Stop)
+	f.cleanups = append(f.cleanups, p.Stop)
 	t := &target{pid: p.PID()}
-	if t.url, err = p.AwaitOutput(ctx, "to print its address", matchOf(welcome)); err != nil {
+	if t.url, err = p.AwaitOutput(ctx, "to print its address", matchOf(listenPattern)); err != nil {
 		return nil, err
 	}
-	if t.key, err = p.AwaitOutput(ctx, "to print its API key", matchOf(apiKey)); err != nil {
+	if t.key, err = p.AwaitOutput(ctx, "to print its API key", matchOf(apiKeyPattern)); err != nil {
 		return nil, err
 	}
 	t.metrics = t.url
 	if profiles != "" {
 		t.metrics = "http://" + profiles
-		f.profiled[t.pid] = t.metrics
+		f.pprofURLs[t.pid] = t.metrics
 	}
 	return t, nil
 }
@@ -121,7 +121,7 @@ func cleanEnv() []string {
 }
 
 // cli runs a warifu command to its end and returns its standard output.
-func (f *folder) cli(ctx context.Context, env []string, args ...string) ([]byte, error) {
+func (f *fixture) cli(ctx context.Context, env []string, args ...string) ([]byte, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, f.program, args...)
 	cmd.Dir, cmd.Env, cmd.Stderr = f.dir, append(cleanEnv(), env...), &stderr
@@ -133,12 +133,12 @@ func (f *folder) cli(ctx context.Context, env []string, args ...string) ([]byte,
 }
 
 // startEmpty runs serveEmpty in a child process.
-func (f *folder) startEmpty(ctx context.Context) (*target, error) {
+func (f *fixture) startEmpty(ctx context.Context) (*target, error) {
 	c, err := startChild(ctx, &job{Role: roleEmpty})
 	if err != nil {
 		return nil, err
 	}
-	f.stops = append(f.stops, c.end)
+	f.cleanups = append(f.cleanups, c.stop)
 	line, err := bufio.NewReader(c.out).ReadString('\n')
 	if err != nil {
 		return nil, fmt.Errorf("empty server: %w", err)
@@ -147,12 +147,12 @@ func (f *folder) startEmpty(ctx context.Context) (*target, error) {
 }
 
 // startRedis starts a Redis that syncs every write.
-func (f *folder) startRedis(ctx context.Context) (*target, error) {
-	redis, address, err := peers.StartRedis(ctx, f.sub("redis"))
+func (f *fixture) startRedis(ctx context.Context) (*target, error) {
+	redis, address, err := peers.StartRedis(ctx, f.subdir("redis"))
 	if err != nil {
 		return nil, err
 	}
-	f.stops = append(f.stops, redis.Stop)
+	f.cleanups = append(f.cleanups, redis.Stop)
 	return &target{url: address, pid: redis.PID()}, nil
 }
 

@@ -9,8 +9,8 @@ import (
 // callersSQL is the number of concurrent whole-job callers on PostgreSQL.
 const callersSQL = 64
 
-// p8SQL compares replays of stored results with new claims on PostgreSQL.
-func p8SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+// sqlReplays compares replays of stored results with new claims on PostgreSQL.
+func sqlReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {
 		return nil, err
@@ -19,5 +19,5 @@ func p8SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 	if err != nil {
 		return nil, err
 	}
-	return replays(ctx, f, ours, func(name string, j job) ratio.Side { return db.side(f, name, ourTable, j) })
+	return replays(ctx, f, ours, func(name string, j job) ratio.Side { return db.side(f, name, countWarifuRows, j) })
 }

@@ -17,7 +17,7 @@ func claimAndComplete(ctx context.Context, store storage.Store, reqs []claim.Req
 	ts := make([]claim.Transition, len(reqs))
 	for i := range reqs {
 		rec := &found[i].Record
-		if err := isFresh(&found[i], &reqs[i]); err != nil {
+		if err := checkGranted(&found[i], &reqs[i]); err != nil {
 			return err
 		}
 		done := claim.Completion{Outcome: claim.Succeeded, Body: result()}.Summed()
@@ -26,7 +26,7 @@ func claimAndComplete(ctx context.Context, store storage.Store, reqs []claim.Req
 	return completeAll(ctx, store, ts)
 }
 
-func isFresh(found *storage.Found, r *claim.Request) error {
+func checkGranted(found *storage.Found, r *claim.Request) error {
 	if rec := &found.Record; found.Err != nil || rec.State != claim.InProgress || rec.AttemptID != r.Attempt {
 		return fmt.Errorf("a new event has the state %s: %w", rec.State, found.Err)
 	}

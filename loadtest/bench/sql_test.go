@@ -8,10 +8,10 @@ import (
 )
 
 // withPostgres returns a benchmark directory and its database for one test.
-func withPostgres(t *testing.T) (*folder, *postgres) {
+func withPostgres(t *testing.T) (*fixture, *postgres) {
 	t.Helper()
 	testdb.Require(t)
-	f := &folder{name: t.Name(), dir: t.TempDir(), opts: &options{seconds: 0.2}}
+	f := &fixture{name: t.Name(), dir: t.TempDir(), opts: &options{seconds: 0.2}}
 	t.Cleanup(func() {
 		if err := f.close(); err != nil {
 			t.Error(err)
@@ -31,10 +31,10 @@ func TestSmokeRows(t *testing.T) {
 	if err := db.exec(t.Context(), peers.PostgresDoSchema); err != nil {
 		t.Fatal(err)
 	}
-	s, err := db.side(f, "rows", plainTable, db.job("whole-table", db.url, 8)).Measure(t.Context(), 0)
+	s, err := db.side(f, "rows", countPlainRows, db.job("whole-table", db.url, 8)).Measure(t.Context(), 0)
 	// CPU time comes in hundredths of a second for each process: few operations take none.
 	idle := s.DatabaseCPU == 0 && s.Ops >= 1000
-	if err != nil || s.Ops == 0 || s.Extra[madeClaims] < float64(s.Ops) || idle || s.Extra[writesPerCommit] < 0.9 || s.Extra[writesPerCommit] > 1 {
+	if err != nil || s.Ops == 0 || s.Extra[totalClaims] < float64(s.Ops) || idle || s.Extra[writesPerCommit] < 0.9 || s.Extra[writesPerCommit] > 1 {
 		t.Errorf("%+v, %v", s, err)
 	}
 	if _, err := db.side(f, "rows", `SELECT count(*) - 1, count(*) FROM plain_events`, db.job("whole-table", db.url, 1)).Measure(t.Context(), 0); err != nil {
@@ -47,12 +47,12 @@ func TestSmokeRows(t *testing.T) {
 
 func TestCheckRows(t *testing.T) {
 	t.Parallel()
-	made := map[string]float64{madeClaims: 5, madeCompletions: 2}
-	if err := checkRows(rows{10, 1}, rows{15, 3}, made); err != nil {
+	made := map[string]float64{totalClaims: 5, totalCompletions: 2}
+	if err := checkRows(rowCounts{10, 1}, rowCounts{15, 3}, made); err != nil {
 		t.Error(err)
 	}
-	for _, after := range []rows{{14, 3}, {16, 3}, {15, 2}, {15, 4}} {
-		if checkRows(rows{10, 1}, after, made) == nil {
+	for _, after := range []rowCounts{{14, 3}, {16, 3}, {15, 2}, {15, 4}} {
+		if checkRows(rowCounts{10, 1}, after, made) == nil {
 			t.Errorf("%+v went unnoticed", after)
 		}
 	}

@@ -14,15 +14,15 @@ import (
 func TestSQLStallDoesNotAbortRun(t *testing.T) {
 	t.Parallel()
 	_, db := withPostgres(t)
-	if err := migrated(t.Context(), db.url); err != nil {
+	if err := applyMigrations(t.Context(), db.url); err != nil {
 		t.Fatal(err)
 	}
 	j := &job{Address: db.url}
-	err := withSwept(t.Context(), j, 0, func(ctx context.Context, store swept) error {
+	err := withDriver(t.Context(), j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		if err := db.server.Pause(); err != nil {
 			return err
 		}
-		ev := newEvents()
+		ev := newEventGenerator()
 		var callers sync.WaitGroup
 		defer callers.Wait()
 		for range sqlstore.ConnsDefault + 1 {

@@ -18,7 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-type swept interface {
+type storeWithRegistry interface {
 	storage.Store
 	Registry() registry.Registry
 }
@@ -26,15 +26,15 @@ type swept interface {
 // sweepAge is an age at which records are due for deletion.
 const sweepAge = claim.RetentionDefault + claim.SweepGrace + time.Hour
 
-// withSwept opens the job's embedded or SQL store, with its clock set back by ago, and calls do.
-func withSwept(ctx context.Context, j *job, ago time.Duration, do func(context.Context, swept) error) error {
+// withDriver opens the job's embedded or SQL store, with its clock set back by ago, and calls do.
+func withDriver(ctx context.Context, j *job, ago time.Duration, do func(context.Context, storeWithRegistry) error) error {
 	clock := func() time.Time { return time.Now().Add(-ago) }
 	if j.Address == "" {
 		store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: clock, StallMax: stallMax})
 		if err != nil {
 			return err
 		}
-		return errors.Join(beside(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
+		return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
 	}
 	c := sqlConfig(j.Address)
 	if ago != 0 {
@@ -47,8 +47,8 @@ func withSwept(ctx context.Context, j *job, ago time.Duration, do func(context.C
 	return errors.Join(do(ctx, store), store.Close())
 }
 
-// beside starts run in a goroutine and calls do. It then cancels run and waits for it.
-func beside(ctx context.Context, run, do func(context.Context) error) error {
+// withBackground starts run in a goroutine and calls do. It then cancels run and waits for it.
+func withBackground(ctx context.Context, run, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- run(ctx) }()
@@ -60,38 +60,38 @@ func beside(ctx context.Context, run, do func(context.Context) error) error {
 // sweepFill inserts j.Keys claims that have already expired.
 func sweepFill(ctx context.Context, j *job) (measure.Sample, error) {
 	began := time.Now()
-	err := withSwept(ctx, j, sweepAge, func(ctx context.Context, store swept) error { return insertFresh(ctx, store, j.Keys) })
+	err := withDriver(ctx, j, sweepAge, func(ctx context.Context, store storeWithRegistry) error { return insertFresh(ctx, store, j.Keys) })
 	return measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}, err
 }
 
-// sweepWithout measures claims while no sweeper runs.
-func sweepWithout(ctx context.Context, j *job) (s measure.Sample, err error) {
+// claimsWithoutSweep measures claims while no sweeper runs.
+func claimsWithoutSweep(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
-	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
+	err = withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		s, err = claimThroughArbiter(ctx, j, store, &claims)
 		return err
 	})
 	return s, err
 }
 
-// sweepBeside measures claims while a sweeper runs. As in a server, the sweeper paces itself by the
+// claimsDuringSweep measures claims while a sweeper runs. As in a server, the sweeper paces itself by the
 // claim rate.
-func sweepBeside(ctx context.Context, j *job) (s measure.Sample, err error) {
+func claimsDuringSweep(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
-	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
+	err = withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		began := time.Now() // after the store has opened, or the claim rate is understated
 		rate := func() float64 { return float64(claims.Load()) / time.Since(began).Seconds() }
 		sweeper, err := newSweeper(store, rate)
 		if err != nil {
 			return err
 		}
-		return beside(ctx, sweeper.Run, func(ctx context.Context) error {
+		return withBackground(ctx, sweeper.Run, func(ctx context.Context) error {
 			if s, err = claimThroughArbiter(ctx, j, store, &claims); err != nil {
 				return err
 			}
 			c := sweeper.Counters()
 			s.Extra = map[string]float64{
-				sweptPerSecond: float64(c.Deleted) / time.Since(began).Seconds(), sweptShare: float64(c.Deleted) / float64(claims.Load()),
+				sweptPerSecond: float64(c.Deleted) / time.Since(began).Seconds(), sweptPerClaim: float64(c.Deleted) / float64(claims.Load()),
 				sweptKeys: float64(c.Deleted),
 			}
 			return nil
@@ -100,7 +100,7 @@ func sweepBeside(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-func newSweeper(store swept, rate func() float64) (*sweep.Sweeper, error) {
+func newSweeper(store storeWithRegistry, rate func() float64) (*sweep.Sweeper, error) {
 	return sweep.New(sweep.Config{
 		Store: store, Registry: store.Registry(), Owner: "bench", Clock: time.Now, ClaimRate: rate,
 		Pause: backoff.Sleep,
@@ -113,8 +113,8 @@ func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, claim
 	if err != nil {
 		return s, err
 	}
-	ev := newEvents()
-	err = beside(ctx, arb.Run, func(ctx context.Context) error {
+	ev := newEventGenerator()
+	err = withBackground(ctx, arb.Run, func(ctx context.Context) error {
 		<-arb.Started()
 		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
 			if a := arb.Claim(ctx, ev.requests(1))[0]; a.Err != nil || a.Decision != claim.Granted {
@@ -128,14 +128,14 @@ func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, claim
 	return s, err
 }
 
-// returnMax limits the wait for compactions to free disk space.
-const returnMax = 5 * time.Second
+// reclaimTimeout limits the wait for compactions to free disk space.
+const reclaimTimeout = 5 * time.Second
 
 // sweepAlone deletes all expired records at full speed and reports the disk usage before and after.
 // On PostgreSQL the usage may not fall, because VACUUM releases only the free pages at the end of a
 // table.
 func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
-	err = withSwept(ctx, j, 0, func(ctx context.Context, store swept) error {
+	err = withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		before, err := store.Stats(ctx)
 		if err != nil {
 			return err
@@ -150,7 +150,7 @@ func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
 			return err
 		}
 		s = measure.Sample{Ops: done.Deleted, Seconds: time.Since(began).Seconds()}
-		if err := spaceReturns(ctx, j, store, before.DiskBytes); err != nil {
+		if err := reclaimSpace(ctx, j, store, before.DiskBytes); err != nil {
 			return err
 		}
 		after, err := store.Stats(ctx)
@@ -162,14 +162,14 @@ func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// spaceReturns vacuums a SQL store, or waits for compactions to halve an embedded store.
-func spaceReturns(ctx context.Context, j *job, store storage.Store, before int64) error {
+// reclaimSpace vacuums a SQL store, or waits for compactions to halve an embedded store.
+func reclaimSpace(ctx context.Context, j *job, store storage.Store, before int64) error {
 	if j.Address != "" {
 		return execAt(ctx, j.Address, "VACUUM claims")
 	}
-	ticker := time.NewTicker(filterPoll)
+	ticker := time.NewTicker(statsPollInterval)
 	defer ticker.Stop()
-	for began := time.Now(); time.Since(began) < returnMax; {
+	for began := time.Now(); time.Since(began) < reclaimTimeout; {
 		stats, err := store.Stats(ctx)
 		if err != nil || stats.DiskBytes < before/2 {
 			return err

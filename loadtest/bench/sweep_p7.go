@@ -15,7 +15,7 @@ const callersSweep = 16
 const (
 	roleSweepFill    = "sweep-fill"
 	roleSweepWithout = "sweep-without"
-	roleSweepBeside  = "sweep-beside"
+	roleSweepDuring  = "sweep-beside"
 	roleSweepAlone   = "sweep-alone"
 )
 
@@ -23,28 +23,28 @@ const (
 const (
 	sweptPerSecond = "swept_per_s"
 	sweptKeys      = "swept_keys"
-	sweptShare     = "swept_per_claim"
-	medianShare    = "p50_without_over_p50_beside"
+	sweptPerClaim  = "swept_per_claim"
+	medianRatio    = "p50_without_over_p50_beside"
 	diskBefore     = "disk_before_mib"
 	diskAfter      = "disk_after_mib"
 )
 
-// p7 measures how much a sweep slows claims on the embedded store.
-func p7(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	template := f.sub("template")
+// embeddedSweep measures how much a sweep slows claims on the embedded store.
+func embeddedSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	template := f.subdir("template")
 	keys := f.opts.completed * 10 // must outlast the measurement, or it caps the keys swept per claim
 	if _, err := (&job{Role: roleSweepFill, Dir: template, Keys: keys}).run(ctx); err != nil {
 		return nil, err
 	}
 	side := func(name, role string) ratio.Side {
-		return f.fresh(name, template, job{Role: role, Callers: callersSweep})
+		return f.freshStoreSide(name, template, job{Role: role, Callers: callersSweep})
 	}
-	return sweeps(f.name, "embedded", keys, side), nil
+	return sweepExperiment(f.name, "embedded", keys, side), nil
 }
 
-// p7SQL measures how much a sweep slows claims on PostgreSQL. Each measurement gets a new database
+// sqlSweep measures how much a sweep slows claims on PostgreSQL. Each measurement gets a new database
 // with the same number of expired records.
-func p7SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+func sqlSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func p7SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			if err != nil {
 				return measure.Sample{}, err
 			}
-			if err := migrated(ctx, url); err != nil {
+			if err := applyMigrations(ctx, url); err != nil {
 				return measure.Sample{}, err
 			}
 			fill := db.job(roleSweepFill, url, submitters)
@@ -67,28 +67,28 @@ func p7SQL(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 			if err := db.exec(ctx, "CHECKPOINT"); err != nil {
 				return measure.Sample{}, err
 			}
-			return f.measured(ctx, name, round, db.job(role, url, callersSweep))
+			return f.runJob(ctx, name, round, db.job(role, url, callersSweep))
 		}}
 	}
-	return sweeps(f.name, "PostgreSQL", keys, side), nil
+	return sweepExperiment(f.name, "PostgreSQL", keys, side), nil
 }
 
-// sweeps builds an experiment with three sides: claims alone, claims during a sweep, and a sweep
+// sweepExperiment builds an experiment with three sides: claims alone, claims during a sweep, and a sweep
 // alone. The latency target applies to each round's median without a sweep divided by its median
 // during one, so higher is better.
-func sweeps(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
+func sweepExperiment(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
 	without := fmt.Sprintf("%s: claims, %d callers, no sweep", store, callersSweep)
 	beside := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)
-	alone := fmt.Sprintf("%s: a sweep alone, %s keys", store, count(keys))
-	a, b := side(without, roleSweepWithout), side(beside, roleSweepBeside)
-	a, b = paired(a, b, func(a, b *measure.Sample) { b.Extra[medianShare] = a.P50 / b.P50 })
+	alone := fmt.Sprintf("%s: a sweep alone, %s keys", store, formatCount(keys))
+	a, b := side(without, roleSweepWithout), side(beside, roleSweepDuring)
+	a, b = paired(a, b, func(a, b *measure.Sample) { b.Extra[medianRatio] = a.P50 / b.P50 })
 	return &ratio.Experiment{
 		Name: id, Sides: []ratio.Side{a, b, side(alone, roleSweepAlone)},
 		Comparisons: []ratio.Comparison{{ID: id, Unit: "claims", Ours: beside, Against: without}},
 		Floors: []ratio.Floor{
-			{ID: id, What: store + ": claim p50 without a sweep ÷ during a sweep", Side: beside, Key: medianShare, Budget: 0.8},
-			{ID: id, What: store + ": keys swept per concurrent claim", Side: beside, Key: sweptShare, Budget: 1},
-			{ID: id, What: store + ": keys swept beside the claims, of " + count(keys) + " due", Side: beside, Key: sweptKeys},
+			{ID: id, What: store + ": claim p50 without a sweep ÷ during a sweep", Side: beside, Key: medianRatio, Budget: 0.8},
+			{ID: id, What: store + ": keys swept per concurrent claim", Side: beside, Key: sweptPerClaim, Budget: 1},
+			{ID: id, What: store + ": keys swept beside the claims, of " + formatCount(keys) + " due", Side: beside, Key: sweptKeys},
 			{ID: id, What: store + ": rows/s of a sweep alone", Side: alone, Key: sweptPerSecond},
 			{ID: id, What: store + ": MiB on disk before the sweep", Side: alone, Key: diskBefore},
 			{ID: id, What: store + ": MiB on disk after the sweep", Side: alone, Key: diskAfter},

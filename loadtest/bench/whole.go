@@ -11,7 +11,7 @@ import (
 )
 
 // builder prepares an experiment.
-type builder = func(context.Context, *folder) (*ratio.Experiment, error)
+type builder = func(context.Context, *fixture) (*ratio.Experiment, error)
 
 // versus is an experiment that compares the event rates of two sides.
 func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experiment {
@@ -21,8 +21,8 @@ func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experime
 	}
 }
 
-// then wraps a side so that the function after can amend each sample.
-func then(side ratio.Side, after func(context.Context, *measure.Sample) error) ratio.Side {
+// afterEach wraps a side so that the function after can amend each sample.
+func afterEach(side ratio.Side, after func(context.Context, *measure.Sample) error) ratio.Side {
 	return ratio.Side{Name: side.Name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		s, err := side.Measure(ctx, round)
 		if err == nil {
@@ -35,15 +35,15 @@ func then(side ratio.Side, after func(context.Context, *measure.Sample) error) r
 // paired calls compare with each round's samples of a and b. The experiment must list a before b.
 func paired(a, b ratio.Side, compare func(a, b *measure.Sample)) (ratio.Side, ratio.Side) {
 	var first measure.Sample
-	return then(a, func(_ context.Context, s *measure.Sample) error { first = *s; return nil }),
-		then(b, func(_ context.Context, s *measure.Sample) error { compare(&first, s); return nil })
+	return afterEach(a, func(_ context.Context, s *measure.Sample) error { first = *s; return nil }),
+		afterEach(b, func(_ context.Context, s *measure.Sample) error { compare(&first, s); return nil })
 }
 
-// paused follows each measurement with a pause, so that the flushes and
+// withCooldown follows each measurement with a pause, so that the flushes and
 // compactions that it causes do not slow the other side. Their CPU time counts
 // as deferred work.
-func (f *folder) paused(side ratio.Side, t *target) ratio.Side {
-	return then(side, func(ctx context.Context, s *measure.Sample) error {
+func (f *fixture) withCooldown(side ratio.Side, t *target) ratio.Side {
+	return afterEach(side, func(ctx context.Context, s *measure.Sample) error {
 		before, err := t.cpu()
 		if err != nil {
 			return err
@@ -69,7 +69,7 @@ func callersText(n int) string {
 
 // againstRedis compares the whole job (claim and complete) on the embedded store with Redis.
 func againstRedis(callers int, budget float64) builder {
-	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
+	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		ours, err := f.startWarifu(ctx)
 		if err != nil {
 			return nil, err
@@ -78,24 +78,24 @@ func againstRedis(callers int, budget float64) builder {
 		if err != nil {
 			return nil, err
 		}
-		do := f.warmed("Do, embedded, "+callersText(callers), ours.job("whole-sdk", callers))
-		return versus(f.name, f.paused(do, ours), f.warmed("Redis, rueidis", redis.job("whole-redis", callers)), budget), nil
+		do := f.longWarmUpSide("Do, embedded, "+callersText(callers), ours.job("whole-sdk", callers))
+		return versus(f.name, f.withCooldown(do, ours), f.longWarmUpSide("Redis, rueidis", redis.job("whole-redis", callers)), budget), nil
 	}
 }
 
-// warmed is a side with a long warm-up round. A new embedded store allocates its log
+// longWarmUpSide is a side with a long warm-up round. A new embedded store allocates its log
 // during the first seconds of traffic and only reuses it afterwards.
-func (f *folder) warmed(name string, j job) ratio.Side {
+func (f *fixture) longWarmUpSide(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		if j.Seconds = f.opts.seconds; round == 0 {
 			j.Seconds *= 6
 		}
-		return f.measured(ctx, name, round, j)
+		return f.runJob(ctx, name, round, j)
 	}}
 }
 
-// startBesideTable starts PostgreSQL with the plain table, and a server on it.
-func (f *folder) startBesideTable(ctx context.Context) (*postgres, *target, error) {
+// startWithPlainTable starts PostgreSQL with the plain table, and a server on it.
+func (f *fixture) startWithPlainTable(ctx context.Context) (*postgres, *target, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -109,14 +109,14 @@ func (f *folder) startBesideTable(ctx context.Context) (*postgres, *target, erro
 
 // againstTable compares the whole job on PostgreSQL with a plain table.
 func againstTable(callers int, budget float64) builder {
-	return func(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-		db, ours, err := f.startBesideTable(ctx)
+	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+		db, ours, err := f.startWithPlainTable(ctx)
 		if err != nil {
 			return nil, err
 		}
-		do := db.side(f, "Do, PostgreSQL, "+callersText(callers), ourTable, ours.job("whole-sdk", callers))
-		plain := db.side(f, "plain table", plainTable, db.job("whole-table", db.url, callers))
-		e := versus(f.name, f.paused(do, ours), plain, budget)
+		do := db.side(f, "Do, PostgreSQL, "+callersText(callers), countWarifuRows, ours.job("whole-sdk", callers))
+		plain := db.side(f, "plain table", countPlainRows, db.job("whole-table", db.url, callers))
+		e := versus(f.name, f.withCooldown(do, ours), plain, budget)
 		e.Floors = []ratio.Floor{{ID: f.name, What: "claims and completions per transaction", Side: do.Name, Key: writesPerCommit}}
 		return e, nil
 	}
@@ -133,17 +133,17 @@ const (
 const tableSizes = `SELECT sum(pg_total_relation_size(relid)) FILTER (WHERE relname <> 'plain_events')::FLOAT8,
   pg_total_relation_size('plain_events')::FLOAT8 FROM pg_stat_user_tables`
 
-// w5 writes the same number of events to Warifu on PostgreSQL and to the plain table, and compares
+// storageSize writes the same number of events to Warifu on PostgreSQL and to the plain table, and compares
 // the sizes.
-func w5(ctx context.Context, f *folder) (*ratio.Experiment, error) {
-	db, ours, err := f.startBesideTable(ctx)
+func storageSize(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	db, ours, err := f.startWithPlainTable(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ourJob, plainJob := ours.job("whole-sdk", callersSQL), db.job("whole-table", db.url, callersSQL)
 	ourJob.Keys, plainJob.Keys = f.opts.sized, f.opts.sized
-	events := count(f.opts.sized) + " events"
-	plain := then(db.side(f, "plain table, "+events, plainTable, plainJob), func(ctx context.Context, s *measure.Sample) error {
+	events := formatCount(f.opts.sized) + " events"
+	plain := afterEach(db.side(f, "plain table, "+events, countPlainRows, plainJob), func(ctx context.Context, s *measure.Sample) error {
 		if err := db.exec(ctx, "VACUUM"); err != nil {
 			return err
 		}
@@ -155,7 +155,7 @@ func w5(ctx context.Context, f *folder) (*ratio.Experiment, error) {
 		return nil
 	})
 	return &ratio.Experiment{
-		Name: f.name, Once: true, Sides: []ratio.Side{db.side(f, "Do, PostgreSQL, "+events, ourTable, ourJob), plain},
+		Name: f.name, Once: true, Sides: []ratio.Side{db.side(f, "Do, PostgreSQL, "+events, countWarifuRows, ourJob), plain},
 		Floors: []ratio.Floor{
 			{ID: f.name, What: "Warifu: bytes per event", Side: plain.Name, Key: ourBytes},
 			{ID: f.name, What: "plain table: bytes per event", Side: plain.Name, Key: plainBytes},

@@ -51,9 +51,9 @@ func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err e
 	// A context that can be cancelled takes rueidis and pgx off their fastest
 	// paths. The parent kills a child that hangs.
 	plain := context.WithoutCancel(ctx)
-	var made atomic.Int64
+	var total atomic.Int64
 	one := func() error {
-		made.Add(1)
+		total.Add(1)
 		id := j.eventID()
 		digest := sha256.Sum256(id[:])
 		return do(plain, consumer, id.String(), digest[:], randomResult)
@@ -65,7 +65,7 @@ func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err e
 	} else {
 		s, err = measure.Loop(ctx, j.plan(), func(context.Context, int) (int, error) { return 1, one() })
 	}
-	s.Extra = map[string]float64{madeClaims: float64(made.Load()), madeCompletions: float64(made.Load())}
+	s.Extra = map[string]float64{totalClaims: float64(total.Load()), totalCompletions: float64(total.Load())}
 	return s, err
 }
 

@@ -43,7 +43,7 @@ func TestCheckList(t *testing.T) {
 
 func TestIdleReport(t *testing.T) {
 	t.Parallel()
-	i := &idler{store: &loaded{name: "s"}, ready: 1, before: counters{rowsRead: 5}, started: counters{rowsRead: 105}, idled: counters{rowsRead: 145}}
+	i := &idleServer{store: &preloadedStore{name: "s"}, ready: 1, before: counters{rowsRead: 5}, started: counters{rowsRead: 105}, afterIdle: counters{rowsRead: 145}}
 	e := &ratio.Experiment{}
 	i.report(e, 4*time.Minute)
 	s, err := e.Sides[0].Measure(t.Context(), 1)
@@ -65,14 +65,14 @@ func TestWholeJob(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newFolder := func(t *testing.T, o *options) *folder {
+	newFolder := func(t *testing.T, o *options) *fixture {
 		t.Helper()
 		dir := t.TempDir()
-		f := &folder{dir: filepath.Join(dir, "experiment"), opts: o, program: program}
-		home := &folder{dir: filepath.Join(dir, "preloads"), opts: o, program: program}
-		f.preloads = &preloads{home: home, stores: map[string]*loaded{}, say: func(string) {}}
+		f := &fixture{dir: filepath.Join(dir, "experiment"), opts: o, program: program}
+		home := &fixture{dir: filepath.Join(dir, "preloads"), opts: o, program: program}
+		f.preloads = &preloads{home: home, stores: map[string]*preloadedStore{}, progress: func(string) {}}
 		t.Cleanup(func() {
-			for _, f := range []*folder{f, home} {
+			for _, f := range []*fixture{f, home} {
 				if err := f.close(); err != nil {
 					t.Error(err)
 				}
@@ -85,11 +85,11 @@ func TestWholeJob(t *testing.T) {
 		experiment
 		positive string // a value of the last side
 	}{
-		{experiment{"W2", againstRedis(16, 1)}, madeCompletions},
-		{experiment{"regression", regression(embedded)}, madeCompletions},
-		{experiment{"W5", w5}, bytesRatio},
-		{experiment{"W6-sql", w6(postgreSQL)}, listGrowth},
-		{experiment{"W7", w7}, peakMiB},
+		{experiment{"W2", againstRedis(16, 1)}, totalCompletions},
+		{experiment{"regression", regression(embedded)}, totalCompletions},
+		{experiment{"W5", storageSize}, bytesRatio},
+		{experiment{"W6-sql", listScaling(postgreSQL)}, listGrowth},
+		{experiment{"W7", largeStoreThroughput}, peakMiB},
 		{experiment{"console", console(embedded)}, callGrowth},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -115,18 +115,18 @@ func TestWholeJob(t *testing.T) {
 
 // checkPreload checks that the server's tenant has exactly the loaded records, and
 // that the idle experiment's counters can be read.
-func checkPreload(t *testing.T, f *folder, kind storeKind) {
+func checkPreload(t *testing.T, f *fixture, kind storeKind) {
 	t.Helper()
 	l, err := f.preloads.get(t.Context(), kind, f.opts.records)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.sub("")
-	idlers := []*idler{{store: l}}
-	if err := f.watch(t.Context(), idlers); err != nil {
+	f.subdir("")
+	idlers := []*idleServer{{store: l}}
+	if err := f.sampleIdleServers(t.Context(), idlers); err != nil {
 		t.Fatal(err)
 	}
-	if last := idlers[0].idled; last[rowsRead]+last[kibRead] <= 0 {
+	if last := idlers[0].afterIdle; last[rowsRead]+last[kibRead] <= 0 {
 		t.Errorf("nothing was read: %v", last)
 	}
 	if idlers[0].ready != 1 {

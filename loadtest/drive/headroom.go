@@ -8,31 +8,31 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-const headroomArrivals = 40_000
+const idleRateArrivals = 40_000
 
 // IdleRate measures how many arrivals per second one core can generate, check and record without
 // sending them. It is an upper bound on the generator's rate per core.
-func IdleRate(of *scenario.Stream) float64 {
+func IdleRate(stream *scenario.Stream) float64 {
 	began := time.Now()
 	clock := func() time.Duration { return time.Since(began) }
-	s := NewStream(&StreamConfig{Stream: *of, Prefix: "idle-", Clock: clock, Found: func(report.Violation) {}})
-	load := make([]answer, 0, batchOf)
-	for range headroomArrivals / batchOf {
-		load = load[:0]
-		due := make([]Arrival, batchOf)
+	s := NewStream(&StreamConfig{Stream: *stream, Prefix: "idle-", Clock: clock, Found: func(report.Violation) {}})
+	batch := make([]claimResult, 0, idleRateBatch)
+	for range idleRateArrivals / idleRateBatch {
+		batch = batch[:0]
+		due := make([]Arrival, idleRateBatch)
 		for i := range due {
 			at := clock()
 			due[i] = Arrival{N: s.draw.Next(at), Due: at}
 			s.oracle.Asking(due[i].N)
 			_ = s.request(due[i].N, [16]byte{byte(i)})
-			load = append(load, answer{Arrival: due[i], claim: oracle.Claim{
+			batch = append(batch, claimResult{Arrival: due[i], claim: oracle.Claim{
 				Sent: at, Answered: at, Answer: oracle.InProgress, Word: "IN_PROGRESS",
 			}})
 		}
 		s.record.arrived(due, clock())
-		s.judgeAll(load)
+		s.checkAll(batch)
 	}
-	return headroomArrivals / time.Since(began).Seconds()
+	return idleRateArrivals / time.Since(began).Seconds()
 }
 
-const batchOf = 200
+const idleRateBatch = 200

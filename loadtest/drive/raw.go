@@ -16,68 +16,68 @@ import (
 const digestScheme = "sha256/loadtest.v1"
 
 // callUnary claims an event with one RPC and completes it with another, without the SDK.
-func (s *Stream) callUnary(ctx context.Context, load []Arrival) {
-	a := answer{Arrival: load[0]}
+func (s *Stream) callUnary(ctx context.Context, batch []Arrival) {
+	a := claimResult{Arrival: batch[0]}
 	s.oracle.Asking(a.N)
 	m := s.request(a.N, uuid.New())
 	a.claim.Sent = s.clock()
 	res, err := s.target.rpc.Claim(ctx, m)
 	a.claim.Answered = s.clock()
 	if err != nil {
-		a.code = codeOf(err)
+		a.code = errorCode(err)
 	} else {
-		a.ofMessage(m, res)
+		a.fromResponse(m, res)
 	}
-	s.judge(&a)
-	if a.claim.Answer == oracle.Granted && s.complete && s.handle(ctx) {
+	s.check(&a)
+	if a.claim.Answer == oracle.Granted && s.complete && s.simulateHandler(ctx) {
 		s.oracle.Completing(a.N)
 		sent := s.clock()
 		res, err := s.target.rpc.Complete(ctx, s.completion(&a, m.GetAttemptId()))
 		code := completionCode(res)
 		if err != nil {
-			code = codeOf(err)
+			code = errorCode(err)
 		}
-		s.completed(a.N, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: a.claim.Fence, Acknowledged: code == ""}, code)
+		s.recordCompletion(a.N, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: a.claim.Fence, Acknowledged: code == ""}, code)
 	}
 }
 
 // callBatch claims all arrivals with one RPC and completes the granted ones with another.
-func (s *Stream) callBatch(ctx context.Context, load []Arrival) {
-	answers := make([]answer, len(load))
-	m := &warifuv1.BatchClaimRequest{Items: make([]*warifuv1.ClaimRequest, len(load))}
-	for i, due := range load {
+func (s *Stream) callBatch(ctx context.Context, batch []Arrival) {
+	answers := make([]claimResult, len(batch))
+	m := &warifuv1.BatchClaimRequest{Items: make([]*warifuv1.ClaimRequest, len(batch))}
+	for i, due := range batch {
 		s.oracle.Asking(due.N)
 		answers[i].Arrival, m.Items[i] = due, s.request(due.N, uuid.New())
 	}
 	sent := s.clock()
 	res, err := s.target.rpc.BatchClaim(ctx, m)
 	now := s.clock()
-	if err == nil && len(res.GetResults()) != len(load) {
-		err = fmt.Errorf("got %d results for %d claims", len(res.GetResults()), len(load))
+	if err == nil && len(res.GetResults()) != len(batch) {
+		err = fmt.Errorf("got %d results for %d claims", len(res.GetResults()), len(batch))
 	}
-	granted := make([]int, 0, len(load))
+	granted := make([]int, 0, len(batch))
 	for i := range answers {
 		a := &answers[i]
 		a.claim.Sent, a.claim.Answered = sent, now
 		switch {
 		case err != nil:
-			a.code = codeOf(err)
+			a.code = errorCode(err)
 		case res.GetResults()[i].GetClaim() == nil:
 			a.code = res.GetResults()[i].GetError().GetCode()
 		default:
-			a.ofMessage(m.GetItems()[i], res.GetResults()[i].GetClaim())
+			a.fromResponse(m.GetItems()[i], res.GetResults()[i].GetClaim())
 		}
 		if a.claim.Answer == oracle.Granted {
 			granted = append(granted, i)
 		}
 	}
-	s.judgeAll(answers)
+	s.checkAll(answers)
 	if s.complete && len(granted) > 0 {
 		s.completeBatch(ctx, answers, granted, m)
 	}
 }
 
-func (s *Stream) completeBatch(ctx context.Context, answers []answer, granted []int, claims *warifuv1.BatchClaimRequest) {
+func (s *Stream) completeBatch(ctx context.Context, answers []claimResult, granted []int, claims *warifuv1.BatchClaimRequest) {
 	m := &warifuv1.BatchCompleteRequest{Items: make([]*warifuv1.CompleteRequest, len(granted))}
 	for i, at := range granted {
 		s.oracle.Completing(answers[at].N)
@@ -93,13 +93,13 @@ func (s *Stream) completeBatch(ctx context.Context, answers []answer, granted []
 		var code string
 		switch {
 		case err != nil:
-			code = codeOf(err)
+			code = errorCode(err)
 		case res.GetResults()[i].GetComplete() == nil:
 			code = res.GetResults()[i].GetError().GetCode()
 		default:
 			code = completionCode(res.GetResults()[i].GetComplete())
 		}
-		s.completed(answers[at].N, &oracle.Completion{
+		s.recordCompletion(answers[at].N, &oracle.Completion{
 			Sent: sent, Answered: now, Fence: answers[at].claim.Fence, Acknowledged: code == "",
 		}, code)
 	}
@@ -124,31 +124,31 @@ func (s *Stream) request(n uint64, attempt uuid.UUID) *warifuv1.ClaimRequest {
 	return m
 }
 
-func (s *Stream) completion(a *answer, attempt string) *warifuv1.CompleteRequest {
+func (s *Stream) completion(a *claimResult, attempt string) *warifuv1.CompleteRequest {
 	return &warifuv1.CompleteRequest{
 		Consumer: s.Consumer, EventId: s.events.ID(a.N), AttemptId: attempt, Fence: a.claim.Fence,
 		Completion: &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: s.events.Result(a.N, a.claim.Fence)},
 	}
 }
 
-// codeOther is the error code for a response that names another event or attempt. Such a response
+// codeWrongEvent is the error code for a response that names another event or attempt. Such a response
 // counts as both a failed claim and a guarantee violation.
-const codeOther = "answer about another"
+const codeWrongEvent = "answer about another"
 
-// ofMessage fills in a from an RPC response, after checking that the response matches the request.
-func (a *answer) ofMessage(asked *warifuv1.ClaimRequest, m *warifuv1.ClaimResponse) {
+// fromResponse fills in a from an RPC response, after checking that the response matches the request.
+func (a *claimResult) fromResponse(req *warifuv1.ClaimRequest, m *warifuv1.ClaimResponse) {
 	c := &a.claim
-	if m.GetEventId() != asked.GetEventId() || m.GetConsumer() != asked.GetConsumer() {
-		a.code = codeOther
+	if m.GetEventId() != req.GetEventId() || m.GetConsumer() != req.GetConsumer() {
+		a.code = codeWrongEvent
 		return
 	}
-	c.Word = words[m.GetDecision()]
+	c.Word = decisionNames[m.GetDecision()]
 	switch m.GetDecision() {
 	case warifuv1.Decision_DECISION_GRANTED:
 		g := m.GetGrant()
-		id, err := uuid.Parse(asked.GetAttemptId())
-		if err != nil || g.GetAttemptId() != "" && g.GetAttemptId() != asked.GetAttemptId() {
-			a.code = codeOther
+		id, err := uuid.Parse(req.GetAttemptId())
+		if err != nil || g.GetAttemptId() != "" && g.GetAttemptId() != req.GetAttemptId() {
+			a.code = codeWrongEvent
 			return
 		}
 		c.Answer, c.Attempt, c.Fence = oracle.Granted, id, g.GetFence()
@@ -168,8 +168,8 @@ func (a *answer) ofMessage(asked *warifuv1.ClaimRequest, m *warifuv1.ClaimRespon
 	}
 }
 
-// words holds the decision names as the SDK prints them, without the DECISION_ prefix.
-var words = func() map[warifuv1.Decision]string {
+// decisionNames holds the decision names as the SDK prints them, without the DECISION_ prefix.
+var decisionNames = func() map[warifuv1.Decision]string {
 	all := map[warifuv1.Decision]string{}
 	for value, name := range warifuv1.Decision_name {
 		all[warifuv1.Decision(value)] = name[len("DECISION_"):]
@@ -177,16 +177,16 @@ var words = func() map[warifuv1.Decision]string {
 	return all
 }()
 
-// ended records the outcome of a completion that was sent through the SDK.
-func (s *Stream) ended(n uint64, fence int64, sent time.Duration, err error) {
+// recordSDKCompletion records the outcome of a completion that was sent through the SDK.
+func (s *Stream) recordSDKCompletion(n uint64, fence int64, sent time.Duration, err error) {
 	code := ""
 	if err != nil {
-		code = codeOf(err)
+		code = errorCode(err)
 	}
-	s.completed(n, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: fence, Acknowledged: err == nil}, code)
+	s.recordCompletion(n, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: fence, Acknowledged: err == nil}, code)
 }
 
-func (s *Stream) completed(n uint64, c *oracle.Completion, code string) {
-	s.broken(s.oracle.Completed(n, c), c.Sent, c.Answered)
+func (s *Stream) recordCompletion(n uint64, c *oracle.Completion, code string) {
+	s.reportViolation(s.oracle.Completed(n, c), c.Sent, c.Answered)
 	s.record.completed(c.Answered-c.Sent, code)
 }

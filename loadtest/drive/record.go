@@ -15,8 +15,8 @@ type Arrival struct {
 	Due time.Duration
 }
 
-// answer is the outcome of an arrival's claim.
-type answer struct {
+// claimResult is the outcome of an arrival's claim.
+type claimResult struct {
 	Arrival
 	claim oracle.Claim
 	code  string // error code, if the claim failed
@@ -32,7 +32,7 @@ type Second struct {
 // safe for concurrent use.
 type recorder struct {
 	mu       sync.Mutex
-	end      time.Duration // later responses do not count toward InTime
+	stageEnd time.Duration // later responses do not count toward InTime
 	stage    report.Stream
 	interval Second
 }
@@ -41,7 +41,7 @@ type recorder struct {
 func (r *recorder) begin(name string, offered float64, end time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.end = end
+	r.stageEnd = end
 	r.stage = report.Stream{Name: name, Offered: offered, Tally: NewTally()}
 }
 
@@ -68,8 +68,8 @@ func (r *recorder) addInterval(s *Second) {
 	s.Answered += i.Answered
 	s.Failed += i.Failed
 	s.Unstarted += i.Unstarted
-	for word, n := range i.Decisions {
-		s.Decisions[word] += n
+	for decision, n := range i.Decisions {
+		s.Decisions[decision] += n
 	}
 	s.Intended.Merge(&i.Intended)
 	s.Service.Merge(&i.Service)
@@ -90,18 +90,18 @@ func (r *recorder) arrived(due []Arrival, now time.Duration) {
 }
 
 // unstarted counts arrivals that will never be sent, with their waiting time as their latency.
-func (r *recorder) unstarted(lost []Arrival, now time.Duration) {
+func (r *recorder) unstarted(dropped []Arrival, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.stage.Unstarted += int64(len(lost))
-	r.interval.Unstarted += int64(len(lost))
-	for i := range lost {
-		r.stage.Intended.Record(now - lost[i].Due)
-		r.interval.Intended.Record(now - lost[i].Due)
+	r.stage.Unstarted += int64(len(dropped))
+	r.interval.Unstarted += int64(len(dropped))
+	for i := range dropped {
+		r.stage.Intended.Record(now - dropped[i].Due)
+		r.interval.Intended.Record(now - dropped[i].Due)
 	}
 }
 
-func (r *recorder) answered(all []answer) {
+func (r *recorder) answered(all []claimResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range all {
@@ -119,7 +119,7 @@ func (r *recorder) answered(all []answer) {
 		}
 		r.stage.Answered++
 		r.interval.Answered++
-		if a.claim.Answered <= r.end {
+		if a.claim.Answered <= r.stageEnd {
 			r.stage.InTime++
 		}
 		r.stage.Decisions[a.claim.Word]++

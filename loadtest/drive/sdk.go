@@ -14,15 +14,15 @@ import (
 
 // callSDK claims through the SDK, waits as long as a handler would take, and
 // completes.
-func (s *Stream) callSDK(ctx context.Context, load []Arrival) {
-	a := answer{Arrival: load[0]}
+func (s *Stream) callSDK(ctx context.Context, batch []Arrival) {
+	a := claimResult{Arrival: batch[0]}
 	s.oracle.Asking(a.N)
 	a.claim.Sent = s.clock()
 	got, err := s.target.sdk.Claim(ctx, s.event(a.N), s.leaseOption()...)
 	a.claim.Answered = s.clock()
-	a.ofSDK(&got, err)
-	s.judge(&a)
-	if got.Decision == warifu.Granted && err == nil && s.complete && s.handle(ctx) {
+	a.fromSDK(&got, err)
+	s.check(&a)
+	if got.Decision == warifu.Granted && err == nil && s.complete && s.simulateHandler(ctx) {
 		s.completeSDK(ctx, a.N, &got.Grant)
 	}
 }
@@ -31,13 +31,13 @@ func (s *Stream) completeSDK(ctx context.Context, n uint64, g *warifu.Grant) {
 	s.oracle.Completing(n)
 	sent := s.clock()
 	err := s.target.sdk.Complete(ctx, *g, warifu.Completion{Body: s.events.Result(n, g.Fence)})
-	s.ended(n, g.Fence, sent, err)
+	s.recordSDKCompletion(n, g.Fence, sent, err)
 }
 
 // callDo runs a simulated handler through the SDK's Do, which renews the lease.
-func (s *Stream) callDo(ctx context.Context, load []Arrival) {
-	n := load[0].N
-	a := answer{Arrival: load[0]}
+func (s *Stream) callDo(ctx context.Context, batch []Arrival) {
+	n := batch[0].N
+	a := claimResult{Arrival: batch[0]}
 	s.oracle.Asking(n)
 	a.claim.Sent = s.clock()
 	ran, sent := false, time.Duration(0)
@@ -47,10 +47,10 @@ func (s *Stream) callDo(ctx context.Context, load []Arrival) {
 		if g.Unprotected {
 			got.Decision = warifu.Unprotected
 		}
-		a.ofSDK(&got, nil)
-		s.judge(&a)
+		a.fromSDK(&got, nil)
+		s.check(&a)
 		sent = s.clock() // used only if the handler is canceled
-		if !s.handle(ctx) {
+		if !s.simulateHandler(ctx) {
 			return warifu.Completion{}, context.Cause(ctx)
 		}
 		s.oracle.Completing(n)
@@ -60,35 +60,35 @@ func (s *Stream) callDo(ctx context.Context, load []Arrival) {
 	switch {
 	case !ran:
 		a.claim.Answered = s.clock()
-		a.ofDo(&res, err)
-		s.judge(&a)
+		a.fromDo(&res, err)
+		s.check(&a)
 	case a.claim.Answer == oracle.Granted:
-		s.ended(n, a.claim.Fence, sent, err)
+		s.recordSDKCompletion(n, a.claim.Fence, sent, err)
 	case err != nil: // an unprotected run is only journaled, so its success is not counted as a completion
-		s.record.completed(0, codeOf(err))
+		s.record.completed(0, errorCode(err))
 	}
 }
 
-// refusals maps the errors of Do that stand for a decision rather than a failure.
-var refusals = map[error]warifu.Decision{
+// decisionErrors maps the errors of Do that stand for a decision rather than a failure.
+var decisionErrors = map[error]warifu.Decision{
 	warifu.ErrInProgress: warifu.InProgress, warifu.ErrMismatch: warifu.Mismatch,
 	warifu.ErrInDoubt: warifu.InDoubt, warifu.ErrTooOld: warifu.TooOld,
 }
 
-// ofDo fills in a from a call of Do that did not run the handler.
-func (a *answer) ofDo(res *warifu.Result, err error) {
+// fromDo fills in a from a call of Do that did not run the handler.
+func (a *claimResult) fromDo(res *warifu.Result, err error) {
 	got := warifu.Claim{Decision: warifu.Duplicate, Stored: res.Stored}
-	for sentinel, decision := range refusals {
+	for sentinel, decision := range decisionErrors {
 		if errors.Is(err, sentinel) {
 			got, err = warifu.Claim{Decision: decision}, nil
 		}
 	}
-	a.ofSDK(&got, err)
+	a.fromSDK(&got, err)
 }
 
-func (a *answer) ofSDK(got *warifu.Claim, err error) {
+func (a *claimResult) fromSDK(got *warifu.Claim, err error) {
 	if err != nil {
-		a.code = codeOf(err)
+		a.code = errorCode(err)
 		return
 	}
 	c := &a.claim
@@ -131,8 +131,8 @@ func (s *Stream) leaseOption() []warifu.ClaimOption {
 	return []warifu.ClaimOption{warifu.WithLease(s.Lease)}
 }
 
-// handle sleeps for the stream's handler time. It returns false if ctx is done first.
-func (s *Stream) handle(ctx context.Context) bool {
+// simulateHandler sleeps for the stream's handler time. It returns false if ctx is done first.
+func (s *Stream) simulateHandler(ctx context.Context) bool {
 	if s.HandlerTime == 0 {
 		return true
 	}

@@ -25,12 +25,12 @@ type Stream struct {
 	record recorder
 	seed   uint64
 	// clock is the time since the run began.
-	clock func() time.Duration
-	found func(report.Violation)
+	clock       func() time.Duration
+	onViolation func(report.Violation)
 
-	stages  uint64
-	settled time.Duration
-	queue   atomic.Pointer[dispatcher]
+	stages    uint64
+	lastPrune time.Duration
+	queue     atomic.Pointer[dispatcher]
 }
 
 // StreamConfig configures a Stream. All fields are required.
@@ -49,7 +49,7 @@ type StreamConfig struct {
 func NewStream(c *StreamConfig) *Stream {
 	s := &Stream{
 		Stream: c.Stream, complete: c.Stream.Work == scenario.WorkComplete, target: c.Target, seed: c.Seed,
-		clock: c.Clock, found: c.Found, draw: arrival.NewDraw(&c.Stream, c.Seed),
+		clock: c.Clock, onViolation: c.Found, draw: arrival.NewDraw(&c.Stream, c.Seed),
 		events: arrival.NewEvents(c.Prefix, c.Seed, c.Stream.EventIDBytes, *c.Stream.DigestBytes, *c.Stream.ResultBytes),
 	}
 	s.oracle = oracle.New(s.events.Result)
@@ -64,74 +64,74 @@ const tick = time.Millisecond
 // Run runs one stage: it sends rate arrivals per second for the given duration, waits for the calls
 // in flight and returns the results. Canceling ctx stops new arrivals. Canceling drain aborts the
 // calls in flight.
-func (s *Stream) Run(ctx, drain context.Context, rate float64, lasts time.Duration) report.Stream {
+func (s *Stream) Run(ctx, drain context.Context, rate float64, duration time.Duration) report.Stream {
 	from := s.clock()
-	s.record.begin(s.Name, rate, from+lasts)
+	s.record.begin(s.Name, rate, from+duration)
 	queue := s.dispatcher(drain)
 	s.queue.Store(queue)
 	s.stages++
 	schedule := arrival.NewSchedule(rate, s.Arrivals, s.seed+s.stages)
 	var due []Arrival
-	for s.await(ctx, from, lasts, schedule) {
+	for s.awaitArrival(ctx, from, duration, schedule) {
 		now := s.clock()
 		due = due[:0]
-		for ; from+schedule.Peek() <= now && schedule.Peek() < lasts; schedule.Take() {
+		for ; from+schedule.Peek() <= now && schedule.Peek() < duration; schedule.Take() {
 			at := from + schedule.Peek()
 			due = append(due, Arrival{N: s.draw.Next(at), Due: at})
 		}
 		s.record.arrived(due, now)
-		if lost := queue.push(due); len(lost) > 0 {
-			s.record.unstarted(lost, now)
+		if dropped := queue.push(due); len(dropped) > 0 {
+			s.record.unstarted(dropped, now)
 		}
-		s.settle(queue, now)
+		s.prune(queue, now)
 	}
-	s.record.unstarted(queue.drop(), s.clock())
+	s.record.unstarted(queue.dropBacklog(), s.clock())
 	queue.done.Wait()
-	s.record.inFlight(int64(queue.highest()))
+	s.record.inFlight(int64(queue.takePeak()))
 	return s.record.take()
 }
 
-const settleEvery = time.Second
+const pruneInterval = time.Second
 
-// settle drops the state of events that will not be claimed again, so that a run of several days
+// prune drops the state of events that will not be claimed again, so that a run of several days
 // uses bounded memory. It keeps the events of queued arrivals.
-func (s *Stream) settle(queue *dispatcher, now time.Duration) {
-	if now-s.settled < settleEvery {
+func (s *Stream) prune(queue *dispatcher, now time.Duration) {
+	if now-s.lastPrune < pruneInterval {
 		return
 	}
-	s.settled = now
-	s.oracle.Settle(s.draw.Settled(queue.oldest(now)), s.loser)
+	s.lastPrune = now
+	s.oracle.Settle(s.draw.Settled(queue.oldest(now)), s.reportNoWinner)
 }
 
-// await sleeps until an arrival is due, and returns false when the stage is over. After the last
+// awaitArrival sleeps until an arrival is due, and returns false when the stage is over. After the last
 // arrival it waits out the stage, so that queued arrivals can still be sent.
-func (s *Stream) await(ctx context.Context, from, lasts time.Duration, schedule *arrival.Schedule) bool {
+func (s *Stream) awaitArrival(ctx context.Context, from, duration time.Duration, schedule *arrival.Schedule) bool {
 	next, now := schedule.Peek(), s.clock()-from
-	if next >= lasts && now >= lasts || ctx.Err() != nil {
+	if next >= duration && now >= duration || ctx.Err() != nil {
 		return false
 	}
 	if next <= now {
 		return true
 	}
 	pause := max(next-now, tick, s.Linger)
-	if next >= lasts {
-		pause = lasts - now
+	if next >= duration {
+		pause = duration - now
 	}
 	return backoff.Sleep(ctx, pause) == nil
 }
 
 func (s *Stream) dispatcher(ctx context.Context) *dispatcher {
-	d := &dispatcher{slots: s.InFlightMax, take: 1, room: s.BacklogMax}
+	d := &dispatcher{workersMax: s.InFlightMax, batchMax: 1, backlogMax: s.BacklogMax}
 	switch s.Call {
 	case scenario.CallSDK:
-		d.send = func(load []Arrival) { s.callSDK(ctx, load) }
+		d.send = func(batch []Arrival) { s.callSDK(ctx, batch) }
 	case scenario.CallDo:
-		d.send = func(load []Arrival) { s.callDo(ctx, load) }
+		d.send = func(batch []Arrival) { s.callDo(ctx, batch) }
 	case scenario.CallUnary:
-		d.send = func(load []Arrival) { s.callUnary(ctx, load) }
+		d.send = func(batch []Arrival) { s.callUnary(ctx, batch) }
 	case scenario.CallBatch:
-		d.slots, d.take = s.Senders, s.BatchMax
-		d.send = func(load []Arrival) { s.callBatch(ctx, load) }
+		d.workersMax, d.batchMax = s.Senders, s.BatchMax
+		d.send = func(batch []Arrival) { s.callBatch(ctx, batch) }
 	}
 	return d
 }
@@ -150,38 +150,38 @@ func (s *Stream) AddInterval(to *Second) (waiting int) {
 func (s *Stream) Known() int { return s.oracle.Known() }
 
 // Finish checks that every claimed event was granted to some attempt. Call it after the last stage.
-func (s *Stream) Finish() { s.oracle.Settle(oracle.All, s.loser) }
+func (s *Stream) Finish() { s.oracle.Settle(oracle.All, s.reportNoWinner) }
 
-func (s *Stream) loser(n uint64) {
-	s.found(report.Violation{
+func (s *Stream) reportNoWinner(n uint64) {
+	s.onViolation(report.Violation{
 		At: s.clock(), Stream: s.Name, EventID: s.events.ID(n), Rule: oracle.RuleOneWinner,
 		What: "every claim got IN_PROGRESS, but no attempt was granted",
 	})
 }
 
-// judge checks a response for guarantee violations and records it.
-func (s *Stream) judge(a *answer) {
-	one := [1]answer{*a}
-	s.judgeAll(one[:])
+// check checks a response for guarantee violations and records it.
+func (s *Stream) check(a *claimResult) {
+	one := [1]claimResult{*a}
+	s.checkAll(one[:])
 }
 
-func (s *Stream) judgeAll(all []answer) {
+func (s *Stream) checkAll(all []claimResult) {
 	for i := range all {
 		a := &all[i]
-		s.broken(s.oracle.Claimed(a.N, &a.claim), a.claim.Sent, a.claim.Answered)
-		if a.code == codeOther {
-			s.broken(&oracle.Violation{Event: a.N, Rule: oracle.RuleAnswer, What: "the response names a different event or attempt"}, a.claim.Sent, a.claim.Answered)
+		s.reportViolation(s.oracle.Claimed(a.N, &a.claim), a.claim.Sent, a.claim.Answered)
+		if a.code == codeWrongEvent {
+			s.reportViolation(&oracle.Violation{Event: a.N, Rule: oracle.RuleAnswer, What: "the response names a different event or attempt"}, a.claim.Sent, a.claim.Answered)
 		}
 	}
 	s.record.answered(all)
 }
 
-// broken reports v unless it is nil.
-func (s *Stream) broken(v *oracle.Violation, sent, answered time.Duration) {
+// reportViolation reports v unless it is nil.
+func (s *Stream) reportViolation(v *oracle.Violation, sent, answered time.Duration) {
 	if v == nil {
 		return
 	}
-	s.found(report.Violation{
+	s.onViolation(report.Violation{
 		At: answered, Stream: s.Name, EventID: s.events.ID(v.Event), Rule: v.Rule,
 		What: fmt.Sprintf("%s (sent %v, answered %v)", v.What, sent, answered),
 	})

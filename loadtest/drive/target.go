@@ -18,9 +18,9 @@ import (
 
 // Target holds one tenant's clients for the server under test.
 type Target struct {
-	rpc  warifuv1connect.ClaimServiceClient
-	sdk  *warifu.Client
-	idle func()
+	rpc       warifuv1connect.ClaimServiceClient
+	sdk       *warifu.Client
+	closeIdle func()
 }
 
 // TargetConfig configures a Target. Key is the tenant's API key.
@@ -70,7 +70,7 @@ func NewTarget(c TargetConfig) (*Target, error) {
 	raw := *client
 	raw.Timeout = c.Timeout
 	return &Target{
-		sdk: sdk, idle: transport.CloseIdleConnections,
+		sdk: sdk, closeIdle: transport.CloseIdleConnections,
 		rpc: warifuv1connect.NewClaimServiceClient(connect.NewClient(
 			connecthttp.NewTransport(&raw, c.URL, connecthttp.WithCompressors()), bearer(c.Key))),
 	}, nil
@@ -79,7 +79,7 @@ func NewTarget(c TargetConfig) (*Target, error) {
 // Close closes the SDK client and the idle connections.
 func (t *Target) Close() error {
 	err := t.sdk.Close()
-	t.idle()
+	t.closeIdle()
 	return err
 }
 
@@ -99,8 +99,8 @@ func bearer(key string) connect.ClientInterceptor {
 	}
 }
 
-// codeOf returns the code under which the report counts err.
-func codeOf(err error) string {
+// errorCode returns the code under which the report counts err.
+func errorCode(err error) string {
 	if e, ok := errors.AsType[*warifu.Error](err); ok && e.Code != "" {
 		return e.Code
 	}
@@ -112,7 +112,7 @@ func codeOf(err error) string {
 	}
 	for _, s := range sentinels {
 		if errors.Is(err, s.err) {
-			return s.word
+			return s.code
 		}
 	}
 	return connect.CodeOf(err).String()
@@ -121,7 +121,7 @@ func codeOf(err error) string {
 // sentinels is ordered by precedence, because an error may match several.
 var sentinels = []struct {
 	err  error
-	word string
+	code string
 }{
 	{warifu.ErrLeaseLost, "lease_lost"}, {warifu.ErrStale, "stale"}, {warifu.ErrResultConflict, "result_conflict"},
 	{warifu.ErrAttemptEnded, "attempt_ended"}, {warifu.ErrUnavailable, "unavailable"},

@@ -45,29 +45,29 @@ type Server struct {
 	// Key, if set, is the only API key that the server accepts.
 	Key string
 
-	mu      sync.Mutex
-	records map[string]*record
-	fence   int64
-	free    time.Time // when all queued claims will have been served
-	calls   map[string]int
+	mu        sync.Mutex
+	records   map[string]*record
+	fence     int64
+	busyUntil time.Time // when all queued claims will have been served
+	calls     map[string]int
 }
 
 type record struct {
-	fence   int64
-	attempt string
-	until   time.Time
-	result  []byte
-	done    bool
+	fence    int64
+	attempt  string
+	leaseEnd time.Time
+	result   []byte
+	done     bool
 }
 
 // Start serves until stop is called, and returns a transport that connects to the server.
-func (s *Server) Start() (way *http.Transport, stop func()) {
+func (s *Server) Start() (transport *http.Transport, stop func()) {
 	s.records, s.calls = map[string]*record{}, map[string]int{}
 	rpc := connect.NewServer()
 	warifuv1connect.RegisterClaimServiceHandler(rpc, s)
 	calls := http.NewServeMux()
 	connecthttp.Mount(calls, rpc)
-	l := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	l := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	h := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.Key != "" && r.Header.Get("Authorization") != "Bearer "+s.Key {
 			w.WriteHeader(http.StatusUnauthorized)
@@ -95,18 +95,18 @@ func (s *Server) begin(ctx context.Context, method string, claims int) error {
 	s.mu.Lock()
 	s.calls[method]++
 	now := time.Now()
-	if s.free.Before(now) {
-		s.free = now
+	if s.busyUntil.Before(now) {
+		s.busyUntil = now
 	}
-	s.free = s.free.Add(time.Duration(claims) * s.Gap)
-	turn := s.free.Sub(now)
+	s.busyUntil = s.busyUntil.Add(time.Duration(claims) * s.Gap)
+	delay := s.busyUntil.Sub(now)
 	s.mu.Unlock()
 	if s.Before != nil {
 		if err := s.Before(ctx, method); err != nil {
 			return err
 		}
 	}
-	if turn > 0 && backoff.Sleep(ctx, turn) != nil {
+	if delay > 0 && backoff.Sleep(ctx, delay) != nil {
 		return ctx.Err()
 	}
 	return nil
@@ -142,32 +142,32 @@ func (s *Server) claim(r *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
 	if s.OtherEvent {
 		out.EventId += "x"
 	}
-	k := s.records[r.GetEventId()]
+	rec := s.records[r.GetEventId()]
 	switch {
-	case k == nil:
-		k = &record{}
-		s.records[r.GetEventId()] = k
-	case k.done:
+	case rec == nil:
+		rec = &record{}
+		s.records[r.GetEventId()] = rec
+	case rec.done:
 		out.Decision, *out.Accepted = warifuv1.Decision_DECISION_DUPLICATE, true
-		out.Result = &warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: k.result, CompletedAt: timestamppb.New(now)}
+		out.Result = &warifuv1.StoredResult{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: rec.result, CompletedAt: timestamppb.New(now)}
 		if s.OtherBytes {
 			out.Result.Result = []byte("something else")
 		}
 		return out
-	case k.attempt != r.GetAttemptId() && now.Before(k.until) && !s.Twice:
-		out.Decision, out.RetryAfter = warifuv1.Decision_DECISION_IN_PROGRESS, durationpb.New(k.until.Sub(now))
+	case rec.attempt != r.GetAttemptId() && now.Before(rec.leaseEnd) && !s.Twice:
+		out.Decision, out.RetryAfter = warifuv1.Decision_DECISION_IN_PROGRESS, durationpb.New(rec.leaseEnd.Sub(now))
 		return out
 	}
 	lease := 30 * time.Second
 	if r.GetLease() != nil {
 		lease = r.GetLease().AsDuration()
 	}
-	if k.attempt != r.GetAttemptId() {
+	if rec.attempt != r.GetAttemptId() {
 		s.fence++
-		k.fence, k.attempt, k.until = s.fence, r.GetAttemptId(), now.Add(lease)
+		rec.fence, rec.attempt, rec.leaseEnd = s.fence, r.GetAttemptId(), now.Add(lease)
 	}
 	out.Decision = warifuv1.Decision_DECISION_GRANTED
-	out.Grant = &warifuv1.Grant{Fence: k.fence, Attempt: 1, AttemptId: k.attempt, LeaseRemaining: durationpb.New(k.until.Sub(now))}
+	out.Grant = &warifuv1.Grant{Fence: rec.fence, Attempt: 1, AttemptId: rec.attempt, LeaseRemaining: durationpb.New(rec.leaseEnd.Sub(now))}
 	return out
 }
 
@@ -198,8 +198,8 @@ func (s *Server) complete(r *warifuv1.CompleteRequest) *warifuv1.CompleteRespons
 		Consumer: r.GetConsumer(), EventId: r.GetEventId(), Accepted: new(bool), ProtocolVersion: 1, ExpiresAt: timestamppb.New(time.Now().Add(time.Hour)),
 		Status: warifuv1.Status_STATUS_STALE, State: warifuv1.State_STATE_IN_PROGRESS,
 	}
-	if k := s.records[r.GetEventId()]; k != nil && k.attempt == r.GetAttemptId() && k.fence == r.GetFence() && !s.Stale {
-		k.done, k.result = true, r.GetCompletion().GetResult()
+	if rec := s.records[r.GetEventId()]; rec != nil && rec.attempt == r.GetAttemptId() && rec.fence == r.GetFence() && !s.Stale {
+		rec.done, rec.result = true, r.GetCompletion().GetResult()
 		out.Status, out.State, *out.Accepted = warifuv1.Status_STATUS_OK, warifuv1.State_STATE_COMPLETED, true
 	}
 	return out
@@ -215,8 +215,8 @@ func (s *Server) Extend(ctx context.Context, r *warifuv1.ExtendRequest) (*warifu
 	out := &warifuv1.ExtendResponse{ProtocolVersion: 1}
 	for _, item := range r.GetItems() {
 		a := &warifuv1.ExtendAnswer{Consumer: item.GetConsumer(), EventId: item.GetEventId(), Status: warifuv1.Status_STATUS_STALE}
-		if k := s.records[item.GetEventId()]; k != nil && k.fence == item.GetFence() && !k.done {
-			k.until = time.Now().Add(item.GetLease().AsDuration())
+		if rec := s.records[item.GetEventId()]; rec != nil && rec.fence == item.GetFence() && !rec.done {
+			rec.leaseEnd = time.Now().Add(item.GetLease().AsDuration())
 			a.Status, a.State, a.LeaseRemaining = warifuv1.Status_STATUS_OK, warifuv1.State_STATE_IN_PROGRESS, item.GetLease()
 		}
 		out.Results = append(out.Results, &warifuv1.ExtendResult{Result: &warifuv1.ExtendResult_Extend{Extend: a}})
@@ -242,18 +242,18 @@ func (s *Server) GetPolicy(_ context.Context, r *warifuv1.GetPolicyRequest) (*wa
 	}, nil
 }
 
-// listener is a net.Listener whose connections come from net.Pipe.
-type listener struct {
+// pipeListener is a net.Listener whose connections come from net.Pipe.
+type pipeListener struct {
 	conns  chan net.Conn
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (l *listener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	here, there := net.Pipe()
+func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	client, server := net.Pipe()
 	select {
-	case l.conns <- there:
-		return here, nil
+	case l.conns <- server:
+		return client, nil
 	case <-l.closed:
 		return nil, fmt.Errorf("dial: %w", net.ErrClosed)
 	case <-ctx.Done():
@@ -262,7 +262,7 @@ func (l *listener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 }
 
 // Accept implements net.Listener.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *pipeListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.conns:
 		return c, nil
@@ -272,10 +272,10 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (l *listener) Close() error {
+func (l *pipeListener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
 // Addr implements net.Listener.
-func (l *listener) Addr() net.Addr { return &net.UnixAddr{Name: "fake", Net: "unix"} }
+func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "fake", Net: "unix"} }

@@ -10,16 +10,16 @@ import (
 	"time"
 )
 
-// restAfterRefusal is how long the balancer avoids a replica that refused a connection.
-const restAfterRefusal = time.Second
+// dialCooldown is how long the balancer avoids a replica that refused a connection.
+const dialCooldown = time.Second
 
 // Balancer is a client-side load balancer. It picks the replica with the fewest requests in flight,
 // and breaks ties round-robin. If a replica refuses the connection, the request goes to another
 // one, and the balancer avoids that replica for a second. It never retries a request that may have
 // been sent. It is safe for concurrent use.
 type Balancer struct {
-	over  http.RoundTripper
-	clock func() time.Time
+	transport http.RoundTripper
+	clock     func() time.Time
 
 	mu       sync.Mutex
 	replicas []endpoint
@@ -27,15 +27,15 @@ type Balancer struct {
 }
 
 type endpoint struct {
-	address string
-	open    int
-	rests   time.Time
+	address       string
+	inFlight      int
+	cooldownUntil time.Time
 }
 
 // NewBalancer returns a balancer that sends requests through transport. It needs at least one
 // address.
-func NewBalancer(over http.RoundTripper, clock func() time.Time, addresses ...string) *Balancer {
-	b := &Balancer{over: over, clock: clock}
+func NewBalancer(transport http.RoundTripper, clock func() time.Time, addresses ...string) *Balancer {
+	b := &Balancer{transport: transport, clock: clock}
 	for _, a := range addresses {
 		b.replicas = append(b.replicas, endpoint{address: a})
 	}
@@ -48,17 +48,17 @@ func (b *Balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	var tried []int
 	for {
 		i := b.choose(tried)
-		res, err := b.ask(req, body, i)
+		res, err := b.send(req, body, i)
 		tried = append(tried, i)
-		if !refused(err) || req.Context().Err() != nil {
+		if !isDialError(err) || req.Context().Err() != nil {
 			return res, err
 		}
-		b.refusedBy(i)
-		again, ok := reread(req)
+		b.startCooldown(i)
+		rewound, ok := rewindBody(req)
 		if len(tried) == len(b.replicas) || !ok {
 			return nil, err
 		}
-		body = again
+		body = rewound
 	}
 }
 
@@ -68,47 +68,47 @@ func (b *Balancer) choose(tried []int) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.turn++
-	now, best, rests := b.clock(), -1, false
+	now, best, bestCooling := b.clock(), -1, false
 	for n := range b.replicas {
 		i := (b.turn + n) % len(b.replicas)
 		if slices.Contains(tried, i) {
 			continue
 		}
 		e := &b.replicas[i]
-		resting := now.Before(e.rests)
-		if best < 0 || rests && !resting || rests == resting && e.open < b.replicas[best].open {
-			best, rests = i, resting
+		cooling := now.Before(e.cooldownUntil)
+		if best < 0 || bestCooling && !cooling || bestCooling == cooling && e.inFlight < b.replicas[best].inFlight {
+			best, bestCooling = i, cooling
 		}
 	}
-	b.replicas[best].open++
+	b.replicas[best].inFlight++
 	return best
 }
 
-func (b *Balancer) ask(req *http.Request, body io.ReadCloser, i int) (*http.Response, error) {
+func (b *Balancer) send(req *http.Request, body io.ReadCloser, i int) (*http.Response, error) {
 	defer func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.replicas[i].open--
+		b.replicas[i].inFlight--
 	}()
 	to := req.Clone(req.Context()) // a RoundTripper must not modify the request
 	to.URL.Host, to.Host, to.Body = b.replicas[i].address, "", body
-	return b.over.RoundTrip(to)
+	return b.transport.RoundTrip(to)
 }
 
-func (b *Balancer) refusedBy(i int) {
+func (b *Balancer) startCooldown(i int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.replicas[i].rests = b.clock().Add(restAfterRefusal)
+	b.replicas[i].cooldownUntil = b.clock().Add(dialCooldown)
 }
 
-// refused reports whether connecting failed, in which case the request was not sent.
-func refused(err error) bool {
+// isDialError reports whether connecting failed, in which case the request was not sent.
+func isDialError(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
 }
 
-// reread returns a new copy of the request body, or false if the body can be read only once.
-func reread(req *http.Request) (io.ReadCloser, bool) {
+// rewindBody returns a new copy of the request body, or false if the body can be read only once.
+func rewindBody(req *http.Request) (io.ReadCloser, bool) {
 	if req.Body == nil || req.Body == http.NoBody {
 		return req.Body, true
 	}

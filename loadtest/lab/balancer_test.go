@@ -141,7 +141,7 @@ func TestBalancerRests(t *testing.T) {
 		if len(f.read) != 20 || slices.ContainsFunc(f.read, func(s string) bool { return s != "body" }) {
 			t.Errorf("the other has read %q", f.read)
 		}
-		time.Sleep(restAfterRefusal)
+		time.Sleep(dialCooldown)
 		delete(f.down, "a")
 		for range 4 {
 			if err := send(t, b); err != nil {

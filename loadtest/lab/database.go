@@ -15,7 +15,7 @@ import (
 // commitDelayMax is PostgreSQL's upper limit for commit_delay.
 const commitDelayMax = 100 * time.Millisecond
 
-const askWait = 10 * time.Second
+const queryTimeout = 10 * time.Second
 
 // database is the lab's PostgreSQL server. Its commits are synchronous.
 type database struct {
@@ -37,16 +37,16 @@ func startDatabase(ctx context.Context, dir string) (*database, error) {
 		return nil, err
 	}
 	d := &database{server: server}
-	if err := d.started(ctx); err != nil {
+	if err := d.recordStart(ctx); err != nil {
 		return nil, errors.Join(err, server.Close())
 	}
 	return d, nil
 }
 
-// started stores the new process ID and counts the start.
-func (d *database) started(ctx context.Context) error {
+// recordStart stores the new process ID and counts the start.
+func (d *database) recordStart(ctx context.Context) error {
 	pid := 0
-	err := d.ask(ctx, func(ctx context.Context, c *pgx.Conn) error {
+	err := d.withConn(ctx, func(ctx context.Context, c *pgx.Conn) error {
 		return c.QueryRow(ctx, `SELECT split_part(pg_read_file('postmaster.pid'), E'\n', 1)::INT8`).Scan(&pid)
 	})
 	if err != nil {
@@ -59,7 +59,7 @@ func (d *database) started(ctx context.Context) error {
 	return nil
 }
 
-func (d *database) now() (pid, starts int) {
+func (d *database) processInfo() (pid, starts int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.pid, d.mu.starts
@@ -70,15 +70,15 @@ func (d *database) start(ctx context.Context) error {
 	if err := d.server.Start(); err != nil {
 		return err
 	}
-	return d.started(ctx)
+	return d.recordStart(ctx)
 }
 
-// slow simulates a slow disk with commit_delay. The backend that flushes the WAL first sleeps while
+// setSyncDelay simulates a slow disk with commit_delay. The backend that flushes the WAL first sleeps while
 // it holds the write lock, so all other commits wait too.
-func (d *database) slow(ctx context.Context, by time.Duration) error {
-	err := d.ask(ctx, func(ctx context.Context, c *pgx.Conn) error {
+func (d *database) setSyncDelay(ctx context.Context, delay time.Duration) error {
+	err := d.withConn(ctx, func(ctx context.Context, c *pgx.Conn) error {
 		// ALTER SYSTEM takes no bind parameters and cannot run in a transaction.
-		if _, err := c.Exec(ctx, fmt.Sprintf(`ALTER SYSTEM SET commit_delay = %d`, by.Microseconds())); err != nil {
+		if _, err := c.Exec(ctx, fmt.Sprintf(`ALTER SYSTEM SET commit_delay = %d`, delay.Microseconds())); err != nil {
 			return err
 		}
 		_, err := c.Exec(ctx, `SELECT pg_reload_conf()`)
@@ -90,9 +90,9 @@ func (d *database) slow(ctx context.Context, by time.Duration) error {
 	return nil
 }
 
-// ask calls do with a new connection and then closes it.
-func (d *database) ask(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
+// withConn calls do with a new connection and then closes it.
+func (d *database) withConn(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, d.server.URL())
 	if err != nil {

@@ -29,7 +29,7 @@ func TestDatabase(t *testing.T) {
 	l := &Lab{database: d, config: Config{Scenario: &scenario.Scenario{Lab: &scenario.Lab{Store: storePostgreSQL}}}}
 	ask := func(sql string) {
 		t.Helper()
-		if err := d.ask(t.Context(), func(ctx context.Context, c *pgx.Conn) error {
+		if err := d.withConn(t.Context(), func(ctx context.Context, c *pgx.Conn) error {
 			_, err := c.Exec(ctx, sql)
 			return err
 		}); err != nil {
@@ -40,7 +40,7 @@ func TestDatabase(t *testing.T) {
 	const delay = 80 * time.Millisecond
 	slow := func(by time.Duration) {
 		t.Helper()
-		if err := l.slow(t.Context(), by); err != nil {
+		if err := l.setSyncDelay(t.Context(), by); err != nil {
 			t.Fatal(err)
 		}
 		// PostgreSQL reloads its settings asynchronously.
@@ -59,12 +59,12 @@ func TestDatabase(t *testing.T) {
 	if err != nil || was.DatabaseCPU == 0 || was.Starts != 1 {
 		t.Errorf("spent %+v, %v", was, err)
 	}
-	pid, _ := d.now()
+	pid, _ := d.processInfo()
 	if err := l.Make(t.Context(), &scenario.Fault{Kind: scenario.FaultRestartDatabase, For: time.Nanosecond}); err != nil {
 		t.Fatal(err)
 	}
 	ask(`INSERT INTO t VALUES (2)`)
-	if again, starts := d.now(); again == pid || starts != 2 {
+	if again, starts := d.processInfo(); again == pid || starts != 2 {
 		t.Errorf("process %d after %d, started %d times", again, pid, starts)
 	}
 }

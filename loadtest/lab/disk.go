@@ -14,8 +14,8 @@ import (
 // SlowDisk wraps a file system and delays each sync by the duration in file, such as "50ms". There
 // is no delay while file does not exist. It reads file at every sync, which takes a few
 // microseconds.
-func SlowDisk(under vfs.FS, file string) vfs.FS {
-	return errorfs.Wrap(under, errorfs.InjectorFunc(func(op errorfs.Op) error {
+func SlowDisk(base vfs.FS, file string) vfs.FS {
+	return errorfs.Wrap(base, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {
 		case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo:
 		default:

@@ -21,7 +21,7 @@ func TestSlowDisk(t *testing.T) {
 func slowDisk(t *testing.T) {
 	t.Helper()
 	const delay = 30 * time.Millisecond
-	l := &Lab{folder: t.TempDir()}
+	l := &Lab{dir: t.TempDir()}
 	f, err := SlowDisk(vfs.NewMem(), l.delayFile()).Create("log", vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func slowDisk(t *testing.T) {
 	if took := sync(); took != 0 {
 		t.Errorf("a sync took %v, and nobody has slowed it", took)
 	}
-	if err := l.slow(t.Context(), delay); err != nil {
+	if err := l.setSyncDelay(t.Context(), delay); err != nil {
 		t.Fatal(err)
 	}
 	if took := sync(); took != delay {
@@ -51,7 +51,7 @@ func slowDisk(t *testing.T) {
 	if took := sync(); took != 0 {
 		t.Errorf("a sync took %v after the fault", took)
 	}
-	if err := os.WriteFile(filepath.Join(l.folder, delayFile), []byte("soon"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(l.dir, delayFile), []byte("soon"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Sync(); err == nil {

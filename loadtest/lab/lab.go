@@ -51,7 +51,7 @@ type Config struct {
 // process can have only one fault at a time.
 type Lab struct {
 	config   Config
-	folder   string
+	dir      string
 	replicas []*replica
 	database *database // nil for the embedded store
 	client   http.Client
@@ -62,7 +62,7 @@ func New(c Config) (*Lab, error) {
 	if c.Scenario == nil || c.Scenario.Lab == nil || c.Program == "" || c.Clock == nil {
 		return nil, errors.New("lab: the configuration needs a scenario with a lab section, a program and a clock")
 	}
-	if err := check(c.Scenario); err != nil {
+	if err := validateScenario(c.Scenario); err != nil {
 		return nil, fmt.Errorf("lab: %w", err)
 	}
 	return &Lab{config: c}, nil
@@ -70,7 +70,7 @@ func New(c Config) (*Lab, error) {
 
 // Start starts the servers and waits until they listen. If it fails, it leaves nothing running.
 func (l *Lab) Start(ctx context.Context) (err error) {
-	if l.folder, err = os.MkdirTemp(l.config.Dir, "warifu-lab-"); err != nil {
+	if l.dir, err = os.MkdirTemp(l.config.Dir, "warifu-lab-"); err != nil {
 		return fmt.Errorf("lab: create a temporary directory: %w", err)
 	}
 	if err = l.start(ctx); err != nil {
@@ -107,10 +107,10 @@ func (l *Lab) start(ctx context.Context) error {
 // run runs a warifu command and waits for it to exit.
 func (l *Lab) run(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, l.config.Program, args...)
-	cmd.Dir, cmd.Env = l.folder, l.config.Env
+	cmd.Dir, cmd.Env = l.dir, l.config.Env
 	process.DieTogether(cmd)
-	if said, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w; output:\n%s", filepath.Base(l.config.Program), args[0], err, said)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s %s: %w; output:\n%s", filepath.Base(l.config.Program), args[0], err, output)
 	}
 	return nil
 }
@@ -125,7 +125,7 @@ func (l *Lab) Close() error {
 	if l.database != nil {
 		errs = append(errs, l.database.server.Close())
 	}
-	if err := os.RemoveAll(l.folder); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.RemoveAll(l.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		errs = append(errs, fmt.Errorf("lab: %w", err))
 	}
 	return errors.Join(errs...)
@@ -135,37 +135,37 @@ func (l *Lab) Close() error {
 func (l *Lab) URL() string { return "http://" + l.replicas[0].address }
 
 // KeyFile returns the path of a file with an API key that all replicas accept.
-func (l *Lab) KeyFile() string { return filepath.Join(l.folder, keyFile) }
+func (l *Lab) KeyFile() string { return filepath.Join(l.dir, keyFile) }
 
 // Balance wraps transport in a [Balancer] for the lab's replicas.
-func (l *Lab) Balance(over http.RoundTripper) http.RoundTripper {
+func (l *Lab) Balance(transport http.RoundTripper) http.RoundTripper {
 	addresses := make([]string, len(l.replicas))
 	for i, r := range l.replicas {
 		addresses[i] = r.address
 	}
-	return NewBalancer(over, l.config.Clock, addresses...)
+	return NewBalancer(transport, l.config.Clock, addresses...)
 }
 
 // Scrape returns the combined metrics of all replicas. It fails if any replica does not respond.
 func (l *Lab) Scrape(ctx context.Context) (*scrape.Sample, error) {
 	samples := make([]*scrape.Sample, len(l.replicas))
 	errs := make([]error, len(l.replicas))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, r := range l.replicas {
-		all.Go(func() {
+		wg.Go(func() {
 			samples[i], errs[i] = scrape.Get(ctx, &l.client, "http://"+r.address+"/metrics")
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	return together(samples), nil
+	return mergeSamples(samples), nil
 }
 
-// together sums the per-replica metrics, and takes the maximum of the metrics of the shared store
+// mergeSamples sums the per-replica metrics, and takes the maximum of the metrics of the shared store
 // and machine. It sums Started too, so that a restart of any replica changes it.
-func together(samples []*scrape.Sample) *scrape.Sample {
+func mergeSamples(samples []*scrape.Sample) *scrape.Sample {
 	sum := *samples[0]
 	for _, s := range samples[1:] {
 		for _, add := range []struct{ to, of *float64 }{
@@ -187,11 +187,11 @@ func (l *Lab) Spent() (run.LabCosts, error) {
 	var c run.LabCosts
 	pids := make([]int, 0, len(l.replicas)+1)
 	for _, r := range l.replicas {
-		pid, starts := r.now()
+		pid, starts := r.processInfo()
 		pids, c.Starts = append(pids, pid), c.Starts+starts
 	}
 	if l.database != nil {
-		pid, starts := l.database.now()
+		pid, starts := l.database.processInfo()
 		pids, c.Starts = append(pids, pid), c.Starts+starts
 		var err error
 		if c.DatabaseCPU, err = process.FamilyCPUSeconds(pid); err != nil {

@@ -136,11 +136,11 @@ func pauseLife(t *testing.T, l *Lab) {
 
 func closeLab(t *testing.T, l *Lab) {
 	t.Helper()
-	pid, _ := l.replicas[0].now()
+	pid, _ := l.replicas[0].processInfo()
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := os.Stat(l.folder); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(l.dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the folder is still there: %v", err)
 	}
 	if _, err := process.CPUSeconds(pid); !errors.Is(err, fs.ErrNotExist) {
@@ -254,7 +254,7 @@ func TestTogether(t *testing.T) {
 	}
 	a.Version = "v1"
 	before := a
-	got := together([]*scrape.Sample{&a, &b})
+	got := mergeSamples([]*scrape.Sample{&a, &b})
 	sum := reflect.ValueOf(got).Elem()
 	for i := range sum.NumField() {
 		name, want := sum.Type().Field(i).Name, float64(110+2*i)

@@ -50,7 +50,7 @@ func (l *Lab) newReplica(ctx context.Context, number int, store []string) (*repl
 	return &replica{name: fmt.Sprintf("replica %d", number), address: address, lab: l, args: args}, nil
 }
 
-func (l *Lab) delayFile() string { return filepath.Join(l.folder, delayFile) }
+func (l *Lab) delayFile() string { return filepath.Join(l.dir, delayFile) }
 
 // freeAddress returns a loopback address whose port was free when it was checked.
 func freeAddress(ctx context.Context) (string, error) {
@@ -66,12 +66,12 @@ func freeAddress(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("find a free port: %w", err)
 }
 
-var listens = regexp.MustCompile(`listens on (http://\S+)`)
+var listenPattern = regexp.MustCompile(`listens on (http://\S+)`)
 
 // start starts the server and waits until it prints its address. ctx limits only the wait, not the
 // server's lifetime.
 func (r *replica) start(ctx context.Context) error {
-	p, err := process.Start(context.WithoutCancel(ctx), r.name, r.lab.folder, r.lab.config.Env, r.lab.config.Program, r.args...)
+	p, err := process.Start(context.WithoutCancel(ctx), r.name, r.lab.dir, r.lab.config.Env, r.lab.config.Program, r.args...)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (r *replica) start(ctx context.Context) error {
 	r.mu.process, r.mu.pid = p, p.PID()
 	r.mu.starts++
 	r.mu.Unlock()
-	_, err = p.AwaitOutput(ctx, "to print its address", func(said []byte) string { return string(listens.Find(said)) })
+	_, err = p.AwaitOutput(ctx, "to print its address", func(output []byte) string { return string(listenPattern.Find(output)) })
 	return err
 }
 
@@ -92,8 +92,8 @@ func (r *replica) running() (*process.Process, error) {
 	return r.mu.process, nil
 }
 
-// now returns the latest process ID and the number of starts.
-func (r *replica) now() (pid, starts int) {
+// processInfo returns the latest process ID and the number of starts.
+func (r *replica) processInfo() (pid, starts int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.pid, r.mu.starts
@@ -105,8 +105,8 @@ func (r *replica) kill() error {
 	if err != nil {
 		return err
 	}
-	fell := p.Ended()
-	err = errors.Join(fell, p.Kill())
+	exitErr := p.Ended()
+	err = errors.Join(exitErr, p.Kill())
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.process = nil

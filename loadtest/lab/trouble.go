@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// check returns an error for each part of the scenario that a lab does not support.
-func check(s *scenario.Scenario) error {
+// validateScenario returns an error for each part of the scenario that a lab does not support.
+func validateScenario(s *scenario.Scenario) error {
 	var errs []error
 	for i := range s.Streams {
 		if st := &s.Streams[i]; st.Tenant != "" {
@@ -25,24 +25,24 @@ func check(s *scenario.Scenario) error {
 			errs = append(errs, fmt.Errorf("fault %d: delay must be at most %v on PostgreSQL", i+1, commitDelayMax))
 		}
 		for j := range s.Faults[:i] {
-			if g := &s.Faults[j]; victim(s.Lab, f) == victim(s.Lab, g) && f.At < g.At+g.For+settle && g.At < f.At+f.For+settle {
-				errs = append(errs, fmt.Errorf("faults %d and %d target the same process and must be at least %v apart", j+1, i+1, settle))
+			if g := &s.Faults[j]; faultTarget(s.Lab, f) == faultTarget(s.Lab, g) && f.At < g.At+g.For+faultGapMin && g.At < f.At+f.For+faultGapMin {
+				errs = append(errs, fmt.Errorf("faults %d and %d target the same process and must be at least %v apart", j+1, i+1, faultGapMin))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// settle is the minimum time between two faults on one process, which lets it restart.
-const settle = 2 * time.Second
+// faultGapMin is the minimum time between two faults on one process, which lets it restart.
+const faultGapMin = 2 * time.Second
 
-const databaseVictim = -1
+const targetDatabase = -1
 
-// victim returns the index of the replica that f affects, or targetDatabase.
-func victim(l *scenario.Lab, f *scenario.Fault) int {
+// faultTarget returns the index of the replica that f affects, or targetDatabase.
+func faultTarget(l *scenario.Lab, f *scenario.Fault) int {
 	switch {
 	case f.Kind == scenario.FaultRestartDatabase, f.Kind == scenario.FaultSlowDisk && l.Store == storePostgreSQL:
-		return databaseVictim
+		return targetDatabase
 	case f.Kind == scenario.FaultSlowDisk:
 		return 0 // an embedded store has only one replica
 	}
@@ -61,38 +61,38 @@ func slowsDisk(s *scenario.Scenario) bool {
 // Make injects a fault and undoes it after f.For, or earlier if ctx is done. It returns when the
 // servers are restored.
 func (l *Lab) Make(ctx context.Context, f *scenario.Fault) error {
-	undoing := context.WithoutCancel(ctx)
+	undoCtx := context.WithoutCancel(ctx)
 	switch f.Kind {
 	case scenario.FaultKillReplica:
 		r := l.replicas[f.Replica]
-		return during(ctx, f.For, r.kill, func() error { return r.start(undoing) })
+		return injectFor(ctx, f.For, r.kill, func() error { return r.start(undoCtx) })
 	case scenario.FaultPauseReplica:
 		r := l.replicas[f.Replica]
-		return during(ctx, f.For, r.pause, r.resume)
+		return injectFor(ctx, f.For, r.pause, r.resume)
 	case scenario.FaultRestartDatabase:
-		return during(ctx, f.For, l.database.server.Kill, func() error { return l.database.start(undoing) })
+		return injectFor(ctx, f.For, l.database.server.Kill, func() error { return l.database.start(undoCtx) })
 	case scenario.FaultSlowDisk:
-		return during(ctx, f.For, func() error { return l.slow(ctx, f.Delay) }, func() error { return l.slow(undoing, 0) })
+		return injectFor(ctx, f.For, func() error { return l.setSyncDelay(ctx, f.Delay) }, func() error { return l.setSyncDelay(undoCtx, 0) })
 	}
 	return fmt.Errorf("unknown fault kind %q", f.Kind)
 }
 
-func during(ctx context.Context, lasts time.Duration, begin, end func() error) error {
+func injectFor(ctx context.Context, duration time.Duration, begin, end func() error) error {
 	if err := begin(); err != nil {
 		return err
 	}
-	_ = backoff.Sleep(ctx, lasts) // the fault is undone even if ctx is done
+	_ = backoff.Sleep(ctx, duration) // the fault is undone even if ctx is done
 	return end()
 }
 
-// slow adds a delay to each of the store's syncs.
-func (l *Lab) slow(ctx context.Context, by time.Duration) error {
+// setSyncDelay adds a delay to each of the store's syncs.
+func (l *Lab) setSyncDelay(ctx context.Context, delay time.Duration) error {
 	if l.database != nil {
-		return l.database.slow(ctx, by)
+		return l.database.setSyncDelay(ctx, delay)
 	}
 	// Replace the file atomically, because a sync may read it at any time.
 	next := l.delayFile() + ".new"
-	if err := os.WriteFile(next, []byte(by.String()), 0o600); err != nil {
+	if err := os.WriteFile(next, []byte(delay.String()), 0o600); err != nil {
 		return fmt.Errorf("slow the disk: %w", err)
 	}
 	if err := os.Rename(next, l.delayFile()); err != nil {

@@ -13,18 +13,18 @@ import (
 // Histograms record microseconds to three significant digits. Durations above an hour count as an
 // hour.
 const (
-	unit   = time.Microsecond
-	most   = int64(time.Hour / unit)
-	digits = 3
+	unit     = time.Microsecond
+	valueMax = int64(time.Hour / unit)
+	digits   = 3
 )
 
 // Histogram is a distribution of durations. The zero value is ready to use. It is not safe for
 // concurrent use.
 type Histogram struct{ h *hdrhistogram.Histogram }
 
-func (h *Histogram) made() *hdrhistogram.Histogram {
+func (h *Histogram) lazyInit() *hdrhistogram.Histogram {
 	if h.h == nil {
-		h.h = hdrhistogram.New(1, most, digits)
+		h.h = hdrhistogram.New(1, valueMax, digits)
 	}
 	return h.h
 }
@@ -32,7 +32,7 @@ func (h *Histogram) made() *hdrhistogram.Histogram {
 // Record adds a duration. A negative one counts as 0.
 func (h *Histogram) Record(d time.Duration) {
 	// RecordValue cannot fail, because the value is clamped to its range.
-	_ = h.made().RecordValue(min(max(int64(d/unit), 0), most))
+	_ = h.lazyInit().RecordValue(min(max(int64(d/unit), 0), valueMax))
 }
 
 // Count is how many durations were recorded.
@@ -44,11 +44,11 @@ func (h *Histogram) Count() int64 {
 }
 
 // Quantile returns the q-quantile for q from 0 to 1, or 0 if h is empty.
-func (h *Histogram) Quantile(share float64) time.Duration {
+func (h *Histogram) Quantile(q float64) time.Duration {
 	if h.Count() == 0 {
 		return 0
 	}
-	return time.Duration(h.h.ValueAtQuantile(share*100)) * unit
+	return time.Duration(h.h.ValueAtQuantile(q*100)) * unit
 }
 
 // Mean returns the average, or 0 if h is empty.
@@ -65,7 +65,7 @@ func (h *Histogram) Max() time.Duration { return h.Quantile(1) }
 // Merge adds the durations of other to h.
 func (h *Histogram) Merge(other *Histogram) {
 	if other.Count() > 0 {
-		h.made().Merge(other.h)
+		h.lazyInit().Merge(other.h)
 	}
 }
 
@@ -98,13 +98,13 @@ func (h *Histogram) UnmarshalJSON(b []byte) error {
 		h.h = nil
 		return nil
 	}
-	read, err := hdrhistogram.Decode([]byte(text))
+	decoded, err := hdrhistogram.Decode([]byte(text))
 	if err != nil {
 		return fmt.Errorf("read histogram: %w", err)
 	}
-	if read.LowestTrackableValue() != 1 || read.HighestTrackableValue() != most || read.SignificantFigures() != digits {
+	if decoded.LowestTrackableValue() != 1 || decoded.HighestTrackableValue() != valueMax || decoded.SignificantFigures() != digits {
 		return errors.New("read histogram: not a load test histogram")
 	}
-	h.h = read
+	h.h = decoded
 	return nil
 }

@@ -62,24 +62,24 @@ func (s *Sample) CPUPerOp() float64 { return (s.ClientCPU + s.ServerCPU) / float
 const (
 	warming int32 = iota
 	counting
-	over
+	stopped
 )
 
-// caller holds one goroutine's results. The padding prevents false sharing.
-type caller struct {
+// callerStats holds one goroutine's results. The padding prevents false sharing.
+type callerStats struct {
 	ops       int64
 	latencies []float32 // microseconds
 	_         [32]byte
 }
 
-// firstMax is how long a window waits for its first operation.
-const firstMax = time.Minute
+// firstOpTimeout is how long a window waits for its first operation.
+const firstOpTimeout = time.Minute
 
 type loop struct {
 	plan    Plan
 	op      Op
 	phase   atomic.Int32
-	callers []caller
+	callers []callerStats
 	cancel  context.CancelCauseFunc
 	once    sync.Once
 	first   chan struct{} // closed when an operation was counted
@@ -90,13 +90,13 @@ type loop struct {
 func Loop(ctx context.Context, plan Plan, op Op) (Sample, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	l := &loop{plan: plan, op: op, callers: make([]caller, plan.Callers), cancel: cancel, first: make(chan struct{})}
+	l := &loop{plan: plan, op: op, callers: make([]callerStats, plan.Callers), cancel: cancel, first: make(chan struct{})}
 	var wg sync.WaitGroup
 	for i := range l.callers {
 		wg.Go(func() { l.call(ctx, i) })
 	}
 	s, err := l.window(ctx)
-	l.phase.Store(over)
+	l.phase.Store(stopped)
 	wg.Wait()
 	if cause := context.Cause(ctx); cause != nil {
 		return Sample{}, cause
@@ -105,12 +105,12 @@ func Loop(ctx context.Context, plan Plan, op Op) (Sample, error) {
 		return Sample{}, err
 	}
 	l.collect(&s)
-	return s, l.after(ctx, &s)
+	return s, l.measureDeferredWork(ctx, &s)
 }
 
 func (l *loop) call(ctx context.Context, i int) {
 	c := &l.callers[i]
-	for l.phase.Load() != over && ctx.Err() == nil {
+	for l.phase.Load() != stopped && ctx.Err() == nil {
 		began := time.Now()
 		n, err := l.op(ctx, i)
 		if err != nil {
@@ -145,9 +145,9 @@ func (l *loop) window(ctx context.Context) (Sample, error) {
 	case <-l.first:
 	case <-ctx.Done():
 		return Sample{}, context.Cause(ctx)
-	case <-time.After(firstMax): // the sample will show zero operations
+	case <-time.After(firstOpTimeout): // the sample will show zero operations
 	}
-	l.phase.Store(over)
+	l.phase.Store(stopped)
 	took := time.Since(began)
 	after, err := l.cpu()
 	return Sample{
@@ -156,10 +156,10 @@ func (l *loop) window(ctx context.Context) (Sample, error) {
 	}, err
 }
 
-// spent holds cumulative CPU seconds. server includes database.
-type spent struct{ client, server, database float64 }
+// cpuTimes holds cumulative CPU seconds. server includes database.
+type cpuTimes struct{ client, server, database float64 }
 
-func (l *loop) cpu() (s spent, err error) {
+func (l *loop) cpu() (s cpuTimes, err error) {
 	if s.client, err = process.CPUSeconds(os.Getpid()); err != nil {
 		return s, err
 	}
@@ -187,9 +187,9 @@ func (l *loop) collect(s *Sample) {
 	}
 }
 
-// after waits until the server is idle and records its CPU time until then, so that deferred work
+// measureDeferredWork waits until the server is idle and records its CPU time until then, so that deferred work
 // is charged to this measurement and not to the next.
-func (l *loop) after(ctx context.Context, s *Sample) error {
+func (l *loop) measureDeferredWork(ctx context.Context, s *Sample) error {
 	if l.plan.ServerPID == 0 && l.plan.DatabasePID == 0 {
 		return nil
 	}

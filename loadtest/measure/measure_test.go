@@ -46,7 +46,7 @@ func TestLoopWaitsForTheFirst(t *testing.T) {
 	for _, c := range []struct {
 		takes, window time.Duration
 		ops           int64
-	}{{7 * time.Second, 7 * time.Second, 1}, {firstMax + 2*time.Second, firstMax + time.Second, 0}} {
+	}{{7 * time.Second, 7 * time.Second, 1}, {firstOpTimeout + 2*time.Second, firstOpTimeout + time.Second, 0}} {
 		synctest.Test(t, func(t *testing.T) {
 			s, err := Loop(t.Context(), Plan{Callers: 1, Window: time.Second}, func(context.Context, int) (int, error) {
 				time.Sleep(c.takes) // the bubble's time

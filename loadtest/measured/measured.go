@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// shortest is the length below which a stage is ignored.
-const shortest = 100 * time.Millisecond
+// stageDurationMin is the length below which a stage is ignored.
+const stageDurationMin = 100 * time.Millisecond
 
 // ErrNotEnough means that a report has too little data for a capacity plan.
 var ErrNotEnough = errors.New("not enough data for a capacity plan")
@@ -23,12 +23,12 @@ var ErrNotEnough = errors.New("not enough data for a capacity plan")
 // tally sums the claim counts of the stages that the measurement uses.
 type tally struct{ answered, fresh, completed float64 }
 
-type of struct{ *capacity.Measurement }
+type builder struct{ *capacity.Measurement }
 
 // Of extracts a measurement from a report. It skips warm-up stages and stages in which the server
 // did not keep up.
 func Of(r *report.Report) (*capacity.Measurement, error) {
-	m := of{&capacity.Measurement{
+	m := builder{&capacity.Measurement{
 		About: fmt.Sprintf("scenario %q, %s, %s, %d cores, %s", r.Scenario.Name, cmp.Or(r.Server.Version, r.Generator.Version),
 			cmp.Or(r.Generator.CPU, r.Generator.OS), r.Generator.Cores, r.Began.UTC().Format(time.DateOnly)),
 		Store: r.Server.Store, Cores: float64(r.Server.Cores),
@@ -39,8 +39,8 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 	}
 	var t tally
 	for i := range r.Stages {
-		if s := &r.Stages[i]; !s.WarmUp && s.KeptUp && s.Seconds >= shortest.Seconds() {
-			m.stage(s, r.Usage, &t)
+		if s := &r.Stages[i]; !s.WarmUp && s.KeptUp && s.Seconds >= stageDurationMin.Seconds() {
+			m.addStage(s, r.Usage, &t)
 		}
 	}
 	if len(m.Points) == 0 || len(m.Levels) == 0 {
@@ -48,16 +48,16 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 	}
 	slices.SortStableFunc(m.Levels, func(a, b capacity.Level) int { return cmp.Compare(a.Rate, b.Rate) })
 	m.RateMost = m.Levels[len(m.Levels)-1].Rate
-	m.mix(&r.Scenario, &t)
-	m.grown(r)
-	m.doubt(r)
-	m.knee(r)
+	m.setWorkload(&r.Scenario, &t)
+	m.setGrowth(r)
+	m.addCaveats(r)
+	m.setKnee(r)
 	return m.Measurement, nil
 }
 
-// knee takes the ramp's result. If the ramp did not reach the knee, other stages may
+// setKnee takes the ramp's result. If the ramp did not reach the knee, other stages may
 // raise the lower bound or hint at an upper one.
-func (m of) knee(r *report.Report) {
+func (m builder) setKnee(r *report.Report) {
 	if r.Knee == nil {
 		return
 	}
@@ -84,10 +84,10 @@ func (m of) knee(r *report.Report) {
 	}
 }
 
-// mix describes the workload, as a weighted average of the scenario's streams. It prefers the
+// setWorkload describes the workload, as a weighted average of the scenario's streams. It prefers the
 // observed duplicate fraction to the configured one.
-func (m of) mix(s *scenario.Scenario, t *tally) {
-	total, most := 0.0, 0.0
+func (m builder) setWorkload(s *scenario.Scenario, t *tally) {
+	total, batchMax := 0.0, 0.0
 	m.CallsBounded = true
 	for i := range s.Streams {
 		st := &s.Streams[i]
@@ -102,9 +102,9 @@ func (m of) mix(s *scenario.Scenario, t *tally) {
 		}
 		switch st.Call {
 		case scenario.CallBatch:
-			most = max(most, float64(st.BatchMax))
+			batchMax = max(batchMax, float64(st.BatchMax))
 		case scenario.CallUnary:
-			most = max(most, 1)
+			batchMax = max(batchMax, 1)
 		case scenario.CallSDK, scenario.CallDo:
 			m.CallsBounded = false
 		}
@@ -115,12 +115,12 @@ func (m of) mix(s *scenario.Scenario, t *tally) {
 	if t.fresh > 0 {
 		m.Duplicates = max(0, 1-t.fresh/t.answered)
 	}
-	m.fill(most / (1 + t.completed/t.answered))
+	m.setClaimsPerCall(batchMax / (1 + t.completed/t.answered))
 }
 
-// fill sets the maximum number of claims per call. It is never below the batch size that was
+// setClaimsPerCall sets the maximum number of claims per call. It is never below the batch size that was
 // observed at the highest rate.
-func (m of) fill(most float64) {
+func (m builder) setClaimsPerCall(batchMax float64) {
 	highest, measured := 0.0, 0.0
 	for i := range m.Points {
 		x := &m.Points[i]
@@ -128,19 +128,19 @@ func (m of) fill(most float64) {
 			highest, measured = x.Rate, x.Rate/x.Calls
 		}
 	}
-	if m.CallsBounded = m.CallsBounded && most > 0; !m.CallsBounded {
-		most = measured * capacity.GatherFactor
+	if m.CallsBounded = m.CallsBounded && batchMax > 0; !m.CallsBounded {
+		batchMax = measured * capacity.GatherFactor
 	}
-	m.ClaimsPerCallMax = max(most, measured)
+	m.ClaimsPerCallMax = max(batchMax, measured)
 }
 
-// stage adds a stage's data points and per-claim costs to the measurement.
-func (m of) stage(s *report.Stage, usage []report.Usage, t *tally) {
+// addStage adds a stage's data points and per-claim costs to the measurement.
+func (m builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
 	all := s.All()
 	if all.Answered == 0 || s.Achieved() == 0 {
 		return
 	}
-	points := cut(s, &all, usage)
+	points := stagePoints(s, &all, usage)
 	// Include deferred work such as compactions, because a server under constant load cannot
 	// postpone it.
 	for i := range points {
@@ -154,13 +154,13 @@ func (m of) stage(s *report.Stage, usage []report.Usage, t *tally) {
 	t.answered += float64(all.Answered)
 	t.completed += float64(all.Completed)
 	// A takeover is a second grant for the same record.
-	t.fresh += max(0, float64(all.Decisions[granted]-all.Takeovers))
+	t.fresh += max(0, float64(all.Decisions[decisionGranted]-all.Takeovers))
 }
 
-const granted = "GRANTED"
+const decisionGranted = "GRANTED"
 
-// grown records the peak resource usage, and fits the disk usage to the number of records.
-func (m of) grown(r *report.Report) {
+// setGrowth records the peak resource usage, and fits the disk usage to the number of records.
+func (m builder) setGrowth(r *report.Report) {
 	var samples []model.Sample
 	for _, u := range r.Usage {
 		m.MemoryMost, m.RecordsMost = max(m.MemoryMost, u.Memory), max(m.RecordsMost, u.Records)
@@ -179,16 +179,16 @@ func (m of) grown(r *report.Report) {
 	}
 }
 
-// doubt adds the reasons why the measurement may be unreliable.
-func (m of) doubt(r *report.Report) {
-	say := func(when bool, format string, args ...any) {
+// addCaveats adds the reasons why the measurement may be unreliable.
+func (m builder) addCaveats(r *report.Report) {
+	addIf := func(when bool, format string, args ...any) {
 		if when {
 			m.Doubts = append(m.Doubts, fmt.Sprintf(format, args...))
 		}
 	}
-	say(r.Generator.Loopback, "the server and the generator shared a machine and competed for cores and caches")
-	say(r.Interrupted, "the run was interrupted")
-	say(r.Violations > 0, "the run had %d guarantee violations; fix those first", r.Violations)
-	say(m.Rest == nil, "the server's idle CPU use was not measured separately")
-	say(len(r.Faults) > 0, "faults were injected during the run")
+	addIf(r.Generator.Loopback, "the server and the generator shared a machine and competed for cores and caches")
+	addIf(r.Interrupted, "the run was interrupted")
+	addIf(r.Violations > 0, "the run had %d guarantee violations; fix those first", r.Violations)
+	addIf(m.Rest == nil, "the server's idle CPU use was not measured separately")
+	addIf(len(r.Faults) > 0, "faults were injected during the run")
 }

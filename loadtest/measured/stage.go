@@ -20,13 +20,13 @@ func levelOf(s *report.Stage, all *report.Stream) capacity.Level {
 	return l
 }
 
-// windows is the number of data points per stage. Several points let the fit estimate its error.
-const windows = 3
+// windowsPerStage is the number of data points per stage. Several points let the fit estimate its error.
+const windowsPerStage = 3
 
-// cut splits a stage into windows between metric scrapes and returns a data point for each. With
+// stagePoints splits a stage into windows between metric scrapes and returns a data point for each. With
 // too few scrapes, it returns one point for the whole stage. Point.Calls counts both claim and
 // completion RPCs.
-func cut(s *report.Stage, all *report.Stream, usage []report.Usage) []model.Point {
+func stagePoints(s *report.Stage, all *report.Stream, usage []report.Usage) []model.Point {
 	var within []report.Usage
 	end := s.From + time.Duration(s.Seconds*float64(time.Second))
 	for _, u := range usage {
@@ -40,15 +40,15 @@ func cut(s *report.Stage, all *report.Stream, usage []report.Usage) []model.Poin
 		ServerCPU: s.Costs.ServerCPU / s.Seconds, GeneratorCPU: s.Costs.GeneratorCPU / s.Seconds,
 		Calls: s.Costs.RPCs / s.Seconds, Syncs: s.Costs.Trips / s.Seconds,
 	}
-	if len(within) < windows+1 {
+	if len(within) < windowsPerStage+1 {
 		if s.Costs.ServerCPU <= 0 {
 			return nil
 		}
 		return []model.Point{whole}
 	}
 	var points []model.Point
-	for i := range windows {
-		a, b := within[i*(len(within)-1)/windows], within[(i+1)*(len(within)-1)/windows]
+	for i := range windowsPerStage {
+		a, b := within[i*(len(within)-1)/windowsPerStage], within[(i+1)*(len(within)-1)/windowsPerStage]
 		took := (b.At - a.At).Seconds()
 		if took <= 0 || b.CPU < a.CPU || b.Answered <= a.Answered { // the server restarted or made no progress
 			continue

@@ -51,20 +51,20 @@ type Completion struct {
 
 // event is the observed history of one event.
 type event struct {
-	fence     int64         // highest fencing token granted, or 0
-	attempt   [16]byte      // the attempt that holds fence
-	granted   time.Duration // when the grant of fence was received
-	leaseEnd  time.Duration // earliest possible expiry of that grant's lease
-	completed time.Duration // when a response first showed the event as completed, or 0
-	done      int64         // fencing token of the acknowledged completion, or 0
-	asking    int32         // claims awaiting a response
-	asked     bool          // at least one claim was sent
-	// unsure is set once a claim fails. The server may then hold a grant that no client received.
-	unsure bool
-	// alone is set once a handler runs unprotected. It may complete without a fencing token.
-	alone bool
-	// completing is set once a completion is sent. A DUPLICATE before that is a violation.
-	completing bool
+	fence          int64         // highest fencing token granted, or 0
+	attempt        [16]byte      // the attempt that holds fence
+	grantedAt      time.Duration // when the grant of fence was received
+	leaseEnd       time.Duration // earliest possible expiry of that grant's lease
+	completedAt    time.Duration // when a response first showed the event as completed, or 0
+	completedFence int64         // fencing token of the acknowledged completion, or 0
+	inFlight       int32         // claims awaiting a response
+	claimed        bool          // at least one claim was sent
+	// claimFailed is set once a claim fails. The server may then hold a grant that no client received.
+	claimFailed bool
+	// unprotected is set once a handler runs unprotected. It may complete without a fencing token.
+	unprotected bool
+	// completionSent is set once a completion is sent. A DUPLICATE before that is a violation.
+	completionSent bool
 }
 
 // Violation describes a response that violates a guarantee.
@@ -76,12 +76,12 @@ type Violation struct {
 
 // Event numbers are dense, so events are stored in chunks to avoid an allocation per event.
 const (
-	chunkLen = 1024
-	locks    = 16
+	chunkLen    = 1024
+	lockStripes = 16
 )
 
 type chunk struct {
-	locks   [locks]sync.Mutex
+	locks   [lockStripes]sync.Mutex
 	events  [chunkLen]event
 	settled bool // written with all locks held
 }
@@ -103,17 +103,17 @@ func New(result func(n uint64, fence int64) []byte) *Oracle {
 
 // lock locks event n and returns it with its mutex. It returns nil if Settle has dropped the event.
 func (o *Oracle) lock(n uint64) (*event, *sync.Mutex) {
-	at := n / chunkLen
+	index := n / chunkLen
 	o.mu.RLock()
-	c := o.chunks[at]
+	c := o.chunks[index]
 	o.mu.RUnlock()
 	if c == nil {
-		c = o.chunk(at)
+		c = o.chunk(index)
 	}
 	if c == nil {
 		return nil, nil
 	}
-	mu := &c.locks[n%locks]
+	mu := &c.locks[n%lockStripes]
 	mu.Lock()
 	if c.settled {
 		mu.Unlock()
@@ -124,13 +124,13 @@ func (o *Oracle) lock(n uint64) (*event, *sync.Mutex) {
 
 // chunk returns the chunk with the given index and creates it if needed. It returns nil if Settle
 // has dropped it.
-func (o *Oracle) chunk(at uint64) *chunk {
+func (o *Oracle) chunk(index uint64) *chunk {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c := o.chunks[at]
-	if c == nil && at >= o.lowest {
+	c := o.chunks[index]
+	if c == nil && index >= o.lowest {
 		c = &chunk{}
-		o.chunks[at] = c
+		o.chunks[index] = c
 	}
 	return c
 }
@@ -138,8 +138,8 @@ func (o *Oracle) chunk(at uint64) *chunk {
 // Asking notes that a claim of event n is about to be sent. Claimed must follow.
 func (o *Oracle) Asking(n uint64) {
 	if e, mu := o.lock(n); e != nil {
-		e.asked = true
-		e.asking++
+		e.claimed = true
+		e.inFlight++
 		mu.Unlock()
 	}
 }
@@ -147,7 +147,7 @@ func (o *Oracle) Asking(n uint64) {
 // Completing notes that a completion is about to be sent.
 func (o *Oracle) Completing(n uint64) {
 	if e, mu := o.lock(n); e != nil {
-		e.completing = true
+		e.completionSent = true
 		mu.Unlock()
 	}
 }
@@ -162,10 +162,10 @@ func (o *Oracle) Completed(n uint64, c *Completion) *Violation {
 	if !c.Acknowledged {
 		return nil
 	}
-	rule, what := e.judgeCompletion(c)
-	e.done = c.Fence
-	e.known(c.Answered)
-	return violation(n, rule, what)
+	rule, detail := e.checkCompletion(c)
+	e.completedFence = c.Fence
+	e.markCompleted(c.Answered)
+	return violation(n, rule, detail)
 }
 
 // Claimed records the outcome of a claim, and returns a violation or nil.
@@ -175,65 +175,65 @@ func (o *Oracle) Claimed(n uint64, c *Claim) *Violation {
 		return nil
 	}
 	defer mu.Unlock()
-	rule, what := e.judge(n, c, o.result)
-	e.note(c)
-	return violation(n, rule, what)
+	rule, detail := e.checkClaim(n, c, o.result)
+	e.recordClaim(c)
+	return violation(n, rule, detail)
 }
 
-func violation(n uint64, rule, what string) *Violation {
+func violation(n uint64, rule, detail string) *Violation {
 	if rule == "" {
 		return nil
 	}
-	return &Violation{Event: n, Rule: rule, What: what}
+	return &Violation{Event: n, Rule: rule, What: detail}
 }
 
 // Settle drops the state of the events below n, which must not be claimed again. It drops only
 // whole chunks, and leaves chunks with claims in flight for a later call. It calls onNoWinner for
 // each event that was claimed but never granted, unless a failed or unprotected claim explains
 // that.
-func (o *Oracle) Settle(n uint64, loser func(n uint64)) {
+func (o *Oracle) Settle(n uint64, onNoWinner func(n uint64)) {
 	below := n / chunkLen
 	o.mu.Lock()
 	o.lowest = max(o.lowest, below)
 	old := map[uint64]*chunk{}
-	for at, c := range o.chunks {
-		if at < below || n == All {
-			old[at] = c
+	for index, c := range o.chunks {
+		if index < below || n == All {
+			old[index] = c
 		}
 	}
 	o.mu.Unlock()
-	for at, c := range old {
-		losers, settled := c.settle(n == All)
+	for index, c := range old {
+		noWinner, settled := c.settle(n == All)
 		if !settled {
 			continue
 		}
 		o.mu.Lock()
-		delete(o.chunks, at)
+		delete(o.chunks, index)
 		o.mu.Unlock()
-		for _, i := range losers {
-			loser(at*chunkLen + i)
+		for _, i := range noWinner {
+			onNoWinner(index*chunkLen + i)
 		}
 	}
 }
 
 // settle marks the chunk as dropped and returns the indexes of its events without a winner. Unless
 // force is set, it does nothing while claims are in flight.
-func (c *chunk) settle(anyway bool) (losers []uint64, settled bool) {
+func (c *chunk) settle(force bool) (noWinner []uint64, settled bool) {
 	for i := range c.locks {
 		c.locks[i].Lock()
 		defer c.locks[i].Unlock()
 	}
 	for i := range c.events {
 		e := &c.events[i]
-		if e.asking > 0 && !anyway {
+		if e.inFlight > 0 && !force {
 			return nil, false
 		}
-		if e.asked && e.asking == 0 && e.fence == 0 && !e.unsure && !e.alone && !e.completing {
-			losers = append(losers, uint64(i))
+		if e.claimed && e.inFlight == 0 && e.fence == 0 && !e.claimFailed && !e.unprotected && !e.completionSent {
+			noWinner = append(noWinner, uint64(i))
 		}
 	}
 	c.settled = true
-	return losers, true
+	return noWinner, true
 }
 
 // All makes [Oracle.Settle] drop every event, even with claims in flight.

@@ -19,15 +19,15 @@ const (
 	RuleAnswer = "answers are about what was asked"
 )
 
-func (e *event) judge(n uint64, c *Claim, result func(uint64, int64) []byte) (rule, what string) {
+func (e *event) checkClaim(n uint64, c *Claim, result func(uint64, int64) []byte) (rule, detail string) {
 	switch c.Answer {
 	case Granted:
-		return e.judgeGrant(c)
+		return e.checkGrant(c)
 	case Duplicate:
-		return e.judgeDuplicate(n, c, result)
+		return e.checkDuplicate(n, c, result)
 	case InProgress, InDoubt:
-		if e.completed != 0 && c.Sent > e.completed {
-			return RuleCompleted, fmt.Sprintf("%s %v after its completion was confirmed", c.Word, c.Sent-e.completed)
+		if e.completedAt != 0 && c.Sent > e.completedAt {
+			return RuleCompleted, fmt.Sprintf("%s %v after its completion was confirmed", c.Word, c.Sent-e.completedAt)
 		}
 		if c.Answer == InDoubt && !e.mayBeInDoubt(c) {
 			return RuleUnexpected, c.Word + ", but no lease can have expired"
@@ -39,11 +39,11 @@ func (e *event) judge(n uint64, c *Claim, result func(uint64, int64) []byte) (ru
 	return "", ""
 }
 
-func (e *event) judgeDuplicate(n uint64, c *Claim, result func(uint64, int64) []byte) (rule, what string) {
+func (e *event) checkDuplicate(n uint64, c *Claim, result func(uint64, int64) []byte) (rule, detail string) {
 	switch {
-	case e.alone: // the result may come from an unprotected run, so it cannot be checked
+	case e.unprotected: // the result may come from an unprotected run, so it cannot be checked
 		return "", ""
-	case !e.completing:
+	case !e.completionSent:
 		return RuleUnfounded, "DUPLICATE, but no completion was sent"
 	case c.Omitted:
 		return "", ""
@@ -58,13 +58,13 @@ func (e *event) judgeDuplicate(n uint64, c *Claim, result func(uint64, int64) []
 // mayBeInDoubt reports whether a lease may have expired. It may belong to the latest known grant,
 // to a failed claim or to a claim still in flight.
 func (e *event) mayBeInDoubt(c *Claim) bool {
-	return e.unsure || e.asking > 1 || e.fence != 0 && c.Answered >= e.leaseEnd
+	return e.claimFailed || e.inFlight > 1 || e.fence != 0 && c.Answered >= e.leaseEnd
 }
 
-func (e *event) judgeGrant(c *Claim) (rule, what string) {
+func (e *event) checkGrant(c *Claim) (rule, detail string) {
 	switch {
-	case e.completed != 0 && c.Sent > e.completed:
-		return RuleCompleted, fmt.Sprintf("GRANTED with fence %d %v after its completion was confirmed", c.Fence, c.Sent-e.completed)
+	case e.completedAt != 0 && c.Sent > e.completedAt:
+		return RuleCompleted, fmt.Sprintf("GRANTED with fence %d %v after its completion was confirmed", c.Fence, c.Sent-e.completedAt)
 	case c.Fence <= 0:
 		return RuleFence, fmt.Sprintf("GRANTED with fence %d", c.Fence)
 	case e.fence == 0:
@@ -75,55 +75,55 @@ func (e *event) judgeGrant(c *Claim) (rule, what string) {
 		return RuleFence, fmt.Sprintf("one attempt was granted fence %d and then %d", e.fence, c.Fence)
 	case c.Fence == e.fence:
 		return RuleFence, fmt.Sprintf("two attempts were granted fence %d", c.Fence)
-	case c.Fence < e.fence && c.Sent > e.granted:
+	case c.Fence < e.fence && c.Sent > e.grantedAt:
 		return RuleFence, fmt.Sprintf("fence %d was granted after %d", c.Fence, e.fence)
 	}
 	// Fencing tokens give the order of the two grants, even if the responses were reordered. The
 	// second grant must not arrive before the first lease can have expired.
-	second, lapses := c.Answered, e.leaseEnd
+	second, expiry := c.Answered, e.leaseEnd
 	if c.Fence < e.fence {
-		second, lapses = e.granted, c.Sent+c.Lease
+		second, expiry = e.grantedAt, c.Sent+c.Lease
 	}
-	if second < lapses {
+	if second < expiry {
 		return RuleOneWinner, fmt.Sprintf("fences %d and %d were granted, the second %v before the first lease could expire",
-			min(c.Fence, e.fence), max(c.Fence, e.fence), lapses-second)
+			min(c.Fence, e.fence), max(c.Fence, e.fence), expiry-second)
 	}
 	return "", ""
 }
 
-func (e *event) judgeCompletion(c *Completion) (rule, what string) {
+func (e *event) checkCompletion(c *Completion) (rule, detail string) {
 	switch {
-	case e.done != 0 && e.done != c.Fence:
-		return RuleOneWinner, fmt.Sprintf("completions with fences %d and %d were both acknowledged", e.done, c.Fence)
-	case c.Fence < e.fence && c.Sent > e.granted:
+	case e.completedFence != 0 && e.completedFence != c.Fence:
+		return RuleOneWinner, fmt.Sprintf("completions with fences %d and %d were both acknowledged", e.completedFence, c.Fence)
+	case c.Fence < e.fence && c.Sent > e.grantedAt:
 		return RuleOneWinner, fmt.Sprintf("a completion with fence %d was acknowledged, but fence %d had been granted before it was sent", c.Fence, e.fence)
 	}
 	return "", ""
 }
 
-func (e *event) note(c *Claim) {
-	e.asking--
+func (e *event) recordClaim(c *Claim) {
+	e.inFlight--
 	switch c.Answer {
 	case Failed:
-		e.unsure = true
+		e.claimFailed = true
 	case Granted:
 		if c.Fence > e.fence {
 			// The lease started after the claim was sent, so Sent+Lease is its earliest expiry.
-			e.fence, e.attempt, e.granted, e.leaseEnd = c.Fence, c.Attempt, c.Answered, c.Sent+c.Lease
+			e.fence, e.attempt, e.grantedAt, e.leaseEnd = c.Fence, c.Attempt, c.Answered, c.Sent+c.Lease
 		}
 	case Unprotected:
-		e.alone = true
+		e.unprotected = true
 	case Duplicate:
-		if !e.alone {
-			e.known(c.Answered)
+		if !e.unprotected {
+			e.markCompleted(c.Answered)
 		}
 	case InProgress, InDoubt, Unexpected:
 	}
 }
 
-// known keeps the earliest time at which the event was seen to be completed.
-func (e *event) known(at time.Duration) {
-	if e.completed == 0 || at < e.completed {
-		e.completed = at
+// markCompleted keeps the earliest time at which the event was seen to be completed.
+func (e *event) markCompleted(at time.Duration) {
+	if e.completedAt == 0 || at < e.completedAt {
+		e.completedAt = at
 	}
 }

@@ -90,12 +90,12 @@ func StartNATS(ctx context.Context, program, dir string) (*process.Process, stri
 		return nil, "", err
 	}
 	address := "127.0.0.1:" + port
-	return ready(ctx, p, address)
+	return awaitListening(ctx, p, address)
 }
 
-// natsWindow is JetStream's default deduplication window. A longer one would cost the server
+// natsDedupWindow is JetStream's default deduplication window. A longer one would cost the server
 // memory.
-const natsWindow = 2 * time.Minute
+const natsDedupWindow = 2 * time.Minute
 
 // NATSClaims returns an operation that publishes a message with key() as its ID, and a function
 // that closes the connection. The operation fails if JetStream reports a duplicate.
@@ -112,7 +112,7 @@ func NATSClaims(ctx context.Context, address string, key func() string) (measure
 		return nil, nil, fmt.Errorf("nats: %w", err)
 	}
 	if _, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{
-		Name: "claims", Subjects: []string{"claims"}, Storage: jetstream.FileStorage, Duplicates: natsWindow,
+		Name: "claims", Subjects: []string{"claims"}, Storage: jetstream.FileStorage, Duplicates: natsDedupWindow,
 	}); err != nil {
 		conn.Close()
 		return nil, nil, fmt.Errorf("nats: create stream: %w", err)

@@ -18,8 +18,8 @@ import (
 // RedisProgram is the name of the Redis server binary, and of its Debian package.
 const RedisProgram = "redis-server"
 
-// keep matches Warifu's default retention.
-const keep = 48 * time.Hour
+// keyTTL matches Warifu's default retention.
+const keyTTL = 48 * time.Hour
 
 // StartRedis starts a Redis server that syncs every write before it responds, and returns the
 // process and its address. Snapshots and log rewrites are off, because they would slow the
@@ -40,12 +40,12 @@ func StartRedis(ctx context.Context, dir string) (*process.Process, string, erro
 		return nil, "", err
 	}
 	address := "127.0.0.1:" + port
-	return ready(ctx, p, address)
+	return awaitListening(ctx, p, address)
 }
 
-// ready waits until p accepts connections. On failure it stops p, which would otherwise disturb the
+// awaitListening waits until p accepts connections. On failure it stops p, which would otherwise disturb the
 // next measurement.
-func ready(ctx context.Context, p *process.Process, address string) (*process.Process, string, error) {
+func awaitListening(ctx context.Context, p *process.Process, address string) (*process.Process, string, error) {
 	if err := p.AwaitTCP(ctx, address); err != nil {
 		return nil, "", errors.Join(err, p.Stop())
 	}
@@ -59,7 +59,7 @@ func ready(ctx context.Context, p *process.Process, address string) (*process.Pr
 func RedisClaims(address string, callers int, key func() string) (measure.Op, func() error) {
 	client := redis.NewClient(&redis.Options{Addr: address, PoolSize: callers, MinIdleConns: callers})
 	return func(ctx context.Context, _ int) (int, error) {
-		fresh, err := client.SetNX(ctx, key(), "1", keep).Result()
+		fresh, err := client.SetNX(ctx, key(), "1", keyTTL).Result()
 		if err == nil && !fresh {
 			err = fmt.Errorf("redis: a new key already existed")
 		}

@@ -110,7 +110,7 @@ func TestNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	fake.started()
-	p, address, err := ready(within(t, true), started, "127.0.0.1:0")
+	p, address, err := awaitListening(within(t, true), started, "127.0.0.1:0")
 	if !errors.Is(err, context.Canceled) || p != nil || address != "" {
 		t.Errorf("ready: %v at %q, %v", p, address, err)
 	}
@@ -142,7 +142,7 @@ func TestRealRedis(t *testing.T) {
 		}
 	}
 	checkRedisClaims(t, address)
-	if left, err := client.TTL(t.Context(), "event-1").Result(); err != nil || left <= keep/2 || left > keep {
-		t.Errorf("a key is remembered for %v, %v; want %v", left, err, keep)
+	if left, err := client.TTL(t.Context(), "event-1").Result(); err != nil || left <= keyTTL/2 || left > keyTTL {
+		t.Errorf("a key is remembered for %v, %v; want %v", left, err, keyTTL)
 	}
 }

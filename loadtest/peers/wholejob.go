@@ -32,7 +32,7 @@ func RedisDo(address string) (Do, func(), error) {
 	}
 	return func(ctx context.Context, consumer, id string, digest []byte, handle Handler) error {
 		key := consumer + ":" + id
-		err := client.Do(ctx, client.B().Set().Key(key).Value(rueidis.BinaryString(digest)).Nx().Px(keep).Build()).Error()
+		err := client.Do(ctx, client.B().Set().Key(key).Value(rueidis.BinaryString(digest)).Nx().Px(keyTTL).Build()).Error()
 		if rueidis.IsRedisNil(err) {
 			err = ErrSeen
 		}
@@ -40,7 +40,7 @@ func RedisDo(address string) (Do, func(), error) {
 			return fmt.Errorf("redis: claim: %w", err)
 		}
 		value := rueidis.BinaryString(slices.Concat(digest, handle()))
-		if err := client.Do(ctx, client.B().Set().Key(key).Value(value).Xx().Px(keep).Build()).Error(); err != nil {
+		if err := client.Do(ctx, client.B().Set().Key(key).Value(value).Xx().Px(keyTTL).Build()).Error(); err != nil {
 			return fmt.Errorf("redis: complete: %w", err)
 		}
 		return nil

@@ -43,7 +43,7 @@ func TestRedisDo(t *testing.T) {
 	reader := redis.NewClient(&redis.Options{Addr: address})
 	defer reader.Close() //nolint:errcheck // only read
 	value, ttl := reader.Get(t.Context(), "shop:a").Val(), reader.TTL(t.Context(), "shop:a").Val()
-	if value != "digestresult" || ttl < keep-time.Hour {
+	if value != "digestresult" || ttl < keyTTL-time.Hour {
 		t.Errorf("stored %q for %s", value, ttl)
 	}
 }

@@ -89,9 +89,9 @@ func parseStat(text []byte) (stat, error) {
 
 // A process is idle if it uses less than idleCPUSeconds in one idlePollInterval.
 const (
-	quietLook  = 200 * time.Millisecond
-	quietTicks = 2.0 / ticksPerSecond
-	settleMax  = 3 * time.Second
+	idlePollInterval = 200 * time.Millisecond
+	idleCPUSeconds   = 2.0 / ticksPerSecond
+	settleTimeout    = 3 * time.Second
 )
 
 // Settle waits up to 3 seconds for a process to become idle, and returns the CPU seconds that it
@@ -101,10 +101,10 @@ func Settle(ctx context.Context, cpu func() (float64, error)) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	ticker := time.NewTicker(quietLook)
+	ticker := time.NewTicker(idlePollInterval)
 	defer ticker.Stop()
 	last := first
-	for range settleMax / quietLook {
+	for range settleTimeout / idlePollInterval {
 		select {
 		case <-ctx.Done():
 			return 0, ctx.Err()
@@ -114,7 +114,7 @@ func Settle(ctx context.Context, cpu func() (float64, error)) (float64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if now-last < quietTicks {
+		if now-last < idleCPUSeconds {
 			return now - first, nil
 		}
 		last = now

@@ -27,7 +27,7 @@ const (
 type Process struct {
 	name   string
 	cmd    *exec.Cmd
-	output output
+	output outputBuffer
 	ended  chan struct{}
 	err    error // set before ended is closed
 }
@@ -112,13 +112,13 @@ func (p *Process) Output() []byte {
 	return bytes.Clone(p.output.kept)
 }
 
-// output is a writer that keeps the first outputMax bytes.
-type output struct {
+// outputBuffer is a writer that keeps the first outputMax bytes.
+type outputBuffer struct {
 	sync.Mutex
 	kept []byte
 }
 
-func (o *output) Write(b []byte) (int, error) {
+func (o *outputBuffer) Write(b []byte) (int, error) {
 	o.Lock()
 	defer o.Unlock()
 	o.kept = append(o.kept, b[:min(len(b), outputMax-len(o.kept))]...)

@@ -96,7 +96,7 @@ func TestAwaitTCP(t *testing.T) {
 
 func TestOutputIsBounded(t *testing.T) {
 	t.Parallel()
-	var o output
+	var o outputBuffer
 	for range 3 {
 		if n, err := o.Write(make([]byte, outputMax/2+1)); n != outputMax/2+1 || err != nil {
 			t.Fatalf("write = %d, %v", n, err)

@@ -30,7 +30,7 @@ func FamilyWrittenBytes(pid int) (int64, error) {
 			return 0, err
 		}
 		if s.parent == pid {
-			n, err := written(id)
+			n, err := writtenBytes(id)
 			if err != nil && !errors.Is(err, errGone) {
 				return 0, err
 			}
@@ -39,12 +39,12 @@ func FamilyWrittenBytes(pid int) (int64, error) {
 	}
 	// Read the parent last. A child that exits during the scan may then count twice, but is never
 	// missed.
-	n, err := written(strconv.Itoa(pid))
+	n, err := writtenBytes(strconv.Itoa(pid))
 	return total + n, err
 }
 
-// written returns one process's count, or errGone if the process has exited.
-func written(pid string) (int64, error) {
+// writtenBytes returns one process's count, or errGone if the process has exited.
+func writtenBytes(pid string) (int64, error) {
 	text, err := os.ReadFile("/proc/" + pid + "/io")
 	if err != nil {
 		if _, gone := os.Stat("/proc/" + pid); gone != nil {

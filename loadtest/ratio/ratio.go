@@ -64,7 +64,7 @@ type Result struct {
 
 // Run measures the sides alternately (A B A B …) for one warm-up round and then for pairs counted
 // rounds. It calls progress with one line per sample.
-func (e *Experiment) Run(ctx context.Context, pairs int, note func(string)) (*Result, error) {
+func (e *Experiment) Run(ctx context.Context, pairs int, progress func(string)) (*Result, error) {
 	r := &Result{Name: e.Name, Samples: map[string][]measure.Sample{}, Comparisons: e.Comparisons, Floors: e.Floors, once: e.Once}
 	for _, side := range e.Sides {
 		r.Order = append(r.Order, side.Name)
@@ -86,10 +86,10 @@ func (e *Experiment) Run(ctx context.Context, pairs int, note func(string)) (*Re
 				r.Samples[side.Name] = append(r.Samples[side.Name], s)
 			}
 			if e.Once {
-				note(fmt.Sprintf("%s  %s", e.Name, side.Name))
+				progress(fmt.Sprintf("%s  %s", e.Name, side.Name))
 				continue
 			}
-			note(fmt.Sprintf("%s round %d/%d  %-28s %10.0f/s  p50 %6.2f ms%s", e.Name, round, pairs, side.Name, s.Rate(), s.P50/1000, cpuNote(&s)))
+			progress(fmt.Sprintf("%s round %d/%d  %-28s %10.0f/s  p50 %6.2f ms%s", e.Name, round, pairs, side.Name, s.Rate(), s.P50/1000, cpuNote(&s)))
 		}
 	}
 	return r, nil

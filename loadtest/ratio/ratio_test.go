@@ -104,7 +104,7 @@ func TestVerdict(t *testing.T) {
 func TestShort(t *testing.T) {
 	t.Parallel()
 	for v, want := range map[float64]string{0: "0.00", 9.87: "9.87", 948: "948", 12_345: "12.3 k", 999_600: "1000 k", 1_050_000: "1.05 M"} {
-		if got := short(v); got != want {
+		if got := formatRate(v); got != want {
 			t.Errorf("short(%v) = %s, want %s", v, got, want)
 		}
 	}

@@ -17,22 +17,22 @@ func Table(results []*Result) string {
 		for i := range r.Comparisons {
 			c := &r.Comparisons[i]
 			ratio := r.Ratio(c)
-			row(&b, c.ID, c.Ours+", "+c.Unit, c.Against,
-				rates(r.Of(c.Ours, (*measure.Sample).Rate)), rates(r.Of(c.Against, (*measure.Sample).Rate)),
+			writeRow(&b, c.ID, c.Ours+", "+c.Unit, c.Against,
+				formatRates(r.Of(c.Ours, (*measure.Sample).Rate)), formatRates(r.Of(c.Against, (*measure.Sample).Rate)),
 				fmt.Sprintf("**%.2f×** (%.2f–%.2f)", ratio.Median, ratio.Min, ratio.Max),
-				budget(c.Budget, "≥ %.2f×"), Verdict(ratio.Median, c.Budget), fmt.Sprintf("%.2f×", r.CPURatio(c).Median))
+				formatTarget(c.Budget, "≥ %.2f×"), Verdict(ratio.Median, c.Budget), fmt.Sprintf("%.2f×", r.CPURatio(c).Median))
 		}
 		for _, f := range r.Floors {
 			got := r.Of(f.Side, func(s *measure.Sample) float64 { return s.Extra[f.Key] })
-			target, verdict := budget(f.Budget, "≥ %.4g"), Verdict(got.Median, f.Budget)
+			target, verdict := formatTarget(f.Budget, "≥ %.4g"), Verdict(got.Median, f.Budget)
 			if f.AtMost {
-				target, verdict = budget(f.Budget, "≤ %.4g"), Verdict(-got.Median, -f.Budget)
+				target, verdict = formatTarget(f.Budget, "≤ %.4g"), Verdict(-got.Median, -f.Budget)
 			}
-			value := figure(got.Median)
+			value := formatValue(got.Median)
 			if !r.once {
-				value += fmt.Sprintf(" (%s–%s)", figure(got.Min), figure(got.Max))
+				value += fmt.Sprintf(" (%s–%s)", formatValue(got.Min), formatValue(got.Max))
 			}
-			row(&b, f.ID, f.What, "", value, "", "", target, verdict, "")
+			writeRow(&b, f.ID, f.What, "", value, "", "", target, verdict, "")
 		}
 	}
 	return b.String()
@@ -53,7 +53,7 @@ func Costs(results []*Result) string {
 				return fmt.Sprintf("%.4f", of(func(s *measure.Sample) float64 { return seconds(s) / float64(s.Ops) * 1000 }))
 			}
 			p99 := r.Of(side, func(s *measure.Sample) float64 { return s.P99 / 1000 })
-			row(&b, r.Name, side, rates(r.Of(side, (*measure.Sample).Rate)),
+			writeRow(&b, r.Name, side, formatRates(r.Of(side, (*measure.Sample).Rate)),
 				fmt.Sprintf("%.2f", of(func(s *measure.Sample) float64 { return s.P50 / 1000 })),
 				fmt.Sprintf("%.1f (%.1f–%.1f)", p99.Median, p99.Min, p99.Max),
 				perThousand(func(s *measure.Sample) float64 { return s.ClientCPU }),
@@ -66,43 +66,43 @@ func Costs(results []*Result) string {
 	return b.String()
 }
 
-func row(b *strings.Builder, cells ...string) {
+func writeRow(b *strings.Builder, cells ...string) {
 	b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
 }
 
-func budget(value float64, format string) string {
+func formatTarget(value float64, format string) string {
 	if value == 0 {
 		return "–"
 	}
 	return fmt.Sprintf(format, value)
 }
 
-// figure writes four significant digits, or a whole number in place of an exponent.
-func figure(v float64) string {
+// formatValue writes four significant digits, or a whole number in place of an exponent.
+func formatValue(v float64) string {
 	if v >= 1000 {
 		return fmt.Sprintf("%.0f", v)
 	}
 	return fmt.Sprintf("%.4g", v)
 }
 
-func rates(s Spread) string {
-	return fmt.Sprintf("%s (%s–%s)", short(s.Median), short(s.Min), short(s.Max))
+func formatRates(s Spread) string {
+	return fmt.Sprintf("%s (%s–%s)", formatRate(s.Median), formatRate(s.Min), formatRate(s.Max))
 }
 
-// short formats a rate with three significant digits: 948, 12.3 k, 1.05 M.
-func short(v float64) string {
+// formatRate formats a rate with three significant digits: 948, 12.3 k, 1.05 M.
+func formatRate(v float64) string {
 	for _, unit := range []struct {
 		size float64
 		name string
 	}{{1e6, " M"}, {1e3, " k"}} {
 		if v >= unit.size {
-			return digits(v/unit.size) + unit.name
+			return threeDigits(v/unit.size) + unit.name
 		}
 	}
-	return digits(v)
+	return threeDigits(v)
 }
 
-func digits(v float64) string {
+func threeDigits(v float64) string {
 	decimals := 2 - int(math.Floor(math.Log10(math.Max(v, 1))))
 	return fmt.Sprintf("%.*f", max(0, decimals), v)
 }

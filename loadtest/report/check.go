@@ -11,49 +11,49 @@ import (
 // Limits for a report that is read from a file. They exceed the values of any real run, and keep
 // sums and quotients finite.
 const (
-	streamsMax   = 32
-	stagesMax    = 100 * 110 // each ramp step counts as a stage
-	intervalsMax = 14 * 24 * 3600
-	faultsMax    = 100
-	firstMax     = 1000
-	namesMax     = 1000 // distinct decision names or error codes
-	wordMax      = 64 << 10
-	longestMax   = 60 * 24 * time.Hour
-	latencyMax   = 2 * time.Hour
-	countMax     = int64(1e15)
-	amountMax    = 1e18
-	coresMax     = 1 << 16
+	streamsMax     = 32
+	stagesMax      = 100 * 110 // each ramp step counts as a stage
+	intervalsMax   = 14 * 24 * 3600
+	faultsMax      = 100
+	listMax        = 1000
+	namesMax       = 1000 // distinct decision names or error codes
+	nameBytesMax   = 64 << 10
+	runDurationMax = 60 * 24 * time.Hour
+	latencyMax     = 2 * time.Hour
+	countMax       = int64(1e15)
+	amountMax      = 1e18
+	coresMax       = 1 << 16
 )
 
-// flaws collects the first errorsMax errors. A corrupt file could produce thousands.
-type flaws []error
+// validator collects the first errorsMax errors. A corrupt file could produce thousands.
+type validator []error
 
-const flawsMax = 10
+const errorsMax = 10
 
-func (f *flaws) refuse(broken bool, format string, args ...any) {
-	if broken && len(*f) < flawsMax {
+func (f *validator) failIf(invalid bool, format string, args ...any) {
+	if invalid && len(*f) < errorsMax {
 		*f = append(*f, fmt.Errorf(format, args...))
 	}
 }
 
 // check returns an error if any value of a decoded report is out of bounds.
 func (r *Report) check() error {
-	var f flaws
-	f.refuse(len(r.Stages) > stagesMax, "there are more than %d stages", stagesMax)
-	f.refuse(len(r.Intervals) > intervalsMax || len(r.Usage) > intervalsMax || len(r.Settled) > stagesMax, "there are more than %d intervals", intervalsMax)
-	f.refuse(len(r.Faults) > faultsMax, "there are more than %d faults", faultsMax)
-	f.refuse(len(r.ViolationsFirst) > firstMax || len(r.Thresholds) > firstMax, "there are more than %d violations or thresholds", firstMax)
+	var f validator
+	f.failIf(len(r.Stages) > stagesMax, "there are more than %d stages", stagesMax)
+	f.failIf(len(r.Intervals) > intervalsMax || len(r.Usage) > intervalsMax || len(r.Settled) > stagesMax, "there are more than %d intervals", intervalsMax)
+	f.failIf(len(r.Faults) > faultsMax, "there are more than %d faults", faultsMax)
+	f.failIf(len(r.ViolationsFirst) > listMax || len(r.Thresholds) > listMax, "there are more than %d violations or thresholds", listMax)
 	if f != nil {
 		return errors.Join(f...)
 	}
 	r.checkScenario(&f)
 	f.count("violations", r.Violations)
 	f.count("cores and processes", int64(r.Generator.Cores), int64(r.Generator.GOMAXPROCS), int64(r.Generator.Processes), int64(r.Server.Cores))
-	f.refuse(max(r.Generator.Cores, r.Generator.GOMAXPROCS, r.Generator.Processes, r.Server.Cores) > coresMax, "a machine has more than %d cores", coresMax)
+	f.failIf(max(r.Generator.Cores, r.Generator.GOMAXPROCS, r.Generator.Processes, r.Server.Cores) > coresMax, "a machine has more than %d cores", coresMax)
 	f.amount("generator", r.Generator.IdleRate, float64(r.Generator.Memory))
 	if r.Server.Rest != nil {
 		// Timing noise can make the value negative.
-		f.refuse(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
+		f.failIf(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
 	}
 	if r.Knee != nil {
 		f.amount("knee", r.Knee.Rate, r.Knee.Broke)
@@ -63,65 +63,65 @@ func (r *Report) check() error {
 	}
 	r.checkTimes(&f)
 	for i := range r.Thresholds {
-		f.refuse(!finite(r.Thresholds[i].Value) || !finite(r.Thresholds[i].Threshold.Value), "threshold %d has a value out of bounds", i+1)
+		f.failIf(!finite(r.Thresholds[i].Value) || !finite(r.Thresholds[i].Threshold.Value), "threshold %d has a value out of bounds", i+1)
 	}
 	return errors.Join(f...)
 }
 
-func (r *Report) checkScenario(f *flaws) {
+func (r *Report) checkScenario(f *validator) {
 	for i := range r.Scenario.Streams {
 		s := &r.Scenario.Streams[i]
-		f.refuse(s.ResultBytes == nil || s.DigestBytes == nil, "scenario: stream %d has no result_bytes or digest_bytes", i+1)
+		f.failIf(s.ResultBytes == nil || s.DigestBytes == nil, "scenario: stream %d has no result_bytes or digest_bytes", i+1)
 	}
 	if *f != nil {
 		return
 	}
 	if err := r.Scenario.Validate(); err != nil {
-		f.refuse(true, "scenario: %w", err)
+		f.failIf(true, "scenario: %w", err)
 	}
 }
 
 // checkTimes validates the intervals, usage samples, faults and violations.
-func (r *Report) checkTimes(f *flaws) {
+func (r *Report) checkTimes(f *validator) {
 	last := time.Duration(0)
 	for i := range r.Intervals {
 		s := &r.Intervals[i]
-		f.refuse(s.At <= last || s.At > longestMax, "interval %d: time is out of order or out of bounds", i+1)
+		f.failIf(s.At <= last || s.At > runDurationMax, "interval %d: time is out of order or out of bounds", i+1)
 		last = s.At
 		f.amount("interval", s.Offered)
 		f.count("interval", s.Arrivals, s.Answered, s.Failed, s.Unstarted, s.Waiting)
 		f.names("interval", s.Decisions)
-		f.took("interval", s.IntendedP50, s.IntendedP99, s.ServiceP50, s.ServiceP99)
+		f.latency("interval", s.IntendedP50, s.IntendedP99, s.ServiceP50, s.ServiceP99)
 	}
 	last = -1
 	for i := range r.Usage {
-		f.refuse(r.Usage[i].At <= last || r.Usage[i].At > longestMax, "usage %d: time is out of order or out of bounds", i+1)
+		f.failIf(r.Usage[i].At <= last || r.Usage[i].At > runDurationMax, "usage %d: time is out of order or out of bounds", i+1)
 		last = r.Usage[i].At
 		r.Usage[i].check(f)
 	}
 	for i := range r.Settled {
-		f.within("settled", r.Settled[i].At)
+		f.elapsed("settled", r.Settled[i].At)
 		r.Settled[i].check(f)
 	}
 	for i := range r.Faults {
 		x := &r.Faults[i]
-		f.within("fault", x.Began, x.Ended)
-		f.refuse(x.Ended < x.Began, "fault %d ends before it starts", i+1)
+		f.elapsed("fault", x.Began, x.Ended)
+		f.failIf(x.Ended < x.Began, "fault %d ends before it starts", i+1)
 		if x.Recovered != nil {
 			// A negative value means that the server recovered before the fault ended.
-			f.refuse(*x.Recovered < -longestMax || *x.Recovered > longestMax, "fault %d: recovery time is out of bounds", i+1)
+			f.failIf(*x.Recovered < -runDurationMax || *x.Recovered > runDurationMax, "fault %d: recovery time is out of bounds", i+1)
 		}
 	}
 	for i := range r.ViolationsFirst {
-		f.within("violation", r.ViolationsFirst[i].At)
+		f.elapsed("violation", r.ViolationsFirst[i].At)
 	}
 }
 
-func (s *Stage) check(f *flaws) {
-	f.refuse(len(s.Name) > wordMax || s.Step < 0 || s.Step > stagesMax, "stage %.64q: the name is too long or step %d is out of bounds", s.Name, s.Step)
-	f.within("stage", s.From)
-	f.refuse(!(s.Seconds >= 0 && s.Seconds <= longestMax.Seconds()), "stage %.64q: duration %v s is out of bounds", s.Name, s.Seconds)
-	f.refuse(len(s.Streams) > streamsMax, "stage %.64q has more than %d streams", s.Name, streamsMax)
+func (s *Stage) check(f *validator) {
+	f.failIf(len(s.Name) > nameBytesMax || s.Step < 0 || s.Step > stagesMax, "stage %.64q: the name is too long or step %d is out of bounds", s.Name, s.Step)
+	f.elapsed("stage", s.From)
+	f.failIf(!(s.Seconds >= 0 && s.Seconds <= runDurationMax.Seconds()), "stage %.64q: duration %v s is out of bounds", s.Name, s.Seconds)
+	f.failIf(len(s.Streams) > streamsMax, "stage %.64q has more than %d streams", s.Name, streamsMax)
 	for i := range s.Streams {
 		s.Streams[i].check(f)
 	}
@@ -130,18 +130,18 @@ func (s *Stage) check(f *flaws) {
 		c.NetworkIn, c.NetworkOut, c.Skipped, c.Read)
 }
 
-func (s *Stream) check(f *flaws) {
-	f.refuse(len(s.Name) > wordMax, "stream %.64q: its name is too long", s.Name)
+func (s *Stream) check(f *validator) {
+	f.failIf(len(s.Name) > nameBytesMax, "stream %.64q: its name is too long", s.Name)
 	f.amount("stream", s.Offered)
 	f.count("stream", s.Arrivals, s.Answered, s.InTime, s.Failed, s.Unstarted, s.Completed, s.Replays, s.Takeovers, s.InFlightMost)
 	f.names("decisions", s.Decisions)
 	f.names("errors", s.Errors)
 	for _, h := range []*latency.Histogram{&s.Intended, &s.Service, &s.Completion, &s.Late} {
-		f.refuse(h.Count() > countMax || h.Max() < 0 || h.Max() > latencyMax, "stream %.64q has a histogram out of bounds", s.Name)
+		f.failIf(h.Count() > countMax || h.Max() < 0 || h.Max() > latencyMax, "stream %.64q has a histogram out of bounds", s.Name)
 	}
 }
 
-func (u *Usage) check(f *flaws) {
+func (u *Usage) check(f *validator) {
 	f.amount("usage", u.CPU, u.Memory, u.Disk, u.Log, u.Records, u.FilterBytes, u.Goroutines, u.RPCs, u.Trips, u.TripSeconds)
 	f.count("usage", u.Answered)
 }
@@ -150,34 +150,34 @@ func finite(v float64) bool { return v >= -amountMax && v <= amountMax }
 
 // amount requires values from 0 to amountMax. Costs are differences of monotonic counters, so they
 // are never negative.
-func (f *flaws) amount(what string, all ...float64) {
+func (f *validator) amount(what string, all ...float64) {
 	for _, v := range all {
-		f.refuse(!(v >= 0 && v <= amountMax), "%s: %v is out of bounds", what, v)
+		f.failIf(!(v >= 0 && v <= amountMax), "%s: %v is out of bounds", what, v)
 	}
 }
 
-func (f *flaws) count(what string, all ...int64) {
+func (f *validator) count(what string, all ...int64) {
 	for _, n := range all {
-		f.refuse(n < 0 || n > countMax, "%s: count %d is out of bounds", what, n)
+		f.failIf(n < 0 || n > countMax, "%s: count %d is out of bounds", what, n)
 	}
 }
 
-func (f *flaws) took(what string, all ...time.Duration) {
+func (f *validator) latency(what string, all ...time.Duration) {
 	for _, d := range all {
-		f.refuse(d < 0 || d > latencyMax, "%s: latency %v is out of bounds", what, d)
+		f.failIf(d < 0 || d > latencyMax, "%s: latency %v is out of bounds", what, d)
 	}
 }
 
-func (f *flaws) within(what string, all ...time.Duration) {
+func (f *validator) elapsed(what string, all ...time.Duration) {
 	for _, d := range all {
-		f.refuse(d < 0 || d > longestMax, "%s: time %v is out of bounds", what, d)
+		f.failIf(d < 0 || d > runDurationMax, "%s: time %v is out of bounds", what, d)
 	}
 }
 
-func (f *flaws) names(what string, counts map[string]int64) {
-	f.refuse(len(counts) > namesMax, "%s: more than %d names", what, namesMax)
+func (f *validator) names(what string, counts map[string]int64) {
+	f.failIf(len(counts) > namesMax, "%s: more than %d names", what, namesMax)
 	for name, n := range counts {
-		f.refuse(len(name) > wordMax, "%s: a name of %d bytes is too long", what, len(name))
+		f.failIf(len(name) > nameBytesMax, "%s: a name of %d bytes is too long", what, len(name))
 		f.count(what, n)
 	}
 }

@@ -120,35 +120,35 @@ func Compare(a, b *Report, tolerance float64) *Comparison {
 	return c
 }
 
-// judged has the quantities that Regressions checks. The value is true if higher is better.
-var judged = map[Quantity]bool{QuantityAchieved: true, QuantityIntendedP50: false, QuantityServerCPU: false, QuantityKnee: true}
+// regressionQuantities has the quantities that Regressions checks. The value is true if higher is better.
+var regressionQuantities = map[Quantity]bool{QuantityAchieved: true, QuantityIntendedP50: false, QuantityServerCPU: false, QuantityKnee: true}
 
 // Regressions lists each achieved rate, median latency, server CPU time and knee that is worse in
 // run B by more than the given fraction. It skips warm-up stages and stages whose offered rates
 // differ.
-func (c *Comparison) Regressions(share float64) []string {
+func (c *Comparison) Regressions(fraction float64) []string {
 	var all []string
 	for i := range c.Stages {
 		s := &c.Stages[i]
 		for j := range s.Changes {
-			if !s.WarmUp && !s.Apart && s.Changes[j].regressed(share) {
+			if !s.WarmUp && !s.Apart && s.Changes[j].regressed(fraction) {
 				all = append(all, fmt.Sprintf("%s: %s", s.Title(), s.Changes[j].String()))
 			}
 		}
 	}
-	if c.Knee != nil && c.Knee.regressed(share) {
+	if c.Knee != nil && c.Knee.regressed(fraction) {
 		all = append(all, c.Knee.String())
 	}
 	return all
 }
 
-func (c *Change) regressed(share float64) bool {
+func (c *Change) regressed(fraction float64) bool {
 	if c.BLowerBound {
 		return false
 	}
-	more, ok := judged[c.Quantity]
+	higherIsBetter, ok := regressionQuantities[c.Quantity]
 	// Zero normally means unknown, but a rate that fell to zero is a regression.
-	return ok && (more && c.A > 0 && c.B == 0 || trend(c.A, c.B, more, share) == TrendWorse)
+	return ok && (higherIsBetter && c.A > 0 && c.B == 0 || trend(c.A, c.B, higherIsBetter, fraction) == TrendWorse)
 }
 
 // Title returns the stage's name, followed by the step number in a ramp.

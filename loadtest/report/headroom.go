@@ -37,12 +37,12 @@ const (
 	idleBound   = 0.8
 	// machineSuspect is the CPU utilization of a machine that generator and server share.
 	machineSuspect = 0.85
-	lateTicks      = 2 * time.Millisecond
-	lateSuspect    = 10 * time.Millisecond
+	delayIgnored   = 2 * time.Millisecond
+	delaySuspect   = 10 * time.Millisecond
 	// These two are the p99 start delay as a fraction of the p99 intended latency, which includes
 	// it.
-	lateShare = 0.1
-	lateMost  = 0.5
+	delayFractionSuspect = 0.1
+	delayFractionBound   = 0.5
 )
 
 // Headroom returns the worst verdict of all stages except warm-up. Each reason starts with its
@@ -53,9 +53,9 @@ func (r *Report) Headroom() Headroom {
 		if r.Stages[i].WarmUp {
 			continue
 		}
-		of := r.StageHeadroom(&r.Stages[i])
-		all.Verdict = worse(all.Verdict, of.Verdict)
-		for _, why := range of.Reasons {
+		stage := r.StageHeadroom(&r.Stages[i])
+		all.Verdict = worse(all.Verdict, stage.Verdict)
+		for _, why := range stage.Reasons {
 			all.Reasons = append(all.Reasons, r.Stages[i].Title()+": "+why)
 		}
 	}
@@ -70,36 +70,36 @@ func (r *Report) StageHeadroom(s *Stage) Headroom {
 		return h
 	}
 	g := &r.Generator
-	mayUse := float64(max(1, g.GOMAXPROCS) * max(1, g.Processes))
+	cores := float64(max(1, g.GOMAXPROCS) * max(1, g.Processes))
 	used := s.Costs.GeneratorCPU / s.Seconds
-	h.say(grade(used/mayUse, coresSuspect, coresBound), "the generator used %.2f of %.0f cores", used, mayUse)
+	h.addReason(grade(used/cores, coresSuspect, coresBound), "the generator used %.2f of %.0f cores", used, cores)
 	if g.IdleRate > 0 {
-		part := s.Offered() / (g.IdleRate * mayUse)
-		h.say(grade(part, idleSuspect, idleBound), "the offered rate was %s of the generator's maximum", Share(part))
+		part := s.Offered() / (g.IdleRate * cores)
+		h.addReason(grade(part, idleSuspect, idleBound), "the offered rate was %s of the generator's maximum", Share(part))
 	}
 	both := used + (s.Costs.ServerCPU+s.Costs.DatabaseCPU)/s.Seconds
 	if g.Loopback && g.Cores > 0 && both/float64(g.Cores) > machineSuspect {
-		h.say(HeadroomSuspect, "the generator and the server share a machine and used %.2f of its %d cores", both, g.Cores)
+		h.addReason(HeadroomSuspect, "the generator and the server share a machine and used %.2f of its %d cores", both, g.Cores)
 	}
 	for i := range s.Streams {
-		h.late(&s.Streams[i], r.linger(s.Streams[i].Name))
+		h.checkStartDelay(&s.Streams[i], r.linger(s.Streams[i].Name))
 	}
 	return h
 }
 
-// late rates how late the generator picked up a stream's arrivals. The batching linger and the
+// checkStartDelay rates how late the generator picked up a stream's arrivals. The batching linger and the
 // scheduler's 1 ms ticks are intentional, so they do not count.
-func (h *Headroom) late(s *Stream, meant time.Duration) {
-	late, whole := s.Late.Quantile(0.99)-meant, s.Intended.Quantile(0.99)
-	if late <= lateTicks || whole <= 0 {
+func (h *Headroom) checkStartDelay(s *Stream, linger time.Duration) {
+	late, whole := s.Late.Quantile(0.99)-linger, s.Intended.Quantile(0.99)
+	if late <= delayIgnored || whole <= 0 {
 		return
 	}
 	part := float64(late) / float64(whole)
 	switch {
-	case late > lateSuspect && part > lateMost:
-		h.say(HeadroomBound, "arrivals of stream %s started %s late (p99), which is most of the intended p99 of %s", s.Name, Took(late), Took(whole))
-	case late > lateSuspect || part > lateShare:
-		h.say(HeadroomSuspect, "arrivals of stream %s started %s late (p99); the intended p99 is %s", s.Name, Took(late), Took(whole))
+	case late > delaySuspect && part > delayFractionBound:
+		h.addReason(HeadroomBound, "arrivals of stream %s started %s late (p99), which is most of the intended p99 of %s", s.Name, Took(late), Took(whole))
+	case late > delaySuspect || part > delayFractionSuspect:
+		h.addReason(HeadroomSuspect, "arrivals of stream %s started %s late (p99); the intended p99 is %s", s.Name, Took(late), Took(whole))
 	}
 }
 
@@ -113,7 +113,7 @@ func (r *Report) linger(stream string) time.Duration {
 	return 0
 }
 
-func (h *Headroom) say(v Verdict, format string, args ...any) {
+func (h *Headroom) addReason(v Verdict, format string, args ...any) {
 	if v == HeadroomOK {
 		return
 	}

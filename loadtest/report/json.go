@@ -36,26 +36,26 @@ func (r *Report) Write(w io.Writer) error {
 // is untrusted. It ignores unknown fields, which a newer release may have added.
 func Read(from io.Reader) (*Report, error) { return read(from, bytesMax) }
 
-func read(from io.Reader, most int64) (*Report, error) {
-	text, err := io.ReadAll(io.LimitReader(from, most+1))
+func read(from io.Reader, limit int64) (*Report, error) {
+	text, err := io.ReadAll(io.LimitReader(from, limit+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
-	if int64(len(text)) > most {
-		return nil, fmt.Errorf("read the report: the file is larger than %d bytes: %w", most, ErrNoReport)
+	if int64(len(text)) > limit {
+		return nil, fmt.Errorf("read the report: the file is larger than %d bytes: %w", limit, ErrNoReport)
 	}
 	text = input.Text(text)
-	var of struct {
+	var header struct {
 		Version *int `json:"version"`
 	}
-	if err := json.Unmarshal(text, &of); err != nil {
+	if err := json.Unmarshal(text, &header); err != nil {
 		return nil, fmt.Errorf("read the report: %w: %w", ErrNoReport, err)
 	}
-	if of.Version == nil {
+	if header.Version == nil {
 		return nil, fmt.Errorf("read the report: the version field is missing: %w", ErrNoReport)
 	}
-	if *of.Version != Version {
-		return nil, fmt.Errorf("read the report: it has version %d, not %d: %w", *of.Version, Version, ErrVersion)
+	if *header.Version != Version {
+		return nil, fmt.Errorf("read the report: it has version %d, not %d: %w", *header.Version, Version, ErrVersion)
 	}
 	r := &Report{}
 	if err := json.Unmarshal(text, r); err != nil {

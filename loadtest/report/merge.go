@@ -15,8 +15,8 @@ const (
 	ProcessesMax = 32
 	// ViolationsKept is how many violations a report lists. Later ones are only counted.
 	ViolationsKept = 100
-	// apartMax limits the difference between the processes' start times to one reporting interval.
-	apartMax = time.Second
+	// startSkewMax limits the difference between the processes' start times to one reporting interval.
+	startSkewMax = time.Second
 )
 
 // ErrParts means that Merge did not get exactly one report from each process of one run.
@@ -54,7 +54,7 @@ func Merge(parts []*Report) (*Report, error) {
 	m.ViolationsFirst = m.ViolationsFirst[:min(len(m.ViolationsFirst), ViolationsKept)]
 	m.Stages = mergeStages(parts, &m)
 	m.Intervals = mergeIntervals(parts)
-	m.Usage = withAnswers(first.Usage, m.Intervals)
+	m.Usage = withMergedAnswered(first.Usage, m.Intervals)
 	return &m, nil
 }
 
@@ -99,16 +99,16 @@ func sameRun(a, b *Report) error {
 		return fmt.Errorf("they have run IDs %q and %q", a.RunID, b.RunID)
 	case a.Seed != b.Seed:
 		return fmt.Errorf("their seeds are %d and %d", a.Seed, b.Seed)
-	case a.Knee != nil || b.Knee != nil || a.ramps():
+	case a.Knee != nil || b.Knee != nil || a.hasRamp():
 		return errors.New("a ramp cannot be merged, because each process finds a different knee")
-	case b.Began.Sub(a.Began).Abs() > apartMax:
+	case b.Began.Sub(a.Began).Abs() > startSkewMax:
 		return fmt.Errorf("process %d started %v apart from process %d (maximum %v); check the machines' clocks",
-			b.Process, b.Began.Sub(a.Began).Abs(), a.Process, apartMax)
+			b.Process, b.Began.Sub(a.Began).Abs(), a.Process, startSkewMax)
 	}
 	return nil
 }
 
-func (r *Report) ramps() bool {
+func (r *Report) hasRamp() bool {
 	for i := range r.Scenario.Stages {
 		if s := &r.Scenario.Stages[i]; s.Ramp != nil || s.OfKnee != 0 {
 			return true
@@ -140,10 +140,10 @@ func mergeStages(parts []*Report, m *Report) []Stage {
 	return all
 }
 
-func emptyStreams(of []Stream) []Stream {
-	empty := make([]Stream, len(of))
-	for i := range of {
-		empty[i] = Stream{Name: of[i].Name, Tally: Tally{Decisions: map[string]int64{}, Errors: map[string]int64{}}}
+func emptyStreams(streams []Stream) []Stream {
+	empty := make([]Stream, len(streams))
+	for i := range streams {
+		empty[i] = Stream{Name: streams[i].Name, Tally: Tally{Decisions: map[string]int64{}, Errors: map[string]int64{}}}
 	}
 	return empty
 }
@@ -195,16 +195,16 @@ func (s *Interval) add(o *Interval) {
 	s.Failed += o.Failed
 	s.Unstarted += o.Unstarted
 	s.Waiting += o.Waiting
-	for word, n := range o.Decisions {
-		s.Decisions[word] += n
+	for decision, n := range o.Decisions {
+		s.Decisions[decision] += n
 	}
 	s.IntendedP50, s.IntendedP99 = max(s.IntendedP50, o.IntendedP50), max(s.IntendedP99, o.IntendedP99)
 	s.ServiceP50, s.ServiceP99 = max(s.ServiceP50, o.ServiceP50), max(s.ServiceP99, o.ServiceP99)
 }
 
-// withAnswers returns a copy of usage in which Answered counts the responses of all processes, not
+// withMergedAnswered returns a copy of usage in which Answered counts the responses of all processes, not
 // only of the one that scraped the server.
-func withAnswers(usage []Usage, intervals []Interval) []Usage {
+func withMergedAnswered(usage []Usage, intervals []Interval) []Usage {
 	usage = slices.Clone(usage)
 	next, answered := 0, int64(0)
 	for i := range usage {

@@ -38,8 +38,8 @@ func (s *Stream) Add(o *Stream) {
 	s.Replays += o.Replays
 	s.Takeovers += o.Takeovers
 	s.InFlightMost += o.InFlightMost
-	for word, n := range o.Decisions {
-		s.Decisions[word] += n
+	for decision, n := range o.Decisions {
+		s.Decisions[decision] += n
 	}
 	for code, n := range o.Errors {
 		s.Errors[code] += n
@@ -79,8 +79,8 @@ func (s *Stage) Missed(k *scenario.Knee) string {
 	if all.Arrivals == 0 {
 		return "there were no arrivals"
 	}
-	if share := float64(all.InTime) / float64(all.Arrivals); share < k.Achieved {
-		return fmt.Sprintf("%.1f %% of arrivals were answered in time (minimum %.1f %%)", 100*share, 100*k.Achieved)
+	if fraction := float64(all.InTime) / float64(all.Arrivals); fraction < k.Achieved {
+		return fmt.Sprintf("%.1f %% of arrivals were answered in time (minimum %.1f %%)", 100*fraction, 100*k.Achieved)
 	}
 	if p99 := all.Intended.Quantile(0.99); p99 > k.P99 {
 		return fmt.Sprintf("the 99th percentile of intended latency was %v (maximum %v)", p99.Round(time.Millisecond), k.P99)

@@ -44,7 +44,7 @@ func Took(d time.Duration) string {
 		name string
 	}{{time.Second, "s"}, {time.Millisecond, "ms"}, {time.Microsecond, "µs"}} {
 		if d >= u.unit {
-			return three(float64(d)/float64(u.unit)) + " " + u.name
+			return threeDigits(float64(d)/float64(u.unit)) + " " + u.name
 		}
 	}
 	return "0"
@@ -57,7 +57,7 @@ func Bytes(v float64) string {
 	for ; v >= 1024 && n < len(units)-1; n++ {
 		v /= 1024
 	}
-	return three(v) + " " + units[n]
+	return threeDigits(v) + " " + units[n]
 }
 
 // Share formats a fraction as a percentage.
@@ -68,7 +68,7 @@ func Share(v float64) string {
 	return strconv.FormatFloat(100*v, 'f', decimals(100*v), 64) + " %"
 }
 
-func three(v float64) string { return strconv.FormatFloat(v, 'f', decimals(v), 64) }
+func threeDigits(v float64) string { return strconv.FormatFloat(v, 'f', decimals(v), 64) }
 
 func decimals(v float64) int {
 	switch size := math.Abs(v); {

@@ -9,17 +9,17 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// spent is a snapshot of the cumulative resource use of the generator and the server.
-type spent struct {
+// snapshot is a snapshot of the cumulative resource use of the generator and the server.
+type snapshot struct {
 	generator float64
 	server    *scrape.Sample // nil if unknown
 	lab       *LabCosts      // nil if unknown
 }
 
-// scrapeMax is short, so that a paused server does not stretch the one-second intervals.
-const scrapeMax = second / 2
+// scrapeTimeout is short, so that a paused server does not stretch the one-second intervals.
+const scrapeTimeout = reportInterval / 2
 
-func (r *Run) spent(ctx context.Context) (s spent) {
+func (r *Run) takeSnapshot(ctx context.Context) (s snapshot) {
 	if r.config.CPU != nil {
 		if cpu, err := r.config.CPU(); err == nil { // 0 stands for unknown
 			s.generator = cpu
@@ -34,8 +34,8 @@ func (r *Run) spent(ctx context.Context) (s spent) {
 	return s
 }
 
-// rest measures the idle server's CPU use in cores. It returns nil if it cannot.
-func (r *Run) rest(ctx context.Context) *float64 {
+// measureIdleCPU measures the idle server's CPU use in cores. It returns nil if it cannot.
+func (r *Run) measureIdleCPU(ctx context.Context) *float64 {
 	if r.config.Rest == 0 {
 		return nil
 	}
@@ -56,18 +56,18 @@ func (r *Run) rest(ctx context.Context) *float64 {
 }
 
 const (
-	settleLook  = second
-	settleMax   = 2 * time.Minute
-	settleCores = 0.05 // the server is idle if it uses less than this above its CPU use before the load
-	// settleQuiet is how many consecutive polls must find the server idle. The store flushes its
+	settlePollInterval = reportInterval
+	settleTimeout      = 2 * time.Minute
+	settleCores        = 0.05 // the server is idle if it uses less than this above its CPU use before the load
+	// settleIdlePolls is how many consecutive polls must find the server idle. The store flushes its
 	// memtable several seconds after the last write.
-	settleQuiet = 6
+	settleIdlePolls = 6
 )
 
 // settle waits until the server is idle and adds its metrics to Report.Settled. It returns the CPU
 // seconds used meanwhile, beyond those of an idle server. Without metrics, it returns at once.
-func (r *Run) settle(ctx context.Context) (left float64) {
-	ticker := time.NewTicker(settleLook)
+func (r *Run) settle(ctx context.Context) (deferredCPU float64) {
+	ticker := time.NewTicker(settlePollInterval)
 	defer ticker.Stop()
 	rest := 0.0
 	if r.report.Server.Rest != nil {
@@ -75,26 +75,26 @@ func (r *Run) settle(ctx context.Context) (left float64) {
 	}
 	before, quiet := r.usage(ctx), 0
 	first := before
-	for end := r.clock() + settleMax; before != nil && r.clock() < end; {
+	for end := r.clock() + settleTimeout; before != nil && r.clock() < end; {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return left
+			return deferredCPU
 		}
 		now := r.usage(ctx)
 		if now == nil || now.CPU < first.CPU { // the server is down or has restarted
-			return left
+			return deferredCPU
 		}
-		left = max(0, now.CPU-first.CPU-rest*(now.At-first.At).Seconds())
+		deferredCPU = max(0, now.CPU-first.CPU-rest*(now.At-first.At).Seconds())
 		if quiet++; (now.CPU-before.CPU)/(now.At-before.At).Seconds() >= rest+settleCores {
 			quiet = 0
 		}
-		if before = now; quiet == settleQuiet {
+		if before = now; quiet == settleIdlePolls {
 			r.report.Settled = append(r.report.Settled, *now)
 			break
 		}
 	}
-	return left
+	return deferredCPU
 }
 
 // scrape reads the server's metrics. It returns nil if none are configured or the server is down,
@@ -103,7 +103,7 @@ func (r *Run) scrape(ctx context.Context) *scrape.Sample {
 	if r.config.Scrape == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, scrapeMax)
+	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
 	sample, err := r.config.Scrape(ctx)
 	if err != nil {
@@ -131,7 +131,7 @@ func (r *Run) usage(ctx context.Context) *report.Usage {
 
 // costs returns the difference between two snapshots. It omits the counters of processes that
 // restarted in between.
-func costs(before, after spent) report.Costs {
+func costs(before, after snapshot) report.Costs {
 	c := report.Costs{GeneratorCPU: after.generator - before.generator}
 	if x, y := before.lab, after.lab; x != nil && y != nil && x.Starts == y.Starts {
 		c.DatabaseCPU, c.Written = y.DatabaseCPU-x.DatabaseCPU, y.Written-x.Written

@@ -14,21 +14,21 @@ func Judge(r *report.Report) {
 	r.Thresholds = nil
 	for i := range r.Scenario.Thresholds {
 		t := report.Threshold{Threshold: r.Scenario.Thresholds[i]}
-		t.Value, t.Why = value(r, &t.Threshold)
+		t.Value, t.Why = thresholdValue(r, &t.Threshold)
 		t.Held = t.Why == "" && t.Threshold.Holds(t.Value)
 		r.Thresholds = append(r.Thresholds, t)
 	}
 }
 
-// value returns the measured value for a threshold, or the reason why there is none.
-func value(r *report.Report, t *scenario.Threshold) (v float64, why string) {
+// thresholdValue returns the measured value for a threshold, or the reason why there is none.
+func thresholdValue(r *report.Report, t *scenario.Threshold) (v float64, why string) {
 	if t.Metric == scenario.MetricViolations {
 		return float64(r.Violations), ""
 	}
 	if t.Metric == scenario.MetricRecovery {
-		return recovery(r)
+		return longestRecovery(r)
 	}
-	all, dark := report.Stage{}, false
+	all, cpuUnknown := report.Stage{}, false
 	for i := range r.Stages {
 		s := &r.Stages[i]
 		if t.Stage == "" && s.WarmUp || t.Stage != "" && t.Stage != s.Name {
@@ -39,7 +39,7 @@ func value(r *report.Report, t *scenario.Threshold) (v float64, why string) {
 		all.Costs.ServerCPU += s.Costs.ServerCPU
 		// A restart resets the server's CPU counter. If one stage lacks the CPU time, the total is
 		// unknown.
-		dark = dark || s.Costs.ServerCPU == 0
+		cpuUnknown = cpuUnknown || s.Costs.ServerCPU == 0
 		for j := range s.Streams {
 			if t.Stream == "" || t.Stream == s.Streams[j].Name {
 				all.Streams = append(all.Streams, s.Streams[j])
@@ -50,13 +50,13 @@ func value(r *report.Report, t *scenario.Threshold) (v float64, why string) {
 	if sum.Arrivals == 0 {
 		return 0, "there were no arrivals"
 	}
-	if dark {
+	if cpuUnknown {
 		all.Costs.ServerCPU = 0
 	}
-	return metric(t.Metric, &all, &sum)
+	return metricValue(t.Metric, &all, &sum)
 }
 
-func metric(m scenario.Metric, stage *report.Stage, sum *report.Stream) (v float64, why string) {
+func metricValue(m scenario.Metric, stage *report.Stage, sum *report.Stream) (v float64, why string) {
 	arrivals := float64(sum.Arrivals)
 	switch m {
 	case scenario.MetricAchieved:
@@ -82,15 +82,15 @@ func metric(m scenario.Metric, stage *report.Stage, sum *report.Stream) (v float
 	case scenario.MetricServiceP99:
 		return sum.Service.Quantile(0.99).Seconds(), ""
 	case scenario.MetricServerCPU:
-		return perAnswer(stage.Costs.ServerCPU, sum)
+		return microsPerClaim(stage.Costs.ServerCPU, sum)
 	case scenario.MetricGeneratorCPU:
-		return perAnswer(stage.Costs.GeneratorCPU, sum)
+		return microsPerClaim(stage.Costs.GeneratorCPU, sum)
 	case scenario.MetricViolations, scenario.MetricRecovery: // handled by thresholdValue
 	}
 	return math.NaN(), "unknown metric"
 }
 
-func perAnswer(cpu float64, sum *report.Stream) (v float64, why string) {
+func microsPerClaim(cpu float64, sum *report.Stream) (v float64, why string) {
 	if cpu == 0 || sum.Answered == 0 {
 		return 0, "CPU time was not measured"
 	}

@@ -33,33 +33,33 @@ func (r *Run) Preflight(ctx context.Context) error {
 		err    error
 	}
 	answers := map[pair]answer{}
-	var faults []error
+	var errs []error
 	for i := range r.config.Scenario.Streams {
 		s := &r.config.Scenario.Streams[i]
 		p := pair{s.Tenant, s.Consumer}
-		a, asked := answers[p]
-		if !asked {
+		a, cached := answers[p]
+		if !cached {
 			a.policy, a.err = r.policy(ctx, p.tenant, p.consumer)
 			answers[p] = a
 			if a.err != nil {
-				faults = append(faults, fmt.Errorf("stream %q: %w", s.Name, a.err))
+				errs = append(errs, fmt.Errorf("stream %q: %w", s.Name, a.err))
 			}
 		}
-		if again := r.repeats(s); a.err == nil && a.policy.Retention < again {
-			faults = append(faults, fmt.Errorf("stream %q: consumer %q retains events for %v, but the scenario repeats them for up to %v: %w",
-				s.Name, s.Consumer, a.policy.Retention, again, ErrForgets))
+		if window := r.repeatWindow(s); a.err == nil && a.policy.Retention < window {
+			errs = append(errs, fmt.Errorf("stream %q: consumer %q retains events for %v, but the scenario repeats them for up to %v: %w",
+				s.Name, s.Consumer, a.policy.Retention, window, ErrForgets))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// repeats returns how long after its first arrival an event of s may be claimed again.
-func (r *Run) repeats(s *scenario.Stream) time.Duration {
+// repeatWindow returns how long after its first arrival an event of s may be claimed again.
+func (r *Run) repeatWindow(s *scenario.Stream) time.Duration {
 	switch {
 	case s.Keys != scenario.KeysFresh:
-		return r.config.Scenario.SlowestPass() + r.patience()
+		return r.config.Scenario.SlowestPass() + r.drainTimeout()
 	case s.Duplicates.Share > 0:
-		return s.Duplicates.Lag + r.patience()
+		return s.Duplicates.Lag + r.drainTimeout()
 	}
 	return 0
 }

@@ -17,7 +17,7 @@ func findRecoveries(r *report.Report) {
 	for i := range r.Faults {
 		f := &r.Faults[i]
 		f.Recovered = nil
-		over := overWith(r.Faults, f.Ended)
+		over := faultsEndAt(r.Faults, f.Ended)
 		if from, ok := keptUpFrom(r.Intervals, &r.Scenario.Knee, over); ok {
 			took := from - over
 			f.Recovered = &took
@@ -25,8 +25,8 @@ func findRecoveries(r *report.Report) {
 	}
 }
 
-// overWith returns the first time, not before at, when no fault is active.
-func overWith(faults []report.Fault, at time.Duration) time.Duration {
+// faultsEndAt returns the first time, not before at, when no fault is active.
+func faultsEndAt(faults []report.Fault, at time.Duration) time.Duration {
 	for again := true; again; {
 		again = false
 		for i := range faults {
@@ -42,7 +42,7 @@ func overWith(faults []report.Fault, at time.Duration) time.Duration {
 // server kept up. It skips intervals that have no arrivals or start before the given time. The
 // result can be up to one interval late, but is never early.
 func keptUpFrom(all []report.Interval, k *scenario.Knee, after time.Duration) (from time.Duration, ok bool) {
-	row, began := 0, time.Duration(0)
+	streak, began := 0, time.Duration(0)
 	for i := range all {
 		s := &all[i]
 		start := began
@@ -51,31 +51,31 @@ func keptUpFrom(all []report.Interval, k *scenario.Knee, after time.Duration) (f
 			continue
 		}
 		if !keptUp(s, k) {
-			row = 0
+			streak = 0
 			continue
 		}
-		if row++; row == 1 {
+		if streak++; streak == 1 {
 			from = start
 		}
-		if row == recoveredIntervals {
+		if streak == recoveredIntervals {
 			return from, true
 		}
 	}
 	return 0, false
 }
 
-// answeredLeast is the fraction of an interval's arrivals that must be answered within it. It is
+// answeredFractionMin is the fraction of an interval's arrivals that must be answered within it. It is
 // lower than for a stage, because the last responses fall into the next interval.
-const answeredLeast = 0.7
+const answeredFractionMin = 0.7
 
 // keptUp reports whether an interval had no failures, enough responses, and a latency within the
 // limit of k. The latency check excludes a server that is still clearing a backlog.
 func keptUp(s *report.Interval, k *scenario.Knee) bool {
-	return s.Failed == 0 && s.Unstarted == 0 && float64(s.Answered) >= answeredLeast*float64(s.Arrivals) && s.IntendedP99 <= k.P99
+	return s.Failed == 0 && s.Unstarted == 0 && float64(s.Answered) >= answeredFractionMin*float64(s.Arrivals) && s.IntendedP99 <= k.P99
 }
 
-// recovery returns the longest recovery time in seconds, or the reason why there is none.
-func recovery(r *report.Report) (v float64, why string) {
+// longestRecovery returns the longest recovery time in seconds, or the reason why there is none.
+func longestRecovery(r *report.Report) (v float64, why string) {
 	if len(r.Faults) == 0 {
 		return 0, "no fault was injected"
 	}

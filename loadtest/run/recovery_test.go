@@ -79,13 +79,13 @@ func TestFindRecoveries(t *testing.T) {
 				}
 				slowest = max(slowest, want)
 			}
-			v, why := recovery(r)
+			v, why := longestRecovery(r)
 			if (c.want[0] == never) != (why != "") || c.want[0] != never && v != slowest {
 				t.Errorf("recovery = %v, %q", v, why)
 			}
 		})
 	}
-	if _, why := recovery(&report.Report{}); why == "" {
+	if _, why := longestRecovery(&report.Report{}); why == "" {
 		t.Error("a run without faults has recovered")
 	}
 }

@@ -91,11 +91,11 @@ var ErrLate = errors.New("this process would start later than the others")
 const (
 	// drainMax is how long to wait for responses after a stage.
 	drainMax = 30 * time.Second
-	// interruptedMax replaces drainMax when the run is interrupted.
-	interruptedMax = 5 * time.Second
-	// rungTries is how often a rate must fail before a ramp stops rising.
-	rungTries = 2
-	second    = time.Second
+	// interruptedDrainMax replaces drainMax when the run is interrupted.
+	interruptedDrainMax = 5 * time.Second
+	// rampStepTries is how often a rate must fail before a ramp stops rising.
+	rampStepTries  = 2
+	reportInterval = time.Second
 )
 
 // Run is one execution of a scenario.
@@ -106,14 +106,14 @@ type Run struct {
 	report  *report.Report
 
 	mu      sync.Mutex // guards the fields below
-	at      place
+	current stageState
 	samples []report.Usage
 	// answered counts the responses in all finished intervals.
 	answered int64
 }
 
-// place describes the stage or ramp step that is running.
-type place struct {
+// stageState describes the stage or ramp step that is running.
+type stageState struct {
 	stage   string
 	step    int
 	ends    time.Duration
@@ -130,10 +130,10 @@ func New(c Config) (*Run, error) {
 			return nil, fmt.Errorf("load test: no API key for tenant %q of stream %q", name, c.Scenario.Streams[i].Name)
 		}
 	}
-	if c.Processes > 1 && drawn(c.Scenario) {
+	if c.Processes > 1 && hasSharedKeys(c.Scenario) {
 		return nil, errors.New("load test: uniform and zipf keys cannot be shared between processes; use fresh keys or one process")
 	}
-	if c.Processes > 1 && adaptive(c.Scenario) {
+	if c.Processes > 1 && hasRamp(c.Scenario) {
 		return nil, errors.New("load test: a ramp cannot be split between processes; use fixed rates or one process")
 	}
 	if len(c.Scenario.Faults) > 0 && c.Troubles == nil {
@@ -145,11 +145,11 @@ func New(c Config) (*Run, error) {
 	return &Run{config: c}, nil
 }
 
-func drawn(s *scenario.Scenario) bool {
+func hasSharedKeys(s *scenario.Scenario) bool {
 	return slices.ContainsFunc(s.Streams, func(st scenario.Stream) bool { return st.Keys != scenario.KeysFresh })
 }
 
-func adaptive(s *scenario.Scenario) bool {
+func hasRamp(s *scenario.Scenario) bool {
 	for i := range s.Stages {
 		if s.Stages[i].Ramp != nil || s.Stages[i].OfKnee != 0 {
 			return true
@@ -174,7 +174,7 @@ func (r *Run) Do(ctx context.Context) (*report.Report, error) {
 	}
 	r.began = c.Clock()
 	r.report.Began = r.began
-	r.report.Server.Rest = r.rest(ctx)
+	r.report.Server.Rest = r.measureIdleCPU(ctx)
 	if c.Generator.IdleRate == 0 {
 		r.report.Generator.IdleRate = drive.IdleRate(&c.Scenario.Streams[0])
 	}
@@ -182,8 +182,8 @@ func (r *Run) Do(ctx context.Context) (*report.Report, error) {
 		return nil, err
 	}
 	r.began = c.Clock()
-	r.prepare()
-	err := r.carryOut(ctx)
+	r.createStreams()
+	err := r.runStages(ctx)
 	for _, s := range r.streams {
 		s.Finish()
 	}
@@ -219,19 +219,19 @@ func (r *Run) awaitStart(ctx context.Context) error {
 
 func (r *Run) clock() time.Duration { return r.config.Clock().Sub(r.began) }
 
-func (r *Run) prepare() {
+func (r *Run) createStreams() {
 	c := &r.config
 	rng := rand.New(rand.NewPCG(c.Seed, uint64(c.Process))) //nolint:gosec // not negative
 	for i := range c.Scenario.Streams {
 		s := c.Scenario.Streams[i]
 		r.streams = append(r.streams, drive.NewStream(&drive.StreamConfig{
-			Stream: s, Target: c.Targets[s.Tenant], Seed: rng.Uint64(), Clock: r.clock, Found: r.found,
+			Stream: s, Target: c.Targets[s.Tenant], Seed: rng.Uint64(), Clock: r.clock, Found: r.recordViolation,
 			Prefix: fmt.Sprintf("lt-%s-%02d-%02d-", c.RunID, c.Process, i),
 		}))
 	}
 }
 
-func (r *Run) found(v report.Violation) {
+func (r *Run) recordViolation(v report.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.report.Violations++

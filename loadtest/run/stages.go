@@ -12,87 +12,87 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// carryOut runs the stages in order, while other goroutines record intervals and inject faults.
-func (r *Run) carryOut(ctx context.Context) error {
+// runStages runs the stages in order, while other goroutines record intervals and inject faults.
+func (r *Run) runStages(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watching, stop := context.WithCancel(ctx)
-	var beside sync.WaitGroup
-	beside.Go(func() { r.watch(watching) })
+	backgroundCtx, stop := context.WithCancel(ctx)
+	var background sync.WaitGroup
+	background.Go(func() { r.recordIntervals(backgroundCtx) })
 	for i := range r.config.Scenario.Faults {
-		beside.Go(func() {
-			if err := r.trouble(watching, &r.config.Scenario.Faults[i]); err != nil && watching.Err() == nil {
+		background.Go(func() {
+			if err := r.injectFault(backgroundCtx, &r.config.Scenario.Faults[i]); err != nil && backgroundCtx.Err() == nil {
 				cancel(err)
 			}
 		})
 	}
 	var err error
 	for i := range r.config.Scenario.Stages {
-		if err = r.stage(ctx, &r.config.Scenario.Stages[i]); err != nil || ctx.Err() != nil {
+		if err = r.runStage(ctx, &r.config.Scenario.Stages[i]); err != nil || ctx.Err() != nil {
 			break
 		}
 	}
 	stop()
-	beside.Wait()
+	background.Wait()
 	if cause := context.Cause(ctx); err == nil && cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
 	}
 	return err
 }
 
-func (r *Run) stage(ctx context.Context, st *scenario.Stage) error {
+func (r *Run) runStage(ctx context.Context, st *scenario.Stage) error {
 	switch {
 	case st.Ramp != nil:
-		return r.ramp(ctx, st)
+		return r.runRamp(ctx, st)
 	case st.OfKnee != 0:
 		if r.report.Knee == nil || r.report.Knee.Rate == 0 {
 			return fmt.Errorf("stage %q: of_knee %v needs a knee, but the server did not keep up at any rate", st.Name, st.OfKnee)
 		}
-		return r.step(ctx, st, 0, st.OfKnee*r.report.Knee.Rate)
+		return r.runStep(ctx, st, 0, st.OfKnee*r.report.Knee.Rate)
 	}
-	return r.step(ctx, st, 0, st.Rate)
+	return r.runStep(ctx, st, 0, st.Rate)
 }
 
-// ramp raises the rate until the server fails to keep up, and then bisects to find the knee. While
+// runRamp raises the rate until the server fails to keep up, and then bisects to find the knee. While
 // rising, it retries a failed rate once, so that a brief stall is not mistaken for the knee.
-func (r *Run) ramp(ctx context.Context, st *scenario.Stage) error {
-	kept, broke := 0.0, 0.0
+func (r *Run) runRamp(ctx context.Context, st *scenario.Stage) error {
+	sustained, failed := 0.0, 0.0
 	number := 0
 	try := func(rate float64, tries int) error {
 		var last *report.Stage
 		for ; tries > 0 && (last == nil || !last.KeptUp); tries-- {
 			number++
-			if err := r.step(ctx, st, number, rate); err != nil || ctx.Err() != nil {
+			if err := r.runStep(ctx, st, number, rate); err != nil || ctx.Err() != nil {
 				return err
 			}
 			last = &r.report.Stages[len(r.report.Stages)-1]
 		}
-		r.bend(last, rate)
+		r.updateKnee(last, rate)
 		if last.KeptUp {
-			kept = rate
+			sustained = rate
 		} else {
-			broke = rate
+			failed = rate
 		}
 		return nil
 	}
 	for _, rate := range st.Ramp.Rates() {
-		if err := try(rate, rungTries); err != nil {
+		if err := try(rate, rampStepTries); err != nil {
 			return err
 		}
-		if broke != 0 || ctx.Err() != nil {
+		if failed != 0 || ctx.Err() != nil {
 			break
 		}
 	}
-	for i := 0; i < st.Ramp.Refines() && kept != 0 && broke != 0 && ctx.Err() == nil; i++ {
-		if err := try((kept+broke)/2, 1); err != nil {
+	for i := 0; i < st.Ramp.Refines() && sustained != 0 && failed != 0 && ctx.Err() == nil; i++ {
+		if err := try((sustained+failed)/2, 1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// bend updates the report's knee with the result of a ramp step.
-func (r *Run) bend(s *report.Stage, rate float64) {
+// updateKnee updates the report's knee with the result of a ramp step.
+func (r *Run) updateKnee(s *report.Stage, rate float64) {
 	if s.WarmUp {
 		return
 	}
@@ -108,9 +108,9 @@ func (r *Run) bend(s *report.Stage, rate float64) {
 	}
 }
 
-// step runs one stage or ramp step at a fixed rate and adds its results to the report.
-func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate float64) error {
-	before := r.spent(ctx)
+// runStep runs one stage or ramp step at a fixed rate and adds its results to the report.
+func (r *Run) runStep(ctx context.Context, st *scenario.Stage, number int, rate float64) error {
+	before := r.takeSnapshot(ctx)
 	from := r.clock()
 	rates := r.rates(st, rate)
 	offered := 0.0
@@ -118,17 +118,17 @@ func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate flo
 		offered += x
 	}
 	r.mu.Lock()
-	r.at = place{stage: st.Name, step: number, ends: from + st.For, offered: offered}
+	r.current = stageState{stage: st.Name, step: number, ends: from + st.For, offered: offered}
 	r.mu.Unlock()
 	out := report.Stage{Name: st.Name, Step: number, WarmUp: st.WarmUp, From: from, Streams: make([]report.Stream, len(r.streams))}
 	drain, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	limit := time.AfterFunc(st.For+r.patience(), stop)
+	limit := time.AfterFunc(st.For+r.drainTimeout(), stop)
 	defer limit.Stop()
-	var cut atomic.Int64 // time into the stage at which it was interrupted, or 0
+	var interruptedAt atomic.Int64 // time into the stage at which it was interrupted, or 0
 	defer context.AfterFunc(ctx, func() {
-		cut.Store(int64(r.clock() - from))
-		limit.Reset(interruptedMax)
+		interruptedAt.Store(int64(r.clock() - from))
+		limit.Reset(interruptedDrainMax)
 	})()
 	var wg sync.WaitGroup
 	for i, s := range r.streams {
@@ -140,10 +140,10 @@ func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate flo
 	}
 	wg.Wait()
 	out.Seconds = min(st.For, r.clock()-from).Seconds()
-	if at := time.Duration(cut.Load()); at > 0 {
+	if at := time.Duration(interruptedAt.Load()); at > 0 {
 		out.Seconds = min(out.Seconds, at.Seconds())
 	}
-	out.Costs = costs(before, r.spent(ctx))
+	out.Costs = costs(before, r.takeSnapshot(ctx))
 	out.KeptUp = out.Missed(&r.config.Scenario.Knee) == ""
 	if st.Settle {
 		out.Costs.ServerCPUAfter = r.settle(ctx)
@@ -152,9 +152,9 @@ func (r *Run) step(ctx context.Context, st *scenario.Stage, number int, rate flo
 	return nil
 }
 
-// patience returns how long to wait for calls after a stage. It allows for a handler that started
+// drainTimeout returns how long to wait for calls after a stage. It allows for a handler that started
 // at the very end.
-func (r *Run) patience() time.Duration {
+func (r *Run) drainTimeout() time.Duration {
 	longest := time.Duration(0)
 	for i := range r.config.Scenario.Streams {
 		longest = max(longest, r.config.Scenario.Streams[i].HandlerTime)

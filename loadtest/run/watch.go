@@ -12,10 +12,10 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// watch adds an interval to the report every second until ctx is done. It omits the final partial
+// recordIntervals adds an interval to the report every second until ctx is done. It omits the final partial
 // second, which would look like a drop in throughput.
-func (r *Run) watch(ctx context.Context) {
-	ticker := time.NewTicker(second)
+func (r *Run) recordIntervals(ctx context.Context) {
+	ticker := time.NewTicker(reportInterval)
 	defer ticker.Stop()
 	var sum drive.Second
 	for {
@@ -31,7 +31,7 @@ func (r *Run) watch(ctx context.Context) {
 			waiting += s.AddInterval(&sum)
 		}
 		r.mu.Lock()
-		at, violations := r.at, r.report.Violations
+		at, violations := r.current, r.report.Violations
 		r.answered += sum.Answered
 		if usage != nil {
 			usage.Answered = r.answered
@@ -55,17 +55,17 @@ func intervalOf(at time.Duration, offered float64, s *drive.Second, waiting int)
 	}
 }
 
-// trouble waits until f is due, injects it and adds it to the report.
-func (r *Run) trouble(ctx context.Context, f *scenario.Fault) error {
+// injectFault waits until f is due, injects it and adds it to the report.
+func (r *Run) injectFault(ctx context.Context, f *scenario.Fault) error {
 	if backoff.Sleep(ctx, f.At) != nil {
 		return nil //nolint:nilerr // the run ended before the fault was due
 	}
-	made := report.Fault{Fault: *f, Began: r.clock()}
+	fault := report.Fault{Fault: *f, Began: r.clock()}
 	err := r.config.Troubles.Make(ctx, f)
 	// The time that a restart takes counts toward the recovery, not the fault.
-	made.Ended = min(r.clock(), made.Began+f.For)
+	fault.Ended = min(r.clock(), fault.Began+f.For)
 	r.mu.Lock()
-	r.report.Faults = append(r.report.Faults, made)
+	r.report.Faults = append(r.report.Faults, fault)
 	r.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("fault %s at %v: %w", f.Kind, f.At, err)

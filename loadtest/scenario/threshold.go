@@ -37,12 +37,12 @@ const (
 
 // The metrics, grouped by the syntax of their values.
 var (
-	times  = []Metric{MetricIntendedP50, MetricIntendedP90, MetricIntendedP99, MetricIntendedP999, MetricServiceP50, MetricServiceP99, MetricRecovery}
-	shares = []Metric{MetricAchieved, MetricErrors, MetricUnstarted, MetricUnprotected}
-	counts = []Metric{MetricViolations, MetricRate, MetricServerCPU, MetricGeneratorCPU}
-	// wholes accept neither a stage nor a stream. cpuMetrics accept no stream.
-	wholes = []Metric{MetricViolations, MetricRecovery}
-	prices = []Metric{MetricServerCPU, MetricGeneratorCPU}
+	durationMetrics = []Metric{MetricIntendedP50, MetricIntendedP90, MetricIntendedP99, MetricIntendedP999, MetricServiceP50, MetricServiceP99, MetricRecovery}
+	fractionMetrics = []Metric{MetricAchieved, MetricErrors, MetricUnstarted, MetricUnprotected}
+	numberMetrics   = []Metric{MetricViolations, MetricRate, MetricServerCPU, MetricGeneratorCPU}
+	// wholeRunMetrics accept neither a stage nor a stream. cpuMetrics accept no stream.
+	wholeRunMetrics = []Metric{MetricViolations, MetricRecovery}
+	cpuMetrics      = []Metric{MetricServerCPU, MetricGeneratorCPU}
 )
 
 // Threshold is a condition that a run must meet, such as "steady/orders: intended_p99 < 250ms".
@@ -58,50 +58,50 @@ type Threshold struct {
 	Value float64 `json:"value"`
 }
 
-var thresholdForm = regexp.MustCompile(`^(?:([a-z0-9-]+)?(?:/([a-z0-9-]+))?:)?\s*([a-z_0-9]+)\s*(<=|>=|==|<|>)\s*(\S+)$`)
+var thresholdPattern = regexp.MustCompile(`^(?:([a-z0-9-]+)?(?:/([a-z0-9-]+))?:)?\s*([a-z_0-9]+)\s*(<=|>=|==|<|>)\s*(\S+)$`)
 
 // ParseThreshold parses the form "[stage][/stream]: metric op value".
 func ParseThreshold(text string) (Threshold, error) {
-	parts := thresholdForm.FindStringSubmatch(strings.TrimSpace(text))
+	parts := thresholdPattern.FindStringSubmatch(strings.TrimSpace(text))
 	if parts == nil {
 		return Threshold{}, fmt.Errorf("threshold %q: expected a form such as `intended_p99 < 250ms` or `stage/stream: achieved >= 98%%`", text)
 	}
 	t := Threshold{Text: text, Stage: parts[1], Stream: parts[2], Metric: Metric(parts[3]), Op: parts[4]}
 	var err error
 	switch {
-	case slices.Contains(times, t.Metric):
+	case slices.Contains(durationMetrics, t.Metric):
 		var d time.Duration
 		d, err = input.Duration(parts[5])
 		t.Value = d.Seconds()
-	case slices.Contains(shares, t.Metric):
-		t.Value, err = parseShare(parts[5])
-	case slices.Contains(counts, t.Metric):
+	case slices.Contains(fractionMetrics, t.Metric):
+		t.Value, err = parseFraction(parts[5])
+	case slices.Contains(numberMetrics, t.Metric):
 		t.Value, err = input.Float(parts[5])
 	default:
 		return Threshold{}, fmt.Errorf("threshold %q: unknown metric %q; use one of %s", text, t.Metric, allMetrics())
 	}
-	if err := t.refusal(err, parts[5]); err != nil {
+	if err := t.validate(err, parts[5]); err != nil {
 		return Threshold{}, err
 	}
 	return t, nil
 }
 
-// refusal checks the threshold's value and scope. parseErr is the error from parsing value, if any.
-func (t *Threshold) refusal(unread error, value string) error {
+// validate checks the threshold's value and scope. parseErr is the error from parsing value, if any.
+func (t *Threshold) validate(parseErr error, value string) error {
 	switch {
-	case unread != nil || !within(t.Value, 0, math.MaxFloat64):
+	case parseErr != nil || !within(t.Value, 0, math.MaxFloat64):
 		return fmt.Errorf("threshold %q: %q is not a valid value for %s", t.Text, value, t.Metric)
-	case slices.Contains(shares, t.Metric) && t.Value > 1:
+	case slices.Contains(fractionMetrics, t.Metric) && t.Value > 1:
 		return fmt.Errorf("threshold %q: %s is a fraction, so its limit is 1 or 100%%", t.Text, t.Metric)
-	case slices.Contains(wholes, t.Metric) && (t.Stage != "" || t.Stream != ""):
+	case slices.Contains(wholeRunMetrics, t.Metric) && (t.Stage != "" || t.Stream != ""):
 		return fmt.Errorf("threshold %q: %s covers the whole run and takes no stage or stream", t.Text, t.Metric)
-	case slices.Contains(prices, t.Metric) && t.Stream != "":
+	case slices.Contains(cpuMetrics, t.Metric) && t.Stream != "":
 		return fmt.Errorf("threshold %q: CPU cost is measured for all streams together and takes no stream", t.Text)
 	}
 	return nil
 }
 
-func parseShare(text string) (float64, error) {
+func parseFraction(text string) (float64, error) {
 	number, percent := strings.CutSuffix(text, "%")
 	v, err := input.Float(number)
 	if percent {
@@ -112,7 +112,7 @@ func parseShare(text string) (float64, error) {
 
 func allMetrics() string {
 	var names []string
-	for _, m := range slices.Concat(shares, counts, times) {
+	for _, m := range slices.Concat(fractionMetrics, numberMetrics, durationMetrics) {
 		names = append(names, string(m))
 	}
 	slices.Sort(names)

@@ -77,11 +77,11 @@ func Parse(r io.Reader) (*Sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	about := families["warifu_build_info"]
-	if about == nil {
+	buildInfo := families["warifu_build_info"]
+	if buildInfo == nil {
 		return nil, ErrNoMetrics
 	}
-	s := &Sample{Version: label(about, "version")}
+	s := &Sample{Version: label(buildInfo, "version")}
 	for name, to := range map[string]*float64{
 		"process_cpu_seconds_total": &s.CPU, "process_resident_memory_bytes": &s.Memory, "go_goroutines": &s.Goroutines,
 		"process_start_time_seconds":          &s.Started,
@@ -92,9 +92,9 @@ func Parse(r io.Reader) (*Sample, error) {
 	} {
 		*to = sum(families[name], nil)
 	}
-	s.Items = sum(families["warifu_store_operation_items_total"], ofClaims)
+	s.Items = sum(families["warifu_store_operation_items_total"], isClaimOperation)
 	for _, m := range families["warifu_store_operation_duration_seconds"].GetMetric() {
-		if ofClaims(m) {
+		if isClaimOperation(m) {
 			s.Trips += float64(m.GetHistogram().GetSampleCount())
 			s.TripSeconds += m.GetHistogram().GetSampleSum()
 		}
@@ -107,7 +107,9 @@ func Parse(r io.Reader) (*Sample, error) {
 // background work.
 var claimOperations = []string{"get", "insert_or_get", "replace", "transition"}
 
-func ofClaims(m *dto.Metric) bool { return slices.Contains(claimOperations, labelOf(m, "operation")) }
+func isClaimOperation(m *dto.Metric) bool {
+	return slices.Contains(claimOperations, labelOf(m, "operation"))
+}
 
 // sum adds up the series of f for which wanted returns true, or all of them if wanted is nil.
 func sum(f *dto.MetricFamily, wanted func(*dto.Metric) bool) float64 {

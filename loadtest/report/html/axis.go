@@ -20,7 +20,7 @@ type axis struct {
 func newAxis(values []float64, log bool, from, to float64) axis {
 	a := axis{low: math.Inf(1), high: math.Inf(-1), log: log, from: from, to: to}
 	for _, v := range values {
-		if usable(v, log) {
+		if plottable(v, log) {
 			a.low, a.high = min(a.low, v), max(a.high, v)
 		}
 	}
@@ -42,7 +42,7 @@ func newAxis(values []float64, log bool, from, to float64) axis {
 	return a
 }
 
-func usable(v float64, log bool) bool {
+func plottable(v float64, log bool) bool {
 	return !math.IsNaN(v) && !math.IsInf(v, 0) && (!log || v > 0)
 }
 
@@ -55,8 +55,8 @@ func (a axis) at(v float64) float64 {
 	return a.from + (a.to-a.from)*min(max(part, 0), 1)
 }
 
-// ticksMost limits the ticks so that their labels do not overlap.
-const ticksMost = 7
+// ticksMax limits the ticks so that their labels do not overlap.
+const ticksMax = 7
 
 type tick struct {
 	At    float64
@@ -65,23 +65,23 @@ type tick struct {
 
 func (a axis) ticks(format func(float64) string) []tick {
 	if a.log {
-		return a.decades(format)
+		return a.logTicks(format)
 	}
-	return a.every(niceStep((a.high-a.low)/ticksMost), format)
+	return a.linearTicks(niceStep((a.high-a.low)/ticksMax), format)
 }
 
-// sizes returns ticks at round numbers of the displayed unit, such as MiB.
-func (a axis) sizes() []tick {
+// byteTicks returns ticks at round numbers of the displayed unit, such as MiB.
+func (a axis) byteTicks() []tick {
 	unit := 1.0
 	for a.high/unit >= 1024 && unit < 1<<50 {
 		unit *= 1024
 	}
-	return a.every(niceStep(a.high/unit/ticksMost)*unit, report.Bytes)
+	return a.linearTicks(niceStep(a.high/unit/ticksMax)*unit, report.Bytes)
 }
 
-func (a axis) every(step float64, format func(float64) string) []tick {
+func (a axis) linearTicks(step float64, format func(float64) string) []tick {
 	var ticks []tick
-	for n := 0; n <= 4*ticksMost && float64(n)*step <= a.high; n++ {
+	for n := 0; n <= 4*ticksMax && float64(n)*step <= a.high; n++ {
 		if v := float64(n) * step; v >= a.low {
 			ticks = append(ticks, tick{a.at(v), format(v)})
 		}
@@ -89,10 +89,10 @@ func (a axis) every(step float64, format func(float64) string) []tick {
 	return ticks
 }
 
-func (a axis) decades(format func(float64) string) []tick {
+func (a axis) logTicks(format func(float64) string) []tick {
 	var ticks []tick
-	each := int(math.Ceil((math.Log10(a.high) - math.Log10(a.low)) / ticksMost))
-	for n := 0; n <= ticksMost; n++ {
+	each := int(math.Ceil((math.Log10(a.high) - math.Log10(a.low)) / ticksMax))
+	for n := 0; n <= ticksMax; n++ {
 		v := a.low * math.Pow(10, float64(n*max(each, 1)))
 		if v > a.high*1.001 {
 			break
@@ -116,17 +116,17 @@ func niceStep(least float64) float64 {
 // timeSteps are the tick spacings for a time axis, in seconds.
 var timeSteps = []float64{1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 21600, 43200, 86400}
 
-func (a axis) times() []tick {
+func (a axis) timeTicks() []tick {
 	for _, step := range timeSteps {
-		if (a.high-a.low)/step <= ticksMost {
-			return a.every(step, clockText)
+		if (a.high-a.low)/step <= ticksMax {
+			return a.linearTicks(step, formatElapsed)
 		}
 	}
-	return a.every(niceStep((a.high-a.low)/ticksMost/86400)*86400, clockText)
+	return a.linearTicks(niceStep((a.high-a.low)/ticksMax/86400)*86400, formatElapsed)
 }
 
-// clockText formats elapsed seconds as "45 s", "2:30" or "1:15:00".
-func clockText(s float64) string {
+// formatElapsed formats elapsed seconds as "45 s", "2:30" or "1:15:00".
+func formatElapsed(s float64) string {
 	n := int(s)
 	switch {
 	case n < 60:

@@ -8,8 +8,8 @@ import (
 
 // Chart size and margins, in SVG units.
 const (
-	wide, high                   = 560.0, 260.0
-	left, right, top, bottomEdge = 88.0, 16.0, 24.0, 46.0
+	width, height            = 560.0, 260.0
+	left, right, top, bottom = 88.0, 16.0, 24.0, 46.0
 )
 
 // plot describes a chart in data coordinates.
@@ -18,13 +18,13 @@ type plot struct {
 	xLabel, yLabel   string
 	// timeX means that x is elapsed seconds, logY that y is logarithmic, and bytesY that y is a
 	// size.
-	timed, logY, bytes bool
-	format             func(float64) string // formats y values
-	series             []series
-	bands              []span
-	rule               *mark
-	xs                 []float64 // extra values that the x axis must cover
-	table              *table
+	timeX, logY, bytesY bool
+	format              func(float64) string // formats y values
+	series              []series
+	bands               []span
+	rule                *mark
+	xs                  []float64 // extra values that the x axis must cover
+	table               *table
 }
 
 // series is a line, or one layer of a stacked chart. Missing y values are NaN.
@@ -64,7 +64,7 @@ type chart struct {
 	Bands                  []band
 	Rule                   *tick
 	RuleAnchor             string
-	Lines                  []drawn
+	Lines                  []svgSeries
 	Table                  *table
 }
 
@@ -74,7 +74,7 @@ type band struct {
 	Middle      float64
 }
 
-type drawn struct {
+type svgSeries struct {
 	Name   string
 	Colour int
 	Dashed bool
@@ -98,57 +98,57 @@ func (p *plot) draw() *chart {
 	if p.rule != nil {
 		xs = append(xs, p.rule.x)
 	}
-	x, y := newAxis(xs, false, left, wide-right), newAxis(ys, p.logY, high-bottomEdge, top)
-	if p.timed && x.high > 0 {
+	x, y := newAxis(xs, false, left, width-right), newAxis(ys, p.logY, height-bottom, top)
+	if p.timeX && x.high > 0 {
 		x.high /= 1.05 // undo newAxis's padding, so that the axis ends with the run
 	}
 	c := &chart{
-		ID: p.id, Title: p.title, About: p.about, Wide: wide, High: high, Left: left, Right: wide - right, Top: top, Base: high - bottomEdge,
-		Tall:   high - bottomEdge - top,
-		XLabel: p.xLabel, YLabel: p.yLabel, YTicks: y.ticks(p.format), Middle: (top + high - bottomEdge) / 2, Table: p.table,
+		ID: p.id, Title: p.title, About: p.about, Wide: width, High: height, Left: left, Right: width - right, Top: top, Base: height - bottom,
+		Tall:   height - bottom - top,
+		XLabel: p.xLabel, YLabel: p.yLabel, YTicks: y.ticks(p.format), Middle: (top + height - bottom) / 2, Table: p.table,
 	}
-	if p.bytes {
-		c.YTicks = y.sizes()
+	if p.bytesY {
+		c.YTicks = y.byteTicks()
 	}
-	if c.XTicks = x.ticks(number); p.timed {
-		c.XTicks = x.times()
+	if c.XTicks = x.ticks(number); p.timeX {
+		c.XTicks = x.timeTicks()
 	}
 	for _, b := range p.bands {
-		c.Bands = append(c.Bands, b.drawn(x))
+		c.Bands = append(c.Bands, b.layout(x))
 	}
 	if p.rule != nil {
 		c.Rule, c.RuleAnchor = &tick{At: x.at(p.rule.x), Label: p.rule.label}, "start"
-		if c.Rule.At > (left+wide)/2 {
+		if c.Rule.At > (left+width)/2 {
 			c.RuleAnchor = "end"
 		}
 	}
 	for i := range p.series {
-		c.Lines = append(c.Lines, p.series[i].drawn(x, y))
+		c.Lines = append(c.Lines, p.series[i].layout(x, y))
 	}
 	return c
 }
 
-// letter is the maximum width of a character in a band's label.
-const letter = 6.6
+// charWidth is the maximum width of a character in a band's label.
+const charWidth = 6.6
 
-func (s *span) drawn(x axis) band {
+func (s *span) layout(x axis) band {
 	from, to := x.at(s.from), x.at(s.to)
 	b := band{X: from, Wide: max(to-from, 1), Label: s.label, Kind: s.kind, Middle: (from + to) / 2}
 	for _, b.Label = range []string{s.label, s.short, ""} {
-		if letter*float64(len([]rune(b.Label))) <= b.Wide { // use the longest label that fits
+		if charWidth*float64(len([]rune(b.Label))) <= b.Wide { // use the longest label that fits
 			break
 		}
 	}
 	return b
 }
 
-func (s *series) drawn(x, y axis) drawn {
-	d := drawn{Name: s.name, Colour: s.colour, Dashed: s.dashed, Path: s.path(x, y)}
+func (s *series) layout(x, y axis) svgSeries {
+	d := svgSeries{Name: s.name, Colour: s.colour, Dashed: s.dashed, Path: s.path(x, y)}
 	if s.base != nil {
 		d.Area = s.area(x, y)
 	}
 	for i := range s.x {
-		if s.dots && usable(s.y[i], y.log) {
+		if s.dots && plottable(s.y[i], y.log) {
 			d.Dots = append(d.Dots, dot{X: round(x.at(s.x[i])), Y: round(y.at(s.y[i])), Tip: s.tips[i], Hollow: s.hollow[i]})
 		}
 	}
@@ -164,7 +164,7 @@ func (s *series) path(x, y axis) string {
 		if s.hollow != nil && s.hollow[i] {
 			continue
 		}
-		if !usable(s.y[i], y.log) {
+		if !plottable(s.y[i], y.log) {
 			pen = "M"
 			continue
 		}

@@ -20,7 +20,7 @@ var page = template.Must(template.New("page").Parse(source))
 // Write renders r to w. It escapes all text, so r may be untrusted.
 func Write(w io.Writer, r *report.Report) error {
 	buffered := bufio.NewWriter(w)
-	if err := page.Execute(buffered, pageOf(r)); err != nil {
+	if err := page.Execute(buffered, newDocument(r)); err != nil {
 		return fmt.Errorf("render the HTML report: %w", err)
 	}
 	if err := buffered.Flush(); err != nil {
@@ -59,19 +59,19 @@ type section struct {
 type table struct {
 	Caption string
 	Head    []string
-	Rows    []line
+	Rows    []row
 	// Words is the number of leading text columns. The remaining columns are numeric.
 	Words int
 }
 
-type line struct {
+type row struct {
 	Cells []string
 	// Kind is the row's CSS class: good, bad, doubtful, quiet or none.
 	Kind string
 }
 
 func (t *table) add(kind string, cells ...string) {
-	t.Rows = append(t.Rows, line{Cells: cells, Kind: kind})
+	t.Rows = append(t.Rows, row{Cells: cells, Kind: kind})
 }
 
 // Text reports whether a column holds text rather than numbers.

@@ -10,16 +10,16 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// layersMost is the number of colours in the palette.
-const layersMost = 6
+// layersMax is the number of colours in the palette.
+const layersMax = 6
 
-func decisions(r *report.Report) section {
+func decisionsSection(r *report.Report) section {
 	s := section{ID: "decisions", Title: "Decisions"}
 	total := map[string]int64{}
 	for i := range r.Stages {
 		for j := range r.Stages[i].Streams {
-			for word, n := range r.Stages[i].Streams[j].Decisions {
-				total[word] += n
+			for decision, n := range r.Stages[i].Streams[j].Decisions {
+				total[decision] += n
 			}
 		}
 	}
@@ -37,25 +37,25 @@ func decisions(r *report.Report) section {
 		t.add("", name, number(float64(total[name])), report.Share(float64(total[name])/whole))
 	}
 	s.Tables = []*table{t}
-	if all, _ := spells(r.Intervals); len(all) > 0 {
-		s.Charts = []*chart{timed(r, "stacked", "Decisions over time", "Responses per second, stacked by decision.", "per second", number, stack(all, names)...).draw()}
+	if all, _ := bucketIntervals(r.Intervals); len(all) > 0 {
+		s.Charts = []*chart{timePlot(r, "stacked", "Decisions over time", "Responses per second, stacked by decision.", "per second", number, stack(all, names)...).draw()}
 	}
 	return s
 }
 
 // stack returns one layer per decision, with the most frequent at the bottom. If there are too
 // many, it combines the rarest as "others".
-func stack(all []spell, names []string) []series {
-	shown := names[:min(len(names), layersMost)]
-	if len(names) > layersMost {
-		shown = append(slices.Clone(names[:layersMost-1]), "others")
+func stack(all []bucket, names []string) []series {
+	shown := names[:min(len(names), layersMax)]
+	if len(names) > layersMax {
+		shown = append(slices.Clone(names[:layersMax-1]), "others")
 	}
 	base := make([]float64, len(all))
 	var layers []series
 	for colour, name := range shown {
-		layer := ofSpells(all, name, colour+1, func(s *spell) float64 {
+		layer := bucketSeries(all, name, colour+1, func(s *bucket) float64 {
 			if name == "others" {
-				return others(s.decisions, shown)
+				return sumOthers(s.decisions, shown)
 			}
 			return s.decisions[name]
 		})
@@ -70,17 +70,17 @@ func stack(all []spell, names []string) []series {
 	return layers
 }
 
-func others(of map[string]float64, shown []string) float64 {
+func sumOthers(rates map[string]float64, shown []string) float64 {
 	sum := 0.0
-	for _, name := range slices.Sorted(maps.Keys(of)) {
+	for _, name := range slices.Sorted(maps.Keys(rates)) {
 		if !slices.Contains(shown, name) {
-			sum += of[name]
+			sum += rates[name]
 		}
 	}
 	return sum
 }
 
-func failures(r *report.Report) section {
+func errorsSection(r *report.Report) section {
 	s := section{ID: "errors", Title: "Errors", Lead: "Failed calls by error code. An arrival is unstarted if the generator's backlog was full or it was never sent."}
 	t := &table{Caption: "By stage", Head: []string{"stage", "code", "count", "percentage of arrivals"}, Words: 2}
 	lost := false
@@ -101,15 +101,15 @@ func failures(r *report.Report) section {
 		return s
 	}
 	s.Tables = []*table{t}
-	if all, _ := spells(r.Intervals); lost && len(all) > 0 {
-		s.Charts = []*chart{timed(r, "failures", "Errors over time", "Claims that failed and arrivals that were never sent.", "per second", number,
-			ofSpells(all, "failed", 2, func(s *spell) float64 { return s.failed }),
-			ofSpells(all, "unstarted", 5, func(s *spell) float64 { return s.unstarted })).draw()}
+	if all, _ := bucketIntervals(r.Intervals); lost && len(all) > 0 {
+		s.Charts = []*chart{timePlot(r, "failures", "Errors over time", "Claims that failed and arrivals that were never sent.", "per second", number,
+			bucketSeries(all, "failed", 2, func(s *bucket) float64 { return s.failed }),
+			bucketSeries(all, "unstarted", 5, func(s *bucket) float64 { return s.unstarted })).draw()}
 	}
 	return s
 }
 
-func resources(r *report.Report) section {
+func resourcesSection(r *report.Report) section {
 	s := section{ID: "resources", Title: "Server resources"}
 	if len(r.Usage) < 2 {
 		s.Missing = "Not measured: the server's metrics were not read. Run the load test with --metrics."
@@ -119,15 +119,15 @@ func resources(r *report.Report) section {
 	if r.Server.Lab {
 		s.Lead = "From the servers that the load test started."
 	}
-	use, each := looks(r.Usage)
-	if each > 1 {
-		s.Lead += fmt.Sprintf(" The charts show one in %d samples.", each)
+	use, stride := downsample(r.Usage)
+	if stride > 1 {
+		s.Lead += fmt.Sprintf(" The charts show one in %d samples.", stride)
 	}
 	x := make([]float64, len(use))
 	for i := range use {
 		x[i] = use[i].At.Seconds()
 	}
-	of := func(name string, colour int, value func(*report.Usage) float64) series {
+	newSeries := func(name string, colour int, value func(*report.Usage) float64) series {
 		l := series{name: name, colour: colour, x: x, y: make([]float64, len(use))}
 		for i := range use {
 			l.y[i] = value(&use[i])
@@ -135,36 +135,36 @@ func resources(r *report.Report) section {
 		return l
 	}
 	s.Charts = []*chart{
-		timed(r, "cores", "Cores in use", "CPU use of the server process between samples. A gap means that the server restarted.", "cores", number,
-			series{name: "server", colour: 1, x: x, y: cores(use)}).draw(),
-		ofBytes(r, "memory", "Memory", "Resident memory, including the Bloom filter.",
-			of("memory", 1, func(u *report.Usage) float64 { return u.Memory }), of("Bloom filter", 4, func(u *report.Usage) float64 { return u.FilterBytes })),
-		ofBytes(r, "disk", "Disk", "Disk space used by the store. It drops after each compaction.",
-			of("disk", 3, func(u *report.Usage) float64 { return u.Disk })),
-		timed(r, "records", "Records", "Number of stored records.", "records", number,
-			of("records", 5, func(u *report.Usage) float64 { return u.Records })).draw(),
+		timePlot(r, "cores", "Cores in use", "CPU use of the server process between samples. A gap means that the server restarted.", "cores", number,
+			series{name: "server", colour: 1, x: x, y: coresInUse(use)}).draw(),
+		bytesChart(r, "memory", "Memory", "Resident memory, including the Bloom filter.",
+			newSeries("memory", 1, func(u *report.Usage) float64 { return u.Memory }), newSeries("Bloom filter", 4, func(u *report.Usage) float64 { return u.FilterBytes })),
+		bytesChart(r, "disk", "Disk", "Disk space used by the store. It drops after each compaction.",
+			newSeries("disk", 3, func(u *report.Usage) float64 { return u.Disk })),
+		timePlot(r, "records", "Records", "Number of stored records.", "records", number,
+			newSeries("records", 5, func(u *report.Usage) float64 { return u.Records })).draw(),
 	}
 	return s
 }
 
-func ofBytes(r *report.Report, id, title, about string, all ...series) *chart {
-	p := timed(r, id, title, about, "", report.Bytes, all...)
-	p.bytes = true
+func bytesChart(r *report.Report, id, title, about string, all ...series) *chart {
+	p := timePlot(r, id, title, about, "", report.Bytes, all...)
+	p.bytesY = true
 	return p.draw()
 }
 
-// looks keeps one in every stride samples, so that at most pointsMax remain.
-func looks(all []report.Usage) (some []report.Usage, each int) {
-	each = (len(all) + pointsMost - 1) / pointsMost
-	for i := 0; i < len(all); i += each {
+// downsample keeps one in every stride samples, so that at most pointsMax remain.
+func downsample(all []report.Usage) (some []report.Usage, stride int) {
+	stride = (len(all) + pointsMax - 1) / pointsMax
+	for i := 0; i < len(all); i += stride {
 		some = append(some, all[i])
 	}
-	return some, each
+	return some, stride
 }
 
-// cores returns the cores in use between consecutive samples. The value is NaN for the first sample
+// coresInUse returns the cores in use between consecutive samples. The value is NaN for the first sample
 // and after a restart.
-func cores(all []report.Usage) []float64 {
+func coresInUse(all []report.Usage) []float64 {
 	y := make([]float64, len(all))
 	for i := range all {
 		y[i] = math.NaN()

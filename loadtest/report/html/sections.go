@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-func pageOf(r *report.Report) *document {
+func newDocument(r *report.Report) *document {
 	d := &document{
 		Title: "Load test: " + r.Scenario.Name, Description: r.Scenario.Description, Passed: r.Passed(), Verdict: r.Verdict(),
 		When: fmt.Sprintf("%s, %s. Run %s, seed %d.", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Ended.Sub(r.Began).Round(time.Second), r.RunID, r.Seed),
@@ -25,8 +25,8 @@ func pageOf(r *report.Report) *document {
 	}
 	d.Tiles = tiles(r)
 	d.Sections = []section{
-		stages(r), curve(r), overTime(r), decisions(r), failures(r), promises(r), thresholds(r), faults(r),
-		costs(r), resources(r), headroom(r), fitted(r), setting(r), caveats(r), again(r),
+		stagesSection(r), latencyCurveSection(r), timeSection(r), decisionsSection(r), errorsSection(r), guaranteesSection(r), thresholdsSection(r), faultsSection(r),
+		costsSection(r), resourcesSection(r), headroomSection(r), modelSection(r), setupSection(r), caveatsSection(r), reproduceSection(r),
 	}
 	return d
 }
@@ -34,7 +34,7 @@ func pageOf(r *report.Report) *document {
 // tiles returns the headline figures. They come from the highest-rate stage in which the server
 // kept up, or from the highest-rate stage if it never did.
 func tiles(r *report.Report) []tile {
-	steps := counted(r)
+	steps := measuredStages(r)
 	if len(steps) == 0 {
 		return nil
 	}
@@ -45,23 +45,23 @@ func tiles(r *report.Report) []tile {
 		}
 	}
 	all := best.All()
-	of := "in " + best.Title()
-	price, note := "–", "not measured"
+	scope := "in " + best.Title()
+	cpu, note := "–", "not measured"
 	if micros, ok := best.Price(best.Costs.ServerCPU); ok {
-		price, note = number(micros)+" µs", of
+		cpu, note = number(micros)+" µs", scope
 	}
 	failed := float64(all.Failed) / float64(max(all.Arrivals, 1))
 	return []tile{
-		{"Achieved", number(best.Achieved()) + "/s", of},
-		{"Intended p50", report.Took(all.Intended.Quantile(0.5)), of},
-		{"Intended p99", report.Took(all.Intended.Quantile(0.99)), of},
-		{"Server CPU per claim", price, note},
-		{"Errors", report.Share(failed), of},
+		{"Achieved", number(best.Achieved()) + "/s", scope},
+		{"Intended p50", report.Took(all.Intended.Quantile(0.5)), scope},
+		{"Intended p99", report.Took(all.Intended.Quantile(0.99)), scope},
+		{"Server CPU per claim", cpu, note},
+		{"Errors", report.Share(failed), scope},
 		{"Guarantee violations", number(float64(r.Violations)), "in the whole run"},
 	}
 }
 
-func promises(r *report.Report) section {
+func guaranteesSection(r *report.Report) section {
 	s := section{ID: "promises", Title: "Guarantees", Lead: "The generator checked the responses during the run. Each event must have one winner, " +
 		"each replay must match the stored result, and each decision must be consistent with the event's history."}
 	if r.Violations == 0 {
@@ -70,13 +70,13 @@ func promises(r *report.Report) section {
 	}
 	t := &table{Caption: fmt.Sprintf("The first %d of %s violations", len(r.ViolationsFirst), number(float64(r.Violations))), Words: 5, Head: []string{"time", "stream", "event", "rule", "what happened"}}
 	for _, v := range r.ViolationsFirst {
-		t.add("bad", clockText(v.At.Seconds()), v.Stream, v.EventID, v.Rule, v.What)
+		t.add("bad", formatElapsed(v.At.Seconds()), v.Stream, v.EventID, v.Rule, v.What)
 	}
 	s.Tables = []*table{t}
 	return s
 }
 
-func thresholds(r *report.Report) section {
+func thresholdsSection(r *report.Report) section {
 	s := section{ID: "thresholds", Title: "Thresholds"}
 	if len(r.Thresholds) == 0 {
 		s.Missing = "The scenario sets no thresholds."
@@ -95,7 +95,7 @@ func thresholds(r *report.Report) section {
 	return s
 }
 
-func faults(r *report.Report) section {
+func faultsSection(r *report.Report) section {
 	s := section{ID: "faults", Title: "Faults and recovery"}
 	if len(r.Faults) == 0 {
 		s.Missing = "No faults were injected. The built-in failure-* scenarios start dedicated servers and then kill, pause or slow them."
@@ -111,13 +111,13 @@ func faults(r *report.Report) section {
 		if f.Delay > 0 {
 			what += ", each sync " + f.Delay.String() + " longer"
 		}
-		t.add(kind, what, fmt.Sprint(f.Replica), clockText(f.Began.Seconds()), (f.Ended - f.Began).Round(10*time.Millisecond).String(), recovered)
+		t.add(kind, what, fmt.Sprint(f.Replica), formatElapsed(f.Began.Seconds()), (f.Ended - f.Began).Round(10*time.Millisecond).String(), recovered)
 	}
 	s.Tables = []*table{t}
 	return s
 }
 
-func headroom(r *report.Report) section {
+func headroomSection(r *report.Report) section {
 	h := r.Headroom()
 	s := section{ID: "headroom", Title: "Generator headroom", Notes: h.Reasons}
 	switch h.Verdict {
@@ -146,7 +146,7 @@ func headroom(r *report.Report) section {
 	return s
 }
 
-func again(r *report.Report) section {
+func reproduceSection(r *report.Report) section {
 	s := section{ID: "again", Title: "Reproduce this run", Lead: "Save the scenario below as scenario.yaml, set WARIFU_API_KEY_FILE to your API key file, " +
 		"and run this command. The same seed generates the same arrivals, but latencies will differ."}
 	file := "scenario.yaml"

@@ -14,14 +14,14 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// setting describes the builds, the machine and the scenario.
-func setting(r *report.Report) section {
+// setupSection describes the builds, the machine and the scenario.
+func setupSection(r *report.Report) section {
 	g, v := &r.Generator, &r.Server
 	facts := &table{Caption: "Build and machine", Words: 2}
 	fact := func(name, value string) { facts.add("", name, cmp.Or(value, "unknown")) }
 	fact("server", strings.TrimSpace(v.URL+" "+v.Version))
 	fact("store", v.Store)
-	fact("server cores", cores0(v.Cores))
+	fact("server cores", formatCores(v.Cores))
 	if v.Rest != nil {
 		fact("idle server CPU", fmt.Sprintf("%.3f cores", *v.Rest))
 	} else {
@@ -41,21 +41,21 @@ func setting(r *report.Report) section {
 		fact("colocation", "the server is at another address")
 	}
 	load := "The load is open-loop: the generator sends claims on schedule, without waiting for earlier responses."
-	return section{ID: "setting", Title: "Test setup", Lead: load, Tables: []*table{facts, streamsOf(&r.Scenario), stagesOf(&r.Scenario)}}
+	return section{ID: "setting", Title: "Test setup", Lead: load, Tables: []*table{facts, streamConfigTable(&r.Scenario), stageConfigTable(&r.Scenario)}}
 }
 
-func cores0(n int) string {
+func formatCores(n int) string {
 	if n == 0 {
 		return ""
 	}
 	return fmt.Sprint(n)
 }
 
-func streamsOf(s *scenario.Scenario) *table {
+func streamConfigTable(s *scenario.Scenario) *table {
 	t := &table{Caption: "Streams", Words: 10, Head: []string{"stream", "tenant", "consumer", "call", "work", "rate", "events", "duplicates", "sizes", "limits"}}
 	for i := range s.Streams {
 		x := &s.Streams[i]
-		rate, events, again, bound := fmt.Sprintf("share %v, %s", x.Share, x.Arrivals), string(x.Keys), "–", fmt.Sprintf("%d in flight", x.InFlightMax)
+		rate, events, duplicates, bound := fmt.Sprintf("share %v, %s", x.Share, x.Arrivals), string(x.Keys), "–", fmt.Sprintf("%d in flight", x.InFlightMax)
 		if x.Rate > 0 {
 			rate = fmt.Sprintf("%s/s, %s", number(x.Rate), x.Arrivals)
 		}
@@ -63,7 +63,7 @@ func streamsOf(s *scenario.Scenario) *table {
 			events += " of " + number(float64(x.Space))
 		}
 		if x.Duplicates.Share > 0 {
-			again = fmt.Sprintf("%s within %v", report.Share(x.Duplicates.Share), x.Duplicates.Lag)
+			duplicates = fmt.Sprintf("%s within %v", report.Share(x.Duplicates.Share), x.Duplicates.Lag)
 		}
 		if x.Call == scenario.CallBatch {
 			bound = fmt.Sprintf("%d senders of %d claims, linger %v", x.Senders, x.BatchMax, x.Linger)
@@ -72,7 +72,7 @@ func streamsOf(s *scenario.Scenario) *table {
 		if x.HandlerTime > 0 {
 			work += fmt.Sprintf(", handlers take %v", x.HandlerTime)
 		}
-		t.add("", x.Name, x.Tenant, x.Consumer, string(x.Call), work, rate, events, again, sizes(x), bound)
+		t.add("", x.Name, x.Tenant, x.Consumer, string(x.Call), work, rate, events, duplicates, sizes(x), bound)
 	}
 	return t
 }
@@ -87,7 +87,7 @@ func sizes(x *scenario.Stream) string {
 	return fmt.Sprintf("ID %d, digest %d, result %d bytes", x.EventIDBytes, size(x.DigestBytes), size(x.ResultBytes))
 }
 
-func stagesOf(s *scenario.Scenario) *table {
+func stageConfigTable(s *scenario.Scenario) *table {
 	t := &table{Caption: "Stages", Words: 3, Head: []string{"stage", "duration", "rate"}}
 	for i := range s.Stages {
 		x := &s.Stages[i]
@@ -110,8 +110,8 @@ func stagesOf(s *scenario.Scenario) *table {
 	return t
 }
 
-// fitted shows the capacity model that was fitted to the run.
-func fitted(r *report.Report) section {
+// modelSection shows the capacity model that was fitted to the run.
+func modelSection(r *report.Report) section {
 	s := section{ID: "model", Title: "Capacity model", Lead: "'warifu plan capacity' uses this model and shows the full calculation."}
 	m, err := measured.Of(r)
 	if err != nil {
@@ -154,13 +154,13 @@ func costText(c *model.Cost) string {
 	return text + fmt.Sprintf("; residuals of ± %.3f cores over %d windows.", c.Spread, len(c.Residuals))
 }
 
-// soakLeast is the shortest run that shows long-term effects.
-const soakLeast = time.Hour
+// soakDurationMin is the shortest run that shows long-term effects.
+const soakDurationMin = time.Hour
 
-// caveats lists the limitations of the results.
-func caveats(r *report.Report) section {
+// caveatsSection lists the limitations of the results.
+func caveatsSection(r *report.Report) section {
 	s := section{ID: "caveats", Title: "Caveats"}
-	say := func(when bool, text string) {
+	addIf := func(when bool, text string) {
 		if when {
 			s.Notes = append(s.Notes, text)
 		}
@@ -168,43 +168,43 @@ func caveats(r *report.Report) section {
 	lost := int64(0)
 	warm := false
 	for i := range r.Stages {
-		of := r.Stages[i].Counts()
-		lost += of.Failed + of.Unstarted
+		counts := r.Stages[i].Counts()
+		lost += counts.Failed + counts.Unstarted
 		warm = warm || r.Stages[i].WarmUp
 	}
-	say(r.Interrupted, "The run was interrupted, so its last stage is shorter than the scenario specifies.")
-	say(true, "Results vary between runs, especially the 99th percentile on shared cores. Run the test at least three times before you quote a figure.")
-	say(r.Generator.Loopback, "The generator and the server shared a machine. They competed for CPU, and there was no network latency between them.")
-	say(!warm, "There was no warm-up stage, so the results include connection setup and cold caches.")
-	say(lost > 0, "Failed and unstarted arrivals count toward intended latency with the time that they waited. They do not count toward service latency.")
-	say(r.Server.Store == "postgresql", "These results are for PostgreSQL and do not apply to CockroachDB.")
-	say(network(r), "Bytes in and out cover the whole Linux network namespace, including other traffic. Over loopback, each figure includes both directions.")
-	for _, gap := range gaps(r) {
+	addIf(r.Interrupted, "The run was interrupted, so its last stage is shorter than the scenario specifies.")
+	addIf(true, "Results vary between runs, especially the 99th percentile on shared cores. Run the test at least three times before you quote a figure.")
+	addIf(r.Generator.Loopback, "The generator and the server shared a machine. They competed for CPU, and there was no network latency between them.")
+	addIf(!warm, "There was no warm-up stage, so the results include connection setup and cold caches.")
+	addIf(lost > 0, "Failed and unstarted arrivals count toward intended latency with the time that they waited. They do not count toward service latency.")
+	addIf(r.Server.Store == "postgresql", "These results are for PostgreSQL and do not apply to CockroachDB.")
+	addIf(hasNetworkBytes(r), "Bytes in and out cover the whole Linux network namespace, including other traffic. Over loopback, each figure includes both directions.")
+	for _, gap := range unmeasured(r) {
 		s.Notes = append(s.Notes, "Not measured: "+gap)
 	}
 	return s
 }
 
-func network(r *report.Report) bool {
+func hasNetworkBytes(r *report.Report) bool {
 	return slices.ContainsFunc(r.Stages, func(s report.Stage) bool { return s.Costs.NetworkIn > 0 })
 }
 
-// gaps lists the aspects of capacity that the run did not measure.
-func gaps(r *report.Report) []string {
+// unmeasured lists the aspects of capacity that the run did not measure.
+func unmeasured(r *report.Report) []string {
 	var all []string
-	say := func(when bool, text string) {
+	addIf := func(when bool, text string) {
 		if when {
 			all = append(all, text)
 		}
 	}
-	say(r.Knee == nil, "the knee (the highest sustainable rate), because the scenario has no ramp.")
-	say(r.Knee != nil && !r.Knee.Reached(), "the knee, because the server kept up with the whole ramp. Stages that are multiples of the knee used its lower bound.")
-	say(len(r.Usage) == 0, "server resources, because the server's metrics were not read.")
-	say(len(r.Settled) == 0, "disk usage after compaction, because no stage sets settle.")
-	say(len(r.Faults) == 0, "failure recovery, because no fault was injected.")
-	say(r.Ended.Sub(r.Began) < soakLeast, "long-term growth, compaction and sweeps, because the run was shorter than an hour.")
-	say(true, "which resource is the bottleneck. Profile the server at the knee. For allocations per operation, run `make bench`.")
-	say(true, "scaling with the number of cores or servers. Compare runs with different setups.")
-	say(true, "prices, and limits on tenants, keys and batches.")
+	addIf(r.Knee == nil, "the knee (the highest sustainable rate), because the scenario has no ramp.")
+	addIf(r.Knee != nil && !r.Knee.Reached(), "the knee, because the server kept up with the whole ramp. Stages that are multiples of the knee used its lower bound.")
+	addIf(len(r.Usage) == 0, "server resources, because the server's metrics were not read.")
+	addIf(len(r.Settled) == 0, "disk usage after compaction, because no stage sets settle.")
+	addIf(len(r.Faults) == 0, "failure recovery, because no fault was injected.")
+	addIf(r.Ended.Sub(r.Began) < soakDurationMin, "long-term growth, compaction and sweeps, because the run was shorter than an hour.")
+	addIf(true, "which resource is the bottleneck. Profile the server at the knee. For allocations per operation, run `make bench`.")
+	addIf(true, "scaling with the number of cores or servers. Compare runs with different setups.")
+	addIf(true, "prices, and limits on tenants, keys and batches.")
 	return all
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-func stages(r *report.Report) section {
+func stagesSection(r *report.Report) section {
 	s := section{ID: "stages", Title: "Stages", Lead: "The achieved rate counts responses that arrived before the stage ended. " +
 		"Intended latency starts when a claim was scheduled, so it includes waiting in the generator. Service latency starts when it was sent."}
 	t := &table{Caption: "All streams together", Words: 1, Head: []string{
@@ -18,7 +18,7 @@ func stages(r *report.Report) section {
 	for i := range r.Stages {
 		stage := &r.Stages[i]
 		all := stage.All()
-		room := r.StageHeadroom(stage)
+		headroom := r.StageHeadroom(stage)
 		kind, kept := "", "yes"
 		if !stage.KeptUp {
 			kept = "no"
@@ -26,12 +26,12 @@ func stages(r *report.Report) section {
 		switch {
 		case stage.WarmUp:
 			kind, kept = "quiet", "not counted"
-		case room.Verdict != report.HeadroomOK:
+		case headroom.Verdict != report.HeadroomOK:
 			kind = "doubtful"
 		}
-		in, of := &all.Intended, &all.Service
-		t.add(kind, stage.Title(), number(stage.Offered()), number(stage.Achieved()), report.Took(in.Quantile(0.5)), report.Took(in.Quantile(0.9)), report.Took(in.Quantile(0.99)), report.Took(in.Quantile(0.999)),
-			report.Took(of.Quantile(0.5)), report.Took(of.Quantile(0.99)), number(float64(all.Failed)), number(float64(all.Unstarted)), number(float64(all.InFlightMost)), kept, string(room.Verdict))
+		intended, service := &all.Intended, &all.Service
+		t.add(kind, stage.Title(), number(stage.Offered()), number(stage.Achieved()), report.Took(intended.Quantile(0.5)), report.Took(intended.Quantile(0.9)), report.Took(intended.Quantile(0.99)), report.Took(intended.Quantile(0.999)),
+			report.Took(service.Quantile(0.5)), report.Took(service.Quantile(0.99)), number(float64(all.Failed)), number(float64(all.Unstarted)), number(float64(all.InFlightMost)), kept, string(headroom.Verdict))
 	}
 	s.Tables = []*table{t}
 	if len(r.Scenario.Streams) > 1 {
@@ -55,10 +55,10 @@ func streamsTable(r *report.Report) *table {
 	return t
 }
 
-// curve plots latency against throughput.
-func curve(r *report.Report) section {
+// latencyCurveSection plots latency against throughput.
+func latencyCurveSection(r *report.Report) section {
 	s := section{ID: "curve", Title: "Latency by throughput", Lead: r.Bend()}
-	steps := counted(r)
+	steps := measuredStages(r)
 	if len(steps) < 2 {
 		s.Missing = "This chart needs at least two measured stages. A scenario with a ramp, such as the built-in calibrate, measures several rates."
 		return s
@@ -67,7 +67,7 @@ func curve(r *report.Report) section {
 	for i, stage := range steps {
 		sums[i] = stage.All()
 	}
-	of := func(name string, colour int, quantile func(*report.Stream) time.Duration) series {
+	newSeries := func(name string, colour int, quantile func(*report.Stream) time.Duration) series {
 		l := series{name: name, colour: colour, dots: true}
 		for i, stage := range steps {
 			d := quantile(&sums[i])
@@ -77,15 +77,15 @@ func curve(r *report.Report) section {
 		}
 		return l
 	}
-	service := of("service p99", 6, func(s *report.Stream) time.Duration { return s.Service.Quantile(0.99) })
+	service := newSeries("service p99", 6, func(s *report.Stream) time.Duration { return s.Service.Quantile(0.99) })
 	service.dashed = true
 	p := &plot{
-		id: "knee", title: "Latency by throughput", logY: true, format: inSeconds, xLabel: "achieved responses per second", yLabel: "latency",
+		id: "knee", title: "Latency by throughput", logY: true, format: formatSeconds, xLabel: "achieved responses per second", yLabel: "latency",
 		about: "Each dot is a stage or ramp step, in order of offered rate. A hollow dot means that the server did not keep up. " +
 			"Service latency excludes waiting in the generator, so it understates delays beyond the knee. The latency axis is logarithmic.",
 		series: []series{
-			of("intended p99", 2, func(s *report.Stream) time.Duration { return s.Intended.Quantile(0.99) }),
-			of("intended p50", 1, func(s *report.Stream) time.Duration { return s.Intended.Quantile(0.5) }), service,
+			newSeries("intended p99", 2, func(s *report.Stream) time.Duration { return s.Intended.Quantile(0.99) }),
+			newSeries("intended p50", 1, func(s *report.Stream) time.Duration { return s.Intended.Quantile(0.5) }), service,
 		},
 	}
 	if r.Knee != nil && r.Knee.Rate > 0 {
@@ -94,13 +94,13 @@ func curve(r *report.Report) section {
 			p.rule.label = "knee ≥ " + number(r.Knee.Rate) + "/s"
 		}
 	}
-	p.table = tableOf("Latency by throughput", "achieved/s", number, p)
+	p.table = dataTable("Latency by throughput", "achieved/s", number, p)
 	s.Charts = []*chart{p.draw()}
 	return s
 }
 
-// counted returns the stages that had responses, except warm-up, sorted by offered rate.
-func counted(r *report.Report) []*report.Stage {
+// measuredStages returns the stages that had responses, except warm-up, sorted by offered rate.
+func measuredStages(r *report.Report) []*report.Stage {
 	var all []*report.Stage
 	for i := range r.Stages {
 		if s := &r.Stages[i]; !s.WarmUp && s.Achieved() > 0 {
@@ -111,8 +111,8 @@ func counted(r *report.Report) []*report.Stage {
 	return all
 }
 
-// costs shows each stage's resource use per claim.
-func costs(r *report.Report) section {
+// costsSection shows each stage's resource use per claim.
+func costsSection(r *report.Report) section {
 	s := section{ID: "costs", Title: "Cost per claim", Lead: "Costs are per answered claim. They include its completion and background work during the stage. A dash means not measured."}
 	t := &table{Caption: "By stage", Words: 1, Head: []string{
 		"stage", "server CPU", "database CPU", "generator CPU", "store calls", "claims per store call", "store call time", "RPCs", "claims per RPC", "bytes in", "bytes out", "written", "reads avoided by the filter",
@@ -123,22 +123,22 @@ func costs(r *report.Report) section {
 		if stage.WarmUp || n == 0 {
 			continue
 		}
-		each := func(v float64, format func(float64) string) string {
+		perClaim := func(v float64, format func(float64) string) string {
 			if v <= 0 {
 				return "–"
 			}
 			return format(v / n)
 		}
-		over := func(above, below float64, format func(float64) string) string {
+		ratio := func(above, below float64, format func(float64) string) string {
 			if above <= 0 || below <= 0 {
 				return "–"
 			}
 			return format(above / below)
 		}
 		micros := func(v float64) string { return number(v*1e6) + " µs" }
-		t.add("", stage.Title(), each(c.ServerCPU, micros), each(c.DatabaseCPU, micros), each(c.GeneratorCPU, micros),
-			each(c.Trips, number), over(n, c.Trips, number), over(c.TripSeconds, c.Trips, inSeconds), each(c.RPCs, number), over(n, c.RPCs, number),
-			each(c.NetworkIn, report.Bytes), each(c.NetworkOut, report.Bytes), each(c.Written, report.Bytes), over(c.Skipped, c.Skipped+c.Read, report.Share))
+		t.add("", stage.Title(), perClaim(c.ServerCPU, micros), perClaim(c.DatabaseCPU, micros), perClaim(c.GeneratorCPU, micros),
+			perClaim(c.Trips, number), ratio(n, c.Trips, number), ratio(c.TripSeconds, c.Trips, formatSeconds), perClaim(c.RPCs, number), ratio(n, c.RPCs, number),
+			perClaim(c.NetworkIn, report.Bytes), perClaim(c.NetworkOut, report.Bytes), perClaim(c.Written, report.Bytes), ratio(c.Skipped, c.Skipped+c.Read, report.Share))
 	}
 	if len(t.Rows) == 0 {
 		s.Lead, s.Missing = "", "No claim was answered outside the warm-up."

@@ -9,36 +9,36 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// pointsMost limits the points of a chart and the rows of its table. A run of several days has
+// pointsMax limits the points of a chart and the rows of its table. A run of several days has
 // hundreds of thousands of intervals.
-const pointsMost = 240
+const pointsMax = 240
 
-// spell aggregates consecutive intervals into one chart point.
-type spell struct {
-	at, seconds               float64 // end time and length
-	arrivals, answered        float64 // per second
-	offered                   float64
-	failed, unstarted         float64 // per second
-	waiting                   float64
-	decisions                 map[string]float64 // per second
-	p50, p99, service50, ser9 time.Duration      // maximum over the intervals
+// bucket aggregates consecutive intervals into one chart point.
+type bucket struct {
+	at, seconds                    float64 // end time and length
+	arrivals, answered             float64 // per second
+	offered                        float64
+	failed, unstarted              float64 // per second
+	waiting                        float64
+	decisions                      map[string]float64 // per second
+	p50, p99, service50, service99 time.Duration      // maximum over the intervals
 }
 
-// spells groups the intervals into at most pointsMax buckets of up to stride intervals each.
-func spells(all []report.Interval) (out []spell, each int) {
-	each = (len(all) + pointsMost - 1) / pointsMost
+// bucketIntervals groups the intervals into at most pointsMax buckets of up to stride intervals each.
+func bucketIntervals(all []report.Interval) (out []bucket, stride int) {
+	stride = (len(all) + pointsMax - 1) / pointsMax
 	began := time.Duration(0)
-	for i := 0; i < len(all); i += each {
-		some := all[i:min(i+each, len(all))]
-		out = append(out, spellOf(some, began))
+	for i := 0; i < len(all); i += stride {
+		some := all[i:min(i+stride, len(all))]
+		out = append(out, newBucket(some, began))
 		began = some[len(some)-1].At
 	}
-	return out, each
+	return out, stride
 }
 
-func spellOf(some []report.Interval, began time.Duration) spell {
+func newBucket(some []report.Interval, began time.Duration) bucket {
 	last := &some[len(some)-1]
-	s := spell{at: last.At.Seconds(), seconds: (last.At - began).Seconds(), offered: last.Offered, decisions: map[string]float64{}}
+	s := bucket{at: last.At.Seconds(), seconds: (last.At - began).Seconds(), offered: last.Offered, decisions: map[string]float64{}}
 	for i := range some {
 		x := &some[i]
 		s.arrivals += float64(x.Arrivals) / s.seconds
@@ -46,20 +46,20 @@ func spellOf(some []report.Interval, began time.Duration) spell {
 		s.failed += float64(x.Failed) / s.seconds
 		s.unstarted += float64(x.Unstarted) / s.seconds
 		s.waiting = max(s.waiting, float64(x.Waiting))
-		for word, n := range x.Decisions {
-			s.decisions[word] += float64(n) / s.seconds
+		for decision, n := range x.Decisions {
+			s.decisions[decision] += float64(n) / s.seconds
 		}
 		s.p50, s.p99 = max(s.p50, x.IntendedP50), max(s.p99, x.IntendedP99)
-		s.service50, s.ser9 = max(s.service50, x.ServiceP50), max(s.ser9, x.ServiceP99)
+		s.service50, s.service99 = max(s.service50, x.ServiceP50), max(s.service99, x.ServiceP99)
 	}
 	return s
 }
 
-// ofSpells returns a series with one value from each bucket.
-func ofSpells(all []spell, name string, colour int, of func(*spell) float64) series {
+// bucketSeries returns a series with one value from each bucket.
+func bucketSeries(all []bucket, name string, colour int, value func(*bucket) float64) series {
 	s := series{name: name, colour: colour, x: make([]float64, len(all)), y: make([]float64, len(all))}
 	for i := range all {
-		s.x[i], s.y[i] = all[i].at, of(&all[i])
+		s.x[i], s.y[i] = all[i].at, value(&all[i])
 	}
 	return s
 }
@@ -86,24 +86,24 @@ func bands(r *report.Report) []span {
 	return all
 }
 
-// timed returns a plot whose x axis is the run's elapsed time.
-func timed(r *report.Report, id, title, about, unit string, format func(float64) string, all ...series) *plot {
-	p := &plot{id: id, title: title, about: about, xLabel: "elapsed time", yLabel: unit, timed: true, format: format, series: all, bands: bands(r)}
+// timePlot returns a plot whose x axis is the run's elapsed time.
+func timePlot(r *report.Report, id, title, about, unit string, format func(float64) string, all ...series) *plot {
+	p := &plot{id: id, title: title, about: about, xLabel: "elapsed time", yLabel: unit, timeX: true, format: format, series: all, bands: bands(r)}
 	if len(r.Faults) > 0 {
 		p.about += " Faults are shaded red."
 	}
-	p.table = tableOf(title, "time", clockText, p)
+	p.table = dataTable(title, "time", formatElapsed, p)
 	return p
 }
 
-// tableOf returns a plot's data as a table. All series must have the same x values.
-func tableOf(caption, first string, of func(float64) string, p *plot) *table {
+// dataTable returns a plot's data as a table. All series must have the same x values.
+func dataTable(caption, first string, formatX func(float64) string, p *plot) *table {
 	t := &table{Caption: caption, Head: []string{first}, Words: 1}
 	for i := range p.series {
 		t.Head = append(t.Head, p.series[i].name)
 	}
 	for i := range p.series[0].x {
-		cells := []string{of(p.series[0].x[i])}
+		cells := []string{formatX(p.series[0].x[i])}
 		for j := range p.series {
 			s := &p.series[j]
 			v := s.y[i]
@@ -121,33 +121,33 @@ func tableOf(caption, first string, of func(float64) string, p *plot) *table {
 	return t
 }
 
-func inSeconds(v float64) string { return report.Took(time.Duration(v * float64(time.Second))) }
+func formatSeconds(v float64) string { return report.Took(time.Duration(v * float64(time.Second))) }
 
-func overTime(r *report.Report) section {
+func timeSection(r *report.Report) section {
 	s := section{ID: "time", Title: "Over time", Lead: "Alternating bands mark the stages. Warm-up stages have a different colour."}
-	all, each := spells(r.Intervals)
+	all, stride := bucketIntervals(r.Intervals)
 	if len(all) == 0 {
 		s.Missing = "The run was shorter than one second, so there is no time series."
 		return s
 	}
-	if each > 1 {
-		s.Lead += fmt.Sprintf(" Each point is %d seconds and shows the average rate, the highest latency and the largest backlog.", each)
+	if stride > 1 {
+		s.Lead += fmt.Sprintf(" Each point is %d seconds and shows the average rate, the highest latency and the largest backlog.", stride)
 	}
-	service := ofSpells(all, "service p99", 6, func(s *spell) float64 { return s.ser9.Seconds() })
+	service := bucketSeries(all, "service p99", 6, func(s *bucket) float64 { return s.service99.Seconds() })
 	service.dashed = true
-	half := ofSpells(all, "service p50", 4, func(s *spell) float64 { return s.service50.Seconds() })
-	half.dashed = true
-	latency := timed(r, "latency", "Latency", "Intended latency starts when a claim was scheduled, and service latency when it was sent. The axis is logarithmic.", "latency", inSeconds,
-		ofSpells(all, "intended p99", 2, func(s *spell) float64 { return s.p99.Seconds() }),
-		ofSpells(all, "intended p50", 1, func(s *spell) float64 { return s.p50.Seconds() }), service, half)
+	service50 := bucketSeries(all, "service p50", 4, func(s *bucket) float64 { return s.service50.Seconds() })
+	service50.dashed = true
+	latency := timePlot(r, "latency", "Latency", "Intended latency starts when a claim was scheduled, and service latency when it was sent. The axis is logarithmic.", "latency", formatSeconds,
+		bucketSeries(all, "intended p99", 2, func(s *bucket) float64 { return s.p99.Seconds() }),
+		bucketSeries(all, "intended p50", 1, func(s *bucket) float64 { return s.p50.Seconds() }), service, service50)
 	latency.logY = true
-	offered := ofSpells(all, "offered", 6, func(s *spell) float64 { return s.offered })
+	offered := bucketSeries(all, "offered", 6, func(s *bucket) float64 { return s.offered })
 	offered.dashed = true
-	rates := timed(r, "rates", "Offered and achieved", "Arrivals are claims that were scheduled. Responses are claims that the server decided.", "per second", number,
-		offered, ofSpells(all, "arrivals", 1, func(s *spell) float64 { return s.arrivals }),
-		ofSpells(all, "responses", 3, func(s *spell) float64 { return s.answered }))
-	waiting := timed(r, "waiting", "Generator backlog", "Arrivals that were due but had to wait for the stream's in-flight limit.", "arrivals", number,
-		ofSpells(all, "waiting", 5, func(s *spell) float64 { return s.waiting }))
+	rates := timePlot(r, "rates", "Offered and achieved", "Arrivals are claims that were scheduled. Responses are claims that the server decided.", "per second", number,
+		offered, bucketSeries(all, "arrivals", 1, func(s *bucket) float64 { return s.arrivals }),
+		bucketSeries(all, "responses", 3, func(s *bucket) float64 { return s.answered }))
+	waiting := timePlot(r, "waiting", "Generator backlog", "Arrivals that were due but had to wait for the stream's in-flight limit.", "arrivals", number,
+		bucketSeries(all, "waiting", 5, func(s *bucket) float64 { return s.waiting }))
 	s.Charts = []*chart{latency.draw(), rates.draw(), waiting.draw()}
 	return s
 }

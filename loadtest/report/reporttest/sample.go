@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-const text = `name: sample
+const scenarioYAML = `name: sample
 description: Two rates and a ramp.
 lab: {store: embedded}
 streams:
@@ -27,7 +27,7 @@ thresholds: ["violations == 0", "steady: intended_p99 < 500ms", "server_cpu_us <
 // Sample returns the report of a passing run: a warm-up, a stage at 2,000 claims/s, and a ramp in
 // which the server keeps up with 3,000 but not with 6,000.
 func Sample() *report.Report {
-	s, err := scenario.Read(strings.NewReader(text))
+	s, err := scenario.Read(strings.NewReader(scenarioYAML))
 	if err != nil {
 		panic(err)
 	}
@@ -49,15 +49,15 @@ func Sample() *report.Report {
 	for i := range s.Thresholds {
 		r.Thresholds = append(r.Thresholds, report.Threshold{Threshold: s.Thresholds[i], Value: s.Thresholds[i].Value / 2, Held: true})
 	}
-	r.Intervals, r.Usage = seconds(35)
+	r.Intervals, r.Usage = timeSeries(35)
 	return r
 }
 
 // stage returns a stage whose intended latency is 1 ms, or 10 ms for a tenth of the claims. The
 // service latency is half of that. For speed, the histograms hold only 1% of the claims. Unless
 // keptUp is set, only 70% are answered in time.
-func stage(name string, step, from, lasts int, rate float64, keptUp bool) report.Stage {
-	n := int64(rate) * int64(lasts)
+func stage(name string, step, from, duration int, rate float64, keptUp bool) report.Stage {
+	n := int64(rate) * int64(duration)
 	inTime := n
 	if !keptUp {
 		inTime = n * 7 / 10
@@ -79,7 +79,7 @@ func stage(name string, step, from, lasts int, rate float64, keptUp bool) report
 		s.Late.Record(took / 100)
 	}
 	return report.Stage{
-		Name: name, Step: step, From: time.Duration(from) * time.Second, Seconds: float64(lasts), KeptUp: keptUp, Streams: []report.Stream{s},
+		Name: name, Step: step, From: time.Duration(from) * time.Second, Seconds: float64(duration), KeptUp: keptUp, Streams: []report.Stream{s},
 		Costs: report.Costs{
 			GeneratorCPU: 20e-6 * float64(n), ServerCPU: 25e-6 * float64(n), Trips: float64(n) / 10, Items: float64(n), TripSeconds: float64(n) / 1e4,
 			RPCs: float64(n) / 5, NetworkIn: 300 * float64(n), NetworkOut: 200 * float64(n), Skipped: float64(n) * 0.8, Read: float64(n) * 0.2,
@@ -87,8 +87,8 @@ func stage(name string, step, from, lasts int, rate float64, keptUp bool) report
 	}
 }
 
-// seconds returns n one-second intervals and the matching server metrics.
-func seconds(n int) (intervals []report.Interval, usage []report.Usage) {
+// timeSeries returns n one-second intervals and the matching server metrics.
+func timeSeries(n int) (intervals []report.Interval, usage []report.Usage) {
 	for i := 1; i <= n; i++ {
 		at, x := time.Duration(i)*time.Second, int64(i)
 		intervals = append(intervals, report.Interval{
