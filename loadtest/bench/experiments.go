@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,6 +15,7 @@ import (
 // Numbers of concurrent callers.
 const (
 	callersSDK   = 256
+	callersSQL   = 64
 	callersUnary = 64
 	submitters   = 8
 )
@@ -89,87 +89,31 @@ func (f *fixture) runJob(ctx context.Context, name string, round int, j job) (me
 	return s, errors.Join(err, <-ended)
 }
 
-// unaryOverhead compares unbatched claims with calls to a handler that does no work.
-func unaryOverhead(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	ours, err := f.startWarifu(ctx)
-	if err != nil {
-		return nil, err
-	}
-	empty, err := f.startEmpty(ctx)
-	if err != nil {
-		return nil, err
-	}
+// builder prepares an experiment.
+type builder = func(context.Context, *fixture) (*ratio.Experiment, error)
+
+// versus is an experiment that compares the event rates of two sides.
+func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experiment {
 	return &ratio.Experiment{
-		Name: f.name,
-		Sides: []ratio.Side{
-			f.side("unary Claim, 64 callers", ours.job("unary", callersUnary)),
-			f.side("empty Connect handler", empty.job("unary", callersUnary)),
-		},
-		Comparisons: []ratio.Comparison{
-			{ID: "P3", Unit: "claims", Ours: "unary Claim, 64 callers", Against: "empty Connect handler", Budget: 0.8},
-		},
-	}, nil
-}
-
-// bloomFilterGain compares the insert rates of a large embedded store with and without its Bloom filter.
-func bloomFilterGain(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	template := f.subdir("template")
-	if _, err := (&job{Role: "fill", Dir: template, Keys: f.opts.retained}).run(ctx); err != nil {
-		return nil, err
+		Name: id, Sides: []ratio.Side{ours, against},
+		Comparisons: []ratio.Comparison{{ID: id, Unit: "events", Ours: ours.Name, Against: against.Name, Budget: budget}},
 	}
-	with := fmt.Sprintf("with filter, %s retained", formatCount(f.opts.retained))
-	return &ratio.Experiment{
-		Name: f.name,
-		Sides: []ratio.Side{
-			f.freshStoreSide(with, template, job{Role: "retained", Callers: submitters}),
-			f.freshStoreSide("without filter", template, job{Role: "retained", Callers: submitters, NoFilter: true}),
-		},
-		Comparisons: []ratio.Comparison{{ID: "P6", Unit: "claims", Ours: with, Against: "without filter", Budget: 3}},
-		Floors:      []ratio.Floor{{ID: "P6", What: "reads skipped, %", Side: with, Key: skippedPercent, Budget: 99}},
-	}, nil
 }
 
-// embeddedReplays compares replays of stored results with new claims on the embedded store.
-func embeddedReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	ours, err := f.startWarifu(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return replays(ctx, f, ours, f.side)
+// afterEach wraps a side so that the function after can amend each sample.
+func afterEach(side ratio.Side, after func(context.Context, *measure.Sample) error) ratio.Side {
+	return ratio.Side{Name: side.Name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
+		s, err := side.Measure(ctx, round)
+		if err == nil {
+			err = after(ctx, &s)
+		}
+		return s, err
+	}}
 }
 
-// replays completes as many events as the -completed flag specifies, and compares claiming them
-// again with claiming new ones.
-func replays(ctx context.Context, f *fixture, ours *target, side func(string, job) ratio.Side) (*ratio.Experiment, error) {
-	j := ours.job("sdk-prepare", callersSDK)
-	j.Seed, j.Keys = rand.Uint64(), f.opts.completed
-	if _, err := j.run(ctx); err != nil {
-		return nil, err
-	}
-	j.Role = "sdk-replay"
-	return versus(f.name, side("replays, 256 callers", j), side("fresh claims, 256 callers", ours.job("sdk-claim", callersSDK)), 1), nil
-}
-
-// serverAllocationsExperiment reports the server's allocations per claim. It has no target.
-func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experiment, error) {
-	const side = "server, batches of 256"
-	j := job{Role: "allocations", Keys: allocationBatch * allocationBatches}
-	return &ratio.Experiment{
-		Name: f.name, Sides: []ratio.Side{f.freshStoreSide(side, "", j)},
-		Floors: []ratio.Floor{
-			{ID: "–", What: "allocations per claim in the server", Side: side, Key: allocsPerClaim},
-			{ID: "–", What: "bytes allocated per claim in the server", Side: side, Key: bytesPerClaim},
-		},
-	}, nil
-}
-
-// formatCount formats 2000000 as "2 M".
-func formatCount(n int) string {
-	switch {
-	case n >= 1_000_000 && n%100_000 == 0:
-		return fmt.Sprintf("%g M", float64(n)/1e6)
-	case n >= 1000 && n%1000 == 0:
-		return fmt.Sprintf("%d k", n/1000)
-	}
-	return fmt.Sprint(n)
+// paired calls compare with each round's samples of a and b. The experiment must list a before b.
+func paired(a, b ratio.Side, compare func(a, b *measure.Sample)) (ratio.Side, ratio.Side) {
+	var first measure.Sample
+	return afterEach(a, func(_ context.Context, s *measure.Sample) error { first = *s; return nil }),
+		afterEach(b, func(_ context.Context, s *measure.Sample) error { compare(&first, s); return nil })
 }

@@ -209,3 +209,13 @@ func (c *childProcess) stop() error {
 	}
 	return closeErr
 }
+
+// withBackground starts run in a goroutine and calls do. It then cancels run and waits for it.
+func withBackground(ctx context.Context, run, do func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx) }()
+	err := do(ctx)
+	cancel()
+	return errors.Join(err, <-ended)
+}

@@ -119,3 +119,14 @@ func (o *options) document(info *runInfo, results []*ratio.Result) string {
 	}
 	return b.String()
 }
+
+// formatCount formats 2000000 as "2 M".
+func formatCount(n int) string {
+	switch {
+	case n >= 1_000_000 && n%100_000 == 0:
+		return fmt.Sprintf("%g M", float64(n)/1e6)
+	case n >= 1000 && n%1000 == 0:
+		return fmt.Sprintf("%d k", n/1000)
+	}
+	return fmt.Sprint(n)
+}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -13,49 +12,10 @@ import (
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/pebble"
-	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/sqlstore"
 )
-
-type storeWithRegistry interface {
-	storage.Store
-	Registry() registry.Registry
-}
 
 // sweepAge is an age at which records are due for deletion.
 const sweepAge = claim.RetentionDefault + claim.SweepGrace + time.Hour
-
-// withDriver opens the job's embedded or SQL store, with its clock set back by ago, and calls do.
-func withDriver(ctx context.Context, j *job, ago time.Duration, do func(context.Context, storeWithRegistry) error) error {
-	clock := func() time.Time { return time.Now().Add(-ago) }
-	if j.Address == "" {
-		store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: clock, StallMax: stallMax})
-		if err != nil {
-			return err
-		}
-		return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
-	}
-	c := sqlConfig(j.Address)
-	if ago != 0 {
-		c.Clock = clock
-	}
-	store, err := sqlstore.Open(ctx, c)
-	if err != nil {
-		return err
-	}
-	return errors.Join(do(ctx, store), store.Close())
-}
-
-// withBackground starts run in a goroutine and calls do. It then cancels run and waits for it.
-func withBackground(ctx context.Context, run, do func(context.Context) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- run(ctx) }()
-	err := do(ctx)
-	cancel()
-	return errors.Join(err, <-ended)
-}
 
 // sweepFill inserts j.Keys claims that have already expired.
 func sweepFill(ctx context.Context, j *job) (measure.Sample, error) {

@@ -3,6 +3,7 @@
 package scenario
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -214,4 +215,34 @@ type Fault struct {
 // RunsIn reports whether the stream runs in the named stage.
 func (s *Stream) RunsIn(stage string) bool {
 	return len(s.Stages) == 0 || slices.Contains(s.Stages, stage)
+}
+
+// SlowestPass returns the total duration of the stages, assuming that each ramp runs all its steps.
+func (s *Scenario) SlowestPass() time.Duration {
+	var all time.Duration
+	for i := range s.Stages {
+		steps := 1
+		if r := s.Stages[i].Ramp; r != nil {
+			steps = r.Steps + 1 + r.Refines() // the failed step is retried once
+		}
+		all += s.Stages[i].For * time.Duration(steps)
+	}
+	return all
+}
+
+// Rates returns the rates of the ramp's steps, in geometric progression.
+func (r *Ramp) Rates() []float64 {
+	rates := make([]float64, r.Steps)
+	for i := range rates {
+		rates[i] = r.From * math.Pow(r.To/r.From, float64(i)/float64(r.Steps-1))
+	}
+	return rates
+}
+
+// Refines returns Refine, or its default if it is nil.
+func (r *Ramp) Refines() int {
+	if r.Refine == nil {
+		return refineDefault
+	}
+	return *r.Refine
 }

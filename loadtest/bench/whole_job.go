@@ -10,35 +10,6 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// builder prepares an experiment.
-type builder = func(context.Context, *fixture) (*ratio.Experiment, error)
-
-// versus is an experiment that compares the event rates of two sides.
-func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experiment {
-	return &ratio.Experiment{
-		Name: id, Sides: []ratio.Side{ours, against},
-		Comparisons: []ratio.Comparison{{ID: id, Unit: "events", Ours: ours.Name, Against: against.Name, Budget: budget}},
-	}
-}
-
-// afterEach wraps a side so that the function after can amend each sample.
-func afterEach(side ratio.Side, after func(context.Context, *measure.Sample) error) ratio.Side {
-	return ratio.Side{Name: side.Name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
-		s, err := side.Measure(ctx, round)
-		if err == nil {
-			err = after(ctx, &s)
-		}
-		return s, err
-	}}
-}
-
-// paired calls compare with each round's samples of a and b. The experiment must list a before b.
-func paired(a, b ratio.Side, compare func(a, b *measure.Sample)) (ratio.Side, ratio.Side) {
-	var first measure.Sample
-	return afterEach(a, func(_ context.Context, s *measure.Sample) error { first = *s; return nil }),
-		afterEach(b, func(_ context.Context, s *measure.Sample) error { compare(&first, s); return nil })
-}
-
 // withCooldown follows each measurement with a pause, so that the flushes and
 // compactions that it causes do not slow the other side. Their CPU time counts
 // as deferred work.

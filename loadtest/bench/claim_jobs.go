@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 
 	"connectrpc.com/connect/v2"
@@ -70,34 +69,6 @@ func sdkClaim(ctx context.Context, j *job) (measure.Sample, error) {
 	})
 	s.Extra = ev.claimTotals()
 	return s, err
-}
-
-// sdkPrepare completes the job's events, for sdkReplay to claim again.
-func sdkPrepare(ctx context.Context, j *job) (s measure.Sample, err error) {
-	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
-	if err != nil {
-		return s, err
-	}
-	defer func() { err = errors.Join(err, client.Close()) }()
-	ev := &eventGenerator{seed: j.Seed}
-	err = parallel(ctx, j.Callers, j.Keys, func(n int) error {
-		return claimAndCompleteEvent(ctx, client, ev.event(uint64(n))) //nolint:gosec // an index
-	})
-	return measure.Sample{Ops: int64(j.Keys), Seconds: 1}, err
-}
-
-// sdkReplay claims events that sdkPrepare completed.
-func sdkReplay(ctx context.Context, j *job) (measure.Sample, error) {
-	ev := &eventGenerator{seed: j.Seed}
-	return withSDK(ctx, j, func(client *warifu.Client) measure.Op {
-		return func(ctx context.Context, _ int) (int, error) {
-			resp, err := client.Claim(ctx, ev.event(rand.Uint64N(uint64(j.Keys)))) //nolint:gosec // a count
-			if err == nil && (resp.Decision != warifu.Duplicate || len(resp.Stored.Body) != resultLen) {
-				err = fmt.Errorf("a completed event got the decision %s with %d bytes", resp.Decision, len(resp.Stored.Body))
-			}
-			return 1, err
-		}
-	})
 }
 
 // unary claims new events with one RPC each, using the generated client without the SDK.

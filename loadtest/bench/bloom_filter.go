@@ -2,26 +2,32 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"runtime"
 	"time"
 
 	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-const batchLen = claim.BatchItemsMax
-
-// withStore opens the job's embedded store and calls do while the store's background work runs.
-func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Store) error) error {
-	store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: time.Now, NoFilter: j.NoFilter, StallMax: stallMax})
-	if err != nil {
-		return err
+// bloomFilterGain compares the insert rates of a large embedded store with and without its Bloom filter.
+func bloomFilterGain(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	template := f.subdir("template")
+	if _, err := (&job{Role: "fill", Dir: template, Keys: f.opts.retained}).run(ctx); err != nil {
+		return nil, err
 	}
-	return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
+	with := fmt.Sprintf("with filter, %s retained", formatCount(f.opts.retained))
+	return &ratio.Experiment{
+		Name: f.name,
+		Sides: []ratio.Side{
+			f.freshStoreSide(with, template, job{Role: "retained", Callers: submitters}),
+			f.freshStoreSide("without filter", template, job{Role: "retained", Callers: submitters, NoFilter: true}),
+		},
+		Comparisons: []ratio.Comparison{{ID: "P6", Unit: "claims", Ours: with, Against: "without filter", Budget: 3}},
+		Floors:      []ratio.Floor{{ID: "P6", What: "reads skipped, %", Side: with, Key: skippedPercent, Budget: 99}},
+	}, nil
 }
 
 // fillStore inserts j.Keys claims into the embedded store.
@@ -29,15 +35,6 @@ func fillStore(ctx context.Context, j *job) (s measure.Sample, err error) {
 	began := time.Now()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error { return insertFresh(ctx, store, j.Keys) })
 	return measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}, err
-}
-
-// insertFresh claims at least n new events, in whole batches.
-func insertFresh(ctx context.Context, store storage.Store, n int) error {
-	ev := newEventGenerator()
-	return parallel(ctx, runtime.NumCPU(), (n+batchLen-1)/batchLen, func(int) error {
-		_, err := store.InsertOrGet(ctx, ev.requests(batchLen))
-		return err
-	})
 }
 
 // measureInserts measures inserts of new claims into a prefilled store, calling the driver directly.

@@ -16,10 +16,24 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/pebble"
 )
+
+// serverAllocationsExperiment reports the server's allocations per claim. It has no target.
+func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experiment, error) {
+	const side = "server, batches of 256"
+	j := job{Role: "allocations", Keys: allocationBatch * allocationBatches}
+	return &ratio.Experiment{
+		Name: f.name, Sides: []ratio.Side{f.freshStoreSide(side, "", j)},
+		Floors: []ratio.Floor{
+			{ID: "–", What: "allocations per claim in the server", Side: side, Key: allocsPerClaim},
+			{ID: "–", What: "bytes allocated per claim in the server", Side: side, Key: bytesPerClaim},
+		},
+	}, nil
+}
 
 // The size and number of the batches in the allocations experiment.
 const (

@@ -1,11 +1,32 @@
 package run
 
 import (
+	"context"
+	"fmt"
 	"time"
 
+	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 )
+
+// injectFault waits until f is due, injects it and adds it to the report.
+func (r *Run) injectFault(ctx context.Context, f *scenario.Fault) error {
+	if backoff.Sleep(ctx, f.At) != nil {
+		return nil //nolint:nilerr // the run ended before the fault was due
+	}
+	fault := report.Fault{Fault: *f, Began: r.clock()}
+	err := r.config.Troubles.Make(ctx, f)
+	// The time that a restart takes counts toward the recovery, not the fault.
+	fault.Ended = min(r.clock(), fault.Began+f.For)
+	r.mu.Lock()
+	r.report.Faults = append(r.report.Faults, fault)
+	r.mu.Unlock()
+	if err != nil {
+		return fmt.Errorf("fault %s at %v: %w", f.Kind, f.At, err)
+	}
+	return nil
+}
 
 // recoveredIntervals is how many consecutive intervals must keep up to count as a recovery. A
 // single one may fall between two bursts of failures.

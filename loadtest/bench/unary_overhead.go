@@ -18,8 +18,31 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/server"
 )
+
+// unaryOverhead compares unbatched claims with calls to a handler that does no work.
+func unaryOverhead(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	ours, err := f.startWarifu(ctx)
+	if err != nil {
+		return nil, err
+	}
+	empty, err := f.startEmpty(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &ratio.Experiment{
+		Name: f.name,
+		Sides: []ratio.Side{
+			f.side("unary Claim, 64 callers", ours.job("unary", callersUnary)),
+			f.side("empty Connect handler", empty.job("unary", callersUnary)),
+		},
+		Comparisons: []ratio.Comparison{
+			{ID: "P3", Unit: "claims", Ours: "unary Claim, 64 callers", Against: "empty Connect handler", Budget: 0.8},
+		},
+	}, nil
+}
 
 // roleEmpty is the role of a child process that runs serveEmpty.
 const roleEmpty = "empty"
