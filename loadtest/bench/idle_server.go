@@ -60,7 +60,7 @@ type idleServer struct {
 	server *target
 
 	before    counters // before the server starts
-	started   counters // once its scan for the Bloom filter is over
+	started   counters // after the startup scan that builds the Bloom filter
 	afterIdle counters // at the end of the idle period
 	ready     float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
 }
@@ -86,8 +86,8 @@ func idle(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	return e, nil
 }
 
-// vacuum removes the dead rows of the load. Autovacuum would otherwise read the
-// whole table while the server's own reads are counted.
+// vacuum removes the dead rows that preloading left. Autovacuum would otherwise read the whole
+// table while the server's reads are counted.
 func (l *preloadedStore) vacuum(ctx context.Context) error {
 	if l.url == "" {
 		return nil

@@ -41,7 +41,8 @@ type preloads struct {
 	progress func(string)
 }
 
-// smallAndLarge returns the stores of a kind with a tenth of -records and with all of them.
+// smallAndLarge returns two stores. The large one has the size that the -records flag sets, and the
+// small one a tenth of that.
 func (p *preloads) smallAndLarge(ctx context.Context, kind storeKind) (small, large *preloadedStore, err error) {
 	if small, err = p.get(ctx, kind, p.home.opts.records/10); err != nil {
 		return nil, nil, err

@@ -32,7 +32,7 @@ const (
 // embeddedSweep measures how much a sweep slows claims on the embedded store.
 func embeddedSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	template := f.subdir("template")
-	keys := f.opts.completed * 10 // must outlast the measurement, or it caps the keys swept per claim
+	keys := f.opts.completed * 10 // enough that the sweeper does not run out of expired keys while it is measured
 	if _, err := (&job{Role: roleSweepFill, Dir: template, Keys: keys}).run(ctx); err != nil {
 		return nil, err
 	}

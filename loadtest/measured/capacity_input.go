@@ -77,7 +77,7 @@ func (m builder) setKnee(r *report.Report) {
 			missed = s
 		}
 	}
-	// One failed stage may be a hiccup, so it is a caveat and does not limit the plan.
+	// One stage may fail because of a brief stall, so it adds a caveat but does not limit the plan.
 	if missed != nil {
 		m.Doubts = append(m.Doubts, fmt.Sprintf("the server did not keep up with %s/s in stage %q, so the knee may be below that rate",
 			report.Number(missed.Offered()), missed.Name))

@@ -36,7 +36,7 @@ type Floor struct {
 	Side   string
 	Key    string
 	Budget float64
-	AtMost bool // Budget is an upper limit instead
+	AtMost bool // treat Budget as a maximum
 }
 
 // Experiment is a set of sides that are measured in alternating rounds.
