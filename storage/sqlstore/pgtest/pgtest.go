@@ -169,17 +169,18 @@ func (c Config) validate() error {
 }
 
 // makeDir creates a temporary directory with a data subdirectory, both owned by the account.
-func makeDir(parent string, owner account) (dir string, err error) {
-	dir, err = os.MkdirTemp(parent, "pgtest-")
+func makeDir(parent string, owner account) (_ string, err error) {
+	tmp, err := os.MkdirTemp(parent, "pgtest-")
 	if err != nil {
 		return "", fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("make a folder: %w", errors.Join(err, os.RemoveAll(dir)))
+			err = fmt.Errorf("make a folder: %w", errors.Join(err, os.RemoveAll(tmp)))
 		}
 	}()
-	if dir, err = filepath.Abs(dir); err != nil {
+	dir, err := filepath.Abs(tmp)
+	if err != nil {
 		return "", err
 	}
 	data := filepath.Join(dir, "data")
