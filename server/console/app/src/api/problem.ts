@@ -2,7 +2,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb";
 
 /** What went wrong, in the words that an operator can act on or pass on. */
-export interface Problem {
+interface Problem {
   readonly title: string;
   readonly message: string;
   /** Connect's code: "failed_precondition". */

@@ -23,7 +23,7 @@ export function can(session: Session, scope: Scope): boolean {
 }
 
 /** The server said no, and this is what it said. */
-export class SignInError extends Error {
+class SignInError extends Error {
   override readonly name = "SignInError";
 }
 

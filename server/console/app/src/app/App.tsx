@@ -30,7 +30,7 @@ export function newQueryClient(): QueryClient {
 const client = newQueryClient();
 
 /** How often the page asks who is signed in: on that call a session gets another token. It keeps no session alive. */
-export const askAgainMs = 600_000;
+const askAgainMs = 600_000;
 
 /** Drops what was read for somebody, and leaves who that is. */
 function forget(queries: QueryClient): void {

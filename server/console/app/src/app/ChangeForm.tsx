@@ -2,7 +2,7 @@ import { Button, Group, Modal, Stack, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
 import { ProblemNote } from "./ProblemNote";
 
-export interface ChangeFormProps {
+interface ChangeFormProps {
   readonly title: string;
   readonly button: string;
   readonly color?: string;

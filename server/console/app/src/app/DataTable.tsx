@@ -1,7 +1,7 @@
 import { Table, VisuallyHidden } from "@mantine/core";
 import { type ReactNode } from "react";
 
-export interface DataTableProps {
+interface DataTableProps {
   readonly label: string;
   readonly columns: readonly string[];
   /** Adds a last column for the rows' buttons. */

@@ -5,7 +5,7 @@ import { type ReactNode } from "react";
 import { ProblemNote } from "./ProblemNote";
 import { livePagesMax } from "./settings";
 
-export interface PageProps {
+interface PageProps {
   readonly title: string;
   readonly intro: string;
   /** What stands beside the title: the deeds of the view. */
@@ -34,7 +34,7 @@ export function Page({ title, intro, beside, children }: PageProps): ReactNode {
   );
 }
 
-export interface EmptyProps {
+interface EmptyProps {
   readonly title: string;
   readonly icon?: LucideIcon;
   readonly children?: ReactNode;
@@ -66,7 +66,7 @@ export interface Asked {
   readonly refetch: () => unknown;
 }
 
-export interface ListedProps {
+interface ListedProps {
   readonly asked: Asked & {
     readonly hasNextPage: boolean;
     readonly isFetchingNextPage: boolean;

@@ -15,7 +15,7 @@ import {
 import { can, type Scope, type Session } from "../api/session";
 
 /** A view of the console. */
-export interface Place {
+interface Place {
   readonly path:
     | "/overview"
     | "/claims"
@@ -34,7 +34,7 @@ export interface Place {
   readonly icon: LucideIcon;
 }
 
-export const places: readonly Place[] = [
+const places: readonly Place[] = [
   { path: "/overview", label: "Overview", scope: "read", group: "Monitor", icon: LayoutDashboard },
   { path: "/claims", label: "Claims", scope: "read", group: "Monitor", icon: List },
   { path: "/in-doubt", label: "In doubt", scope: "read", group: "Monitor", icon: CircleHelp },

@@ -7,7 +7,7 @@ export const intervals = [0, 5000, 15_000, 60_000] as const;
 export type Interval = (typeof intervals)[number];
 
 /** What somebody has chosen for this browser. None of it is data of a tenant. */
-export interface Settings {
+interface Settings {
   readonly zone: Zone;
   readonly interval: Interval;
   /** Results are hidden until each is asked for. */
@@ -45,7 +45,7 @@ export function useSettings(): Settings {
 }
 
 /** What a query does by itself. Paused is paused: also when the window or the network comes back. */
-export interface Live {
+interface Live {
   readonly refetchInterval: number | false;
   readonly refetchOnWindowFocus: boolean;
   readonly refetchOnReconnect: boolean;
@@ -60,7 +60,7 @@ export function live(interval: Interval): Live {
 export const livePagesMax = 5;
 
 /** What a list does by itself: long ones wait to be asked, or every refresh would be hundreds of calls. */
-export interface LiveList {
+interface LiveList {
   readonly refetchInterval: (query: Paged) => number | false;
   readonly refetchOnWindowFocus: (query: Paged) => boolean;
   readonly refetchOnReconnect: (query: Paged) => boolean;

@@ -2,7 +2,7 @@ import { createContext, use } from "react";
 import { type Session } from "../api/session";
 
 /** Who has signed in, and for which tenant they look around. */
-export interface Who {
+interface Who {
   readonly session: Session;
   /** The tenant to name in requests: "" with a key of a tenant, whose own it is. */
   readonly tenant: string;

@@ -22,7 +22,7 @@ export async function everything(
 }
 
 /** An entry as files have it. */
-export interface Row {
+interface Row {
   readonly at: string;
   readonly actor: string;
   readonly action: string;
@@ -46,7 +46,7 @@ const columns = [
   "after",
 ] as const satisfies readonly (keyof Row)[];
 
-export function row(e: AuditEntry): Row {
+function row(e: AuditEntry): Row {
   return {
     at: e.at === undefined ? "" : new Date(millis(e.at)).toISOString(),
     actor: e.actor,

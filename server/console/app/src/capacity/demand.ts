@@ -35,7 +35,7 @@ export interface Wanted {
   readonly spare: number;
 }
 
-export type LeverName = Exclude<keyof Wanted, "store">;
+type LeverName = Exclude<keyof Wanted, "store">;
 
 export const start: Wanted = { store: 0, peak: 60, factor: 3, duplicates: 10, kept: 4, result: 1, cores: 2, busy: 60, spare: 1 };
 

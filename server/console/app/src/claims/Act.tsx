@@ -15,10 +15,10 @@ import { stateLabel } from "../words/claim";
 import { parts } from "../words/visible";
 
 /** What an operator does to one claim. */
-export type Deed = "complete" | "retry" | "forget";
+type Deed = "complete" | "retry" | "forget";
 
 /** What may be done to a claim in a state; the server refuses the rest. */
-export function deedsOf(state: State): readonly Deed[] {
+function deedsOf(state: State): readonly Deed[] {
   switch (state) {
     case State.IN_DOUBT:
       return ["complete", "retry", "forget"];

@@ -19,7 +19,7 @@ export function whoseOf(text: unknown): Whose {
 }
 
 /** Who looks after claims, by claim. */
-export type Assigned = ReadonlyMap<string, Assignment>;
+type Assigned = ReadonlyMap<string, Assignment>;
 
 /** Who looks after a claim; an assignment is for the grant that was in doubt then, and for no later one. */
 export function assignmentOf(all: Assigned, claim: ClaimRecord): Assignment | undefined {

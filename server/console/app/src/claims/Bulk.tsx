@@ -18,7 +18,7 @@ function possible(deed: BulkDeed): readonly State[] {
   return deed === "retry" ? [State.IN_DOUBT] : [State.IN_DOUBT, State.COMPLETED, State.RELEASED];
 }
 
-export interface BulkProps {
+interface BulkProps {
   readonly filter: Filter;
   readonly chosen: ReadonlyMap<string, ClaimRecord>;
   readonly done: () => void;

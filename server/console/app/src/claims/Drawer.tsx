@@ -50,7 +50,7 @@ function useRecord(which: Which): { record: ClaimRecord | undefined; error: unkn
   };
 }
 
-export interface ClaimDrawerProps {
+interface ClaimDrawerProps {
   readonly which: Which | null;
   readonly onClose: () => void;
   /** Shown beside the heading of the history. */

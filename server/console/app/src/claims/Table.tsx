@@ -8,7 +8,7 @@ import { millis, relative } from "../words/time";
 import { visible } from "../words/visible";
 import classes from "./Table.module.css";
 
-export interface TableProps {
+interface TableProps {
   readonly claims: readonly ClaimRecord[];
   /** The row that keys act on. */
   readonly at: number;

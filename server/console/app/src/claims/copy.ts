@@ -1,5 +1,5 @@
 /** A request that looks one event up, for people who go on elsewhere. */
-export interface Copies {
+interface Copies {
   readonly curl: string;
   readonly cli: string;
   readonly go: string;

@@ -3,7 +3,7 @@ import { omittedLabel } from "../words/claim";
 import { millis, span } from "../words/time";
 
 /** What the next claim of an event would be answered, and why. */
-export interface Explanation {
+interface Explanation {
   /** The decision's word: "DUPLICATE". */
   readonly decision: string;
   readonly sentences: readonly string[];

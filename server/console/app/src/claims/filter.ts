@@ -104,7 +104,7 @@ export function asked(filter: Filter): {
 }
 
 /** What the search field holds: a filter, one event to look up across consumers, or an error. */
-export type Typed =
+type Typed =
   | { readonly ok: true; readonly filter: Filter }
   | { readonly ok: true; readonly eventId: string }
   | { readonly ok: false; readonly why: string };

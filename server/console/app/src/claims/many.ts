@@ -26,7 +26,7 @@ export function statesFor(deed: BulkDeed, filter: Filter, of: (deed: BulkDeed) =
 
 type Admin = Client<typeof ClaimAdminService>;
 
-export interface ByFilter {
+interface ByFilter {
   readonly tenant: string;
   readonly filter: Filter;
   readonly states: readonly State[];
@@ -68,7 +68,7 @@ export async function byFilter(
   return tally;
 }
 
-export interface Chosen {
+interface Chosen {
   readonly tenant: string;
   readonly claims: readonly ClaimRecord[];
   readonly deed: BulkDeed;

@@ -15,7 +15,7 @@ import { duration, millis } from "../words/time";
 import { ConsumerDrawer } from "./ConsumerDrawer";
 import { DeclareConsumer } from "./DeclareConsumer";
 
-export interface ConsumersViewProps {
+interface ConsumersViewProps {
   /** The name of the consumer that is open; "" for none. */
   readonly open: string;
   readonly onOpen: (name: string) => void;

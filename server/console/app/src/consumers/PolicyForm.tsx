@@ -38,7 +38,7 @@ import {
   policyOf,
 } from "./draft";
 
-export interface PolicyFormProps {
+interface PolicyFormProps {
   readonly consumer: Consumer;
   readonly saved: () => void;
 }

@@ -151,7 +151,7 @@ export function otherDifferences(before: Described, after: Described): Differenc
   ];
 }
 
-export interface Described {
+interface Described {
   readonly labels: readonly string[];
   readonly note: string;
 }

@@ -6,7 +6,7 @@ import { seconds } from "../words/time";
 export type Upstream = "sqs" | "rabbitmq" | "kafka" | "nats" | "webhook";
 
 /** A setting of an upstream: a length of time, several of them, a number, or yes and no. */
-export interface Setting {
+interface Setting {
   readonly name: string;
   readonly label: string;
   readonly kind: "length" | "lengths" | "number" | "flag";

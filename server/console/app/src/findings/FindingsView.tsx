@@ -33,7 +33,7 @@ const shownLabels: { value: Shown; label: string }[] = [
   { value: "all", label: "All" },
 ];
 
-export interface FindingsViewProps {
+interface FindingsViewProps {
   readonly shown: Shown;
   readonly kind: string;
   readonly consumer: string;

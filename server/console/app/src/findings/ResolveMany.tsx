@@ -12,7 +12,7 @@ import { count } from "../words/bytes";
 import { kindOf } from "./kinds";
 import { type FindingsFilter, findingsMax, resolveAll, type Resolved, waiting } from "./many";
 
-export interface ResolveManyProps {
+interface ResolveManyProps {
   /** Those that were chosen, or a filter for all that fit. */
   readonly of: readonly Finding[] | FindingsFilter;
   readonly close: () => void;

@@ -1,5 +1,5 @@
 /** What a kind of finding means to people. */
-export interface Kind {
+interface Kind {
   readonly label: string;
   readonly what: string;
   readonly color: string;

@@ -17,7 +17,7 @@ import { stateColor, stateLabel } from "../words/claim";
 import { DroppedNotice, History, Notice } from "./History";
 import { useHistories } from "./load";
 
-export interface EventViewProps {
+interface EventViewProps {
   readonly eventId: string;
   /** Empty for all consumers. */
   readonly consumer: string;

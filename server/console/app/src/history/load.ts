@@ -16,7 +16,7 @@ interface EventQuery {
   readonly consumer: string;
 }
 
-export interface Found {
+interface Found {
   readonly histories: readonly EventHistory[];
   readonly droppedUntil: Timestamp | undefined;
   /** True if the search stopped at pagesMax, before the last consumer. */

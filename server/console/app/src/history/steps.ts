@@ -3,7 +3,7 @@ import { type Attempt, AttemptStatus, type Deliveries, type HistoryEntry, Operat
 import { count } from "../words/bytes";
 
 /** The heading of one timeline entry. */
-export interface Step {
+interface Step {
   readonly title: string;
   readonly badge: string;
   /** A Mantine colour name. */

@@ -3,7 +3,7 @@ import { type ReactNode } from "react";
 import { type Asked } from "../app/Page";
 import { ProblemNote } from "../app/ProblemNote";
 
-export interface PanelProps {
+interface PanelProps {
   readonly title: string;
   readonly hint?: ReactNode;
   readonly actions?: ReactNode;

@@ -14,7 +14,7 @@ export interface Column<Row> {
   readonly secondary?: boolean;
 }
 
-export interface PanelTableProps<Row> {
+interface PanelTableProps<Row> {
   readonly label: string;
   readonly columns: readonly Column<Row>[];
   /** Undefined if the rows failed to load, which is not the same as none. */

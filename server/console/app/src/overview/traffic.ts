@@ -49,7 +49,7 @@ export function parseRange(text: string | undefined): Range {
 
 export type Totals = readonly { readonly decision: string; readonly count: bigint }[];
 
-export interface Summary {
+interface Summary {
   readonly claims: number;
   readonly granted: number;
   readonly duplicates: number;

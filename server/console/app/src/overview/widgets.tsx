@@ -57,7 +57,7 @@ function Tile({ label, value, hint, alarm = false }: TileProps): ReactNode {
   );
 }
 
-export interface TilesProps {
+interface TilesProps {
   readonly traffic: Traffic;
   /** Current counts, which ignore the range and the consumer filter. */
   readonly standing: Standing | undefined;
@@ -99,7 +99,7 @@ export function Tiles({ traffic, standing, linked }: TilesProps): ReactNode {
   );
 }
 
-export interface DecisionChartProps {
+interface DecisionChartProps {
   readonly traffic: GetTrafficResponse;
   /** Problems get a second chart, because they are too rare to see beside the other decisions. */
   readonly problemsOnly?: boolean;

@@ -4,7 +4,7 @@ import { count } from "../words/bytes";
 import { millis, span } from "../words/time";
 
 /** A formatted server metric. It is `bad` if it needs an operator's attention. */
-export interface Reading {
+interface Reading {
   readonly label: string;
   readonly text: string;
   readonly bad: boolean;

@@ -1,14 +1,14 @@
 import { OnLeaseLoss, Outcome, ResultOmitted, State, Takeover } from "../gen/warifu/v1/claim_pb";
 
 /** The states that a list may be of, in the order of a claim's life. */
-export const states: readonly State[] = [State.IN_PROGRESS, State.RELEASED, State.IN_DOUBT, State.COMPLETED, State.FORGOTTEN];
+const states: readonly State[] = [State.IN_PROGRESS, State.RELEASED, State.IN_DOUBT, State.COMPLETED, State.FORGOTTEN];
 
 /** A state as it stands in addresses, commands and documents: "IN_DOUBT". */
 export function stateWord(state: State): string {
   return State[state];
 }
 
-export const outcomes: readonly Outcome[] = [Outcome.SUCCEEDED, Outcome.REJECTED];
+const outcomes: readonly Outcome[] = [Outcome.SUCCEEDED, Outcome.REJECTED];
 
 /** An outcome as it stands in addresses and documents: "REJECTED". */
 export function outcomeWord(outcome: Outcome): string {
@@ -21,11 +21,6 @@ export function outcomeOf(word: string): Outcome | undefined {
 
 export function stateOf(word: string): State | undefined {
   return states.find((state) => State[state] === word);
-}
-
-/** How claims were answered, in words: "3 duplicate, 1 in progress". */
-export function answers(counts: readonly { readonly decision: string; readonly count: bigint }[]): string {
-  return counts.map((c) => `${c.count} ${c.decision.replaceAll("_", " ")}`).join(", ");
 }
 
 export function stateLabel(state: State): string {

@@ -1,5 +1,5 @@
 /** A stretch of text: as it is, or a character that nobody would see, by its number. */
-export interface Part {
+interface Part {
   readonly text: string;
   readonly hidden: boolean;
 }
