@@ -1,19 +1,10 @@
 import { Box, Center, Group, Loader, Text } from "@mantine/core";
 import { lazy, Suspense, type ReactNode } from "react";
 import classes from "./overview.module.css";
-import { type Series, type Timeline } from "./traffic";
+import { Swatch } from "./Swatch";
+import { type PlotProps } from "./traffic";
 
 const Plot = lazy(() => import("./Plot"));
-
-export interface PlotProps {
-  readonly label: string;
-  /** Bars are stacked counts. */
-  readonly kind: "bars" | "lines";
-  /** The legend shows each series with its summary, and doubles as the chart's text alternative. */
-  readonly series: readonly (Series & { readonly summary: string })[];
-  readonly timeline: Timeline;
-  readonly format: (value: number) => string;
-}
 
 const height = 190;
 
@@ -54,8 +45,4 @@ export function Chart({ empty, ...plot }: PlotProps & { readonly empty: string }
       </figcaption>
     </Box>
   );
-}
-
-export function Swatch({ color }: { readonly color: string }): ReactNode {
-  return <Box aria-hidden w={9} h={9} bg={color} bdrs={2} />;
 }

@@ -3,9 +3,9 @@ import { type ReactNode } from "react";
 import { Bar, CartesianGrid, ComposedChart, Line, Tooltip, XAxis, YAxis } from "recharts";
 import { useSettings } from "../app/settings";
 import { stepLabel, timeTicks } from "./time";
-import { type PlotProps, Swatch } from "./Chart";
+import { Swatch } from "./Swatch";
 import classes from "./overview.module.css";
-import { type Point } from "./traffic";
+import { type PlotProps, type Point } from "./traffic";
 
 const tick = { fill: "var(--mantine-color-dimmed)", fontSize: 11 };
 const rule = "var(--mantine-color-default-border)";

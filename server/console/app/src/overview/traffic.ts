@@ -20,6 +20,16 @@ export interface Timeline {
   readonly points: readonly Point[];
 }
 
+export interface PlotProps {
+  readonly label: string;
+  /** Bars are stacked counts. */
+  readonly kind: "bars" | "lines";
+  /** The legend shows each series with its summary, and doubles as the chart's text alternative. */
+  readonly series: readonly (Series & { readonly summary: string })[];
+  readonly timeline: Timeline;
+  readonly format: (value: number) => string;
+}
+
 /** The decisions, in stacking order from the bottom. */
 export const decisions: readonly (Series & { readonly problem: boolean })[] = [
   { key: "granted", label: "Granted", color: "var(--mantine-color-teal-6)", problem: false },
