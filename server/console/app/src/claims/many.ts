@@ -1,6 +1,5 @@
-import { type Client } from "@connectrpc/connect";
+import { type Client, Code, ConnectError } from "@connectrpc/connect";
 import { BulkAction, type ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
-import { Code, ConnectError } from "@connectrpc/connect";
 import { type ClaimRecord, State } from "../gen/warifu/v1/claim_pb";
 import { asked, type Filter } from "./filter";
 

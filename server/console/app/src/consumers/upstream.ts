@@ -1,5 +1,5 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { type PlanWindowRequestSchema, KafkaOffsetReset, PlanWindowRequestSchema as Schema } from "../gen/warifu/v1/plan_pb";
+import { KafkaOffsetReset, PlanWindowRequestSchema } from "../gen/warifu/v1/plan_pb";
 import { seconds } from "../words/time";
 
 /** What delivers events. */
@@ -114,7 +114,7 @@ export function request(
   );
   const more = upstream === "kafka" ? { offsetReset } : {};
   // The names of the settings are those of the message of that upstream.
-  return create(Schema, {
+  return create(PlanWindowRequestSchema, {
     producerResend: resend,
     upstream: { case: upstream, value: { ...given, ...more } },
   } as MessageInitShape<typeof PlanWindowRequestSchema>);

@@ -6,7 +6,6 @@ import { change, useChangeId } from "../app/change";
 import { ChangeForm } from "../app/ChangeForm";
 import { useWho } from "../app/who";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
-import { scopes } from "./state";
 
 /** A new key's text, which nobody can show again. */
 function Secret({
@@ -49,6 +48,15 @@ function Secret({
     </Modal>
   );
 }
+
+/** What a key may be for, in the order of how much it may do. */
+const scopes: readonly { readonly scope: string; readonly what: string; readonly platform: boolean }[] = [
+  { scope: "claim", what: "claim, complete, extend, release", platform: false },
+  { scope: "read", what: "look up and list claims, with their results", platform: false },
+  { scope: "resolve", what: "resolve in-doubt claims, forget claims", platform: false },
+  { scope: "admin:tenant", what: "consumers, keys, usage and the audit log", platform: false },
+  { scope: "admin:platform", what: "all tenants", platform: true },
+];
 
 const lives = [
   { value: "", label: "Never" },
