@@ -14,7 +14,7 @@ import { theme } from "./app/theme";
 setNonce(nonce); // for the styles that keep the page still behind a dialogue
 
 const root = document.getElementById("root");
-if (root === null) throw new Error("the page has no place for the console");
+if (root === null) throw new Error("the page has no #root element");
 createRoot(root).render(
   <StrictMode>
     <MantineProvider theme={theme} defaultColorScheme="auto" getStyleNonce={() => nonce}>

@@ -2,8 +2,8 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { cleanup, fireEvent, screen } from "@testing-library/react";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { assignmentOf, LookedAfter, shownOf, whoseOf } from "../src/claims/Assigned";
-import { keyOf } from "../src/claims/Table";
+import { assignmentOf, ClaimAssignee, filterByAssignment, parseAssignmentFilter } from "../src/claims/Assigned";
+import { claimKey } from "../src/claims/Table";
 import { AssignmentSchema, ClaimAdminService, type Assignment } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, State, type ClaimRecord } from "../src/gen/warifu/v1/claim_pb";
 import { draw, owner } from "./render";
@@ -21,7 +21,7 @@ const taken = (eventId: string, assignee: string, fence = 3n): Assignment =>
   create(AssignmentSchema, { consumer: "bank", eventId, fence, assignee });
 
 describe("an assignment", () => {
-  const all = new Map([taken("a", "Ann"), taken("b", "Bo", 2n)].map((a) => [keyOf(a), a]));
+  const all = new Map([taken("a", "Ann"), taken("b", "Bo", 2n)].map((a) => [claimKey(a), a]));
 
   test("is for the grant that was in doubt, and for no later one", () => {
     expect(assignmentOf(all, claim("a"))?.assignee).toBe("Ann");
@@ -32,7 +32,7 @@ describe("an assignment", () => {
   test("says which claims are shown", () => {
     const claims = [claim("a"), claim("b"), claim("c")];
     const ids = (whose: string): string =>
-      shownOf(claims, all, whoseOf(whose))
+      filterByAssignment(claims, all, parseAssignmentFilter(whose))
         .map((c) => c.eventId)
         .join("");
     expect(["all", "nobody", "somebody", "x"].map(ids)).toEqual(["abc", "bc", "a", "abc"]);
@@ -52,7 +52,7 @@ describe("who looks after a claim", () => {
 
   test("is said, changed, and taken back", async () => {
     const asked: unknown[] = [];
-    draw(<LookedAfter record={claim("a")} now={0} />, kept([], asked), { ...owner, person: "Ann" });
+    draw(<ClaimAssignee record={claim("a")} now={0} />, kept([], asked), { ...owner, person: "Ann" });
     await screen.findByText("Not assigned.");
     fireEvent.click(screen.getByText("Assign…"));
     expect(await screen.findByLabelText("Assignee")).toHaveProperty("value", "Ann");
@@ -73,7 +73,7 @@ describe("who looks after a claim", () => {
 
   test("is not changed for a claim that moved on", async () => {
     const fault = new ConnectError("the claim moved on", Code.Aborted);
-    draw(<LookedAfter record={claim("a")} now={0} />, kept([], [], fault));
+    draw(<ClaimAssignee record={claim("a")} now={0} />, kept([], [], fault));
     await screen.findByText("Not assigned.");
     fireEvent.click(screen.getByText("Assign…"));
     fireEvent.change(await screen.findByLabelText("Assignee"), { target: { value: "Bo" } });
@@ -85,11 +85,11 @@ describe("who looks after a claim", () => {
 
   test("is only looked at with a key that may not decide, and is no matter of other states", async () => {
     const asked: unknown[] = [];
-    draw(<LookedAfter record={claim("a")} now={0} />, kept([taken("a", "Ann")], asked), { ...owner, scopes: ["read"] });
+    draw(<ClaimAssignee record={claim("a")} now={0} />, kept([taken("a", "Ann")], asked), { ...owner, scopes: ["read"] });
     await screen.findByText("Ann");
     expect(screen.queryByText("Assign…")).toBeNull();
     cleanup();
-    draw(<LookedAfter record={claim("a", 3n, State.COMPLETED)} now={0} />, kept([], asked));
+    draw(<ClaimAssignee record={claim("a", 3n, State.COMPLETED)} now={0} />, kept([], asked));
     await new Promise((resolve) => requestAnimationFrame(resolve));
     expect(screen.queryByText(/assigned/i)).toBeNull();
   });

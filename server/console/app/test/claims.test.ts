@@ -10,9 +10,9 @@ import {
   State,
   type ClaimRecord,
 } from "../src/gen/warifu/v1/claim_pb";
-import { copies, goString, quoted, shell } from "../src/claims/copy";
+import { lookupSnippets, goQuote, jsonQuote, shellQuote } from "../src/claims/copy";
 import { explain } from "../src/claims/explain";
-import { everything, fromSearch, fromTyped, toSearch, toTyped, type Filter } from "../src/claims/filter";
+import { emptyFilter, fromSearch, parseFilter, toSearch, formatFilter, type Filter } from "../src/claims/filter";
 
 const now = Date.UTC(2026, 2, 1, 12);
 const ago = (s: number): ReturnType<typeof timestampFromMs> => timestampFromMs(now - s * 1000);
@@ -23,25 +23,25 @@ function record(init: Parameters<typeof create<typeof ClaimRecordSchema>>[1]): C
 
 describe("filters", () => {
   const all: Filter[] = [
-    everything,
-    { ...everything, consumer: "orders", states: [State.IN_DOUBT, State.RELEASED], age: "2h" },
-    { ...everything, consumer: "orders", prefix: "a b: state:COMPLETED outcome:x" },
-    { ...everything, outcomes: [Outcome.REJECTED, Outcome.SUCCEEDED], attempts: 3 },
+    emptyFilter,
+    { ...emptyFilter, consumer: "orders", states: [State.IN_DOUBT, State.RELEASED], age: "2h" },
+    { ...emptyFilter, consumer: "orders", prefix: "a b: state:COMPLETED outcome:x" },
+    { ...emptyFilter, outcomes: [Outcome.REJECTED, Outcome.SUCCEEDED], attempts: 3 },
   ];
   test.each(all)("%j is the same in the field and in the address", (filter) => {
-    expect(fromTyped(toTyped(filter))).toEqual({ ok: true, filter });
+    expect(parseFilter(formatFilter(filter))).toEqual({ ok: true, filter });
     expect(fromSearch({ ...toSearch(filter) })).toEqual(filter);
   });
 
   test.each([
-    [{ state: "NONSENSE,IN_DOUBT" }, { ...everything, states: [State.IN_DOUBT] }],
-    [{ prefix: "x" }, everything],
-    [{ consumer: ["a"], age: "soon", state: 5 }, everything],
+    [{ state: "NONSENSE,IN_DOUBT" }, { ...emptyFilter, states: [State.IN_DOUBT] }],
+    [{ prefix: "x" }, emptyFilter],
+    [{ consumer: ["a"], age: "soon", state: 5 }, emptyFilter],
     [
       { attempts: "-1", outcome: "DONE,REJECTED" },
-      { ...everything, outcomes: [Outcome.REJECTED] },
+      { ...emptyFilter, outcomes: [Outcome.REJECTED] },
     ],
-    [{ consumer: 17 }, { ...everything, consumer: "17" }],
+    [{ consumer: 17 }, { ...emptyFilter, consumer: "17" }],
   ])("an address with %j", (search, want) => {
     expect(fromSearch(search)).toEqual(want);
   });
@@ -54,7 +54,7 @@ describe("filters", () => {
     ["urn:order:1 state:x", "urn:order:1 state:x"],
     [' {"a": 1} ', ' {"a": 1} '],
   ])("%j looks up the event %j", (typed, eventId) => {
-    expect(fromTyped(typed)).toEqual({ ok: true, eventId });
+    expect(parseFilter(typed)).toEqual({ ok: true, eventId });
   });
 
   test.each([
@@ -65,9 +65,9 @@ describe("filters", () => {
     "attempts:0",
     "attempts:x",
   ])("%j is refused, and says why", (typed) => {
-    const read = fromTyped(typed);
+    const read = parseFilter(typed);
     expect(read.ok).toBe(false);
-    expect(read.ok ? "" : read.why).toMatch(/:/);
+    expect(read.ok ? "" : read.error).toMatch(/:/);
   });
 });
 
@@ -159,29 +159,29 @@ const hostile = [
 
 describe("copies", () => {
   test.each(hostile)("a shell reads %j back", (text) => {
-    const read = spawnSync("bash", ["-c", `printf %s ${shell(text)}`], { encoding: "utf8", env: { LC_ALL: "C.UTF-8" } });
+    const read = spawnSync("bash", ["-c", `printf %s ${shellQuote(text)}`], { encoding: "utf8", env: { LC_ALL: "C.UTF-8" } });
     expect(read.stdout).toBe(text);
     // What is pasted has nothing that a terminal acts on.
-    expect(shell(text)).not.toMatch(/[\u0000-\u001f\u007f-\u009f\u202a-\u202e\u2066-\u2069]/);
+    expect(shellQuote(text)).not.toMatch(/[\u0000-\u001f\u007f-\u009f\u202a-\u202e\u2066-\u2069]/);
   });
 
   test.each(hostile)("JSON reads %j back", (text) => {
-    expect(JSON.parse(quoted(text))).toBe(text);
-    expect(quoted(text)).not.toMatch(/[\u0000-\u001f\u007f-\u009f\u202a-\u202e]/);
+    expect(JSON.parse(jsonQuote(text))).toBe(text);
+    expect(jsonQuote(text)).not.toMatch(/[\u0000-\u001f\u007f-\u009f\u202a-\u202e]/);
   });
 
   test("a half of a pair is no string of Go", () => {
-    expect(goString("a\ud800")).toBe('"a\ufffd"');
+    expect(goQuote("a\ud800")).toBe('"a\ufffd"');
   });
 
   test("all of them", () => {
-    const all = copies("https://w.example", "orders", "it's", "");
+    const all = lookupSnippets("https://w.example", "orders", "it's", "");
     expect(all.curl).toContain("https://w.example/warifu.v1.ClaimService/Lookup");
     expect(all.curl).toContain(`-d '{"consumer":"orders","eventId":"it'\\''s"}'`);
     expect(all.cli).toBe(`warifu claims get --url https://w.example -- orders 'it'\\''s'`);
     expect(all.go).toBe('record, err := client.Lookup(ctx, "orders", "it\'s")');
-    expect(copies("https://w.example", "orders", "x", "acme").curl).toContain("ListClaims");
-    expect(copies("https://w.example", "orders", "x", "acme").cli).toContain("--tenant acme");
+    expect(lookupSnippets("https://w.example", "orders", "x", "acme").curl).toContain("ListClaims");
+    expect(lookupSnippets("https://w.example", "orders", "x", "acme").cli).toContain("--tenant acme");
     expect(Object.values(all).join()).not.toContain("wf_");
   });
 });

@@ -2,21 +2,21 @@ import { create } from "@bufbuild/protobuf";
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { cleanup, fireEvent, renderHook, screen } from "@testing-library/react";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { readSearch, writeSearch } from "../src/app/address";
+import { parseSearch, stringifySearch } from "../src/app/address";
 import { endSession, newQueryClient } from "../src/app/App";
 import { ChangeForm } from "../src/app/ChangeForm";
 import { useChangeId } from "../src/app/change";
-import { liveList, livePagesMax, useSettings } from "../src/app/settings";
-import { listRow, useKeysOfList } from "../src/app/shortcuts";
-import { everything as everyEntry } from "../src/audit/export";
+import { listRefreshOptions, maxAutoRefreshPages, useSettings } from "../src/app/settings";
+import { listRow, useListShortcuts } from "../src/app/shortcuts";
+import { fetchAllEntries as everyEntry } from "../src/audit/export";
 import { rowOf } from "../src/claims/ClaimsView";
-import { everything, unreadOf } from "../src/claims/filter";
-import { Result } from "../src/claims/Result";
+import { emptyFilter, invalidParams } from "../src/claims/filter";
+import { ClaimResult } from "../src/claims/Result";
 import { statesFor } from "../src/claims/many";
-import { differences, draftOf, faults, otherDifferences, policyOf } from "../src/consumers/draft";
+import { differences, draftOf, invalidFields, metadataDifferences, policyOf } from "../src/consumers/draft";
 import { ConsumerPolicySchema, TenantAdminService } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, Outcome, State } from "../src/gen/warifu/v1/claim_pb";
-import { clock } from "../src/words/time";
+import { formatTimeOfDay } from "../src/words/time";
 import { draw, owner } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({
@@ -34,14 +34,14 @@ describe("an address", () => {
   test.each([["007"], ["1e3"], ["true"], ["null"], ['{"a":1}'], ["[1]"], [" x&y=z#é"], ["a+b %20"]])(
     "keeps %j as it was written",
     (id) => {
-      expect(readSearch(writeSearch({ open: id }))).toEqual({ open: id });
-      expect(readSearch(`?open=${encodeURIComponent(id)}`)).toEqual({ open: id });
+      expect(parseSearch(stringifySearch({ open: id }))).toEqual({ open: id });
+      expect(parseSearch(`?open=${encodeURIComponent(id)}`)).toEqual({ open: id });
     },
   );
 
   test("has what is given, and nothing else", () => {
-    expect(writeSearch({ a: undefined, b: "", c: 3 })).toBe("?c=3");
-    expect(writeSearch({})).toBe("");
+    expect(stringifySearch({ a: undefined, b: "", c: 3 })).toBe("?c=3");
+    expect(stringifySearch({})).toBe("");
   });
 });
 
@@ -54,16 +54,16 @@ describe("refreshing", () => {
   });
 
   test("leaves long lists alone", () => {
-    const on = liveList(5000);
-    expect([on.refetchInterval(pages(livePagesMax)), on.refetchOnWindowFocus(pages(1))]).toEqual([5000, true]);
-    expect([on.refetchInterval(pages(livePagesMax + 1)), on.refetchOnReconnect(pages(livePagesMax + 1))]).toEqual([false, false]);
-    expect(liveList(0).refetchInterval(pages(1))).toBe(false);
+    const on = listRefreshOptions(5000);
+    expect([on.refetchInterval(pages(maxAutoRefreshPages)), on.refetchOnWindowFocus(pages(1))]).toEqual([5000, true]);
+    expect([on.refetchInterval(pages(maxAutoRefreshPages + 1)), on.refetchOnReconnect(pages(maxAutoRefreshPages + 1))]).toEqual([false, false]);
+    expect(listRefreshOptions(0).refetchInterval(pages(1))).toBe(false);
   });
 });
 
 test("the time of day is in the zone that is chosen", () => {
-  expect(clock(0, "UTC")).toBe("00:00:00 UTC");
-  expect(clock(0, "local")).not.toContain("UTC");
+  expect(formatTimeOfDay(0, "UTC")).toBe("00:00:00 UTC");
+  expect(formatTimeOfDay(0, "local")).not.toContain("UTC");
 });
 
 describe("signing out", () => {
@@ -123,7 +123,7 @@ test("what is wanted has an ID of its own, however often it is sent", () => {
 test("keys go from row to row, and act on the row", () => {
   const [opened, chosen] = [vi.fn<(name: string) => void>(), vi.fn<(name: string) => void>()];
   const Rows = (): React.ReactNode => {
-    useKeysOfList();
+    useListShortcuts();
     return (
       <main id="content">
         {["a", "b"].map((name) => (
@@ -183,7 +183,7 @@ test.each([
   [{ age: "soon", attempts: "-1", prefix: "x" }, "age=soon attempts=-1 prefix=x"],
   [{ outcome: "MAYBE" }, "outcome=MAYBE"],
 ])("of an address with %j is not understood: %j", (search, want) => {
-  expect(unreadOf(search)).toBe(want);
+  expect(invalidParams(search)).toBe(want);
 });
 
 test("a length that is no whole number of seconds stays as it is", () => {
@@ -192,12 +192,12 @@ test("a length that is no whole number of seconds stays as it is", () => {
     retention: { seconds: 172_800n },
   });
   const draft = draftOf(policy);
-  expect([draft.leaseDefault, draft.retention, [...faults(draft)]]).toEqual(["1.5s", "2d", []]);
+  expect([draft.leaseDefault, draft.retention, [...invalidFields(draft)]]).toEqual(["1.5s", "2d", []]);
   expect(policyOf(draft)).toMatchObject({
     leaseDefault: { seconds: 1n, nanos: 500_000_000 },
     retention: { seconds: 172_800n, nanos: 0 },
   });
-  expect([...faults({ ...draft, leaseDefault: "1.5h" })]).toEqual(["leaseDefault"]);
+  expect([...invalidFields({ ...draft, leaseDefault: "1.5h" })]).toEqual(["leaseDefault"]);
 });
 
 test("what is saved of the audit log is all of it", async () => {
@@ -225,11 +225,11 @@ test("results that were hidden anew are hidden", () => {
   });
   localStorage.setItem("warifu-privacy", "true");
   const Both = (): React.ReactNode => {
-    const { privacy, setPrivacy } = useSettings();
+    const { hideResults: privacy, setHideResults: setPrivacy } = useSettings();
     return (
       <>
         <button onClick={() => setPrivacy(!privacy)}>toggle</button>
-        <Result record={record} />
+        <ClaimResult record={record} />
       </>
     );
   };
@@ -244,13 +244,13 @@ test("results that were hidden anew are hidden", () => {
 
 test("what is completed alone has an outcome", () => {
   const possible = (): readonly State[] => [State.IN_DOUBT, State.COMPLETED];
-  expect(statesFor("forget", { ...everything, outcomes: [Outcome.REJECTED] }, possible)).toEqual([State.COMPLETED]);
-  expect(statesFor("retry", { ...everything, outcomes: [Outcome.REJECTED] }, () => [State.IN_DOUBT])).toEqual([]);
+  expect(statesFor("forget", { ...emptyFilter, outcomes: [Outcome.REJECTED] }, possible)).toEqual([State.COMPLETED]);
+  expect(statesFor("retry", { ...emptyFilter, outcomes: [Outcome.REJECTED] }, () => [State.IN_DOUBT])).toEqual([]);
 });
 
 test("labels and a note are among what is looked at before it is saved", () => {
-  expect(otherDifferences({ labels: ["b", "a"], note: "" }, { labels: ["a", "b"], note: "" })).toEqual([]);
-  expect(otherDifferences({ labels: ["a"], note: "x" }, { labels: [], note: "y" })).toEqual([
+  expect(metadataDifferences({ labels: ["b", "a"], note: "" }, { labels: ["a", "b"], note: "" })).toEqual([]);
+  expect(metadataDifferences({ labels: ["a"], note: "x" }, { labels: [], note: "y" })).toEqual([
     { label: "Labels", before: '"a"', after: "none" },
     { label: "Note", before: "x", after: "y" },
   ]);

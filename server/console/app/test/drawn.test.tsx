@@ -53,7 +53,7 @@ const which = { consumer: "orders", eventId: hostile };
 describe("a claim", () => {
   test("is shown as text, and resolved as it was looked at", async () => {
     const sent: ResolveClaimRequest[] = [];
-    draw(<ClaimDrawer which={which} onClose={() => undefined} />, (router) => {
+    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => ({ record: inDoubt }));
       router.rpc(ClaimAdminService.method.resolveClaim, (request) => {
         sent.push(request);
@@ -81,13 +81,13 @@ describe("a claim", () => {
   });
 
   test("has its numbers as they were written, unless results are hidden", async () => {
-    draw(<ClaimDrawer which={which} onClose={() => undefined} />, (router) => {
+    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => ({ record: completed }));
     });
     await screen.findByText("12345678901234567890");
     cleanup();
     localStorage.setItem("warifu-privacy", "true");
-    draw(<ClaimDrawer which={which} onClose={() => undefined} />, (router) => {
+    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => ({ record: completed }));
     });
     await screen.findByText(/Results are hidden/);
@@ -96,7 +96,7 @@ describe("a claim", () => {
 
   test("is decided about by nobody who may not", async () => {
     draw(
-      <ClaimDrawer which={which} onClose={() => undefined} />,
+      <ClaimDrawer claimId={which} onClose={() => undefined} />,
       (router) => router.rpc(ClaimService.method.lookup, () => ({ record: inDoubt })),
       { ...owner, scopes: ["read"] },
     );
@@ -105,7 +105,7 @@ describe("a claim", () => {
   });
 
   test("that cannot be read says why, with what the log knows it by", async () => {
-    draw(<ClaimDrawer which={which} onClose={() => undefined} />, (router) => {
+    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => {
         throw new ConnectError("this key may not read", Code.PermissionDenied, undefined, [
           { desc: ErrorInfoSchema, value: { reason: Reason.PERMISSION_DENIED, requestId: "abcd-17", notApplied: true } },
@@ -155,7 +155,7 @@ test("signing in sends the key once and keeps it nowhere", async () => {
   );
   vi.stubGlobal("fetch", asked);
   const signedIn = vi.fn();
-  draw(<SignIn signedIn={signedIn} />, () => undefined);
+  draw(<SignIn onSignedIn={signedIn} />, () => undefined);
   const field = screen.getByLabelText(/API key/);
   fireEvent.change(field, { target: { value: "wf_bad" } });
   fireEvent.click(screen.getByRole("button", { name: "Sign in" }));

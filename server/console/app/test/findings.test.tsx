@@ -17,7 +17,7 @@ describe("findings", () => {
   const finding = (id: string, kind = "reconcile.ran_twice"): Finding =>
     create(FindingSchema, { id, kind, consumer: "orders", eventId: `event ${id}`, state: FindingState.OPEN, version: 3n });
 
-  const view = <FindingsView shown="open" kind="reconcile." consumer="orders" onShow={() => undefined} />;
+  const view = <FindingsView status="open" kind="reconcile." consumer="orders" onFilter={() => undefined} />;
 
   test("all that match are counted, resolved, and those that somebody changed are named", async () => {
     const asked: unknown[] = [];

@@ -2,7 +2,7 @@ import { create, fromJson, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { cleanup, screen } from "@testing-library/react";
 import { afterEach, expect, test, vi } from "vitest";
-import { nameOf } from "../src/audit/names";
+import { keyNameOf } from "../src/audit/names";
 import { Decision } from "../src/gen/warifu/v1/claim_pb";
 import { AttemptStatus, HistoryEntrySchema, HistoryService, OperatorVerb } from "../src/gen/warifu/v1/history_pb";
 import { EventView } from "../src/history/EventView";
@@ -69,5 +69,5 @@ test("a search that never reaches the last page stops and says so", async () => 
 
 test("an audit actor is named by its key, with or without a person", () => {
   const names = new Map([["k1", "deploy"]]);
-  expect(["k1", "k1 (ann@example.com)", "k2", "warifu dev"].map((a) => nameOf(names, a))).toEqual(["deploy", "deploy", "", ""]);
+  expect(["k1", "k1 (ann@example.com)", "k2", "warifu dev"].map((a) => keyNameOf(names, a))).toEqual(["deploy", "deploy", "", ""]);
 });

@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { cleanup, fireEvent, screen, waitFor } from "@testing-library/react";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { ClaimsView } from "../src/claims/ClaimsView";
-import { everything, type Filter } from "../src/claims/filter";
+import { emptyFilter, type Filter } from "../src/claims/filter";
 import { ClaimAdminService } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, ClaimService, Outcome, State } from "../src/gen/warifu/v1/claim_pb";
 import { draw } from "./render";
@@ -29,7 +29,7 @@ describe("a list of claims", () => {
 
   test("goes on where a page has none, and says so", async () => {
     const tokens: string[] = [];
-    draw(view({ ...everything, outcomes: [Outcome.REJECTED] }), (router) => {
+    draw(view({ ...emptyFilter, outcomes: [Outcome.REJECTED] }), (router) => {
       router.rpc(ClaimAdminService.method.listClaims, (m) => {
         tokens.push(m.pageToken);
         const next = tokens.length < 4 ? String(tokens.length) : "";
@@ -42,7 +42,7 @@ describe("a list of claims", () => {
 
   test("requests a rejected next page once, and again only on request", async () => {
     let rejected = 0;
-    draw(view(everything), (router) => {
+    draw(view(emptyFilter), (router) => {
       router.rpc(ClaimAdminService.method.listClaims, (m) => {
         if (m.pageToken === "") return { claims: [claim("first")], nextPageToken: "2" };
         if (++rejected > 5) return new Promise(() => undefined); // ends a retry loop, which would hang the test
@@ -66,12 +66,12 @@ describe("a list of claims", () => {
       router.rpc(ClaimAdminService.method.listClaims, (m) => ({ claims: [claim(m.consumer === "" ? "one" : "other")] }));
       router.rpc(ClaimService.method.lookup, () => ({}));
     };
-    const drawn = draw(view(everything), routes);
+    const drawn = draw(view(emptyFilter), routes);
     await screen.findByText("1 claim");
     fireEvent.keyDown(screen.getByRole("grid"), { key: "j" });
     fireEvent.keyDown(screen.getByRole("grid"), { key: "x" });
     await screen.findByText("1 claim, 1 selected");
-    drawn.rerender(view({ ...everything, consumer: "orders" }));
+    drawn.rerender(view({ ...emptyFilter, consumer: "orders" }));
     await waitFor(() => expect(screen.queryByText(/selected/)).toBeNull());
   });
 });

@@ -7,11 +7,11 @@ import { cleanup, fireEvent, screen, waitFor } from "@testing-library/react";
 import { type ReactNode } from "react";
 import { afterEach, expect, test, vi } from "vitest";
 import { TenantPicker } from "../src/app/TenantPicker";
-import { Act } from "../src/claims/Act";
+import { ClaimActions } from "../src/claims/Act";
 import { ClaimsView, type ClaimsViewProps } from "../src/claims/ClaimsView";
 import { ClaimDrawer } from "../src/claims/Drawer";
 import { explain } from "../src/claims/explain";
-import { everything } from "../src/claims/filter";
+import { emptyFilter } from "../src/claims/filter";
 import { SavedViews } from "../src/claims/SavedViews";
 import { ClaimAdminService } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, ClaimService, State } from "../src/gen/warifu/v1/claim_pb";
@@ -31,7 +31,7 @@ const refuse = (): never => {
   throw new ConnectError("no answer", Code.Internal);
 };
 const record = create(ClaimRecordSchema, { consumer: "bank", eventId: "a", fence: 3n, state: State.IN_DOUBT });
-const bank = { ...everything, consumer: "bank" };
+const bank = { ...emptyFilter, consumer: "bank" };
 const list = (props: Partial<ClaimsViewProps>): ReactNode => (
   <ClaimsView title="t" intro="" filter={bank} onFilter={nothing} open={null} onOpen={nothing} {...props} />
 );
@@ -59,7 +59,7 @@ test("a count is not confirmed for another filter, as the browser's Back brings 
 
 test("without a network a decision fails, and does not wait to be sent later", async () => {
   onlineManager.setOnline(false);
-  draw(<Act record={record} done={nothing} />, (router) => router.rpc(ClaimAdminService.method.resolveClaim, refuse));
+  draw(<ClaimActions record={record} done={nothing} />, (router) => router.rpc(ClaimAdminService.method.resolveClaim, refuse));
   await begin("Allow retry…");
   fireEvent.click(screen.getByRole("button", { name: "Allow retry" }));
   await screen.findByText("no answer");
@@ -76,7 +76,7 @@ test.each(["Assign…", "Forget…"])("the form of %s stays when its record goes
   const view = (
     <>
       <Refresh />
-      <ClaimDrawer which={record} onClose={nothing} />
+      <ClaimDrawer claimId={record} onClose={nothing} />
     </>
   );
   draw(view, (router) => {
@@ -94,7 +94,7 @@ test.each(["Assign…", "Forget…"])("the form of %s stays when its record goes
 });
 
 test("nothing is said of who looks after claims while that is not known", async () => {
-  draw(list({ queue: { whose: "somebody", onWhose: nothing } }), (router) => {
+  draw(list({ queue: { assignment: "somebody", onAssignmentChange: nothing } }), (router) => {
     router.rpc(ClaimAdminService.method.listClaims, () => ({ claims: [record] }));
     router.rpc(ClaimAdminService.method.listAssignments, refuse);
   });
@@ -104,7 +104,7 @@ test("nothing is said of who looks after claims while that is not known", async 
 });
 
 test("a result whose file cannot be read says so", async () => {
-  draw(<Act record={record} done={nothing} />, nothing);
+  draw(<ClaimActions record={record} done={nothing} />, nothing);
   await begin("Mark as completed…");
   const file = Object.assign(new File([], "result"), { arrayBuffer: () => Promise.reject(new Error("it was moved")) });
   fireEvent.change(document.querySelector("input[type=file]") ?? document, { target: { files: [file] } });
@@ -113,7 +113,7 @@ test("a result whose file cannot be read says so", async () => {
 });
 
 test("an ID that no field takes is typed as it is shown", async () => {
-  draw(<Act record={{ ...record, eventId: "a\nb" }} done={nothing} />, nothing);
+  draw(<ClaimActions record={{ ...record, eventId: "a\nb" }} done={nothing} />, nothing);
   await begin("Forget…");
   for (const [value, disabled] of Object.entries({ ab: true, "aU+000Ab": false })) {
     fireEvent.change(screen.getByLabelText(/Type the event ID/), { target: { value } });

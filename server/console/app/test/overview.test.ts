@@ -206,17 +206,17 @@ describe("the playground", () => {
 
   test("a grant can be completed", async () => {
     const claims = server(Decision.GRANTED, Status.OK);
-    const { move, attempt } = await claim(claims, stage, "worker A", "x");
-    expect(move.answer).toBe("GRANTED, fence 7");
+    const { step: move, attempt } = await claim(claims, stage, "worker A", "x");
+    expect(move.response).toBe("GRANTED, fence 7");
     expect(attempt?.fence).toBe(7n);
     if (attempt === undefined) throw new Error("it was granted");
-    expect((await complete(claims, stage, attempt, "r")).answer).toBe("OK");
-    expect((await complete(claims, stage, { ...attempt, fence: 6n }, "r")).why).toContain("result is ignored");
+    expect((await complete(claims, stage, attempt, "r")).response).toBe("OK");
+    expect((await complete(claims, stage, { ...attempt, fence: 6n }, "r")).explanation).toContain("result is ignored");
   });
 
   test("a duplicate shows what was stored, and is nobody’s to complete", async () => {
-    const { move, attempt } = await claim(server(Decision.DUPLICATE, Status.OK), stage, "worker B", "x");
-    expect(move.answer).toBe("DUPLICATE, with the result “of e”");
+    const { step: move, attempt } = await claim(server(Decision.DUPLICATE, Status.OK), stage, "worker B", "x");
+    expect(move.response).toBe("DUPLICATE, with the result “of e”");
     expect(attempt).toBeUndefined();
   });
 });

@@ -7,7 +7,7 @@ import { type ReactNode } from "react";
 import { type Session } from "../src/api/session";
 import { newQueryClient } from "../src/app/App";
 import { SettingsProvider } from "../src/app/settings";
-import { WhoContext } from "../src/app/who";
+import { AuthContext } from "../src/app/who";
 
 export const owner: Session = {
   keyId: "key-1",
@@ -31,7 +31,7 @@ export function draw(view: ReactNode, routes: (router: ConnectRouter) => void, s
         <QueryClientProvider client={client}>
           <TransportProvider transport={transport}>
             <SettingsProvider>
-              <WhoContext value={{ session, tenant: "", signOut: () => undefined }}>{children}</WhoContext>
+              <AuthContext value={{ session, tenant: "", signOut: () => undefined }}>{children}</AuthContext>
             </SettingsProvider>
           </TransportProvider>
         </QueryClientProvider>

@@ -1,20 +1,20 @@
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
-import { can, type Session } from "../src/api/session";
-import { placesOf } from "../src/app/places";
-import { live } from "../src/app/settings";
-import { csv, field, json } from "../src/audit/export";
-import { differences, draftOf, faults, policyOf } from "../src/consumers/draft";
-import { guarantee } from "../src/consumers/guarantee";
-import { request, settings, unreadable } from "../src/consumers/upstream";
-import { asked as ask, levers, places, rateAt, start, stores, words } from "../src/capacity/demand";
+import { hasScope, type Session } from "../src/api/session";
+import { navItemsFor } from "../src/app/places";
+import { refreshOptions } from "../src/app/settings";
+import { toCsv, csvField, toJson } from "../src/audit/export";
+import { differences, draftOf, invalidFields, policyOf } from "../src/consumers/draft";
+import { describeGuarantees } from "../src/consumers/guarantee";
+import { toWindowRequest, settings, invalidSettings } from "../src/consumers/upstream";
+import { toPlanRequest as ask, sliders, rateSteps, rateAt, defaultWorkload, stores, sliderLabels } from "../src/capacity/demand";
 import { KafkaOffsetReset, PlanStore, PlanWindowRequestSchema } from "../src/gen/warifu/v1/plan_pb";
 import { kindOf } from "../src/findings/kinds";
 import { AuditEntrySchema, ConsumerPolicySchema, KeySchema } from "../src/gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnTooOld, OnUnavailable, PolicySchema } from "../src/gen/warifu/v1/claim_pb";
 import { keyState } from "../src/keys/state";
-import { fullness } from "../src/usage/UsageView";
+import { percentUsed } from "../src/usage/UsageView";
 
 const session = (scopes: string[]): Session => ({
   keyId: "k",
@@ -39,18 +39,18 @@ test.each([
   [["admin:tenant"], ["Findings", "Consumers", "API keys", "Usage", "Audit log"]],
   [["admin:platform"], ["Overview", "Tenants"]],
 ])("%j sees %j", (scopes, want) => {
-  expect(placesOf(session(scopes)).map((p) => p.label)).toEqual(want);
-  expect(can(session(scopes), "resolve")).toBe(scopes.includes("resolve"));
+  expect(navItemsFor(session(scopes)).map((p) => p.label)).toEqual(want);
+  expect(hasScope(session(scopes), "resolve")).toBe(scopes.includes("resolve"));
 });
 
 test("paused is paused", () => {
-  expect(live(0)).toEqual({ refetchInterval: false, refetchOnWindowFocus: false, refetchOnReconnect: false });
-  expect(live(5000)).toEqual({ refetchInterval: 5000, refetchOnWindowFocus: true, refetchOnReconnect: true });
+  expect(refreshOptions(0)).toEqual({ refetchInterval: false, refetchOnWindowFocus: false, refetchOnReconnect: false });
+  expect(refreshOptions(5000)).toEqual({ refetchInterval: 5000, refetchOnWindowFocus: true, refetchOnReconnect: true });
 });
 
 describe("the audit log as a file", () => {
   test.each(["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "＝1"])("%j is no formula", (text) => {
-    expect(field(text).replace(/^"/, "")).toMatch(/^'/);
+    expect(csvField(text).replace(/^"/, "")).toMatch(/^'/);
   });
 
   test.each([
@@ -59,7 +59,7 @@ describe("the audit log as a file", () => {
     ["two\nlines", '"two\nlines"'],
     ["", ""],
   ])("%j", (text, want) => {
-    expect(field(text)).toBe(want);
+    expect(csvField(text)).toBe(want);
   });
 
   test("whole", () => {
@@ -70,11 +70,11 @@ describe("the audit log as a file", () => {
       target: "orders/=x",
       reason: "=cmd()",
     });
-    expect(csv([entry])).toBe(
+    expect(toCsv([entry])).toBe(
       "at,actor,action,target,reason,requestId,changeId,before,after\r\n" +
         `1970-01-01T00:00:00.000Z,k,claim.forget,orders/=x,"'=cmd()",,,,\r\n`,
     );
-    expect(JSON.parse(json([entry]))).toMatchObject([{ action: "claim.forget", reason: "=cmd()" }]);
+    expect(JSON.parse(toJson([entry]))).toMatchObject([{ action: "claim.forget", reason: "=cmd()" }]);
   });
 });
 
@@ -105,7 +105,7 @@ describe("policies", () => {
   });
 
   test("what cannot be read is named", () => {
-    expect([...faults({ ...draftOf(p), retention: "soon", attemptsMax: "-1", leaseMax: "1h" })]).toEqual([
+    expect([...invalidFields({ ...draftOf(p), retention: "soon", attemptsMax: "-1", leaseMax: "1h" })]).toEqual([
       "retention",
       "attemptsMax",
     ]);
@@ -113,10 +113,10 @@ describe("policies", () => {
 
   test("a guarantee never says exactly once, and says what may happen twice", () => {
     const base = { retention: { seconds: 3600n }, redeliveryWindow: { seconds: 1800n } };
-    const open = guarantee(
+    const open = describeGuarantees(
       create(PolicySchema, { ...base, onUnavailable: OnUnavailable.FAIL_OPEN, onTooOld: OnTooOld.GRANT }),
     ).join(" ");
-    const held = guarantee(
+    const held = describeGuarantees(
       create(PolicySchema, { ...base, onLeaseLoss: OnLeaseLoss.HOLD, digestRequired: true, attemptsMax: 3 }),
     ).join(" ");
     expect(open + held).not.toMatch(/exactly once/i);
@@ -137,12 +137,12 @@ test.each([
 
 test("kinds of findings have words, known or not", () => {
   expect(kindOf("reconcile.ran_twice").label).toBe("Ran twice");
-  expect(kindOf("quota.keys").what).toContain("keys");
+  expect(kindOf("quota.keys").description).toContain("keys");
   expect(kindOf("something.new").label).toBe("something.new");
 });
 
 test("quotas are full by the tenth of a percent, and without limit not at all", () => {
-  expect([fullness({ used: 1n, limit: 0n }), fullness({ used: 1n, limit: 8n }), fullness({ used: 9n, limit: 8n })]).toEqual([
+  expect([percentUsed({ used: 1n, limit: 0n }), percentUsed({ used: 1n, limit: 8n }), percentUsed({ used: 9n, limit: 8n })]).toEqual([
     undefined,
     12.5,
     100,
@@ -151,12 +151,12 @@ test("quotas are full by the tenth of a percent, and without limit not at all", 
 
 describe("a plan of capacity", () => {
   test("rates are as far from each other in ratio", () => {
-    expect([0, 20, 60, 66, places].map(rateAt)).toEqual([1, 10, 1000, 2000, 1_000_000]);
+    expect([0, 20, 60, 66, rateSteps].map(rateAt)).toEqual([1, 10, 1000, 2000, 1_000_000]);
   });
 
   test("each slider stands for a setting, and says which", () => {
     const none = new Uint8Array();
-    expect(ask(start, none)).toEqual({
+    expect(ask(defaultWorkload, none)).toEqual({
       peakPerSecond: 1000,
       peakFactor: 3,
       duplicates: 0.1,
@@ -168,15 +168,15 @@ describe("a plan of capacity", () => {
       spare: 0,
       measurement: none,
     });
-    for (const { name, max } of levers) {
-      const high = ask({ ...start, store: 1, [name]: max }, none);
-      const low = ask({ ...start, store: 1, [name]: 0 }, none);
+    for (const { name, max } of sliders) {
+      const high = ask({ ...defaultWorkload, store: 1, [name]: max }, none);
+      const low = ask({ ...defaultWorkload, store: 1, [name]: 0 }, none);
       expect(
         Object.values(high).filter((v, i) => JSON.stringify(v, text) !== JSON.stringify(Object.values(low)[i], text)),
       ).toHaveLength(1);
-      expect(words[name]({ ...start, [name]: max })).not.toBe(words[name]({ ...start, [name]: 0 }));
+      expect(sliderLabels[name]({ ...defaultWorkload, [name]: max })).not.toBe(sliderLabels[name]({ ...defaultWorkload, [name]: 0 }));
     }
-    expect(stores.map((_, i) => ask({ ...start, store: i }, none).spare)).toEqual([0, 1, 1]);
+    expect(stores.map((_, i) => ask({ ...defaultWorkload, store: i }, none).spare)).toEqual([0, 1, 1]);
   });
 });
 
@@ -184,7 +184,7 @@ const text = (_: string, v: unknown): unknown => (typeof v === "bigint" ? String
 
 describe("what delivers events", () => {
   test("is asked about as it was written", () => {
-    const asked = request(
+    const asked = toWindowRequest(
       "sqs",
       { messageRetention: "4d", maxReceives: "5", fifo: "yes", longestWait: "" },
       KafkaOffsetReset.EARLIEST,
@@ -193,18 +193,18 @@ describe("what delivers events", () => {
       case: "sqs",
       value: { messageRetention: { seconds: 345_600n }, maxReceives: 5, fifo: true },
     });
-    const kafka = request("kafka", { topicRetention: "7d" }, KafkaOffsetReset.LATEST);
+    const kafka = toWindowRequest("kafka", { topicRetention: "7d" }, KafkaOffsetReset.LATEST);
     expect(kafka.upstream).toMatchObject({ case: "kafka", value: { offsetReset: KafkaOffsetReset.LATEST } });
-    const resent = request("nats", { producerResend: "1m" }, KafkaOffsetReset.EARLIEST);
+    const resent = toWindowRequest("nats", { producerResend: "1m" }, KafkaOffsetReset.EARLIEST);
     expect(resent.producerResend).toMatchObject({ seconds: 60n });
-    const hook = request("webhook", { delays: "10s, 1m 5m", factor: "1.5" }, KafkaOffsetReset.EARLIEST);
+    const hook = toWindowRequest("webhook", { delays: "10s, 1m 5m", factor: "1.5" }, KafkaOffsetReset.EARLIEST);
     expect(hook.upstream).toMatchObject({
       value: { delays: [{ seconds: 10n }, { seconds: 60n }, { seconds: 300n }], factor: 1.5 },
     });
   });
 
   test("what cannot be read is named", () => {
-    expect(unreadable(settings.webhook, { delays: "10s soon", attempts: "-1", initial: "1m" })).toEqual(["delays", "attempts"]);
+    expect(invalidSettings(settings.webhook, { delays: "10s soon", attempts: "-1", initial: "1m" })).toEqual(["delays", "attempts"]);
   });
 
   test("has no setting that the API does not know", () => {

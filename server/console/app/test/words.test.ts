@@ -1,10 +1,10 @@
 import { create } from "@bufbuild/protobuf";
 import { DurationSchema, TimestampSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
-import { hexdump, size, utf8 } from "../src/words/bytes";
-import { depthMax, parse, type Json } from "../src/words/json";
-import { ago, duration, instant, relative, seconds, span } from "../src/words/time";
-import { parts, visible } from "../src/words/visible";
+import { hexdump, formatBytes, decodeUtf8 } from "../src/words/bytes";
+import { depthMax, parseJson, type Json } from "../src/words/json";
+import { formatAge, formatDuration, formatTimestamp, formatRelative, parseSeconds, formatMillis } from "../src/words/time";
+import { splitInvisible, escapeInvisible } from "../src/words/visible";
 
 const at = (ms: number): ReturnType<typeof create<typeof TimestampSchema>> =>
   create(TimestampSchema, { seconds: BigInt(Math.floor(ms / 1000)), nanos: (((ms % 1000) + 1000) % 1000) * 1e6 });
@@ -20,21 +20,21 @@ test.each([
   [90_061_000, "1 d 1 h"],
   [-5000, "-5 s"],
 ])("%d ms is %s", (ms, want) => {
-  expect(span(ms)).toBe(want);
+  expect(formatMillis(ms)).toBe(want);
 });
 
 test("an age has one unit and is never in the future", () => {
   const minute = 60_000;
-  expect([-5000, 59_999, 61 * minute, 2900 * minute].map(ago)).toEqual(["just now", "59 s ago", "1 h ago", "2 d ago"]);
-  expect([-61 * minute, 999, 1000].map(ago)).toEqual(["just now", "just now", "1 s ago"]);
+  expect([-5000, 59_999, 61 * minute, 2900 * minute].map(formatAge)).toEqual(["just now", "59 s ago", "1 h ago", "2 d ago"]);
+  expect([-61 * minute, 999, 1000].map(formatAge)).toEqual(["just now", "just now", "1 s ago"]);
 });
 
 test("times", () => {
-  expect(instant(at(1_772_366_400_007), "UTC")).toBe("2026-03-01 12:00:00.007 UTC");
-  expect(instant(undefined, "UTC")).toBe("–");
-  expect(relative(at(1000), 4000)).toBe("3 s ago");
-  expect(relative(at(4000), 1000)).toBe("in 3 s");
-  expect(duration(create(DurationSchema, { seconds: 7200n }))).toBe("2 h");
+  expect(formatTimestamp(at(1_772_366_400_007), "UTC")).toBe("2026-03-01 12:00:00.007 UTC");
+  expect(formatTimestamp(undefined, "UTC")).toBe("–");
+  expect(formatRelative(at(1000), 4000)).toBe("3 s ago");
+  expect(formatRelative(at(4000), 1000)).toBe("in 3 s");
+  expect(formatDuration(create(DurationSchema, { seconds: 7200n }))).toBe("2 h");
 });
 
 test.each([
@@ -48,7 +48,7 @@ test.each([
   ["-1h", undefined],
   ["1hour", undefined],
 ])("%j is %s seconds", (text, want) => {
-  expect(seconds(text)).toBe(want);
+  expect(parseSeconds(text)).toBe(want);
 });
 
 test.each([
@@ -65,15 +65,15 @@ test.each([
   ["half \ud800", "half ⟨U+D800⟩"],
   ["注文", "注文"],
 ])("%j is shown as %s", (text, want) => {
-  expect(visible(text)).toBe(want);
+  expect(escapeInvisible(text)).toBe(want);
 });
 
 test("parts keep what they are told to", () => {
-  expect(parts("a\nb", "\n")).toEqual([{ text: "a\nb", hidden: false }]);
+  expect(splitInvisible("a\nb", "\n")).toEqual([{ text: "a\nb", hidden: false }]);
 });
 
 test("sizes", () => {
-  expect([0, 999, 1000, 1_234_567, 5_000_000_000].map(size)).toEqual(["0 B", "999 B", "1 kB", "1.23 MB", "5 GB"]);
+  expect([0, 999, 1000, 1_234_567, 5_000_000_000].map(formatBytes)).toEqual(["0 B", "999 B", "1 kB", "1.23 MB", "5 GB"]);
 });
 
 test("bytes", () => {
@@ -82,8 +82,8 @@ test("bytes", () => {
       "000010  32 33 0a                                         23.",
   );
   expect(hexdump(new Uint8Array(20), 16)).toContain("… 4 bytes more");
-  expect(utf8(new Uint8Array([0xff]))).toBeUndefined();
-  expect(utf8(new Uint8Array([0xc3, 0xa9]))).toBe("é");
+  expect(decodeUtf8(new Uint8Array([0xff]))).toBeUndefined();
+  expect(decodeUtf8(new Uint8Array([0xc3, 0xa9]))).toBe("é");
 });
 
 /** The tree as JSON.parse would have it, but for numbers, which stay texts. */
@@ -100,7 +100,7 @@ function plain(json: Json): unknown {
 
 describe("JSON", () => {
   test("keeps every digit, and names that come twice", () => {
-    const tree = parse(' {"id": 12345678901234567890, "x": [1e400, -0, "\\u00e9\\n"], "x": null, "": {}} ');
+    const tree = parseJson(' {"id": 12345678901234567890, "x": [1e400, -0, "\\u00e9\\n"], "x": null, "": {}} ');
     expect(tree && plain(tree)).toEqual([
       ["id", "12345678901234567890"],
       ["x", ["1e400", "-0", "é\n"]],
@@ -129,12 +129,12 @@ describe("JSON", () => {
     '"\\x"',
     "NaN",
   ])("%j is none", (text) => {
-    expect(parse(text)).toBeUndefined();
+    expect(parseJson(text)).toBeUndefined();
   });
 
   test("is bounded in its depth", () => {
-    expect(parse("[".repeat(depthMax) + "]".repeat(depthMax))).toBeDefined();
-    expect(parse("[".repeat(depthMax + 2) + "]".repeat(depthMax + 2))).toBeUndefined();
-    expect(parse("[".repeat(100_000))).toBeUndefined();
+    expect(parseJson("[".repeat(depthMax) + "]".repeat(depthMax))).toBeDefined();
+    expect(parseJson("[".repeat(depthMax + 2) + "]".repeat(depthMax + 2))).toBeUndefined();
+    expect(parseJson("[".repeat(100_000))).toBeUndefined();
   });
 });

@@ -2,7 +2,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb";
 
 /** What went wrong, in the words that an operator can act on or pass on. */
-interface Problem {
+interface ErrorDetails {
   readonly title: string;
   readonly message: string;
   /** Connect's code: "failed_precondition". */
@@ -31,18 +31,18 @@ const titles: Readonly<Partial<Record<Code, string>>> = {
   [Code.DeadlineExceeded]: "The request timed out",
 };
 
-function codeWord(code: Code): string {
+function codeName(code: Code): string {
   return Code[code].replace(/[a-z](?=[A-Z])/g, "$&_").toLowerCase();
 }
 
-export function problemOf(err: unknown): Problem {
+export function describeError(err: unknown): ErrorDetails {
   const e = ConnectError.from(err);
   const info = e.findDetails(ErrorInfoSchema)[0];
   const retry = info?.retryAfter;
   return {
     title: titles[e.code] ?? "The request failed",
     message: e.rawMessage,
-    code: codeWord(e.code),
+    code: codeName(e.code),
     reason: info === undefined ? "" : Reason[info.reason],
     field: info?.field ?? "",
     limit: info?.limit ?? "",
@@ -53,7 +53,7 @@ export function problemOf(err: unknown): Problem {
 }
 
 /** Whether to ask again by itself: where nobody answered, or the server says so. */
-export function worthRetry(failures: number, err: unknown): boolean {
+export function shouldRetry(failures: number, err: unknown): boolean {
   const { code } = ConnectError.from(err);
   return failures < 2 && (code === Code.Unavailable || code === Code.DeadlineExceeded);
 }

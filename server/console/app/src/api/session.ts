@@ -1,4 +1,4 @@
-import { base } from "../app/base";
+import { basePath } from "../app/base";
 
 export type Scope = "claim" | "read" | "resolve" | "admin:tenant" | "admin:platform";
 
@@ -18,7 +18,7 @@ export interface Session {
 }
 
 /** Whether a key may do it. The server is who refuses; the page hides what it would. */
-export function can(session: Session, scope: Scope): boolean {
+export function hasScope(session: Session, scope: Scope): boolean {
   return session.scopes.includes(scope);
 }
 
@@ -27,46 +27,46 @@ class SignInError extends Error {
   override readonly name = "SignInError";
 }
 
-async function message(reply: Response): Promise<string> {
+async function errorMessage(response: Response): Promise<string> {
   try {
-    const body: unknown = await reply.json();
+    const body: unknown = await response.json();
     if (typeof body === "object" && body !== null && "message" in body && typeof body.message === "string") return body.message;
   } catch {
     // What stands before the server has answered with a page of its own.
   }
-  return `the server responded with status ${reply.status}`;
+  return `the server responded with status ${response.status}`;
 }
 
 function isSession(x: unknown): x is Session {
   return typeof x === "object" && x !== null && "keyId" in x && "scopes" in x && Array.isArray(x.scopes);
 }
 
-async function read(reply: Response): Promise<Session> {
-  const body: unknown = await reply.json();
+async function parseSession(response: Response): Promise<Session> {
+  const body: unknown = await response.json();
   if (!isSession(body)) throw new SignInError("the response did not come from a Warifu server");
   return body;
 }
 
 /** The session that the cookie stands for; null where there is none. */
-export async function current(): Promise<Session | null> {
-  const reply = await fetch(`${base}session`, { credentials: "same-origin" });
-  if (reply.status === 401) return null;
-  if (!reply.ok) throw new SignInError(await message(reply));
-  return read(reply);
+export async function fetchSession(): Promise<Session | null> {
+  const response = await fetch(`${basePath}session`, { credentials: "same-origin" });
+  if (response.status === 401) return null;
+  if (!response.ok) throw new SignInError(await errorMessage(response));
+  return parseSession(response);
 }
 
 export async function signIn(key: string): Promise<Session> {
-  const reply = await fetch(`${base}session`, {
+  const response = await fetch(`${basePath}session`, {
     method: "POST",
     credentials: "same-origin",
     headers: { "Content-Type": "application/json" },
     body: JSON.stringify({ key: key.trim() }),
   });
-  if (!reply.ok) throw new SignInError(await message(reply));
-  return read(reply);
+  if (!response.ok) throw new SignInError(await errorMessage(response));
+  return parseSession(response);
 }
 
 export async function signOut(): Promise<void> {
-  const reply = await fetch(`${base}session`, { method: "DELETE", credentials: "same-origin" });
-  if (!reply.ok) throw new SignInError(await message(reply));
+  const response = await fetch(`${basePath}session`, { method: "DELETE", credentials: "same-origin" });
+  if (!response.ok) throw new SignInError(await errorMessage(response));
 }

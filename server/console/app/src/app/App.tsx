@@ -4,24 +4,24 @@ import { Notifications, notifications } from "@mantine/notifications";
 import { QueryClient, QueryClientProvider, queryOptions, useQuery, useQueryClient } from "@tanstack/react-query";
 import { RouterProvider } from "@tanstack/react-router";
 import { useCallback, useMemo, useSyncExternalStore, type ReactNode } from "react";
-import { current, signOut, type Session } from "../api/session";
-import { worthRetry } from "../api/problem";
+import { fetchSession, signOut, type Session } from "../api/session";
+import { shouldRetry } from "../api/problem";
 import { consoleTransport } from "../api/transport";
 import { router } from "./routes";
 import { SettingsProvider } from "./settings";
 import { SignIn } from "./SignIn";
-import { WhoContext } from "./who";
+import { AuthContext } from "./who";
 
 const sessionKey = ["session"] as const;
 
 export function newQueryClient(): QueryClient {
   // What is to come again by itself says so with useLive: otherwise a pause would not be one.
-  const still = { refetchOnWindowFocus: false, refetchOnReconnect: false };
+  const noAutoRefetch = { refetchOnWindowFocus: false, refetchOnReconnect: false };
   // By default calls wait for the network unseen: old figures would pass for new, and a change would be made whenever it is back.
   const networkMode = "always";
   return new QueryClient({
     defaultOptions: {
-      queries: { retry: worthRetry, staleTime: 2000, networkMode, ...still },
+      queries: { retry: shouldRetry, staleTime: 2000, networkMode, ...noAutoRefetch },
       mutations: { retry: false, networkMode },
     },
   });
@@ -30,26 +30,26 @@ export function newQueryClient(): QueryClient {
 const client = newQueryClient();
 
 /** How often the page asks who is signed in: on that call a session gets another token. It keeps no session alive. */
-const askAgainMs = 600_000;
+const sessionPollMs = 600_000;
 
 /** Drops what was read for somebody, and leaves who that is. */
-function forget(queries: QueryClient): void {
+function clearUserData(queries: QueryClient): void {
   queries.removeQueries({ predicate: (q) => q.queryKey[0] !== sessionKey[0] });
 }
 
 /** Who is signed in. What was read for somebody is dropped when it is somebody else, or nobody, as another tab can have it. */
 export function sessionOptions(queries: QueryClient) {
-  const ask = async (): Promise<Session | null> => {
+  const loadSession = async (): Promise<Session | null> => {
     const before = queries.getQueryData<Session | null>(sessionKey);
-    const now = await current();
-    if (before !== undefined && before !== null && (now?.keyId !== before.keyId || now.person !== before.person)) forget(queries);
-    return now;
+    const latest = await fetchSession();
+    if (before !== undefined && before !== null && (latest?.keyId !== before.keyId || latest.person !== before.person)) clearUserData(queries);
+    return latest;
   };
   return queryOptions({
     queryKey: sessionKey,
-    queryFn: ask,
-    staleTime: askAgainMs,
-    refetchInterval: askAgainMs,
+    queryFn: loadSession,
+    staleTime: sessionPollMs,
+    refetchInterval: sessionPollMs,
     refetchOnWindowFocus: true,
     retry: false,
   });
@@ -60,26 +60,26 @@ export function App(): ReactNode {
     <QueryClientProvider client={client}>
       <SettingsProvider>
         <Notifications />
-        <Entrance />
+        <AuthGate />
       </SettingsProvider>
     </QueryClientProvider>
   );
 }
 
 /** The page for who has signed in, and the door for who has not. The address stays meanwhile. */
-function Entrance(): ReactNode {
+function AuthGate(): ReactNode {
   const queries = useQueryClient();
-  const asked = useQuery(sessionOptions(queries));
-  const session = asked.data;
+  const query = useQuery(sessionOptions(queries));
+  const session = query.data;
   // A late answer to somebody who has left ends nobody else's session.
-  const leave = useCallback(() => {
+  const clearSession = useCallback(() => {
     if (queries.getQueryData(sessionKey) !== session) return;
     void queries.cancelQueries({ queryKey: sessionKey });
-    forget(queries);
+    clearUserData(queries);
     queries.setQueryData<Session | null>(sessionKey, null);
   }, [queries, session]);
-  const transport = useMemo(() => consoleTransport(leave), [leave]);
-  if (asked.isPending) {
+  const transport = useMemo(() => consoleTransport(clearSession), [clearSession]);
+  if (query.isPending) {
     return (
       <Center mih="100vh">
         <Loader aria-label="Loading" />
@@ -87,13 +87,13 @@ function Entrance(): ReactNode {
     );
   }
   // One that cannot be asked again goes on: its calls say what is wrong.
-  if (asked.data === undefined) {
+  if (query.data === undefined) {
     return (
       <Center mih="100vh" p="md" component="main">
         <Alert color="red" title="The server is unavailable" role="alert">
           <Stack gap="sm" align="flex-start">
-            {asked.error.message}
-            <Button variant="default" loading={asked.isFetching} onClick={() => void asked.refetch()}>
+            {query.error.message}
+            <Button variant="default" loading={query.isFetching} onClick={() => void query.refetch()}>
               Try again
             </Button>
           </Stack>
@@ -101,56 +101,56 @@ function Entrance(): ReactNode {
       </Center>
     );
   }
-  if (asked.data === null) return <SignIn signedIn={(session) => queries.setQueryData(sessionKey, session)} />;
+  if (query.data === null) return <SignIn onSignedIn={(session) => queries.setQueryData(sessionKey, session)} />;
   return (
     <TransportProvider transport={transport}>
-      <SignedIn key={`${asked.data.keyId} ${asked.data.person}`} session={asked.data} leave={leave} />
+      <SignedIn key={`${query.data.keyId} ${query.data.person}`} session={query.data} clearSession={clearSession} />
     </TransportProvider>
   );
 }
 
 function useTenant(session: Session): string {
-  const subscribe = useCallback((changed: () => void) => router.subscribe("onResolved", changed), []);
-  const chosen = useSyncExternalStore(subscribe, () => {
+  const subscribe = useCallback((onChange: () => void) => router.subscribe("onResolved", onChange), []);
+  const selected = useSyncExternalStore(subscribe, () => {
     const search: Readonly<Record<string, unknown>> = { ...router.state.location.search };
     return typeof search["tenant"] === "string" ? search["tenant"] : "";
   });
-  return session.platform ? chosen : "";
+  return session.platform ? selected : "";
 }
 
 /** Leaves when the session has ended, and says so when it has not everywhere, or not at all: it would go on unseen. */
-export async function endSession(leave: () => void): Promise<void> {
+export async function endSession(clearSession: () => void): Promise<void> {
   try {
     await signOut();
-    leave();
+    clearSession();
   } catch (err) {
-    const still = await current().then(
+    const stillSignedIn = await fetchSession().then(
       (session) => session !== null,
       () => true,
     );
-    if (!still) leave();
+    if (!stillSignedIn) clearSession();
     notifications.show({
       color: "red",
       autoClose: false,
-      title: still ? "You are still signed in" : "You are signed out of this browser only",
+      title: stillSignedIn ? "You are still signed in" : "You are signed out of this browser only",
       message: err instanceof Error ? err.message : String(err),
     });
   }
 }
 
-function SignedIn({ session, leave }: { readonly session: Session; readonly leave: () => void }): ReactNode {
+function SignedIn({ session, clearSession }: { readonly session: Session; readonly clearSession: () => void }): ReactNode {
   const tenant = useTenant(session);
-  const who = useMemo(
+  const auth = useMemo(
     () => ({
       session,
       tenant,
-      signOut: () => void endSession(leave),
+      signOut: () => void endSession(clearSession),
     }),
-    [session, tenant, leave],
+    [session, tenant, clearSession],
   );
   return (
-    <WhoContext value={who}>
+    <AuthContext value={auth}>
       <RouterProvider router={router} />
-    </WhoContext>
+    </AuthContext>
   );
 }

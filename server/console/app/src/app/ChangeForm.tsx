@@ -1,6 +1,6 @@
 import { Button, Group, Modal, Stack, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { ProblemNote } from "./ProblemNote";
+import { ErrorAlert } from "./ProblemNote";
 
 interface ChangeFormProps {
   readonly title: string;
@@ -29,7 +29,7 @@ export function ChangeForm({
   const [reason, setReason] = useState("");
   // It stays until there is an answer, which may be a key's text that is shown once.
   return (
-    <Modal opened onClose={close} title={title} size="lg" {...held(busy)}>
+    <Modal opened onClose={close} title={title} size="lg" {...lockWhileBusy(busy)}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -46,7 +46,7 @@ export function ChangeForm({
             value={reason}
             onChange={(event) => setReason(event.currentTarget.value)}
           />
-          {error !== null && <ProblemNote error={error} />}
+          {error !== null && <ErrorAlert error={error} />}
           <Group justify="flex-end">
             <Button variant="default" onClick={close} disabled={busy}>
               Cancel
@@ -62,6 +62,6 @@ export function ChangeForm({
 }
 
 /** A dialogue stays until there is an answer: what became of a change is not to be missed. */
-export function held(busy: boolean): { closeOnEscape: boolean; closeOnClickOutside: boolean; withCloseButton: boolean } {
+export function lockWhileBusy(busy: boolean): { closeOnEscape: boolean; closeOnClickOutside: boolean; withCloseButton: boolean } {
   return { closeOnEscape: !busy, closeOnClickOutside: !busy, withCloseButton: !busy };
 }

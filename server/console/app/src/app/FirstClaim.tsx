@@ -3,7 +3,7 @@ import { type ReactNode } from "react";
 import { apiUrl } from "./base";
 
 /** A request to copy, for views that have nothing to show yet. */
-export function FirstClaim(): ReactNode {
+export function ExampleClaim(): ReactNode {
   return (
     <Code block tabIndex={0}>{`curl -sS ${apiUrl}/warifu.v1.ClaimService/Claim \\
   -H "Authorization: Bearer $WARIFU_API_KEY" -H 'Content-Type: application/json' \\

@@ -3,11 +3,11 @@ import { Building2 } from "lucide-react";
 import { type ReactNode } from "react";
 import { Empty, Page } from "./Page";
 import { TenantPicker } from "./TenantPicker";
-import { useWho } from "./who";
+import { useAuth } from "./who";
 
 /** Asks a platform admin key to select a tenant before it shows a view of one tenant. */
-export function OfTenant({ children }: { readonly children: ReactNode }): ReactNode {
-  const { session, tenant } = useWho();
+export function RequireTenant({ children }: { readonly children: ReactNode }): ReactNode {
+  const { session, tenant } = useAuth();
   if (!session.platform || tenant !== "") return children;
   return (
     <Page title="Select a tenant" intro="You are signed in with a platform admin key.">

@@ -2,19 +2,19 @@ import { Button, Card, Group, Loader, Stack, Text, ThemeIcon, Title } from "@man
 import { useDocumentTitle } from "@mantine/hooks";
 import { Inbox, type LucideIcon } from "lucide-react";
 import { type ReactNode } from "react";
-import { ProblemNote } from "./ProblemNote";
-import { livePagesMax } from "./settings";
+import { ErrorAlert } from "./ProblemNote";
+import { maxAutoRefreshPages } from "./settings";
 
 interface PageProps {
   readonly title: string;
   readonly intro: string;
   /** What stands beside the title: the deeds of the view. */
-  readonly beside?: ReactNode;
+  readonly actions?: ReactNode;
   readonly children: ReactNode;
 }
 
 /** What all views have: a title, a sentence, and what there is to do. */
-export function Page({ title, intro, beside, children }: PageProps): ReactNode {
+export function Page({ title, intro, actions, children }: PageProps): ReactNode {
   useDocumentTitle(`${title} · Warifu`);
   return (
     <Stack>
@@ -27,7 +27,7 @@ export function Page({ title, intro, beside, children }: PageProps): ReactNode {
             {intro}
           </Text>
         </div>
-        {beside}
+        {actions}
       </Group>
       {children}
     </Stack>
@@ -60,14 +60,14 @@ export function Empty({ title, icon: Icon = Inbox, children }: EmptyProps): Reac
 }
 
 /** The part of a query that a view must not forget. */
-export interface Asked {
+export interface QueryState {
   readonly error: unknown;
   readonly isPending: boolean;
   readonly refetch: () => unknown;
 }
 
-interface ListedProps {
-  readonly asked: Asked & {
+interface PagedListProps {
+  readonly query: QueryState & {
     readonly hasNextPage: boolean;
     readonly isFetchingNextPage: boolean;
     readonly fetchNextPage: () => unknown;
@@ -80,20 +80,20 @@ interface ListedProps {
 }
 
 /** A list with all that can become of it: an error, waiting, nothing, more. */
-export function Listed({ asked, count, empty, children }: ListedProps): ReactNode {
+export function PagedList({ query, count, empty, children }: PagedListProps): ReactNode {
   return (
     <>
-      {asked.error !== null && <ProblemNote error={asked.error} again={() => void asked.refetch()} />}
-      {asked.isPending && asked.error === null && <Loader aria-label="Loading" />}
-      {!asked.isPending && asked.error === null && count === 0 && !asked.hasNextPage && <Empty title={empty} />}
+      {query.error !== null && <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />}
+      {query.isPending && query.error === null && <Loader aria-label="Loading" />}
+      {!query.isPending && query.error === null && count === 0 && !query.hasNextPage && <Empty title={empty} />}
       {count > 0 && children}
-      {(asked.data?.pages.length ?? 0) > livePagesMax && (
+      {(query.data?.pages.length ?? 0) > maxAutoRefreshPages && (
         <Text size="sm" c="dimmed">
           Auto-refresh is off for long lists.
         </Text>
       )}
-      {asked.hasNextPage && (
-        <Button variant="default" onClick={() => void asked.fetchNextPage()} loading={asked.isFetchingNextPage}>
+      {query.hasNextPage && (
+        <Button variant="default" onClick={() => void query.fetchNextPage()} loading={query.isFetchingNextPage}>
           Load more
         </Button>
       )}

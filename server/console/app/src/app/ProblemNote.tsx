@@ -1,11 +1,11 @@
 import { Alert, Button, Code, Group, Text } from "@mantine/core";
 import { type ReactNode } from "react";
-import { problemOf } from "../api/problem";
-import { span } from "../words/time";
+import { describeError } from "../api/problem";
+import { formatMillis } from "../words/time";
 
 /** An error, with what support needs to find it in the log. */
-export function ProblemNote({ error, again }: { readonly error: unknown; readonly again?: () => void }): ReactNode {
-  const p = problemOf(error);
+export function ErrorAlert({ error, onRetry }: { readonly error: unknown; readonly onRetry?: () => void }): ReactNode {
+  const p = describeError(error);
   return (
     <Alert color="red" title={p.title} role="alert" variant="light">
       <Text size="sm">{p.message}</Text>
@@ -16,14 +16,14 @@ export function ProblemNote({ error, again }: { readonly error: unknown; readonl
       )}
       <Text size="sm">
         {p.notApplied && "Nothing was changed. "}
-        {p.retryMs !== undefined && `Try again in ${span(p.retryMs)}.`}
+        {p.retryMs !== undefined && `Try again in ${formatMillis(p.retryMs)}.`}
       </Text>
       <Group mt="xs" gap="xs">
         <Code>{p.code}</Code>
         {p.reason !== "" && <Code>{p.reason}</Code>}
         {p.requestId !== "" && <Code>request {p.requestId}</Code>}
-        {again !== undefined && (
-          <Button size="compact-sm" variant="default" onClick={again}>
+        {onRetry !== undefined && (
+          <Button size="compact-sm" variant="default" onClick={onRetry}>
             Try again
           </Button>
         )}

@@ -7,29 +7,29 @@ import { EventSearch } from "../history/EventSearch";
 import { InstallationBanners } from "../platform/InstallationBanners";
 import { Logo } from "./Logo";
 import { AccountMenu, RefreshMenu } from "./menus";
-import { placesOf } from "./places";
+import { navItemsFor } from "./places";
 import { useSettings } from "./settings";
 import classes from "./Shell.module.css";
-import { Shortcuts, useKey, useKeysOfList } from "./shortcuts";
+import { ShortcutsDialog, useShortcut, useListShortcuts } from "./shortcuts";
 import { TenantPicker } from "./TenantPicker";
-import { useWho } from "./who";
+import { useAuth } from "./who";
 
 /** The header, navigation and dialogs around every view. */
 export function Shell(): ReactNode {
-  const { session, tenant } = useWho();
-  const [menu, { toggle, close }] = useDisclosure(false);
-  const [keys, sheet] = useDisclosure(false);
+  const { session, tenant } = useAuth();
+  const [navOpen, { toggle, close }] = useDisclosure(false);
+  const [shortcutsOpen, shortcutsDialog] = useDisclosure(false);
   const { interval, setInterval } = useSettings();
-  useKey("?", sheet.open);
-  useKey(
+  useShortcut("?", shortcutsDialog.open);
+  useShortcut(
     "p",
     useCallback(() => setInterval(interval === 0 ? 15_000 : 0), [interval, setInterval]),
   );
-  useKeysOfList();
+  useListShortcuts();
   return (
     <AppShell
       header={{ height: { base: 100, sm: 56 } }}
-      navbar={{ width: 208, breakpoint: "sm", collapsed: { mobile: !menu } }}
+      navbar={{ width: 208, breakpoint: "sm", collapsed: { mobile: !navOpen } }}
       padding={{ base: "md", sm: "lg" }}
     >
       <Anchor href="#content" className="skip">
@@ -37,7 +37,7 @@ export function Shell(): ReactNode {
       </Anchor>
       <AppShell.Header className={classes["header"] ?? ""}>
         <Group wrap="nowrap" gap="xs" miw={0}>
-          <Burger opened={menu} onClick={toggle} hiddenFrom="sm" size="sm" aria-label="Navigation" aria-expanded={menu} />
+          <Burger opened={navOpen} onClick={toggle} hiddenFrom="sm" size="sm" aria-label="Navigation" aria-expanded={navOpen} />
           <Logo />
           {session.platform ? (
             <TenantPicker />
@@ -52,11 +52,11 @@ export function Shell(): ReactNode {
         </div>
         <Group wrap="nowrap" gap="xs" justify="flex-end">
           <RefreshMenu />
-          <AccountMenu openKeys={sheet.open} />
+          <AccountMenu openShortcuts={shortcutsDialog.open} />
         </Group>
       </AppShell.Header>
       <AppShell.Navbar className={classes["navbar"] ?? ""}>
-        <Navigation onGo={close} />
+        <Navigation onNavigate={close} />
         <Text size="xs" c="dimmed" mt="auto" px="sm" pt="md" truncate flex="none">
           {session.version}
         </Text>
@@ -68,56 +68,56 @@ export function Shell(): ReactNode {
           <Outlet />
         </Fragment>
       </AppShell.Main>
-      <Palette openKeys={sheet.open} />
-      <Shortcuts opened={keys} close={sheet.close} />
+      <CommandPalette openShortcuts={shortcutsDialog.open} />
+      <ShortcutsDialog opened={shortcutsOpen} close={shortcutsDialog.close} />
     </AppShell>
   );
 }
 
-function Navigation({ onGo }: { readonly onGo: () => void }): ReactNode {
-  const { session } = useWho();
-  const here = useRouterState({ select: (state) => state.location.pathname });
-  return placesOf(session).map((place, i, all) => (
-    <Fragment key={place.path}>
-      {place.group !== all[i - 1]?.group && <div className={classes["group"]}>{place.group}</div>}
+function Navigation({ onNavigate }: { readonly onNavigate: () => void }): ReactNode {
+  const { session } = useAuth();
+  const pathname = useRouterState({ select: (state) => state.location.pathname });
+  return navItemsFor(session).map((item, i, all) => (
+    <Fragment key={item.path}>
+      {item.group !== all[i - 1]?.group && <div className={classes["group"]}>{item.group}</div>}
       <NavLink
         className={classes["link"] ?? ""}
-        label={place.label}
-        leftSection={<place.icon size={17} />}
-        active={here.startsWith(place.path)}
-        aria-current={here.startsWith(place.path) ? "page" : undefined}
-        onClick={onGo}
-        renderRoot={(props: object) => <Link to={place.path} {...props} />}
+        label={item.label}
+        leftSection={<item.icon size={17} />}
+        active={pathname.startsWith(item.path)}
+        aria-current={pathname.startsWith(item.path) ? "page" : undefined}
+        onClick={onNavigate}
+        renderRoot={(props: object) => <Link to={item.path} {...props} />}
       />
     </Fragment>
   ));
 }
 
 /** Ctrl-K: all places and deeds by name. */
-function Palette({ openKeys }: { readonly openKeys: () => void }): ReactNode {
-  const { session, signOut } = useWho();
+function CommandPalette({ openShortcuts }: { readonly openShortcuts: () => void }): ReactNode {
+  const { session, signOut } = useAuth();
   const navigate = useNavigate();
-  const { interval, setInterval, privacy, setPrivacy } = useSettings();
+  const { interval, setInterval, hideResults, setHideResults } = useSettings();
   const { toggleColorScheme } = useMantineColorScheme();
-  const deeds: SpotlightActionData[] = [
+  const commands: SpotlightActionData[] = [
     {
       id: "pause",
       label: interval === 0 ? "Resume auto-refresh" : "Pause auto-refresh",
       onClick: () => setInterval(interval === 0 ? 15_000 : 0),
     },
-    { id: "privacy", label: privacy ? "Show results" : "Hide results", onClick: () => setPrivacy(!privacy) },
+    { id: "privacy", label: hideResults ? "Show results" : "Hide results", onClick: () => setHideResults(!hideResults) },
     { id: "scheme", label: "Toggle dark mode", onClick: toggleColorScheme },
-    { id: "keys", label: "Keyboard shortcuts", onClick: openKeys },
+    { id: "keys", label: "Keyboard shortcuts", onClick: openShortcuts },
     { id: "out", label: "Sign out", onClick: signOut },
   ];
   const actions: SpotlightActionData[] = [
-    ...placesOf(session).map((place) => ({
-      id: place.path,
-      label: place.label,
-      leftSection: <place.icon size={16} />,
-      onClick: () => void navigate({ to: place.path }),
+    ...navItemsFor(session).map((item) => ({
+      id: item.path,
+      label: item.label,
+      leftSection: <item.icon size={16} />,
+      onClick: () => void navigate({ to: item.path }),
     })),
-    ...deeds,
+    ...commands,
   ];
   return (
     <Spotlight

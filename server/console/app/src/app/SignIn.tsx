@@ -1,13 +1,13 @@
 import { Alert, Button, Card, Center, Code, List, PasswordInput, Stack, Text, Title } from "@mantine/core";
 import { useState, type ReactNode, type SubmitEvent } from "react";
-import { base, hasSignOn } from "./base";
+import { basePath, ssoEnabled } from "./base";
 import { Logo } from "./Logo";
 import { signIn, type Session } from "../api/session";
 
 /** The page of whoever has not signed in. The key goes to the server and is forgotten here. */
-export function SignIn({ signedIn }: { readonly signedIn: (session: Session) => void }): ReactNode {
+export function SignIn({ onSignedIn }: { readonly onSignedIn: (session: Session) => void }): ReactNode {
   const [key, setKey] = useState("");
-  const [fault, setFault] = useState("");
+  const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
@@ -15,9 +15,9 @@ export function SignIn({ signedIn }: { readonly signedIn: (session: Session) => 
     try {
       const session = await signIn(key);
       setKey("");
-      signedIn(session);
+      onSignedIn(session);
     } catch (err) {
-      setFault(err instanceof Error ? err.message : String(err));
+      setError(err instanceof Error ? err.message : String(err));
     } finally {
       setBusy(false);
     }
@@ -31,8 +31,8 @@ export function SignIn({ signedIn }: { readonly signedIn: (session: Session) => 
             <Title order={1} size="h3">
               Sign in to the console
             </Title>
-            {hasSignOn && (
-              <Button component="a" href={`${base}oidc/start`} variant="default">
+            {ssoEnabled && (
+              <Button component="a" href={`${basePath}oidc/start`} variant="default">
                 Sign in with SSO
               </Button>
             )}
@@ -46,9 +46,9 @@ export function SignIn({ signedIn }: { readonly signedIn: (session: Session) => 
               value={key}
               onChange={(event) => setKey(event.currentTarget.value)}
             />
-            {fault !== "" && (
+            {error !== "" && (
               <Alert color="red" role="alert">
-                {fault}
+                {error}
               </Alert>
             )}
             <Button type="submit" loading={busy} disabled={key.trim() === ""}>

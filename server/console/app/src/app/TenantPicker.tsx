@@ -3,21 +3,21 @@ import { Select } from "@mantine/core";
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, type ReactNode } from "react";
 import { PlatformAdminService } from "../gen/warifu/v1/platform_pb";
-import { useWho } from "./who";
+import { useAuth } from "./who";
 
 /** So many names are offered at once; typing finds the others. */
-const offeredMax = 500;
+const maxOptions = 500;
 
 /** For which tenant a key of the platform looks around. It stands in the address. */
 export function TenantPicker({ label = "Tenant" }: { readonly label?: string }): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const navigate = useNavigate();
-  const listed = useInfiniteQuery(
+  const query = useInfiniteQuery(
     PlatformAdminService.method.listTenants,
     { pageSize: 500, pageToken: "" },
     { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined },
   );
-  const { data, hasNextPage, fetchNextPage } = listed;
+  const { data, hasNextPage, fetchNextPage } = query;
   useEffect(() => {
     if (hasNextPage) void fetchNextPage({ cancelRefetch: false });
   }, [data, hasNextPage, fetchNextPage]);
@@ -27,11 +27,11 @@ export function TenantPicker({ label = "Tenant" }: { readonly label?: string }):
       size="xs"
       w={{ base: 130, xs: 170 }}
       aria-label={label}
-      placeholder={listed.error === null ? "Select tenant" : "Unavailable"}
+      placeholder={query.error === null ? "Select tenant" : "Unavailable"}
       searchable
       clearable
       clearButtonProps={{ "aria-label": "Clear tenant", size: "md" }}
-      limit={offeredMax}
+      limit={maxOptions}
       data={tenant !== "" && !names.includes(tenant) ? [tenant, ...names] : names}
       value={tenant === "" ? null : tenant}
       onChange={(name) => void navigate({ to: ".", search: (old) => ({ ...old, tenant: name ?? undefined }) })}

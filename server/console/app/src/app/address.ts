@@ -2,11 +2,11 @@
  * The part of an address behind its "?", as text. The router would read each value as JSON:
  * an event ID such as 007, 1e3 or true, typed by hand or sent by mail, would be another one.
  */
-export function readSearch(search: string): Record<string, string> {
+export function parseSearch(search: string): Record<string, string> {
   return Object.fromEntries(new URLSearchParams(search));
 }
 
-export function writeSearch(search: Readonly<Record<string, unknown>>): string {
+export function stringifySearch(search: Readonly<Record<string, unknown>>): string {
   const params = new URLSearchParams();
   for (const [name, value] of Object.entries(search)) {
     if (typeof value === "string" && value !== "") params.set(name, value);

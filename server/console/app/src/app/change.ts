@@ -6,7 +6,7 @@ import { type ChangeSchema } from "../gen/warifu/v1/admin_pb";
  * What a change says about itself. The ID is made once for what somebody wants, so that
  * sending it again after a lost reply changes nothing twice.
  */
-export function change(
+export function changeMetadata(
   reason: string,
   expectedVersion: bigint,
   changeId: string,
@@ -19,10 +19,10 @@ export function change(
  * One ID for what somebody wants, however often it is sent; another one for what is wanted
  * instead: the server answers an ID as it did first, whatever comes with it later.
  */
-export function useChangeId(): (wanted: unknown) => string {
+export function useChangeId(): (inputs: unknown) => string {
   const [ids] = useState(() => new Map<string, string>());
-  return (wanted) => {
-    const key = JSON.stringify(wanted);
+  return (inputs) => {
+    const key = JSON.stringify(inputs);
     const id = ids.get(key) ?? crypto.randomUUID();
     ids.set(key, id);
     return id;

@@ -2,7 +2,7 @@
 const revokeAfterMs = 60_000;
 
 /** Saves text as a file in the browser's downloads. */
-export function save(name: string, type: string, content: string): void {
+export function downloadFile(name: string, type: string, content: string): void {
   const url = URL.createObjectURL(new Blob([content], { type }));
   const link = document.createElement("a");
   link.href = url;

@@ -1,9 +1,9 @@
 import { getRouteApi } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { ConsumersView } from "../consumers/ConsumersView";
-import { FindingsView, type Shown } from "../findings/FindingsView";
+import { FindingsView, type StatusFilter } from "../findings/FindingsView";
 import { UsageView } from "../usage/UsageView";
-import { OfTenant } from "./OfTenant";
+import { RequireTenant } from "./OfTenant";
 
 // Views that are loaded when somebody goes there, with what the address says of them.
 
@@ -12,20 +12,20 @@ const findings = getRouteApi("/findings");
 export function Findings(): ReactNode {
   const { show, kind, consumer } = findings.useSearch();
   const navigate = findings.useNavigate();
-  const given = (x: string): string | undefined => (x === "" ? undefined : x);
-  const onShow = (shown: Shown, ofKind: string, of: string): void =>
+  const nonEmpty = (x: string): string | undefined => (x === "" ? undefined : x);
+  const onShow = (status: StatusFilter, newKind: string, newConsumer: string): void =>
     void navigate({
       search: (old) => ({
         tenant: old.tenant,
-        show: shown === "open" ? undefined : shown,
-        kind: given(ofKind),
-        consumer: given(of),
+        show: status === "open" ? undefined : status,
+        kind: nonEmpty(newKind),
+        consumer: nonEmpty(newConsumer),
       }),
     });
   return (
-    <OfTenant>
-      <FindingsView shown={show ?? "open"} kind={kind ?? ""} consumer={consumer ?? ""} onShow={onShow} />
-    </OfTenant>
+    <RequireTenant>
+      <FindingsView status={show ?? "open"} kind={kind ?? ""} consumer={consumer ?? ""} onFilter={onShow} />
+    </RequireTenant>
   );
 }
 
@@ -35,19 +35,19 @@ export function Consumers(): ReactNode {
   const { name } = consumers.useSearch();
   const navigate = consumers.useNavigate();
   return (
-    <OfTenant>
+    <RequireTenant>
       <ConsumersView
         open={name ?? ""}
         onOpen={(n) => void navigate({ search: (old) => ({ ...old, name: n === "" ? undefined : n }) })}
       />
-    </OfTenant>
+    </RequireTenant>
   );
 }
 
 export function Usage(): ReactNode {
   return (
-    <OfTenant>
+    <RequireTenant>
       <UsageView />
-    </OfTenant>
+    </RequireTenant>
   );
 }

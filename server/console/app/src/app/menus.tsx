@@ -2,9 +2,9 @@ import { ActionIcon, Button, Menu, Text, useMantineColorScheme } from "@mantine/
 import { spotlight } from "@mantine/spotlight";
 import { Command, Keyboard, LogOut, Pause, RefreshCw, UserRound } from "lucide-react";
 import { type ReactNode } from "react";
-import { clock, span } from "../words/time";
+import { formatTimeOfDay, formatMillis } from "../words/time";
 import { type Interval, intervals, useSettings } from "./settings";
-import { useWho } from "./who";
+import { useAuth } from "./who";
 
 const intervalLabels: Readonly<Record<Interval, string>> = { 0: "Paused", 5000: "5 s", 15_000: "15 s", 60_000: "1 min" };
 
@@ -34,9 +34,9 @@ export function RefreshMenu(): ReactNode {
   );
 }
 
-export function AccountMenu({ openKeys }: { readonly openKeys: () => void }): ReactNode {
-  const { session, signOut } = useWho();
-  const { zone, setZone, privacy, setPrivacy } = useSettings();
+export function AccountMenu({ openShortcuts }: { readonly openShortcuts: () => void }): ReactNode {
+  const { session, signOut } = useAuth();
+  const { zone, setZone, hideResults, setHideResults } = useSettings();
   const { colorScheme, setColorScheme } = useMantineColorScheme();
   return (
     <Menu position="bottom-end" width={280}>
@@ -48,14 +48,14 @@ export function AccountMenu({ openKeys }: { readonly openKeys: () => void }): Re
       <Menu.Dropdown>
         <Menu.Label fw={400}>
           Signed in as {session.person !== "" && `${session.person}, `}
-          {session.role}, with key {session.keyId}. The session ends at {clock(Date.parse(session.expiresAt), zone)}, or after{" "}
-          {span(session.idleSeconds * 1000)} of inactivity.
+          {session.role}, with key {session.keyId}. The session ends at {formatTimeOfDay(Date.parse(session.expiresAt), zone)}, or after{" "}
+          {formatMillis(session.idleSeconds * 1000)} of inactivity.
         </Menu.Label>
         <Menu.Divider />
         <Menu.CheckboxItem checked={zone === "UTC"} onChange={(on) => setZone(on ? "UTC" : "local")}>
           Show times in UTC
         </Menu.CheckboxItem>
-        <Menu.CheckboxItem checked={privacy} onChange={setPrivacy}>
+        <Menu.CheckboxItem checked={hideResults} onChange={setHideResults}>
           Hide results
         </Menu.CheckboxItem>
         <Menu.Divider />
@@ -69,7 +69,7 @@ export function AccountMenu({ openKeys }: { readonly openKeys: () => void }): Re
         <Menu.Item leftSection={<Command size={14} />} onClick={spotlight.open}>
           Command palette
         </Menu.Item>
-        <Menu.Item leftSection={<Keyboard size={14} />} onClick={openKeys}>
+        <Menu.Item leftSection={<Keyboard size={14} />} onClick={openShortcuts}>
           Keyboard shortcuts
         </Menu.Item>
         <Menu.Item leftSection={<LogOut size={14} />} onClick={signOut}>

@@ -12,10 +12,10 @@ import {
   ScrollText,
   Workflow,
 } from "lucide-react";
-import { can, type Scope, type Session } from "../api/session";
+import { hasScope, type Scope, type Session } from "../api/session";
 
 /** A view of the console. */
-interface Place {
+interface NavItem {
   readonly path:
     | "/overview"
     | "/claims"
@@ -34,7 +34,7 @@ interface Place {
   readonly icon: LucideIcon;
 }
 
-const places: readonly Place[] = [
+const navItems: readonly NavItem[] = [
   { path: "/overview", label: "Overview", scope: "read", group: "Monitor", icon: LayoutDashboard },
   { path: "/claims", label: "Claims", scope: "read", group: "Monitor", icon: List },
   { path: "/in-doubt", label: "In doubt", scope: "read", group: "Monitor", icon: CircleHelp },
@@ -49,11 +49,11 @@ const places: readonly Place[] = [
 ];
 
 /** The views that a session may open. A platform admin key needs no read scope for the platform home. */
-export function placesOf(session: Session): readonly Place[] {
-  return places.filter((place) => can(session, place.scope) || (place.path === "/overview" && can(session, "admin:platform")));
+export function navItemsFor(session: Session): readonly NavItem[] {
+  return navItems.filter((item) => hasScope(session, item.scope) || (item.path === "/overview" && hasScope(session, "admin:platform")));
 }
 
 /** The first page of a session: the overview, or else the first view that its key may open. */
-export function homeOf(session: Session): Place["path"] {
-  return placesOf(session)[0]?.path ?? "/overview";
+export function homePath(session: Session): NavItem["path"] {
+  return navItemsFor(session)[0]?.path ?? "/overview";
 }

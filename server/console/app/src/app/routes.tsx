@@ -8,36 +8,36 @@ import {
 } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { State } from "../gen/warifu/v1/claim_pb";
-import { type Whose, whoseOf } from "../claims/Assigned";
+import { type AssignmentFilter, parseAssignmentFilter } from "../claims/Assigned";
 import { ClaimsView } from "../claims/ClaimsView";
-import { type Filter, fromSearch, type Search, toSearch, unreadOf } from "../claims/filter";
+import { type Filter, fromSearch, type Search, toSearch, invalidParams } from "../claims/filter";
 import { EventView } from "../history/EventView";
-import { readSearch, writeSearch } from "./address";
-import { base } from "./base";
-import { OfTenant } from "./OfTenant";
-import { homeOf } from "./places";
+import { parseSearch, stringifySearch } from "./address";
+import { basePath } from "./base";
+import { RequireTenant } from "./OfTenant";
+import { homePath } from "./places";
 import { Shell } from "./Shell";
-import { useWho } from "./who";
+import { useAuth } from "./who";
 
 /** What addresses of all views may carry. */
-interface Common {
+interface CommonSearch {
   readonly tenant?: string | undefined;
 }
 
 /** A list of claims, and the one that is open. */
-interface ClaimsSearch extends Search, Common {
+interface ClaimsSearch extends Search, CommonSearch {
   readonly open?: string | undefined;
   readonly of?: string | undefined;
 }
 
-function text(x: unknown): string | undefined {
+function nonEmptyString(x: unknown): string | undefined {
   return typeof x === "string" && x !== "" ? x : undefined;
 }
 
 function claimsSearch(search: Record<string, unknown>): ClaimsSearch {
-  const open = text(search["open"]);
-  const of = text(search["of"]);
-  const unread = text(search["unread"]) ?? unreadOf(search);
+  const open = nonEmptyString(search["open"]);
+  const of = nonEmptyString(search["of"]);
+  const unread = nonEmptyString(search["unread"]) ?? invalidParams(search);
   return {
     ...toSearch(fromSearch(search)),
     ...(unread === "" ? {} : { unread }),
@@ -47,8 +47,8 @@ function claimsSearch(search: Record<string, unknown>): ClaimsSearch {
 
 const root = createRootRoute({
   component: Shell,
-  validateSearch: (search: Record<string, unknown>): Common => {
-    const tenant = text(search["tenant"]);
+  validateSearch: (search: Record<string, unknown>): CommonSearch => {
+    const tenant = nonEmptyString(search["tenant"]);
     return tenant === undefined ? {} : { tenant };
   },
   search: { middlewares: [retainSearchParams(["tenant"])] },
@@ -56,12 +56,12 @@ const root = createRootRoute({
 });
 
 function Home(): ReactNode {
-  return <Navigate to={homeOf(useWho().session)} replace />;
+  return <Navigate to={homePath(useAuth().session)} replace />;
 }
 
 const index = createRoute({ getParentRoute: () => root, path: "/", component: Home });
 
-interface EventSearch extends Common {
+interface EventSearch extends CommonSearch {
   readonly id?: string | undefined;
   readonly consumer?: string | undefined;
 }
@@ -70,8 +70,8 @@ const events = createRoute({
   getParentRoute: () => root,
   path: "/events",
   validateSearch: (search: Record<string, unknown>): EventSearch => ({
-    id: text(search["id"]),
-    consumer: text(search["consumer"]),
+    id: nonEmptyString(search["id"]),
+    consumer: nonEmptyString(search["consumer"]),
   }),
   component: Events,
 });
@@ -79,9 +79,9 @@ const events = createRoute({
 function Events(): ReactNode {
   const { id, consumer } = events.useSearch();
   return (
-    <OfTenant>
+    <RequireTenant>
       <EventView eventId={id ?? ""} consumer={consumer ?? ""} />
-    </OfTenant>
+    </RequireTenant>
   );
 }
 
@@ -91,58 +91,58 @@ function Claims(): ReactNode {
   const search = claims.useSearch();
   const navigate = claims.useNavigate();
   return (
-    <OfTenant>
+    <RequireTenant>
       <ClaimsView
         title="Claims"
         intro="All retained claims. Select one to see its history and result."
         filter={fromSearch({ ...search })}
-        unread={search.unread ?? ""}
+        ignoredParams={search.unread ?? ""}
         onFilter={(filter: Filter) => void navigate({ search: (old) => ({ tenant: old.tenant, ...toSearch(filter) }) })}
         open={search.open === undefined || search.of === undefined ? null : { consumer: search.of, eventId: search.open }}
-        onOpen={(w) => void navigate({ search: (old) => ({ ...old, open: w?.eventId, of: w?.consumer }) })}
+        onOpen={(claim) => void navigate({ search: (old) => ({ ...old, open: claim?.eventId, of: claim?.consumer }) })}
       />
-    </OfTenant>
+    </RequireTenant>
   );
 }
 
-interface DoubtSearch extends ClaimsSearch {
-  readonly whose?: Whose | undefined;
+interface InDoubtSearch extends ClaimsSearch {
+  readonly whose?: AssignmentFilter | undefined;
 }
 
-const doubt = createRoute({
+const inDoubtRoute = createRoute({
   getParentRoute: () => root,
   path: "/in-doubt",
-  validateSearch: (search: Record<string, unknown>): DoubtSearch => {
+  validateSearch: (search: Record<string, unknown>): InDoubtSearch => {
     const { whose, ...rest } = search;
-    const of = whoseOf(whose);
-    return { ...claimsSearch(rest), ...(of === "all" ? {} : { whose: of }) };
+    const assignment = parseAssignmentFilter(whose);
+    return { ...claimsSearch(rest), ...(assignment === "all" ? {} : { whose: assignment }) };
   },
   component: InDoubt,
 });
-const inDoubt = [State.IN_DOUBT] as const;
+const inDoubtStates = [State.IN_DOUBT] as const;
 
 function InDoubt(): ReactNode {
-  const search = doubt.useSearch();
-  const navigate = doubt.useNavigate();
+  const search = inDoubtRoute.useSearch();
+  const navigate = inDoubtRoute.useNavigate();
   return (
-    <OfTenant>
+    <RequireTenant>
       <ClaimsView
         title="In doubt"
         intro="These events may or may not have been processed. They stay blocked until an operator resolves them."
         filter={fromSearch({ ...search, state: "" })}
-        unread={search.unread ?? ""}
+        ignoredParams={search.unread ?? ""}
         onFilter={(filter: Filter) =>
           void navigate({ search: (old) => ({ tenant: old.tenant, whose: old.whose, ...toSearch({ ...filter, states: [] }) }) })
         }
         open={search.open === undefined || search.of === undefined ? null : { consumer: search.of, eventId: search.open }}
-        onOpen={(w) => void navigate({ search: (old) => ({ ...old, open: w?.eventId, of: w?.consumer }) })}
-        fixed={inDoubt}
+        onOpen={(claim) => void navigate({ search: (old) => ({ ...old, open: claim?.eventId, of: claim?.consumer }) })}
+        fixed={inDoubtStates}
         queue={{
-          whose: search.whose ?? "all",
-          onWhose: (whose) => void navigate({ search: (old) => ({ ...old, whose: whose === "all" ? undefined : whose }) }),
+          assignment: search.whose ?? "all",
+          onAssignmentChange: (whose) => void navigate({ search: (old) => ({ ...old, whose: whose === "all" ? undefined : whose }) }),
         }}
       />
-    </OfTenant>
+    </RequireTenant>
   );
 }
 
@@ -152,7 +152,7 @@ const keys = createRoute({
   component: lazyRouteComponent(() => import("../keys/KeysView"), "KeysView"),
 });
 
-interface OverviewSearch extends Common {
+interface OverviewSearch extends CommonSearch {
   readonly range?: string | undefined;
   readonly consumer?: string | undefined;
 }
@@ -161,8 +161,8 @@ const overview = createRoute({
   getParentRoute: () => root,
   path: "/overview",
   validateSearch: (search: Record<string, unknown>): OverviewSearch => ({
-    range: text(search["range"]),
-    consumer: text(search["consumer"]),
+    range: nonEmptyString(search["range"]),
+    consumer: nonEmptyString(search["consumer"]),
   }),
   component: lazyRouteComponent(() => import("../overview/OverviewView"), "OverviewView"),
 });
@@ -185,14 +185,14 @@ const usage = createRoute({
   component: lazyRouteComponent(() => import("./lazy"), "Usage"),
 });
 
-interface AuditSearch extends Common {
+interface AuditSearch extends CommonSearch {
   readonly days?: string | undefined;
 }
 
 const audit = createRoute({
   getParentRoute: () => root,
   path: "/audit",
-  validateSearch: (search: Record<string, unknown>): AuditSearch => ({ days: text(search["days"]) }),
+  validateSearch: (search: Record<string, unknown>): AuditSearch => ({ days: nonEmptyString(search["days"]) }),
   component: lazyRouteComponent(() => import("../audit/AuditView"), "AuditView"),
 });
 
@@ -202,7 +202,7 @@ const tenants = createRoute({
   component: lazyRouteComponent(() => import("../tenants/TenantsView"), "TenantsView"),
 });
 
-interface FindingsSearch extends Common {
+interface FindingsSearch extends CommonSearch {
   readonly show?: "resolved" | "all" | undefined;
   readonly kind?: string | undefined;
   readonly consumer?: string | undefined;
@@ -212,7 +212,7 @@ const findings = createRoute({
   getParentRoute: () => root,
   path: "/findings",
   validateSearch: (search: Record<string, unknown>): FindingsSearch => {
-    const [show, kind, consumer] = [search["show"], text(search["kind"]), text(search["consumer"])];
+    const [show, kind, consumer] = [search["show"], nonEmptyString(search["kind"]), nonEmptyString(search["consumer"])];
     return {
       ...(show === "resolved" || show === "all" ? { show } : {}),
       ...(kind === undefined ? {} : { kind }),
@@ -222,7 +222,7 @@ const findings = createRoute({
   component: lazyRouteComponent(() => import("./lazy"), "Findings"),
 });
 
-interface ConsumersSearch extends Common {
+interface ConsumersSearch extends CommonSearch {
   readonly name?: string | undefined;
 }
 
@@ -230,7 +230,7 @@ const consumers = createRoute({
   getParentRoute: () => root,
   path: "/consumers",
   validateSearch: (search: Record<string, unknown>): ConsumersSearch => {
-    const name = text(search["name"]);
+    const name = nonEmptyString(search["name"]);
     return name === undefined ? {} : { name };
   },
   component: lazyRouteComponent(() => import("./lazy"), "Consumers"),
@@ -242,7 +242,7 @@ export const router = createRouter({
     overview,
     events,
     claims,
-    doubt,
+    inDoubtRoute,
     findings,
     consumers,
     keys,
@@ -252,9 +252,9 @@ export const router = createRouter({
     capacity,
     playground,
   ]),
-  basepath: base,
-  parseSearch: readSearch,
-  stringifySearch: writeSearch,
+  basepath: basePath,
+  parseSearch,
+  stringifySearch,
   defaultPreload: false,
 });
 

@@ -11,10 +11,10 @@ interface Settings {
   readonly zone: Zone;
   readonly interval: Interval;
   /** Results are hidden until each is asked for. */
-  readonly privacy: boolean;
+  readonly hideResults: boolean;
   readonly setZone: (zone: Zone) => void;
   readonly setInterval: (interval: Interval) => void;
-  readonly setPrivacy: (on: boolean) => void;
+  readonly setHideResults: (on: boolean) => void;
 }
 
 const SettingsContext = createContext<Settings | null>(null);
@@ -26,14 +26,14 @@ export function SettingsProvider({ children }: { readonly children: ReactNode })
     defaultValue: 15_000,
     getInitialValueInEffect: false,
   });
-  const [privacy, setPrivacy] = useLocalStorage<boolean>({
+  const [hideResults, setHideResults] = useLocalStorage<boolean>({
     key: "warifu-privacy",
     defaultValue: false,
     getInitialValueInEffect: false,
   });
   const value = useMemo(
-    () => ({ zone, interval, privacy, setZone, setInterval, setPrivacy }),
-    [zone, interval, privacy, setZone, setInterval, setPrivacy],
+    () => ({ zone, interval, hideResults, setZone, setInterval, setHideResults }),
+    [zone, interval, hideResults, setZone, setInterval, setHideResults],
   );
   return <SettingsContext value={value}>{children}</SettingsContext>;
 }
@@ -45,40 +45,40 @@ export function useSettings(): Settings {
 }
 
 /** What a query does by itself. Paused is paused: also when the window or the network comes back. */
-interface Live {
+interface RefreshOptions {
   readonly refetchInterval: number | false;
   readonly refetchOnWindowFocus: boolean;
   readonly refetchOnReconnect: boolean;
 }
 
-export function live(interval: Interval): Live {
+export function refreshOptions(interval: Interval): RefreshOptions {
   const on = interval > 0;
   return { refetchInterval: on && interval, refetchOnWindowFocus: on, refetchOnReconnect: on };
 }
 
 /** How many pages of a list are asked for again by themselves: each is a call of its own. */
-export const livePagesMax = 5;
+export const maxAutoRefreshPages = 5;
 
 /** What a list does by itself: long ones wait to be asked, or every refresh would be hundreds of calls. */
-interface LiveList {
-  readonly refetchInterval: (query: Paged) => number | false;
-  readonly refetchOnWindowFocus: (query: Paged) => boolean;
-  readonly refetchOnReconnect: (query: Paged) => boolean;
+interface ListRefreshOptions {
+  readonly refetchInterval: (query: PagedQuery) => number | false;
+  readonly refetchOnWindowFocus: (query: PagedQuery) => boolean;
+  readonly refetchOnReconnect: (query: PagedQuery) => boolean;
 }
 
-interface Paged {
+interface PagedQuery {
   readonly state: { readonly data?: { readonly pages: readonly unknown[] } | undefined };
 }
 
-export function liveList(interval: Interval): LiveList {
-  const on = (query: Paged): boolean => interval > 0 && (query.state.data?.pages.length ?? 0) <= livePagesMax;
+export function listRefreshOptions(interval: Interval): ListRefreshOptions {
+  const on = (query: PagedQuery): boolean => interval > 0 && (query.state.data?.pages.length ?? 0) <= maxAutoRefreshPages;
   return { refetchInterval: (query) => on(query) && interval, refetchOnWindowFocus: on, refetchOnReconnect: on };
 }
 
-export function useLiveList(): LiveList {
-  return liveList(useSettings().interval);
+export function useListAutoRefresh(): ListRefreshOptions {
+  return listRefreshOptions(useSettings().interval);
 }
 
-export function useLive(): Live {
-  return live(useSettings().interval);
+export function useAutoRefresh(): RefreshOptions {
+  return refreshOptions(useSettings().interval);
 }

@@ -2,32 +2,32 @@ import { Kbd, Modal, Table } from "@mantine/core";
 import { useEffect, type ReactNode, type RefObject } from "react";
 
 /** Whether somebody is writing, and a letter is a letter. */
-function writing(target: EventTarget | null): boolean {
+function isEditable(target: EventTarget | null): boolean {
   return target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
 }
 
-function plain(event: KeyboardEvent): boolean {
-  return !event.ctrlKey && !event.metaKey && !event.altKey && !event.defaultPrevented && !writing(event.target);
+function isShortcut(event: KeyboardEvent): boolean {
+  return !event.ctrlKey && !event.metaKey && !event.altKey && !event.defaultPrevented && !isEditable(event.target);
 }
 
 /** Calls what belongs to a key, wherever one is on the page. */
-export function useKey(key: string, act: () => void): void {
+export function useShortcut(key: string, handler: () => void): void {
   useEffect(() => {
-    const pressed = (event: KeyboardEvent): void => {
-      if (event.key !== key || !plain(event)) return;
+    const onKeyDown = (event: KeyboardEvent): void => {
+      if (event.key !== key || !isShortcut(event)) return;
       event.preventDefault();
-      act();
+      handler();
     };
-    document.addEventListener("keydown", pressed);
-    return () => document.removeEventListener("keydown", pressed);
-  }, [key, act]);
+    document.addEventListener("keydown", onKeyDown);
+    return () => document.removeEventListener("keydown", onKeyDown);
+  }, [key, handler]);
 }
 
 /** "/" focuses the field and Esc leaves it. A fallback field gets the key only if the view has no field of its own. */
 export function useFocusOnSlash(field: RefObject<HTMLInputElement | null>, fallback = false): void {
   useEffect(() => {
-    const pressed = (event: KeyboardEvent): void => {
-      if (event.key === "/" && plain(event)) {
+    const onKeyDown = (event: KeyboardEvent): void => {
+      if (event.key === "/" && isShortcut(event)) {
         event.preventDefault();
         field.current?.select();
         field.current?.focus();
@@ -36,8 +36,8 @@ export function useFocusOnSlash(field: RefObject<HTMLInputElement | null>, fallb
     };
     // Events reach the window after the document.
     const target: GlobalEventHandlers = fallback ? window : document;
-    target.addEventListener("keydown", pressed);
-    return () => target.removeEventListener("keydown", pressed);
+    target.addEventListener("keydown", onKeyDown);
+    return () => target.removeEventListener("keydown", onKeyDown);
   }, [field, fallback]);
 }
 
@@ -45,17 +45,17 @@ export function useFocusOnSlash(field: RefObject<HTMLInputElement | null>, fallb
 export const listRow = { "data-row": "", tabIndex: -1 } as const;
 
 /** Goes to the row behind the one that has the focus, or before it; to an end of the table where none has. */
-function step(by: 1 | -1): boolean {
+function moveFocus(delta: 1 | -1): boolean {
   const rows = [...document.querySelectorAll<HTMLElement>("#content [data-row]")];
-  const at = rows.findIndex((row) => row.contains(document.activeElement));
-  const next = rows[at < 0 ? (by > 0 ? 0 : rows.length - 1) : at + by];
+  const index = rows.findIndex((row) => row.contains(document.activeElement));
+  const next = rows[index < 0 ? (delta > 0 ? 0 : rows.length - 1) : index + delta];
   next?.focus();
   next?.scrollIntoView({ block: "nearest" });
   return rows.length > 0;
 }
 
 /** Does what a key means in a row; false where there is none, or the key means nothing there. */
-function inRow(key: string): boolean {
+function handleRowKey(key: string): boolean {
   const row = document.activeElement;
   if (!(row instanceof HTMLElement) || row.dataset["row"] === undefined) return false;
   if (key === "Escape") row.blur();
@@ -70,27 +70,27 @@ function inRow(key: string): boolean {
 }
 
 /** j and k go to the list of claims, or from row to row of a table; Enter and x are for the row. */
-export function useKeysOfList(): void {
+export function useListShortcuts(): void {
   useEffect(() => {
-    const pressed = (event: KeyboardEvent): void => {
-      if (!plain(event)) return;
-      const moves = event.key === "j" || event.key === "k";
+    const onKeyDown = (event: KeyboardEvent): void => {
+      if (!isShortcut(event)) return;
+      const isMove = event.key === "j" || event.key === "k";
       const list = document.querySelector<HTMLElement>("[data-claims]");
       if (list === null) {
         if (document.querySelector("[role=dialog]") !== null) return; // the rows are behind it
-        if (moves ? step(event.key === "j" ? 1 : -1) : inRow(event.key)) event.preventDefault();
+        if (isMove ? moveFocus(event.key === "j" ? 1 : -1) : handleRowKey(event.key)) event.preventDefault();
         return;
       }
-      if (!moves || list.contains(document.activeElement)) return;
+      if (!isMove || list.contains(document.activeElement)) return;
       list.focus();
       list.dispatchEvent(new KeyboardEvent("keydown", { key: event.key, bubbles: true }));
     };
-    document.addEventListener("keydown", pressed);
-    return () => document.removeEventListener("keydown", pressed);
+    document.addEventListener("keydown", onKeyDown);
+    return () => document.removeEventListener("keydown", onKeyDown);
   }, []);
 }
 
-const sheet: readonly (readonly [readonly string[], string])[] = [
+const shortcuts: readonly (readonly [readonly string[], string])[] = [
   [["Ctrl", "K"], "Open the command palette (⌘K on a Mac)"],
   [["/"], "Search"],
   [["j"], "Next row"],
@@ -102,13 +102,13 @@ const sheet: readonly (readonly [readonly string[], string])[] = [
   [["?"], "Show this list"],
 ];
 
-export function Shortcuts({ opened, close }: { readonly opened: boolean; readonly close: () => void }): ReactNode {
+export function ShortcutsDialog({ opened, close }: { readonly opened: boolean; readonly close: () => void }): ReactNode {
   return (
     <Modal opened={opened} onClose={close} title="Keyboard shortcuts">
       <Table>
         <Table.Tbody>
-          {sheet.map(([keys, what]) => (
-            <Table.Tr key={what}>
+          {shortcuts.map(([keys, description]) => (
+            <Table.Tr key={description}>
               <Table.Td w={120}>
                 {keys.map((key) => (
                   <Kbd key={key} mr={4}>
@@ -116,7 +116,7 @@ export function Shortcuts({ opened, close }: { readonly opened: boolean; readonl
                   </Kbd>
                 ))}
               </Table.Td>
-              <Table.Td>{what}</Table.Td>
+              <Table.Td>{description}</Table.Td>
             </Table.Tr>
           ))}
         </Table.Tbody>

@@ -2,17 +2,17 @@ import { createContext, use } from "react";
 import { type Session } from "../api/session";
 
 /** Who has signed in, and for which tenant they look around. */
-interface Who {
+interface Auth {
   readonly session: Session;
   /** The tenant to name in requests: "" with a key of a tenant, whose own it is. */
   readonly tenant: string;
   readonly signOut: () => void;
 }
 
-export const WhoContext = createContext<Who | null>(null);
+export const AuthContext = createContext<Auth | null>(null);
 
-export function useWho(): Who {
-  const who = use(WhoContext);
-  if (who === null) throw new Error("useWho needs somebody who has signed in");
-  return who;
+export function useAuth(): Auth {
+  const auth = use(AuthContext);
+  if (auth === null) throw new Error("useAuth needs an AuthContext provider");
+  return auth;
 }

@@ -7,19 +7,19 @@ import { getRouteApi } from "@tanstack/react-router";
 import { Download, Search } from "lucide-react";
 import { useMemo, useRef, useState, type ReactNode } from "react";
 import { DataTable } from "../app/DataTable";
-import { save } from "../app/download";
-import { Listed, Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { Foreign, Named, Prose } from "../app/Shown";
-import { useLiveList, useSettings } from "../app/settings";
+import { downloadFile } from "../app/download";
+import { PagedList, Page } from "../app/Page";
+import { ErrorAlert } from "../app/ProblemNote";
+import { EscapedCode, KeyName, EscapedText } from "../app/Shown";
+import { useListAutoRefresh, useSettings } from "../app/settings";
 import { listRow, useFocusOnSlash } from "../app/shortcuts";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type AuditEntry } from "../gen/warifu/v1/admin_pb";
-import { instant, millis, relative } from "../words/time";
-import { csv, everything, exportMax, json } from "./export";
-import { type KeyNames, nameOf, useKeyNames } from "./names";
+import { formatTimestamp, toMillis, formatRelative } from "../words/time";
+import { toCsv, fetchAllEntries, exportMax, toJson } from "./export";
+import { type KeyNames, keyNameOf, useKeyNames } from "./names";
 
-const ages = [
+const timeRanges = [
   { value: "all", label: "All time" },
   { value: "1", label: "Last 24 hours" },
   { value: "7", label: "Last 7 days" },
@@ -28,9 +28,9 @@ const ages = [
 
 /** Whether an entry has the text in one of its fields. */
 function matches(e: AuditEntry, text: string, names: KeyNames): boolean {
-  const wanted = text.trim().toLowerCase();
-  const keys = [e.actor, e.target].map((key) => nameOf(names, key));
-  return [e.actor, e.action, e.target, e.reason, e.requestId, e.changeId, ...keys].some((f) => f.toLowerCase().includes(wanted));
+  const needle = text.trim().toLowerCase();
+  const keys = [e.actor, e.target].map((key) => keyNameOf(names, key));
+  return [e.actor, e.action, e.target, e.reason, e.requestId, e.changeId, ...keys].some((f) => f.toLowerCase().includes(needle));
 }
 
 function since(days: string): Timestamp | undefined {
@@ -40,34 +40,34 @@ function since(days: string): Timestamp | undefined {
 const route = getRouteApi("/audit");
 
 export function AuditView(): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const search = route.useSearch();
   const navigate = route.useNavigate();
-  const days = ages.find((age) => age.value === search.days)?.value ?? "7";
+  const days = timeRanges.find((age) => age.value === search.days)?.value ?? "7";
   // Made when the choice is: a time that moves would make another question of each drawing.
   const from = useMemo(() => since(days), [days]);
   // Not in the address: it may be somebody's name or words of a reason, and addresses have only IDs.
   const [text, setText] = useState("");
   const field = useRef<HTMLInputElement>(null);
   useFocusOnSlash(field);
-  const choose = (d: string | null): void => void navigate({ search: (old) => ({ ...old, days: d ?? undefined }) });
-  const asked = useInfiniteQuery(
+  const setDays = (d: string | null): void => void navigate({ search: (old) => ({ ...old, days: d ?? undefined }) });
+  const query = useInfiniteQuery(
     TenantAdminService.method.listAudit,
     { tenant, pageSize: 200, pageToken: "", ...(from === undefined ? {} : { from }) },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
   const names = useKeyNames();
-  const loaded = asked.data?.pages.flatMap((page) => page.entries) ?? [];
+  const loaded = query.data?.pages.flatMap((page) => page.entries) ?? [];
   const entries = loaded.filter((e) => matches(e, text, names));
-  const now = millis(timestampNow());
+  const now = toMillis(timestampNow());
   return (
     <Page
       title="Audit log"
       intro="Every change, with its actor and reason, newest first."
-      beside={<Export from={from} text={text} names={names} />}
+      actions={<Export from={from} text={text} names={names} />}
     >
       <Group gap="xs">
-        <Select aria-label="Time range" w={160} data={ages} value={days} allowDeselect={false} onChange={choose} />
+        <Select aria-label="Time range" w={160} data={timeRanges} value={days} allowDeselect={false} onChange={setDays} />
         <TextInput
           ref={field}
           flex={1}
@@ -80,11 +80,11 @@ export function AuditView(): ReactNode {
         />
       </Group>
       <Text size="sm" fw={500} aria-live="polite">
-        {asked.data !== undefined && `${entries.length} of ${loaded.length} entries`}
-        {asked.hasNextPage && " loaded so far"}
+        {query.data !== undefined && `${entries.length} of ${loaded.length} entries`}
+        {query.hasNextPage && " loaded so far"}
       </Text>
-      <Listed
-        asked={asked}
+      <PagedList
+        query={query}
         count={entries.length}
         empty={loaded.length > 0 ? "No matching entries" : "No changes in this time range"}
       >
@@ -93,7 +93,7 @@ export function AuditView(): ReactNode {
             <Row key={`${e.requestId} ${e.changeId} ${i}`} entry={e} names={names} now={now} />
           ))}
         </DataTable>
-      </Listed>
+      </PagedList>
     </Page>
   );
 }
@@ -106,40 +106,40 @@ interface ExportProps {
 
 /** Saves all entries of the time, those that were not loaded yet too, that have the text. */
 function Export({ from, text, names }: ExportProps): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());
-  const work = useMutation({
-    mutationFn: async (form: "csv" | "json") => {
-      const { entries, more } = await everything(admin, { tenant, ...(from === undefined ? {} : { from }) });
+  const mutation = useMutation({
+    mutationFn: async (format: "csv" | "json") => {
+      const { entries, more } = await fetchAllEntries(admin, { tenant, ...(from === undefined ? {} : { from }) });
       const found = entries.filter((e) => matches(e, text, names));
-      const name = `warifu-audit-${new Date().toISOString().slice(0, 10)}${more ? "-newest" : ""}.${form}`;
-      if (form === "csv") save(name, "text/csv", csv(found));
-      else save(name, "application/json", json(found));
+      const name = `warifu-audit-${new Date().toISOString().slice(0, 10)}${more ? "-newest" : ""}.${format}`;
+      if (format === "csv") downloadFile(name, "text/csv", toCsv(found));
+      else downloadFile(name, "application/json", toJson(found));
       return { saved: found.length, more };
     },
   });
   return (
     <Stack gap={4} align="flex-end">
       <Group gap="xs">
-        {(["csv", "json"] as const).map((form) => (
+        {(["csv", "json"] as const).map((format) => (
           <Button
-            key={form}
+            key={format}
             variant="default"
             leftSection={<Download size={15} />}
-            loading={work.isPending}
-            onClick={() => work.mutate(form)}
+            loading={mutation.isPending}
+            onClick={() => mutation.mutate(format)}
           >
-            Export {form.toUpperCase()}
+            Export {format.toUpperCase()}
           </Button>
         ))}
       </Group>
-      {work.data !== undefined && (
+      {mutation.data !== undefined && (
         <Text size="xs" aria-live="polite">
-          {work.data.saved} entries exported
-          {work.data.more && ` from the newest ${exportMax}; older entries were left out`}.
+          {mutation.data.saved} entries exported
+          {mutation.data.more && ` from the newest ${exportMax}; older entries were left out`}.
         </Text>
       )}
-      {work.error !== null && <ProblemNote error={work.error} />}
+      {mutation.error !== null && <ErrorAlert error={mutation.error} />}
     </Stack>
   );
 }
@@ -152,40 +152,40 @@ interface RowProps {
 
 function Row({ entry: e, names, now }: RowProps): ReactNode {
   const { zone } = useSettings();
-  const [more, setMore] = useState(false);
-  const has = e.before !== "" || e.after !== "" || e.requestId !== "";
+  const [expanded, setExpanded] = useState(false);
+  const hasDetails = e.before !== "" || e.after !== "" || e.requestId !== "";
   return (
     <>
       <Table.Tr {...listRow}>
         <Table.Td data-label="Time">
           <div style={{ whiteSpace: "nowrap" }}>
-            {relative(e.at, now)}
+            {formatRelative(e.at, now)}
             <Text size="xs" c="dimmed">
-              {instant(e.at, zone)}
+              {formatTimestamp(e.at, zone)}
             </Text>
           </div>
         </Table.Td>
         <Table.Td data-label="Actor" miw={180}>
-          <Named name={nameOf(names, e.actor)} id={e.actor} />
+          <KeyName name={keyNameOf(names, e.actor)} id={e.actor} />
         </Table.Td>
         <Table.Td data-label="Action">
           <Badge variant="default">{e.action}</Badge>
         </Table.Td>
         <Table.Td data-label="Target" miw={160}>
-          <Named name={e.action.startsWith("key.") ? nameOf(names, e.target) : ""} id={e.target} />
+          <KeyName name={e.action.startsWith("key.") ? keyNameOf(names, e.target) : ""} id={e.target} />
         </Table.Td>
         <Table.Td data-label="Reason">
-          <Prose text={e.reason} />
+          <EscapedText text={e.reason} />
         </Table.Td>
         <Table.Td ta="right">
-          {has && (
-            <Button size="compact-sm" variant="subtle" onClick={() => setMore(!more)} aria-expanded={more}>
+          {hasDetails && (
+            <Button size="compact-sm" variant="subtle" onClick={() => setExpanded(!expanded)} aria-expanded={expanded}>
               Details
             </Button>
           )}
         </Table.Td>
       </Table.Tr>
-      {more && (
+      {expanded && (
         <Table.Tr>
           <Table.Td colSpan={6}>
             <Stack gap="xs">
@@ -207,7 +207,7 @@ function Detail({ name, text }: { readonly name: string; readonly text: string }
         {name}
       </Text>
       <Code block style={{ whiteSpace: "pre-wrap" }}>
-        <Foreign text={text} />
+        <EscapedCode text={text} />
       </Code>
     </div>
   );

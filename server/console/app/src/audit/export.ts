@@ -1,13 +1,13 @@
 import { type MessageInitShape } from "@bufbuild/protobuf";
 import { type Client } from "@connectrpc/connect";
 import { type AuditEntry, type ListAuditRequestSchema, type TenantAdminService } from "../gen/warifu/v1/admin_pb";
-import { millis } from "../words/time";
+import { toMillis } from "../words/time";
 
 /** So many entries are saved at most, the newest ones. */
 export const exportMax = 20_000;
 
 /** All entries that a request finds, page by page; more says that there are others. */
-export async function everything(
+export async function fetchAllEntries(
   admin: Client<typeof TenantAdminService>,
   request: MessageInitShape<typeof ListAuditRequestSchema>,
 ): Promise<{ readonly entries: readonly AuditEntry[]; readonly more: boolean }> {
@@ -46,9 +46,9 @@ const columns = [
   "after",
 ] as const satisfies readonly (keyof Row)[];
 
-function row(e: AuditEntry): Row {
+function toRow(e: AuditEntry): Row {
   return {
-    at: e.at === undefined ? "" : new Date(millis(e.at)).toISOString(),
+    at: e.at === undefined ? "" : new Date(toMillis(e.at)).toISOString(),
     actor: e.actor,
     action: e.action,
     target: e.target,
@@ -64,16 +64,16 @@ function row(e: AuditEntry): Row {
  * A field of CSV. What begins as a formula does is preceded by an apostrophe: programs
  * for tables would run it, and its author may be anybody who can name an event.
  */
-export function field(text: string): string {
+export function csvField(text: string): string {
   const safe = /^[=+\-@\t\r\n]|^\uff1d|^\uff0b|^\uff0d|^\uff20/.test(text) ? `'${text}` : text;
   return /[",\r\n']/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
-export function csv(entries: readonly AuditEntry[]): string {
-  const rows = entries.map(row).map((r) => columns.map((c) => field(r[c])).join(","));
+export function toCsv(entries: readonly AuditEntry[]): string {
+  const rows = entries.map(toRow).map((r) => columns.map((c) => csvField(r[c])).join(","));
   return [columns.join(","), ...rows].map((line) => `${line}\r\n`).join("");
 }
 
-export function json(entries: readonly AuditEntry[]): string {
-  return `${JSON.stringify(entries.map(row), null, 2)}\n`;
+export function toJson(entries: readonly AuditEntry[]): string {
+  return `${JSON.stringify(entries.map(toRow), null, 2)}\n`;
 }

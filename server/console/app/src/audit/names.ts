@@ -1,7 +1,7 @@
 import { createClient } from "@connectrpc/connect";
 import { useTransport } from "@connectrpc/connect-query";
 import { useQuery } from "@tanstack/react-query";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 
 /** Notes by API key ID. A key's note serves as its name. */
@@ -12,7 +12,7 @@ const none: KeyNames = new Map();
 
 /** Loads the names of up to 5,000 keys. Other keys, and all of them after an error, are shown by ID alone. */
 export function useKeyNames(): KeyNames {
-  const { session, tenant } = useWho();
+  const { session, tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());
   // Platform admin keys act on tenants too, and only another platform admin key may list them.
   const owners = session.platform && tenant !== "" ? [tenant, ""] : [tenant];
@@ -36,6 +36,6 @@ export function useKeyNames(): KeyNames {
 }
 
 /** The name of the key in an actor, which is "KEY_ID" or "KEY_ID (person)". Empty if unknown. */
-export function nameOf(names: KeyNames, actor: string): string {
+export function keyNameOf(names: KeyNames, actor: string): string {
   return names.get(actor.split(" ", 1)[0] ?? "") ?? "";
 }

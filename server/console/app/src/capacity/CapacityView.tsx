@@ -4,19 +4,19 @@ import { Alert, Badge, Button, Code, FileInput, Group, List, SegmentedControl, S
 import { useDebouncedValue } from "@mantine/hooks";
 import { useState, type ReactNode } from "react";
 import { Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { useLive } from "../app/settings";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { type PlanCapacityResponse, type PlanSection, PlanService } from "../gen/warifu/v1/plan_pb";
 import { type Column, PanelTable, Facts } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
-import { concurrency, figuresOf } from "../platform/readings";
-import { asked, basisColor, levers, start, stores, words, type Wanted } from "./demand";
+import { concurrency, metricsOf } from "../platform/readings";
+import { toPlanRequest, basisColor, sliders, defaultWorkload, stores, sliderLabels, type Workload } from "./demand";
 
 export function CapacityView(): ReactNode {
-  const { session, tenant } = useWho();
+  const { session, tenant } = useAuth();
   return (
     <Page title="Capacity" intro="Estimate the hardware for a workload, with the same model as “warifu plan capacity”.">
       {session.platform && tenant === "" && <Headroom />}
@@ -27,9 +27,9 @@ export function CapacityView(): ReactNode {
 
 /** How close the responding server is to its concurrency limit. */
 function Headroom(): ReactNode {
-  const query = useQuery(OverviewService.method.getOverview, {}, useLive());
-  const load = concurrency(figuresOf(query.data));
-  if (query.error !== null) return <ProblemNote error={query.error} />;
+  const query = useQuery(OverviewService.method.getOverview, {}, useAutoRefresh());
+  const load = concurrency(metricsOf(query.data));
+  if (query.error !== null) return <ErrorAlert error={query.error} />;
   if (load === undefined) return null;
   return (
     <Alert color={load.bad ? "red" : "green"} title="Current load">
@@ -39,9 +39,9 @@ function Headroom(): ReactNode {
 }
 
 function Planner(): ReactNode {
-  const [wanted, setWanted] = useState<Wanted>(start);
+  const [workload, setWorkload] = useState<Workload>(defaultWorkload);
   const [measurement, setMeasurement] = useState<Uint8Array<ArrayBuffer>>(new Uint8Array());
-  const [request] = useDebouncedValue(asked(wanted, measurement), 100);
+  const [request] = useDebouncedValue(toPlanRequest(workload, measurement), 100);
   const plan = useQuery(PlanService.method.planCapacity, request, { placeholderData: keepPreviousData });
   const result = plan.error === null ? plan.data : undefined;
   return (
@@ -53,19 +53,19 @@ function Planner(): ReactNode {
               size="xs"
               aria-label="Store"
               data={stores.map((s) => s.label)}
-              value={words.store(wanted)}
-              onChange={(label) => setWanted({ ...wanted, store: stores.findIndex((s) => s.label === label) })}
+              value={sliderLabels.store(workload)}
+              onChange={(label) => setWorkload({ ...workload, store: stores.findIndex((s) => s.label === label) })}
             />
             <SimpleGrid cols={{ base: 1, xs: 2 }} spacing="lg">
-              {levers
-                .filter((l) => l.name !== "spare" || wanted.store !== 0)
-                .map((l) => (
-                  <Lever
-                    key={l.name}
-                    label={words[l.name](wanted)}
-                    value={wanted[l.name]}
-                    max={l.max}
-                    onChange={(value: number) => setWanted({ ...wanted, [l.name]: value })}
+              {sliders
+                .filter((slider) => slider.name !== "spare" || workload.store !== 0)
+                .map((slider) => (
+                  <LabelledSlider
+                    key={slider.name}
+                    label={sliderLabels[slider.name](workload)}
+                    value={workload[slider.name]}
+                    max={slider.max}
+                    onChange={(value: number) => setWorkload({ ...workload, [slider.name]: value })}
                   />
                 ))}
             </SimpleGrid>
@@ -73,7 +73,7 @@ function Planner(): ReactNode {
         </Panel>
         <Panel title="Estimate" query={plan}>
           {result !== undefined && (
-            <Facts label="Estimate" facts={result.summary.map((line) => ({ label: sentence(line.name), value: line.amount }))} />
+            <Facts label="Estimate" facts={result.summary.map((line) => ({ label: toLabel(line.name), value: line.amount }))} />
           )}
         </Panel>
       </div>
@@ -82,10 +82,10 @@ function Planner(): ReactNode {
           <Notes notes={result.warnings} />
         </Alert>
       )}
-      <Source plan={plan.data} own={measurement.length > 0} onFile={setMeasurement} />
+      <Source plan={plan.data} uploaded={measurement.length > 0} onFile={setMeasurement} />
       {result?.sections.map((s) => (
-        <Panel key={s.name} title={sentence(s.name)}>
-          <PanelTable label={sentence(s.name)} columns={columns} rows={s.figures} rowKey={(f) => f.name} empty="No figures." />
+        <Panel key={s.name} title={toLabel(s.name)}>
+          <PanelTable label={toLabel(s.name)} columns={columns} rows={s.figures} rowKey={(f) => f.name} empty="No figures." />
         </Panel>
       ))}
     </>
@@ -94,29 +94,29 @@ function Planner(): ReactNode {
 
 interface SourceProps {
   readonly plan: PlanCapacityResponse | undefined;
-  readonly own: boolean;
+  readonly uploaded: boolean;
   readonly onFile: (measurement: Uint8Array<ArrayBuffer>) => void;
 }
 
 /** Names the load test behind the plan, and accepts another. */
-function Source({ plan, own, onFile }: SourceProps): ReactNode {
-  const [unread, setUnread] = useState("");
+function Source({ plan, uploaded, onFile }: SourceProps): ReactNode {
+  const [fileError, setFileError] = useState("");
   const doubts = plan?.doubts.filter((doubt) => !plan.warnings.includes(doubt)) ?? [];
-  const take = (file: File | null): void => {
-    setUnread("");
+  const readFile = (file: File | null): void => {
+    setFileError("");
     if (file === null) {
       onFile(new Uint8Array());
       return;
     }
     file.arrayBuffer().then(
       (bytes) => onFile(new Uint8Array(bytes)),
-      () => setUnread("This file cannot be read."),
+      () => setFileError("This file cannot be read."),
     );
   };
   return (
     <Panel
-      title={own ? "Based on your load test" : "Based on the built-in load test"}
-      hint={own ? undefined : "It ran on different hardware from yours."}
+      title={uploaded ? "Based on your load test" : "Based on the built-in load test"}
+      hint={uploaded ? undefined : "It ran on different hardware from yours."}
     >
       <Stack gap="xs" px="md" pb="md">
         {plan !== undefined && <Text size="sm">{plan.measured}</Text>}
@@ -130,11 +130,11 @@ warifu plan capacity --from calibrate.json --peak 20000 --retention 14d -o json 
             placeholder="Upload plan.json"
             accept="application/json,.json"
             clearable
-            error={unread === "" ? undefined : unread}
+            error={fileError === "" ? undefined : fileError}
             miw={220}
-            onChange={take}
+            onChange={readFile}
           />
-          {own && (
+          {uploaded && (
             <Button variant="default" onClick={() => onFile(new Uint8Array())}>
               Use the built-in test
             </Button>
@@ -156,7 +156,7 @@ function Notes({ notes }: { readonly notes: readonly string[] }): ReactNode {
 }
 
 /** Turns a name such as "claim_cpu" into a label. */
-function sentence(name: string): string {
+function toLabel(name: string): string {
   return name
     .replaceAll("_", " ")
     .replace(/\b(cpu|iops|wal)\b/g, (word) => word.toUpperCase())
@@ -169,7 +169,7 @@ const columns: readonly Column<PlanSection["figures"][number]>[] = [
     label: "Figure",
     cell: (f) => (
       <>
-        {sentence(f.name)}
+        {toLabel(f.name)}
         <Text size="xs" c="dimmed" style={{ overflowWrap: "anywhere" }}>
           {f.why}
           {f.source !== "" && ` (${f.source})`}
@@ -191,14 +191,14 @@ const columns: readonly Column<PlanSection["figures"][number]>[] = [
   },
 ];
 
-interface LeverProps {
+interface LabelledSliderProps {
   readonly label: string;
   readonly value: number;
   readonly max: number;
   readonly onChange: (value: number) => void;
 }
 
-function Lever({ label, value, max, onChange }: LeverProps): ReactNode {
+function LabelledSlider({ label, value, max, onChange }: LabelledSliderProps): ReactNode {
   return (
     <div>
       <Text size="sm" mb={4}>

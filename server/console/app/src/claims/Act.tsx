@@ -4,21 +4,21 @@ import { Button, FileInput, Group, Modal, Select, Stack, Text, Textarea, TextInp
 import { notifications } from "@mantine/notifications";
 import { useMutation } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
-import { can } from "../api/session";
-import { held } from "../app/ChangeForm";
-import { ProblemNote } from "../app/ProblemNote";
-import { Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { hasScope } from "../api/session";
+import { lockWhileBusy } from "../app/ChangeForm";
+import { ErrorAlert } from "../app/ProblemNote";
+import { EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
 import { Outcome, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { stateLabel } from "../words/claim";
-import { parts } from "../words/visible";
+import { splitInvisible } from "../words/visible";
 
 /** What an operator does to one claim. */
-type Deed = "complete" | "retry" | "forget";
+type ClaimAction = "complete" | "retry" | "forget";
 
 /** What may be done to a claim in a state; the server refuses the rest. */
-function deedsOf(state: State): readonly Deed[] {
+function allowedActions(state: State): readonly ClaimAction[] {
   switch (state) {
     case State.IN_DOUBT:
       return ["complete", "retry", "forget"];
@@ -33,44 +33,44 @@ function deedsOf(state: State): readonly Deed[] {
   }
 }
 
-const labels: Readonly<Record<Deed, string>> = {
+const labels: Readonly<Record<ClaimAction, string>> = {
   complete: "Mark as completed…",
   retry: "Allow retry…",
   forget: "Forget…",
 };
-const confirmations: Readonly<Record<Deed, string>> = {
+const confirmations: Readonly<Record<ClaimAction, string>> = {
   complete: "The claim is completed.",
   retry: "The claim is released for a retry.",
   forget: "The claim is forgotten.",
 };
-const colors: Readonly<Record<Deed, string>> = { complete: "cyan", retry: "cyan", forget: "red" };
+const colors: Readonly<Record<ClaimAction, string>> = { complete: "cyan", retry: "cyan", forget: "red" };
 
-const meanings: Readonly<Record<Deed, string>> = {
+const descriptions: Readonly<Record<ClaimAction, string>> = {
   complete: "Later claims return DUPLICATE with the result that you enter here. The event does not run again.",
   retry: "The next claim is granted with a higher fencing token. If the event already took effect, it takes effect twice.",
   forget:
     "The digests and result are deleted. If the event is delivered again, it runs again with a higher fencing token.",
 };
 
-export function Act({ record, done }: { readonly record: ClaimRecord; readonly done: () => void }): ReactNode {
-  const { session } = useWho();
+export function ClaimActions({ record, done }: { readonly record: ClaimRecord; readonly done: () => void }): ReactNode {
+  const { session } = useAuth();
   // The record as it was when somebody opened the form: a newer one, which comes by itself
   // meanwhile, is not what they decide about.
-  const [open, setOpen] = useState<{ readonly deed: Deed; readonly record: ClaimRecord } | null>(null);
-  const deeds = can(session, "resolve") ? deedsOf(record.state) : [];
-  if (deeds.length === 0 && open === null) return null;
+  const [open, setOpen] = useState<{ readonly action: ClaimAction; readonly record: ClaimRecord } | null>(null);
+  const actions = hasScope(session, "resolve") ? allowedActions(record.state) : [];
+  if (actions.length === 0 && open === null) return null;
   return (
     <>
       <Group gap="xs">
-        {deeds.map((d) => (
-          <Button key={d} size="xs" variant={d === "forget" ? "default" : "light"} onClick={() => setOpen({ deed: d, record })}>
-            {labels[d]}
+        {actions.map((action) => (
+          <Button key={action} size="xs" variant={action === "forget" ? "default" : "light"} onClick={() => setOpen({ action, record })}>
+            {labels[action]}
           </Button>
         ))}
       </Group>
       {open !== null && (
-        <Decide
-          deed={open.deed}
+        <ActionDialog
+          action={open.action}
           record={open.record}
           close={() => setOpen(null)}
           done={() => {
@@ -83,26 +83,26 @@ export function Act({ record, done }: { readonly record: ClaimRecord; readonly d
   );
 }
 
-interface DecideProps {
-  readonly deed: Deed;
+interface ActionDialogProps {
+  readonly action: ClaimAction;
   readonly record: ClaimRecord;
   readonly close: () => void;
   readonly done: () => void;
 }
 
 /** Asks for the reason, and says which state and fence were looked at: what has moved on is left alone. */
-function Decide({ deed, record, close, done }: DecideProps): ReactNode {
-  const { tenant } = useWho();
+function ActionDialog({ action, record, close, done }: ActionDialogProps): ReactNode {
+  const { tenant } = useAuth();
   const admin = createClient(ClaimAdminService, useTransport());
   const [reason, setReason] = useState("");
   const [typed, setTyped] = useState("");
-  const [result, setResult] = useState<GivenResult>(noResult);
+  const [result, setResult] = useState<ResultInput>(noResult);
   // No field takes a line's end: such an ID is typed as it is shown.
-  const shown = parts(record.eventId).map((p) => p.text);
-  const named = deed !== "forget" || typed === record.eventId || typed === shown.join("");
+  const displayedId = splitInvisible(record.eventId).map((p) => p.text);
+  const confirmed = action !== "forget" || typed === record.eventId || typed === displayedId.join("");
 
   const submit = async (): Promise<void> => {
-    const about = {
+    const request = {
       tenant,
       consumer: record.consumer,
       eventId: record.eventId,
@@ -110,15 +110,15 @@ function Decide({ deed, record, close, done }: DecideProps): ReactNode {
       expectedState: record.state,
       reason,
     };
-    if (deed === "forget") await admin.forgetClaim(about);
-    else if (deed === "retry") await admin.resolveClaim({ ...about, resolution: Resolution.RETRY });
-    else await admin.resolveClaim({ ...about, resolution: Resolution.COMPLETE, completion: await completion(result) });
-    notifications.show({ message: confirmations[deed] });
+    if (action === "forget") await admin.forgetClaim(request);
+    else if (action === "retry") await admin.resolveClaim({ ...request, resolution: Resolution.RETRY });
+    else await admin.resolveClaim({ ...request, resolution: Resolution.COMPLETE, completion: await toCompletion(result) });
+    notifications.show({ message: confirmations[action] });
     done();
   };
   const { mutate, error, isPending: busy } = useMutation({ mutationFn: submit });
   return (
-    <Modal opened onClose={close} title={labels[deed].replace("…", "")} size="lg" {...held(busy)}>
+    <Modal opened onClose={close} title={labels[action].replace("…", "")} size="lg" {...lockWhileBusy(busy)}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -127,11 +127,11 @@ function Decide({ deed, record, close, done }: DecideProps): ReactNode {
       >
         <Stack>
           <Text size="sm">
-            Event <Foreign text={record.eventId} /> of consumer {record.consumer} is {stateLabel(record.state).toLowerCase()},
+            Event <EscapedCode text={record.eventId} /> of consumer {record.consumer} is {stateLabel(record.state).toLowerCase()},
             with fencing token {String(record.fence)}.
           </Text>
-          <Text size="sm">{meanings[deed]}</Text>
-          {deed === "complete" && <ResultForm value={result} onChange={setResult} />}
+          <Text size="sm">{descriptions[action]}</Text>
+          {action === "complete" && <ResultForm value={result} onChange={setResult} />}
           <Textarea
             label="Reason"
             description="Recorded in the audit log and the event’s history."
@@ -143,7 +143,7 @@ function Decide({ deed, record, close, done }: DecideProps): ReactNode {
             value={reason}
             onChange={(event) => setReason(event.currentTarget.value)}
           />
-          {deed === "forget" && (
+          {action === "forget" && (
             <TextInput
               label="Type the event ID to confirm"
               required
@@ -151,13 +151,13 @@ function Decide({ deed, record, close, done }: DecideProps): ReactNode {
               onChange={(event) => setTyped(event.currentTarget.value)}
             />
           )}
-          {error !== null && <ProblemNote error={error} />}
+          {error !== null && <ErrorAlert error={error} />}
           <Group justify="flex-end">
             <Button variant="default" onClick={close} disabled={busy}>
               Cancel
             </Button>
-            <Button type="submit" color={colors[deed]} loading={busy} disabled={reason.trim() === "" || !named}>
-              {labels[deed].replace("…", "")}
+            <Button type="submit" color={colors[action]} loading={busy} disabled={reason.trim() === "" || !confirmed}>
+              {labels[action].replace("…", "")}
             </Button>
           </Group>
         </Stack>
@@ -167,28 +167,28 @@ function Decide({ deed, record, close, done }: DecideProps): ReactNode {
 }
 
 /** The result that duplicates are to get, as it is given here. */
-interface GivenResult {
+interface ResultInput {
   readonly outcome: Outcome;
   readonly text: string;
   readonly file: File | null;
   readonly contentType: string;
 }
 
-const noResult: GivenResult = { outcome: Outcome.SUCCEEDED, text: "", file: null, contentType: "" };
+const noResult: ResultInput = { outcome: Outcome.SUCCEEDED, text: "", file: null, contentType: "" };
 
-async function completion(
-  given: GivenResult,
+async function toCompletion(
+  input: ResultInput,
 ): Promise<{ outcome: Outcome; result: Uint8Array<ArrayBuffer>; contentType: string }> {
-  const result = given.file === null ? new TextEncoder().encode(given.text) : new Uint8Array(await given.file.arrayBuffer());
-  return { outcome: given.outcome, result, contentType: given.contentType };
+  const result = input.file === null ? new TextEncoder().encode(input.text) : new Uint8Array(await input.file.arrayBuffer());
+  return { outcome: input.outcome, result, contentType: input.contentType };
 }
 
 function ResultForm({
   value,
   onChange,
 }: {
-  readonly value: GivenResult;
-  readonly onChange: (value: GivenResult) => void;
+  readonly value: ResultInput;
+  readonly onChange: (value: ResultInput) => void;
 }): ReactNode {
   return (
     <>
@@ -200,8 +200,8 @@ function ResultForm({
           { value: String(Outcome.REJECTED), label: "Rejected (duplicates get the rejection)" },
         ]}
         value={String(value.outcome)}
-        onChange={(chosen) =>
-          onChange({ ...value, outcome: chosen === String(Outcome.REJECTED) ? Outcome.REJECTED : Outcome.SUCCEEDED })
+        onChange={(selected) =>
+          onChange({ ...value, outcome: selected === String(Outcome.REJECTED) ? Outcome.REJECTED : Outcome.SUCCEEDED })
         }
       />
       <Textarea

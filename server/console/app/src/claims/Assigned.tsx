@@ -1,47 +1,47 @@
 import { useMutation, useQuery } from "@connectrpc/connect-query";
 import { Button, Group, SegmentedControl, Text, TextInput } from "@mantine/core";
 import { useMemo, useState, type ReactNode } from "react";
-import { can } from "../api/session";
+import { hasScope } from "../api/session";
 import { ChangeForm } from "../app/ChangeForm";
-import { ProblemNote } from "../app/ProblemNote";
-import { At, Prose } from "../app/Shown";
-import { useLive } from "../app/settings";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { DateTime, EscapedText } from "../app/Shown";
+import { useAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { ClaimAdminService, type Assignment } from "../gen/warifu/v1/admin_pb";
 import { State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
-import { keyOf } from "./Table";
+import { claimKey } from "./Table";
 
 /** Which claims of the queue are shown: all, or by whether somebody looks after them. */
-export type Whose = "all" | "nobody" | "somebody";
+export type AssignmentFilter = "all" | "nobody" | "somebody";
 
-export function whoseOf(text: unknown): Whose {
+export function parseAssignmentFilter(text: unknown): AssignmentFilter {
   return text === "nobody" || text === "somebody" ? text : "all";
 }
 
 /** Who looks after claims, by claim. */
-type Assigned = ReadonlyMap<string, Assignment>;
+type Assignments = ReadonlyMap<string, Assignment>;
 
 /** Who looks after a claim; an assignment is for the grant that was in doubt then, and for no later one. */
-export function assignmentOf(all: Assigned, claim: ClaimRecord): Assignment | undefined {
-  const found = all.get(keyOf(claim));
+export function assignmentOf(byClaim: Assignments, claim: ClaimRecord): Assignment | undefined {
+  const found = byClaim.get(claimKey(claim));
   return claim.state === State.IN_DOUBT && found?.fence === claim.fence ? found : undefined;
 }
 
 /** The claims of the queue that are shown. */
-export function shownOf(claims: readonly ClaimRecord[], all: Assigned, whose: Whose): readonly ClaimRecord[] {
-  if (whose === "all") return claims;
-  return claims.filter((claim) => (assignmentOf(all, claim) !== undefined) === (whose === "somebody"));
+export function filterByAssignment(claims: readonly ClaimRecord[], byClaim: Assignments, assignment: AssignmentFilter): readonly ClaimRecord[] {
+  if (assignment === "all") return claims;
+  return claims.filter((claim) => (assignmentOf(byClaim, claim) !== undefined) === (assignment === "somebody"));
 }
 
-export function useAssigned(enabled: boolean): { all: Assigned; error: unknown; known: boolean; refetch: () => void } {
-  const { tenant } = useWho();
-  const asked = useQuery(ClaimAdminService.method.listAssignments, { tenant }, { ...useLive(), enabled });
-  const { data } = asked;
-  const all = useMemo(() => new Map(data?.assignments.map((a) => [keyOf(a), a])), [data]);
-  return { all, error: asked.error, known: enabled && data !== undefined, refetch: () => void asked.refetch() };
+export function useAssignments(enabled: boolean): { byClaim: Assignments; error: unknown; loaded: boolean; refetch: () => void } {
+  const { tenant } = useAuth();
+  const query = useQuery(ClaimAdminService.method.listAssignments, { tenant }, { ...useAutoRefresh(), enabled });
+  const { data } = query;
+  const byClaim = useMemo(() => new Map(data?.assignments.map((a) => [claimKey(a), a])), [data]);
+  return { byClaim, error: query.error, loaded: enabled && data !== undefined, refetch: () => void query.refetch() };
 }
 
-export function WhoseControl({ whose, onWhose }: { readonly whose: Whose; readonly onWhose: (whose: Whose) => void }): ReactNode {
+export function AssignmentFilterControl({ assignment, onAssignmentChange }: { readonly assignment: AssignmentFilter; readonly onAssignmentChange: (assignment: AssignmentFilter) => void }): ReactNode {
   return (
     <SegmentedControl
       aria-label="Assignment"
@@ -50,61 +50,61 @@ export function WhoseControl({ whose, onWhose }: { readonly whose: Whose; readon
         { value: "nobody", label: "Unassigned" },
         { value: "somebody", label: "Assigned" },
       ]}
-      value={whose}
-      onChange={(value) => onWhose(whoseOf(value))}
+      value={assignment}
+      onChange={(value) => onAssignmentChange(parseAssignmentFilter(value))}
     />
   );
 }
 
 /** Says who looks after a claim in doubt, and lets it be somebody else. */
-export function LookedAfter({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {
-  const { session } = useWho();
-  const { all, error, known, refetch } = useAssigned(record.state === State.IN_DOUBT);
+export function ClaimAssignee({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {
+  const { session } = useAuth();
+  const { byClaim, error, loaded, refetch } = useAssignments(record.state === State.IN_DOUBT);
   // As it was when the form was opened: what has moved on meanwhile is not assigned.
   const [open, setOpen] = useState<ClaimRecord | null>(null);
-  const mine = assignmentOf(all, record);
+  const assignment = assignmentOf(byClaim, record);
   if (record.state !== State.IN_DOUBT && open === null) return null;
   return (
     <Group gap="xs">
-      {error !== null && <ProblemNote error={error} again={refetch} />}
-      {known && (
+      {error !== null && <ErrorAlert error={error} onRetry={refetch} />}
+      {loaded && (
         <Text size="sm">
-          {mine === undefined ? (
+          {assignment === undefined ? (
             "Not assigned."
           ) : (
             <>
-              Assigned to <Prose text={mine.assignee} /> since <At at={mine.assignedTime} now={now} />.
+              Assigned to <EscapedText text={assignment.assignee} /> since <DateTime at={assignment.assignedTime} now={now} />.
             </>
           )}
         </Text>
       )}
-      {can(session, "resolve") && (
-        <Button size="compact-xs" variant="default" disabled={!known} onClick={() => setOpen(record)}>
+      {hasScope(session, "resolve") && (
+        <Button size="compact-xs" variant="default" disabled={!loaded} onClick={() => setOpen(record)}>
           Assign…
         </Button>
       )}
-      {open !== null && <Assign record={open} now={mine?.assignee ?? ""} close={() => setOpen(null)} done={refetch} />}
+      {open !== null && <AssignDialog record={open} currentAssignee={assignment?.assignee ?? ""} close={() => setOpen(null)} done={refetch} />}
     </Group>
   );
 }
 
-interface AssignProps {
+interface AssignDialogProps {
   readonly record: ClaimRecord;
   /** Who looks after it now; "": nobody. */
-  readonly now: string;
+  readonly currentAssignee: string;
   readonly close: () => void;
   readonly done: () => void;
 }
 
-function Assign({ record, now, close, done }: AssignProps): ReactNode {
-  const { session, tenant } = useWho();
+function AssignDialog({ record, currentAssignee, close, done }: AssignDialogProps): ReactNode {
+  const { session, tenant } = useAuth();
   const assign = useMutation(ClaimAdminService.method.assignClaim, {
     onSuccess: () => {
       done();
       close();
     },
   });
-  const [assignee, setAssignee] = useState(now === "" ? session.person : now);
+  const [assignee, setAssignee] = useState(currentAssignee === "" ? session.person : currentAssignee);
   const { consumer, eventId, fence } = record;
   return (
     <ChangeForm
@@ -112,7 +112,7 @@ function Assign({ record, now, close, done }: AssignProps): ReactNode {
       button={assignee.trim() === "" ? "Unassign" : "Assign"}
       error={assign.error}
       busy={assign.isPending}
-      ready={assignee.trim() !== now}
+      ready={assignee.trim() !== currentAssignee}
       submit={(reason) => assign.mutate({ tenant, consumer, eventId, expectedFence: fence, assignee: assignee.trim(), reason })}
       close={close}
     >

@@ -2,86 +2,86 @@ import { createClient } from "@connectrpc/connect";
 import { useTransport } from "@connectrpc/connect-query";
 import { Alert, Button, Group, Modal, Progress, Stack, Text, Textarea } from "@mantine/core";
 import { useEffect, useRef, useState, type ReactNode } from "react";
-import { ProblemNote } from "../app/ProblemNote";
-import { Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
-import { count } from "../words/bytes";
-import { outcomeWord, stateLabel } from "../words/claim";
-import { byFilter, type BulkDeed, nothing, statesFor, type Tally, toChosen } from "./many";
+import { formatCount } from "../words/bytes";
+import { outcomeName, stateLabel } from "../words/claim";
+import { applyToFilter, type BulkActionName, emptyTally, statesFor, type Tally, applyToSelection } from "./many";
 import { type Filter } from "./filter";
 
-const labels: Readonly<Record<BulkDeed, string>> = { retry: "Retry all", forget: "Forget all" };
+const labels: Readonly<Record<BulkActionName, string>> = { retry: "Retry all", forget: "Forget all" };
 
-function possible(deed: BulkDeed): readonly State[] {
-  return deed === "retry" ? [State.IN_DOUBT] : [State.IN_DOUBT, State.COMPLETED, State.RELEASED];
+function allowedStates(action: BulkActionName): readonly State[] {
+  return action === "retry" ? [State.IN_DOUBT] : [State.IN_DOUBT, State.COMPLETED, State.RELEASED];
 }
 
-interface BulkProps {
+interface BulkActionsProps {
   readonly filter: Filter;
-  readonly chosen: ReadonlyMap<string, ClaimRecord>;
+  readonly selected: ReadonlyMap<string, ClaimRecord>;
   readonly done: () => void;
 }
 
 /** Acts on all that were chosen, or else on all that the filter finds, counted first. */
-export function Bulk({ filter, chosen, done }: BulkProps): ReactNode {
-  const [deed, setDeed] = useState<BulkDeed | null>(null);
+export function BulkActions({ filter, selected, done }: BulkActionsProps): ReactNode {
+  const [action, setAction] = useState<BulkActionName | null>(null);
   // However the dialogue is left, what has changed by then is to be seen in the list.
-  const [acted, setActed] = useState(false);
-  const some = chosen.size > 0;
-  const deeds = (["retry", "forget"] as const).filter((d) =>
-    some
-      ? [...chosen.values()].every((c) => possible(d).includes(c.state))
-      : filter.consumer !== "" && statesFor(d, filter, possible).length > 0,
+  const [started, setStarted] = useState(false);
+  const hasSelection = selected.size > 0;
+  const actions = (["retry", "forget"] as const).filter((a) =>
+    hasSelection
+      ? [...selected.values()].every((c) => allowedStates(a).includes(c.state))
+      : filter.consumer !== "" && statesFor(a, filter, allowedStates).length > 0,
   );
   const close = (): void => {
-    setDeed(null);
-    if (acted) done();
-    setActed(false);
+    setAction(null);
+    if (started) done();
+    setStarted(false);
   };
-  const which = some ? `${count(chosen.size)} selected` : "that match";
+  const targetLabel = hasSelection ? `${formatCount(selected.size)} selected` : "that match";
   return (
     <Group gap="xs">
-      {!some && filter.consumer === "" && (
+      {!hasSelection && filter.consumer === "" && (
         <Text size="xs" c="dimmed">
           Select claims or filter by consumer for bulk actions.
         </Text>
       )}
-      {deeds.map((d) => (
-        <Button key={d} size="xs" variant="light" color={d === "forget" ? "red" : "blue"} onClick={() => setDeed(d)}>
-          {labels[d]} {which}…
+      {actions.map((a) => (
+        <Button key={a} size="xs" variant="light" color={a === "forget" ? "red" : "blue"} onClick={() => setAction(a)}>
+          {labels[a]} {targetLabel}…
         </Button>
       ))}
-      <Modal opened={deed !== null} onClose={close} title={deed === null ? "" : `${labels[deed]} ${which}`}>
-        {deed !== null && (
-          <Run deed={deed} filter={filter} claims={[...chosen.values()]} close={close} acts={() => setActed(true)} />
+      <Modal opened={action !== null} onClose={close} title={action === null ? "" : `${labels[action]} ${targetLabel}`}>
+        {action !== null && (
+          <BulkForm action={action} filter={filter} claims={[...selected.values()]} close={close} onStart={() => setStarted(true)} />
         )}
       </Modal>
     </Group>
   );
 }
 
-interface RunProps {
-  readonly deed: BulkDeed;
+interface BulkFormProps {
+  readonly action: BulkActionName;
   readonly filter: Filter;
   readonly claims: readonly ClaimRecord[];
   readonly close: () => void;
   /** Called when something begins to change. */
-  readonly acts: () => void;
+  readonly onStart: () => void;
 }
 
-type Stage = "counting" | "asking" | "acting" | "done";
+type Stage = "counting" | "confirming" | "running" | "done";
 
-function Run({ deed, filter, claims, close, acts }: RunProps): ReactNode {
-  const { tenant } = useWho();
+function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): ReactNode {
+  const { tenant } = useAuth();
   const transport = useTransport();
-  const [stage, setStage] = useState<Stage>(claims.length > 0 ? "asking" : "counting");
-  const [found, setFound] = useState<Tally>({ ...nothing, matched: claims.length });
-  const [tally, setTally] = useState<Tally>(nothing);
+  const [stage, setStage] = useState<Stage>(claims.length > 0 ? "confirming" : "counting");
+  const [found, setFound] = useState<Tally>({ ...emptyTally, matched: claims.length });
+  const [tally, setTally] = useState<Tally>(emptyTally);
   const [reason, setReason] = useState("");
   const [error, setError] = useState<unknown>(null);
-  const states = statesFor(deed, filter, possible);
+  const states = statesFor(action, filter, allowedStates);
   const stop = useRef(new AbortController());
 
   useEffect(() => {
@@ -89,8 +89,8 @@ function Run({ deed, filter, claims, close, acts }: RunProps): ReactNode {
     stop.current = controller;
     if (claims.length === 0) {
       const admin = createClient(ClaimAdminService, transport);
-      byFilter(admin, { tenant, filter, states, deed, reason: "count", dryRun: true }, controller.signal, setFound).then(
-        () => setStage("asking"),
+      applyToFilter(admin, { tenant, filter, states, action, reason: "count", dryRun: true }, controller.signal, setFound).then(
+        () => setStage("confirming"),
         (err: unknown) => !controller.signal.aborted && setError(err),
       );
     }
@@ -99,36 +99,36 @@ function Run({ deed, filter, claims, close, acts }: RunProps): ReactNode {
     // eslint-disable-next-line react-hooks/exhaustive-deps
   }, []);
 
-  const act = (): void => {
-    setStage("acting");
-    acts();
+  const start = (): void => {
+    setStage("running");
+    onStart();
     const admin = createClient(ClaimAdminService, transport);
     const { signal } = stop.current;
-    const acting =
+    const run =
       claims.length > 0
-        ? toChosen(admin, { tenant, claims, deed, reason }, signal, setTally)
-        : byFilter(admin, { tenant, filter, states, deed, reason, dryRun: false }, signal, setTally);
-    acting.then(
+        ? applyToSelection(admin, { tenant, claims, action, reason }, signal, setTally)
+        : applyToFilter(admin, { tenant, filter, states, action, reason, dryRun: false }, signal, setTally);
+    run.then(
       () => setStage("done"),
       (err: unknown) => {
         if (!signal.aborted) setError(err);
       },
     );
   };
-  const handled = tally.changed + tally.movedOn;
+  const handled = tally.changed + tally.skipped;
   return (
     <Stack>
-      {stage === "counting" && error === null && <Text>Counting… {count(found.matched)} so far.</Text>}
+      {stage === "counting" && error === null && <Text>Counting… {formatCount(found.matched)} so far.</Text>}
       {stage !== "counting" && (
         <Text>
-          {count(found.matched)} claims of {filter.consumer === "" ? "several consumers" : <Foreign text={filter.consumer} />}
-          {claims.length === 0 && <Matching filter={filter} states={states} />}.
+          {formatCount(found.matched)} claims of {filter.consumer === "" ? "several consumers" : <EscapedCode text={filter.consumer} />}
+          {claims.length === 0 && <FilterSummary filter={filter} states={states} />}.
         </Text>
       )}
-      {stage === "asking" && (
+      {stage === "confirming" && (
         <>
-          <Alert color={deed === "forget" ? "red" : "yellow"}>
-            {deed === "forget"
+          <Alert color={action === "forget" ? "red" : "yellow"}>
+            {action === "forget"
               ? "Each event runs again if it is redelivered."
               : "Each event is granted to its next claim. An event that already took effect will take effect twice."}
           </Alert>
@@ -143,23 +143,23 @@ function Run({ deed, filter, claims, close, acts }: RunProps): ReactNode {
           />
         </>
       )}
-      {(stage === "acting" || stage === "done") && (
+      {(stage === "running" || stage === "done") && (
         <>
           <Progress value={found.matched === 0 ? 100 : Math.min(100, (100 * handled) / found.matched)} aria-label="Progress" />
           <Text aria-live="polite">
-            {count(tally.changed)} changed
-            {tally.movedOn > 0 && `, ${count(tally.movedOn)} skipped because they changed in the meantime`}.
+            {formatCount(tally.changed)} changed
+            {tally.skipped > 0 && `, ${formatCount(tally.skipped)} skipped because they changed in the meantime`}.
           </Text>
         </>
       )}
-      {error !== null && <ProblemNote error={error} />}
+      {error !== null && <ErrorAlert error={error} />}
       <Group justify="flex-end">
         <Button variant="default" onClick={close}>
-          {stage === "acting" && error === null ? "Stop" : "Close"}
+          {stage === "running" && error === null ? "Stop" : "Close"}
         </Button>
-        {stage === "asking" && (
-          <Button color={deed === "forget" ? "red" : "blue"} disabled={reason.trim() === "" || found.matched === 0} onClick={act}>
-            {labels[deed]}
+        {stage === "confirming" && (
+          <Button color={action === "forget" ? "red" : "blue"} disabled={reason.trim() === "" || found.matched === 0} onClick={start}>
+            {labels[action]}
           </Button>
         )}
       </Group>
@@ -168,16 +168,16 @@ function Run({ deed, filter, claims, close, acts }: RunProps): ReactNode {
 }
 
 /** What claims have in common that a filter finds, in words. */
-function Matching({ filter, states }: { readonly filter: Filter; readonly states: readonly State[] }): ReactNode {
+function FilterSummary({ filter, states }: { readonly filter: Filter; readonly states: readonly State[] }): ReactNode {
   return (
     <>
       {` that are ${states.map(stateLabel).join(" or ").toLowerCase()}`}
-      {filter.outcomes.length > 0 && `, have the outcome ${filter.outcomes.map(outcomeWord).join(" or ")}`}
+      {filter.outcomes.length > 0 && `, have the outcome ${filter.outcomes.map(outcomeName).join(" or ")}`}
       {filter.attempts > 0 && `, had at least ${filter.attempts} attempts`}
       {filter.age !== "" && `, were first claimed at least ${filter.age} ago`}
       {filter.prefix !== "" && (
         <>
-          , with IDs that start with <Foreign text={filter.prefix} />
+          , with IDs that start with <EscapedCode text={filter.prefix} />
         </>
       )}
     </>

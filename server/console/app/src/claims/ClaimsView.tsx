@@ -3,23 +3,23 @@ import { Alert, Button, Group, Loader, Text, TextInput } from "@mantine/core";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { CircleCheck, ListFilter, SearchX } from "lucide-react";
 import { useCallback, useEffect, useMemo, useRef, useState, type ReactNode, type SubmitEvent } from "react";
-import { can } from "../api/session";
-import { FirstClaim } from "../app/FirstClaim";
+import { hasScope } from "../api/session";
+import { ExampleClaim } from "../app/FirstClaim";
 import { Empty, Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { livePagesMax, useLiveList } from "../app/settings";
+import { ErrorAlert } from "../app/ProblemNote";
+import { maxAutoRefreshPages, useListAutoRefresh } from "../app/settings";
 import { useFocusOnSlash } from "../app/shortcuts";
-import { Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, type State } from "../gen/warifu/v1/claim_pb";
-import { count } from "../words/bytes";
-import { assignmentOf, shownOf, useAssigned, type Whose, WhoseControl } from "./Assigned";
-import { Bulk } from "./Bulk";
-import { ClaimDrawer, type Which } from "./Drawer";
-import { asked, everything, type Filter, fromTyped, toTyped } from "./filter";
+import { formatCount } from "../words/bytes";
+import { assignmentOf, filterByAssignment, useAssignments, type AssignmentFilter, AssignmentFilterControl } from "./Assigned";
+import { BulkActions } from "./Bulk";
+import { ClaimDrawer, type ClaimId } from "./Drawer";
+import { toRequest, emptyFilter, type Filter, parseFilter, formatFilter } from "./filter";
 import { SavedViews } from "./SavedViews";
-import { ClaimsTable, keyOf } from "./Table";
+import { ClaimsTable, claimKey } from "./Table";
 
 const pageSize = 200;
 
@@ -32,27 +32,27 @@ function useClaims(
     "pageToken"
   >
 > {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   return useInfiniteQuery(
     ClaimAdminService.method.listClaims,
     {
       tenant,
-      ...asked(filter),
+      ...toRequest(filter),
       states: [...filter.states],
       pageSize,
       pageToken: "",
     },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
 }
 
 /** So many claims fill a window; with fewer the next page is asked for. */
-const enough = 50;
+const minRows = 50;
 /** Where a claim is now; its place of before where it is gone. */
 export function rowOf(claims: readonly ClaimRecord[], current: { readonly key: string; readonly row: number }): number {
-  const there = claims[current.row];
-  if (current.row < 0 || (there !== undefined && keyOf(there) === current.key)) return current.row;
-  const found = claims.findIndex((claim) => keyOf(claim) === current.key);
+  const atRow = claims[current.row];
+  if (current.row < 0 || (atRow !== undefined && claimKey(atRow) === current.key)) return current.row;
+  const found = claims.findIndex((claim) => claimKey(claim) === current.key);
   return found >= 0 ? found : Math.min(current.row, claims.length - 1);
 }
 
@@ -61,14 +61,14 @@ export interface ClaimsViewProps {
   readonly intro: string;
   readonly filter: Filter;
   readonly onFilter: (filter: Filter) => void;
-  readonly open: Which | null;
-  readonly onOpen: (which: Which | null) => void;
+  readonly open: ClaimId | null;
+  readonly onOpen: (claimId: ClaimId | null) => void;
   /** A view that is always of these states, such as the queue of those in doubt. */
   readonly fixed?: readonly State[];
   /** A queue: who looks after its claims is said, and may be chosen. */
-  readonly queue?: { readonly whose: Whose; readonly onWhose: (whose: Whose) => void };
+  readonly queue?: { readonly assignment: AssignmentFilter; readonly onAssignmentChange: (assignment: AssignmentFilter) => void };
   /** Parts of the address that say nothing to us, so that more is shown than was meant; "" for none. */
-  readonly unread?: string;
+  readonly ignoredParams?: string;
 }
 
 export function ClaimsView({
@@ -80,103 +80,103 @@ export function ClaimsView({
   onOpen,
   fixed,
   queue,
-  unread = "",
+  ignoredParams = "",
 }: ClaimsViewProps): ReactNode {
-  const { session } = useWho();
+  const { session } = useAuth();
   const effective = useMemo(() => (fixed === undefined ? filter : { ...filter, states: fixed }), [filter, fixed]);
-  const asked = useClaims(effective);
-  const assigned = useAssigned(queue !== undefined);
-  const whose = queue?.whose ?? "all";
+  const query = useClaims(effective);
+  const assignments = useAssignments(queue !== undefined);
+  const assignment = queue?.assignment ?? "all";
   // Until it is known who looks after which, all would seem to be nobody's.
-  const listed = whose === "all" || assigned.known ? asked.data : undefined;
+  const listed = assignment === "all" || assignments.loaded ? query.data : undefined;
   const claims = useMemo(
-    () => shownOf(listed?.pages.flatMap((page) => page.claims) ?? [], assigned.all, whose),
-    [listed, assigned.all, whose],
+    () => filterByAssignment(listed?.pages.flatMap((page) => page.claims) ?? [], assignments.byClaim, assignment),
+    [listed, assignments.byClaim, assignment],
   );
   // The row that keys act on is a claim: when others come before it, it is still that one.
   const [current, setCurrent] = useState<{ readonly key: string; readonly row: number }>({ key: "", row: -1 });
-  const at = rowOf(claims, current);
-  const setAt = (row: number): void => {
+  const activeRow = rowOf(claims, current);
+  const setActiveRow = (row: number): void => {
     const claim = claims[row];
-    setCurrent({ key: claim === undefined ? "" : keyOf(claim), row });
+    setCurrent({ key: claim === undefined ? "" : claimKey(claim), row });
   };
-  const [chosen, setChosen] = useState<ReadonlyMap<string, ClaimRecord>>(new Map());
+  const [selected, setSelected] = useState<ReadonlyMap<string, ClaimRecord>>(new Map());
   // What was chosen among other claims, and is out of sight now, is not acted on.
-  const shown = `${toTyped(effective)} ${whose}`;
-  const [chosenIn, setChosenIn] = useState(shown);
-  if (chosenIn !== shown) {
-    setChosenIn(shown);
-    setChosen(new Map());
+  const listKey = `${formatFilter(effective)} ${assignment}`;
+  const [selectionKey, setSelectionKey] = useState(listKey);
+  if (selectionKey !== listKey) {
+    setSelectionKey(listKey);
+    setSelected(new Map());
     setCurrent({ key: "", row: -1 });
   }
-  const { fetchNextPage, hasNextPage, isFetchingNextPage } = asked;
+  const { fetchNextPage, hasNextPage, isFetchingNextPage } = query;
   // After an error, paging waits for a refresh: the table would request the same page again at once.
-  const failed = asked.error !== null;
-  const more = useCallback(() => {
+  const failed = query.error !== null;
+  const loadMore = useCallback(() => {
     if (hasNextPage && !isFetchingNextPage && !failed) void fetchNextPage({ cancelRefetch: false });
   }, [fetchNextPage, hasNextPage, isFetchingNextPage, failed]);
   // A page holds few claims, or none, where what is looked for is rare: that is not the end.
-  const few = claims.length < enough && !failed;
+  const needsMoreRows = claims.length < minRows && !failed;
   const pages = listed?.pages.length ?? 0;
   useEffect(() => {
-    if (few && pages > 0) more();
-  }, [few, more, pages]);
-  const choose = (claim: ClaimRecord, on: boolean): void => {
-    const next = new Map(chosen);
-    if (on) next.set(keyOf(claim), claim);
-    else next.delete(keyOf(claim));
-    setChosen(next);
+    if (needsMoreRows && pages > 0) loadMore();
+  }, [needsMoreRows, loadMore, pages]);
+  const select = (claim: ClaimRecord, on: boolean): void => {
+    const next = new Map(selected);
+    if (on) next.set(claimKey(claim), claim);
+    else next.delete(claimKey(claim));
+    setSelected(next);
   };
-  const decides = can(session, "resolve");
+  const canResolve = hasScope(session, "resolve");
   return (
-    <Page title={title} intro={intro} beside={queue !== undefined && <WhoseControl {...queue} />}>
-      <Search key={toTyped(filter)} filter={filter} onFilter={onFilter} fixed={fixed !== undefined} />
-      {unread !== "" && (
+    <Page title={title} intro={intro} actions={queue !== undefined && <AssignmentFilterControl {...queue} />}>
+      <Search key={formatFilter(filter)} filter={filter} onFilter={onFilter} fixed={fixed !== undefined} />
+      {ignoredParams !== "" && (
         <Alert color="yellow" title="Unrecognized filter in the URL">
-          <Foreign text={unread} /> was ignored, so the list may show more than you intended. Search again to continue.
+          <EscapedCode text={ignoredParams} /> was ignored, so the list may show more than you intended. Search again to continue.
         </Alert>
       )}
-      {assigned.error !== null && <ProblemNote error={assigned.error} again={assigned.refetch} />}
+      {assignments.error !== null && <ErrorAlert error={assignments.error} onRetry={assignments.refetch} />}
       {fixed === undefined && <SavedViews filter={filter} onFilter={onFilter} />}
       <Group justify="space-between" gap="xs" mih={30} my={-6}>
         <Text size="sm" fw={500} aria-live="polite">
-          {asked.isPending && "Loading…"}
+          {query.isPending && "Loading…"}
           {listed !== undefined &&
-            `${count(claims.length)}${hasNextPage ? "+" : ""} ${claims.length === 1 ? "claim" : "claims"}`}
-          {hasNextPage && few && ", still searching…"}
-          {chosen.size > 0 && `, ${count(chosen.size)} selected`}
-          {pages > livePagesMax && ". Auto-refresh is off for long lists."}
+            `${formatCount(claims.length)}${hasNextPage ? "+" : ""} ${claims.length === 1 ? "claim" : "claims"}`}
+          {hasNextPage && needsMoreRows && ", still searching…"}
+          {selected.size > 0 && `, ${formatCount(selected.size)} selected`}
+          {pages > maxAutoRefreshPages && ". Auto-refresh is off for long lists."}
         </Text>
-        {decides && unread === "" && (whose === "all" || chosen.size > 0) && (
-          <Bulk
-            key={shown} // what was counted or chosen is not confirmed for other claims
+        {canResolve && ignoredParams === "" && (assignment === "all" || selected.size > 0) && (
+          <BulkActions
+            key={listKey} // what was counted or chosen is not confirmed for other claims
             filter={effective}
-            chosen={chosen}
+            selected={selected}
             done={() => {
-              setChosen(new Map());
-              void asked.refetch();
+              setSelected(new Map());
+              void query.refetch();
             }}
           />
         )}
       </Group>
-      {asked.error !== null && <ProblemNote error={asked.error} again={() => void asked.refetch()} />}
-      {asked.isPending && <Loader aria-label="Loading" />}
+      {query.error !== null && <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />}
+      {query.isPending && <Loader aria-label="Loading" />}
       {listed !== undefined && claims.length === 0 && !hasNextPage && (
-        <Nothing filter={filter} fixed={fixed !== undefined} whose={whose} />
+        <NoClaims filter={filter} fixed={fixed !== undefined} assignment={assignment} />
       )}
       {claims.length > 0 && (
         <ClaimsTable
           claims={claims}
-          at={at}
-          onAt={setAt}
+          activeRow={activeRow}
+          onActiveRowChange={setActiveRow}
           onOpen={({ consumer, eventId }) => onOpen({ consumer, eventId })}
-          more={hasNextPage ? more : undefined}
-          chosen={new Set(chosen.keys())}
-          onChoose={decides ? choose : undefined}
-          assigneeOf={assigned.known ? (claim) => assignmentOf(assigned.all, claim)?.assignee ?? "" : undefined}
+          onLoadMore={hasNextPage ? loadMore : undefined}
+          selected={new Set(selected.keys())}
+          onSelect={canResolve ? select : undefined}
+          assigneeOf={assignments.loaded ? (claim) => assignmentOf(assignments.byClaim, claim)?.assignee ?? "" : undefined}
         />
       )}
-      <ClaimDrawer which={open} onClose={() => onOpen(null)}>
+      <ClaimDrawer claimId={open} onClose={() => onOpen(null)}>
         <Link to="/events" search={{ id: open?.eventId }}>
           Show all consumers
         </Link>
@@ -192,17 +192,17 @@ interface SearchProps {
 }
 
 function Search({ filter, onFilter, fixed }: SearchProps): ReactNode {
-  const [typed, setTyped] = useState(() => toTyped(filter));
-  const [why, setWhy] = useState("");
+  const [typed, setTyped] = useState(() => formatFilter(filter));
+  const [error, setError] = useState("");
   const field = useRef<HTMLInputElement>(null);
   const navigate = useNavigate();
   useFocusOnSlash(field);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
-    const read = fromTyped(typed);
-    setWhy(read.ok ? "" : read.why);
-    if ("filter" in read) onFilter(read.filter);
-    if ("eventId" in read) void navigate({ to: "/events", search: { id: read.eventId } });
+    const parsed = parseFilter(typed);
+    setError(parsed.ok ? "" : parsed.error);
+    if ("filter" in parsed) onFilter(parsed.filter);
+    if ("eventId" in parsed) void navigate({ to: "/events", search: { id: parsed.eventId } });
   };
   return (
     <form onSubmit={submit} role="search" aria-label="Claims">
@@ -220,13 +220,13 @@ function Search({ filter, onFilter, fixed }: SearchProps): ReactNode {
           }
           description="Enter an event ID to open its history, or filter as in the example. Attempts and age are minimums; id is a prefix and comes last."
           inputWrapperOrder={["input", "description", "error"]}
-          error={why === "" ? undefined : why}
+          error={error === "" ? undefined : error}
           value={typed}
           onChange={(event) => setTyped(event.currentTarget.value)}
         />
         <Button type="submit">Search</Button>
-        {toTyped(filter) !== "" && (
-          <Button variant="default" onClick={() => onFilter(everything)}>
+        {formatFilter(filter) !== "" && (
+          <Button variant="default" onClick={() => onFilter(emptyFilter)}>
             Clear
           </Button>
         )}
@@ -235,15 +235,15 @@ function Search({ filter, onFilter, fixed }: SearchProps): ReactNode {
   );
 }
 
-interface NothingProps {
+interface NoClaimsProps {
   readonly filter: Filter;
   readonly fixed: boolean;
-  readonly whose: Whose;
+  readonly assignment: AssignmentFilter;
 }
 
-function Nothing({ filter, fixed, whose }: NothingProps): ReactNode {
-  if (whose !== "all") return <Empty title={whose === "nobody" ? "No unassigned claims" : "No assigned claims"} />;
-  if (toTyped(filter) !== "") {
+function NoClaims({ filter, fixed, assignment }: NoClaimsProps): ReactNode {
+  if (assignment !== "all") return <Empty title={assignment === "nobody" ? "No unassigned claims" : "No assigned claims"} />;
+  if (formatFilter(filter) !== "") {
     return (
       <Empty title="No matching claims" icon={SearchX}>
         IDs are case-sensitive, and expired claims are deleted.
@@ -256,7 +256,7 @@ function Nothing({ filter, fixed, whose }: NothingProps): ReactNode {
       <Text size="sm" mb="xs" ta="center">
         Set WARIFU_API_KEY to your key and claim an event:
       </Text>
-      <FirstClaim />
+      <ExampleClaim />
     </Empty>
   );
 }

@@ -1,18 +1,18 @@
 import { Button, Code, CopyButton, Group, Stack, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { apiUrl } from "../app/base";
-import { useWho } from "../app/who";
-import { copies } from "./copy";
+import { useAuth } from "../app/who";
+import { lookupSnippets } from "./copy";
 
 /** The same look-up elsewhere. The key is not here: it comes from the environment. */
 export function CopyAs({ consumer, eventId }: { readonly consumer: string; readonly eventId: string }): ReactNode {
-  const { tenant } = useWho();
-  const all = copies(apiUrl, consumer, eventId, tenant);
+  const { tenant } = useAuth();
+  const snippets = lookupSnippets(apiUrl, consumer, eventId, tenant);
   const rows: readonly (readonly [string, string])[] = [
-    ["Command line", all.cli],
-    ["curl", all.curl],
-    ["Go", all.go],
-    ["TypeScript", all.typescript],
+    ["Command line", snippets.cli],
+    ["curl", snippets.curl],
+    ["Go", snippets.go],
+    ["TypeScript", snippets.typescript],
   ];
   return (
     <Stack>

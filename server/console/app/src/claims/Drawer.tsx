@@ -2,24 +2,24 @@ import { create } from "@bufbuild/protobuf";
 import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Code, Drawer, Group, List, Loader, Stack, Tabs, Table, Text, Title } from "@mantine/core";
 import { type ReactNode } from "react";
-import { ProblemNote } from "../app/ProblemNote";
-import { At, Foreign, Prose } from "../app/Shown";
-import { useLive } from "../app/settings";
+import { ErrorAlert } from "../app/ProblemNote";
+import { DateTime, EscapedCode, EscapedText } from "../app/Shown";
+import { useAutoRefresh } from "../app/settings";
 import { useNow } from "../app/useNow";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, ClaimService, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { DroppedNotice, History } from "../history/History";
 import { useHistories } from "../history/load";
-import { lossLabel, stateColor, stateLabel, takeoverLabel } from "../words/claim";
-import { Act } from "./Act";
-import { LookedAfter } from "./Assigned";
+import { leaseLossLabel, stateColor, stateLabel, takeoverLabel } from "../words/claim";
+import { ClaimActions } from "./Act";
+import { ClaimAssignee } from "./Assigned";
 import { CopyAs } from "./CopyAs";
 import { explain } from "./explain";
-import { Result } from "./Result";
+import { ClaimResult } from "./Result";
 
 /** Which claim is looked at. */
-export interface Which {
+export interface ClaimId {
   readonly consumer: string;
   readonly eventId: string;
 }
@@ -27,51 +27,51 @@ export interface Which {
 const absent = create(ClaimRecordSchema, { state: State.ABSENT });
 
 /** A claim as it is now; undefined before an answer. Keys of the platform see no results, so they ask for a list of one. */
-function useRecord(which: Which): { record: ClaimRecord | undefined; error: unknown; refetch: () => void } {
-  const { session, tenant } = useWho();
-  const live = useLive();
-  const own = useQuery(
+function useRecord(claimId: ClaimId): { record: ClaimRecord | undefined; error: unknown; refetch: () => void } {
+  const { session, tenant } = useAuth();
+  const refresh = useAutoRefresh();
+  const lookupQuery = useQuery(
     ClaimService.method.lookup,
-    { consumer: which.consumer, eventId: which.eventId },
-    { ...live, enabled: !session.platform },
+    { consumer: claimId.consumer, eventId: claimId.eventId },
+    { ...refresh, enabled: !session.platform },
   );
-  const other = useQuery(
+  const listQuery = useQuery(
     ClaimAdminService.method.listClaims,
-    { tenant, consumer: which.consumer, eventIdPrefix: which.eventId, pageSize: 1 },
-    { ...live, enabled: session.platform },
+    { tenant, consumer: claimId.consumer, eventIdPrefix: claimId.eventId, pageSize: 1 },
+    { ...refresh, enabled: session.platform },
   );
-  const asked = session.platform ? other : own;
-  const first = other.data?.claims[0];
-  const found = session.platform ? (first?.eventId === which.eventId ? first : undefined) : own.data?.record;
+  const query = session.platform ? listQuery : lookupQuery;
+  const first = listQuery.data?.claims[0];
+  const found = session.platform ? (first?.eventId === claimId.eventId ? first : undefined) : lookupQuery.data?.record;
   return {
-    record: asked.data === undefined ? undefined : (found ?? absent),
-    error: asked.error,
-    refetch: () => void asked.refetch(),
+    record: query.data === undefined ? undefined : (found ?? absent),
+    error: query.error,
+    refetch: () => void query.refetch(),
   };
 }
 
 interface ClaimDrawerProps {
-  readonly which: Which | null;
+  readonly claimId: ClaimId | null;
   readonly onClose: () => void;
   /** Shown beside the heading of the history. */
   readonly children?: ReactNode;
 }
 
-export function ClaimDrawer({ which, onClose, children }: ClaimDrawerProps): ReactNode {
+export function ClaimDrawer({ claimId, onClose, children }: ClaimDrawerProps): ReactNode {
   return (
     <Drawer
-      opened={which !== null}
+      opened={claimId !== null}
       onClose={onClose}
       position="right"
       size="xl"
       title={
         <Text span fw={600} size="lg">
-          {which !== null && <Foreign text={which.eventId} />}
+          {claimId !== null && <EscapedCode text={claimId.eventId} />}
         </Text>
       }
     >
-      {which !== null && (
-        <Claim key={`${which.consumer}\n${which.eventId}`} which={which}>
+      {claimId !== null && (
+        <Claim key={`${claimId.consumer}\n${claimId.eventId}`} claimId={claimId}>
           {children}
         </Claim>
       )}
@@ -79,44 +79,44 @@ export function ClaimDrawer({ which, onClose, children }: ClaimDrawerProps): Rea
   );
 }
 
-function Claim({ which, children }: { readonly which: Which; readonly children: ReactNode }): ReactNode {
-  const { record, error, refetch } = useRecord(which);
-  const found = useHistories(which.eventId, which.consumer);
+function Claim({ claimId, children }: { readonly claimId: ClaimId; readonly children: ReactNode }): ReactNode {
+  const { record, error, refetch } = useRecord(claimId);
+  const historyQuery = useHistories(claimId.eventId, claimId.consumer);
   const now = useNow();
   const reload = (): void => {
     refetch();
-    void found.refetch();
+    void historyQuery.refetch();
   };
-  const problem = error !== null && <ProblemNote error={error} again={reload} />;
-  if (record === undefined) return problem === false ? <Loader aria-label="Loading" /> : problem;
+  const errorAlert = error !== null && <ErrorAlert error={error} onRetry={reload} />;
+  if (record === undefined) return errorAlert === false ? <Loader aria-label="Loading" /> : errorAlert;
   const stored = record.state !== State.ABSENT;
-  const history = found.data?.histories[0];
+  const history = historyQuery.data?.histories[0];
   // An open form stays mounted when a refresh fails or the record disappears.
   return (
     <Stack>
-      {problem}
+      {errorAlert}
       <Group gap="xs">
         <Text fw={500} style={{ overflowWrap: "anywhere" }}>
-          <Prose text={which.consumer} />
+          <EscapedText text={claimId.consumer} />
         </Text>
         <Badge color={stateColor(record.state)} variant="light" mr="auto">
           {stateLabel(record.state)}
         </Badge>
-        <Act record={record} done={reload} />
+        <ClaimActions record={record} done={reload} />
       </Group>
-      <Why record={record} now={now} />
-      <LookedAfter record={record} now={now} />
+      <NextDecision record={record} now={now} />
+      <ClaimAssignee record={record} now={now} />
       <Group justify="space-between" fz="sm" mt="xs">
         <Title order={3} size="h5">
           History
         </Title>
         {children}
       </Group>
-      {found.error !== null && error === null && <ProblemNote error={found.error} again={reload} />}
-      {found.isPending && <Loader size="sm" aria-label="Loading" />}
-      <DroppedNotice until={found.data?.droppedUntil} />
-      {history !== undefined && <History of={history} now={now} />}
-      {found.data?.histories.length === 0 && (
+      {historyQuery.error !== null && error === null && <ErrorAlert error={historyQuery.error} onRetry={reload} />}
+      {historyQuery.isPending && <Loader size="sm" aria-label="Loading" />}
+      <DroppedNotice until={historyQuery.data?.droppedUntil} />
+      {history !== undefined && <History history={history} now={now} />}
+      {historyQuery.data?.histories.length === 0 && (
         <Text size="sm" c="dimmed">
           No history is stored for this event and consumer.
         </Text>
@@ -138,7 +138,7 @@ function Details({ record, now }: { readonly record: ClaimRecord; readonly now: 
         <Tabs.Tab value="copy">Copy as</Tabs.Tab>
       </Tabs.List>
       <Tabs.Panel value="result" pt="md">
-        <Result record={record} />
+        <ClaimResult record={record} />
       </Tabs.Panel>
       <Tabs.Panel value="fields" pt="md">
         <Fields record={record} now={now} />
@@ -150,7 +150,7 @@ function Details({ record, now }: { readonly record: ClaimRecord; readonly now: 
   );
 }
 
-function Why({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {
+function NextDecision({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {
   const { decision, sentences, advice } = explain(record, now);
   return (
     <Alert color={advice.length > 0 ? "red" : "blue"} title={`The next claim returns ${decision}`} role="note">
@@ -171,18 +171,18 @@ function Why({ record, now }: { readonly record: ClaimRecord; readonly now: numb
 function Fields({ record: r, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {
   const rows: readonly (readonly [string, ReactNode])[] = [
     ["Consumer", r.consumer],
-    ["Event ID", <Foreign key="id" text={r.eventId} />],
+    ["Event ID", <EscapedCode key="id" text={r.eventId} />],
     ["State", stateLabel(r.state)],
     ["Attempt", `${r.attempt}: ${takeoverLabel(r.takeover)}`],
     ["Attempt ID", <Code key="attempt">{r.attemptId === "" ? "–" : r.attemptId}</Code>],
     ["Fencing token", <Code key="fence">{String(r.fence)}</Code>],
     ["Digest schemes", r.digestSchemes.join(", ") || "none"],
-    ["On lease expiry", lossLabel(r.onLeaseLoss)],
-    ["Event time", <At key="event" at={r.eventTime} now={now} />],
-    ["First claimed", <At key="claimed" at={r.claimedAt} now={now} />],
-    ["Last granted", <At key="granted" at={r.grantedAt} now={now} />],
-    ["Lease expires", <At key="lease" at={r.leaseUntil} now={now} />],
-    ["Record expires", <At key="expires" at={r.expiresAt} now={now} />],
+    ["On lease expiry", leaseLossLabel(r.onLeaseLoss)],
+    ["Event time", <DateTime key="event" at={r.eventTime} now={now} />],
+    ["First claimed", <DateTime key="claimed" at={r.claimedAt} now={now} />],
+    ["Last granted", <DateTime key="granted" at={r.grantedAt} now={now} />],
+    ["Lease expires", <DateTime key="lease" at={r.leaseUntil} now={now} />],
+    ["Record expires", <DateTime key="expires" at={r.expiresAt} now={now} />],
   ];
   return (
     <Table variant="vertical" withRowBorders={false}>

@@ -1,26 +1,26 @@
 import { Alert, Button, Code, Group, ScrollArea, SegmentedControl, Stack, Table, Text } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { Foreign } from "../app/Shown";
+import { EscapedCode } from "../app/Shown";
 import { useSettings } from "../app/settings";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { State, type ClaimRecord, type StoredResult } from "../gen/warifu/v1/claim_pb";
-import { hexdump, size, utf8 } from "../words/bytes";
+import { hexdump, formatBytes, decodeUtf8 } from "../words/bytes";
 import { omittedLabel, outcomeLabel } from "../words/claim";
-import { parse } from "../words/json";
-import { Tree } from "./Tree";
+import { parseJson } from "../words/json";
+import { JsonTree } from "./Tree";
 
 /** How a result is shown. */
-type Form = "JSON" | "text" | "hex";
+type Format = "JSON" | "text" | "hex";
 
 /** What duplicates are answered with. */
-export function Result({ record }: { readonly record: ClaimRecord }): ReactNode {
-  const { session } = useWho();
-  const { privacy } = useSettings();
-  const [asked, setAsked] = useState(false);
-  const [was, setWas] = useState(privacy);
-  if (was !== privacy) {
-    setWas(privacy);
-    setAsked(false); // hidden anew is hidden
+export function ClaimResult({ record }: { readonly record: ClaimRecord }): ReactNode {
+  const { session } = useAuth();
+  const { hideResults } = useSettings();
+  const [revealed, setRevealed] = useState(false);
+  const [wasHidden, setWasHidden] = useState(hideResults);
+  if (wasHidden !== hideResults) {
+    setWasHidden(hideResults);
+    setRevealed(false); // hidden anew is hidden
   }
   const { result } = record;
   if (record.state !== State.COMPLETED || result === undefined) {
@@ -31,43 +31,43 @@ export function Result({ record }: { readonly record: ClaimRecord }): ReactNode 
   if (session.platform) {
     return <Alert>Platform admin keys cannot read results. Sign in with a tenant key that has the read scope.</Alert>;
   }
-  if (privacy && !asked) {
+  if (hideResults && !revealed) {
     return (
       <Group>
-        <Text c="dimmed">Results are hidden ({size(result.result.length)}).</Text>
-        <Button variant="default" size="xs" onClick={() => setAsked(true)}>
+        <Text c="dimmed">Results are hidden ({formatBytes(result.result.length)}).</Text>
+        <Button variant="default" size="xs" onClick={() => setRevealed(true)}>
           Show result
         </Button>
       </Group>
     );
   }
-  return <Shown result={result} />;
+  return <ResultViewer result={result} />;
 }
 
-function Shown({ result }: { readonly result: StoredResult }): ReactNode {
-  const text = utf8(result.result);
-  const tree = text === undefined ? undefined : parse(text);
-  const forms: Form[] = tree !== undefined ? ["JSON", "text", "hex"] : text !== undefined ? ["text", "hex"] : ["hex"];
-  const [chosen, setChosen] = useState<Form | undefined>();
-  const form = chosen !== undefined && forms.includes(chosen) ? chosen : (forms[0] ?? "hex");
+function ResultViewer({ result }: { readonly result: StoredResult }): ReactNode {
+  const text = decodeUtf8(result.result);
+  const tree = text === undefined ? undefined : parseJson(text);
+  const formats: Format[] = tree !== undefined ? ["JSON", "text", "hex"] : text !== undefined ? ["text", "hex"] : ["hex"];
+  const [selected, setSelected] = useState<Format | undefined>();
+  const format = selected !== undefined && formats.includes(selected) ? selected : (formats[0] ?? "hex");
   const metadata = Object.entries(result.metadata);
   return (
     <Stack>
       <Group justify="space-between">
         <Text size="sm">
-          {outcomeLabel(result.outcome)}, {size(result.result.length)}
-          {result.contentType !== "" && <>, {<Foreign text={result.contentType} />}</>}
+          {outcomeLabel(result.outcome)}, {formatBytes(result.result.length)}
+          {result.contentType !== "" && <>, {<EscapedCode text={result.contentType} />}</>}
         </Text>
-        <SegmentedControl size="xs" data={forms} value={form} onChange={setChosen} aria-label="Result format" />
+        <SegmentedControl size="xs" data={formats} value={format} onChange={setSelected} aria-label="Result format" />
       </Group>
       <ScrollArea.Autosize mah={420}>
         {result.result.length === 0 ? (
           <Text c="dimmed">The result is empty.</Text>
-        ) : form === "JSON" && tree !== undefined ? (
-          <Tree json={tree} />
-        ) : form === "text" && text !== undefined ? (
+        ) : format === "JSON" && tree !== undefined ? (
+          <JsonTree json={tree} />
+        ) : format === "text" && text !== undefined ? (
           <Code block style={{ whiteSpace: "pre-wrap" }}>
-            <Foreign text={text.slice(0, textMax)} lines />
+            <EscapedCode text={text.slice(0, textMax)} multiline />
             {text.length > textMax && `\n… ${text.length - textMax} more characters`}
           </Code>
         ) : (
@@ -80,10 +80,10 @@ function Shown({ result }: { readonly result: StoredResult }): ReactNode {
             {metadata.map(([name, value]) => (
               <Table.Tr key={name}>
                 <Table.Th>
-                  <Foreign text={name} />
+                  <EscapedCode text={name} />
                 </Table.Th>
                 <Table.Td>
-                  <Foreign text={value} />
+                  <EscapedCode text={value} />
                 </Table.Td>
               </Table.Tr>
             ))}

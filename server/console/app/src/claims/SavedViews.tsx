@@ -1,8 +1,8 @@
 import { ActionIcon, Button, Group, TextInput } from "@mantine/core";
 import { useLocalStorage } from "@mantine/hooks";
 import { useState, type ReactNode } from "react";
-import { useWho } from "../app/who";
-import { type Filter, fromTyped, toTyped } from "./filter";
+import { useAuth } from "../app/who";
+import { type Filter, parseFilter, formatFilter } from "./filter";
 
 /** A filter with a name, kept in this browser for one tenant: it has that tenant's consumers and IDs. */
 interface View {
@@ -19,17 +19,17 @@ export function SavedViews({
   readonly filter: Filter;
   readonly onFilter: (filter: Filter) => void;
 }): ReactNode {
-  const { session, tenant } = useWho();
+  const { session, tenant } = useAuth();
   const [views, setViews] = useLocalStorage<readonly View[]>({
     key: `warifu-views/${session.platform ? tenant : session.tenant}`,
     defaultValue: [],
     getInitialValueInEffect: false,
   });
   const [name, setName] = useState<string | null>(null);
-  const typed = toTyped(filter);
+  const typed = formatFilter(filter);
   const open = (view: View): void => {
-    const read = fromTyped(view.typed);
-    if ("filter" in read) onFilter(read.filter);
+    const parsed = parseFilter(view.typed);
+    if ("filter" in parsed) onFilter(parsed.filter);
   };
   if (views.length === 0 && typed === "") return null;
   return (

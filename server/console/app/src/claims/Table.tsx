@@ -1,64 +1,64 @@
 import { timestampNow } from "@bufbuild/protobuf/wkt";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { memo, useEffect, useRef, type KeyboardEvent, type ReactNode } from "react";
-import { Foreign, Prose } from "../app/Shown";
+import { EscapedCode, EscapedText } from "../app/Shown";
 import { type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { stateColor, stateLabel } from "../words/claim";
-import { millis, relative } from "../words/time";
-import { visible } from "../words/visible";
+import { toMillis, formatRelative } from "../words/time";
+import { escapeInvisible } from "../words/visible";
 import classes from "./Table.module.css";
 
 interface TableProps {
   readonly claims: readonly ClaimRecord[];
   /** The row that keys act on. */
-  readonly at: number;
-  readonly onAt: (row: number) => void;
+  readonly activeRow: number;
+  readonly onActiveRowChange: (row: number) => void;
   readonly onOpen: (claim: ClaimRecord) => void;
   /** Asks for more rows, where there are more. */
-  readonly more: (() => void) | undefined;
-  readonly chosen: ReadonlySet<string>;
-  readonly onChoose: ((claim: ClaimRecord, on: boolean) => void) | undefined;
+  readonly onLoadMore: (() => void) | undefined;
+  readonly selected: ReadonlySet<string>;
+  readonly onSelect: ((claim: ClaimRecord, on: boolean) => void) | undefined;
   /** Who looks after a claim, in a queue; "": nobody. */
   readonly assigneeOf?: ((claim: ClaimRecord) => string) | undefined;
 }
 
 /** What tells claims of a list apart. Consumers have no such character. */
-export function keyOf(claim: { readonly consumer: string; readonly eventId: string }): string {
+export function claimKey(claim: { readonly consumer: string; readonly eventId: string }): string {
   return `${claim.consumer}\n${claim.eventId}`;
 }
 
 const rowHeight = 40;
 
 /** Rows of which only those in sight are drawn: a hundred thousand scroll as ten do. */
-export function ClaimsTable({ claims, at, onAt, onOpen, more, chosen, onChoose, assigneeOf }: TableProps): ReactNode {
+export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLoadMore, selected, onSelect, assigneeOf }: TableProps): ReactNode {
   const frame = useRef<HTMLDivElement>(null);
   // eslint-disable-next-line react-hooks/incompatible-library -- nothing here is memoized by a compiler
-  const rows = useVirtualizer({
+  const virtualizer = useVirtualizer({
     count: claims.length,
     getScrollElement: () => frame.current,
     estimateSize: () => rowHeight,
     overscan: 6,
   });
-  const items = rows.getVirtualItems();
+  const items = virtualizer.getVirtualItems();
   const last = items.at(-1)?.index ?? -1;
   useEffect(() => {
-    if (last >= claims.length - 20 && claims.length > 0) more?.();
-  }, [last, claims.length, more]);
+    if (last >= claims.length - 20 && claims.length > 0) onLoadMore?.();
+  }, [last, claims.length, onLoadMore]);
   // Not when rows are added: whoever scrolls on would be thrown back with each page.
   useEffect(() => {
-    if (at >= 0) rows.scrollToIndex(at);
-  }, [at, rows]);
+    if (activeRow >= 0) virtualizer.scrollToIndex(activeRow);
+  }, [activeRow, virtualizer]);
 
-  const keys = (event: KeyboardEvent): void => {
+  const onKeyDown = (event: KeyboardEvent): void => {
     const step = event.key === "j" || event.key === "ArrowDown" ? 1 : event.key === "k" || event.key === "ArrowUp" ? -1 : 0;
-    const here = claims[at];
-    if (step !== 0) onAt(Math.max(0, Math.min(claims.length - 1, at + step)));
-    else if (event.key === "Enter" && here !== undefined) onOpen(here);
-    else if (event.key === "x" && here !== undefined && onChoose !== undefined) onChoose(here, !chosen.has(keyOf(here)));
+    const activeClaim = claims[activeRow];
+    if (step !== 0) onActiveRowChange(Math.max(0, Math.min(claims.length - 1, activeRow + step)));
+    else if (event.key === "Enter" && activeClaim !== undefined) onOpen(activeClaim);
+    else if (event.key === "x" && activeClaim !== undefined && onSelect !== undefined) onSelect(activeClaim, !selected.has(claimKey(activeClaim)));
     else return;
     event.preventDefault();
   };
-  const now = Math.ceil(millis(timestampNow()) / 1000) * 1000; // the same for a second, so that cells stay
+  const now = Math.ceil(toMillis(timestampNow()) / 1000) * 1000; // the same for a second, so that cells stay
   return (
     <div
       ref={frame}
@@ -67,9 +67,9 @@ export function ClaimsTable({ claims, at, onAt, onOpen, more, chosen, onChoose, 
       role="grid"
       aria-label="Claims"
       aria-rowcount={claims.length + 1}
-      aria-activedescendant={claims[at] === undefined ? undefined : `claim-${at}`}
+      aria-activedescendant={claims[activeRow] === undefined ? undefined : `claim-${activeRow}`}
       tabIndex={0}
-      onKeyDown={keys}
+      onKeyDown={onKeyDown}
       data-claims
     >
       <div role="row" aria-rowindex={1} className={`${classes["row"] ?? ""} ${classes["head"] ?? ""}`}>
@@ -80,32 +80,32 @@ export function ClaimsTable({ claims, at, onAt, onOpen, more, chosen, onChoose, 
         <span role="columnheader">Attempts</span>
         <span role="columnheader">Claimed</span>
       </div>
-      <div role="rowgroup" style={{ height: rows.getTotalSize(), position: "relative" }}>
+      <div role="rowgroup" style={{ height: virtualizer.getTotalSize(), position: "relative" }}>
         {items.map(({ index, start }) => {
           const claim = claims[index];
           if (claim === undefined) return null;
           return (
             <div
-              key={keyOf(claim)}
+              key={claimKey(claim)}
               id={`claim-${index}`}
               role="row"
               aria-rowindex={index + 2}
-              aria-selected={index === at}
+              aria-selected={index === activeRow}
               className={classes["row"] ?? ""}
               style={{ position: "absolute", insetInline: 0, top: start, height: rowHeight }}
               onClick={() => {
-                onAt(index);
+                onActiveRowChange(index);
                 onOpen(claim);
               }}
             >
               <span role="gridcell" onClick={(event) => event.stopPropagation()}>
-                {onChoose !== undefined && (
+                {onSelect !== undefined && (
                   <input
                     type="checkbox"
-                    className={classes["choice"] ?? ""}
-                    aria-label={`Select ${visible(claim.eventId)}`}
-                    checked={chosen.has(keyOf(claim))}
-                    onChange={(event) => onChoose(claim, event.currentTarget.checked)}
+                    className={classes["checkbox"] ?? ""}
+                    aria-label={`Select ${escapeInvisible(claim.eventId)}`}
+                    checked={selected.has(claimKey(claim))}
+                    onChange={(event) => onSelect(claim, event.currentTarget.checked)}
                     tabIndex={-1}
                   />
                 )}
@@ -131,24 +131,24 @@ const Cells = memo(function Cells({ claim, assignee, now }: CellsProps): ReactNo
   const color = `--mantine-color-${stateColor(claim.state)}-light`;
   return (
     <>
-      <span role="gridcell" className={classes["cut"] ?? ""}>
-        <Foreign text={claim.eventId} />
+      <span role="gridcell" className={classes["truncate"] ?? ""}>
+        <EscapedCode text={claim.eventId} />
       </span>
       {assignee === undefined ? (
         <span role="gridcell" className={classes["state"]} style={{ background: `var(${color})`, color: `var(${color}-color)` }}>
           {stateLabel(claim.state)}
         </span>
       ) : (
-        <span role="gridcell" className={classes["cut"] ?? ""}>
-          {assignee === "" ? "Unassigned" : <Prose text={assignee} />}
+        <span role="gridcell" className={classes["truncate"] ?? ""}>
+          {assignee === "" ? "Unassigned" : <EscapedText text={assignee} />}
         </span>
       )}
-      <span role="gridcell" className={classes["cut"] ?? ""}>
+      <span role="gridcell" className={classes["truncate"] ?? ""}>
         {claim.consumer}
       </span>
       <span role="gridcell">{claim.attempt}</span>
       <span role="gridcell" className={classes["dimmed"] ?? ""}>
-        {relative(claim.claimedAt, now)}
+        {formatRelative(claim.claimedAt, now)}
       </span>
     </>
   );

@@ -1,6 +1,6 @@
 import { Button, Text } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { Foreign } from "../app/Shown";
+import { EscapedCode } from "../app/Shown";
 import { type Json } from "../words/json";
 
 // How many levels are open at first, and how many children are drawn at once.
@@ -8,53 +8,53 @@ const openDepth = 2;
 const childrenMax = 200;
 
 /** A JSON value that opens and closes. Numbers are the digits that were written. */
-export function Tree({ json, depth = 0 }: { readonly json: Json; readonly depth?: number }): ReactNode {
+export function JsonTree({ json, depth = 0 }: { readonly json: Json; readonly depth?: number }): ReactNode {
   switch (json.kind) {
     case "string":
       return (
         <Text span size="sm" c="green">
-          “<Foreign text={json.text} />”
+          “<EscapedCode text={json.text} />”
         </Text>
       );
     case "number":
-    case "word":
+    case "literal":
       return (
         <Text span size="sm" c="blue" ff="monospace">
           {json.text}
         </Text>
       );
     case "object":
-      return <Node opens="{" closes="}" children={json.entries} depth={depth} />;
+      return <Node openBracket="{" closeBracket="}" children={json.entries} depth={depth} />;
     case "array":
-      return <Node opens="[" closes="]" children={json.items.map((item, i) => [String(i), item] as const)} depth={depth} />;
+      return <Node openBracket="[" closeBracket="]" children={json.items.map((item, i) => [String(i), item] as const)} depth={depth} />;
   }
 }
 
 interface NodeProps {
-  readonly opens: string;
-  readonly closes: string;
+  readonly openBracket: string;
+  readonly closeBracket: string;
   readonly children: readonly (readonly [string, Json])[];
   readonly depth: number;
 }
 
-function Node({ opens, closes, children, depth }: NodeProps): ReactNode {
+function Node({ openBracket, closeBracket, children, depth }: NodeProps): ReactNode {
   const [open, setOpen] = useState(depth < openDepth);
   const [shown, setShown] = useState(childrenMax);
-  if (children.length === 0) return <Text span>{opens + closes}</Text>;
+  if (children.length === 0) return <Text span>{openBracket + closeBracket}</Text>;
   return (
     <>
       <Button variant="subtle" size="compact-xs" onClick={() => setOpen(!open)} aria-expanded={open}>
-        {open ? opens : `${opens} … ${children.length} ${closes}`}
+        {open ? openBracket : `${openBracket} … ${children.length} ${closeBracket}`}
       </Button>
       {open && (
         <div style={{ paddingLeft: "1.25rem" }}>
           {children.slice(0, shown).map(([name, value], i) => (
             <div key={i}>
               <Text span size="sm" c="dimmed">
-                <Foreign text={name} />
+                <EscapedCode text={name} />
                 {": "}
               </Text>
-              <Tree json={value} depth={depth + 1} />
+              <JsonTree json={value} depth={depth + 1} />
             </div>
           ))}
           {children.length > shown && (
@@ -64,7 +64,7 @@ function Node({ opens, closes, children, depth }: NodeProps): ReactNode {
           )}
         </div>
       )}
-      {open && <Text span>{closes}</Text>}
+      {open && <Text span>{closeBracket}</Text>}
     </>
   );
 }

@@ -1,6 +1,6 @@
 import { OnLeaseLoss, Outcome, ResultOmitted, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { omittedLabel } from "../words/claim";
-import { millis, span } from "../words/time";
+import { toMillis, formatMillis } from "../words/time";
 
 /** What the next claim of an event would be answered, and why. */
 interface Explanation {
@@ -15,7 +15,7 @@ interface Explanation {
 export function explain(r: ClaimRecord, now: number): Explanation {
   switch (r.state) {
     case State.COMPLETED:
-      if (r.expiresAt === undefined || now < millis(r.expiresAt)) return completed(r, now);
+      if (r.expiresAt === undefined || now < toMillis(r.expiresAt)) return completed(r, now);
       return granted("The record has expired, although no sweep has deleted it yet. A claim with an event time returns TOO_OLD.");
     case State.IN_PROGRESS:
       return inProgress(r, now);
@@ -48,7 +48,7 @@ function completed(r: ClaimRecord, now: number): Explanation {
     omitted === undefined ? `Duplicates get the stored ${stored}.` : `Duplicates get no ${stored}: ${omitted}.`,
     digests(r),
   ];
-  if (r.expiresAt !== undefined) sentences.push(`The record expires in ${span(millis(r.expiresAt) - now)}.`);
+  if (r.expiresAt !== undefined) sentences.push(`The record expires in ${formatMillis(toMillis(r.expiresAt) - now)}.`);
   return { decision: "DUPLICATE", sentences, advice: [] };
 }
 
@@ -58,18 +58,18 @@ const resolveAdvice = [
 ];
 
 function inProgress(r: ClaimRecord, now: number): Explanation {
-  const left = r.leaseUntil === undefined ? 0 : millis(r.leaseUntil) - now;
+  const remainingMs = r.leaseUntil === undefined ? 0 : toMillis(r.leaseUntil) - now;
   const holds = r.onLeaseLoss === OnLeaseLoss.HOLD;
   const policy = holds
     ? "Under the HOLD policy, an expired lease leaves the claim in doubt until an operator resolves it."
     : "Under the REGRANT policy, the next claim takes over an expired lease with a higher fencing token.";
-  if (left > 0) {
-    const sentences = [`Attempt ${r.attempt} holds the lease for ${span(left)} more.`, policy, digests(r)];
+  if (remainingMs > 0) {
+    const sentences = [`Attempt ${r.attempt} holds the lease for ${formatMillis(remainingMs)} more.`, policy, digests(r)];
     return { decision: "IN_PROGRESS", sentences, advice: [] };
   }
   return {
     decision: holds ? "IN_DOUBT" : "GRANTED",
-    sentences: [`The lease of attempt ${r.attempt} expired ${span(-left)} ago without an outcome.`, policy],
+    sentences: [`The lease of attempt ${r.attempt} expired ${formatMillis(-remainingMs)} ago without an outcome.`, policy],
     advice: holds ? resolveAdvice : [],
   };
 }

@@ -1,57 +1,57 @@
 import { type Client, Code, ConnectError } from "@connectrpc/connect";
 import { BulkAction, type ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, State } from "../gen/warifu/v1/claim_pb";
-import { asked, type Filter } from "./filter";
+import { toRequest, type Filter } from "./filter";
 
 /** What is done to many claims. */
-export type BulkDeed = "retry" | "forget";
+export type BulkActionName = "retry" | "forget";
 
 /** What many claims came to. */
 export interface Tally {
   readonly matched: number;
   readonly changed: number;
   /** Claims that somebody else changed meanwhile, which were left alone. */
-  readonly movedOn: number;
+  readonly skipped: number;
 }
 
-export const nothing: Tally = { matched: 0, changed: 0, movedOn: 0 };
+export const emptyTally: Tally = { matched: 0, changed: 0, skipped: 0 };
 
 /** The states that a deed is for: what works still is left alone. */
-export function statesFor(deed: BulkDeed, filter: Filter, of: (deed: BulkDeed) => readonly State[]): readonly State[] {
+export function statesFor(action: BulkActionName, filter: Filter, allowedStates: (action: BulkActionName) => readonly State[]): readonly State[] {
   // Only what is completed has an outcome.
-  const possible = of(deed).filter((state) => filter.outcomes.length === 0 || state === State.COMPLETED);
+  const possible = allowedStates(action).filter((state) => filter.outcomes.length === 0 || state === State.COMPLETED);
   return filter.states.length === 0 ? possible : filter.states.filter((state) => possible.includes(state));
 }
 
 type Admin = Client<typeof ClaimAdminService>;
 
-interface ByFilter {
+interface FilterJob {
   readonly tenant: string;
   readonly filter: Filter;
   readonly states: readonly State[];
-  readonly deed: BulkDeed;
+  readonly action: BulkActionName;
   readonly reason: string;
   readonly dryRun: boolean;
 }
 
 /** Goes through all pages that match, and tells after each how far it is. */
-export async function byFilter(
+export async function applyToFilter(
   admin: Admin,
-  what: ByFilter,
+  job: FilterJob,
   signal: AbortSignal,
   progress: (tally: Tally) => void,
 ): Promise<Tally> {
-  let tally = nothing;
+  let tally = emptyTally;
   let pageToken = "";
   do {
     const page = await admin.resolveClaims(
       {
-        tenant: what.tenant,
-        ...asked(what.filter),
-        states: [...what.states],
-        action: what.deed === "retry" ? BulkAction.RETRY : BulkAction.FORGET,
-        reason: what.reason,
-        dryRun: what.dryRun,
+        tenant: job.tenant,
+        ...toRequest(job.filter),
+        states: [...job.states],
+        action: job.action === "retry" ? BulkAction.RETRY : BulkAction.FORGET,
+        reason: job.reason,
+        dryRun: job.dryRun,
         pageToken,
       },
       { signal },
@@ -59,7 +59,7 @@ export async function byFilter(
     tally = {
       matched: tally.matched + page.matched,
       changed: tally.changed + page.changed,
-      movedOn: tally.movedOn + page.movedOn,
+      skipped: tally.skipped + page.movedOn,
     };
     progress(tally);
     pageToken = page.nextPageToken;
@@ -67,39 +67,39 @@ export async function byFilter(
   return tally;
 }
 
-interface Chosen {
+interface SelectionJob {
   readonly tenant: string;
   readonly claims: readonly ClaimRecord[];
-  readonly deed: BulkDeed;
+  readonly action: BulkActionName;
   readonly reason: string;
 }
 
 /** Does it to each claim that was chosen, as it was looked at. */
-export async function toChosen(
+export async function applyToSelection(
   admin: Admin,
-  what: Chosen,
+  job: SelectionJob,
   signal: AbortSignal,
   progress: (tally: Tally) => void,
 ): Promise<Tally> {
-  let tally: Tally = { ...nothing, matched: what.claims.length };
-  for (const claim of what.claims) {
-    const about = {
-      tenant: what.tenant,
+  let tally: Tally = { ...emptyTally, matched: job.claims.length };
+  for (const claim of job.claims) {
+    const request = {
+      tenant: job.tenant,
       consumer: claim.consumer,
       eventId: claim.eventId,
       expectedFence: claim.fence,
       expectedState: claim.state,
-      reason: what.reason,
+      reason: job.reason,
     };
     try {
-      await (what.deed === "retry"
-        ? admin.resolveClaim({ ...about, resolution: Resolution.RETRY }, { signal })
-        : admin.forgetClaim(about, { signal }));
+      await (job.action === "retry"
+        ? admin.resolveClaim({ ...request, resolution: Resolution.RETRY }, { signal })
+        : admin.forgetClaim(request, { signal }));
       tally = { ...tally, changed: tally.changed + 1 };
     } catch (err) {
       const { code } = ConnectError.from(err);
       if (code !== Code.FailedPrecondition && code !== Code.Aborted && code !== Code.NotFound) throw err;
-      tally = { ...tally, movedOn: tally.movedOn + 1 };
+      tally = { ...tally, skipped: tally.skipped + 1 };
     }
     progress(tally);
   }

@@ -2,15 +2,15 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Drawer, List, Loader, Stack, Tabs, Text, Title } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { ProblemNote } from "../app/ProblemNote";
-import { Foreign } from "../app/Shown";
-import { useLive } from "../app/settings";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { EscapedCode } from "../app/Shown";
+import { useAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 import { ClaimService } from "../gen/warifu/v1/claim_pb";
-import { guarantee } from "./guarantee";
+import { describeGuarantees } from "./guarantee";
 import { PolicyForm } from "./PolicyForm";
-import { Redelivery } from "./Redelivery";
+import { RedeliveryStats } from "./Redelivery";
 import { WindowCalculator } from "./Window";
 
 export function ConsumerDrawer({ name, onClose }: { readonly name: string; readonly onClose: () => void }): ReactNode {
@@ -22,7 +22,7 @@ export function ConsumerDrawer({ name, onClose }: { readonly name: string; reado
       size="xl"
       title={
         <Text span fw={600} size="lg">
-          <Foreign text={name} />
+          <EscapedCode text={name} />
         </Text>
       }
     >
@@ -32,29 +32,29 @@ export function ConsumerDrawer({ name, onClose }: { readonly name: string; reado
 }
 
 function Details({ name }: { readonly name: string }): ReactNode {
-  const { tenant, session } = useWho();
+  const { tenant, session } = useAuth();
   // What somebody is about to change does not change below their hands: it is asked for once.
-  const asked = useQuery(TenantAdminService.method.getConsumer, { tenant, name });
+  const query = useQuery(TenantAdminService.method.getConsumer, { tenant, name });
   const policy = useQuery(
     ClaimService.method.getPolicy,
     { consumer: name },
-    { ...useLive(), enabled: !session.platform && session.scopes.includes("claim") },
+    { ...useAutoRefresh(), enabled: !session.platform && session.scopes.includes("claim") },
   );
-  const problem = asked.error !== null && <ProblemNote error={asked.error} again={() => void asked.refetch()} />;
-  const consumer = asked.data?.consumer;
-  if (problem !== false && consumer === undefined) return problem;
+  const errorAlert = query.error !== null && <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />;
+  const consumer = query.data?.consumer;
+  if (errorAlert !== false && consumer === undefined) return errorAlert;
   if (consumer === undefined) return <Loader aria-label="Loading" />;
-  const inForce = policy.data?.policy;
+  const activePolicy = policy.data?.policy;
   return (
     <Stack>
-      {problem}
-      {inForce !== undefined && (
+      {errorAlert}
+      {activePolicy !== undefined && (
         <section>
           <Title order={2} size="h5" mb="xs">
             Current guarantees
           </Title>
           <List size="sm" spacing={4}>
-            {guarantee(inForce).map((s) => (
+            {describeGuarantees(activePolicy).map((s) => (
               <List.Item key={s}>{s}</List.Item>
             ))}
           </List>
@@ -80,14 +80,14 @@ function Details({ name }: { readonly name: string }): ReactNode {
           <PolicyForm
             key={String(consumer.version)}
             consumer={consumer}
-            saved={() => {
-              void asked.refetch();
+            onSaved={() => {
+              void query.refetch();
               void policy.refetch();
             }}
           />
         </Tabs.Panel>
         <Tabs.Panel value="redelivery" pt="md">
-          <Redelivery consumer={name} />
+          <RedeliveryStats consumer={name} />
         </Tabs.Panel>
         <Tabs.Panel value="window" pt="md">
           <WindowCalculator />

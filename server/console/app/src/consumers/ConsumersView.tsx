@@ -4,14 +4,14 @@ import { Anchor, Badge, Button, Group, Table, Text } from "@mantine/core";
 import { Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { DataTable } from "../app/DataTable";
-import { Listed, Page } from "../app/Page";
-import { Ago, Prose } from "../app/Shown";
+import { PagedList, Page } from "../app/Page";
+import { TimeAgo, EscapedText } from "../app/Shown";
 import { listRow } from "../app/shortcuts";
-import { useLiveList } from "../app/settings";
-import { useWho } from "../app/who";
+import { useListAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type Consumer } from "../gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnUnavailable } from "../gen/warifu/v1/claim_pb";
-import { duration, millis } from "../words/time";
+import { formatDuration, toMillis } from "../words/time";
 import { ConsumerDrawer } from "./ConsumerDrawer";
 import { DeclareConsumer } from "./DeclareConsumer";
 
@@ -22,27 +22,27 @@ interface ConsumersViewProps {
 }
 
 export function ConsumersView({ open, onOpen }: ConsumersViewProps): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const [declaring, setDeclaring] = useState(false);
-  const asked = useInfiniteQuery(
+  const query = useInfiniteQuery(
     TenantAdminService.method.listConsumers,
     { tenant, pageSize: 200, pageToken: "" },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
-  const consumers = asked.data?.pages.flatMap((page) => page.consumers) ?? [];
-  const now = millis(timestampNow());
+  const consumers = query.data?.pages.flatMap((page) => page.consumers) ?? [];
+  const now = toMillis(timestampNow());
   return (
     <Page
       title="Consumers"
       intro="A consumer’s policy sets how long claims are retained, and what happens when a lease expires or Warifu is unavailable."
-      beside={
+      actions={
         <Button leftSection={<Plus size={16} />} onClick={() => setDeclaring(true)}>
           Declare a consumer
         </Button>
       }
     >
-      <Listed
-        asked={asked}
+      <PagedList
+        query={query}
         count={consumers.length}
         empty="No declared consumers. Undeclared consumers use the default policy, unless the tenant is strict."
       >
@@ -54,20 +54,20 @@ export function ConsumersView({ open, onOpen }: ConsumersViewProps): ReactNode {
             <Row key={c.name} consumer={c} now={now} onOpen={() => onOpen(c.name)} />
           ))}
         </DataTable>
-      </Listed>
+      </PagedList>
       <ConsumerDrawer
         name={open}
         onClose={() => {
           onOpen("");
-          void asked.refetch();
+          void query.refetch();
         }}
       />
       {declaring && (
         <DeclareConsumer
           close={() => setDeclaring(false)}
-          declared={(name) => {
+          onDeclared={(name) => {
             setDeclaring(false);
-            void asked.refetch();
+            void query.refetch();
             onOpen(name);
           }}
         />
@@ -101,18 +101,18 @@ function Row({
         </Group>
         {c.note !== "" && (
           <Text size="xs" c="dimmed">
-            <Prose text={c.note} />
+            <EscapedText text={c.note} />
           </Text>
         )}
       </Table.Td>
       <Table.Td data-label="Redelivery window">
-        {p?.redeliveryWindow === undefined ? "1 d" : duration(p.redeliveryWindow)}
+        {p?.redeliveryWindow === undefined ? "1 d" : formatDuration(p.redeliveryWindow)}
       </Table.Td>
-      <Table.Td data-label="Retention">{p?.retention === undefined ? "2 × window" : duration(p.retention)}</Table.Td>
+      <Table.Td data-label="Retention">{p?.retention === undefined ? "2 × window" : formatDuration(p.retention)}</Table.Td>
       <Table.Td data-label="On lease expiry">{p?.onLeaseLoss === OnLeaseLoss.HOLD ? "HOLD" : "REGRANT"}</Table.Td>
       <Table.Td data-label="On outage">{p?.onUnavailable === OnUnavailable.FAIL_OPEN ? "FAIL_OPEN" : "FAIL_CLOSED"}</Table.Td>
       <Table.Td data-label="Updated">
-        <Ago at={c.updatedAt} now={now} />
+        <TimeAgo at={c.updatedAt} now={now} />
       </Table.Td>
     </Table.Tr>
   );

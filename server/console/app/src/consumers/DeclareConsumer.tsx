@@ -1,23 +1,23 @@
 import { useMutation } from "@connectrpc/connect-query";
 import { Text, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { change, useChangeId } from "../app/change";
+import { changeMetadata, useChangeId } from "../app/change";
 import { ChangeForm } from "../app/ChangeForm";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 
 /** Declares a consumer with the default policy, which can be changed then. */
 export function DeclareConsumer({
   close,
-  declared,
+  onDeclared,
 }: {
   readonly close: () => void;
-  readonly declared: (name: string) => void;
+  readonly onDeclared: (name: string) => void;
 }): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const [name, setName] = useState("");
-  const id = useChangeId();
-  const put = useMutation(TenantAdminService.method.putConsumer, { onSuccess: () => declared(name) });
+  const changeId = useChangeId();
+  const put = useMutation(TenantAdminService.method.putConsumer, { onSuccess: () => onDeclared(name) });
   return (
     <ChangeForm
       title="Declare a consumer"
@@ -25,7 +25,7 @@ export function DeclareConsumer({
       error={put.error}
       busy={put.isPending}
       ready={name !== ""}
-      submit={(reason) => put.mutate({ tenant, name, policy: {}, change: change(reason, 0n, id([reason, name])) })}
+      submit={(reason) => put.mutate({ tenant, name, policy: {}, change: changeMetadata(reason, 0n, changeId([reason, name])) })}
       close={close}
     >
       <TextInput

@@ -16,79 +16,79 @@ import {
 } from "@mantine/core";
 import { notifications } from "@mantine/notifications";
 import { useState, type ReactNode } from "react";
-import { change, useChangeId } from "../app/change";
-import { held } from "../app/ChangeForm";
-import { ProblemNote } from "../app/ProblemNote";
-import { useWho } from "../app/who";
+import { changeMetadata, useChangeId } from "../app/change";
+import { lockWhileBusy } from "../app/ChangeForm";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type Consequence, type Consumer } from "../gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnTooOld, OnUnavailable } from "../gen/warifu/v1/claim_pb";
-import { count } from "../words/bytes";
-import { Foreign } from "../app/Shown";
+import { formatCount } from "../words/bytes";
+import { EscapedCode } from "../app/Shown";
 import {
   type Difference,
   differences,
   type Draft,
   draftOf,
-  faults,
+  invalidFields,
   fields,
-  flags,
-  lengths,
-  numbers,
-  otherDifferences,
+  flagFields,
+  durationFields,
+  numberFields,
+  metadataDifferences,
   policyOf,
 } from "./draft";
 
 interface PolicyFormProps {
   readonly consumer: Consumer;
-  readonly saved: () => void;
+  readonly onSaved: () => void;
 }
 
 /** A policy to change. Before it is saved, the server says what that would do. */
-export function PolicyForm({ consumer, saved }: PolicyFormProps): ReactNode {
+export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
   const before = draftOf(consumer.policy);
   const [draft, setDraft] = useState(before);
   const [labels, setLabels] = useState<string[]>([...consumer.labels]);
   const [note, setNote] = useState(consumer.note);
   const [review, setReview] = useState(false);
-  const wrong = faults(draft);
-  const changes = [...differences(before, draft), ...otherDifferences(consumer, { labels, note })];
+  const invalid = invalidFields(draft);
+  const changes = [...differences(before, draft), ...metadataDifferences(consumer, { labels, note })];
   const set = <K extends keyof Draft>(name: K, value: Draft[K]): void => setDraft({ ...draft, [name]: value });
   return (
     <Stack>
       <SimpleGrid cols={{ base: 1, sm: 2 }}>
-        <Choice<OnLeaseLoss>
+        <EnumSelect<OnLeaseLoss>
           name="onLeaseLoss"
           draft={draft}
-          of={OnLeaseLoss}
-          words={["REGRANT", "HOLD"]}
+          enumObject={OnLeaseLoss}
+          options={["REGRANT", "HOLD"]}
           onChange={(v) => set("onLeaseLoss", v)}
         />
-        <Choice<OnUnavailable>
+        <EnumSelect<OnUnavailable>
           name="onUnavailable"
           draft={draft}
-          of={OnUnavailable}
-          words={["FAIL_CLOSED", "FAIL_OPEN"]}
+          enumObject={OnUnavailable}
+          options={["FAIL_CLOSED", "FAIL_OPEN"]}
           onChange={(v) => set("onUnavailable", v)}
         />
-        <Choice<OnTooOld>
+        <EnumSelect<OnTooOld>
           name="onTooOld"
           draft={draft}
-          of={OnTooOld}
-          words={["REFUSE", "GRANT"]}
+          enumObject={OnTooOld}
+          options={["REFUSE", "GRANT"]}
           onChange={(v) => set("onTooOld", v)}
         />
-        {[...lengths, ...numbers].map((name) => (
+        {[...durationFields, ...numberFields].map((name) => (
           <TextInput
             key={name}
             label={fields[name][0]}
             placeholder={fields[name][1]}
-            error={wrong.has(name) && (lengths.some((l) => l === name) ? "Enter a duration, such as 36h" : "Enter a whole number")}
+            error={invalid.has(name) && (durationFields.some((l) => l === name) ? "Enter a duration, such as 36h" : "Enter a whole number")}
             value={draft[name]}
             onChange={(event) => set(name, event.currentTarget.value)}
           />
         ))}
       </SimpleGrid>
-      {flags.map((name) => (
+      {flagFields.map((name) => (
         <Switch
           key={name}
           label={fields[name][0]}
@@ -105,7 +105,7 @@ export function PolicyForm({ consumer, saved }: PolicyFormProps): ReactNode {
       />
       <TextInput label="Note" maxLength={500} value={note} onChange={(event) => setNote(event.currentTarget.value)} />
       <Group justify="flex-end">
-        <Button disabled={changes.length === 0 || wrong.size > 0} onClick={() => setReview(true)}>
+        <Button disabled={changes.length === 0 || invalid.size > 0} onClick={() => setReview(true)}>
           Review changes…
         </Button>
       </Group>
@@ -117,12 +117,12 @@ export function PolicyForm({ consumer, saved }: PolicyFormProps): ReactNode {
           labels={labels}
           note={note}
           close={() => setReview(false)}
-          saved={() => {
+          onSaved={() => {
             setReview(false);
             notifications.show({
               message: `The policy of ${consumer.name} is saved. Clients load it at their next refresh, every 30 s by default.`,
             });
-            saved();
+            onSaved();
           }}
         />
       )}
@@ -131,17 +131,17 @@ export function PolicyForm({ consumer, saved }: PolicyFormProps): ReactNode {
 }
 
 /** An enum of a policy: its words, and 0 for the default. */
-type Words = Readonly<Record<string, string | number>>;
+type EnumObject = Readonly<Record<string, string | number>>;
 
-interface ChoiceProps<V extends number> {
+interface EnumSelectProps<V extends number> {
   readonly name: keyof Draft;
   readonly draft: Draft;
-  readonly of: Words;
-  readonly words: readonly string[];
+  readonly enumObject: EnumObject;
+  readonly options: readonly string[];
   readonly onChange: (value: V) => void;
 }
 
-function Choice<V extends number>({ name, draft, of, words, onChange }: ChoiceProps<V>): ReactNode {
+function EnumSelect<V extends number>({ name, draft, enumObject, options, onChange }: EnumSelectProps<V>): ReactNode {
   const value = draft[name];
   return (
     <Select
@@ -149,11 +149,11 @@ function Choice<V extends number>({ name, draft, of, words, onChange }: ChoicePr
       allowDeselect={false}
       data={[
         { value: "0", label: `${fields[name][1]} (default)` },
-        ...words.map((word) => ({ value: String(of[word]), label: word })),
+        ...options.map((option) => ({ value: String(enumObject[option]), label: option })),
       ]}
       value={String(value)}
       // The values that can be chosen are those of the enum.
-      onChange={(chosen) => onChange(Number(chosen ?? 0) as V)}
+      onChange={(selected) => onChange(Number(selected ?? 0) as V)}
     />
   );
 }
@@ -165,33 +165,33 @@ interface ReviewProps {
   readonly labels: readonly string[];
   readonly note: string;
   readonly close: () => void;
-  readonly saved: () => void;
+  readonly onSaved: () => void;
 }
 
-function Review({ consumer, changes, draft, labels, note, close, saved }: ReviewProps): ReactNode {
-  const { tenant } = useWho();
-  const id = useChangeId();
+function Review({ consumer, changes, draft, labels, note, close, onSaved }: ReviewProps): ReactNode {
+  const { tenant } = useAuth();
+  const changeId = useChangeId();
   const [reason, setReason] = useState("");
-  const dry = useMutation(TenantAdminService.method.putConsumer);
-  const put = useMutation(TenantAdminService.method.putConsumer, { onSuccess: saved });
+  const preview = useMutation(TenantAdminService.method.putConsumer);
+  const put = useMutation(TenantAdminService.method.putConsumer, { onSuccess: onSaved });
   const request = (dryRun: boolean): Parameters<typeof put.mutate>[0] => ({
     tenant,
     name: consumer.name,
     policy: policyOf(draft),
     labels: [...labels],
     note,
-    change: change(reason, consumer.version, dryRun ? "" : id([reason, draft, labels, note]), dryRun),
+    change: changeMetadata(reason, consumer.version, dryRun ? "" : changeId([reason, draft, labels, note]), dryRun),
   });
-  const asked = dry.data !== undefined || dry.error !== null;
-  const busy = dry.isPending || put.isPending;
+  const previewed = preview.data !== undefined || preview.error !== null;
+  const busy = preview.isPending || put.isPending;
   return (
-    <Modal opened onClose={close} title={`Change ${consumer.name}`} size="lg" {...held(busy)}>
+    <Modal opened onClose={close} title={`Change ${consumer.name}`} size="lg" {...lockWhileBusy(busy)}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
           if (busy) return;
-          if (asked && dry.error === null) put.mutate(request(false));
-          else dry.mutate(request(true));
+          if (previewed && preview.error === null) put.mutate(request(false));
+          else preview.mutate(request(true));
         }}
       >
         <Stack>
@@ -202,11 +202,11 @@ function Review({ consumer, changes, draft, labels, note, close, saved }: Review
                   <Table.Th>{d.label}</Table.Th>
                   <Table.Td>
                     <Text span td="line-through" c="dimmed" size="sm">
-                      <Foreign text={d.before} />
+                      <EscapedCode text={d.before} />
                     </Text>
                   </Table.Td>
                   <Table.Td>
-                    <Foreign text={d.after} />
+                    <EscapedCode text={d.after} />
                   </Table.Td>
                 </Table.Tr>
               ))}
@@ -221,15 +221,15 @@ function Review({ consumer, changes, draft, labels, note, close, saved }: Review
             value={reason}
             onChange={(e) => setReason(e.currentTarget.value)}
           />
-          {dry.data?.consequence !== undefined && <Consequences of={dry.data.consequence} />}
-          {dry.error !== null && <ProblemNote error={dry.error} />}
-          {put.error !== null && <ProblemNote error={put.error} />}
+          {preview.data?.consequence !== undefined && <Impact impact={preview.data.consequence} />}
+          {preview.error !== null && <ErrorAlert error={preview.error} />}
+          {put.error !== null && <ErrorAlert error={put.error} />}
           <Group justify="flex-end">
             <Button variant="default" onClick={close} disabled={busy}>
               Cancel
             </Button>
             <Button type="submit" loading={busy} disabled={reason.trim() === ""}>
-              {asked && dry.error === null ? "Save" : "Preview impact"}
+              {previewed && preview.error === null ? "Save" : "Preview impact"}
             </Button>
           </Group>
         </Stack>
@@ -238,13 +238,13 @@ function Review({ consumer, changes, draft, labels, note, close, saved }: Review
   );
 }
 
-function Consequences({ of }: { readonly of: Consequence }): ReactNode {
+function Impact({ impact }: { readonly impact: Consequence }): ReactNode {
   return (
     <Alert title="Impact on stored claims">
       <Text size="sm">
-        {count(of.retainedKeys)} retained claims, {count(of.liveLeases)} active leases, {count(of.inDoubt)} in doubt.
+        {formatCount(impact.retainedKeys)} retained claims, {formatCount(impact.liveLeases)} active leases, {formatCount(impact.inDoubt)} in doubt.
       </Text>
-      {of.notes.map((note) => (
+      {impact.notes.map((note) => (
         <Text size="sm" key={note}>
           {note}
         </Text>

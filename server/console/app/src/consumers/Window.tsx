@@ -1,10 +1,10 @@
 import { useMutation } from "@connectrpc/connect-query";
 import { Alert, Button, Group, Select, SimpleGrid, Stack, Switch, Table, Text, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { ProblemNote } from "../app/ProblemNote";
+import { ErrorAlert } from "../app/ProblemNote";
 import { KafkaOffsetReset, PlanService, type PlanWindowResponse } from "../gen/warifu/v1/plan_pb";
-import { duration } from "../words/time";
-import { request, resets, settings, type Upstream, unreadable, type Written } from "./upstream";
+import { formatDuration } from "../words/time";
+import { toWindowRequest, offsetResets, settings, type Upstream, invalidSettings, type FormValues } from "./upstream";
 
 const upstreams: readonly { readonly value: Upstream; readonly label: string }[] = [
   { value: "sqs", label: "Amazon SQS" },
@@ -17,16 +17,16 @@ const upstreams: readonly { readonly value: Upstream; readonly label: string }[]
 /** Works out for how long an upstream can redeliver, and so what to remember. */
 export function WindowCalculator(): ReactNode {
   const [upstream, setUpstream] = useState<Upstream>("sqs");
-  const [written, setWritten] = useState<Written>({});
+  const [values, setValues] = useState<FormValues>({});
   const [reset, setReset] = useState(KafkaOffsetReset.EARLIEST);
   const plan = useMutation(PlanService.method.planWindow);
-  const wrong = unreadable(settings[upstream], written);
-  const set = (name: string, text: string): void => setWritten({ ...written, [name]: text });
+  const invalid = invalidSettings(settings[upstream], values);
+  const set = (name: string, text: string): void => setValues({ ...values, [name]: text });
   return (
     <form
       onSubmit={(event) => {
         event.preventDefault();
-        plan.mutate(request(upstream, written, reset));
+        plan.mutate(toWindowRequest(upstream, values, reset));
       }}
     >
       <Stack>
@@ -35,9 +35,9 @@ export function WindowCalculator(): ReactNode {
           allowDeselect={false}
           data={upstreams}
           value={upstream}
-          onChange={(chosen) => {
-            setUpstream(upstreams.find((u) => u.value === chosen)?.value ?? upstream);
-            setWritten({});
+          onChange={(selected) => {
+            setUpstream(upstreams.find((u) => u.value === selected)?.value ?? upstream);
+            setValues({});
             plan.reset();
           }}
         />
@@ -48,16 +48,16 @@ export function WindowCalculator(): ReactNode {
                 key={s.name}
                 mt="xl"
                 label={s.label}
-                checked={written[s.name] === "yes"}
+                checked={values[s.name] === "yes"}
                 onChange={(event) => set(s.name, event.currentTarget.checked ? "yes" : "")}
               />
             ) : (
               <TextInput
                 key={s.name}
                 label={s.label}
-                placeholder={s.standard}
-                error={wrong.includes(s.name) && (s.kind === "number" ? "Enter a number" : "Enter a duration, such as 36h")}
-                value={written[s.name] ?? ""}
+                placeholder={s.placeholder}
+                error={invalid.includes(s.name) && (s.kind === "number" ? "Enter a number" : "Enter a duration, such as 36h")}
+                value={values[s.name] ?? ""}
                 onChange={(event) => set(s.name, event.currentTarget.value)}
               />
             ),
@@ -66,30 +66,30 @@ export function WindowCalculator(): ReactNode {
             <Select
               label="auto.offset.reset"
               allowDeselect={false}
-              data={resets.map(([value, label]) => ({ value: String(value), label }))}
+              data={offsetResets.map(([value, label]) => ({ value: String(value), label }))}
               value={String(reset)}
-              onChange={(chosen) => setReset(resets.find(([value]) => String(value) === chosen)?.[0] ?? reset)}
+              onChange={(selected) => setReset(offsetResets.find(([value]) => String(value) === selected)?.[0] ?? reset)}
             />
           )}
         </SimpleGrid>
         <Group justify="flex-end">
-          <Button type="submit" loading={plan.isPending} disabled={wrong.length > 0}>
+          <Button type="submit" loading={plan.isPending} disabled={invalid.length > 0}>
             Calculate
           </Button>
         </Group>
-        {plan.error !== null && <ProblemNote error={plan.error} />}
-        {plan.data !== undefined && <Answer of={plan.data} />}
+        {plan.error !== null && <ErrorAlert error={plan.error} />}
+        {plan.data !== undefined && <Recommendation plan={plan.data} />}
       </Stack>
     </form>
   );
 }
 
-function Answer({ of }: { readonly of: PlanWindowResponse }): ReactNode {
+function Recommendation({ plan }: { readonly plan: PlanWindowResponse }): ReactNode {
   return (
     <>
-      <Alert title={`Recommended: window ${duration(of.window)}, retention ${duration(of.retention)}`}>
-        <Text size="sm">{of.retentionWhy}</Text>
-        {of.warnings.map((w) => (
+      <Alert title={`Recommended: window ${formatDuration(plan.window)}, retention ${formatDuration(plan.retention)}`}>
+        <Text size="sm">{plan.retentionWhy}</Text>
+        {plan.warnings.map((w) => (
           <Text size="sm" key={w}>
             {w}
           </Text>
@@ -97,11 +97,11 @@ function Answer({ of }: { readonly of: PlanWindowResponse }): ReactNode {
       </Alert>
       <Table>
         <Table.Tbody>
-          {of.terms.map((t) => (
+          {plan.terms.map((t) => (
             <Table.Tr key={t.name}>
               <Table.Th>{t.name}</Table.Th>
               <Table.Td>
-                {duration(t.value)}
+                {formatDuration(t.value)}
                 {!t.counted && " (not counted)"}
               </Table.Td>
               <Table.Td>

@@ -2,7 +2,7 @@ import { type MessageInitShape } from "@bufbuild/protobuf";
 import { type Duration } from "@bufbuild/protobuf/wkt";
 import { type ConsumerPolicy, type ConsumerPolicySchema } from "../gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnTooOld, OnUnavailable } from "../gen/warifu/v1/claim_pb";
-import { seconds } from "../words/time";
+import { parseSeconds } from "../words/time";
 
 /** A policy as it is written down. Empty fields are defaults. */
 export interface Draft {
@@ -23,9 +23,9 @@ export interface Draft {
   readonly eventTimeRequired: boolean;
 }
 
-export const lengths = ["redeliveryWindow", "retention", "leaseDefault", "leaseMax", "holdMax"] as const;
-export const numbers = ["attemptsMax", "resultBytesMax"] as const;
-export const flags = ["acceptHoldFailOpen", "digestRequired", "acceptNoCommonScheme", "sliding", "eventTimeRequired"] as const;
+export const durationFields = ["redeliveryWindow", "retention", "leaseDefault", "leaseMax", "holdMax"] as const;
+export const numberFields = ["attemptsMax", "resultBytesMax"] as const;
+export const flagFields = ["acceptHoldFailOpen", "digestRequired", "acceptNoCommonScheme", "sliding", "eventTimeRequired"] as const;
 
 /** The label of a field, and its default where it is left empty. */
 export const fields: Readonly<Record<keyof Draft, readonly [label: string, standard: string]>> = {
@@ -53,7 +53,7 @@ const units: readonly (readonly [bigint, string])[] = [
 ];
 
 /** A duration in its largest whole unit: "36h"; "1.5s". */
-function short(d: Duration | undefined): string {
+function durationText(d: Duration | undefined): string {
   if (d === undefined || (d.seconds === 0n && d.nanos === 0)) return "";
   for (const [size, unit] of units) if (d.seconds % size === 0n && d.nanos === 0) return `${d.seconds / size}${unit}`;
   const part = String(d.nanos).padStart(9, "0").replace(/0+$/, "");
@@ -61,11 +61,11 @@ function short(d: Duration | undefined): string {
 }
 
 /** Reads what short writes, and what people write; undefined where it is no length. */
-function lengthOf(text: string): { seconds: bigint; nanos: number } | undefined {
+function parseDuration(text: string): { seconds: bigint; nanos: number } | undefined {
   const parts = /^(\d{1,9})\.(\d{1,9})s$/.exec(text.trim());
   if (parts?.[1] !== undefined && parts[2] !== undefined)
     return { seconds: BigInt(parts[1]), nanos: Number(parts[2].padEnd(9, "0")) };
-  const whole = seconds(text);
+  const whole = parseSeconds(text);
   return whole === undefined ? undefined : { seconds: BigInt(whole), nanos: 0 };
 }
 
@@ -74,11 +74,11 @@ export function draftOf(p: ConsumerPolicy | undefined): Draft {
     onLeaseLoss: p?.onLeaseLoss ?? OnLeaseLoss.UNSPECIFIED,
     onUnavailable: p?.onUnavailable ?? OnUnavailable.UNSPECIFIED,
     acceptHoldFailOpen: p?.acceptHoldFailOpen ?? false,
-    redeliveryWindow: short(p?.redeliveryWindow),
-    retention: short(p?.retention),
-    leaseDefault: short(p?.leaseDefault),
-    leaseMax: short(p?.leaseMax),
-    holdMax: short(p?.holdMax),
+    redeliveryWindow: durationText(p?.redeliveryWindow),
+    retention: durationText(p?.retention),
+    leaseDefault: durationText(p?.leaseDefault),
+    leaseMax: durationText(p?.leaseMax),
+    holdMax: durationText(p?.holdMax),
     attemptsMax: p === undefined || p.attemptsMax === 0 ? "" : String(p.attemptsMax),
     resultBytesMax: p === undefined || p.resultBytesMax === 0 ? "" : String(p.resultBytesMax),
     digestRequired: p?.digestRequired ?? false,
@@ -90,22 +90,22 @@ export function draftOf(p: ConsumerPolicy | undefined): Draft {
 }
 
 /** The fields that cannot be read, by name. The server says what else is wrong. */
-export function faults(d: Draft): ReadonlySet<keyof Draft> {
-  const wrong = new Set<keyof Draft>();
-  for (const name of lengths) if (d[name] !== "" && lengthOf(d[name]) === undefined) wrong.add(name);
-  for (const name of numbers) if (!/^\d{0,9}$/.test(d[name])) wrong.add(name);
-  return wrong;
+export function invalidFields(d: Draft): ReadonlySet<keyof Draft> {
+  const invalid = new Set<keyof Draft>();
+  for (const name of durationFields) if (d[name] !== "" && parseDuration(d[name]) === undefined) invalid.add(name);
+  for (const name of numberFields) if (!/^\d{0,9}$/.test(d[name])) invalid.add(name);
+  return invalid;
 }
 
 export function policyOf(d: Draft): MessageInitShape<typeof ConsumerPolicySchema> {
-  const given = Object.fromEntries(
-    lengths.flatMap((name) => {
-      const length = lengthOf(d[name]);
-      return length === undefined ? [] : [[name, length]];
+  const durations = Object.fromEntries(
+    durationFields.flatMap((name) => {
+      const duration = parseDuration(d[name]);
+      return duration === undefined ? [] : [[name, duration]];
     }),
   );
   return {
-    ...given,
+    ...durations,
     onLeaseLoss: d.onLeaseLoss,
     onUnavailable: d.onUnavailable,
     acceptHoldFailOpen: d.acceptHoldFailOpen,
@@ -126,19 +126,19 @@ export interface Difference {
   readonly after: string;
 }
 
-function shown(d: Draft, name: keyof Draft): string {
-  const [, standard] = fields[name];
+function displayValue(d: Draft, name: keyof Draft): string {
+  const [, defaultText] = fields[name];
   const value = d[name];
   if (typeof value === "boolean") return value ? "yes" : "no";
-  if (name === "onLeaseLoss") return d.onLeaseLoss === OnLeaseLoss.UNSPECIFIED ? standard : OnLeaseLoss[d.onLeaseLoss];
-  if (name === "onUnavailable") return d.onUnavailable === OnUnavailable.UNSPECIFIED ? standard : OnUnavailable[d.onUnavailable];
-  if (name === "onTooOld") return d.onTooOld === OnTooOld.UNSPECIFIED ? standard : OnTooOld[d.onTooOld];
-  return value === "" ? `${standard} (default)` : String(value);
+  if (name === "onLeaseLoss") return d.onLeaseLoss === OnLeaseLoss.UNSPECIFIED ? defaultText : OnLeaseLoss[d.onLeaseLoss];
+  if (name === "onUnavailable") return d.onUnavailable === OnUnavailable.UNSPECIFIED ? defaultText : OnUnavailable[d.onUnavailable];
+  if (name === "onTooOld") return d.onTooOld === OnTooOld.UNSPECIFIED ? defaultText : OnTooOld[d.onTooOld];
+  return value === "" ? `${defaultText} (default)` : String(value);
 }
 
 /** What else of a consumer a change changes: its labels as a set, and its note. */
-export function otherDifferences(before: Described, after: Described): Difference[] {
-  const [was, is] = [before, after].map(
+export function metadataDifferences(before: ConsumerMetadata, after: ConsumerMetadata): Difference[] {
+  const [oldText, newText] = [before, after].map(
     (c) =>
       [...c.labels]
         .sort()
@@ -146,12 +146,12 @@ export function otherDifferences(before: Described, after: Described): Differenc
         .join(", ") || "none",
   );
   return [
-    ...(was === undefined || is === undefined || was === is ? [] : [{ label: "Labels", before: was, after: is }]),
+    ...(oldText === undefined || newText === undefined || oldText === newText ? [] : [{ label: "Labels", before: oldText, after: newText }]),
     ...(before.note === after.note ? [] : [{ label: "Note", before: before.note || "none", after: after.note || "none" }]),
   ];
 }
 
-interface Described {
+interface ConsumerMetadata {
   readonly labels: readonly string[];
   readonly note: string;
 }
@@ -160,7 +160,7 @@ export function differences(before: Draft, after: Draft): Difference[] {
   // The names of a record are its keys, and this record has no others.
   const names = Object.keys(fields) as (keyof Draft)[];
   return names.flatMap((name) => {
-    const [was, is] = [shown(before, name), shown(after, name)];
-    return was === is ? [] : [{ label: fields[name][0], before: was, after: is }];
+    const [oldText, newText] = [displayValue(before, name), displayValue(after, name)];
+    return oldText === newText ? [] : [{ label: fields[name][0], before: oldText, after: newText }];
   });
 }

@@ -4,68 +4,68 @@ import { Badge, Button, Checkbox, Code, Group, SegmentedControl, Table, Text, Te
 import { Link } from "@tanstack/react-router";
 import { useRef, useState, type ReactNode } from "react";
 import { DataTable } from "../app/DataTable";
-import { Listed, Page } from "../app/Page";
-import { Ago, Foreign, Prose } from "../app/Shown";
+import { PagedList, Page } from "../app/Page";
+import { TimeAgo, EscapedCode, EscapedText } from "../app/Shown";
 import { listRow, useFocusOnSlash } from "../app/shortcuts";
-import { useLiveList } from "../app/settings";
-import { useWho } from "../app/who";
+import { useListAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { FindingState, TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
-import { millis } from "../words/time";
-import { Tree } from "../claims/Tree";
-import { parse } from "../words/json";
-import { type Deed, Update } from "./forms";
+import { toMillis } from "../words/time";
+import { JsonTree } from "../claims/Tree";
+import { parseJson } from "../words/json";
+import { type FindingAction, UpdateFinding } from "./forms";
 import { kindOf } from "./kinds";
 import { type FindingsFilter } from "./many";
-import { ResolveMany } from "./ResolveMany";
+import { BulkResolveDialog } from "./ResolveMany";
 
 /** Which findings are shown, as the address has it. */
-export type Shown = "open" | "resolved" | "all";
+export type StatusFilter = "open" | "resolved" | "all";
 
-const statesOf: Readonly<Record<Shown, readonly FindingState[]>> = {
+const statesOf: Readonly<Record<StatusFilter, readonly FindingState[]>> = {
   open: [FindingState.OPEN, FindingState.ASSIGNED],
   resolved: [FindingState.RESOLVED],
   all: [],
 };
 
-const shownLabels: { value: Shown; label: string }[] = [
+const statusLabels: { value: StatusFilter; label: string }[] = [
   { value: "open", label: "Open" },
   { value: "resolved", label: "Resolved" },
   { value: "all", label: "All" },
 ];
 
 interface FindingsViewProps {
-  readonly shown: Shown;
+  readonly status: StatusFilter;
   readonly kind: string;
   readonly consumer: string;
-  readonly onShow: (shown: Shown, kind: string, consumer: string) => void;
+  readonly onFilter: (status: StatusFilter, kind: string, consumer: string) => void;
 }
 
-export function FindingsView({ shown, kind, consumer, onShow }: FindingsViewProps): ReactNode {
-  const { tenant } = useWho();
-  const [open, setOpen] = useState<{ readonly finding: Finding; readonly deed: Deed } | null>(null);
-  const [chosen, setChosen] = useState<ReadonlyMap<string, Finding>>(new Map());
-  const [many, setMany] = useState<readonly Finding[] | FindingsFilter | null>(null);
-  const asked = useInfiniteQuery(
+export function FindingsView({ status, kind, consumer, onFilter }: FindingsViewProps): ReactNode {
+  const { tenant } = useAuth();
+  const [open, setOpen] = useState<{ readonly finding: Finding; readonly action: FindingAction } | null>(null);
+  const [selected, setSelected] = useState<ReadonlyMap<string, Finding>>(new Map());
+  const [bulkTarget, setBulkTarget] = useState<readonly Finding[] | FindingsFilter | null>(null);
+  const query = useInfiniteQuery(
     TenantAdminService.method.listFindings,
-    { tenant, states: [...statesOf[shown]], kind, consumer, pageSize: 100, pageToken: "" },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { tenant, states: [...statesOf[status]], kind, consumer, pageSize: 100, pageToken: "" },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
   // What was chosen among other findings, and is out of sight now, is not acted on.
-  const list = JSON.stringify([shown, kind, consumer]);
-  const [chosenIn, setChosenIn] = useState(list);
-  if (chosenIn !== list) {
-    setChosenIn(list);
-    setChosen(new Map());
+  const listKey = JSON.stringify([status, kind, consumer]);
+  const [selectionKey, setSelectionKey] = useState(listKey);
+  if (selectionKey !== listKey) {
+    setSelectionKey(listKey);
+    setSelected(new Map());
   }
-  const findings = asked.data?.pages.flatMap((page) => page.findings) ?? [];
-  const now = millis(timestampNow());
+  const findings = query.data?.pages.flatMap((page) => page.findings) ?? [];
+  const now = toMillis(timestampNow());
   const close = (): void => {
     setOpen(null);
-    setMany(null);
-    void asked.refetch();
+    setBulkTarget(null);
+    void query.refetch();
   };
   // What was resolved is chosen no more; what was only looked at still is.
-  const gone = (ids: readonly string[]): void => setChosen(new Map([...chosen].filter(([id]) => !ids.includes(id))));
+  const deselect = (ids: readonly string[]): void => setSelected(new Map([...selected].filter(([id]) => !ids.includes(id))));
   return (
     <Page
       title="Findings"
@@ -74,50 +74,50 @@ export function FindingsView({ shown, kind, consumer, onShow }: FindingsViewProp
       <Group gap="xs">
         <SegmentedControl
           aria-label="Status"
-          data={shownLabels}
-          value={shown}
-          onChange={(s) => onShow(s, kind, consumer)}
+          data={statusLabels}
+          value={status}
+          onChange={(s) => onFilter(s, kind, consumer)}
         />
-        <OfConsumer key={consumer} consumer={consumer} onConsumer={(c) => onShow(shown, kind, c)} />
+        <ConsumerFilter key={consumer} consumer={consumer} onConsumer={(c) => onFilter(status, kind, c)} />
         {kind !== "" && (
-          <Button variant="default" onClick={() => onShow(shown, "", consumer)}>
-            Kind:&nbsp;<Prose text={kindOf(kind).label} />&nbsp;×
+          <Button variant="default" onClick={() => onFilter(status, "", consumer)}>
+            Kind:&nbsp;<EscapedText text={kindOf(kind).label} />&nbsp;×
           </Button>
         )}
-        {chosen.size > 0 && <Button onClick={() => setMany([...chosen.values()])}>Resolve {chosen.size} selected…</Button>}
-        {chosen.size === 0 && shown === "open" && findings.length > 0 && (
-          <Button variant="default" onClick={() => setMany({ tenant, kind, consumer })}>
+        {selected.size > 0 && <Button onClick={() => setBulkTarget([...selected.values()])}>Resolve {selected.size} selected…</Button>}
+        {selected.size === 0 && status === "open" && findings.length > 0 && (
+          <Button variant="default" onClick={() => setBulkTarget({ tenant, kind, consumer })}>
             Resolve all that match…
           </Button>
         )}
       </Group>
-      <Listed asked={asked} count={findings.length} empty={shown === "open" ? "No open findings" : "No findings"}>
+      <PagedList query={query} count={findings.length} empty={status === "open" ? "No open findings" : "No findings"}>
         <DataTable label="Findings" columns={["Finding", "Consumer", "Created", "Status"]} actions>
           {findings.map((f) => (
             <Row
               key={f.id}
               finding={f}
               now={now}
-              chosen={chosen.has(f.id)}
-              onChoose={(on) => setChosen(toggled(chosen, f, on))}
-              onDeed={(deed) => setOpen({ finding: f, deed })}
-              onKind={() => onShow(shown, f.kind, consumer)}
+              selected={selected.has(f.id)}
+              onSelect={(on) => setSelected(toggled(selected, f, on))}
+              onAction={(action) => setOpen({ finding: f, action })}
+              onKind={() => onFilter(status, f.kind, consumer)}
             />
           ))}
         </DataTable>
-      </Listed>
-      {open !== null && <Update finding={open.finding} deed={open.deed} close={close} done={() => gone([open.finding.id])} />}
-      {many !== null && <ResolveMany of={many} close={close} done={gone} />}
+      </PagedList>
+      {open !== null && <UpdateFinding finding={open.finding} action={open.action} close={close} done={() => deselect([open.finding.id])} />}
+      {bulkTarget !== null && <BulkResolveDialog target={bulkTarget} close={close} done={deselect} />}
     </Page>
   );
 }
 
-interface OfConsumerProps {
+interface ConsumerFilterProps {
   readonly consumer: string;
   readonly onConsumer: (consumer: string) => void;
 }
 
-function OfConsumer({ consumer, onConsumer }: OfConsumerProps): ReactNode {
+function ConsumerFilter({ consumer, onConsumer }: ConsumerFilterProps): ReactNode {
   const [typed, setTyped] = useState(consumer);
   const field = useRef<HTMLInputElement>(null);
   useFocusOnSlash(field);
@@ -141,8 +141,8 @@ function OfConsumer({ consumer, onConsumer }: OfConsumerProps): ReactNode {
   );
 }
 
-function toggled(chosen: ReadonlyMap<string, Finding>, f: Finding, on: boolean): ReadonlyMap<string, Finding> {
-  const next = new Map(chosen);
+function toggled(selected: ReadonlyMap<string, Finding>, f: Finding, on: boolean): ReadonlyMap<string, Finding> {
+  const next = new Map(selected);
   if (on) next.set(f.id, f);
   else next.delete(f.id);
   return next;
@@ -151,16 +151,16 @@ function toggled(chosen: ReadonlyMap<string, Finding>, f: Finding, on: boolean):
 interface RowProps {
   readonly finding: Finding;
   readonly now: number;
-  readonly chosen: boolean;
-  readonly onChoose: (on: boolean) => void;
-  readonly onDeed: (deed: Deed) => void;
+  readonly selected: boolean;
+  readonly onSelect: (on: boolean) => void;
+  readonly onAction: (action: FindingAction) => void;
   readonly onKind: () => void;
 }
 
-function Row({ finding: f, now, chosen, onChoose, onDeed, onKind }: RowProps): ReactNode {
-  const [more, setMore] = useState(false);
-  const { label, what, color } = kindOf(f.kind);
-  const details = parse(f.details);
+function Row({ finding: f, now, selected, onSelect, onAction, onKind }: RowProps): ReactNode {
+  const [expanded, setExpanded] = useState(false);
+  const { label, description, color } = kindOf(f.kind);
+  const details = parseJson(f.details);
   const resolved = f.state === FindingState.RESOLVED;
   return (
     <Table.Tr {...listRow}>
@@ -169,52 +169,52 @@ function Row({ finding: f, now, chosen, onChoose, onDeed, onKind }: RowProps): R
           {!resolved && (
             <Checkbox
               aria-label={`Select ${label} finding for ${f.consumer}`}
-              checked={chosen}
-              onChange={(event) => onChoose(event.currentTarget.checked)}
+              checked={selected}
+              onChange={(event) => onSelect(event.currentTarget.checked)}
             />
           )}
           <Badge color={color} variant="light" component="button" onClick={onKind} style={{ cursor: "pointer" }}>
             {label}
           </Badge>
           {f.details !== "" && (
-            <Button size="compact-xs" variant="subtle" onClick={() => setMore(!more)} aria-expanded={more}>
+            <Button size="compact-xs" variant="subtle" onClick={() => setExpanded(!expanded)} aria-expanded={expanded}>
               Details
             </Button>
           )}
         </Group>
-        <Text size="sm">{what}</Text>
-        {more && (details === undefined ? <Code block>{f.details}</Code> : <Tree json={details} />)}
+        <Text size="sm">{description}</Text>
+        {expanded && (details === undefined ? <Code block>{f.details}</Code> : <JsonTree json={details} />)}
       </Table.Td>
       <Table.Td data-label="Consumer" miw={140}>
         <div>
-          <Prose text={f.consumer} />
+          <EscapedText text={f.consumer} />
           {f.eventId !== "" && (
             <Text size="xs">
               <Link to="/events" search={{ id: f.eventId, consumer: f.consumer }}>
-                <Foreign text={f.eventId} />
+                <EscapedCode text={f.eventId} />
               </Link>
             </Text>
           )}
         </div>
       </Table.Td>
       <Table.Td data-label="Created">
-        <Ago at={f.createdAt} now={now} />
+        <TimeAgo at={f.createdAt} now={now} />
       </Table.Td>
       <Table.Td data-label="Status">
-        {resolved ? "Resolved" : f.assignee === "" ? "Unassigned" : <Prose text={`Assigned to ${f.assignee}`} />}
+        {resolved ? "Resolved" : f.assignee === "" ? "Unassigned" : <EscapedText text={`Assigned to ${f.assignee}`} />}
       </Table.Td>
       <Table.Td>
         <Group gap="xs" wrap="nowrap" justify="flex-end">
           {resolved ? (
-            <Button data-first size="xs" variant="default" onClick={() => onDeed("reopen")}>
+            <Button data-first size="xs" variant="default" onClick={() => onAction("reopen")}>
               Reopen…
             </Button>
           ) : (
             <>
-              <Button size="xs" variant="default" onClick={() => onDeed("assign")}>
+              <Button size="xs" variant="default" onClick={() => onAction("assign")}>
                 Assign…
               </Button>
-              <Button data-first size="xs" variant="light" onClick={() => onDeed("resolve")}>
+              <Button data-first size="xs" variant="light" onClick={() => onAction("resolve")}>
                 Resolve…
               </Button>
             </>

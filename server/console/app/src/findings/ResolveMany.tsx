@@ -4,96 +4,96 @@ import { Button, Group, List, Loader, Modal, Progress, Stack, Text } from "@mant
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { ChangeForm } from "../app/ChangeForm";
-import { ProblemNote } from "../app/ProblemNote";
-import { Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
-import { count } from "../words/bytes";
+import { formatCount } from "../words/bytes";
 import { kindOf } from "./kinds";
-import { type FindingsFilter, findingsMax, resolveAll, type Resolved, waiting } from "./many";
+import { type FindingsFilter, findingsMax, resolveAll, type BulkResult, fetchUnresolved } from "./many";
 
-interface ResolveManyProps {
+interface BulkResolveProps {
   /** Those that were chosen, or a filter for all that fit. */
-  readonly of: readonly Finding[] | FindingsFilter;
+  readonly target: readonly Finding[] | FindingsFilter;
   readonly close: () => void;
   /** Told which of them are not to be chosen any more. */
   readonly done: (ids: readonly string[]) => void;
 }
 
 /** Resolves many findings for one reason, counted first. */
-export function ResolveMany({ of, close, done }: ResolveManyProps): ReactNode {
-  if ("length" in of) return <Resolve findings={of} more={false} close={close} done={done} />;
-  return <Counted filter={of} close={close} done={done} />;
+export function BulkResolveDialog({ target, close, done }: BulkResolveProps): ReactNode {
+  if ("length" in target) return <Resolve findings={target} more={false} close={close} done={done} />;
+  return <ResolveMatching filter={target} close={close} done={done} />;
 }
 
-interface CountedProps extends Omit<ResolveManyProps, "of"> {
+interface ResolveMatchingProps extends Omit<BulkResolveProps, "target"> {
   readonly filter: FindingsFilter;
 }
 
-function Counted({ filter, close, done }: CountedProps): ReactNode {
+function ResolveMatching({ filter, close, done }: ResolveMatchingProps): ReactNode {
   const admin = createClient(TenantAdminService, useTransport());
   const [found, setFound] = useState(0);
-  const counted = useQuery({
-    queryKey: ["findings that wait", filter],
-    queryFn: ({ signal }) => waiting(admin, filter, signal, setFound),
+  const query = useQuery({
+    queryKey: ["unresolved findings", filter],
+    queryFn: ({ signal }) => fetchUnresolved(admin, filter, signal, setFound),
     // It is counted once, when the form opens: what is resolved is what was counted.
     staleTime: Infinity,
     gcTime: 0,
     retry: false,
   });
-  if (counted.data !== undefined)
-    return <Resolve findings={counted.data.findings} more={counted.data.more} close={close} done={done} />;
+  if (query.data !== undefined)
+    return <Resolve findings={query.data.findings} more={query.data.more} close={close} done={done} />;
   return (
     <Modal opened onClose={close} title="Resolve all that match">
-      {counted.error === null ? (
+      {query.error === null ? (
         <Group>
-          <Loader size="sm" aria-label="Counting" /> <Text>Counting… {count(found)} so far.</Text>
+          <Loader size="sm" aria-label="Counting" /> <Text>Counting… {formatCount(found)} so far.</Text>
         </Group>
       ) : (
-        <ProblemNote error={counted.error} again={() => void counted.refetch()} />
+        <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />
       )}
     </Modal>
   );
 }
 
-interface ResolveProps extends Omit<ResolveManyProps, "of"> {
+interface ResolveProps extends Omit<BulkResolveProps, "target"> {
   readonly findings: readonly Finding[];
   readonly more: boolean;
 }
 
 function Resolve({ findings, more, close, done }: ResolveProps): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());
-  const [ids] = useState(() => new Map(findings.map((f) => [f.id, crypto.randomUUID()])));
-  const [sofar, setSofar] = useState<Resolved>({ done: 0, left: [] });
-  const work = useMutation({
-    mutationFn: (reason: string) => resolveAll(admin, tenant, findings, reason, ids, setSofar),
-    onSuccess: ({ left }) => {
+  const [changeIds] = useState(() => new Map(findings.map((f) => [f.id, crypto.randomUUID()])));
+  const [progress, setProgress] = useState<BulkResult>({ done: 0, skipped: [] });
+  const mutation = useMutation({
+    mutationFn: (reason: string) => resolveAll(admin, tenant, findings, reason, changeIds, setProgress),
+    onSuccess: ({ skipped }) => {
       done(findings.map((f) => f.id));
-      if (left.length === 0) close();
+      if (skipped.length === 0) close();
     },
   });
-  if (work.data !== undefined && work.data.left.length > 0) return <Left resolved={work.data} close={close} />;
-  const handled = sofar.done + sofar.left.length;
+  if (mutation.data !== undefined && mutation.data.skipped.length > 0) return <SkippedDialog resolved={mutation.data} close={close} />;
+  const handled = progress.done + progress.skipped.length;
   return (
     <ChangeForm
-      title={`Resolve ${count(findings.length)} findings`}
+      title={`Resolve ${formatCount(findings.length)} findings`}
       button="Resolve all"
-      error={work.error}
-      busy={work.isPending}
+      error={mutation.error}
+      busy={mutation.isPending}
       ready={findings.length > 0}
-      submit={(reason) => work.mutate(reason)}
+      submit={(reason) => mutation.mutate(reason)}
       close={close}
     >
       <Text size="sm">
         Each finding is resolved with the same reason.
-        {more && ` More findings match, but the limit is ${count(findingsMax)} at a time.`}
+        {more && ` More findings match, but the limit is ${formatCount(findingsMax)} at a time.`}
       </Text>
       {handled > 0 && (
         <>
           <Progress value={(100 * handled) / findings.length} aria-label="Progress" />
           <Text size="sm" aria-live="polite">
-            {count(sofar.done)} resolved.
+            {formatCount(progress.done)} resolved.
           </Text>
         </>
       )}
@@ -102,22 +102,22 @@ function Resolve({ findings, more, close, done }: ResolveProps): ReactNode {
 }
 
 /** So many of those that were left are named. */
-const named = 20;
+const maxListed = 20;
 
-function Left({ resolved, close }: { readonly resolved: Resolved; readonly close: () => void }): ReactNode {
-  const { done, left } = resolved;
+function SkippedDialog({ resolved, close }: { readonly resolved: BulkResult; readonly close: () => void }): ReactNode {
+  const { done, skipped } = resolved;
   return (
-    <Modal opened onClose={close} title={`${count(done)} resolved, ${count(left.length)} skipped`}>
+    <Modal opened onClose={close} title={`${formatCount(done)} resolved, ${formatCount(skipped.length)} skipped`}>
       <Stack>
         <Text size="sm">These findings changed in the meantime. Review them again:</Text>
         <List size="sm">
-          {left.slice(0, named).map((f) => (
+          {skipped.slice(0, maxListed).map((f) => (
             <List.Item key={f.id}>
-              {kindOf(f.kind).label} {f.consumer !== "" && <Foreign text={`${f.consumer}: ${f.eventId}`} />}
+              {kindOf(f.kind).label} {f.consumer !== "" && <EscapedCode text={`${f.consumer}: ${f.eventId}`} />}
             </List.Item>
           ))}
         </List>
-        {left.length > named && <Text size="sm">and {count(left.length - named)} more.</Text>}
+        {skipped.length > maxListed && <Text size="sm">and {formatCount(skipped.length - maxListed)} more.</Text>}
         <Group justify="flex-end">
           <Button onClick={close}>Close</Button>
         </Group>

@@ -1,62 +1,62 @@
 import { useMutation } from "@connectrpc/connect-query";
 import { TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { change, useChangeId } from "../app/change";
+import { changeMetadata, useChangeId } from "../app/change";
 import { ChangeForm } from "../app/ChangeForm";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { FindingState, TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
 import { kindOf } from "./kinds";
 
 /** What somebody does about a finding. */
-export type Deed = "assign" | "resolve" | "reopen";
+export type FindingAction = "assign" | "resolve" | "reopen";
 
-const becomes: Readonly<Record<Deed, FindingState>> = {
+const targetStates: Readonly<Record<FindingAction, FindingState>> = {
   assign: FindingState.ASSIGNED,
   resolve: FindingState.RESOLVED,
   reopen: FindingState.OPEN,
 };
-const titles: Readonly<Record<Deed, string>> = { assign: "Assign", resolve: "Resolve", reopen: "Reopen" };
+const titles: Readonly<Record<FindingAction, string>> = { assign: "Assign", resolve: "Resolve", reopen: "Reopen" };
 
 /** Asks why, and does it to one finding. */
-export function Update({
+export function UpdateFinding({
   finding,
-  deed,
+  action,
   close,
   done,
 }: {
   readonly finding: Finding;
-  readonly deed: Deed;
+  readonly action: FindingAction;
   readonly close: () => void;
   readonly done: () => void;
 }): ReactNode {
-  const { tenant } = useWho();
+  const { tenant } = useAuth();
   const update = useMutation(TenantAdminService.method.updateFinding, {
     onSuccess: () => {
       done();
       close();
     },
   });
-  const id = useChangeId();
+  const changeId = useChangeId();
   const [assignee, setAssignee] = useState(finding.assignee);
   const submit = (reason: string): void =>
     update.mutate({
       tenant,
       id: finding.id,
-      state: becomes[deed],
+      state: targetStates[action],
       assignee,
-      change: change(reason, finding.version, id([reason, assignee])),
+      change: changeMetadata(reason, finding.version, changeId([reason, assignee])),
     });
   return (
     <ChangeForm
-      title={`${titles[deed]}: ${kindOf(finding.kind).label}`}
-      button={titles[deed]}
+      title={`${titles[action]}: ${kindOf(finding.kind).label}`}
+      button={titles[action]}
       error={update.error}
       busy={update.isPending}
-      ready={deed !== "assign" || assignee.trim() !== ""}
+      ready={action !== "assign" || assignee.trim() !== ""}
       submit={submit}
       close={close}
     >
-      {deed === "assign" && (
+      {action === "assign" && (
         <TextInput
           label="Assignee"
           required

@@ -1,5 +1,5 @@
 import { type Client, Code, ConnectError } from "@connectrpc/connect";
-import { change } from "../app/change";
+import { changeMetadata } from "../app/change";
 import { FindingState, type TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
 
 /** Which findings a list has. */
@@ -15,7 +15,7 @@ export const findingsMax = 2000;
 type Admin = Client<typeof TenantAdminService>;
 
 /** All findings that wait for somebody and fit, up to findingsMax; more says that there are others. */
-export async function waiting(
+export async function fetchUnresolved(
   admin: Admin,
   filter: FindingsFilter,
   signal: AbortSignal,
@@ -36,9 +36,9 @@ export async function waiting(
 }
 
 /** What resolving many came to. Those that somebody changed meanwhile are left alone. */
-export interface Resolved {
+export interface BulkResult {
   readonly done: number;
-  readonly left: readonly Finding[];
+  readonly skipped: readonly Finding[];
 }
 
 /**
@@ -50,10 +50,10 @@ export async function resolveAll(
   tenant: string,
   findings: readonly Finding[],
   reason: string,
-  ids: ReadonlyMap<string, string>,
-  progress: (sofar: Resolved) => void,
-): Promise<Resolved> {
-  let sofar: Resolved = { done: 0, left: [] };
+  changeIds: ReadonlyMap<string, string>,
+  progress: (result: BulkResult) => void,
+): Promise<BulkResult> {
+  let result: BulkResult = { done: 0, skipped: [] };
   for (const f of findings) {
     const { id, assignee, version } = f;
     try {
@@ -62,15 +62,15 @@ export async function resolveAll(
         id,
         state: FindingState.RESOLVED,
         assignee,
-        change: change(reason, version, ids.get(id) ?? ""),
+        change: changeMetadata(reason, version, changeIds.get(id) ?? ""),
       });
-      sofar = { ...sofar, done: sofar.done + 1 };
+      result = { ...result, done: result.done + 1 };
     } catch (err) {
       const { code } = ConnectError.from(err);
       if (code !== Code.FailedPrecondition && code !== Code.Aborted && code !== Code.NotFound) throw err;
-      sofar = { ...sofar, left: [...sofar.left, f] };
+      result = { ...result, skipped: [...result.skipped, f] };
     }
-    progress(sofar);
+    progress(result);
   }
-  return sofar;
+  return result;
 }

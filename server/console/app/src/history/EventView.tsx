@@ -2,15 +2,15 @@ import { ActionIcon, Badge, Button, Card, CopyButton, Group, List, Loader, Stack
 import { Link } from "@tanstack/react-router";
 import { Check, Copy, Lock, Search, SearchX } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { can } from "../api/session";
+import { hasScope } from "../api/session";
 import { Empty, Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { Foreign } from "../app/Shown";
+import { ErrorAlert } from "../app/ProblemNote";
+import { EscapedCode } from "../app/Shown";
 import { useNow } from "../app/useNow";
-import { useWho } from "../app/who";
-import { Act } from "../claims/Act";
-import { LookedAfter } from "../claims/Assigned";
-import { ClaimDrawer, type Which } from "../claims/Drawer";
+import { useAuth } from "../app/who";
+import { ClaimActions } from "../claims/Act";
+import { ClaimAssignee } from "../claims/Assigned";
+import { ClaimDrawer, type ClaimId } from "../claims/Drawer";
 import { State } from "../gen/warifu/v1/claim_pb";
 import { type EventHistory } from "../gen/warifu/v1/history_pb";
 import { stateColor, stateLabel } from "../words/claim";
@@ -24,10 +24,10 @@ interface EventViewProps {
 }
 
 export function EventView({ eventId, consumer }: EventViewProps): ReactNode {
-  const { session } = useWho();
+  const { session } = useAuth();
   return (
     <Page title="Event history" intro="Attempts, operator actions and repeated deliveries of one event.">
-      {!can(session, "read") ? (
+      {!hasScope(session, "read") ? (
         <Empty title="Your API key cannot read events" icon={Lock}>
           Sign in with a key that has the read scope.
         </Empty>
@@ -44,13 +44,13 @@ export function EventView({ eventId, consumer }: EventViewProps): ReactNode {
 
 function Histories({ eventId, consumer }: EventViewProps): ReactNode {
   const { data, error, isPending, refetch } = useHistories(eventId, consumer);
-  const [open, setOpen] = useState<Which | null>(null);
+  const [open, setOpen] = useState<ClaimId | null>(null);
   const reload = (): void => void refetch();
   return (
     <>
       <Group gap="xs">
         <Text size="xl" fw={600} miw={0} style={{ whiteSpace: "pre-wrap" }} data-testid="event-id">
-          <Foreign text={eventId} />
+          <EscapedCode text={eventId} />
         </Text>
         <CopyButton value={eventId}>
           {({ copied, copy }) => (
@@ -61,14 +61,14 @@ function Histories({ eventId, consumer }: EventViewProps): ReactNode {
         </CopyButton>
         {consumer !== "" && (
           <Text size="sm" c="dimmed" ml="auto">
-            Showing only <Foreign text={consumer} />.{" "}
+            Showing only <EscapedCode text={consumer} />.{" "}
             <Link to="/events" search={{ id: eventId }}>
               Show all consumers
             </Link>
           </Text>
         )}
       </Group>
-      {error !== null && <ProblemNote error={error} again={reload} />}
+      {error !== null && <ErrorAlert error={error} onRetry={reload} />}
       {isPending && <Loader aria-label="Loading" />}
       {data?.incomplete === true && (
         <Notice title="Not all consumers were searched">
@@ -80,13 +80,13 @@ function Histories({ eventId, consumer }: EventViewProps): ReactNode {
       {data?.histories.map((history) => (
         <ConsumerCard
           key={history.consumer}
-          of={history}
+          history={history}
           onChanged={reload}
           onOpen={() => setOpen({ consumer: history.consumer, eventId })}
         />
       ))}
       <ClaimDrawer
-        which={open}
+        claimId={open}
         onClose={() => {
           setOpen(null);
           reload();
@@ -97,27 +97,27 @@ function Histories({ eventId, consumer }: EventViewProps): ReactNode {
 }
 
 interface ConsumerCardProps {
-  readonly of: EventHistory;
+  readonly history: EventHistory;
   readonly onChanged: () => void;
   readonly onOpen: () => void;
 }
 
-function ConsumerCard({ of, onChanged, onOpen }: ConsumerCardProps): ReactNode {
+function ConsumerCard({ history, onChanged, onOpen }: ConsumerCardProps): ReactNode {
   const now = useNow();
-  const { record } = of;
+  const { record } = history;
   const state = record?.state ?? State.ABSENT;
   return (
-    <Card component="section" aria-label={of.consumer} padding="md">
+    <Card component="section" aria-label={history.consumer} padding="md">
       <Card.Section withBorder inheritPadding py="sm" mb="md">
         <Group gap="xs">
           <Title order={2} size="h5" style={{ overflowWrap: "anywhere" }}>
-            {of.consumer}
+            {history.consumer}
           </Title>
           <Badge variant="light" color={stateColor(state)} mr="auto">
             {stateLabel(state)}
           </Badge>
           <Group gap="xs">
-            {record !== undefined && <Act record={record} done={onChanged} />}
+            {record !== undefined && <ClaimActions record={record} done={onChanged} />}
             {state !== State.ABSENT && (
               <Button size="xs" variant="default" onClick={onOpen}>
                 Claim details
@@ -127,15 +127,15 @@ function ConsumerCard({ of, onChanged, onOpen }: ConsumerCardProps): ReactNode {
         </Group>
       </Card.Section>
       <Stack>
-        <History of={of} now={now} />
-        {record !== undefined && <LookedAfter record={record} now={now} />}
+        <History history={history} now={now} />
+        {record !== undefined && <ClaimAssignee record={record} now={now} />}
       </Stack>
     </Card>
   );
 }
 
 function NotFound({ eventId }: { readonly eventId: string }): ReactNode {
-  const { consumerPrefix } = useWho().session;
+  const { consumerPrefix } = useAuth().session;
   const trimmed = eventId.trim();
   return (
     <Empty title="No history for this event ID" icon={SearchX}>
@@ -155,7 +155,7 @@ function NotFound({ eventId }: { readonly eventId: string }): ReactNode {
         <List.Item>A rejected delivery can take a few seconds to appear.</List.Item>
         {consumerPrefix !== "" && (
           <List.Item>
-            Your API key sees only consumers that start with <Foreign text={consumerPrefix} />.
+            Your API key sees only consumers that start with <EscapedCode text={consumerPrefix} />.
           </List.Item>
         )}
       </List>

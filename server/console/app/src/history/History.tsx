@@ -3,30 +3,30 @@ import { Alert, Badge, Group, Stack, Text, ThemeIcon } from "@mantine/core";
 import { Ban, Check, Circle, Copy, Info, type LucideIcon, Play, TimerOff, Undo2, UserRound } from "lucide-react";
 import { type ReactNode } from "react";
 import { useSettings } from "../app/settings";
-import { Foreign, Named, Prose } from "../app/Shown";
+import { EscapedCode, KeyName, EscapedText } from "../app/Shown";
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { AttemptStatus, type Caller, type EventHistory, type HistoryEntry } from "../gen/warifu/v1/history_pb";
-import { instant, millis, relative, span } from "../words/time";
+import { formatTimestamp, toMillis, formatRelative, formatMillis } from "../words/time";
 import { stepOf } from "./steps";
 import classes from "./Timeline.module.css";
 
 /** One consumer's history of an event: the server's summary and a timeline, oldest first. */
-export function History({ of, now }: { readonly of: EventHistory; readonly now: number }): ReactNode {
+export function History({ history, now }: { readonly history: EventHistory; readonly now: number }): ReactNode {
   const { zone } = useSettings();
   return (
     <Stack>
       <Text size="sm">
-        <Prose text={of.summary} />
+        <EscapedText text={history.summary} />
       </Text>
-      {of.partial && (
+      {history.partial && (
         <Notice title="Partial history">
           A server version that keeps no history wrote this record. Earlier attempts, callers and operator actions are unknown.
         </Notice>
       )}
-      {of.truncated && <Notice title="Truncated history">This event has too many entries to keep, so some were dropped.</Notice>}
+      {history.truncated && <Notice title="Truncated history">This event has too many entries to keep, so some were dropped.</Notice>}
       <ol className={classes["timeline"]} aria-label="Timeline">
-        {of.entries.map((entry, i) => {
-          const { title, badge, color, note } = stepOf(of.entries, i);
+        {history.entries.map((entry, i) => {
+          const { title, badge, color, note } = stepOf(history.entries, i);
           const Icon = iconOf(entry);
           return (
             <li key={i} className={classes["entry"]}>
@@ -42,14 +42,14 @@ export function History({ of, now }: { readonly of: EventHistory; readonly now: 
                     {badge}
                   </Badge>
                   <Text size="xs" c="dimmed">
-                    {instant(entry.time, zone)} · {relative(entry.time, now)}
+                    {formatTimestamp(entry.time, zone)} · {formatRelative(entry.time, now)}
                   </Text>
                 </Group>
                 <Text size="sm" c="dimmed">
                   {note}
                 </Text>
                 <dl className={classes["facts"]}>
-                  <Facts of={entry} />
+                  <Facts entry={entry} />
                 </dl>
               </div>
             </li>
@@ -73,7 +73,7 @@ export function DroppedNotice({ until }: { readonly until: Timestamp | undefined
   if (until === undefined) return null;
   return (
     <Notice title="Some deliveries may be missing">
-      This tenant reached its history limit, so duplicates and rejections up to {instant(until, zone)} may be missing. Attempts
+      This tenant reached its history limit, so duplicates and rejections up to {formatTimestamp(until, zone)} may be missing. Attempts
       and operator actions are not affected.
     </Notice>
   );
@@ -101,18 +101,18 @@ function iconOf({ kind }: HistoryEntry): LucideIcon {
   }
 }
 
-function Facts({ of: { kind, time } }: { readonly of: HistoryEntry }): ReactNode {
+function Facts({ entry: { kind, time } }: { readonly entry: HistoryEntry }): ReactNode {
   const { zone } = useSettings();
   switch (kind.case) {
     case "attempt": {
       const { caller, fence, endTime } = kind.value;
       return (
         <>
-          <CallerFacts of={caller} />
+          <CallerFacts caller={caller} />
           {fence !== 0n && <Fact name="Fencing token">{String(fence)}</Fact>}
           {time !== undefined && endTime !== undefined && (
             <Fact name="Duration">
-              <span title={`Ended ${instant(endTime, zone)}`}>{span(Math.max(0, millis(endTime) - millis(time)))}</span>
+              <span title={`Ended ${formatTimestamp(endTime, zone)}`}>{formatMillis(Math.max(0, toMillis(endTime) - toMillis(time)))}</span>
             </Fact>
           )}
         </>
@@ -122,10 +122,10 @@ function Facts({ of: { kind, time } }: { readonly of: HistoryEntry }): ReactNode
       return (
         <>
           <Fact name="Actor">
-            <Named name={kind.value.keyName} id={kind.value.actor} />
+            <KeyName name={kind.value.keyName} id={kind.value.actor} />
           </Fact>
           <Fact name="Reason">
-            <Prose text={kind.value.reason} />
+            <EscapedText text={kind.value.reason} />
           </Fact>
         </>
       );
@@ -133,9 +133,9 @@ function Facts({ of: { kind, time } }: { readonly of: HistoryEntry }): ReactNode
       const { caller, count, lastTime, eventTime } = kind.value;
       return (
         <>
-          <CallerFacts of={caller} />
-          {count > 1n && <Fact name="Latest delivery">{instant(lastTime, zone)}</Fact>}
-          {eventTime !== undefined && <Fact name="Event time">{instant(eventTime, zone)}</Fact>}
+          <CallerFacts caller={caller} />
+          {count > 1n && <Fact name="Latest delivery">{formatTimestamp(lastTime, zone)}</Fact>}
+          {eventTime !== undefined && <Fact name="Event time">{formatTimestamp(eventTime, zone)}</Fact>}
         </>
       );
     }
@@ -144,23 +144,23 @@ function Facts({ of: { kind, time } }: { readonly of: HistoryEntry }): ReactNode
   }
 }
 
-function CallerFacts({ of }: { readonly of: Caller | undefined }): ReactNode {
-  if (of === undefined) return null;
+function CallerFacts({ caller }: { readonly caller: Caller | undefined }): ReactNode {
+  if (caller === undefined) return null;
   return (
     <>
-      {of.keyId !== "" && (
+      {caller.keyId !== "" && (
         <Fact name="API key">
-          <Named name={of.keyName} id={of.keyId} />
+          <KeyName name={caller.keyName} id={caller.keyId} />
         </Fact>
       )}
-      {of.worker !== "" && (
+      {caller.worker !== "" && (
         <Fact name="Worker">
-          <Foreign text={of.worker} />
+          <EscapedCode text={caller.worker} />
         </Fact>
       )}
-      {of.traceId !== "" && (
+      {caller.traceId !== "" && (
         <Fact name="Trace ID">
-          <Foreign text={of.traceId} />
+          <EscapedCode text={caller.traceId} />
         </Fact>
       )}
     </>

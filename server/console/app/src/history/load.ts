@@ -2,8 +2,8 @@ import { type Timestamp } from "@bufbuild/protobuf/wkt";
 import { type Client, createClient } from "@connectrpc/connect";
 import { useTransport } from "@connectrpc/connect-query";
 import { useQuery, type UseQueryResult } from "@tanstack/react-query";
-import { useLive } from "../app/settings";
-import { useWho } from "../app/who";
+import { useAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { type EventHistory, HistoryService } from "../gen/warifu/v1/history_pb";
 
 /** A page searches 500 consumers, so a search covers 10,000. */
@@ -16,14 +16,14 @@ interface EventQuery {
   readonly consumer: string;
 }
 
-interface Found {
+interface HistorySearchResult {
   readonly histories: readonly EventHistory[];
   readonly droppedUntil: Timestamp | undefined;
   /** True if the search stopped at pagesMax, before the last consumer. */
   readonly incomplete: boolean;
 }
 
-async function load(client: Client<typeof HistoryService>, query: EventQuery, signal: AbortSignal): Promise<Found> {
+async function load(client: Client<typeof HistoryService>, query: EventQuery, signal: AbortSignal): Promise<HistorySearchResult> {
   const histories: EventHistory[] = [];
   let droppedUntil: Timestamp | undefined;
   let pageToken = "";
@@ -37,12 +37,12 @@ async function load(client: Client<typeof HistoryService>, query: EventQuery, si
   return { histories, droppedUntil, incomplete: pageToken !== "" };
 }
 
-export function useHistories(eventId: string, consumer: string): UseQueryResult<Found> {
-  const query = { tenant: useWho().tenant, eventId, consumer };
+export function useHistories(eventId: string, consumer: string): UseQueryResult<HistorySearchResult> {
+  const query = { tenant: useAuth().tenant, eventId, consumer };
   const client = createClient(HistoryService, useTransport());
   return useQuery({
     queryKey: ["event history", query],
     queryFn: ({ signal }) => load(client, query, signal),
-    ...useLive(),
+    ...useAutoRefresh(),
   });
 }

@@ -1,6 +1,6 @@
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { type Attempt, AttemptStatus, type Deliveries, type HistoryEntry, OperatorVerb } from "../gen/warifu/v1/history_pb";
-import { count } from "../words/bytes";
+import { formatCount } from "../words/bytes";
 
 /** The heading of one timeline entry. */
 interface Step {
@@ -11,9 +11,9 @@ interface Step {
   readonly note: string;
 }
 
-type Meaning = readonly [label: string, color: string, note: string];
+type Presentation = readonly [label: string, color: string, note: string];
 
-const statuses: Readonly<Partial<Record<AttemptStatus, Meaning>>> = {
+const statuses: Readonly<Partial<Record<AttemptStatus, Presentation>>> = {
   [AttemptStatus.RUNNING]: ["Running", "blue", "The worker holds an active lease."],
   [AttemptStatus.SUCCEEDED]: ["Succeeded", "green", ""],
   [AttemptStatus.REJECTED]: ["Rejected", "orange", "The worker completed the event with a rejection."],
@@ -22,7 +22,7 @@ const statuses: Readonly<Partial<Record<AttemptStatus, Meaning>>> = {
   [AttemptStatus.INTERRUPTED]: ["Interrupted", "orange", "An operator released the claim while the lease was active."],
 };
 
-const decisions: Readonly<Partial<Record<Decision, Meaning>>> = {
+const decisions: Readonly<Partial<Record<Decision, Presentation>>> = {
   [Decision.DUPLICATE]: ["suppressed", "gray", "The event was already completed, so it did not run again."],
   [Decision.IN_PROGRESS]: ["deferred", "gray", "Another attempt held the lease."],
   [Decision.MISMATCH]: ["rejected", "red", "The event ID was reused with different content."],
@@ -64,5 +64,5 @@ function attemptStep(attempt: Attempt, previous: HistoryEntry | undefined): Step
 function deliveriesStep({ decision, count: n }: Deliveries): Step {
   const [verb, color, note] = decisions[decision] ?? ["not granted", "gray", ""];
   const badge = decision in Decision ? Decision[decision] : "Unknown";
-  return { title: `${count(n)} ${n === 1n ? "delivery" : "deliveries"} ${verb}`, badge, color, note };
+  return { title: `${formatCount(n)} ${n === 1n ? "delivery" : "deliveries"} ${verb}`, badge, color, note };
 }

@@ -4,34 +4,34 @@ import { Badge, Button, Group, Table, Text } from "@mantine/core";
 import { Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { DataTable } from "../app/DataTable";
-import { Listed, Page } from "../app/Page";
-import { Ago, Named } from "../app/Shown";
+import { PagedList, Page } from "../app/Page";
+import { TimeAgo, KeyName } from "../app/Shown";
 import { listRow } from "../app/shortcuts";
-import { useLiveList, useSettings } from "../app/settings";
-import { useWho } from "../app/who";
+import { useListAutoRefresh, useSettings } from "../app/settings";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
-import { instant, millis, relative } from "../words/time";
+import { formatTimestamp, toMillis, formatRelative } from "../words/time";
 import { CreateKey, RevokeKey, RotateKey } from "./forms";
 import { keyState, type KeyState } from "./state";
 
 const colors: Readonly<Record<KeyState, string>> = { valid: "green", expiring: "yellow", expired: "gray", revoked: "gray" };
 
 /** What is open: a form about a key, or none. */
-type Open = { readonly kind: "create" } | { readonly kind: "rotate" | "revoke"; readonly key: Key } | null;
+type OpenDialog = { readonly kind: "create" } | { readonly kind: "rotate" | "revoke"; readonly key: Key } | null;
 
 export function KeysView(): ReactNode {
-  const { tenant, session } = useWho();
-  const [open, setOpen] = useState<Open>(null);
-  const asked = useInfiniteQuery(
+  const { tenant, session } = useAuth();
+  const [open, setOpen] = useState<OpenDialog>(null);
+  const query = useInfiniteQuery(
     TenantAdminService.method.listKeys,
     { tenant, pageSize: 200, pageToken: "" },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
-  const keys = asked.data?.pages.flatMap((page) => page.keys) ?? [];
-  const now = millis(timestampNow());
+  const keys = query.data?.pages.flatMap((page) => page.keys) ?? [];
+  const now = toMillis(timestampNow());
   const close = (): void => {
     setOpen(null);
-    void asked.refetch();
+    void query.refetch();
   };
   return (
     <Page
@@ -41,45 +41,45 @@ export function KeysView(): ReactNode {
           ? "Platform admin keys. Select a tenant to manage its keys."
           : "Keys that can access this tenant. A key’s secret is shown only once, when it is created."
       }
-      beside={
+      actions={
         <Button leftSection={<Plus size={16} />} onClick={() => setOpen({ kind: "create" })}>
           Create key
         </Button>
       }
     >
-      <Listed asked={asked} count={keys.length} empty="No API keys yet">
+      <PagedList query={query} count={keys.length} empty="No API keys yet">
         <DataTable label="API keys" columns={["Key", "Status", "Scopes", "Last used", "Expires"]} actions>
           {keys.map((key) => (
-            <Row key={key.id} of={key} now={now} own={key.id === session.keyId} onOpen={setOpen} />
+            <Row key={key.id} apiKey={key} now={now} isSessionKey={key.id === session.keyId} onOpen={setOpen} />
           ))}
         </DataTable>
-      </Listed>
+      </PagedList>
       {open?.kind === "create" && <CreateKey close={close} />}
-      {open?.kind === "rotate" && <RotateKey of={open.key} close={close} />}
-      {open?.kind === "revoke" && <RevokeKey of={open.key} close={close} />}
+      {open?.kind === "rotate" && <RotateKey apiKey={open.key} close={close} />}
+      {open?.kind === "revoke" && <RevokeKey apiKey={open.key} close={close} />}
     </Page>
   );
 }
 
 interface RowProps {
-  readonly of: Key;
+  readonly apiKey: Key;
   readonly now: number;
   /** The key that this session is of. */
-  readonly own: boolean;
-  readonly onOpen: (open: Open) => void;
+  readonly isSessionKey: boolean;
+  readonly onOpen: (open: OpenDialog) => void;
 }
 
-function Row({ of: key, now, own, onOpen }: RowProps): ReactNode {
+function Row({ apiKey: key, now, isSessionKey, onOpen }: RowProps): ReactNode {
   const { zone } = useSettings();
   const state = keyState(key, now);
   const end = key.revokedAt ?? key.expiresAt;
-  const works = state === "valid" || state === "expiring";
+  const usable = state === "valid" || state === "expiring";
   return (
     <Table.Tr {...listRow}>
       <Table.Td>
         <Group gap="xs" align="flex-start">
-          <Named name={key.note} id={key.id} />
-          {own && <Badge variant="default">This session</Badge>}
+          <KeyName name={key.note} id={key.id} />
+          {isSessionKey && <Badge variant="default">This session</Badge>}
         </Group>
       </Table.Td>
       <Table.Td data-label="Status">
@@ -97,12 +97,12 @@ function Row({ of: key, now, own, onOpen }: RowProps): ReactNode {
           )}
         </div>
       </Table.Td>
-      <Table.Td data-label="Last used">{key.lastUsedAt === undefined ? "Never" : <Ago at={key.lastUsedAt} now={now} />}</Table.Td>
-      <Table.Td data-label="Expires" title={end && instant(end, zone)} style={{ whiteSpace: "nowrap" }}>
-        {end === undefined ? "Never" : relative(end, now)}
+      <Table.Td data-label="Last used">{key.lastUsedAt === undefined ? "Never" : <TimeAgo at={key.lastUsedAt} now={now} />}</Table.Td>
+      <Table.Td data-label="Expires" title={end && formatTimestamp(end, zone)} style={{ whiteSpace: "nowrap" }}>
+        {end === undefined ? "Never" : formatRelative(end, now)}
       </Table.Td>
       <Table.Td>
-        {works && (
+        {usable && (
           <Group gap="xs" wrap="nowrap" justify="flex-end">
             <Button size="xs" variant="default" onClick={() => onOpen({ kind: "rotate", key })}>
               Rotate…

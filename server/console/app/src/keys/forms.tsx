@@ -2,19 +2,19 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useMutation } from "@connectrpc/connect-query";
 import { Alert, Button, Checkbox, Code, CopyButton, Group, Modal, Select, Stack, Text, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { change, useChangeId } from "../app/change";
+import { changeMetadata, useChangeId } from "../app/change";
 import { ChangeForm } from "../app/ChangeForm";
-import { useWho } from "../app/who";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
 
 /** A new key's text, which nobody can show again. */
-function Secret({
+function SecretDialog({
   secret,
-  more,
+  note,
   close,
 }: {
   readonly secret: string;
-  readonly more: string;
+  readonly note: string;
   readonly close: () => void;
 }): ReactNode {
   return (
@@ -29,7 +29,7 @@ function Secret({
     >
       <Stack>
         <Alert color="yellow" title="Copy the key now">
-          It is not stored and cannot be shown again. {more}
+          It is not stored and cannot be shown again. {note}
         </Alert>
         <Code block aria-label="Secret">
           {secret}
@@ -50,15 +50,15 @@ function Secret({
 }
 
 /** What a key may be for, in the order of how much it may do. */
-const scopes: readonly { readonly scope: string; readonly what: string; readonly platform: boolean }[] = [
-  { scope: "claim", what: "claim, complete, extend, release", platform: false },
-  { scope: "read", what: "look up and list claims, with their results", platform: false },
-  { scope: "resolve", what: "resolve in-doubt claims, forget claims", platform: false },
-  { scope: "admin:tenant", what: "consumers, keys, usage and the audit log", platform: false },
-  { scope: "admin:platform", what: "all tenants", platform: true },
+const scopes: readonly { readonly scope: string; readonly description: string; readonly platform: boolean }[] = [
+  { scope: "claim", description: "claim, complete, extend, release", platform: false },
+  { scope: "read", description: "look up and list claims, with their results", platform: false },
+  { scope: "resolve", description: "resolve in-doubt claims, forget claims", platform: false },
+  { scope: "admin:tenant", description: "consumers, keys, usage and the audit log", platform: false },
+  { scope: "admin:platform", description: "all tenants", platform: true },
 ];
 
-const lives = [
+const expiryOptions = [
   { value: "", label: "Never" },
   { value: "30", label: "In 30 days" },
   { value: "90", label: "In 90 days" },
@@ -66,22 +66,22 @@ const lives = [
 ];
 
 export function CreateKey({ close }: { readonly close: () => void }): ReactNode {
-  const { tenant, session } = useWho();
+  const { tenant, session } = useAuth();
   const create = useMutation(TenantAdminService.method.createKey);
-  const id = useChangeId();
-  const [chosen, setChosen] = useState<string[]>(["claim"]);
+  const changeId = useChangeId();
+  const [selected, setSelected] = useState<string[]>(["claim"]);
   const [prefix, setPrefix] = useState("");
   const [note, setNote] = useState("");
   const [days, setDays] = useState("");
-  const ofPlatform = session.platform && tenant === "";
-  if (create.data !== undefined) return <Secret secret={create.data.secret} more="" close={close} />;
+  const isPlatformKey = session.platform && tenant === "";
+  if (create.data !== undefined) return <SecretDialog secret={create.data.secret} note="" close={close} />;
   const submit = (reason: string): void =>
     create.mutate({
       tenant,
-      scopes: chosen,
+      scopes: selected,
       consumerPrefix: prefix,
       note,
-      change: change(reason, 0n, id([reason, chosen, prefix, note, days])),
+      change: changeMetadata(reason, 0n, changeId([reason, selected, prefix, note, days])),
       ...(days === "" ? {} : { expiresAt: timestampFromMs(Date.now() + Number(days) * 86_400_000) }),
     });
   return (
@@ -90,20 +90,20 @@ export function CreateKey({ close }: { readonly close: () => void }): ReactNode 
       button="Create"
       error={create.error}
       busy={create.isPending}
-      ready={chosen.length > 0}
+      ready={selected.length > 0}
       submit={submit}
       close={close}
     >
-      <Checkbox.Group label="Scopes" value={chosen} onChange={setChosen}>
+      <Checkbox.Group label="Scopes" value={selected} onChange={setSelected}>
         <Stack gap="xs" mt="xs">
           {scopes
-            .filter((s) => ofPlatform || !s.platform)
+            .filter((s) => isPlatformKey || !s.platform)
             .map((s) => (
-              <Checkbox key={s.scope} value={s.scope} label={`${s.scope}: ${s.what}`} />
+              <Checkbox key={s.scope} value={s.scope} label={`${s.scope}: ${s.description}`} />
             ))}
         </Stack>
       </Checkbox.Group>
-      {!ofPlatform && (
+      {!isPlatformKey && (
         <TextInput
           label="Consumer prefix"
           description="Limits the key to consumers with this prefix. Leave empty for all."
@@ -119,7 +119,7 @@ export function CreateKey({ close }: { readonly close: () => void }): ReactNode 
         maxLength={200}
         onChange={(event) => setNote(event.currentTarget.value)}
       />
-      <Select label="Expires" data={lives} value={days} allowDeselect={false} onChange={(d) => setDays(d ?? "")} />
+      <Select label="Expires" data={expiryOptions} value={days} allowDeselect={false} onChange={(d) => setDays(d ?? "")} />
     </ChangeForm>
   );
 }
@@ -132,19 +132,19 @@ const overlaps = [
   { value: "2592000", label: "expires in 30 days" },
 ];
 
-export function RotateKey({ of: key, close }: { readonly of: Key; readonly close: () => void }): ReactNode {
-  const { tenant } = useWho();
+export function RotateKey({ apiKey: key, close }: { readonly apiKey: Key; readonly close: () => void }): ReactNode {
+  const { tenant } = useAuth();
   const rotate = useMutation(TenantAdminService.method.rotateKey);
-  const id = useChangeId();
+  const changeId = useChangeId();
   const [overlap, setOverlap] = useState("86400");
-  const said = overlaps.find((o) => o.value === overlap)?.label ?? "";
-  if (rotate.data !== undefined) return <Secret secret={rotate.data.secret} more={`The old key ${said}.`} close={close} />;
+  const overlapLabel = overlaps.find((o) => o.value === overlap)?.label ?? "";
+  if (rotate.data !== undefined) return <SecretDialog secret={rotate.data.secret} note={`The old key ${overlapLabel}.`} close={close} />;
   const submit = (reason: string): void =>
     rotate.mutate({
       tenant,
       id: key.id,
       overlap: { seconds: BigInt(overlap) },
-      change: change(reason, key.version, id([reason, overlap])),
+      change: changeMetadata(reason, key.version, changeId([reason, overlap])),
     });
   return (
     <ChangeForm
@@ -168,12 +168,12 @@ export function RotateKey({ of: key, close }: { readonly of: Key; readonly close
   );
 }
 
-export function RevokeKey({ of: key, close }: { readonly of: Key; readonly close: () => void }): ReactNode {
-  const { tenant, session } = useWho();
+export function RevokeKey({ apiKey: key, close }: { readonly apiKey: Key; readonly close: () => void }): ReactNode {
+  const { tenant, session } = useAuth();
   const revoke = useMutation(TenantAdminService.method.revokeKey, { onSuccess: close });
-  const id = useChangeId();
+  const changeId = useChangeId();
   const [typed, setTyped] = useState("");
-  const submit = (reason: string): void => revoke.mutate({ tenant, id: key.id, change: change(reason, key.version, id(reason)) });
+  const submit = (reason: string): void => revoke.mutate({ tenant, id: key.id, change: changeMetadata(reason, key.version, changeId(reason)) });
   return (
     <ChangeForm
       title={`Revoke ${key.id}`}

@@ -1,7 +1,7 @@
 import { Badge, Group } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { Foreign } from "../app/Shown";
+import { EscapedCode } from "../app/Shown";
 import { type ConsumerTraffic } from "../gen/warifu/v1/activity_pb";
 import { PanelTable } from "./PanelTable";
 import { Panel } from "./Panel";
@@ -38,7 +38,7 @@ function Name({ consumer: c }: { readonly consumer: ConsumerTraffic }): ReactNod
   return (
     <Group gap="2px 8px">
       <Link to="/overview" search={(old) => ({ ...old, consumer: c.consumer })}>
-        <Foreign text={c.consumer} />
+        <EscapedCode text={c.consumer} />
       </Link>
       {isUndeclared(c) && (
         <Badge variant="light" color="orange">

@@ -2,13 +2,13 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Badge, Text } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { useLive } from "../app/settings";
-import { Ago, Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { useAutoRefresh } from "../app/settings";
+import { TimeAgo, EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { type Problem, ProblemService } from "../gen/warifu/v1/activity_pb";
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
-import { count } from "../words/bytes";
+import { formatCount } from "../words/bytes";
 import { PanelTable } from "./PanelTable";
 import { Panel } from "./Panel";
 import { decisions, total } from "./traffic";
@@ -23,8 +23,8 @@ const kinds: Readonly<Partial<Record<Decision, readonly [label: string, color: s
 };
 
 export function RecentProblems({ consumer }: { readonly consumer: string }): ReactNode {
-  const { tenant } = useWho();
-  const query = useQuery(ProblemService.method.listProblems, { tenant, consumer, limit: 50 }, useLive());
+  const { tenant } = useAuth();
+  const query = useQuery(ProblemService.method.listProblems, { tenant, consumer, limit: 50 }, useAutoRefresh());
   return (
     <Panel title="Recent problems" hint="Newest first, from all servers. Includes takeovers of expired leases." query={query}>
       <PanelTable
@@ -32,7 +32,7 @@ export function RecentProblems({ consumer }: { readonly consumer: string }): Rea
         columns={[
           { label: "Event", cell: (p) => <EventLink event={p} worker={p.caller?.worker ?? ""} /> },
           { label: "Problem", cell: (p) => <Kind problem={p} /> },
-          { label: "Last seen", numeric: true, cell: (p) => <Ago at={p.lastTime} now={query.dataUpdatedAt} /> },
+          { label: "Last seen", numeric: true, cell: (p) => <TimeAgo at={p.lastTime} now={query.dataUpdatedAt} /> },
         ]}
         rows={query.data?.problems}
         rowKey={(p) => `${p.decision}\n${p.consumer}\n${p.eventId}`}
@@ -48,14 +48,14 @@ function Kind({ problem }: { readonly problem: Problem }): ReactNode {
   return (
     <Badge variant="light" color={color}>
       {label}
-      {problem.count > 1n && ` ×${count(problem.count)}`}
+      {problem.count > 1n && ` ×${formatCount(problem.count)}`}
     </Badge>
   );
 }
 
 export function MostRedelivered({ consumer }: { readonly consumer: string }): ReactNode {
-  const { tenant } = useWho();
-  const query = useQuery(OverviewService.method.listRepeats, { tenant, consumer, limit: 20 }, useLive());
+  const { tenant } = useAuth();
+  const query = useQuery(OverviewService.method.listRepeats, { tenant, consumer, limit: 20 }, useAutoRefresh());
   return (
     <Panel title="Most redelivered" hint="The last hour, on the server that responded." query={query}>
       <PanelTable
@@ -66,19 +66,19 @@ export function MostRedelivered({ consumer }: { readonly consumer: string }): Re
             label: "Redeliveries",
             cell: (r) => (
               <>
-                {count(total(r.counts, () => true))}
+                {formatCount(total(r.counts, () => true))}
                 <Text size="xs" c="dimmed">
                   {r.counts
                     .map((c) => {
                       const label = decisions.find((d) => d.key === c.decision)?.label ?? c.decision;
-                      return r.counts.length === 1 ? label : `${count(c.count)} ${label.toLowerCase()}`;
+                      return r.counts.length === 1 ? label : `${formatCount(c.count)} ${label.toLowerCase()}`;
                     })
                     .join(", ")}
                 </Text>
               </>
             ),
           },
-          { label: "Last seen", numeric: true, cell: (r) => <Ago at={r.lastTime} now={query.dataUpdatedAt} /> },
+          { label: "Last seen", numeric: true, cell: (r) => <TimeAgo at={r.lastTime} now={query.dataUpdatedAt} /> },
         ]}
         rows={query.data?.repeats}
         rowKey={(r) => `${r.consumer}\n${r.eventId}`}
@@ -98,14 +98,14 @@ function EventLink({ event: { consumer, eventId }, worker }: EventLinkProps): Re
   return (
     <>
       <Link to="/events" search={{ id: eventId, consumer }}>
-        <Foreign text={eventId} />
+        <EscapedCode text={eventId} />
       </Link>
       <Text size="xs" c="dimmed">
-        <Foreign text={consumer} />
+        <EscapedCode text={consumer} />
         {worker !== "" && (
           <>
             {" · "}
-            <Foreign text={worker} />
+            <EscapedCode text={worker} />
           </>
         )}
       </Text>

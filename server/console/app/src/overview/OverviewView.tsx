@@ -3,13 +3,13 @@ import { Alert, Box, Button, Group, Loader } from "@mantine/core";
 import { getRouteApi } from "@tanstack/react-router";
 import { X } from "lucide-react";
 import { type ReactNode } from "react";
-import { can } from "../api/session";
-import { FirstClaim } from "../app/FirstClaim";
+import { hasScope } from "../api/session";
+import { ExampleClaim } from "../app/FirstClaim";
 import { Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { useLive } from "../app/settings";
-import { Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useAutoRefresh } from "../app/settings";
+import { EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { PlatformHome } from "../platform/PlatformHome";
 import { Consumers } from "./Consumers";
@@ -23,7 +23,7 @@ import { DecisionChart, RangePicker, Tiles } from "./widgets";
 const route = getRouteApi("/overview");
 
 export function OverviewView(): ReactNode {
-  const { session, tenant } = useWho();
+  const { session, tenant } = useAuth();
   const search = route.useSearch();
   const range = parseRange(search.range);
   const consumer = search.consumer ?? "";
@@ -32,7 +32,7 @@ export function OverviewView(): ReactNode {
     <Page
       title="Overview"
       intro="Claim traffic and problems across all servers."
-      beside={
+      actions={
         <Group gap="xs" maw="100%">
           {consumer !== "" && <ConsumerFilter consumer={consumer} />}
           <RangePicker range={range} />
@@ -56,27 +56,27 @@ function ConsumerFilter({ consumer }: { readonly consumer: string }): ReactNode 
       onClick={() => void navigate({ search: (old) => ({ ...old, consumer: undefined }) })}
     >
       Consumer:&nbsp;
-      <Foreign text={consumer} />
+      <EscapedCode text={consumer} />
     </Button>
   );
 }
 
 function TenantOverview({ range, consumer }: { readonly range: Range; readonly consumer: string }): ReactNode {
-  const { session, tenant } = useWho();
+  const { session, tenant } = useAuth();
   // The bootstrap key may see counts, but not events.
-  const canRead = can(session, "read");
+  const canRead = hasScope(session, "read");
   const traffic = useTraffic(range, consumer);
-  const current = useQuery(OverviewService.method.getOverview, { tenant }, useLive());
+  const current = useQuery(OverviewService.method.getOverview, { tenant }, useAutoRefresh());
   const failed = [traffic.query, current].find((query) => query.error !== null);
   if (traffic.query.isPending) return <Loader aria-label="Loading" />;
   return (
     <>
-      {failed !== undefined && <ProblemNote error={failed.error} again={() => void failed.refetch()} />}
-      <Tiles traffic={traffic} standing={current.data?.standing} linked={canRead} />
+      {failed !== undefined && <ErrorAlert error={failed.error} onRetry={() => void failed.refetch()} />}
+      <Tiles traffic={traffic} currentCounts={current.data?.standing} linked={canRead} />
       {traffic.data?.series.length === 0 && (
         <Panel title="No claims in this range" hint="Choose a longer range, or send a claim. It appears here within seconds.">
           <Box px="md" pb="md">
-            <FirstClaim />
+            <ExampleClaim />
           </Box>
         </Panel>
       )}

@@ -1,14 +1,14 @@
 import { Box, Center, Group, Loader, Paper, Text, Title } from "@mantine/core";
 import { type ReactNode } from "react";
-import { type Asked } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
+import { type QueryState } from "../app/Page";
+import { ErrorAlert } from "../app/ProblemNote";
 
 interface PanelProps {
   readonly title: string;
   readonly hint?: ReactNode;
   readonly actions?: ReactNode;
   /** The query behind the panel. The panel shows its loading and error states. */
-  readonly query?: Asked;
+  readonly query?: QueryState;
   readonly children: ReactNode;
 }
 
@@ -31,7 +31,7 @@ export function Panel({ title, hint, actions, query, children }: PanelProps): Re
       </Group>
       {query !== undefined && query.error !== null && (
         <Box px="md" pb="md">
-          <ProblemNote error={query.error} again={() => void query.refetch()} />
+          <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />
         </Box>
       )}
       {query?.isPending === true ? (

@@ -1,7 +1,7 @@
 import { Button, Table } from "@mantine/core";
 import { useState, type ReactNode } from "react";
 import { listRow } from "../app/shortcuts";
-import { count } from "../words/bytes";
+import { formatCount } from "../words/bytes";
 import classes from "./overview.module.css";
 import { PanelNote } from "./Panel";
 import { shortlist } from "./traffic";
@@ -73,7 +73,7 @@ export function PanelTable<Row>(props: PanelTableProps<Row>): ReactNode {
       )}
       {short.length < rows.length && (
         <Button variant="subtle" size="xs" radius={0} fullWidth onClick={() => setExpanded(!expanded)}>
-          {expanded ? "Show fewer" : `Show ${count(rows.length - short.length)} more`}
+          {expanded ? "Show fewer" : `Show ${formatCount(rows.length - short.length)} more`}
         </Button>
       )}
     </>

@@ -1,6 +1,6 @@
 import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
-import { count } from "../words/bytes";
-import { millis } from "../words/time";
+import { formatCount } from "../words/bytes";
+import { toMillis } from "../words/time";
 
 /** One series of a chart. */
 export interface Series {
@@ -99,7 +99,7 @@ function hasData(point: Point): boolean {
 
 export function timeline(traffic: GetTrafficResponse): Timeline {
   const stepMs = Number(traffic.step?.seconds ?? 60n) * 1000;
-  const start = traffic.startTime === undefined ? 0 : millis(traffic.startTime);
+  const start = traffic.startTime === undefined ? 0 : toMillis(traffic.startTime);
   const points = Array.from({ length: traffic.steps }, (_, i) => ({
     time: start + i * stepMs,
     values: Object.fromEntries(traffic.series.map((s) => [s.decision, Number(s.counts[i] ?? 0n)])),
@@ -114,13 +114,13 @@ const minRateSeconds = 10;
 export function activeSeconds(traffic: GetTrafficResponse): number {
   const first = timeline(traffic).points.find(hasData);
   if (first === undefined || traffic.endTime === undefined) return minRateSeconds;
-  return Math.max(minRateSeconds, (millis(traffic.endTime) - first.time) / 1000);
+  return Math.max(minRateSeconds, (toMillis(traffic.endTime) - first.time) / 1000);
 }
 
 /** Formats a rate. A rate above zero never reads as zero. */
 export function formatRate(perSecond: number): string {
   if (perSecond > 0 && perSecond < 0.01) return "<0.01/s";
-  return `${perSecond < 10 ? Number(perSecond.toFixed(perSecond < 1 ? 2 : 1)) : count(Math.round(perSecond))}/s`;
+  return `${perSecond < 10 ? Number(perSecond.toFixed(perSecond < 1 ? 2 : 1)) : formatCount(Math.round(perSecond))}/s`;
 }
 
 /** Formats a ratio. Only none reads as 0%, and only all as 100%. */

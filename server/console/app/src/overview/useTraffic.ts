@@ -1,8 +1,8 @@
 import { useQuery } from "@connectrpc/connect-query";
 import { keepPreviousData } from "@tanstack/react-query";
-import { type Asked } from "../app/Page";
-import { useLive } from "../app/settings";
-import { useWho } from "../app/who";
+import { type QueryState } from "../app/Page";
+import { useAutoRefresh } from "../app/settings";
+import { useAuth } from "../app/who";
 import { ActivityService, type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
 import { activeSeconds, formatRate, type Range, ranges, summarize, type Totals } from "./traffic";
 
@@ -10,7 +10,7 @@ import { activeSeconds, formatRate, type Range, ranges, summarize, type Totals }
 const rateSeconds = 300n;
 
 export interface Traffic {
-  readonly query: Asked;
+  readonly query: QueryState;
   readonly data: GetTrafficResponse | undefined;
   /** Formats the current rate of the totals that `select` picks from a response. */
   readonly rate: (select: (recent: GetTrafficResponse) => Totals | undefined) => string;
@@ -18,8 +18,8 @@ export interface Traffic {
 
 /** Loads the traffic of the selected tenant, or of all tenants if a platform admin has selected none. */
 export function useTraffic(range: Range, consumer: string): Traffic {
-  const { tenant } = useWho();
-  const options = { ...useLive(), placeholderData: keepPreviousData };
+  const { tenant } = useAuth();
+  const options = { ...useAutoRefresh(), placeholderData: keepPreviousData };
   const method = ActivityService.method.getTraffic;
   const query = useQuery(method, { tenant, consumer, range: { seconds: BigInt(ranges[range]) } }, options);
   const latest = useQuery(method, { tenant, consumer, range: { seconds: rateSeconds } }, options);

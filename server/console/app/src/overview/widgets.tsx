@@ -3,8 +3,8 @@ import { getRouteApi, Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
 import { type Standing } from "../gen/warifu/v1/overview_pb";
-import { count } from "../words/bytes";
-import { span } from "../words/time";
+import { formatCount } from "../words/bytes";
+import { formatMillis } from "../words/time";
 import { Chart } from "./Chart";
 import { type Column } from "./PanelTable";
 import classes from "./overview.module.css";
@@ -41,7 +41,7 @@ interface TileProps {
 }
 
 function Tile({ label, value, hint, alarm = false }: TileProps): ReactNode {
-  const text = value === undefined ? "–" : count(value);
+  const text = value === undefined ? "–" : formatCount(value);
   return (
     <Paper withBorder px="md" py="sm" role="group" aria-label={label}>
       <Text size="xs" c="dimmed" fw={600}>
@@ -60,12 +60,12 @@ function Tile({ label, value, hint, alarm = false }: TileProps): ReactNode {
 interface TilesProps {
   readonly traffic: Traffic;
   /** Current counts, which ignore the range and the consumer filter. */
-  readonly standing: Standing | undefined;
+  readonly currentCounts: Standing | undefined;
   /** Whether the user can open the lists of claims. */
   readonly linked: boolean;
 }
 
-export function Tiles({ traffic, standing, linked }: TilesProps): ReactNode {
+export function Tiles({ traffic, currentCounts, linked }: TilesProps): ReactNode {
   const sum = traffic.data === undefined ? undefined : summarize(traffic.data.totals);
   const share = (n: number | undefined): string =>
     formatRatio(n === undefined || sum === undefined || sum.claims === 0 ? undefined : n / sum.claims);
@@ -78,7 +78,7 @@ export function Tiles({ traffic, standing, linked }: TilesProps): ReactNode {
       <Tile label="Problems" value={sum?.problems} hint={`${share(sum?.problems)} of claims`} alarm />
       <Tile
         label="Active leases"
-        value={standing?.liveLeases}
+        value={currentCounts?.liveLeases}
         hint={now(
           <Link to="/claims" search={{ state: "IN_PROGRESS" }}>
             View all
@@ -87,7 +87,7 @@ export function Tiles({ traffic, standing, linked }: TilesProps): ReactNode {
       />
       <Tile
         label="In doubt"
-        value={standing?.inDoubt}
+        value={currentCounts?.inDoubt}
         hint={now(
           <Link to="/in-doubt">
             Review all
@@ -111,8 +111,8 @@ export function DecisionChart({ traffic, problemsOnly = false }: DecisionChartPr
   const series = decisions
     .map((d) => ({ ...d, total: total(traffic.totals, (key) => key === d.key) }))
     .filter((d) => d.total > 0 && (d.problem || !problemsOnly))
-    .map((d) => ({ ...d, summary: count(d.total) }));
-  const step = steps.stepMs === 60_000 ? "minute" : steps.stepMs === 3_600_000 ? "hour" : span(steps.stepMs);
+    .map((d) => ({ ...d, summary: formatCount(d.total) }));
+  const step = steps.stepMs === 60_000 ? "minute" : steps.stepMs === 3_600_000 ? "hour" : formatMillis(steps.stepMs);
   const trimmed = !problemsOnly && steps.points.length < traffic.steps;
   return (
     <Panel title={title} hint={`Per ${step}.${trimmed ? " No earlier claims in this range." : ""}`}>
@@ -121,7 +121,7 @@ export function DecisionChart({ traffic, problemsOnly = false }: DecisionChartPr
         kind="bars"
         series={series}
         timeline={steps}
-        format={count}
+        format={formatCount}
         empty={problemsOnly ? "No problems in this range." : "No claims in this range."}
       />
     </Panel>
@@ -131,7 +131,7 @@ export function DecisionChart({ traffic, problemsOnly = false }: DecisionChartPr
 /** The traffic columns of a table of consumers or tenants. */
 export function trafficColumns<Row extends { readonly totals: Totals }>(rate: (row: Row) => string): Column<Row>[] {
   return [
-    { label: "Claims", numeric: true, cell: (row) => count(summarize(row.totals).claims) },
+    { label: "Claims", numeric: true, cell: (row) => formatCount(summarize(row.totals).claims) },
     { label: "Rate (5 min)", numeric: true, secondary: true, cell: rate },
     { label: "Duplicate ratio", numeric: true, secondary: true, cell: (row) => formatRatio(summarize(row.totals).duplicateRatio) },
     {
@@ -139,7 +139,7 @@ export function trafficColumns<Row extends { readonly totals: Totals }>(rate: (r
       numeric: true,
       cell: (row) => {
         const { problems } = summarize(row.totals);
-        return <span className={problems > 0 ? classes["alarm"] : undefined}>{count(problems)}</span>;
+        return <span className={problems > 0 ? classes["alarm"] : undefined}>{formatCount(problems)}</span>;
       },
     },
   ];

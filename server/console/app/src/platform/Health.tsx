@@ -2,16 +2,16 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Badge } from "@mantine/core";
 import { TriangleAlert } from "lucide-react";
 import { type ReactNode } from "react";
-import { useLive } from "../app/settings";
-import { Foreign } from "../app/Shown";
+import { useAutoRefresh } from "../app/settings";
+import { EscapedCode } from "../app/Shown";
 import { ActivityService, type StoreStatus } from "../gen/warifu/v1/activity_pb";
 import { type GetOverviewResponse } from "../gen/warifu/v1/overview_pb";
 import { Chart } from "../overview/Chart";
 import { type Fact, Facts } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel, PanelNote } from "../overview/Panel";
-import { count, size } from "../words/bytes";
-import { figuresOf, formatLatency, latencyTimeline, readings } from "./readings";
+import { formatCount, formatBytes } from "../words/bytes";
+import { metricsOf, formatLatency, latencyTimeline, readings } from "./readings";
 
 const engines: Readonly<Record<string, string>> = { pebble: "Embedded", postgres: "PostgreSQL", cockroach: "CockroachDB" };
 
@@ -26,14 +26,14 @@ function storeFacts({ engine, ready, records, diskBytes, freeBytes }: StoreStatu
       ),
     },
     { label: "Engine", value: engines[engine] ?? engine },
-    ...(records === undefined ? [] : [{ label: "Records (estimate)", value: count(records) }]),
-    ...(diskBytes === undefined ? [] : [{ label: "Disk used", value: size(diskBytes) }]),
-    ...(freeBytes === undefined ? [] : [{ label: "Disk free", value: size(freeBytes) }]),
+    ...(records === undefined ? [] : [{ label: "Records (estimate)", value: formatCount(records) }]),
+    ...(diskBytes === undefined ? [] : [{ label: "Disk used", value: formatBytes(diskBytes) }]),
+    ...(freeBytes === undefined ? [] : [{ label: "Disk free", value: formatBytes(freeBytes) }]),
   ];
 }
 
 export function StoreHealth(): ReactNode {
-  const query = useQuery(ActivityService.method.getInstallationStatus, {}, useLive());
+  const query = useQuery(ActivityService.method.getInstallationStatus, {}, useAutoRefresh());
   // After a failed refresh, an earlier "Healthy" would mislead.
   const store = query.isError ? undefined : query.data?.store;
   return (
@@ -48,7 +48,7 @@ interface ServerProps {
 }
 
 export function ServerHealth({ overview }: ServerProps): ReactNode {
-  const facts = readings(figuresOf(overview)).map(({ label, text, bad }) => ({
+  const facts = readings(metricsOf(overview)).map(({ label, text, bad }) => ({
     label,
     value: bad ? (
       <span className={classes["alarm"]}>
@@ -59,7 +59,7 @@ export function ServerHealth({ overview }: ServerProps): ReactNode {
     ),
   }));
   return (
-    <Panel title="Responding server" hint={<Foreign text={overview.server} />}>
+    <Panel title="Responding server" hint={<EscapedCode text={overview.server} />}>
       {facts.length === 0 ? <PanelNote>No metrics yet.</PanelNote> : <Facts label="Responding server" facts={facts} />}
     </Panel>
   );

@@ -2,11 +2,11 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Code, Stack, Text } from "@mantine/core";
 import { TriangleAlert } from "lucide-react";
 import { type ReactNode } from "react";
-import { can } from "../api/session";
-import { useLive, useSettings } from "../app/settings";
-import { useWho } from "../app/who";
+import { hasScope } from "../api/session";
+import { useAutoRefresh, useSettings } from "../app/settings";
+import { useAuth } from "../app/who";
 import { ActivityService, AlertKind } from "../gen/warifu/v1/activity_pb";
-import { instant } from "../words/time";
+import { formatTimestamp } from "../words/time";
 
 const banners: Readonly<Partial<Record<AlertKind, readonly [title: string, color: string]>>> = {
   [AlertKind.STORE_UNAVAILABLE]: ["Store unavailable", "red"],
@@ -18,10 +18,10 @@ const banners: Readonly<Partial<Record<AlertKind, readonly [title: string, color
 
 /** Shows a platform admin the conditions that need an operator. The platform home reports a failure to load them. */
 export function InstallationBanners(): ReactNode {
-  const { session } = useWho();
+  const { session } = useAuth();
   const { zone } = useSettings();
-  const enabled = can(session, "admin:platform");
-  const status = useQuery(ActivityService.method.getInstallationStatus, {}, { ...useLive(), enabled });
+  const enabled = hasScope(session, "admin:platform");
+  const status = useQuery(ActivityService.method.getInstallationStatus, {}, { ...useAutoRefresh(), enabled });
   const alerts = status.data?.alerts ?? [];
   if (alerts.length === 0) return null;
   return (
@@ -33,7 +33,7 @@ export function InstallationBanners(): ReactNode {
             <Text size="sm" style={{ overflowWrap: "anywhere" }}>
               {alert.message.split("`").map((part, n) => (n % 2 === 0 ? part : <Code key={n}>{part}</Code>))}
             </Text>
-            {alert.time !== undefined && <Text size="xs">{instant(alert.time, zone)}</Text>}
+            {alert.time !== undefined && <Text size="xs">{formatTimestamp(alert.time, zone)}</Text>}
           </Alert>
         );
       })}

@@ -2,8 +2,8 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Loader, Stack } from "@mantine/core";
 import { type ReactNode } from "react";
 import { Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { useLive } from "../app/settings";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useAutoRefresh } from "../app/settings";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import classes from "../overview/overview.module.css";
 import { type Range } from "../overview/traffic";
@@ -18,15 +18,15 @@ import { Tenants } from "./Tenants";
 /** The overview for a platform admin key that has selected no tenant. */
 export function PlatformHome({ range }: { readonly range: Range }): ReactNode {
   const traffic = useTraffic(range, "");
-  const server = useQuery(OverviewService.method.getOverview, {}, useLive());
+  const server = useQuery(OverviewService.method.getOverview, {}, useAutoRefresh());
   const failed = [traffic.query, server].find((query) => query.error !== null);
   return (
-    <Page title="Overview" intro="Traffic and health across all tenants." beside={<RangePicker range={range} />}>
-      {failed !== undefined && <ProblemNote error={failed.error} again={() => void failed.refetch()} />}
+    <Page title="Overview" intro="Traffic and health across all tenants." actions={<RangePicker range={range} />}>
+      {failed !== undefined && <ErrorAlert error={failed.error} onRetry={() => void failed.refetch()} />}
       {traffic.query.isPending && <Loader aria-label="Loading" />}
       {traffic.data !== undefined && (
         <>
-          <Tiles traffic={traffic} standing={server.data?.standing} linked={false} />
+          <Tiles traffic={traffic} currentCounts={server.data?.standing} linked={false} />
           <div className={classes["split"]}>
             <DecisionChart traffic={traffic.data} />
             {server.data !== undefined && <Latency overview={server.data} />}

@@ -1,18 +1,18 @@
 import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Text } from "@mantine/core";
 import { type ReactNode } from "react";
-import { useLive } from "../app/settings";
-import { Ago, Foreign } from "../app/Shown";
+import { useAutoRefresh } from "../app/settings";
+import { TimeAgo, EscapedCode } from "../app/Shown";
 import { type InstalledServer, OverviewService } from "../gen/warifu/v1/overview_pb";
 import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
 import { formatRate } from "../overview/traffic";
-import { duration } from "../words/time";
+import { formatDuration } from "../words/time";
 import { formatLatency } from "./readings";
 
 /** The servers that share the store. */
 export function Servers(): ReactNode {
-  const query = useQuery(OverviewService.method.listServers, {}, useLive());
+  const query = useQuery(OverviewService.method.listServers, {}, useAutoRefresh());
   const servers = query.data?.servers;
   const versions = [...new Set(servers?.map((s) => s.version).filter((v) => v !== ""))].sort();
   return (
@@ -27,7 +27,7 @@ export function Servers(): ReactNode {
         columns={[
           { label: "Server", cell: (s) => <Name server={s} /> },
           { label: "Status", cell: (s) => <Status server={s} /> },
-          { label: "Started", numeric: true, secondary: true, cell: (s) => <Ago at={s.startTime} now={query.dataUpdatedAt} /> },
+          { label: "Started", numeric: true, secondary: true, cell: (s) => <TimeAgo at={s.startTime} now={query.dataUpdatedAt} /> },
           { label: "Rate", numeric: true, cell: (s) => formatRate(s.claimsPerSecond) },
           { label: "p99", numeric: true, secondary: true, cell: (s) => (s.p99Seconds > 0 ? formatLatency(1000 * s.p99Seconds) : "–") },
         ]}
@@ -44,9 +44,9 @@ export function Servers(): ReactNode {
 function Name({ server }: { readonly server: InstalledServer }): ReactNode {
   return (
     <div title={server.id}>
-      <Foreign text={server.name === "" ? server.id : server.name} />
+      <EscapedCode text={server.name === "" ? server.id : server.name} />
       <Text size="xs" c="dimmed">
-        <Foreign text={server.version} />
+        <EscapedCode text={server.version} />
         {server.answers && " · responded to this page"}
       </Text>
     </div>
@@ -62,7 +62,7 @@ function Status({ server }: { readonly server: InstalledServer }): ReactNode {
       </Badge>
       {server.silent && (
         <Text size="xs" c="dimmed">
-          No heartbeat for {duration(server.heard)}
+          No heartbeat for {formatDuration(server.heard)}
         </Text>
       )}
     </>

@@ -1,13 +1,13 @@
 import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Text } from "@mantine/core";
 import { type ReactNode } from "react";
-import { useLive, useSettings } from "../app/settings";
-import { Ago, Foreign } from "../app/Shown";
+import { useAutoRefresh, useSettings } from "../app/settings";
+import { TimeAgo, EscapedCode } from "../app/Shown";
 import { RetentionAdminService, type SweepShard, SweepState } from "../gen/warifu/v1/retention_pb";
 import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
-import { count } from "../words/bytes";
-import { duration, instant } from "../words/time";
+import { formatCount } from "../words/bytes";
+import { formatDuration, formatTimestamp } from "../words/time";
 
 const states: Readonly<Partial<Record<SweepState, readonly [label: string, color: string]>>> = {
   [SweepState.IDLE]: ["Idle", "gray"],
@@ -19,14 +19,14 @@ const states: Readonly<Partial<Record<SweepState, readonly [label: string, color
 
 export function Sweeps(): ReactNode {
   const { zone } = useSettings();
-  const query = useQuery(RetentionAdminService.method.getSweep, {}, useLive());
+  const query = useQuery(RetentionAdminService.method.getSweep, {}, useAutoRefresh());
   const sweeps = query.data?.sweeps;
   const now = query.dataUpdatedAt;
   return (
     <Panel title="Retention sweeps" hint="Sweeps delete expired records, shard by shard." query={query}>
       {sweeps?.pause !== undefined && (
-        <Alert color="yellow" mx="md" mb="sm" title={`Paused since ${instant(sweeps.pause.since, zone)}`}>
-          By <Foreign text={sweeps.pause.actor} />: <Foreign text={sweeps.pause.reason} />
+        <Alert color="yellow" mx="md" mb="sm" title={`Paused since ${formatTimestamp(sweeps.pause.since, zone)}`}>
+          By <EscapedCode text={sweeps.pause.actor} />: <EscapedCode text={sweeps.pause.reason} />
         </Alert>
       )}
       <PanelTable
@@ -34,10 +34,10 @@ export function Sweeps(): ReactNode {
         columns={[
           { label: "Shard", cell: (s) => s.shard },
           { label: "Status", cell: (s) => <Status shard={s} /> },
-          { label: "Backlog", numeric: true, cell: (s) => count(s.backlog) },
+          { label: "Backlog", numeric: true, cell: (s) => formatCount(s.backlog) },
           { label: "Lag", numeric: true, cell: (s) => <Lag shard={s} /> },
-          { label: "Last finished", numeric: true, secondary: true, cell: (s) => <Ago at={s.doneAt} now={now} /> },
-          { label: "Deleted", numeric: true, secondary: true, cell: (s) => count(s.deleted) },
+          { label: "Last finished", numeric: true, secondary: true, cell: (s) => <TimeAgo at={s.doneAt} now={now} /> },
+          { label: "Deleted", numeric: true, secondary: true, cell: (s) => formatCount(s.deleted) },
         ]}
         rows={sweeps?.shards}
         rowKey={(s) => String(s.shard)}
@@ -51,7 +51,7 @@ export function Sweeps(): ReactNode {
 
 function Lag({ shard: { lag, oldestDueAt } }: { readonly shard: SweepShard }): ReactNode {
   const { zone } = useSettings();
-  return <span title={oldestDueAt && `Oldest expired record: ${instant(oldestDueAt, zone)}`}>{duration(lag)}</span>;
+  return <span title={oldestDueAt && `Oldest expired record: ${formatTimestamp(oldestDueAt, zone)}`}>{formatDuration(lag)}</span>;
 }
 
 function Status({ shard }: { readonly shard: SweepShard }): ReactNode {
@@ -63,7 +63,7 @@ function Status({ shard }: { readonly shard: SweepShard }): ReactNode {
       </Badge>
       {shard.error !== "" && (
         <Text size="xs">
-          <Foreign text={shard.error} />
+          <EscapedCode text={shard.error} />
         </Text>
       )}
     </>

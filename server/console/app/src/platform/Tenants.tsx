@@ -2,7 +2,7 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Group } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { useLive } from "../app/settings";
+import { useAutoRefresh } from "../app/settings";
 import { PlatformAdminService, TenantState } from "../gen/warifu/v1/platform_pb";
 import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
@@ -13,7 +13,7 @@ import { TenantBadge } from "../tenants/TenantBadge";
 import { type TenantRow, tenantRows } from "./rows";
 
 export function Tenants({ traffic }: { readonly traffic: Traffic }): ReactNode {
-  const query = useQuery(PlatformAdminService.method.listTenants, { pageSize: 200 }, useLive());
+  const query = useQuery(PlatformAdminService.method.listTenants, { pageSize: 200 }, useAutoRefresh());
   const rows = tenantRows(traffic.data?.tenants ?? [], query.data?.tenants ?? []);
   const rate = (t: TenantRow): string => traffic.rate((recent) => recent.tenants.find((r) => r.tenant === t.name)?.totals);
   const partial = query.data !== undefined && query.data.nextPageToken !== "";

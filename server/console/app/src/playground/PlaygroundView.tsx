@@ -5,73 +5,73 @@ import { Link } from "@tanstack/react-router";
 import { FlaskConical } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { Empty, Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useAuth } from "../app/who";
 import { ClaimService } from "../gen/warifu/v1/claim_pb";
-import { type Attempt, claim, complete, type Move, type Stage } from "./play";
+import { type Attempt, claim, complete, type Step, type Scenario } from "./play";
 
 // A crash is waited for: the shortest lease there is, and a little more.
-const leaseSeconds = 2;
+const crashLeaseSeconds = 2;
 
 /** The consumer that is for trying out. Nothing else has its events. */
 const sandbox = "sandbox";
 
-function newStage(): Stage {
+function newScenario(): Scenario {
   return { consumer: sandbox, eventId: `play-${crypto.randomUUID().slice(0, 8)}`, leaseSeconds: 300 };
 }
 
 export function PlaygroundView(): ReactNode {
-  const { session } = useWho();
+  const { session } = useAuth();
   const claims = createClient(ClaimService, useTransport());
-  const [stage, setStage] = useState(newStage);
-  const [moves, setMoves] = useState<readonly Move[]>([]);
+  const [scenario, setScenario] = useState(newScenario);
+  const [steps, setSteps] = useState<readonly Step[]>([]);
   const [held, setHeld] = useState<Attempt | undefined>();
   const [error, setError] = useState<unknown>(null);
   const [busy, setBusy] = useState(false);
 
-  const run = (act: () => Promise<void>): void => {
+  const run = (action: () => Promise<void>): void => {
     setBusy(true);
     setError(null);
-    act()
+    action()
       .catch((err: unknown) => setError(err))
       .finally(() => setBusy(false));
   };
-  const note = (move: Move): void => setMoves((all) => [...all, move]);
+  const addStep = (step: Step): void => setSteps((all) => [...all, step]);
   const claimAs = (worker: string, content: string): void =>
     run(async () => {
-      const { move, attempt } = await claim(claims, stage, worker, content);
-      note(move);
+      const { step, attempt } = await claim(claims, scenario, worker, content);
+      addStep(step);
       if (attempt !== undefined) setHeld(attempt);
     });
-  const finish = (attempt: Attempt): void => run(async () => note(await complete(claims, stage, attempt, "reserved 3")));
+  const finish = (attempt: Attempt): void => run(async () => addStep(await complete(claims, scenario, attempt, "reserved 3")));
   const crash = (): void =>
     run(async () => {
-      const brief = { ...stage, leaseSeconds };
-      const { move, attempt } = await claim(claims, brief, "worker A", "3 apples");
-      note(move);
+      const shortLease = { ...scenario, leaseSeconds: crashLeaseSeconds };
+      const { step, attempt } = await claim(claims, shortLease, "worker A", "3 apples");
+      addStep(step);
       if (attempt === undefined) return;
       setHeld(attempt);
-      note({
-        what: "worker A crashes",
-        answer: `its lease expires in ${leaseSeconds} s`,
-        why: "It reported no outcome, so its progress is unknown.",
+      addStep({
+        action: "worker A crashes",
+        response: `its lease expires in ${crashLeaseSeconds} s`,
+        explanation: "It reported no outcome, so its progress is unknown.",
       });
-      await new Promise((over) => setTimeout(over, (leaseSeconds + 0.5) * 1000));
-      const next = await claim(claims, stage, "worker B", "3 apples");
-      note(next.move);
+      await new Promise((resolve) => setTimeout(resolve, (crashLeaseSeconds + 0.5) * 1000));
+      const next = await claim(claims, scenario, "worker B", "3 apples");
+      addStep(next.step);
     });
   if (session.platform) return <Alert>Platform admin keys cannot claim events. Sign in with a tenant key.</Alert>;
   return (
     <Page
       title="Playground"
       intro={`Simulate two workers and a redelivering broker. The claims are real, and use the “${sandbox}” consumer.`}
-      beside={
+      actions={
         <Button
           variant="default"
           disabled={busy}
           onClick={() => {
-            setStage(newStage());
-            setMoves([]);
+            setScenario(newScenario());
+            setSteps([]);
             setHeld(undefined);
           }}
         >
@@ -80,9 +80,9 @@ export function PlaygroundView(): ReactNode {
       }
     >
       <Text size="sm">
-        Event ID: <Code>{stage.eventId}</Code>{" "}
-        {moves.length > 0 && (
-          <Link to="/events" search={{ id: stage.eventId }}>
+        Event ID: <Code>{scenario.eventId}</Code>{" "}
+        {steps.length > 0 && (
+          <Link to="/events" search={{ id: scenario.eventId }}>
             View history
           </Link>
         )}
@@ -100,24 +100,24 @@ export function PlaygroundView(): ReactNode {
         <Button disabled={busy || held === undefined} variant="default" onClick={() => held !== undefined && finish(held)}>
           Complete
         </Button>
-        <Button disabled={busy || moves.length > 0} variant="default" onClick={crash}>
+        <Button disabled={busy || steps.length > 0} variant="default" onClick={crash}>
           Crash a worker
         </Button>
       </Group>
-      {error !== null && <ProblemNote error={error} />}
-      {moves.length === 0 ? (
+      {error !== null && <ErrorAlert error={error} />}
+      {steps.length === 0 ? (
         <Empty title="No requests yet" icon={FlaskConical}>
           Choose an action above to see how Warifu responds.
         </Empty>
       ) : (
         <Card padding="lg">
-          <Timeline active={moves.length} bulletSize={14} lineWidth={2} aria-live="polite">
-            {moves.map((move, i) => (
-              <Timeline.Item key={i} title={<Text size="sm" fw={600}>{move.what}</Text>}>
+          <Timeline active={steps.length} bulletSize={14} lineWidth={2} aria-live="polite">
+            {steps.map((step, i) => (
+              <Timeline.Item key={i} title={<Text size="sm" fw={600}>{step.action}</Text>}>
                 <Stack gap={4} mt={4}>
-                  <Badge variant="light">{move.answer}</Badge>
+                  <Badge variant="light">{step.response}</Badge>
                   <Text size="sm" c="dimmed">
-                    {move.why}
+                    {step.explanation}
                   </Text>
                 </Stack>
               </Timeline.Item>

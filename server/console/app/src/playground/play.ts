@@ -11,13 +11,13 @@ export interface Attempt {
 }
 
 /** What was done and what came of it. */
-export interface Move {
-  readonly what: string;
-  readonly answer: string;
-  readonly why: string;
+export interface Step {
+  readonly action: string;
+  readonly response: string;
+  readonly explanation: string;
 }
 
-export interface Stage {
+export interface Scenario {
   readonly consumer: string;
   readonly eventId: string;
   readonly leaseSeconds: number;
@@ -32,13 +32,13 @@ async function digest(content: string): Promise<{ scheme: string; value: Uint8Ar
 /** Claims an event with a content, and says what that came to. */
 export async function claim(
   claims: Claims,
-  stage: Stage,
+  scenario: Scenario,
   worker: string,
   content: string,
-): Promise<{ move: Move; attempt: Attempt | undefined }> {
+): Promise<{ step: Step; attempt: Attempt | undefined }> {
   const attemptId = crypto.randomUUID();
-  const { consumer, eventId, leaseSeconds } = stage;
-  const reply = await claims.claim({
+  const { consumer, eventId, leaseSeconds } = scenario;
+  const response = await claims.claim({
     consumer,
     eventId,
     attemptId,
@@ -46,30 +46,30 @@ export async function claim(
     digests: [await digest(content)],
     lease: { seconds: BigInt(leaseSeconds) },
   });
-  const stored = reply.result === undefined ? "" : `, with the result “${new TextDecoder().decode(reply.result.result)}”`;
+  const stored = response.result === undefined ? "" : `, with the result “${new TextDecoder().decode(response.result.result)}”`;
   return {
-    move: {
-      what: `${worker} claims the event with the content “${content}”`,
-      answer: `${Decision[reply.decision]}${reply.grant === undefined ? "" : `, fence ${reply.grant.fence}`}${stored}`,
-      why: explainDecision(reply.decision),
+    step: {
+      action: `${worker} claims the event with the content “${content}”`,
+      response: `${Decision[response.decision]}${response.grant === undefined ? "" : `, fence ${response.grant.fence}`}${stored}`,
+      explanation: explainDecision(response.decision),
     },
     attempt:
-      reply.decision === Decision.GRANTED && reply.grant !== undefined
-        ? { worker, attemptId, fence: reply.grant.fence }
+      response.decision === Decision.GRANTED && response.grant !== undefined
+        ? { worker, attemptId, fence: response.grant.fence }
         : undefined,
   };
 }
 
 /** Completes an attempt, perhaps one that has lost its lease. */
-export async function complete(claims: Claims, stage: Stage, attempt: Attempt, result: string): Promise<Move> {
-  const { consumer, eventId } = stage;
+export async function complete(claims: Claims, scenario: Scenario, attempt: Attempt, result: string): Promise<Step> {
+  const { consumer, eventId } = scenario;
   const completion = { outcome: Outcome.SUCCEEDED, result: new TextEncoder().encode(result), contentType: "text/plain" };
-  const reply = await claims.complete({ consumer, eventId, attemptId: attempt.attemptId, fence: attempt.fence, completion });
+  const response = await claims.complete({ consumer, eventId, attemptId: attempt.attemptId, fence: attempt.fence, completion });
   return {
-    what: `${attempt.worker} completes it with “${result}”`,
-    answer: Status[reply.status],
-    why:
-      reply.status === Status.OK
+    action: `${attempt.worker} completes it with “${result}”`,
+    response: Status[response.status],
+    explanation:
+      response.status === Status.OK
         ? "The result is stored, and later claims get it."
         : "Another attempt took over or completed the event, so this result is ignored.",
   };

@@ -3,50 +3,50 @@ import { Alert, Button, Group, Switch, Table, Text, TextInput } from "@mantine/c
 import { Link } from "@tanstack/react-router";
 import { Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { change, useChangeId } from "../app/change";
+import { changeMetadata, useChangeId } from "../app/change";
 import { ChangeForm } from "../app/ChangeForm";
 import { DataTable } from "../app/DataTable";
-import { Listed, Page } from "../app/Page";
-import { Ago, Prose } from "../app/Shown";
+import { PagedList, Page } from "../app/Page";
+import { TimeAgo, EscapedText } from "../app/Shown";
 import { listRow } from "../app/shortcuts";
-import { useLiveList } from "../app/settings";
+import { useListAutoRefresh } from "../app/settings";
 import { PlatformAdminService, TenantState, type Tenant } from "../gen/warifu/v1/platform_pb";
 import { TenantBadge } from "./TenantBadge";
 
-type Deed = "suspend" | "resume" | "delete";
-type Open = { readonly kind: "create" } | { readonly kind: Deed; readonly tenant: Tenant } | null;
+type TenantAction = "suspend" | "resume" | "delete";
+type OpenDialog = { readonly kind: "create" } | { readonly kind: TenantAction; readonly tenant: Tenant } | null;
 
 export function TenantsView(): ReactNode {
-  const [open, setOpen] = useState<Open>(null);
-  const asked = useInfiniteQuery(
+  const [open, setOpen] = useState<OpenDialog>(null);
+  const query = useInfiniteQuery(
     PlatformAdminService.method.listTenants,
     { pageSize: 200, pageToken: "" },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
-  const tenants = asked.data?.pages.flatMap((page) => page.tenants) ?? [];
+  const tenants = query.data?.pages.flatMap((page) => page.tenants) ?? [];
   const close = (): void => {
     setOpen(null);
-    void asked.refetch();
+    void query.refetch();
   };
   return (
     <Page
       title="Tenants"
       intro="The teams that share this installation. Each has separate keys, claims and quotas."
-      beside={
+      actions={
         <Button leftSection={<Plus size={16} aria-hidden />} onClick={() => setOpen({ kind: "create" })}>
           Create tenant
         </Button>
       }
     >
-      <Listed asked={asked} count={tenants.length} empty="No tenants yet">
+      <PagedList query={query} count={tenants.length} empty="No tenants yet">
         <DataTable label="Tenants" columns={["Tenant", "Status", "Consumers", "Created"]} actions>
           {tenants.map((t) => (
-            <Row key={String(t.id)} tenant={t} now={asked.dataUpdatedAt} onDeed={(kind) => setOpen({ kind, tenant: t })} />
+            <Row key={String(t.id)} tenant={t} now={query.dataUpdatedAt} onAction={(kind) => setOpen({ kind, tenant: t })} />
           ))}
         </DataTable>
-      </Listed>
+      </PagedList>
       {open?.kind === "create" && <Create close={close} />}
-      {open !== null && open.kind !== "create" && <Decide deed={open.kind} tenant={open.tenant} close={close} />}
+      {open !== null && open.kind !== "create" && <ActionDialog action={open.kind} tenant={open.tenant} close={close} />}
     </Page>
   );
 }
@@ -54,11 +54,11 @@ export function TenantsView(): ReactNode {
 function Row({
   tenant: t,
   now,
-  onDeed,
+  onAction,
 }: {
   readonly tenant: Tenant;
   readonly now: number;
-  readonly onDeed: (deed: Deed) => void;
+  readonly onAction: (action: TenantAction) => void;
 }): ReactNode {
   return (
     <Table.Tr {...listRow}>
@@ -72,7 +72,7 @@ function Row({
         )}
         {t.note !== "" && (
           <Text size="xs" c="dimmed">
-            <Prose text={t.note} />
+            <EscapedText text={t.note} />
           </Text>
         )}
       </Table.Td>
@@ -81,22 +81,22 @@ function Row({
       </Table.Td>
       <Table.Td data-label="Consumers">{t.strictConsumers ? "Declared only" : "Any"}</Table.Td>
       <Table.Td data-label="Created">
-        <Ago at={t.createdAt} now={now} />
+        <TimeAgo at={t.createdAt} now={now} />
       </Table.Td>
       <Table.Td>
         <Group gap="xs" wrap="nowrap" justify="flex-end">
           {t.state === TenantState.ACTIVE && (
-            <Button size="xs" variant="default" onClick={() => onDeed("suspend")}>
+            <Button size="xs" variant="default" onClick={() => onAction("suspend")}>
               Suspend…
             </Button>
           )}
           {t.state === TenantState.SUSPENDED && (
-            <Button size="xs" variant="default" onClick={() => onDeed("resume")}>
+            <Button size="xs" variant="default" onClick={() => onAction("resume")}>
               Resume…
             </Button>
           )}
           {(t.state === TenantState.ACTIVE || t.state === TenantState.SUSPENDED) && (
-            <Button size="xs" variant="light" color="red" onClick={() => onDeed("delete")}>
+            <Button size="xs" variant="light" color="red" onClick={() => onAction("delete")}>
               Delete…
             </Button>
           )}
@@ -108,7 +108,7 @@ function Row({
 
 function Create({ close }: { readonly close: () => void }): ReactNode {
   const create = useMutation(PlatformAdminService.method.createTenant, { onSuccess: close });
-  const id = useChangeId();
+  const changeId = useChangeId();
   const [name, setName] = useState("");
   const [note, setNote] = useState("");
   const [strict, setStrict] = useState(false);
@@ -120,7 +120,7 @@ function Create({ close }: { readonly close: () => void }): ReactNode {
       busy={create.isPending}
       ready={name !== ""}
       submit={(reason) =>
-        create.mutate({ name, note, strictConsumers: strict, change: change(reason, 0n, id([reason, name, note, strict])) })
+        create.mutate({ name, note, strictConsumers: strict, change: changeMetadata(reason, 0n, changeId([reason, name, note, strict])) })
       }
       close={close}
     >
@@ -142,34 +142,34 @@ function Create({ close }: { readonly close: () => void }): ReactNode {
   );
 }
 
-const meanings: Readonly<Record<Deed, string>> = {
+const descriptions: Readonly<Record<TenantAction, string>> = {
   suspend: "New claims will be rejected. Granted attempts can still be completed, extended or released.",
   resume: "The tenant will be able to make claims again.",
   delete:
     "This rejects the tenant’s API keys and purges all its records. It cannot be undone, even by creating a tenant with the same name.",
 };
 
-function Decide({
-  deed,
+function ActionDialog({
+  action,
   tenant: t,
   close,
 }: {
-  readonly deed: Deed;
+  readonly action: TenantAction;
   readonly tenant: Tenant;
   readonly close: () => void;
 }): ReactNode {
   const suspend = useMutation(PlatformAdminService.method.suspendTenant, { onSuccess: close });
   const resume = useMutation(PlatformAdminService.method.resumeTenant, { onSuccess: close });
   const remove = useMutation(PlatformAdminService.method.deleteTenant, { onSuccess: close });
-  const id = useChangeId();
+  const changeId = useChangeId();
   const [typed, setTyped] = useState("");
-  const title = `${deed.replace(/^./, (c) => c.toUpperCase())} ${t.name}`;
-  const color = deed === "resume" ? {} : { color: "red" };
+  const title = `${action.replace(/^./, (c) => c.toUpperCase())} ${t.name}`;
+  const color = action === "resume" ? {} : { color: "red" };
   const submit = (reason: string): void => {
-    const about = { name: t.name, change: change(reason, t.version, id(reason)) };
-    if (deed === "suspend") suspend.mutate(about);
-    else if (deed === "resume") resume.mutate(about);
-    else remove.mutate({ ...about, expectedId: t.id });
+    const request = { name: t.name, change: changeMetadata(reason, t.version, changeId(reason)) };
+    if (action === "suspend") suspend.mutate(request);
+    else if (action === "resume") resume.mutate(request);
+    else remove.mutate({ ...request, expectedId: t.id });
   };
   return (
     <ChangeForm
@@ -178,12 +178,12 @@ function Decide({
       {...color}
       error={suspend.error ?? resume.error ?? remove.error}
       busy={suspend.isPending || resume.isPending || remove.isPending}
-      ready={deed !== "delete" || typed === t.name}
+      ready={action !== "delete" || typed === t.name}
       submit={submit}
       close={close}
     >
-      <Alert {...color}>{meanings[deed]}</Alert>
-      {deed === "delete" && (
+      <Alert {...color}>{descriptions[action]}</Alert>
+      {action === "delete" && (
         <TextInput
           label="Type the tenant’s name to confirm"
           required

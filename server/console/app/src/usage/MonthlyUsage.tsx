@@ -4,24 +4,24 @@ import { Box, Button, Group, NativeSelect } from "@mantine/core";
 import { useMutation } from "@tanstack/react-query";
 import { Download } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { save } from "../app/download";
-import { ProblemNote } from "../app/ProblemNote";
-import { useLiveList } from "../app/settings";
+import { downloadFile } from "../app/download";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useListAutoRefresh } from "../app/settings";
 import { ActivityService, type TenantTraffic } from "../gen/warifu/v1/activity_pb";
 import { type Column, PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
 import { summarize } from "../overview/traffic";
-import { count } from "../words/bytes";
+import { formatCount } from "../words/bytes";
 import { readMonth, recentMonths, usageCsv } from "./monthly";
 
 const monthsOffered = 24;
 
 const columns: readonly Column<TenantTraffic>[] = [
   { label: "Tenant", cell: (t) => <span style={{ overflowWrap: "anywhere" }}>{t.tenant || "Other and deleted tenants"}</span> },
-  { label: "Claims", numeric: true, cell: (t) => count(summarize(t.totals).claims) },
-  { label: "Granted", numeric: true, cell: (t) => count(summarize(t.totals).granted) },
-  { label: "Duplicates", numeric: true, secondary: true, cell: (t) => count(summarize(t.totals).duplicates) },
-  { label: "Problems", numeric: true, secondary: true, cell: (t) => count(summarize(t.totals).problems) },
+  { label: "Claims", numeric: true, cell: (t) => formatCount(summarize(t.totals).claims) },
+  { label: "Granted", numeric: true, cell: (t) => formatCount(summarize(t.totals).granted) },
+  { label: "Duplicates", numeric: true, secondary: true, cell: (t) => formatCount(summarize(t.totals).duplicates) },
+  { label: "Problems", numeric: true, secondary: true, cell: (t) => formatCount(summarize(t.totals).problems) },
 ];
 
 export function MonthlyUsage(): ReactNode {
@@ -31,12 +31,12 @@ export function MonthlyUsage(): ReactNode {
   const query = useInfiniteQuery(
     ActivityService.method.listMonthlyUsage,
     { month, pageToken: "" },
-    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useLiveList() },
+    { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
   const download = useMutation({
     mutationFn: async () => {
       const tenants = await readMonth(createClient(ActivityService, transport), month);
-      save(`warifu-usage-${month}.csv`, "text/csv", usageCsv(month, tenants));
+      downloadFile(`warifu-usage-${month}.csv`, "text/csv", usageCsv(month, tenants));
     },
   });
   return (
@@ -61,7 +61,7 @@ export function MonthlyUsage(): ReactNode {
     >
       {download.error !== null && (
         <Box px="md" pb="md">
-          <ProblemNote error={download.error} />
+          <ErrorAlert error={download.error} />
         </Box>
       )}
       <PanelTable

@@ -3,15 +3,15 @@ import { Loader, Paper, Progress, SimpleGrid, Text } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { Page } from "../app/Page";
-import { ProblemNote } from "../app/ProblemNote";
-import { useLive } from "../app/settings";
-import { Ago, Foreign } from "../app/Shown";
-import { useWho } from "../app/who";
+import { ErrorAlert } from "../app/ProblemNote";
+import { useAutoRefresh } from "../app/settings";
+import { TimeAgo, EscapedCode } from "../app/Shown";
+import { useAuth } from "../app/who";
 import { TenantAdminService, type ConsumerUsage, type Usage } from "../gen/warifu/v1/admin_pb";
 import { type Column, PanelTable } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
-import { count, size } from "../words/bytes";
+import { formatCount, formatBytes } from "../words/bytes";
 
 const labels: Readonly<Record<string, string>> = {
   requests: "Requests per second",
@@ -23,7 +23,7 @@ const labels: Readonly<Record<string, string>> = {
 };
 
 /** How much of a quota is used, in percent. Undefined if there is no limit. */
-export function fullness(usage: Pick<Usage, "used" | "limit">): number | undefined {
+export function percentUsed(usage: Pick<Usage, "used" | "limit">): number | undefined {
   return usage.limit === 0n ? undefined : Math.min(100, Number((usage.used * 1000n) / usage.limit) / 10);
 }
 
@@ -35,34 +35,34 @@ const columns: readonly Column<ConsumerUsage>[] = [
         "Other consumers"
       ) : (
         <Link to="/claims" search={{ consumer: c.consumer }}>
-          <Foreign text={c.consumer} />
+          <EscapedCode text={c.consumer} />
         </Link>
       ),
   },
-  { label: "Retained", numeric: true, cell: (c) => count(c.retainedKeys) },
-  { label: "Active leases", numeric: true, secondary: true, cell: (c) => count(c.liveLeases) },
+  { label: "Retained", numeric: true, cell: (c) => formatCount(c.retainedKeys) },
+  { label: "Active leases", numeric: true, secondary: true, cell: (c) => formatCount(c.liveLeases) },
   {
     label: "In doubt",
     numeric: true,
     cell: (c) =>
       c.inDoubt > 0n && c.consumer !== "" ? (
         <Link to="/in-doubt" search={{ consumer: c.consumer }}>
-          {count(c.inDoubt)}
+          {formatCount(c.inDoubt)}
         </Link>
       ) : (
-        count(c.inDoubt)
+        formatCount(c.inDoubt)
       ),
   },
-  { label: "Storage", numeric: true, secondary: true, cell: (c) => size(c.storedBytes) },
+  { label: "Storage", numeric: true, secondary: true, cell: (c) => formatBytes(c.storedBytes) },
 ];
 
 export function UsageView(): ReactNode {
-  const { tenant } = useWho();
-  const query = useQuery(TenantAdminService.method.getUsage, { tenant }, useLive());
+  const { tenant } = useAuth();
+  const query = useQuery(TenantAdminService.method.getUsage, { tenant }, useAutoRefresh());
   const countedAt = query.data?.countedAt;
   return (
     <Page title="Usage" intro="The tenant’s usage against its quotas. Rates cover the last minute on the server that responded.">
-      {query.error !== null && <ProblemNote error={query.error} again={() => void query.refetch()} />}
+      {query.error !== null && <ErrorAlert error={query.error} onRetry={() => void query.refetch()} />}
       {query.isPending && <Loader aria-label="Loading" />}
       {query.data !== undefined && (
         <>
@@ -76,7 +76,7 @@ export function UsageView(): ReactNode {
             hint={
               countedAt !== undefined && (
                 <>
-                  Counted <Ago at={countedAt} now={query.dataUpdatedAt} />.
+                  Counted <TimeAgo at={countedAt} now={query.dataUpdatedAt} />.
                 </>
               )
             }
@@ -97,8 +97,8 @@ export function UsageView(): ReactNode {
 
 function Quota({ usage }: { readonly usage: Usage }): ReactNode {
   const label = labels[usage.what] ?? usage.what;
-  const format = usage.what === "bytes" ? size : count;
-  const full = fullness(usage);
+  const format = usage.what === "bytes" ? formatBytes : formatCount;
+  const percent = percentUsed(usage);
   return (
     <Paper withBorder px="md" py="sm" role="group" aria-label={label}>
       <Text size="xs" c="dimmed" fw={600}>
@@ -106,10 +106,10 @@ function Quota({ usage }: { readonly usage: Usage }): ReactNode {
       </Text>
       <div className={classes["value"]}>{format(usage.used)}</div>
       <Text size="xs" c="dimmed">
-        {full === undefined ? "No limit" : `${full}% of ${format(usage.limit)}`}
+        {percent === undefined ? "No limit" : `${percent}% of ${format(usage.limit)}`}
       </Text>
-      {full !== undefined && (
-        <Progress mt={6} size="sm" value={full} color={full >= 90 ? "red" : full >= 75 ? "yellow" : "teal"} aria-label="Quota used" />
+      {percent !== undefined && (
+        <Progress mt={6} size="sm" value={percent} color={percent >= 90 ? "red" : percent >= 75 ? "yellow" : "teal"} aria-label="Quota used" />
       )}
     </Paper>
   );

@@ -1,5 +1,5 @@
 import { type Client } from "@connectrpc/connect";
-import { field } from "../audit/export";
+import { csvField } from "../audit/export";
 import { type ActivityService, type TenantTraffic } from "../gen/warifu/v1/activity_pb";
 import { decisions } from "../overview/traffic";
 
@@ -39,5 +39,5 @@ export function usageCsv(month: string, tenants: readonly TenantTraffic[]): stri
     totals.reduce((sum, t) => sum + t.count, 0n),
     ...keys.map((key) => totals.find((t) => t.decision === key)?.count ?? 0n),
   ]);
-  return [["month", "tenant", "claims", ...keys], ...rows].map((row) => `${row.map((v) => field(String(v))).join(",")}\r\n`).join("");
+  return [["month", "tenant", "claims", ...keys], ...rows].map((row) => `${row.map((v) => csvField(String(v))).join(",")}\r\n`).join("");
 }

@@ -4,23 +4,23 @@ import { OnLeaseLoss, Outcome, ResultOmitted, State, Takeover } from "../gen/war
 const states: readonly State[] = [State.IN_PROGRESS, State.RELEASED, State.IN_DOUBT, State.COMPLETED, State.FORGOTTEN];
 
 /** A state as it stands in addresses, commands and documents: "IN_DOUBT". */
-export function stateWord(state: State): string {
+export function stateName(state: State): string {
   return State[state];
 }
 
 const outcomes: readonly Outcome[] = [Outcome.SUCCEEDED, Outcome.REJECTED];
 
 /** An outcome as it stands in addresses and documents: "REJECTED". */
-export function outcomeWord(outcome: Outcome): string {
+export function outcomeName(outcome: Outcome): string {
   return Outcome[outcome];
 }
 
-export function outcomeOf(word: string): Outcome | undefined {
-  return outcomes.find((outcome) => Outcome[outcome] === word);
+export function parseOutcome(name: string): Outcome | undefined {
+  return outcomes.find((outcome) => Outcome[outcome] === name);
 }
 
-export function stateOf(word: string): State | undefined {
-  return states.find((state) => State[state] === word);
+export function parseState(name: string): State | undefined {
+  return states.find((state) => State[state] === name);
 }
 
 export function stateLabel(state: State): string {
@@ -71,7 +71,7 @@ export function takeoverLabel(t: Takeover): string {
   }
 }
 
-export function lossLabel(l: OnLeaseLoss): string {
+export function leaseLossLabel(l: OnLeaseLoss): string {
   switch (l) {
     case OnLeaseLoss.REGRANT:
       return "REGRANT: the next claim is granted";

@@ -7,7 +7,7 @@ export type Json =
   | { readonly kind: "object"; readonly entries: readonly (readonly [string, Json])[] }
   | { readonly kind: "array"; readonly items: readonly Json[] }
   | { readonly kind: "string"; readonly text: string }
-  | { readonly kind: "number" | "word"; readonly text: string };
+  | { readonly kind: "number" | "literal"; readonly text: string };
 
 /** How deep a text may be; beyond, it is shown as text. */
 export const depthMax = 100;
@@ -16,50 +16,50 @@ const tokens =
   /[ \t\n\r]*(?:([{}[\],:])|("(?:[^"\\\u0000-\u001f]|\\.)*")|(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)|(true|false|null)|$)/y;
 
 /** The tree of a text; undefined where it is no JSON, or deeper than depthMax. */
-export function parse(text: string): Json | undefined {
-  const read = new Reader(text);
+export function parseJson(text: string): Json | undefined {
+  const parser = new Parser(text);
   try {
-    read.next();
-    const tree = read.value(0);
-    return read.ended() ? tree : undefined;
+    parser.next();
+    const tree = parser.value(0);
+    return parser.atEnd() ? tree : undefined;
   } catch (err) {
-    if (err instanceof NoJson) return undefined;
+    if (err instanceof InvalidJson) return undefined;
     throw err;
   }
 }
 
-class NoJson extends Error {}
+class InvalidJson extends Error {}
 
-class Reader {
-  #at = 0;
-  #token: { kind: "mark" | "string" | "number" | "word" | "end"; text: string } = { kind: "end", text: "" };
+class Parser {
+  #offset = 0;
+  #token: { kind: "punctuation" | "string" | "number" | "literal" | "end"; text: string } = { kind: "end", text: "" };
 
   constructor(private readonly text: string) {}
 
   next(): void {
-    tokens.lastIndex = this.#at;
-    const found = tokens.exec(this.text);
-    if (found === null) throw new NoJson();
-    this.#at = tokens.lastIndex;
-    const [, mark, string, number, word] = found;
-    if (mark !== undefined) this.#token = { kind: "mark", text: mark };
+    tokens.lastIndex = this.#offset;
+    const match = tokens.exec(this.text);
+    if (match === null) throw new InvalidJson();
+    this.#offset = tokens.lastIndex;
+    const [, punctuation, string, number, literal] = match;
+    if (punctuation !== undefined) this.#token = { kind: "punctuation", text: punctuation };
     else if (string !== undefined) this.#token = { kind: "string", text: string };
     else if (number !== undefined) this.#token = { kind: "number", text: number };
-    else if (word !== undefined) this.#token = { kind: "word", text: word };
+    else if (literal !== undefined) this.#token = { kind: "literal", text: literal };
     else this.#token = { kind: "end", text: "" };
   }
 
-  ended(): boolean {
-    return this.#token.kind === "end" && this.#at === this.text.length;
+  atEnd(): boolean {
+    return this.#token.kind === "end" && this.#offset === this.text.length;
   }
 
   value(depth: number): Json {
     const { kind, text } = this.#token;
-    if (depth > depthMax || kind === "end") throw new NoJson();
-    if (kind === "mark") {
+    if (depth > depthMax || kind === "end") throw new InvalidJson();
+    if (kind === "punctuation") {
       if (text === "{") return this.object(depth);
       if (text === "[") return this.array(depth);
-      throw new NoJson();
+      throw new InvalidJson();
     }
     const scalar: Json = kind === "string" ? { kind, text: this.string() } : { kind, text };
     this.next();
@@ -71,28 +71,28 @@ class Reader {
       // It is the text of one string, which is all that this is asked for.
       return JSON.parse(this.#token.text) as string;
     } catch {
-      throw new NoJson();
+      throw new InvalidJson();
     }
   }
 
-  private is(mark: string): boolean {
-    return this.#token.kind === "mark" && this.#token.text === mark;
+  private is(punctuation: string): boolean {
+    return this.#token.kind === "punctuation" && this.#token.text === punctuation;
   }
 
-  private take(mark: string): void {
-    if (!this.is(mark)) throw new NoJson();
+  private expect(punctuation: string): void {
+    if (!this.is(punctuation)) throw new InvalidJson();
     this.next();
   }
 
   private object(depth: number): Json {
     const entries: [string, Json][] = [];
-    this.take("{");
+    this.expect("{");
     while (!this.is("}")) {
-      if (entries.length > 0) this.take(",");
-      if (this.#token.kind !== "string") throw new NoJson();
+      if (entries.length > 0) this.expect(",");
+      if (this.#token.kind !== "string") throw new InvalidJson();
       const name = this.string();
       this.next();
-      this.take(":");
+      this.expect(":");
       entries.push([name, this.value(depth + 1)]);
     }
     this.next();
@@ -101,9 +101,9 @@ class Reader {
 
   private array(depth: number): Json {
     const items: Json[] = [];
-    this.take("[");
+    this.expect("[");
     while (!this.is("]")) {
-      if (items.length > 0) this.take(",");
+      if (items.length > 0) this.expect(",");
       items.push(this.value(depth + 1));
     }
     this.next();

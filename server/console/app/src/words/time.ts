@@ -6,9 +6,9 @@ export type Zone = "local" | "UTC";
 const pad = (n: number, width = 2): string => String(n).padStart(width, "0");
 
 /** A point in time to the millisecond; "–" where there is none. */
-export function instant(at: Timestamp | undefined, zone: Zone): string {
+export function formatTimestamp(at: Timestamp | undefined, zone: Zone): string {
   if (at === undefined) return "–";
-  const d = new Date(millis(at));
+  const d = new Date(toMillis(at));
   const [date, time, ms] =
     zone === "UTC"
       ? [
@@ -21,13 +21,13 @@ export function instant(at: Timestamp | undefined, zone: Zone): string {
 }
 
 /** The time of day: "14:05:09", "14:05:09 UTC". */
-export function clock(ms: number, zone: Zone): string {
+export function formatTimeOfDay(ms: number, zone: Zone): string {
   const text = new Date(ms).toLocaleTimeString("en-GB", zone === "UTC" ? { timeZone: "UTC" } : {});
   return zone === "UTC" ? `${text} UTC` : text;
 }
 
 /** Milliseconds since 1970. What is below a millisecond is cut off. */
-export function millis(at: Timestamp): number {
+export function toMillis(at: Timestamp): number {
   return Number(at.seconds) * 1000 + Math.floor(at.nanos / 1e6);
 }
 
@@ -39,44 +39,44 @@ const units: readonly (readonly [number, string])[] = [
 ];
 
 /** A length of time in its two largest units: "2 d 3 h", "1.5 s". */
-export function span(ms: number): string {
-  if (ms < 0) return `-${span(-ms)}`;
+export function formatMillis(ms: number): string {
+  if (ms < 0) return `-${formatMillis(-ms)}`;
   if (ms < 1000) return `${Math.round(ms)} ms`;
   if (ms < 60_000) return `${Number((ms / 1000).toFixed(1))} s`;
-  const words: string[] = [];
+  const parts: string[] = [];
   let left = ms;
   for (const [size, unit] of units) {
     const n = Math.floor(left / size);
-    if (n > 0) words.push(`${n} ${unit}`);
-    else if (words.length > 0) break;
+    if (n > 0) parts.push(`${n} ${unit}`);
+    else if (parts.length > 0) break;
     left -= n * size;
-    if (words.length === 2) break;
+    if (parts.length === 2) break;
   }
-  return words.join(" ");
+  return parts.join(" ");
 }
 
-export function duration(d: Duration | undefined): string {
-  return d === undefined ? "–" : span(Number(d.seconds) * 1000 + d.nanos / 1e6);
+export function formatDuration(d: Duration | undefined): string {
+  return d === undefined ? "–" : formatMillis(Number(d.seconds) * 1000 + d.nanos / 1e6);
 }
 
 /** "3 min ago", "in 2 h". */
-export function relative(at: Timestamp | undefined, now: number): string {
+export function formatRelative(at: Timestamp | undefined, now: number): string {
   if (at === undefined) return "–";
-  const ms = millis(at) - now;
-  return ms > 0 ? `in ${span(ms)}` : `${span(-ms)} ago`;
+  const ms = toMillis(at) - now;
+  return ms > 0 ? `in ${formatMillis(ms)}` : `${formatMillis(-ms)} ago`;
 }
 
 /** An age in its largest unit. A negative age comes from clock skew and reads as "just now". */
-export function ago(ms: number): string {
+export function formatAge(ms: number): string {
   const largest = units.find(([size]) => ms >= size);
   return largest === undefined ? "just now" : `${Math.floor(ms / largest[0])} ${largest[1]} ago`;
 }
 
-const lengths: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 };
+const unitSeconds: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 };
 
 /** Seconds of "30s", "5m", "2h" or "7d"; undefined where it is none of these. */
-export function seconds(text: string): number | undefined {
-  const found = /^(\d{1,9})([smhd])$/.exec(text.trim());
-  const unit = found?.[2] === undefined ? undefined : lengths[found[2]];
-  return found?.[1] === undefined || unit === undefined ? undefined : Number(found[1]) * unit;
+export function parseSeconds(text: string): number | undefined {
+  const match = /^(\d{1,9})([smhd])$/.exec(text.trim());
+  const unit = match?.[2] === undefined ? undefined : unitSeconds[match[2]];
+  return match?.[1] === undefined || unit === undefined ? undefined : Number(match[1]) * unit;
 }
