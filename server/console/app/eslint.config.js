@@ -1,4 +1,4 @@
-// The same rules as the client's, and those of React.
+// The TypeScript SDK's rules, plus the React hooks rules.
 
 import hooks from "eslint-plugin-react-hooks";
 import tseslint from "typescript-eslint";
@@ -15,8 +15,8 @@ export default tseslint.config(
       "max-len": ["error", { code: 130, ignoreUrls: true, ignoreStrings: true, ignoreTemplateLiterals: true, ignoreRegExpLiterals: true }],
       "max-lines": ["error", { max: 320 }],
       "no-console": "error",
-      "no-restricted-properties": ["error", { property: "dangerouslySetInnerHTML", message: "What people send is text." }],
-      "no-restricted-syntax": ["error", { selector: "TSEnumDeclaration", message: "Use a union of texts." }],
+      "no-restricted-properties": ["error", { property: "dangerouslySetInnerHTML", message: "Render user input as text." }],
+      "no-restricted-syntax": ["error", { selector: "TSEnumDeclaration", message: "Use a union of strings." }],
       "@typescript-eslint/consistent-type-imports": ["error", { fixStyle: "inline-type-imports" }],
       "@typescript-eslint/no-confusing-void-expression": ["error", { ignoreArrowShorthand: true }],
       "@typescript-eslint/no-misused-promises": ["error", { checksVoidReturn: { attributes: false } }],

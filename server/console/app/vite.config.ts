@@ -1,8 +1,8 @@
 import react from "@vitejs/plugin-react";
 import { defineConfig } from "vitest/config";
 
-// The server knows below which path it is, so what is built is relative, and the server
-// makes it absolute. Builds of the same sources are the same bytes.
+// Asset URLs are relative, because only the server knows the console's path. It makes them absolute
+// at runtime. The build must be reproducible: `make console-check` compares it with dist.
 export default defineConfig({
   base: "./",
   plugins: [react()],
@@ -10,7 +10,7 @@ export default defineConfig({
     outDir: "../dist",
     emptyOutDir: true,
     target: "es2022",
-    // It would need a script within the page.
+    // The content security policy forbids the polyfill's inline script.
     modulePreload: { polyfill: false },
     assetsInlineLimit: 0,
     reportCompressedSize: false,

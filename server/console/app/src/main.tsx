@@ -11,7 +11,7 @@ import { App } from "./app/App";
 import { nonce } from "./app/base";
 import { theme } from "./app/theme";
 
-setNonce(nonce); // for the styles that keep the page still behind a dialogue
+setNonce(nonce); // Lets the scroll-lock styles of dialogs pass the content security policy.
 
 const root = document.getElementById("root");
 if (root === null) throw new Error("the page has no #root element");

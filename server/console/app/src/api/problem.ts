@@ -1,21 +1,21 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb";
 
-/** What went wrong, in the words that an operator can act on or pass on. */
+/** The details of a failed API call, ready for display. */
 interface ErrorDetails {
   readonly title: string;
   readonly message: string;
-  /** Connect's code: "failed_precondition". */
+  /** The Connect code, such as "failed_precondition". */
   readonly code: string;
-  /** The reason's word: "INVALID_FIELD"; "" where the server gave none. */
+  /** The name of the Reason enum value, such as "INVALID_FIELD". Empty if the server sent none. */
   readonly reason: string;
   readonly field: string;
   readonly limit: string;
-  /** What the server's log knows the call by; "" where there was no answer. */
+  /** Identifies the call in the server log. Empty if there was no response. */
   readonly requestId: string;
-  /** Asking again may help, after so long. */
+  /** The retry delay that the server suggested, if any. */
   readonly retryMs: number | undefined;
-  /** The call certainly changed nothing. */
+  /** True if the server confirmed that the call changed nothing. */
   readonly notApplied: boolean;
 }
 
@@ -52,7 +52,7 @@ export function describeError(err: unknown): ErrorDetails {
   };
 }
 
-/** Whether to ask again by itself: where nobody answered, or the server says so. */
+/** Allows two automatic retries if the server was unavailable or the call timed out. */
 export function shouldRetry(failures: number, err: unknown): boolean {
   const { code } = ConnectError.from(err);
   return failures < 2 && (code === Code.Unavailable || code === Code.DeadlineExceeded);

@@ -2,10 +2,10 @@ import { basePath } from "../app/base";
 
 export type Scope = "claim" | "read" | "resolve" | "admin:tenant" | "admin:platform";
 
-/** Who has signed in, as the server says. */
+/** The signed-in user, as returned by the session endpoint. */
 export interface Session {
   readonly keyId: string;
-  /** Who signed on with a provider, by the rights of that key; "": whoever has the key. */
+  /** The single sign-on user, who has the permissions of keyId. Empty after a sign-in with an API key. */
   readonly person: string;
   readonly tenant: string;
   readonly platform: boolean;
@@ -17,12 +17,11 @@ export interface Session {
   readonly version: string;
 }
 
-/** Whether a key may do it. The server is who refuses; the page hides what it would. */
+/** Use this only to hide controls. The server enforces the permissions. */
 export function hasScope(session: Session, scope: Scope): boolean {
   return session.scopes.includes(scope);
 }
 
-/** The server said no, and this is what it said. */
 class SignInError extends Error {
   override readonly name = "SignInError";
 }
@@ -32,7 +31,7 @@ async function errorMessage(response: Response): Promise<string> {
     const body: unknown = await response.json();
     if (typeof body === "object" && body !== null && "message" in body && typeof body.message === "string") return body.message;
   } catch {
-    // What stands before the server has answered with a page of its own.
+    // The body is not JSON. It may be the error page of a proxy.
   }
   return `the server responded with status ${response.status}`;
 }
@@ -47,7 +46,7 @@ async function parseSession(response: Response): Promise<Session> {
   return body;
 }
 
-/** The session that the cookie stands for; null where there is none. */
+/** Returns the session of the browser's cookie, or null if the user is not signed in. */
 export async function fetchSession(): Promise<Session | null> {
   const response = await fetch(`${basePath}session`, { credentials: "same-origin" });
   if (response.status === 401) return null;

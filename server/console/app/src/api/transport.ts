@@ -2,10 +2,10 @@ import { Code, ConnectError, type Interceptor, type Transport } from "@connectrp
 import { createConnectTransport } from "@connectrpc/connect-web";
 import { basePath } from "../app/base";
 
-// For so long after the last touch somebody is taken to be there, in milliseconds.
+// The user counts as active for this long after the last input event.
 const activeWindowMs = 60_000;
 
-/** Notes when the page was touched last. Refreshing by itself keeps no session alive. */
+/** Returns a function that reports whether the user was recently active. */
 function trackUserActivity(): () => boolean {
   let lastInputAt = Date.now();
   for (const kind of ["pointerdown", "pointermove", "keydown", "wheel", "touchstart"]) {
@@ -16,7 +16,10 @@ function trackUserActivity(): () => boolean {
 
 const isUserActive = trackUserActivity();
 
-/** Calls go out with the session's cookie; whoever finds that it is over, says so. */
+/**
+ * Creates the API transport, which authenticates with the session cookie. It sets the Warifu-There header only while
+ * the user is active, so that auto-refresh does not keep an idle session alive.
+ */
 export function consoleTransport(onUnauthenticated: () => void): Transport {
   const sessionInterceptor: Interceptor = (next) => async (request) => {
     if (isUserActive()) request.header.set("Warifu-There", "1");

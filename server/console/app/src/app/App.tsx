@@ -15,9 +15,10 @@ import { AuthContext } from "./who";
 const sessionKey = ["session"] as const;
 
 export function newQueryClient(): QueryClient {
-  // What is to come again by itself says so with useLive: otherwise a pause would not be one.
+  // Queries opt in with useAutoRefresh, so that pausing auto-refresh stops these refetches too.
   const noAutoRefetch = { refetchOnWindowFocus: false, refetchOnReconnect: false };
-  // By default calls wait for the network unseen: old figures would pass for new, and a change would be made whenever it is back.
+  // Fail while offline. The default mode waits silently, which shows stale data and applies changes at an unexpected
+  // time.
   const networkMode = "always";
   return new QueryClient({
     defaultOptions: {
@@ -29,15 +30,15 @@ export function newQueryClient(): QueryClient {
 
 const client = newQueryClient();
 
-/** How often the page asks who is signed in: on that call a session gets another token. It keeps no session alive. */
+/** The server rotates the session token during these polls. They do not count as user activity. */
 const sessionPollMs = 600_000;
 
-/** Drops what was read for somebody, and leaves who that is. */
+/** Removes every cached query except the session. */
 function clearUserData(queries: QueryClient): void {
   queries.removeQueries({ predicate: (q) => q.queryKey[0] !== sessionKey[0] });
 }
 
-/** Who is signed in. What was read for somebody is dropped when it is somebody else, or nobody, as another tab can have it. */
+/** The session query. It clears cached data when the user changes or signs out, which can happen in another tab. */
 export function sessionOptions(queries: QueryClient) {
   const loadSession = async (): Promise<Session | null> => {
     const before = queries.getQueryData<Session | null>(sessionKey);
@@ -66,12 +67,12 @@ export function App(): ReactNode {
   );
 }
 
-/** The page for who has signed in, and the door for who has not. The address stays meanwhile. */
+/** Shows the sign-in form until there is a session. The URL is unchanged, so deep links survive the sign-in. */
 function AuthGate(): ReactNode {
   const queries = useQueryClient();
   const query = useQuery(sessionOptions(queries));
   const session = query.data;
-  // A late answer to somebody who has left ends nobody else's session.
+  // The first check stops a late Unauthenticated response for an earlier session from ending the current one.
   const clearSession = useCallback(() => {
     if (queries.getQueryData(sessionKey) !== session) return;
     void queries.cancelQueries({ queryKey: sessionKey });
@@ -86,7 +87,7 @@ function AuthGate(): ReactNode {
       </Center>
     );
   }
-  // One that cannot be asked again goes on: its calls say what is wrong.
+  // The first load failed. If a later poll fails, the session stays and each view reports its own errors.
   if (query.data === undefined) {
     return (
       <Center mih="100vh" p="md" component="main">
@@ -118,7 +119,7 @@ function useTenant(session: Session): string {
   return session.platform ? selected : "";
 }
 
-/** Leaves when the session has ended, and says so when it has not everywhere, or not at all: it would go on unseen. */
+/** Signs out. On failure, warns the user that the session is still valid in this browser or on the server. */
 export async function endSession(clearSession: () => void): Promise<void> {
   try {
     await signOut();

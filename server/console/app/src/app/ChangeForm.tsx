@@ -14,7 +14,7 @@ interface ChangeFormProps {
   readonly children: ReactNode;
 }
 
-/** A dialogue that ends with a reason for the audit log. */
+/** A dialog for an administrative change. It adds a required reason field for the audit log. */
 export function ChangeForm({
   title,
   button,
@@ -27,7 +27,6 @@ export function ChangeForm({
   children,
 }: ChangeFormProps): ReactNode {
   const [reason, setReason] = useState("");
-  // It stays until there is an answer, which may be a key's text that is shown once.
   return (
     <Modal opened onClose={close} title={title} size="lg" {...lockWhileBusy(busy)}>
       <form
@@ -61,7 +60,7 @@ export function ChangeForm({
   );
 }
 
-/** A dialogue stays until there is an answer: what became of a change is not to be missed. */
+/** Modal props that keep a dialog open during a request, so that the user sees the outcome or a new key's secret. */
 export function lockWhileBusy(busy: boolean): { closeOnEscape: boolean; closeOnClickOutside: boolean; withCloseButton: boolean } {
   return { closeOnEscape: !busy, closeOnClickOutside: !busy, withCloseButton: !busy };
 }

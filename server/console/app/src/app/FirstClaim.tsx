@@ -2,7 +2,7 @@ import { Code } from "@mantine/core";
 import { type ReactNode } from "react";
 import { apiUrl } from "./base";
 
-/** A request to copy, for views that have nothing to show yet. */
+/** An example curl command for views that have no claims to show yet. */
 export function ExampleClaim(): ReactNode {
   return (
     <Code block tabIndex={0}>{`curl -sS ${apiUrl}/warifu.v1.ClaimService/Claim \\

@@ -5,7 +5,7 @@ import { Empty, Page } from "./Page";
 import { TenantPicker } from "./TenantPicker";
 import { useAuth } from "./who";
 
-/** Asks a platform admin key to select a tenant before it shows a view of one tenant. */
+/** Prompts a platform admin to select a tenant before it renders a tenant-specific view. */
 export function RequireTenant({ children }: { readonly children: ReactNode }): ReactNode {
   const { session, tenant } = useAuth();
   if (!session.platform || tenant !== "") return children;

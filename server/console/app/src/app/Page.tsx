@@ -8,12 +8,12 @@ import { maxAutoRefreshPages } from "./settings";
 interface PageProps {
   readonly title: string;
   readonly intro: string;
-  /** What stands beside the title: the deeds of the view. */
+  /** Controls to show beside the title. */
   readonly actions?: ReactNode;
   readonly children: ReactNode;
 }
 
-/** What all views have: a title, a sentence, and what there is to do. */
+/** The common layout of a view. It also sets the document title. */
 export function Page({ title, intro, actions, children }: PageProps): ReactNode {
   useDocumentTitle(`${title} · Warifu`);
   return (
@@ -40,7 +40,7 @@ interface EmptyProps {
   readonly children?: ReactNode;
 }
 
-/** Takes the place of content that does not exist, and says what to do next. */
+/** An empty state. The children tell the user what to do next. */
 export function Empty({ title, icon: Icon = Inbox, children }: EmptyProps): ReactNode {
   return (
     <Card py={40}>
@@ -59,7 +59,7 @@ export function Empty({ title, icon: Icon = Inbox, children }: EmptyProps): Reac
   );
 }
 
-/** The part of a query that a view must not forget. */
+/** The query fields needed to render loading and error states. */
 export interface QueryState {
   readonly error: unknown;
   readonly isPending: boolean;
@@ -73,13 +73,13 @@ interface PagedListProps {
     readonly fetchNextPage: () => unknown;
     readonly data: { readonly pages: readonly unknown[] } | undefined;
   };
-  /** How many there are. */
+  /** The number of rows in `children`. */
   readonly count: number;
   readonly empty: string;
   readonly children: ReactNode;
 }
 
-/** A list with all that can become of it: an error, waiting, nothing, more. */
+/** Wraps a paginated list with its error, loading and empty states and a "Load more" button. */
 export function PagedList({ query, count, empty, children }: PagedListProps): ReactNode {
   return (
     <>

@@ -3,7 +3,7 @@ import { type ReactNode } from "react";
 import { describeError } from "../api/problem";
 import { formatMillis } from "../words/time";
 
-/** An error, with what support needs to find it in the log. */
+/** Shows an API error, including the request ID for finding it in the server log. */
 export function ErrorAlert({ error, onRetry }: { readonly error: unknown; readonly onRetry?: () => void }): ReactNode {
   const p = describeError(error);
   return (

@@ -63,7 +63,7 @@ export function Shell(): ReactNode {
       </AppShell.Navbar>
       <AppShell.Main id="content" tabIndex={-1} className={classes["main"] ?? ""}>
         <InstallationBanners />
-        {/* What was chosen or opened in one tenant is never acted on in another. */}
+        {/* Remount the view when the tenant changes, so that selections and open dialogs do not carry over. */}
         <Fragment key={tenant}>
           <Outlet />
         </Fragment>
@@ -93,7 +93,6 @@ function Navigation({ onNavigate }: { readonly onNavigate: () => void }): ReactN
   ));
 }
 
-/** Ctrl-K: all places and deeds by name. */
 function CommandPalette({ openShortcuts }: { readonly openShortcuts: () => void }): ReactNode {
   const { session, signOut } = useAuth();
   const navigate = useNavigate();

@@ -5,7 +5,10 @@ import { type Timestamp } from "@bufbuild/protobuf/wkt";
 import { splitInvisible } from "../words/visible";
 import { useSettings } from "./settings";
 
-/** Text that somebody else made, such as an event ID: nothing in it stays unseen. With lines, it has some. */
+/**
+ * Shows untrusted text, such as an event ID, in monospace. Invisible characters appear as code points, except for
+ * newlines and tabs if `multiline` is set.
+ */
 export function EscapedCode({ text, multiline = false }: { readonly text: string; readonly multiline?: boolean }): ReactNode {
   return (
     <bdi style={{ fontFamily: "var(--mantine-font-family-monospace)", fontSize: "0.93em", overflowWrap: "anywhere" }}>
@@ -14,7 +17,7 @@ export function EscapedCode({ text, multiline = false }: { readonly text: string
   );
 }
 
-/** Like Foreign, for names and sentences: it keeps the surrounding font. */
+/** Like EscapedCode, but in the surrounding font. Use it for names and sentences. */
 export function EscapedText({ text }: { readonly text: string }): ReactNode {
   return <bdi style={{ overflowWrap: "anywhere" }}>{markInvisible(text, "")}</bdi>;
 }
@@ -31,7 +34,7 @@ function markInvisible(text: string, keep: string): ReactNode {
   );
 }
 
-/** A point in time, with how long ago it was behind it. */
+/** An exact timestamp, followed by the relative time in parentheses. */
 export function DateTime({ at, now }: { readonly at: Timestamp | undefined; readonly now: number }): ReactNode {
   const { zone } = useSettings();
   if (at === undefined) return <Text span>–</Text>;

@@ -4,7 +4,7 @@ import { basePath, ssoEnabled } from "./base";
 import { Logo } from "./Logo";
 import { signIn, type Session } from "../api/session";
 
-/** The page of whoever has not signed in. The key goes to the server and is forgotten here. */
+/** The sign-in page. It exchanges an API key for a session and does not store the key. */
 export function SignIn({ onSignedIn }: { readonly onSignedIn: (session: Session) => void }): ReactNode {
   const [key, setKey] = useState("");
   const [error, setError] = useState("");

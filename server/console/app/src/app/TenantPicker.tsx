@@ -5,10 +5,10 @@ import { useEffect, type ReactNode } from "react";
 import { PlatformAdminService } from "../gen/warifu/v1/platform_pb";
 import { useAuth } from "./who";
 
-/** So many names are offered at once; typing finds the others. */
+/** The dropdown lists at most this many tenants. Typing searches all of them. */
 const maxOptions = 500;
 
-/** For which tenant a key of the platform looks around. It stands in the address. */
+/** Lets a platform admin select the tenant to view. The selection is stored in the URL. */
 export function TenantPicker({ label = "Tenant" }: { readonly label?: string }): ReactNode {
   const { tenant } = useAuth();
   const navigate = useNavigate();

@@ -1,6 +1,6 @@
 /**
- * The part of an address behind its "?", as text. The router would read each value as JSON:
- * an event ID such as 007, 1e3 or true, typed by hand or sent by mail, would be another one.
+ * Parses a query string, keeping every value as a string. The router's default parser reads values as JSON, which would
+ * corrupt event IDs such as 007, 1e3 or true.
  */
 export function parseSearch(search: string): Record<string, string> {
   return Object.fromEntries(new URLSearchParams(search));

@@ -2,14 +2,13 @@ function meta(name: string): string {
   return document.querySelector(`meta[name="${name}"]`)?.getAttribute("content") ?? "";
 }
 
-/** The path that the console is below, with a slash at its end: the server knows it. */
+/** The console's URL path, with a trailing slash. The server fills in the meta tags of index.html. */
 export const basePath: string = meta("warifu-base").startsWith("/") ? meta("warifu-base") : "/";
 
-/** Where the API is: beside the console. */
+/** The base URL of the public API, which is the console's URL without "/console/". */
 export const apiUrl: string = window.location.origin + basePath.replace(/\/(console\/)?$/, "");
 
-/** What styles that are made while the page runs must carry. */
+/** The content security policy's nonce for style elements created at runtime. */
 export const nonce: string = meta("csp-nonce");
 
-/** Whether people may sign on with a provider, and not only with keys. */
 export const ssoEnabled: boolean = meta("warifu-sign-on") === "true";

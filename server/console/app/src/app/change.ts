@@ -2,10 +2,7 @@ import { type MessageInitShape } from "@bufbuild/protobuf";
 import { useState } from "react";
 import { type ChangeSchema } from "../gen/warifu/v1/admin_pb";
 
-/**
- * What a change says about itself. The ID is made once for what somebody wants, so that
- * sending it again after a lost reply changes nothing twice.
- */
+/** Builds the Change message of an admin request. `changeId` is its idempotency key; see useChangeId. */
 export function changeMetadata(
   reason: string,
   expectedVersion: bigint,
@@ -16,8 +13,8 @@ export function changeMetadata(
 }
 
 /**
- * One ID for what somebody wants, however often it is sent; another one for what is wanted
- * instead: the server answers an ID as it did first, whatever comes with it later.
+ * Returns a function that maps form inputs to a change ID. Equal inputs get the same ID, so a retry after a lost
+ * response is applied only once. Different inputs get a new ID, because the server replays its first response to an ID.
  */
 export function useChangeId(): (inputs: unknown) => string {
   const [ids] = useState(() => new Map<string, string>());

@@ -5,7 +5,7 @@ import { FindingsView, type StatusFilter } from "../findings/FindingsView";
 import { UsageView } from "../usage/UsageView";
 import { RequireTenant } from "./OfTenant";
 
-// Views that are loaded when somebody goes there, with what the address says of them.
+// Lazily loaded route components. They pass URL parameters to their views as props.
 
 const findings = getRouteApi("/findings");
 

@@ -14,7 +14,6 @@ import {
 } from "lucide-react";
 import { hasScope, type Scope, type Session } from "../api/session";
 
-/** A view of the console. */
 interface NavItem {
   readonly path:
     | "/overview"

@@ -19,12 +19,12 @@ import { homePath } from "./places";
 import { Shell } from "./Shell";
 import { useAuth } from "./who";
 
-/** What addresses of all views may carry. */
+/** URL parameters that every route accepts. */
 interface CommonSearch {
   readonly tenant?: string | undefined;
 }
 
-/** A list of claims, and the one that is open. */
+/** URL parameters of a claims list. `open` and `of` are the event ID and consumer of the claim in the drawer. */
 interface ClaimsSearch extends Search, CommonSearch {
   readonly open?: string | undefined;
   readonly of?: string | undefined;

@@ -2,15 +2,15 @@ import { useLocalStorage } from "@mantine/hooks";
 import { createContext, use, useMemo, type ReactNode } from "react";
 import { type Zone } from "../words/time";
 
-/** How often what is shown is asked for again, in milliseconds; 0: it is not. */
+/** Auto-refresh intervals in milliseconds. Zero pauses auto-refresh. */
 export const intervals = [0, 5000, 15_000, 60_000] as const;
 export type Interval = (typeof intervals)[number];
 
-/** What somebody has chosen for this browser. None of it is data of a tenant. */
+/** User preferences, kept in localStorage. They contain no tenant data. */
 interface Settings {
   readonly zone: Zone;
   readonly interval: Interval;
-  /** Results are hidden until each is asked for. */
+  /** Hides each claim's result until the user reveals it. */
   readonly hideResults: boolean;
   readonly setZone: (zone: Zone) => void;
   readonly setInterval: (interval: Interval) => void;
@@ -44,7 +44,7 @@ export function useSettings(): Settings {
   return settings;
 }
 
-/** What a query does by itself. Paused is paused: also when the window or the network comes back. */
+/** Query options for auto-refresh. Pausing also disables the refetch on window focus and on reconnect. */
 interface RefreshOptions {
   readonly refetchInterval: number | false;
   readonly refetchOnWindowFocus: boolean;
@@ -56,10 +56,10 @@ export function refreshOptions(interval: Interval): RefreshOptions {
   return { refetchInterval: on && interval, refetchOnWindowFocus: on, refetchOnReconnect: on };
 }
 
-/** How many pages of a list are asked for again by themselves: each is a call of its own. */
+/** Lists with more loaded pages than this stop auto-refreshing, because a refresh costs one call per page. */
 export const maxAutoRefreshPages = 5;
 
-/** What a list does by itself: long ones wait to be asked, or every refresh would be hundreds of calls. */
+/** Like RefreshOptions, for paginated queries. */
 interface ListRefreshOptions {
   readonly refetchInterval: (query: PagedQuery) => number | false;
   readonly refetchOnWindowFocus: (query: PagedQuery) => boolean;

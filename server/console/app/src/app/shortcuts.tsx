@@ -1,7 +1,6 @@
 import { Kbd, Modal, Table } from "@mantine/core";
 import { useEffect, type ReactNode, type RefObject } from "react";
 
-/** Whether somebody is writing, and a letter is a letter. */
 function isEditable(target: EventTarget | null): boolean {
   return target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
 }
@@ -10,7 +9,7 @@ function isShortcut(event: KeyboardEvent): boolean {
   return !event.ctrlKey && !event.metaKey && !event.altKey && !event.defaultPrevented && !isEditable(event.target);
 }
 
-/** Calls what belongs to a key, wherever one is on the page. */
+/** Registers a page-wide single-key shortcut. It is ignored while the user types in a field. */
 export function useShortcut(key: string, handler: () => void): void {
   useEffect(() => {
     const onKeyDown = (event: KeyboardEvent): void => {
@@ -23,7 +22,7 @@ export function useShortcut(key: string, handler: () => void): void {
   }, [key, handler]);
 }
 
-/** "/" focuses the field and Esc leaves it. A fallback field gets the key only if the view has no field of its own. */
+/** "/" focuses the field and Esc blurs it. With `fallback`, any other field that uses this hook takes priority. */
 export function useFocusOnSlash(field: RefObject<HTMLInputElement | null>, fallback = false): void {
   useEffect(() => {
     const onKeyDown = (event: KeyboardEvent): void => {
@@ -41,10 +40,10 @@ export function useFocusOnSlash(field: RefObject<HTMLInputElement | null>, fallb
   }, [field, fallback]);
 }
 
-/** What a row of a table has so that j, k, Enter and x find it. */
+/** Spread these props on a table row to enable the j, k, Enter and x shortcuts for it. */
 export const listRow = { "data-row": "", tabIndex: -1 } as const;
 
-/** Goes to the row behind the one that has the focus, or before it; to an end of the table where none has. */
+/** Focuses the next or previous row, or the first or last if no row has focus. Returns false if there are no rows. */
 function moveFocus(delta: 1 | -1): boolean {
   const rows = [...document.querySelectorAll<HTMLElement>("#content [data-row]")];
   const index = rows.findIndex((row) => row.contains(document.activeElement));
@@ -54,7 +53,7 @@ function moveFocus(delta: 1 | -1): boolean {
   return rows.length > 0;
 }
 
-/** Does what a key means in a row; false where there is none, or the key means nothing there. */
+/** Handles Enter, x and Esc on the focused row. Returns true if it clicked a control. */
 function handleRowKey(key: string): boolean {
   const row = document.activeElement;
   if (!(row instanceof HTMLElement) || row.dataset["row"] === undefined) return false;
@@ -69,7 +68,7 @@ function handleRowKey(key: string): boolean {
   return target !== null;
 }
 
-/** j and k go to the list of claims, or from row to row of a table; Enter and x are for the row. */
+/** Registers the row shortcuts. The claims table handles keys itself, so j and k are forwarded to it if it is present. */
 export function useListShortcuts(): void {
   useEffect(() => {
     const onKeyDown = (event: KeyboardEvent): void => {
@@ -77,7 +76,7 @@ export function useListShortcuts(): void {
       const isMove = event.key === "j" || event.key === "k";
       const list = document.querySelector<HTMLElement>("[data-claims]");
       if (list === null) {
-        if (document.querySelector("[role=dialog]") !== null) return; // the rows are behind it
+        if (document.querySelector("[role=dialog]") !== null) return; // A dialog covers the rows.
         if (isMove ? moveFocus(event.key === "j" ? 1 : -1) : handleRowKey(event.key)) event.preventDefault();
         return;
       }

@@ -1,10 +1,10 @@
 import { createContext, use } from "react";
 import { type Session } from "../api/session";
 
-/** Who has signed in, and for which tenant they look around. */
+/** The signed-in user and the selected tenant. */
 interface Auth {
   readonly session: Session;
-  /** The tenant to name in requests: "" with a key of a tenant, whose own it is. */
+  /** The tenant that a platform admin selected, to send in requests. Empty for a tenant key, which implies its tenant. */
   readonly tenant: string;
   readonly signOut: () => void;
 }

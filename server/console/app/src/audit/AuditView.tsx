@@ -44,9 +44,9 @@ export function AuditView(): ReactNode {
   const search = route.useSearch();
   const navigate = route.useNavigate();
   const days = timeRanges.find((age) => age.value === search.days)?.value ?? "7";
-  // Made when the choice is: a time that moves would make another question of each drawing.
+  // Memoized because a new timestamp on each render would start a new query.
   const from = useMemo(() => since(days), [days]);
-  // Not in the address: it may be somebody's name or words of a reason, and addresses have only IDs.
+  // The search text stays out of the URL, because it may contain a person's name or part of a reason.
   const [text, setText] = useState("");
   const field = useRef<HTMLInputElement>(null);
   useFocusOnSlash(field);
@@ -104,7 +104,7 @@ interface ExportProps {
   readonly names: KeyNames;
 }
 
-/** Saves all entries of the time, those that were not loaded yet too, that have the text. */
+/** Exports the matching entries in the time range, including pages that the list has not loaded. */
 function Export({ from, text, names }: ExportProps): ReactNode {
   const { tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());

@@ -3,10 +3,10 @@ import { type Client } from "@connectrpc/connect";
 import { type AuditEntry, type ListAuditRequestSchema, type TenantAdminService } from "../gen/warifu/v1/admin_pb";
 import { toMillis } from "../words/time";
 
-/** So many entries are saved at most, the newest ones. */
+/** An export is limited to this many of the newest entries. */
 export const exportMax = 20_000;
 
-/** All entries that a request finds, page by page; more says that there are others. */
+/** Fetches up to exportMax entries. `more` is true if the result was truncated. */
 export async function fetchAllEntries(
   admin: Client<typeof TenantAdminService>,
   request: MessageInitShape<typeof ListAuditRequestSchema>,
@@ -21,7 +21,7 @@ export async function fetchAllEntries(
   return { entries: entries.slice(0, exportMax), more: pageToken !== "" || entries.length > exportMax };
 }
 
-/** An entry as files have it. */
+/** An audit entry in an exported file. */
 interface Row {
   readonly at: string;
   readonly actor: string;
@@ -61,8 +61,8 @@ function toRow(e: AuditEntry): Row {
 }
 
 /**
- * A field of CSV. What begins as a formula does is preceded by an apostrophe: programs
- * for tables would run it, and its author may be anybody who can name an event.
+ * Escapes a CSV field. Text that a spreadsheet would run as a formula gets a leading apostrophe, because fields such as
+ * event IDs are untrusted.
  */
 export function csvField(text: string): string {
   const safe = /^[=+\-@\t\r\n]|^\uff1d|^\uff0b|^\uff0d|^\uff20/.test(text) ? `'${text}` : text;

@@ -35,7 +35,7 @@ export function useKeyNames(): KeyNames {
   return data ?? none;
 }
 
-/** The name of the key in an actor, which is "KEY_ID" or "KEY_ID (person)". Empty if unknown. */
+/** Returns the key name for an audit actor of the form "KEY_ID" or "KEY_ID (person)". Empty if unknown. */
 export function keyNameOf(names: KeyNames, actor: string): string {
   return names.get(actor.split(" ", 1)[0] ?? "") ?? "";
 }

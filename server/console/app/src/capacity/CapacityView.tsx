@@ -98,7 +98,7 @@ interface SourceProps {
   readonly onFile: (measurement: Uint8Array<ArrayBuffer>) => void;
 }
 
-/** Names the load test behind the plan, and accepts another. */
+/** Shows which load test the plan is based on, and lets the user upload another. */
 function Source({ plan, uploaded, onFile }: SourceProps): ReactNode {
   const [fileError, setFileError] = useState("");
   const doubts = plan?.doubts.filter((doubt) => !plan.warnings.includes(doubt)) ?? [];

@@ -2,7 +2,7 @@ import { PlanStore } from "../gen/warifu/v1/plan_pb";
 import { formatCount, formatBytes } from "../words/bytes";
 import { formatMillis } from "../words/time";
 
-/** Rates on a slider that goes from 1 to a million: each place is as far from the next in ratio. */
+/** Converts a slider position to a rate on a logarithmic scale from 1 to 1,000,000, rounded to two significant digits. */
 export function rateAt(position: number): number {
   const rate = 10 ** (position / 20);
   const digits = 10 ** Math.max(0, Math.floor(Math.log10(rate)) - 1);
@@ -22,7 +22,10 @@ const retentionHours = [1, 6, 12, 24, 48, 96, 168, 336, 720, 2160, 4320];
 const resultSizes = [0, 64, 256, 1024, 4096, 16_384, 65_536, 262_144];
 const cores = [1, 2, 4, 8, 16, 32, 64];
 
-/** Where the sliders stand. */
+/**
+ * The positions of the planner's controls. Most are indexes into the lists above; toPlanRequest converts them to
+ * values.
+ */
 export interface Workload {
   readonly store: number;
   readonly peak: number;
@@ -39,7 +42,7 @@ type SliderName = Exclude<keyof Workload, "store">;
 
 export const defaultWorkload: Workload = { store: 0, peak: 60, factor: 3, duplicates: 10, retention: 4, result: 1, cores: 2, utilization: 60, spare: 1 };
 
-/** The sliders, in their order. */
+/** The sliders in display order. */
 export const sliders: readonly { readonly name: SliderName; readonly max: number }[] = [
   { name: "peak", max: rateSteps },
   { name: "factor", max: factors.length - 1 },
@@ -52,7 +55,7 @@ export const sliders: readonly { readonly name: SliderName; readonly max: number
 ];
 
 const at = (list: readonly number[], position: number): number => list[position] ?? list[0] ?? 0;
-/** Less than that no plan takes. */
+/** The lowest CPU utilization that the planner accepts, in percent. */
 const minUtilization = 10;
 
 export const sliderLabels: Readonly<Record<keyof Workload, (w: Workload) => string>> = {
@@ -67,7 +70,6 @@ export const sliderLabels: Readonly<Record<keyof Workload, (w: Workload) => stri
   spare: (w) => `Spare servers: ${w.spare}`,
 };
 
-/** The request that the sliders stand for. */
 export function toPlanRequest(
   w: Workload,
   measurement: Uint8Array<ArrayBuffer>,
@@ -98,7 +100,7 @@ export function toPlanRequest(
   };
 }
 
-/** What is sure is calm; what was not measured stands out. */
+/** The badge colour for the origin of a figure. Extrapolated figures get a warning colour. */
 export function basisColor(basis: string): string {
   switch (basis) {
     case "measured":

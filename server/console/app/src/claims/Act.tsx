@@ -14,10 +14,9 @@ import { Outcome, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { stateLabel } from "../words/claim";
 import { splitInvisible } from "../words/visible";
 
-/** What an operator does to one claim. */
 type ClaimAction = "complete" | "retry" | "forget";
 
-/** What may be done to a claim in a state; the server refuses the rest. */
+/** The actions to offer for a claim in the given state. */
 function allowedActions(state: State): readonly ClaimAction[] {
   switch (state) {
     case State.IN_DOUBT:
@@ -54,8 +53,8 @@ const descriptions: Readonly<Record<ClaimAction, string>> = {
 
 export function ClaimActions({ record, done }: { readonly record: ClaimRecord; readonly done: () => void }): ReactNode {
   const { session } = useAuth();
-  // The record as it was when somebody opened the form: a newer one, which comes by itself
-  // meanwhile, is not what they decide about.
+  // Snapshot the record when the dialog opens, so that auto-refresh cannot change the version that the operator acts
+  // on.
   const [open, setOpen] = useState<{ readonly action: ClaimAction; readonly record: ClaimRecord } | null>(null);
   const actions = hasScope(session, "resolve") ? allowedActions(record.state) : [];
   if (actions.length === 0 && open === null) return null;
@@ -90,14 +89,17 @@ interface ActionDialogProps {
   readonly done: () => void;
 }
 
-/** Asks for the reason, and says which state and fence were looked at: what has moved on is left alone. */
+/**
+ * Confirms an action. It sends the displayed state and fencing token, so the server rejects it if the claim has
+ * changed.
+ */
 function ActionDialog({ action, record, close, done }: ActionDialogProps): ReactNode {
   const { tenant } = useAuth();
   const admin = createClient(ClaimAdminService, useTransport());
   const [reason, setReason] = useState("");
   const [typed, setTyped] = useState("");
   const [result, setResult] = useState<ResultInput>(noResult);
-  // No field takes a line's end: such an ID is typed as it is shown.
+  // A text input cannot hold characters such as newlines, so also accept the ID as displayed, with code points.
   const displayedId = splitInvisible(record.eventId).map((p) => p.text);
   const confirmed = action !== "forget" || typed === record.eventId || typed === displayedId.join("");
 
@@ -166,7 +168,7 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
   );
 }
 
-/** The result that duplicates are to get, as it is given here. */
+/** The operator's input for the result that duplicates will receive. */
 interface ResultInput {
   readonly outcome: Outcome;
   readonly text: string;

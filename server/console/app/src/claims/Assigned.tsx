@@ -11,23 +11,22 @@ import { ClaimAdminService, type Assignment } from "../gen/warifu/v1/admin_pb";
 import { State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { claimKey } from "./Table";
 
-/** Which claims of the queue are shown: all, or by whether somebody looks after them. */
+/** Filters the in-doubt queue: "nobody" means unassigned and "somebody" means assigned. The values appear in URLs. */
 export type AssignmentFilter = "all" | "nobody" | "somebody";
 
 export function parseAssignmentFilter(text: unknown): AssignmentFilter {
   return text === "nobody" || text === "somebody" ? text : "all";
 }
 
-/** Who looks after claims, by claim. */
+/** Assignments by claimKey. */
 type Assignments = ReadonlyMap<string, Assignment>;
 
-/** Who looks after a claim; an assignment is for the grant that was in doubt then, and for no later one. */
+/** Returns the claim's assignment. An assignment applies only while the same attempt (fencing token) is in doubt. */
 export function assignmentOf(byClaim: Assignments, claim: ClaimRecord): Assignment | undefined {
   const found = byClaim.get(claimKey(claim));
   return claim.state === State.IN_DOUBT && found?.fence === claim.fence ? found : undefined;
 }
 
-/** The claims of the queue that are shown. */
 export function filterByAssignment(claims: readonly ClaimRecord[], byClaim: Assignments, assignment: AssignmentFilter): readonly ClaimRecord[] {
   if (assignment === "all") return claims;
   return claims.filter((claim) => (assignmentOf(byClaim, claim) !== undefined) === (assignment === "somebody"));
@@ -56,11 +55,11 @@ export function AssignmentFilterControl({ assignment, onAssignmentChange }: { re
   );
 }
 
-/** Says who looks after a claim in doubt, and lets it be somebody else. */
+/** Shows the assignee of an in-doubt claim, with a button to change it. */
 export function ClaimAssignee({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {
   const { session } = useAuth();
   const { byClaim, error, loaded, refetch } = useAssignments(record.state === State.IN_DOUBT);
-  // As it was when the form was opened: what has moved on meanwhile is not assigned.
+  // Snapshot the record when the dialog opens, so that a later attempt is not assigned by mistake.
   const [open, setOpen] = useState<ClaimRecord | null>(null);
   const assignment = assignmentOf(byClaim, record);
   if (record.state !== State.IN_DOUBT && open === null) return null;
@@ -90,7 +89,7 @@ export function ClaimAssignee({ record, now }: { readonly record: ClaimRecord; r
 
 interface AssignDialogProps {
   readonly record: ClaimRecord;
-  /** Who looks after it now; "": nobody. */
+  /** Empty if the claim is unassigned. */
   readonly currentAssignee: string;
   readonly close: () => void;
   readonly done: () => void;

@@ -24,10 +24,10 @@ interface BulkActionsProps {
   readonly done: () => void;
 }
 
-/** Acts on all that were chosen, or else on all that the filter finds, counted first. */
+/** Retries or forgets the selected claims. Without a selection, it counts and then acts on all that match the filter. */
 export function BulkActions({ filter, selected, done }: BulkActionsProps): ReactNode {
   const [action, setAction] = useState<BulkActionName | null>(null);
-  // However the dialogue is left, what has changed by then is to be seen in the list.
+  // Once an action has started, closing the dialog must reload the list, even if the action did not finish.
   const [started, setStarted] = useState(false);
   const hasSelection = selected.size > 0;
   const actions = (["retry", "forget"] as const).filter((a) =>
@@ -67,7 +67,7 @@ interface BulkFormProps {
   readonly filter: Filter;
   readonly claims: readonly ClaimRecord[];
   readonly close: () => void;
-  /** Called when something begins to change. */
+  /** Called before the first claim is changed. */
   readonly onStart: () => void;
 }
 
@@ -95,7 +95,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
       );
     }
     return () => controller.abort();
-    // It counts once, when it opens: what is chosen and filtered does not change meanwhile.
+    // Count once, on mount. The selection and the filter do not change while the dialog is open.
     // eslint-disable-next-line react-hooks/exhaustive-deps
   }, []);
 
@@ -167,7 +167,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
   );
 }
 
-/** What claims have in common that a filter finds, in words. */
+/** Describes the filter as the end of a sentence, such as " that are in doubt, had at least 2 attempts". */
 function FilterSummary({ filter, states }: { readonly filter: Filter; readonly states: readonly State[] }): ReactNode {
   return (
     <>

@@ -46,9 +46,9 @@ function useClaims(
   );
 }
 
-/** So many claims fill a window; with fewer the next page is asked for. */
+/** Pages load automatically until the list has this many rows, which is enough to fill the window. */
 const minRows = 50;
-/** Where a claim is now; its place of before where it is gone. */
+/** Returns the row of the active claim after the list changed, or the row nearest its old position if it is gone. */
 export function rowOf(claims: readonly ClaimRecord[], current: { readonly key: string; readonly row: number }): number {
   const atRow = claims[current.row];
   if (current.row < 0 || (atRow !== undefined && claimKey(atRow) === current.key)) return current.row;
@@ -63,11 +63,11 @@ export interface ClaimsViewProps {
   readonly onFilter: (filter: Filter) => void;
   readonly open: ClaimId | null;
   readonly onOpen: (claimId: ClaimId | null) => void;
-  /** A view that is always of these states, such as the queue of those in doubt. */
+  /** Overrides the filter's states. The in-doubt queue uses this. */
   readonly fixed?: readonly State[];
-  /** A queue: who looks after its claims is said, and may be chosen. */
+  /** If set, the view shows assignees and a control to filter by assignment. */
   readonly queue?: { readonly assignment: AssignmentFilter; readonly onAssignmentChange: (assignment: AssignmentFilter) => void };
-  /** Parts of the address that say nothing to us, so that more is shown than was meant; "" for none. */
+  /** Invalid URL parameters. If not empty, the view shows a warning and hides the bulk actions. */
   readonly ignoredParams?: string;
 }
 
@@ -87,13 +87,13 @@ export function ClaimsView({
   const query = useClaims(effective);
   const assignments = useAssignments(queue !== undefined);
   const assignment = queue?.assignment ?? "all";
-  // Until it is known who looks after which, all would seem to be nobody's.
+  // Wait for the assignments before filtering by them. Otherwise every claim would appear unassigned.
   const listed = assignment === "all" || assignments.loaded ? query.data : undefined;
   const claims = useMemo(
     () => filterByAssignment(listed?.pages.flatMap((page) => page.claims) ?? [], assignments.byClaim, assignment),
     [listed, assignments.byClaim, assignment],
   );
-  // The row that keys act on is a claim: when others come before it, it is still that one.
+  // Track the keyboard cursor by claim key, so that it stays on the same claim when rows are inserted above it.
   const [current, setCurrent] = useState<{ readonly key: string; readonly row: number }>({ key: "", row: -1 });
   const activeRow = rowOf(claims, current);
   const setActiveRow = (row: number): void => {
@@ -101,7 +101,7 @@ export function ClaimsView({
     setCurrent({ key: claim === undefined ? "" : claimKey(claim), row });
   };
   const [selected, setSelected] = useState<ReadonlyMap<string, ClaimRecord>>(new Map());
-  // What was chosen among other claims, and is out of sight now, is not acted on.
+  // Clear the selection when the filter changes, so that bulk actions do not affect hidden claims.
   const listKey = `${formatFilter(effective)} ${assignment}`;
   const [selectionKey, setSelectionKey] = useState(listKey);
   if (selectionKey !== listKey) {
@@ -115,7 +115,7 @@ export function ClaimsView({
   const loadMore = useCallback(() => {
     if (hasNextPage && !isFetchingNextPage && !failed) void fetchNextPage({ cancelRefetch: false });
   }, [fetchNextPage, hasNextPage, isFetchingNextPage, failed]);
-  // A page holds few claims, or none, where what is looked for is rare: that is not the end.
+  // With a selective filter, a page can be short or empty although later pages have matches.
   const needsMoreRows = claims.length < minRows && !failed;
   const pages = listed?.pages.length ?? 0;
   useEffect(() => {
@@ -149,7 +149,7 @@ export function ClaimsView({
         </Text>
         {canResolve && ignoredParams === "" && (assignment === "all" || selected.size > 0) && (
           <BulkActions
-            key={listKey} // what was counted or chosen is not confirmed for other claims
+            key={listKey} // Closes an open confirmation dialog when the filter changes.
             filter={effective}
             selected={selected}
             done={() => {

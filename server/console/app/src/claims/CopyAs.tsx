@@ -4,7 +4,7 @@ import { apiUrl } from "../app/base";
 import { useAuth } from "../app/who";
 import { lookupSnippets } from "./copy";
 
-/** The same look-up elsewhere. The key is not here: it comes from the environment. */
+/** Shows copyable snippets that look up this claim. They never contain the API key. */
 export function CopyAs({ consumer, eventId }: { readonly consumer: string; readonly eventId: string }): ReactNode {
   const { tenant } = useAuth();
   const snippets = lookupSnippets(apiUrl, consumer, eventId, tenant);

@@ -18,7 +18,6 @@ import { CopyAs } from "./CopyAs";
 import { explain } from "./explain";
 import { ClaimResult } from "./Result";
 
-/** Which claim is looked at. */
 export interface ClaimId {
   readonly consumer: string;
   readonly eventId: string;
@@ -26,7 +25,10 @@ export interface ClaimId {
 
 const absent = create(ClaimRecordSchema, { state: State.ABSENT });
 
-/** A claim as it is now; undefined before an answer. Keys of the platform see no results, so they ask for a list of one. */
+/**
+ * Loads a claim's record, which is undefined until the first response. Platform admin keys may not read results, so
+ * they call ListClaims instead of Lookup.
+ */
 function useRecord(claimId: ClaimId): { record: ClaimRecord | undefined; error: unknown; refetch: () => void } {
   const { session, tenant } = useAuth();
   const refresh = useAutoRefresh();
@@ -126,7 +128,7 @@ function Claim({ claimId, children }: { readonly claimId: ClaimId; readonly chil
   );
 }
 
-/** A record does not say whether it came out of a backup. */
+/** Shown with every GRANTED prediction, because a record does not reveal whether the store was restored. */
 const afterRestore = "After a restore from a backup, it may be rejected as RESTORED or TOO_OLD instead.";
 
 function Details({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {

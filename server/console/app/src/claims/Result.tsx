@@ -9,10 +9,9 @@ import { omittedLabel, outcomeLabel } from "../words/claim";
 import { parseJson } from "../words/json";
 import { JsonTree } from "./Tree";
 
-/** How a result is shown. */
 type Format = "JSON" | "text" | "hex";
 
-/** What duplicates are answered with. */
+/** Shows the stored result that duplicates receive. */
 export function ClaimResult({ record }: { readonly record: ClaimRecord }): ReactNode {
   const { session } = useAuth();
   const { hideResults } = useSettings();
@@ -20,7 +19,7 @@ export function ClaimResult({ record }: { readonly record: ClaimRecord }): React
   const [wasHidden, setWasHidden] = useState(hideResults);
   if (wasHidden !== hideResults) {
     setWasHidden(hideResults);
-    setRevealed(false); // hidden anew is hidden
+    setRevealed(false); // Turning the setting back on hides a revealed result.
   }
   const { result } = record;
   if (record.state !== State.COMPLETED || result === undefined) {
@@ -94,5 +93,5 @@ function ResultViewer({ result }: { readonly result: StoredResult }): ReactNode 
   );
 }
 
-// More of it would slow the page down and be read by nobody.
+// Longer text is truncated to keep the page responsive.
 const textMax = 20_000;

@@ -4,7 +4,10 @@ import { useState, type ReactNode } from "react";
 import { useAuth } from "../app/who";
 import { type Filter, parseFilter, formatFilter } from "./filter";
 
-/** A filter with a name, kept in this browser for one tenant: it has that tenant's consumers and IDs. */
+/**
+ * A named filter in localStorage. `typed` is the text of the search field. Views are stored per tenant, because they
+ * contain the tenant's consumer names and event IDs.
+ */
 interface View {
   readonly name: string;
   readonly typed: string;

@@ -10,29 +10,29 @@ import classes from "./Table.module.css";
 
 interface TableProps {
   readonly claims: readonly ClaimRecord[];
-  /** The row that keys act on. */
+  /** The index of the row that keyboard shortcuts act on, or -1. */
   readonly activeRow: number;
   readonly onActiveRowChange: (row: number) => void;
   readonly onOpen: (claim: ClaimRecord) => void;
-  /** Asks for more rows, where there are more. */
+  /** Loads the next page. Undefined on the last page. */
   readonly onLoadMore: (() => void) | undefined;
   readonly selected: ReadonlySet<string>;
   readonly onSelect: ((claim: ClaimRecord, on: boolean) => void) | undefined;
-  /** Who looks after a claim, in a queue; "": nobody. */
+  /** If set, an Assignee column replaces the State column. Returns "" for an unassigned claim. */
   readonly assigneeOf?: ((claim: ClaimRecord) => string) | undefined;
 }
 
-/** What tells claims of a list apart. Consumers have no such character. */
+/** A unique key for a claim. Consumer names cannot contain the newline separator. */
 export function claimKey(claim: { readonly consumer: string; readonly eventId: string }): string {
   return `${claim.consumer}\n${claim.eventId}`;
 }
 
 const rowHeight = 40;
 
-/** Rows of which only those in sight are drawn: a hundred thousand scroll as ten do. */
+/** A virtualized table. It renders only the visible rows, so long lists scroll as fast as short ones. */
 export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLoadMore, selected, onSelect, assigneeOf }: TableProps): ReactNode {
   const frame = useRef<HTMLDivElement>(null);
-  // eslint-disable-next-line react-hooks/incompatible-library -- nothing here is memoized by a compiler
+  // eslint-disable-next-line react-hooks/incompatible-library -- the build does not use React Compiler
   const virtualizer = useVirtualizer({
     count: claims.length,
     getScrollElement: () => frame.current,
@@ -44,7 +44,7 @@ export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLo
   useEffect(() => {
     if (last >= claims.length - 20 && claims.length > 0) onLoadMore?.();
   }, [last, claims.length, onLoadMore]);
-  // Not when rows are added: whoever scrolls on would be thrown back with each page.
+  // This must not depend on `claims`, or each new page would scroll back to the active row.
   useEffect(() => {
     if (activeRow >= 0) virtualizer.scrollToIndex(activeRow);
   }, [activeRow, virtualizer]);
@@ -58,7 +58,7 @@ export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLo
     else return;
     event.preventDefault();
   };
-  const now = Math.ceil(toMillis(timestampNow()) / 1000) * 1000; // the same for a second, so that cells stay
+  const now = Math.ceil(toMillis(timestampNow()) / 1000) * 1000; // Whole seconds, so that Cells stays memoized.
   return (
     <div
       ref={frame}
@@ -121,12 +121,12 @@ export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLo
 
 interface CellsProps {
   readonly claim: ClaimRecord;
-  /** In a queue, in place of the state; "": nobody. */
+  /** If defined, it is shown instead of the state. Empty means unassigned. */
   readonly assignee: string | undefined;
   readonly now: number;
 }
 
-/** Plain elements: the library's components work out their styles at each drawing, which was most of a frame. */
+/** Uses plain elements because Mantine components compute their styles on every render, which slows scrolling. */
 const Cells = memo(function Cells({ claim, assignee, now }: CellsProps): ReactNode {
   const color = `--mantine-color-${stateColor(claim.state)}-light`;
   return (

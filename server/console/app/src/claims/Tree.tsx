@@ -3,11 +3,11 @@ import { useState, type ReactNode } from "react";
 import { EscapedCode } from "../app/Shown";
 import { type Json } from "../words/json";
 
-// How many levels are open at first, and how many children are drawn at once.
+// The number of levels expanded initially, and the number of children rendered before a "more" button.
 const openDepth = 2;
 const childrenMax = 200;
 
-/** A JSON value that opens and closes. Numbers are the digits that were written. */
+/** A collapsible JSON tree. Numbers keep their original digits. */
 export function JsonTree({ json, depth = 0 }: { readonly json: Json; readonly depth?: number }): ReactNode {
   switch (json.kind) {
     case "string":

@@ -1,4 +1,4 @@
-/** A request that looks one event up, for people who go on elsewhere. */
+/** Commands and code that look up one event. */
 interface LookupSnippets {
   readonly curl: string;
   readonly cli: string;
@@ -6,16 +6,13 @@ interface LookupSnippets {
   readonly typescript: string;
 }
 
-// What a terminal or an editor would act on or hide, beside the controls that JSON escapes.
+// Control and invisible characters that JSON.stringify does not escape. Terminals and editors interpret or hide them.
 const unsafe = /[\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202f\u2060-\u206f\ufeff\ufff9-\ufffb]/g;
 
-// The same with the controls.
+// The characters in `unsafe`, plus the ASCII control characters.
 const unprintable = new RegExp(`[\\u0000-\\u001f]|${unsafe.source}`);
 
-/**
- * Quotes for a shell: within single quotes nothing means anything but their end. What a
- * terminal would act on when it is pasted is written by its number, as bash and zsh read it.
- */
+/** Quotes a shell argument. Unprintable characters use the $'\uXXXX' syntax of bash and zsh, so pasting is safe. */
 export function shellQuote(text: string): string {
   if (/^[A-Za-z0-9_\-./:@%+=,]+$/.test(text)) return text;
   if (!unprintable.test(text)) return `'${text.replaceAll("'", `'\\''`)}'`;
@@ -25,12 +22,12 @@ export function shellQuote(text: string): string {
   return `$'${escaped.join("")}'`;
 }
 
-/** A string of JSON, which is one of TypeScript too, in characters that can be seen. */
+/** Returns a JSON string literal with invisible characters escaped. It is also valid TypeScript. */
 export function jsonQuote(text: string): string {
   return JSON.stringify(text).replace(unsafe, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
-/** An interpreted string of Go: JSON's escapes are Go's, but for the slash and halves of pairs. */
+/** Returns a Go string literal. Go accepts the escapes of jsonQuote except for lone surrogates, which are replaced. */
 export function goQuote(text: string): string {
   return jsonQuote(text.toWellFormed());
 }

@@ -2,16 +2,16 @@ import { OnLeaseLoss, Outcome, ResultOmitted, State, type ClaimRecord } from "..
 import { omittedLabel } from "../words/claim";
 import { toMillis, formatMillis } from "../words/time";
 
-/** What the next claim of an event would be answered, and why. */
+/** The decision that the next claim of an event would get, and why. */
 interface Explanation {
-  /** The decision's word: "DUPLICATE". */
+  /** The decision's name, such as "DUPLICATE". */
   readonly decision: string;
   readonly sentences: readonly string[];
-  /** What an operator can do about it; empty where nothing has to be done. */
+  /** Steps for the operator. Empty if no action is needed. */
   readonly advice: readonly string[];
 }
 
-/** Predicts the next decision from the record alone. The record does not say who wrote it: the history does. */
+/** Predicts the next decision from the record alone. The text names no actor, because only the history records actors. */
 export function explain(r: ClaimRecord, now: number): Explanation {
   switch (r.state) {
     case State.COMPLETED:

@@ -2,20 +2,20 @@ import { type Outcome, type State } from "../gen/warifu/v1/claim_pb";
 import { parseOutcome, outcomeName, parseState, stateName } from "../words/claim";
 import { parseSeconds } from "../words/time";
 
-/** Which claims a list shows. It stands in the address, so that links show the same. */
+/** The filter of a claims list. It is stored in the URL, so that links can be shared. */
 export interface Filter {
   readonly consumer: string;
   readonly prefix: string;
   readonly states: readonly State[];
-  /** "5m", "2h": only claims that were first made at least so long ago; "" for all. */
+  /** The minimum time since the first claim, such as "5m" or "2h". Empty for any age. */
   readonly age: string;
   /** Only completed claims with these outcomes; all claims when empty. */
   readonly outcomes: readonly Outcome[];
-  /** Only claims with at least so many attempts; 0 for all. */
+  /** The minimum number of attempts, or 0 for any. */
   readonly attempts: number;
 }
 
-/** A filter as an address has it. What is not there is not filtered by. */
+/** A Filter encoded as URL parameters. An absent parameter matches every claim. */
 export interface Search {
   readonly consumer?: string;
   readonly prefix?: string;
@@ -23,13 +23,12 @@ export interface Search {
   readonly age?: string;
   readonly outcome?: string;
   readonly attempts?: number;
-  /** What an address had that is no filter, so that nobody takes what is shown for what was meant. */
+  /** The invalid parameters of the original URL, kept so that the view can warn that it ignored them. */
   readonly unread?: string;
 }
 
 export const emptyFilter: Filter = { consumer: "", prefix: "", states: [], age: "", outcomes: [], attempts: 0 };
 
-/** A number of attempts, as somebody has written it; undefined where it is none. */
 function parseAttempts(word: string): number | undefined {
   return /^[1-9]\d{0,8}$/.test(word) ? Number(word) : undefined;
 }
@@ -38,13 +37,13 @@ function text(x: unknown): string {
   return typeof x === "string" ? x : typeof x === "number" ? String(x) : "";
 }
 
-/** Reads an address, which anybody may have written: what is wrong in it is left out. */
+/** Builds a filter from URL parameters, ignoring invalid ones. */
 export function fromSearch(search: Readonly<Record<string, unknown>>): Filter {
   const words = text(search["state"]).split(",");
   const consumer = text(search["consumer"]);
   return {
     consumer,
-    // A prefix without a consumer is none: the list is in the order of consumers.
+    // A prefix requires a consumer, because claims are ordered by consumer first.
     prefix: consumer === "" ? "" : text(search["prefix"]),
     states: words.flatMap((word) => parseState(word) ?? []),
     age: parseSeconds(text(search["age"])) === undefined ? "" : text(search["age"]),
@@ -55,7 +54,7 @@ export function fromSearch(search: Readonly<Record<string, unknown>>): Filter {
   };
 }
 
-/** What an address has that fromSearch leaves out: "state=DUBIOUS". */
+/** Lists the parameters that fromSearch ignores, such as "state=DUBIOUS". */
 export function invalidParams(search: Readonly<Record<string, unknown>>): string {
   const param = (name: string): string => text(search[name]);
   const words = (name: string): string[] =>
@@ -85,7 +84,7 @@ export function toSearch(filter: Filter): Search {
   };
 }
 
-/** The filter as calls have it. */
+/** Converts a filter to API request fields. The caller adds the states. */
 export function toRequest(filter: Filter): {
   consumer: string;
   eventIdPrefix: string;
@@ -103,7 +102,7 @@ export function toRequest(filter: Filter): {
   };
 }
 
-/** What the search field holds: a filter, one event to look up across consumers, or an error. */
+/** The parsed search field: a filter, one event to look up across consumers, or an error. */
 type ParsedInput =
   | { readonly ok: true; readonly filter: Filter }
   | { readonly ok: true; readonly eventId: string }
@@ -164,7 +163,7 @@ function filterOrEventId(filter: Filter): ParsedInput {
   return { ok: true, filter };
 }
 
-/** The filter as the search field shows it: fromTyped reads the same from it. */
+/** Formats a filter for the search field. It is the inverse of parseFilter. */
 export function formatFilter(filter: Filter): string {
   return [
     filter.consumer === "" ? "" : `consumer:${filter.consumer}`,

@@ -3,22 +3,21 @@ import { BulkAction, type ClaimAdminService, Resolution } from "../gen/warifu/v1
 import { type ClaimRecord, State } from "../gen/warifu/v1/claim_pb";
 import { toRequest, type Filter } from "./filter";
 
-/** What is done to many claims. */
 export type BulkActionName = "retry" | "forget";
 
-/** What many claims came to. */
+/** The progress of a bulk action. */
 export interface Tally {
   readonly matched: number;
   readonly changed: number;
-  /** Claims that somebody else changed meanwhile, which were left alone. */
+  /** Claims that were skipped because they changed concurrently. */
   readonly skipped: number;
 }
 
 export const emptyTally: Tally = { matched: 0, changed: 0, skipped: 0 };
 
-/** The states that a deed is for: what works still is left alone. */
+/** Returns the states that both match the filter and allow the action. */
 export function statesFor(action: BulkActionName, filter: Filter, allowedStates: (action: BulkActionName) => readonly State[]): readonly State[] {
-  // Only what is completed has an outcome.
+  // Only completed claims have an outcome.
   const possible = allowedStates(action).filter((state) => filter.outcomes.length === 0 || state === State.COMPLETED);
   return filter.states.length === 0 ? possible : filter.states.filter((state) => possible.includes(state));
 }
@@ -34,7 +33,7 @@ interface FilterJob {
   readonly dryRun: boolean;
 }
 
-/** Goes through all pages that match, and tells after each how far it is. */
+/** Applies the action to every claim that matches the filter, reporting progress after each page. */
 export async function applyToFilter(
   admin: Admin,
   job: FilterJob,
@@ -74,7 +73,7 @@ interface SelectionJob {
   readonly reason: string;
 }
 
-/** Does it to each claim that was chosen, as it was looked at. */
+/** Applies the action to each selected claim, skipping claims that changed after they were selected. */
 export async function applyToSelection(
   admin: Admin,
   job: SelectionJob,

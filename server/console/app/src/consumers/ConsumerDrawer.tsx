@@ -33,7 +33,7 @@ export function ConsumerDrawer({ name, onClose }: { readonly name: string; reado
 
 function Details({ name }: { readonly name: string }): ReactNode {
   const { tenant, session } = useAuth();
-  // What somebody is about to change does not change below their hands: it is asked for once.
+  // No auto-refresh: a new version of the consumer would reset the form while the user edits it.
   const query = useQuery(TenantAdminService.method.getConsumer, { tenant, name });
   const policy = useQuery(
     ClaimService.method.getPolicy,
@@ -75,7 +75,7 @@ function Details({ name }: { readonly name: string }): ReactNode {
           <Tabs.Tab value="redelivery">Redeliveries</Tabs.Tab>
           <Tabs.Tab value="window">Window calculator</Tabs.Tab>
         </Tabs.List>
-        {/* It stays when somebody looks at the others: they are there to fill it in by. */}
+        {/* Stays mounted so that edits survive while the user consults the other tabs. */}
         <Tabs.Panel value="policy" pt="md" keepMounted>
           <PolicyForm
             key={String(consumer.version)}

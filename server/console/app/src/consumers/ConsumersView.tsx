@@ -16,7 +16,7 @@ import { ConsumerDrawer } from "./ConsumerDrawer";
 import { DeclareConsumer } from "./DeclareConsumer";
 
 interface ConsumersViewProps {
-  /** The name of the consumer that is open; "" for none. */
+  /** The name of the consumer shown in the drawer. Empty if the drawer is closed. */
   readonly open: string;
   readonly onOpen: (name: string) => void;
 }

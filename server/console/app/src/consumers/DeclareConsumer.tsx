@@ -6,7 +6,7 @@ import { ChangeForm } from "../app/ChangeForm";
 import { useAuth } from "../app/who";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 
-/** Declares a consumer with the default policy, which can be changed then. */
+/** A dialog that declares a consumer with the default policy. */
 export function DeclareConsumer({
   close,
   onDeclared,

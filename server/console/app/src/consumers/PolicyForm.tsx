@@ -43,7 +43,7 @@ interface PolicyFormProps {
   readonly onSaved: () => void;
 }
 
-/** A policy to change. Before it is saved, the server says what that would do. */
+/** Edits a consumer's policy. A dry run on the server previews the impact before the user can save. */
 export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
   const before = draftOf(consumer.policy);
   const [draft, setDraft] = useState(before);
@@ -130,7 +130,7 @@ export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
   );
 }
 
-/** An enum of a policy: its words, and 0 for the default. */
+/** A generated policy enum, such as OnLeaseLoss. Its zero value selects the default. */
 type EnumObject = Readonly<Record<string, string | number>>;
 
 interface EnumSelectProps<V extends number> {
@@ -152,7 +152,7 @@ function EnumSelect<V extends number>({ name, draft, enumObject, options, onChan
         ...options.map((option) => ({ value: String(enumObject[option]), label: option })),
       ]}
       value={String(value)}
-      // The values that can be chosen are those of the enum.
+      // The cast is safe because every option is a value of the enum.
       onChange={(selected) => onChange(Number(selected ?? 0) as V)}
     />
   );

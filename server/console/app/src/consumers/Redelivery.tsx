@@ -16,7 +16,7 @@ const verdicts: Readonly<Record<RetentionVerdict, readonly [title: string, color
   [RetentionVerdict.LENGTHEN]: ["The window should be longer", "red"],
 };
 
-/** How much of its window a consumer really uses, and what to do about it. */
+/** Shows how late a consumer's redeliveries arrive, with the recommended redelivery window and retention. */
 export function RedeliveryStats({ consumer }: { readonly consumer: string }): ReactNode {
   const { tenant } = useAuth();
   const query = useQuery(PlanService.method.planRetention, { tenant, consumer }, useAutoRefresh());

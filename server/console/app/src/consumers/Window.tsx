@@ -14,7 +14,7 @@ const upstreams: readonly { readonly value: Upstream; readonly label: string }[]
   { value: "webhook", label: "Webhooks over HTTP" },
 ];
 
-/** Works out for how long an upstream can redeliver, and so what to remember. */
+/** Calculates the redelivery window and retention from the settings of a broker or webhook sender. */
 export function WindowCalculator(): ReactNode {
   const [upstream, setUpstream] = useState<Upstream>("sqs");
   const [values, setValues] = useState<FormValues>({});

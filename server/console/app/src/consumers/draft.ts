@@ -4,7 +4,7 @@ import { type ConsumerPolicy, type ConsumerPolicySchema } from "../gen/warifu/v1
 import { OnLeaseLoss, OnTooOld, OnUnavailable } from "../gen/warifu/v1/claim_pb";
 import { parseSeconds } from "../words/time";
 
-/** A policy as it is written down. Empty fields are defaults. */
+/** The values of the policy form. An empty field selects the default. */
 export interface Draft {
   readonly onLeaseLoss: OnLeaseLoss;
   readonly onUnavailable: OnUnavailable;
@@ -27,7 +27,7 @@ export const durationFields = ["redeliveryWindow", "retention", "leaseDefault", 
 export const numberFields = ["attemptsMax", "resultBytesMax"] as const;
 export const flagFields = ["acceptHoldFailOpen", "digestRequired", "acceptNoCommonScheme", "sliding", "eventTimeRequired"] as const;
 
-/** The label of a field, and its default where it is left empty. */
+/** The label of each field and a description of its default. */
 export const fields: Readonly<Record<keyof Draft, readonly [label: string, standard: string]>> = {
   onLeaseLoss: ["On lease expiry", "REGRANT"],
   onUnavailable: ["On outage", "FAIL_CLOSED"],
@@ -52,7 +52,7 @@ const units: readonly (readonly [bigint, string])[] = [
   [60n, "m"],
 ];
 
-/** A duration in its largest whole unit: "36h"; "1.5s". */
+/** Formats a duration in the largest unit that divides it ("36h"), or else in seconds ("1.5s"). */
 function durationText(d: Duration | undefined): string {
   if (d === undefined || (d.seconds === 0n && d.nanos === 0)) return "";
   for (const [size, unit] of units) if (d.seconds % size === 0n && d.nanos === 0) return `${d.seconds / size}${unit}`;
@@ -60,7 +60,7 @@ function durationText(d: Duration | undefined): string {
   return `${d.seconds}${part === "" ? "" : `.${part}`}s`;
 }
 
-/** Reads what short writes, and what people write; undefined where it is no length. */
+/** Parses a duration such as "36h" or "1.5s". Returns undefined if the text is invalid. */
 function parseDuration(text: string): { seconds: bigint; nanos: number } | undefined {
   const parts = /^(\d{1,9})\.(\d{1,9})s$/.exec(text.trim());
   if (parts?.[1] !== undefined && parts[2] !== undefined)
@@ -89,7 +89,7 @@ export function draftOf(p: ConsumerPolicy | undefined): Draft {
   };
 }
 
-/** The fields that cannot be read, by name. The server says what else is wrong. */
+/** Returns the fields with syntax errors. The server does all other validation. */
 export function invalidFields(d: Draft): ReadonlySet<keyof Draft> {
   const invalid = new Set<keyof Draft>();
   for (const name of durationFields) if (d[name] !== "" && parseDuration(d[name]) === undefined) invalid.add(name);
@@ -119,7 +119,7 @@ export function policyOf(d: Draft): MessageInitShape<typeof ConsumerPolicySchema
   };
 }
 
-/** One field that a change would change. */
+/** One edited field, formatted for the review dialog. */
 export interface Difference {
   readonly label: string;
   readonly before: string;
@@ -136,7 +136,7 @@ function displayValue(d: Draft, name: keyof Draft): string {
   return value === "" ? `${defaultText} (default)` : String(value);
 }
 
-/** What else of a consumer a change changes: its labels as a set, and its note. */
+/** Compares a consumer's note and labels. The order of the labels is ignored. */
 export function metadataDifferences(before: ConsumerMetadata, after: ConsumerMetadata): Difference[] {
   const [oldText, newText] = [before, after].map(
     (c) =>
@@ -157,7 +157,7 @@ interface ConsumerMetadata {
 }
 
 export function differences(before: Draft, after: Draft): Difference[] {
-  // The names of a record are its keys, and this record has no others.
+  // The cast is safe because `fields` has exactly the keys of Draft.
   const names = Object.keys(fields) as (keyof Draft)[];
   return names.flatMap((name) => {
     const [oldText, newText] = [displayValue(before, name), displayValue(after, name)];

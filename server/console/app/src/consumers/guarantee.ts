@@ -1,7 +1,7 @@
 import { OnLeaseLoss, OnTooOld, OnUnavailable, type Policy } from "../gen/warifu/v1/claim_pb";
 import { formatDuration } from "../words/time";
 
-/** What a policy promises, and what it does not, in sentences for whoever depends on it. */
+/** Describes the guarantees and limits of a policy in plain sentences. */
 export function describeGuarantees(p: Policy): string[] {
   const sentences: string[] = [
     `A completed event returns DUPLICATE for ${formatDuration(p.retention)}${p.sliding ? " after its latest duplicate" : " after it was first claimed"}. After that, it is treated as new.`,

@@ -2,15 +2,15 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { KafkaOffsetReset, PlanWindowRequestSchema } from "../gen/warifu/v1/plan_pb";
 import { parseSeconds } from "../words/time";
 
-/** What delivers events. */
+/** The system that delivers events to a consumer. */
 export type Upstream = "sqs" | "rabbitmq" | "kafka" | "nats" | "webhook";
 
-/** A setting of an upstream: a length of time, several of them, a number, or yes and no. */
+/** One input of the window calculator. */
 interface Setting {
   readonly name: string;
   readonly label: string;
   readonly kind: "duration" | "durations" | "number" | "flag";
-  /** What holds where it is left empty. */
+  /** Shown while the input is empty. It usually describes the default. */
   readonly placeholder: string;
 }
 
@@ -21,7 +21,7 @@ const flag = (name: string, label: string): Setting => ({ name, label, kind: "fl
 
 const producerResend = duration("producerResend", "Producer resend period", "never");
 
-/** The settings that a window depends on, by their names in the API. */
+/** The settings that determine each upstream's redelivery window. Their names must match the API's field names. */
 export const settings: Readonly<Record<Upstream, readonly Setting[]>> = {
   sqs: [
     duration("messageRetention", "Message retention", "required"),
@@ -74,10 +74,10 @@ export const settings: Readonly<Record<Upstream, readonly Setting[]>> = {
   ],
 };
 
-/** What was written, by the name of the setting. */
+/** The text of each input, by setting name. */
 export type FormValues = Readonly<Record<string, string>>;
 
-/** The settings that cannot be read. */
+/** Returns the names of the settings whose values cannot be parsed. */
 export function invalidSettings(fields: readonly Setting[], values: FormValues): readonly string[] {
   return fields.filter((s) => parseValue(s, values[s.name] ?? "") === "invalid").map((s) => s.name);
 }
@@ -103,7 +103,6 @@ function parseValue(s: Setting, text: string): unknown {
   }
 }
 
-/** The request that asks how long the upstream can redeliver. */
 export function toWindowRequest(
   upstream: Upstream,
   values: FormValues,
@@ -113,7 +112,7 @@ export function toWindowRequest(
     settings[upstream].map((s) => [s.name, parseValue(s, values[s.name] ?? "")] as const).filter(([, v]) => v !== undefined),
   );
   const kafkaFields = upstream === "kafka" ? { offsetReset } : {};
-  // The names of the settings are those of the message of that upstream.
+  // The cast is safe because the setting names match the fields of the upstream's message.
   return create(PlanWindowRequestSchema, {
     producerResend: resend,
     upstream: { case: upstream, value: { ...given, ...kafkaFields } },

@@ -18,7 +18,7 @@ import { kindOf } from "./kinds";
 import { type FindingsFilter } from "./many";
 import { BulkResolveDialog } from "./ResolveMany";
 
-/** Which findings are shown, as the address has it. */
+/** The values of the `show` URL parameter. */
 export type StatusFilter = "open" | "resolved" | "all";
 
 const statesOf: Readonly<Record<StatusFilter, readonly FindingState[]>> = {
@@ -50,7 +50,7 @@ export function FindingsView({ status, kind, consumer, onFilter }: FindingsViewP
     { tenant, states: [...statesOf[status]], kind, consumer, pageSize: 100, pageToken: "" },
     { pageParamKey: "pageToken", getNextPageParam: (page) => page.nextPageToken || undefined, ...useListAutoRefresh() },
   );
-  // What was chosen among other findings, and is out of sight now, is not acted on.
+  // Clear the selection when the filter changes, so that bulk actions do not affect hidden findings.
   const listKey = JSON.stringify([status, kind, consumer]);
   const [selectionKey, setSelectionKey] = useState(listKey);
   if (selectionKey !== listKey) {
@@ -64,7 +64,7 @@ export function FindingsView({ status, kind, consumer, onFilter }: FindingsViewP
     setBulkTarget(null);
     void query.refetch();
   };
-  // What was resolved is chosen no more; what was only looked at still is.
+  // Called only after an update, so that cancelling a dialog keeps the selection.
   const deselect = (ids: readonly string[]): void => setSelected(new Map([...selected].filter(([id]) => !ids.includes(id))));
   return (
     <Page

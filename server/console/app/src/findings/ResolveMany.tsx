@@ -13,14 +13,14 @@ import { kindOf } from "./kinds";
 import { type FindingsFilter, findingsMax, resolveAll, type BulkResult, fetchUnresolved } from "./many";
 
 interface BulkResolveProps {
-  /** Those that were chosen, or a filter for all that fit. */
+  /** The selected findings, or a filter to resolve every match. */
   readonly target: readonly Finding[] | FindingsFilter;
   readonly close: () => void;
-  /** Told which of them are not to be chosen any more. */
+  /** Receives the IDs of the processed findings, so that the caller can deselect them. */
   readonly done: (ids: readonly string[]) => void;
 }
 
-/** Resolves many findings for one reason, counted first. */
+/** Resolves several findings with one reason. It shows their number before the user confirms. */
 export function BulkResolveDialog({ target, close, done }: BulkResolveProps): ReactNode {
   if ("length" in target) return <Resolve findings={target} more={false} close={close} done={done} />;
   return <ResolveMatching filter={target} close={close} done={done} />;
@@ -36,7 +36,7 @@ function ResolveMatching({ filter, close, done }: ResolveMatchingProps): ReactNo
   const query = useQuery({
     queryKey: ["unresolved findings", filter],
     queryFn: ({ signal }) => fetchUnresolved(admin, filter, signal, setFound),
-    // It is counted once, when the form opens: what is resolved is what was counted.
+    // Fetch once, when the dialog opens, so that exactly the counted findings are resolved.
     staleTime: Infinity,
     gcTime: 0,
     retry: false,
@@ -101,7 +101,6 @@ function Resolve({ findings, more, close, done }: ResolveProps): ReactNode {
   );
 }
 
-/** So many of those that were left are named. */
 const maxListed = 20;
 
 function SkippedDialog({ resolved, close }: { readonly resolved: BulkResult; readonly close: () => void }): ReactNode {

@@ -7,7 +7,6 @@ import { useAuth } from "../app/who";
 import { FindingState, TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
 import { kindOf } from "./kinds";
 
-/** What somebody does about a finding. */
 export type FindingAction = "assign" | "resolve" | "reopen";
 
 const targetStates: Readonly<Record<FindingAction, FindingState>> = {
@@ -17,7 +16,7 @@ const targetStates: Readonly<Record<FindingAction, FindingState>> = {
 };
 const titles: Readonly<Record<FindingAction, string>> = { assign: "Assign", resolve: "Resolve", reopen: "Reopen" };
 
-/** Asks why, and does it to one finding. */
+/** A dialog that assigns, resolves or reopens one finding. */
 export function UpdateFinding({
   finding,
   action,

@@ -1,4 +1,4 @@
-/** What a kind of finding means to people. */
+/** The display text and colour for a kind of finding. */
 interface Kind {
   readonly label: string;
   readonly description: string;

@@ -2,19 +2,18 @@ import { type Client, Code, ConnectError } from "@connectrpc/connect";
 import { changeMetadata } from "../app/change";
 import { FindingState, type TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
 
-/** Which findings a list has. */
 export interface FindingsFilter {
   readonly tenant: string;
   readonly kind: string;
   readonly consumer: string;
 }
 
-/** So many are resolved at once at most. Whoever has more does it again. */
+/** The maximum number of findings in one bulk action. */
 export const findingsMax = 2000;
 
 type Admin = Client<typeof TenantAdminService>;
 
-/** All findings that wait for somebody and fit, up to findingsMax; more says that there are others. */
+/** Fetches up to findingsMax open or assigned findings. `more` is true if the result was truncated. */
 export async function fetchUnresolved(
   admin: Admin,
   filter: FindingsFilter,
@@ -35,15 +34,14 @@ export async function fetchUnresolved(
   return { findings: findings.slice(0, findingsMax), more: pageToken !== "" || findings.length > findingsMax };
 }
 
-/** What resolving many came to. Those that somebody changed meanwhile are left alone. */
 export interface BulkResult {
   readonly done: number;
   readonly skipped: readonly Finding[];
 }
 
 /**
- * Resolves each as it was looked at. What ids says of a finding is the change's ID, so that
- * doing it again changes nothing twice.
+ * Resolves the findings, skipping any that changed after they were loaded. `changeIds` maps each finding ID to an
+ * idempotency key, so that a retry is safe.
  */
 export async function resolveAll(
   admin: Admin,

@@ -6,7 +6,7 @@ import { useAutoRefresh } from "../app/settings";
 import { useAuth } from "../app/who";
 import { type EventHistory, HistoryService } from "../gen/warifu/v1/history_pb";
 
-/** A page searches 500 consumers, so a search covers 10,000. */
+/** The server searches 500 consumers per page, so this limit covers 10,000 consumers. */
 export const pagesMax = 20;
 
 interface EventQuery {

@@ -55,7 +55,7 @@ export function stepOf(entries: readonly HistoryEntry[], index: number): Step {
 function attemptStep(attempt: Attempt, previous: HistoryEntry | undefined): Step {
   const [badge, color, note] = statuses[attempt.status] ?? ["Unknown", "gray", ""];
   const before = previous?.kind.case === "attempt" ? previous.kind.value : undefined;
-  // The numbers differ by more than one where the server truncated the history.
+  // Attempt numbers are not consecutive if the server truncated the history.
   const tookOver = before?.status === AttemptStatus.LEASE_EXPIRED && before.number === attempt.number - 1;
   const takeover = tookOver ? `Took over from attempt ${before.number}. ` : "";
   return { title: `Attempt ${attempt.number}`, badge, color, note: (takeover + note).trim() };

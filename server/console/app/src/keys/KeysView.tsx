@@ -16,7 +16,6 @@ import { keyState, type KeyState } from "./state";
 
 const colors: Readonly<Record<KeyState, string>> = { valid: "green", expiring: "yellow", expired: "gray", revoked: "gray" };
 
-/** What is open: a form about a key, or none. */
 type OpenDialog = { readonly kind: "create" } | { readonly kind: "rotate" | "revoke"; readonly key: Key } | null;
 
 export function KeysView(): ReactNode {
@@ -64,7 +63,6 @@ export function KeysView(): ReactNode {
 interface RowProps {
   readonly apiKey: Key;
   readonly now: number;
-  /** The key that this session is of. */
   readonly isSessionKey: boolean;
   readonly onOpen: (open: OpenDialog) => void;
 }

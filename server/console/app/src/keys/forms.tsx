@@ -7,7 +7,7 @@ import { ChangeForm } from "../app/ChangeForm";
 import { useAuth } from "../app/who";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
 
-/** A new key's text, which nobody can show again. */
+/** Shows a new key's secret. Only the Done button closes it, because the secret cannot be retrieved again. */
 function SecretDialog({
   secret,
   note,
@@ -49,7 +49,7 @@ function SecretDialog({
   );
 }
 
-/** What a key may be for, in the order of how much it may do. */
+/** The API key scopes, from least to most privileged. */
 const scopes: readonly { readonly scope: string; readonly description: string; readonly platform: boolean }[] = [
   { scope: "claim", description: "claim, complete, extend, release", platform: false },
   { scope: "read", description: "look up and list claims, with their results", platform: false },

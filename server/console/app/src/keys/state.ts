@@ -3,7 +3,6 @@ import { toMillis } from "../words/time";
 
 export type KeyState = "valid" | "expiring" | "expired" | "revoked";
 
-// A key that ends within a week is to be rotated.
 const expiryWarningMs = 7 * 86_400_000;
 
 export function keyState(key: Key, now: number): KeyState {

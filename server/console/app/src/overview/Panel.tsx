@@ -12,7 +12,7 @@ interface PanelProps {
   readonly children: ReactNode;
 }
 
-/** A titled card. Its content reaches the edges, as tables need. */
+/** A titled card. The content has no padding, so that tables span the full width. */
 export function Panel({ title, hint, actions, query, children }: PanelProps): ReactNode {
   return (
     <Paper component="section" withBorder miw={0} style={{ overflow: "clip" }}>

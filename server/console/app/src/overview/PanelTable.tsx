@@ -17,7 +17,7 @@ export interface Column<Row> {
 interface PanelTableProps<Row> {
   readonly label: string;
   readonly columns: readonly Column<Row>[];
-  /** Undefined if the rows failed to load, which is not the same as none. */
+  /** Undefined if the rows failed to load. In that case the `empty` text is not shown. */
   readonly rows: readonly Row[] | undefined;
   readonly rowKey: (row: Row) => string;
   readonly empty: string;

@@ -13,7 +13,7 @@ function format(time: number, zone: Zone, options: Intl.DateTimeFormatOptions): 
 const date = (time: number, zone: Zone): string => format(time, zone, { month: "short", day: "numeric" });
 const clock = (time: number, zone: Zone): string => format(time, zone, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
-/** Labels the steps that open a round interval of the zone's clock, by their start times. */
+/** Returns axis labels by step start time. Ticks fall on round wall-clock times in the zone, such as every full hour. */
 export function timeTicks(times: readonly number[], stepMs: number, zone: Zone): ReadonlyMap<number, string> {
   const interval = tickIntervals.find((i) => i >= stepMs && i * maxTicks >= times.length * stepMs) ?? 5 * day;
   const ticks = new Map<number, string>();

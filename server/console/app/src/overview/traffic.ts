@@ -45,7 +45,7 @@ export const decisions: readonly (Series & { readonly problem: boolean })[] = [
 
 const problemKeys = new Set(decisions.filter((d) => d.problem).map((d) => d.key));
 
-/** The ranges that the URL may name, in seconds. */
+/** The values of the `range` URL parameter, with their lengths in seconds. */
 export const ranges = { "1h": 3600, "6h": 21_600, "24h": 86_400, "7d": 604_800, "30d": 2_592_000 } as const;
 export type Range = keyof typeof ranges;
 
@@ -84,7 +84,7 @@ export function summarize(totals: Totals): Summary {
   };
 }
 
-/** A chart shows at least this many steps, so that one step is a bar and not a wall. */
+/** A chart shows at least this many steps, so that a single step does not fill its width. */
 const minSteps = 15;
 
 /** Drops the empty steps before the first data, which would squeeze a new installation's traffic into a sliver. */
@@ -107,10 +107,13 @@ export function timeline(traffic: GetTrafficResponse): Timeline {
   return { stepMs, points: trimStart(points) };
 }
 
-/** A burst in the first instant of a step would otherwise read as a huge rate. */
+/** The shortest period for a rate. Without it, a burst at the start of a step would show as a huge rate. */
 const minRateSeconds = 10;
 
-/** The seconds to divide by for a rate: from the first step with claims, so that time before any traffic does not dilute it. */
+/**
+ * Returns the divisor for a rate: the seconds since the first step with claims. Earlier idle time would dilute the
+ * rate.
+ */
 export function activeSeconds(traffic: GetTrafficResponse): number {
   const first = timeline(traffic).points.find(hasData);
   if (first === undefined || traffic.endTime === undefined) return minRateSeconds;
@@ -123,7 +126,7 @@ export function formatRate(perSecond: number): string {
   return `${perSecond < 10 ? Number(perSecond.toFixed(perSecond < 1 ? 2 : 1)) : formatCount(Math.round(perSecond))}/s`;
 }
 
-/** Formats a ratio. Only none reads as 0%, and only all as 100%. */
+/** Formats a ratio as a percentage, without ever rounding to 0% or 100%. */
 export function formatRatio(ratio: number | undefined): string {
   if (ratio === undefined) return "–";
   if (ratio > 0 && ratio < 0.001) return "<0.1%";
@@ -131,7 +134,10 @@ export function formatRatio(ratio: number | undefined): string {
   return `${Number((100 * ratio).toFixed(1))}%`;
 }
 
-/** The first rows, then as many again of the later rows that need attention. A mistyped consumer is rarely among the busiest. */
+/**
+ * Returns the first `limit` rows, plus up to `limit` notable rows from the rest, such as a low-traffic undeclared
+ * consumer.
+ */
 export function shortlist<Row>(rows: readonly Row[], limit: number, notable: (row: Row) => boolean): readonly Row[] {
   return [...rows.slice(0, limit), ...rows.slice(limit).filter(notable).slice(0, limit)];
 }

@@ -6,7 +6,7 @@ import { useAuth } from "../app/who";
 import { ActivityService, type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
 import { activeSeconds, formatRate, type Range, ranges, summarize, type Totals } from "./traffic";
 
-/** Rates cover the last few minutes whatever the range, because a 30-day average says little about now. */
+/** Rates always cover the last five minutes, because an average over a long range would hide the current load. */
 const rateSeconds = 300n;
 
 export interface Traffic {

@@ -16,7 +16,7 @@ const banners: Readonly<Partial<Record<AlertKind, readonly [title: string, color
   [AlertKind.FAIL_OPEN]: ["Fail-open activity", "orange"],
 };
 
-/** Shows a platform admin the conditions that need an operator. The platform home reports a failure to load them. */
+/** Shows installation alerts to platform admins. It ignores load errors, which the StoreHealth panel reports. */
 export function InstallationBanners(): ReactNode {
   const { session } = useAuth();
   const { zone } = useSettings();

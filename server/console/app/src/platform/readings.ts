@@ -45,7 +45,7 @@ export function readings(metrics: Metrics): Reading[] {
   ].filter((r) => r !== undefined);
 }
 
-/** The fraction of absent keys that the filter failed to rule out. Undefined if there were none. */
+/** The fraction of absent keys that the Bloom filter failed to rule out. Undefined if no absent key was looked up. */
 export function falsePositives(metrics: Metrics): number | undefined {
   const [skipped, wrong] = [metrics.get("filter_skipped_reads") ?? 0, metrics.get("filter_false_positives") ?? 0];
   return skipped + wrong === 0 ? undefined : wrong / (skipped + wrong);

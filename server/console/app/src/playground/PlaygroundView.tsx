@@ -10,10 +10,10 @@ import { useAuth } from "../app/who";
 import { ClaimService } from "../gen/warifu/v1/claim_pb";
 import { type Attempt, claim, complete, type Step, type Scenario } from "./play";
 
-// A crash is waited for: the shortest lease there is, and a little more.
+// Short, because the crash simulation waits for this lease to expire.
 const crashLeaseSeconds = 2;
 
-/** The consumer that is for trying out. Nothing else has its events. */
+/** The playground's consumer, which keeps its events apart from real ones. */
 const sandbox = "sandbox";
 
 function newScenario(): Scenario {

@@ -3,14 +3,14 @@ import { type ClaimService, Decision, Outcome, Status } from "../gen/warifu/v1/c
 
 type Claims = Client<typeof ClaimService>;
 
-/** An attempt of somebody who plays a worker. */
+/** An attempt granted to a simulated worker. */
 export interface Attempt {
   readonly worker: string;
   readonly attemptId: string;
   readonly fence: bigint;
 }
 
-/** What was done and what came of it. */
+/** One entry in the playground's timeline. */
 export interface Step {
   readonly action: string;
   readonly response: string;
@@ -23,13 +23,12 @@ export interface Scenario {
   readonly leaseSeconds: number;
 }
 
-/** The content of an event by its scheme: SHA-256, as consumers would send it. */
 async function digest(content: string): Promise<{ scheme: string; value: Uint8Array<ArrayBuffer> }> {
   const sum = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(content));
   return { scheme: "raw-sha256", value: new Uint8Array(sum) };
 }
 
-/** Claims an event with a content, and says what that came to. */
+/** Claims the event as `worker`. Returns the timeline entry, and the attempt if the claim was granted. */
 export async function claim(
   claims: Claims,
   scenario: Scenario,
@@ -60,7 +59,7 @@ export async function claim(
   };
 }
 
-/** Completes an attempt, perhaps one that has lost its lease. */
+/** Completes an attempt, which may have lost its lease. Returns the timeline entry. */
 export async function complete(claims: Claims, scenario: Scenario, attempt: Attempt, result: string): Promise<Step> {
   const { consumer, eventId } = scenario;
   const completion = { outcome: Outcome.SUCCEEDED, result: new TextEncoder().encode(result), contentType: "text/plain" };

@@ -17,7 +17,7 @@ export function recentMonths(now: number, length: number): { readonly value: str
 
 const maxPages = 1000;
 
-/** Reads every page of a month. It throws rather than return a part, because the export may feed billing. */
+/** Reads every page of a month's usage. It throws rather than return partial data, because the export may feed billing. */
 export async function readMonth(client: Client<typeof ActivityService>, month: string): Promise<TenantTraffic[]> {
   const tenants: TenantTraffic[] = [];
   let pageToken = "";

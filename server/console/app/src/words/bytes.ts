@@ -1,6 +1,6 @@
 const units = ["B", "kB", "MB", "GB", "TB"] as const;
 
-/** A size: "640 B", "1.2 MB". */
+/** Formats a size in decimal units, such as "640 B" or "1.2 MB". */
 export function formatBytes(bytes: number | bigint): string {
   let n = Number(bytes);
   let unit = 0;
@@ -11,14 +11,14 @@ export function formatBytes(bytes: number | bigint): string {
   return `${unit === 0 ? n : Number(n.toPrecision(3))} ${units[unit] ?? ""}`;
 }
 
-/** A whole number with its thousands apart. */
+/** Formats a number with thousands separators. */
 export function formatCount(n: number | bigint): string {
   return n.toLocaleString("en");
 }
 
 const lineBytes = 16;
 
-/** Lines of offset, hexadecimal bytes and the letters among them; the first bytes only. */
+/** Formats the first maxBytes bytes as lines of offset, hexadecimal and ASCII. */
 export function hexdump(bytes: Uint8Array, maxBytes = 4096): string {
   const lines: string[] = [];
   for (let offset = 0; offset < Math.min(bytes.length, maxBytes); offset += lineBytes) {
@@ -31,7 +31,7 @@ export function hexdump(bytes: Uint8Array, maxBytes = 4096): string {
   return lines.join("\n");
 }
 
-/** The text that bytes are in UTF-8; undefined where they are none. */
+/** Returns undefined if the bytes are not valid UTF-8. */
 export function decodeUtf8(bytes: Uint8Array): string | undefined {
   try {
     return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);

@@ -1,16 +1,16 @@
 import { OnLeaseLoss, Outcome, ResultOmitted, State, Takeover } from "../gen/warifu/v1/claim_pb";
 
-/** The states that a list may be of, in the order of a claim's life. */
+/** The states that a list can be filtered by, in lifecycle order. */
 const states: readonly State[] = [State.IN_PROGRESS, State.RELEASED, State.IN_DOUBT, State.COMPLETED, State.FORGOTTEN];
 
-/** A state as it stands in addresses, commands and documents: "IN_DOUBT". */
+/** The state's name in URLs and filters, such as "IN_DOUBT". */
 export function stateName(state: State): string {
   return State[state];
 }
 
 const outcomes: readonly Outcome[] = [Outcome.SUCCEEDED, Outcome.REJECTED];
 
-/** An outcome as it stands in addresses and documents: "REJECTED". */
+/** The outcome's name in URLs and filters, such as "REJECTED". */
 export function outcomeName(outcome: Outcome): string {
   return Outcome[outcome];
 }
@@ -42,7 +42,7 @@ export function stateLabel(state: State): string {
   }
 }
 
-/** Mantine's colours; all of them are readable on light and dark. */
+/** Returns a Mantine colour name that is readable in both the light and the dark theme. */
 export function stateColor(state: State): string {
   switch (state) {
     case State.IN_PROGRESS:
@@ -93,7 +93,7 @@ export function outcomeLabel(o: Outcome): string {
   }
 }
 
-/** Why a result is not there; undefined where it is. */
+/** Explains why a result was omitted. Returns undefined if it was not. */
 export function omittedLabel(o: ResultOmitted): string | undefined {
   switch (o) {
     case ResultOmitted.UNSPECIFIED:

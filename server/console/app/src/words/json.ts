@@ -1,7 +1,6 @@
 /**
- * A JSON text as a tree that keeps what was written: numbers stay the digits that they
- * were, and a name that comes twice is there twice. JSON.parse rounds the first and drops
- * the second, and an operator would decide by what it left.
+ * A JSON tree that preserves the digits of numbers and duplicate object keys. JSON.parse rounds large numbers and drops
+ * duplicate keys, which could mislead an operator.
  */
 export type Json =
   | { readonly kind: "object"; readonly entries: readonly (readonly [string, Json])[] }
@@ -9,13 +8,13 @@ export type Json =
   | { readonly kind: "string"; readonly text: string }
   | { readonly kind: "number" | "literal"; readonly text: string };
 
-/** How deep a text may be; beyond, it is shown as text. */
+/** The maximum nesting depth. Deeper documents are shown as plain text. */
 export const depthMax = 100;
 
 const tokens =
   /[ \t\n\r]*(?:([{}[\],:])|("(?:[^"\\\u0000-\u001f]|\\.)*")|(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)|(true|false|null)|$)/y;
 
-/** The tree of a text; undefined where it is no JSON, or deeper than depthMax. */
+/** Returns undefined if the text is not valid JSON or is nested deeper than depthMax. */
 export function parseJson(text: string): Json | undefined {
   const parser = new Parser(text);
   try {
@@ -68,7 +67,7 @@ class Parser {
 
   private string(): string {
     try {
-      // It is the text of one string, which is all that this is asked for.
+      // The cast is safe because the current token is a string literal.
       return JSON.parse(this.#token.text) as string;
     } catch {
       throw new InvalidJson();

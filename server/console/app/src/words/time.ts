@@ -1,11 +1,11 @@
 import { type Duration, type Timestamp } from "@bufbuild/protobuf/wkt";
 
-/** Which clock times are shown by. */
+/** The time zone for displayed times. */
 export type Zone = "local" | "UTC";
 
 const pad = (n: number, width = 2): string => String(n).padStart(width, "0");
 
-/** A point in time to the millisecond; "–" where there is none. */
+/** Formats a timestamp with millisecond precision, or returns "–" if it is undefined. */
 export function formatTimestamp(at: Timestamp | undefined, zone: Zone): string {
   if (at === undefined) return "–";
   const d = new Date(toMillis(at));
@@ -20,13 +20,13 @@ export function formatTimestamp(at: Timestamp | undefined, zone: Zone): string {
   return `${date.map((n) => pad(n)).join("-")} ${time.map((n) => pad(n)).join(":")}.${pad(ms, 3)}${zone === "UTC" ? " UTC" : ""}`;
 }
 
-/** The time of day: "14:05:09", "14:05:09 UTC". */
+/** Returns text such as "14:05:09" or "14:05:09 UTC". */
 export function formatTimeOfDay(ms: number, zone: Zone): string {
   const text = new Date(ms).toLocaleTimeString("en-GB", zone === "UTC" ? { timeZone: "UTC" } : {});
   return zone === "UTC" ? `${text} UTC` : text;
 }
 
-/** Milliseconds since 1970. What is below a millisecond is cut off. */
+/** Returns milliseconds since the Unix epoch, rounded down. */
 export function toMillis(at: Timestamp): number {
   return Number(at.seconds) * 1000 + Math.floor(at.nanos / 1e6);
 }
@@ -38,7 +38,7 @@ const units: readonly (readonly [number, string])[] = [
   [1000, "s"],
 ];
 
-/** A length of time in its two largest units: "2 d 3 h", "1.5 s". */
+/** Formats a duration in at most two units, such as "2 d 3 h" or "1.5 s". */
 export function formatMillis(ms: number): string {
   if (ms < 0) return `-${formatMillis(-ms)}`;
   if (ms < 1000) return `${Math.round(ms)} ms`;
@@ -59,7 +59,7 @@ export function formatDuration(d: Duration | undefined): string {
   return d === undefined ? "–" : formatMillis(Number(d.seconds) * 1000 + d.nanos / 1e6);
 }
 
-/** "3 min ago", "in 2 h". */
+/** Returns text such as "3 min ago" or "in 2 h". */
 export function formatRelative(at: Timestamp | undefined, now: number): string {
   if (at === undefined) return "–";
   const ms = toMillis(at) - now;
@@ -74,7 +74,7 @@ export function formatAge(ms: number): string {
 
 const unitSeconds: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600, d: 86_400 };
 
-/** Seconds of "30s", "5m", "2h" or "7d"; undefined where it is none of these. */
+/** Converts a duration such as "30s", "5m", "2h" or "7d" to seconds. Returns undefined if the text is invalid. */
 export function parseSeconds(text: string): number | undefined {
   const match = /^(\d{1,9})([smhd])$/.exec(text.trim());
   const unit = match?.[2] === undefined ? undefined : unitSeconds[match[2]];

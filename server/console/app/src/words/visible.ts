@@ -1,17 +1,17 @@
-/** A stretch of text: as it is, or a character that nobody would see, by its number. */
+/** A run of ordinary text or, if `hidden` is set, the code point of one invisible character, such as "U+200B". */
 interface Segment {
   readonly text: string;
   readonly hidden: boolean;
 }
 
-// Controls, spaces that look like others, what has no width, what turns the direction of
-// text around, variation selectors, tags and halves of pairs.
+// Matches control, zero-width, bidirectional, tag and private-use characters, unusual spaces, variation selectors and
+// lone surrogates.
 const invisible =
   /[\p{Cc}\p{Cf}\p{Co}\p{Cs}\p{Zl}\p{Zp}\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0\ufe00-\ufe0f]/u;
 
 /**
- * Event IDs are whatever a producer made of them. What has no shape of its own is shown as
- * its code point, so that two IDs that differ look different. What is in keep stays.
+ * Splits text into segments, replacing invisible characters with their code points so that different event IDs look
+ * different. Characters in `keep` are not replaced.
  */
 export function splitInvisible(text: string, keep = ""): Segment[] {
   const segments: { text: string; hidden: boolean }[] = [];
@@ -25,7 +25,7 @@ export function splitInvisible(text: string, keep = ""): Segment[] {
   return segments;
 }
 
-/** The same as one text, for places that cannot mark anything: "a⟨U+200B⟩b". */
+/** Like splitInvisible, but returns a plain string such as "a⟨U+200B⟩b", for use in attributes. */
 export function escapeInvisible(text: string): string {
   return splitInvisible(text)
     .map((p) => (p.hidden ? `⟨${p.text}⟩` : p.text))
