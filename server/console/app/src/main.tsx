@@ -8,7 +8,7 @@ import { setNonce } from "get-nonce";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { App } from "./app/App";
-import { nonce } from "./app/base";
+import { nonce } from "./app/server-config";
 import { theme } from "./app/theme";
 
 setNonce(nonce); // Lets the scroll-lock styles of dialogs pass the content security policy.

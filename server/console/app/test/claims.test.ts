@@ -10,7 +10,7 @@ import {
   State,
   type ClaimRecord,
 } from "../src/gen/warifu/v1/claim_pb";
-import { lookupSnippets, goQuote, jsonQuote, shellQuote } from "../src/claims/copy";
+import { lookupSnippets, goQuote, jsonQuote, shellQuote } from "../src/claims/lookup-snippets";
 import { explain } from "../src/claims/explain";
 import { emptyFilter, fromSearch, parseFilter, toSearch, formatFilter, type Filter } from "../src/claims/filter";
 

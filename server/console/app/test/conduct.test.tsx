@@ -2,21 +2,21 @@ import { create } from "@bufbuild/protobuf";
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { cleanup, fireEvent, renderHook, screen } from "@testing-library/react";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { parseSearch, stringifySearch } from "../src/app/address";
+import { parseSearch, stringifySearch } from "../src/app/query-string";
 import { endSession, newQueryClient } from "../src/app/App";
-import { ChangeForm } from "../src/app/ChangeForm";
-import { useChangeId } from "../src/app/change";
+import { ChangeForm } from "../src/components/ChangeForm";
+import { useChangeId } from "../src/api/change-metadata";
 import { listRefreshOptions, maxAutoRefreshPages, useSettings } from "../src/app/settings";
 import { listRow, useListShortcuts } from "../src/app/shortcuts";
 import { fetchAllEntries as everyEntry } from "../src/audit/export";
 import { rowOf } from "../src/claims/ClaimsView";
 import { emptyFilter, invalidParams } from "../src/claims/filter";
-import { ClaimResult } from "../src/claims/Result";
-import { statesFor } from "../src/claims/many";
-import { differences, draftOf, invalidFields, metadataDifferences, policyOf } from "../src/consumers/draft";
+import { ClaimResult } from "../src/claims/ClaimResult";
+import { statesFor } from "../src/claims/bulk-requests";
+import { differences, draftOf, invalidFields, metadataDifferences, policyOf } from "../src/consumers/policy-draft";
 import { ConsumerPolicySchema, TenantAdminService } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, Outcome, State } from "../src/gen/warifu/v1/claim_pb";
-import { formatTimeOfDay } from "../src/words/time";
+import { formatTimeOfDay } from "../src/format/time";
 import { draw, owner } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({

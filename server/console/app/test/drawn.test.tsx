@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { File } from "node:buffer";
 import { cleanup, fireEvent, screen, waitFor } from "@testing-library/react";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { ClaimDrawer } from "../src/claims/Drawer";
+import { ClaimDrawer } from "../src/claims/ClaimDrawer";
 import { SignIn } from "../src/app/SignIn";
 import {
   ClaimAdminService,

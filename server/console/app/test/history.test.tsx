@@ -2,12 +2,12 @@ import { create, fromJson, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { cleanup, screen } from "@testing-library/react";
 import { afterEach, expect, test, vi } from "vitest";
-import { keyNameOf } from "../src/audit/names";
+import { keyNameOf } from "../src/audit/key-names";
 import { Decision } from "../src/gen/warifu/v1/claim_pb";
 import { AttemptStatus, HistoryEntrySchema, HistoryService, OperatorVerb } from "../src/gen/warifu/v1/history_pb";
 import { EventView } from "../src/history/EventView";
-import { pagesMax } from "../src/history/load";
-import { stepOf } from "../src/history/steps";
+import { pagesMax } from "../src/history/useHistories";
+import { stepOf } from "../src/history/timeline-steps";
 import { draw } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({

@@ -6,12 +6,12 @@ import { ActivityService, type GetTrafficResponse, GetTrafficResponseSchema, Ten
 import { ClaimService, Decision, Status } from "../src/gen/warifu/v1/claim_pb";
 import { type DecisionCount, DecisionCountSchema, GetOverviewResponseSchema } from "../src/gen/warifu/v1/overview_pb";
 import { TenantSchema, TenantState } from "../src/gen/warifu/v1/platform_pb";
-import { stepLabel, timeTicks } from "../src/overview/time";
+import { stepLabel, timeTicks } from "../src/overview/time-axis";
 import { activeSeconds, formatRate, formatRatio, parseRange, shortlist, summarize, timeline } from "../src/overview/traffic";
-import { falsePositives, latencyTimeline, readings } from "../src/platform/readings";
-import { tenantRows } from "../src/platform/rows";
-import { claim, complete } from "../src/playground/play";
-import { readMonth, recentMonths, usageCsv } from "../src/usage/monthly";
+import { falsePositives, latencyTimeline, readings } from "../src/platform/server-metrics";
+import { tenantRows } from "../src/platform/tenant-rows";
+import { claim, complete } from "../src/playground/simulated-worker";
+import { readMonth, recentMonths, usageCsv } from "../src/usage/monthly-report";
 
 const minute = 60_000;
 const start = Date.UTC(2026, 2, 2, 12);

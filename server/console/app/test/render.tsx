@@ -7,7 +7,7 @@ import { type ReactNode } from "react";
 import { type Session } from "../src/api/session";
 import { newQueryClient } from "../src/app/App";
 import { SettingsProvider } from "../src/app/settings";
-import { AuthContext } from "../src/app/who";
+import { AuthContext } from "../src/app/auth-context";
 
 export const owner: Session = {
   keyId: "key-1",

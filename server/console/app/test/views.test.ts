@@ -2,18 +2,18 @@ import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
 import { hasScope, type Session } from "../src/api/session";
-import { navItemsFor } from "../src/app/places";
+import { navItemsFor } from "../src/app/navigation";
 import { refreshOptions } from "../src/app/settings";
 import { toCsv, csvField, toJson } from "../src/audit/export";
-import { differences, draftOf, invalidFields, policyOf } from "../src/consumers/draft";
-import { describeGuarantees } from "../src/consumers/guarantee";
-import { toWindowRequest, settings, invalidSettings } from "../src/consumers/upstream";
-import { toPlanRequest as ask, sliders, rateSteps, rateAt, defaultWorkload, stores, sliderLabels } from "../src/capacity/demand";
+import { differences, draftOf, invalidFields, policyOf } from "../src/consumers/policy-draft";
+import { describeGuarantees } from "../src/consumers/policy-guarantees";
+import { toWindowRequest, settings, invalidSettings } from "../src/consumers/upstream-settings";
+import { toPlanRequest as ask, sliders, rateSteps, rateAt, defaultWorkload, stores, sliderLabels } from "../src/capacity/workload";
 import { KafkaOffsetReset, PlanStore, PlanWindowRequestSchema } from "../src/gen/warifu/v1/plan_pb";
 import { kindOf } from "../src/findings/kinds";
 import { AuditEntrySchema, ConsumerPolicySchema, KeySchema } from "../src/gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnTooOld, OnUnavailable, PolicySchema } from "../src/gen/warifu/v1/claim_pb";
-import { keyState } from "../src/keys/state";
+import { keyState } from "../src/keys/key-state";
 import { percentUsed } from "../src/usage/UsageView";
 
 const session = (scopes: string[]): Session => ({

@@ -1,4 +1,4 @@
-import { basePath } from "../app/base";
+import { basePath } from "../app/server-config";
 
 export type Scope = "claim" | "read" | "resolve" | "admin:tenant" | "admin:platform";
 

@@ -1,6 +1,6 @@
 import { Code, ConnectError, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
-import { basePath } from "../app/base";
+import { basePath } from "../app/server-config";
 
 // The user counts as active for this long after the last input event.
 const activeWindowMs = 60_000;

@@ -5,12 +5,12 @@ import { QueryClient, QueryClientProvider, queryOptions, useQuery, useQueryClien
 import { RouterProvider } from "@tanstack/react-router";
 import { useCallback, useMemo, useSyncExternalStore, type ReactNode } from "react";
 import { fetchSession, signOut, type Session } from "../api/session";
-import { shouldRetry } from "../api/problem";
+import { shouldRetry } from "../api/errors";
 import { consoleTransport } from "../api/transport";
 import { router } from "./routes";
 import { SettingsProvider } from "./settings";
 import { SignIn } from "./SignIn";
-import { AuthContext } from "./who";
+import { AuthContext } from "./auth-context";
 
 const sessionKey = ["session"] as const;
 

@@ -5,14 +5,14 @@ import { Link, Outlet, useNavigate, useRouterState } from "@tanstack/react-route
 import { Fragment, useCallback, type ReactNode } from "react";
 import { EventSearch } from "../history/EventSearch";
 import { InstallationBanners } from "../platform/InstallationBanners";
-import { Logo } from "./Logo";
+import { Logo } from "../components/Logo";
 import { AccountMenu, RefreshMenu } from "./menus";
-import { navItemsFor } from "./places";
+import { navItemsFor } from "./navigation";
 import { useSettings } from "./settings";
 import classes from "./Shell.module.css";
 import { ShortcutsDialog, useShortcut, useListShortcuts } from "./shortcuts";
-import { TenantPicker } from "./TenantPicker";
-import { useAuth } from "./who";
+import { TenantPicker } from "../components/TenantPicker";
+import { useAuth } from "./auth-context";
 
 /** The header, navigation and dialogs around every view. */
 export function Shell(): ReactNode {

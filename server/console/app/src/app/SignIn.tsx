@@ -1,7 +1,7 @@
 import { Alert, Button, Card, Center, Code, List, PasswordInput, Stack, Text, Title } from "@mantine/core";
 import { useState, type ReactNode, type SubmitEvent } from "react";
-import { basePath, ssoEnabled } from "./base";
-import { Logo } from "./Logo";
+import { basePath, ssoEnabled } from "./server-config";
+import { Logo } from "../components/Logo";
 import { signIn, type Session } from "../api/session";
 
 /** The sign-in page. It exchanges an API key for a session and does not store the key. */

@@ -2,9 +2,9 @@ import { ActionIcon, Button, Menu, Text, useMantineColorScheme } from "@mantine/
 import { spotlight } from "@mantine/spotlight";
 import { Command, Keyboard, LogOut, Pause, RefreshCw, UserRound } from "lucide-react";
 import { type ReactNode } from "react";
-import { formatTimeOfDay, formatMillis } from "../words/time";
+import { formatTimeOfDay, formatMillis } from "../format/time";
 import { type Interval, intervals, useSettings } from "./settings";
-import { useAuth } from "./who";
+import { useAuth } from "./auth-context";
 
 const intervalLabels: Readonly<Record<Interval, string>> = { 0: "Paused", 5000: "5 s", 15_000: "15 s", 60_000: "1 min" };
 

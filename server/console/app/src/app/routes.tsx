@@ -8,16 +8,16 @@ import {
 } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { State } from "../gen/warifu/v1/claim_pb";
-import { type AssignmentFilter, parseAssignmentFilter } from "../claims/Assigned";
+import { type AssignmentFilter, parseAssignmentFilter } from "../claims/assignments";
 import { ClaimsView } from "../claims/ClaimsView";
 import { type Filter, fromSearch, type Search, toSearch, invalidParams } from "../claims/filter";
 import { EventView } from "../history/EventView";
-import { parseSearch, stringifySearch } from "./address";
-import { basePath } from "./base";
-import { RequireTenant } from "./OfTenant";
-import { homePath } from "./places";
+import { parseSearch, stringifySearch } from "./query-string";
+import { basePath } from "./server-config";
+import { RequireTenant } from "../components/RequireTenant";
+import { homePath } from "./navigation";
 import { Shell } from "./Shell";
-import { useAuth } from "./who";
+import { useAuth } from "./auth-context";
 
 /** URL parameters that every route accepts. */
 interface CommonSearch {
@@ -182,7 +182,7 @@ const playground = createRoute({
 const usage = createRoute({
   getParentRoute: () => root,
   path: "/usage",
-  component: lazyRouteComponent(() => import("./lazy"), "Usage"),
+  component: lazyRouteComponent(() => import("./lazy-routes"), "Usage"),
 });
 
 interface AuditSearch extends CommonSearch {
@@ -219,7 +219,7 @@ const findings = createRoute({
       ...(consumer === undefined ? {} : { consumer }),
     };
   },
-  component: lazyRouteComponent(() => import("./lazy"), "Findings"),
+  component: lazyRouteComponent(() => import("./lazy-routes"), "Findings"),
 });
 
 interface ConsumersSearch extends CommonSearch {
@@ -233,7 +233,7 @@ const consumers = createRoute({
     const name = nonEmptyString(search["name"]);
     return name === undefined ? {} : { name };
   },
-  component: lazyRouteComponent(() => import("./lazy"), "Consumers"),
+  component: lazyRouteComponent(() => import("./lazy-routes"), "Consumers"),
 });
 
 export const router = createRouter({

@@ -1,6 +1,6 @@
 import { useLocalStorage } from "@mantine/hooks";
 import { createContext, use, useMemo, type ReactNode } from "react";
-import { type Zone } from "../words/time";
+import { type Zone } from "../format/time";
 
 /** Auto-refresh intervals in milliseconds. Zero pauses auto-refresh. */
 export const intervals = [0, 5000, 15_000, 60_000] as const;

@@ -6,18 +6,18 @@ import { useMutation } from "@tanstack/react-query";
 import { getRouteApi } from "@tanstack/react-router";
 import { Download, Search } from "lucide-react";
 import { useMemo, useRef, useState, type ReactNode } from "react";
-import { DataTable } from "../app/DataTable";
+import { DataTable } from "../components/DataTable";
 import { downloadFile } from "../app/download";
-import { PagedList, Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
-import { EscapedCode, KeyName, EscapedText } from "../app/Shown";
+import { PagedList, Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
+import { EscapedCode, KeyName, EscapedText } from "../components/formatted-text";
 import { useListAutoRefresh, useSettings } from "../app/settings";
 import { listRow, useFocusOnSlash } from "../app/shortcuts";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type AuditEntry } from "../gen/warifu/v1/admin_pb";
-import { formatTimestamp, toMillis, formatRelative } from "../words/time";
+import { formatTimestamp, toMillis, formatRelative } from "../format/time";
 import { toCsv, fetchAllEntries, exportMax, toJson } from "./export";
-import { type KeyNames, keyNameOf, useKeyNames } from "./names";
+import { type KeyNames, keyNameOf, useKeyNames } from "./key-names";
 
 const timeRanges = [
   { value: "all", label: "All time" },

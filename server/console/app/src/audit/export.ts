@@ -1,7 +1,7 @@
 import { type MessageInitShape } from "@bufbuild/protobuf";
 import { type Client } from "@connectrpc/connect";
 import { type AuditEntry, type ListAuditRequestSchema, type TenantAdminService } from "../gen/warifu/v1/admin_pb";
-import { toMillis } from "../words/time";
+import { toMillis } from "../format/time";
 
 /** An export is limited to this many of the newest entries. */
 export const exportMax = 20_000;

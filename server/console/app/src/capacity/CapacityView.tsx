@@ -3,17 +3,17 @@ import { keepPreviousData } from "@tanstack/react-query";
 import { Alert, Badge, Button, Code, FileInput, Group, List, SegmentedControl, SimpleGrid, Slider, Stack, Text } from "@mantine/core";
 import { useDebouncedValue } from "@mantine/hooks";
 import { useState, type ReactNode } from "react";
-import { Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
+import { Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
 import { useAutoRefresh } from "../app/settings";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { type PlanCapacityResponse, type PlanSection, PlanService } from "../gen/warifu/v1/plan_pb";
 import { type Column, PanelTable, Facts } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
-import { concurrency, metricsOf } from "../platform/readings";
-import { toPlanRequest, basisColor, sliders, defaultWorkload, stores, sliderLabels, type Workload } from "./demand";
+import { concurrency, metricsOf } from "../platform/server-metrics";
+import { toPlanRequest, basisColor, sliders, defaultWorkload, stores, sliderLabels, type Workload } from "./workload";
 
 export function CapacityView(): ReactNode {
   const { session, tenant } = useAuth();

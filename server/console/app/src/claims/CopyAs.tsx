@@ -1,8 +1,8 @@
 import { Button, Code, CopyButton, Group, Stack, Text } from "@mantine/core";
 import { type ReactNode } from "react";
-import { apiUrl } from "../app/base";
-import { useAuth } from "../app/who";
-import { lookupSnippets } from "./copy";
+import { apiUrl } from "../app/server-config";
+import { useAuth } from "../app/auth-context";
+import { lookupSnippets } from "./lookup-snippets";
 
 /** Shows copyable snippets that look up this claim. They never contain the API key. */
 export function CopyAs({ consumer, eventId }: { readonly consumer: string; readonly eventId: string }): ReactNode {

@@ -1,7 +1,7 @@
 import { ActionIcon, Button, Group, TextInput } from "@mantine/core";
 import { useLocalStorage } from "@mantine/hooks";
 import { useState, type ReactNode } from "react";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { type Filter, parseFilter, formatFilter } from "./filter";
 
 /**

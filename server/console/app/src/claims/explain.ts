@@ -1,6 +1,6 @@
 import { OnLeaseLoss, Outcome, ResultOmitted, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
-import { omittedLabel } from "../words/claim";
-import { toMillis, formatMillis } from "../words/time";
+import { omittedLabel } from "../format/claim";
+import { toMillis, formatMillis } from "../format/time";
 
 /** The decision that the next claim of an event would get, and why. */
 interface Explanation {

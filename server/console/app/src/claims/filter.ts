@@ -1,6 +1,6 @@
 import { type Outcome, type State } from "../gen/warifu/v1/claim_pb";
-import { parseOutcome, outcomeName, parseState, stateName } from "../words/claim";
-import { parseSeconds } from "../words/time";
+import { parseOutcome, outcomeName, parseState, stateName } from "../format/claim";
+import { parseSeconds } from "../format/time";
 
 /** The filter of a claims list. It is stored in the URL, so that links can be shared. */
 export interface Filter {

@@ -2,16 +2,16 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Drawer, List, Loader, Stack, Tabs, Text, Title } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { ErrorAlert } from "../app/ProblemNote";
-import { EscapedCode } from "../app/Shown";
+import { ErrorAlert } from "../components/ErrorAlert";
+import { EscapedCode } from "../components/formatted-text";
 import { useAutoRefresh } from "../app/settings";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 import { ClaimService } from "../gen/warifu/v1/claim_pb";
-import { describeGuarantees } from "./guarantee";
+import { describeGuarantees } from "./policy-guarantees";
 import { PolicyForm } from "./PolicyForm";
-import { RedeliveryStats } from "./Redelivery";
-import { WindowCalculator } from "./Window";
+import { RedeliveryStats } from "./RedeliveryStats";
+import { WindowCalculator } from "./WindowCalculator";
 
 export function ConsumerDrawer({ name, onClose }: { readonly name: string; readonly onClose: () => void }): ReactNode {
   return (

@@ -1,9 +1,9 @@
 import { useMutation } from "@connectrpc/connect-query";
 import { Text, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { changeMetadata, useChangeId } from "../app/change";
-import { ChangeForm } from "../app/ChangeForm";
-import { useAuth } from "../app/who";
+import { changeMetadata, useChangeId } from "../api/change-metadata";
+import { ChangeForm } from "../components/ChangeForm";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 
 /** A dialog that declares a consumer with the default policy. */

@@ -16,14 +16,14 @@ import {
 } from "@mantine/core";
 import { notifications } from "@mantine/notifications";
 import { useState, type ReactNode } from "react";
-import { changeMetadata, useChangeId } from "../app/change";
-import { lockWhileBusy } from "../app/ChangeForm";
-import { ErrorAlert } from "../app/ProblemNote";
-import { useAuth } from "../app/who";
+import { changeMetadata, useChangeId } from "../api/change-metadata";
+import { lockWhileBusy } from "../components/ChangeForm";
+import { ErrorAlert } from "../components/ErrorAlert";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Consequence, type Consumer } from "../gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnTooOld, OnUnavailable } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../words/bytes";
-import { EscapedCode } from "../app/Shown";
+import { formatCount } from "../format/bytes";
+import { EscapedCode } from "../components/formatted-text";
 import {
   type Difference,
   differences,
@@ -36,7 +36,7 @@ import {
   numberFields,
   metadataDifferences,
   policyOf,
-} from "./draft";
+} from "./policy-draft";
 
 interface PolicyFormProps {
   readonly consumer: Consumer;

@@ -3,19 +3,19 @@ import { Link } from "@tanstack/react-router";
 import { Check, Copy, Lock, Search, SearchX } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { hasScope } from "../api/session";
-import { Empty, Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
-import { EscapedCode } from "../app/Shown";
+import { Empty, Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
+import { EscapedCode } from "../components/formatted-text";
 import { useNow } from "../app/useNow";
-import { useAuth } from "../app/who";
-import { ClaimActions } from "../claims/Act";
-import { ClaimAssignee } from "../claims/Assigned";
-import { ClaimDrawer, type ClaimId } from "../claims/Drawer";
+import { useAuth } from "../app/auth-context";
+import { ClaimActions } from "../claims/ClaimActions";
+import { ClaimAssignee } from "../claims/assignments";
+import { ClaimDrawer, type ClaimId } from "../claims/ClaimDrawer";
 import { State } from "../gen/warifu/v1/claim_pb";
 import { type EventHistory } from "../gen/warifu/v1/history_pb";
-import { stateColor, stateLabel } from "../words/claim";
+import { stateColor, stateLabel } from "../format/claim";
 import { DroppedNotice, History, Notice } from "./History";
-import { useHistories } from "./load";
+import { useHistories } from "./useHistories";
 
 interface EventViewProps {
   readonly eventId: string;

@@ -3,11 +3,11 @@ import { Alert, Badge, Group, Stack, Text, ThemeIcon } from "@mantine/core";
 import { Ban, Check, Circle, Copy, Info, type LucideIcon, Play, TimerOff, Undo2, UserRound } from "lucide-react";
 import { type ReactNode } from "react";
 import { useSettings } from "../app/settings";
-import { EscapedCode, KeyName, EscapedText } from "../app/Shown";
+import { EscapedCode, KeyName, EscapedText } from "../components/formatted-text";
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { AttemptStatus, type Caller, type EventHistory, type HistoryEntry } from "../gen/warifu/v1/history_pb";
-import { formatTimestamp, toMillis, formatRelative, formatMillis } from "../words/time";
-import { stepOf } from "./steps";
+import { formatTimestamp, toMillis, formatRelative, formatMillis } from "../format/time";
+import { stepOf } from "./timeline-steps";
 import classes from "./Timeline.module.css";
 
 /** One consumer's history of an event: the server's summary and a timeline, oldest first. */

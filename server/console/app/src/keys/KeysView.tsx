@@ -3,16 +3,16 @@ import { useInfiniteQuery } from "@connectrpc/connect-query";
 import { Badge, Button, Group, Table, Text } from "@mantine/core";
 import { Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { DataTable } from "../app/DataTable";
-import { PagedList, Page } from "../app/Page";
-import { TimeAgo, KeyName } from "../app/Shown";
+import { DataTable } from "../components/DataTable";
+import { PagedList, Page } from "../components/Page";
+import { TimeAgo, KeyName } from "../components/formatted-text";
 import { listRow } from "../app/shortcuts";
 import { useListAutoRefresh, useSettings } from "../app/settings";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
-import { formatTimestamp, toMillis, formatRelative } from "../words/time";
+import { formatTimestamp, toMillis, formatRelative } from "../format/time";
 import { CreateKey, RevokeKey, RotateKey } from "./forms";
-import { keyState, type KeyState } from "./state";
+import { keyState, type KeyState } from "./key-state";
 
 const colors: Readonly<Record<KeyState, string>> = { valid: "green", expiring: "yellow", expired: "gray", revoked: "gray" };
 

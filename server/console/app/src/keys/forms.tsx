@@ -2,9 +2,9 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useMutation } from "@connectrpc/connect-query";
 import { Alert, Button, Checkbox, Code, CopyButton, Group, Modal, Select, Stack, Text, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
-import { changeMetadata, useChangeId } from "../app/change";
-import { ChangeForm } from "../app/ChangeForm";
-import { useAuth } from "../app/who";
+import { changeMetadata, useChangeId } from "../api/change-metadata";
+import { ChangeForm } from "../components/ChangeForm";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
 
 /** Shows a new key's secret. Only the Done button closes it, because the secret cannot be retrieved again. */

@@ -1,11 +1,11 @@
 import { Badge, Group } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { EscapedCode } from "../app/Shown";
+import { EscapedCode } from "../components/formatted-text";
 import { type ConsumerTraffic } from "../gen/warifu/v1/activity_pb";
 import { PanelTable } from "./PanelTable";
 import { Panel } from "./Panel";
-import { trafficColumns } from "./widgets";
+import { trafficColumns } from "./traffic-widgets";
 import { type Traffic } from "./useTraffic";
 
 const isUndeclared = (c: ConsumerTraffic): boolean => c.consumer !== "" && !c.declared;

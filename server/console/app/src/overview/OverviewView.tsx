@@ -4,21 +4,21 @@ import { getRouteApi } from "@tanstack/react-router";
 import { X } from "lucide-react";
 import { type ReactNode } from "react";
 import { hasScope } from "../api/session";
-import { ExampleClaim } from "../app/FirstClaim";
-import { Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
+import { ExampleClaim } from "../components/ExampleClaim";
+import { Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
 import { useAutoRefresh } from "../app/settings";
-import { EscapedCode } from "../app/Shown";
-import { useAuth } from "../app/who";
+import { EscapedCode } from "../components/formatted-text";
+import { useAuth } from "../app/auth-context";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { PlatformHome } from "../platform/PlatformHome";
 import { Consumers } from "./Consumers";
-import { MostRedelivered, RecentProblems } from "./Events";
+import { MostRedelivered, RecentProblems } from "./event-panels";
 import classes from "./overview.module.css";
 import { Panel } from "./Panel";
 import { parseRange, type Range } from "./traffic";
 import { useTraffic } from "./useTraffic";
-import { DecisionChart, RangePicker, Tiles } from "./widgets";
+import { DecisionChart, RangePicker, Tiles } from "./traffic-widgets";
 
 const route = getRouteApi("/overview");
 

@@ -1,7 +1,7 @@
 import { Box, Center, Group, Loader, Paper, Text, Title } from "@mantine/core";
 import { type ReactNode } from "react";
-import { type QueryState } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
+import { type QueryState } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
 
 interface PanelProps {
   readonly title: string;

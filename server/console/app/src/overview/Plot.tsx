@@ -2,7 +2,7 @@ import { Group, Paper, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { Bar, CartesianGrid, ComposedChart, Line, Tooltip, XAxis, YAxis } from "recharts";
 import { useSettings } from "../app/settings";
-import { stepLabel, timeTicks } from "./time";
+import { stepLabel, timeTicks } from "./time-axis";
 import { Swatch } from "./Swatch";
 import classes from "./overview.module.css";
 import { type PlotProps, type Point } from "./traffic";

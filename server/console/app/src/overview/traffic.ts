@@ -1,6 +1,6 @@
 import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
-import { formatCount } from "../words/bytes";
-import { toMillis } from "../words/time";
+import { formatCount } from "../format/bytes";
+import { toMillis } from "../format/time";
 
 /** One series of a chart. */
 export interface Series {

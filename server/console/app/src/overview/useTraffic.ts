@@ -1,8 +1,8 @@
 import { useQuery } from "@connectrpc/connect-query";
 import { keepPreviousData } from "@tanstack/react-query";
-import { type QueryState } from "../app/Page";
+import { type QueryState } from "../components/Page";
 import { useAutoRefresh } from "../app/settings";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { ActivityService, type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
 import { activeSeconds, formatRate, type Range, ranges, summarize, type Totals } from "./traffic";
 

@@ -3,15 +3,15 @@ import { Badge } from "@mantine/core";
 import { TriangleAlert } from "lucide-react";
 import { type ReactNode } from "react";
 import { useAutoRefresh } from "../app/settings";
-import { EscapedCode } from "../app/Shown";
+import { EscapedCode } from "../components/formatted-text";
 import { ActivityService, type StoreStatus } from "../gen/warifu/v1/activity_pb";
 import { type GetOverviewResponse } from "../gen/warifu/v1/overview_pb";
 import { Chart } from "../overview/Chart";
 import { type Fact, Facts } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel, PanelNote } from "../overview/Panel";
-import { formatCount, formatBytes } from "../words/bytes";
-import { metricsOf, formatLatency, latencyTimeline, readings } from "./readings";
+import { formatCount, formatBytes } from "../format/bytes";
+import { metricsOf, formatLatency, latencyTimeline, readings } from "./server-metrics";
 
 const engines: Readonly<Record<string, string>> = { pebble: "Embedded", postgres: "PostgreSQL", cockroach: "CockroachDB" };
 

@@ -4,9 +4,9 @@ import { TriangleAlert } from "lucide-react";
 import { type ReactNode } from "react";
 import { hasScope } from "../api/session";
 import { useAutoRefresh, useSettings } from "../app/settings";
-import { useAuth } from "../app/who";
+import { useAuth } from "../app/auth-context";
 import { ActivityService, AlertKind } from "../gen/warifu/v1/activity_pb";
-import { formatTimestamp } from "../words/time";
+import { formatTimestamp } from "../format/time";
 
 const banners: Readonly<Partial<Record<AlertKind, readonly [title: string, color: string]>>> = {
   [AlertKind.STORE_UNAVAILABLE]: ["Store unavailable", "red"],

@@ -1,14 +1,14 @@
 import { useQuery } from "@connectrpc/connect-query";
 import { Loader, Stack } from "@mantine/core";
 import { type ReactNode } from "react";
-import { Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
+import { Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
 import { useAutoRefresh } from "../app/settings";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import classes from "../overview/overview.module.css";
 import { type Range } from "../overview/traffic";
 import { useTraffic } from "../overview/useTraffic";
-import { DecisionChart, RangePicker, Tiles } from "../overview/widgets";
+import { DecisionChart, RangePicker, Tiles } from "../overview/traffic-widgets";
 import { MonthlyUsage } from "../usage/MonthlyUsage";
 import { Latency, ServerHealth, StoreHealth } from "./Health";
 import { Servers } from "./Servers";

@@ -2,13 +2,13 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { useAutoRefresh } from "../app/settings";
-import { TimeAgo, EscapedCode } from "../app/Shown";
+import { TimeAgo, EscapedCode } from "../components/formatted-text";
 import { type InstalledServer, OverviewService } from "../gen/warifu/v1/overview_pb";
 import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
 import { formatRate } from "../overview/traffic";
-import { formatDuration } from "../words/time";
-import { formatLatency } from "./readings";
+import { formatDuration } from "../format/time";
+import { formatLatency } from "./server-metrics";
 
 /** The servers that share the store. */
 export function Servers(): ReactNode {

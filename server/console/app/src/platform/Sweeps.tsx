@@ -2,12 +2,12 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Alert, Badge, Text } from "@mantine/core";
 import { type ReactNode } from "react";
 import { useAutoRefresh, useSettings } from "../app/settings";
-import { TimeAgo, EscapedCode } from "../app/Shown";
+import { TimeAgo, EscapedCode } from "../components/formatted-text";
 import { RetentionAdminService, type SweepShard, SweepState } from "../gen/warifu/v1/retention_pb";
 import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
-import { formatCount } from "../words/bytes";
-import { formatDuration, formatTimestamp } from "../words/time";
+import { formatCount } from "../format/bytes";
+import { formatDuration, formatTimestamp } from "../format/time";
 
 const states: Readonly<Partial<Record<SweepState, readonly [label: string, color: string]>>> = {
   [SweepState.IDLE]: ["Idle", "gray"],

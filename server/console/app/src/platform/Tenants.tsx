@@ -8,9 +8,9 @@ import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
 import { summarize } from "../overview/traffic";
 import { type Traffic } from "../overview/useTraffic";
-import { trafficColumns } from "../overview/widgets";
+import { trafficColumns } from "../overview/traffic-widgets";
 import { TenantBadge } from "../tenants/TenantBadge";
-import { type TenantRow, tenantRows } from "./rows";
+import { type TenantRow, tenantRows } from "./tenant-rows";
 
 export function Tenants({ traffic }: { readonly traffic: Traffic }): ReactNode {
   const query = useQuery(PlatformAdminService.method.listTenants, { pageSize: 200 }, useAutoRefresh());

@@ -4,11 +4,11 @@ import { Alert, Badge, Button, Card, Code, Group, Stack, Text, Timeline } from "
 import { Link } from "@tanstack/react-router";
 import { FlaskConical } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { Empty, Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
-import { useAuth } from "../app/who";
+import { Empty, Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
+import { useAuth } from "../app/auth-context";
 import { ClaimService } from "../gen/warifu/v1/claim_pb";
-import { type Attempt, claim, complete, type Step, type Scenario } from "./play";
+import { type Attempt, claim, complete, type Step, type Scenario } from "./simulated-worker";
 
 // Short, because the crash simulation waits for this lease to expire.
 const crashLeaseSeconds = 2;

@@ -3,11 +3,11 @@ import { Alert, Button, Group, Switch, Table, Text, TextInput } from "@mantine/c
 import { Link } from "@tanstack/react-router";
 import { Plus } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { changeMetadata, useChangeId } from "../app/change";
-import { ChangeForm } from "../app/ChangeForm";
-import { DataTable } from "../app/DataTable";
-import { PagedList, Page } from "../app/Page";
-import { TimeAgo, EscapedText } from "../app/Shown";
+import { changeMetadata, useChangeId } from "../api/change-metadata";
+import { ChangeForm } from "../components/ChangeForm";
+import { DataTable } from "../components/DataTable";
+import { PagedList, Page } from "../components/Page";
+import { TimeAgo, EscapedText } from "../components/formatted-text";
 import { listRow } from "../app/shortcuts";
 import { useListAutoRefresh } from "../app/settings";
 import { PlatformAdminService, TenantState, type Tenant } from "../gen/warifu/v1/platform_pb";

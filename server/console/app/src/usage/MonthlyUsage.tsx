@@ -5,14 +5,14 @@ import { useMutation } from "@tanstack/react-query";
 import { Download } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { downloadFile } from "../app/download";
-import { ErrorAlert } from "../app/ProblemNote";
+import { ErrorAlert } from "../components/ErrorAlert";
 import { useListAutoRefresh } from "../app/settings";
 import { ActivityService, type TenantTraffic } from "../gen/warifu/v1/activity_pb";
 import { type Column, PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
 import { summarize } from "../overview/traffic";
-import { formatCount } from "../words/bytes";
-import { readMonth, recentMonths, usageCsv } from "./monthly";
+import { formatCount } from "../format/bytes";
+import { readMonth, recentMonths, usageCsv } from "./monthly-report";
 
 const monthsOffered = 24;
 

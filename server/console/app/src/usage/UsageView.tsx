@@ -2,16 +2,16 @@ import { useQuery } from "@connectrpc/connect-query";
 import { Loader, Paper, Progress, SimpleGrid, Text } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
-import { Page } from "../app/Page";
-import { ErrorAlert } from "../app/ProblemNote";
+import { Page } from "../components/Page";
+import { ErrorAlert } from "../components/ErrorAlert";
 import { useAutoRefresh } from "../app/settings";
-import { TimeAgo, EscapedCode } from "../app/Shown";
-import { useAuth } from "../app/who";
+import { TimeAgo, EscapedCode } from "../components/formatted-text";
+import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type ConsumerUsage, type Usage } from "../gen/warifu/v1/admin_pb";
 import { type Column, PanelTable } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
-import { formatCount, formatBytes } from "../words/bytes";
+import { formatCount, formatBytes } from "../format/bytes";
 
 const labels: Readonly<Record<string, string>> = {
   requests: "Requests per second",

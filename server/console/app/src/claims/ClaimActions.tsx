@@ -1,0 +1,229 @@
+import { createClient } from "@connectrpc/connect";
+import { useTransport } from "@connectrpc/connect-query";
+import { Button, FileInput, Group, Modal, Select, Stack, Text, Textarea, TextInput } from "@mantine/core";
+import { notifications } from "@mantine/notifications";
+import { useMutation } from "@tanstack/react-query";
+import { useState, type ReactNode } from "react";
+import { hasScope } from "../api/session";
+import { lockWhileBusy } from "../components/ChangeForm";
+import { ErrorAlert } from "../components/ErrorAlert";
+import { EscapedCode } from "../components/formatted-text";
+import { useAuth } from "../app/auth-context";
+import { ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
+import { Outcome, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
+import { stateLabel } from "../format/claim";
+import { splitInvisible } from "../format/invisible-characters";
+
+type ClaimAction = "complete" | "retry" | "forget";
+
+/** The actions to offer for a claim in the given state. */
+function allowedActions(state: State): readonly ClaimAction[] {
+  switch (state) {
+    case State.IN_DOUBT:
+      return ["complete", "retry", "forget"];
+    case State.COMPLETED:
+    case State.RELEASED:
+      return ["forget"];
+    case State.IN_PROGRESS:
+    case State.FORGOTTEN:
+    case State.ABSENT:
+    case State.UNSPECIFIED:
+      return [];
+  }
+}
+
+const labels: Readonly<Record<ClaimAction, string>> = {
+  complete: "Mark as completed…",
+  retry: "Allow retry…",
+  forget: "Forget…",
+};
+const confirmations: Readonly<Record<ClaimAction, string>> = {
+  complete: "The claim is completed.",
+  retry: "The claim is released for a retry.",
+  forget: "The claim is forgotten.",
+};
+const colors: Readonly<Record<ClaimAction, string>> = { complete: "cyan", retry: "cyan", forget: "red" };
+
+const descriptions: Readonly<Record<ClaimAction, string>> = {
+  complete: "Later claims return DUPLICATE with the result that you enter here. The event does not run again.",
+  retry: "The next claim is granted with a higher fencing token. If the event already took effect, it takes effect twice.",
+  forget:
+    "The digests and result are deleted. If the event is delivered again, it runs again with a higher fencing token.",
+};
+
+export function ClaimActions({ record, done }: { readonly record: ClaimRecord; readonly done: () => void }): ReactNode {
+  const { session } = useAuth();
+  // Snapshot the record when the dialog opens, so that auto-refresh cannot change the version that the operator acts
+  // on.
+  const [open, setOpen] = useState<{ readonly action: ClaimAction; readonly record: ClaimRecord } | null>(null);
+  const actions = hasScope(session, "resolve") ? allowedActions(record.state) : [];
+  if (actions.length === 0 && open === null) return null;
+  return (
+    <>
+      <Group gap="xs">
+        {actions.map((action) => (
+          <Button key={action} size="xs" variant={action === "forget" ? "default" : "light"} onClick={() => setOpen({ action, record })}>
+            {labels[action]}
+          </Button>
+        ))}
+      </Group>
+      {open !== null && (
+        <ActionDialog
+          action={open.action}
+          record={open.record}
+          close={() => setOpen(null)}
+          done={() => {
+            setOpen(null);
+            done();
+          }}
+        />
+      )}
+    </>
+  );
+}
+
+interface ActionDialogProps {
+  readonly action: ClaimAction;
+  readonly record: ClaimRecord;
+  readonly close: () => void;
+  readonly done: () => void;
+}
+
+/**
+ * Confirms an action. It sends the displayed state and fencing token, so the server rejects it if the claim has
+ * changed.
+ */
+function ActionDialog({ action, record, close, done }: ActionDialogProps): ReactNode {
+  const { tenant } = useAuth();
+  const admin = createClient(ClaimAdminService, useTransport());
+  const [reason, setReason] = useState("");
+  const [typed, setTyped] = useState("");
+  const [result, setResult] = useState<ResultInput>(noResult);
+  // A text input cannot hold characters such as newlines, so also accept the ID as displayed, with code points.
+  const displayedId = splitInvisible(record.eventId).map((p) => p.text);
+  const confirmed = action !== "forget" || typed === record.eventId || typed === displayedId.join("");
+
+  const submit = async (): Promise<void> => {
+    const request = {
+      tenant,
+      consumer: record.consumer,
+      eventId: record.eventId,
+      expectedFence: record.fence,
+      expectedState: record.state,
+      reason,
+    };
+    if (action === "forget") await admin.forgetClaim(request);
+    else if (action === "retry") await admin.resolveClaim({ ...request, resolution: Resolution.RETRY });
+    else await admin.resolveClaim({ ...request, resolution: Resolution.COMPLETE, completion: await toCompletion(result) });
+    notifications.show({ message: confirmations[action] });
+    done();
+  };
+  const { mutate, error, isPending: busy } = useMutation({ mutationFn: submit });
+  return (
+    <Modal opened onClose={close} title={labels[action].replace("…", "")} size="lg" {...lockWhileBusy(busy)}>
+      <form
+        onSubmit={(event) => {
+          event.preventDefault();
+          if (!busy) mutate();
+        }}
+      >
+        <Stack>
+          <Text size="sm">
+            Event <EscapedCode text={record.eventId} /> of consumer {record.consumer} is {stateLabel(record.state).toLowerCase()},
+            with fencing token {String(record.fence)}.
+          </Text>
+          <Text size="sm">{descriptions[action]}</Text>
+          {action === "complete" && <ResultForm value={result} onChange={setResult} />}
+          <Textarea
+            label="Reason"
+            description="Recorded in the audit log and the event’s history."
+            required
+            autosize
+            minRows={2}
+            maxLength={1000}
+            data-autofocus
+            value={reason}
+            onChange={(event) => setReason(event.currentTarget.value)}
+          />
+          {action === "forget" && (
+            <TextInput
+              label="Type the event ID to confirm"
+              required
+              value={typed}
+              onChange={(event) => setTyped(event.currentTarget.value)}
+            />
+          )}
+          {error !== null && <ErrorAlert error={error} />}
+          <Group justify="flex-end">
+            <Button variant="default" onClick={close} disabled={busy}>
+              Cancel
+            </Button>
+            <Button type="submit" color={colors[action]} loading={busy} disabled={reason.trim() === "" || !confirmed}>
+              {labels[action].replace("…", "")}
+            </Button>
+          </Group>
+        </Stack>
+      </form>
+    </Modal>
+  );
+}
+
+/** The operator's input for the result that duplicates will receive. */
+interface ResultInput {
+  readonly outcome: Outcome;
+  readonly text: string;
+  readonly file: File | null;
+  readonly contentType: string;
+}
+
+const noResult: ResultInput = { outcome: Outcome.SUCCEEDED, text: "", file: null, contentType: "" };
+
+async function toCompletion(
+  input: ResultInput,
+): Promise<{ outcome: Outcome; result: Uint8Array<ArrayBuffer>; contentType: string }> {
+  const result = input.file === null ? new TextEncoder().encode(input.text) : new Uint8Array(await input.file.arrayBuffer());
+  return { outcome: input.outcome, result, contentType: input.contentType };
+}
+
+function ResultForm({
+  value,
+  onChange,
+}: {
+  readonly value: ResultInput;
+  readonly onChange: (value: ResultInput) => void;
+}): ReactNode {
+  return (
+    <>
+      <Select
+        label="Outcome"
+        allowDeselect={false}
+        data={[
+          { value: String(Outcome.SUCCEEDED), label: "Succeeded" },
+          { value: String(Outcome.REJECTED), label: "Rejected (duplicates get the rejection)" },
+        ]}
+        value={String(value.outcome)}
+        onChange={(selected) =>
+          onChange({ ...value, outcome: selected === String(Outcome.REJECTED) ? Outcome.REJECTED : Outcome.SUCCEEDED })
+        }
+      />
+      <Textarea
+        label="Result for duplicates"
+        description="The result that the worker would have stored. It may be empty."
+        autosize
+        minRows={2}
+        maxRows={8}
+        disabled={value.file !== null}
+        value={value.text}
+        onChange={(event) => onChange({ ...value, text: event.currentTarget.value })}
+      />
+      <FileInput label="Or upload a file" clearable value={value.file} onChange={(file) => onChange({ ...value, file })} />
+      <TextInput
+        label="Content type"
+        placeholder="application/json"
+        maxLength={255}
+        value={value.contentType}
+        onChange={(event) => onChange({ ...value, contentType: event.currentTarget.value })}
+      />
+    </>
+  );
+}

@@ -1,0 +1,74 @@
+import { type Client, Code, ConnectError } from "@connectrpc/connect";
+import { changeMetadata } from "../api/change-metadata";
+import { FindingState, type TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
+
+export interface FindingsFilter {
+  readonly tenant: string;
+  readonly kind: string;
+  readonly consumer: string;
+}
+
+/** The maximum number of findings in one bulk action. */
+export const findingsMax = 2000;
+
+type Admin = Client<typeof TenantAdminService>;
+
+/** Fetches up to findingsMax open or assigned findings. `more` is true if the result was truncated. */
+export async function fetchUnresolved(
+  admin: Admin,
+  filter: FindingsFilter,
+  signal: AbortSignal,
+  progress: (found: number) => void,
+): Promise<{ readonly findings: readonly Finding[]; readonly more: boolean }> {
+  const findings: Finding[] = [];
+  let pageToken = "";
+  do {
+    const page = await admin.listFindings(
+      { ...filter, states: [FindingState.OPEN, FindingState.ASSIGNED], pageSize: 200, pageToken },
+      { signal },
+    );
+    findings.push(...page.findings);
+    progress(findings.length);
+    pageToken = page.nextPageToken;
+  } while (pageToken !== "" && findings.length < findingsMax);
+  return { findings: findings.slice(0, findingsMax), more: pageToken !== "" || findings.length > findingsMax };
+}
+
+export interface BulkResult {
+  readonly done: number;
+  readonly skipped: readonly Finding[];
+}
+
+/**
+ * Resolves the findings, skipping any that changed after they were loaded. `changeIds` maps each finding ID to an
+ * idempotency key, so that a retry is safe.
+ */
+export async function resolveAll(
+  admin: Admin,
+  tenant: string,
+  findings: readonly Finding[],
+  reason: string,
+  changeIds: ReadonlyMap<string, string>,
+  progress: (result: BulkResult) => void,
+): Promise<BulkResult> {
+  let result: BulkResult = { done: 0, skipped: [] };
+  for (const f of findings) {
+    const { id, assignee, version } = f;
+    try {
+      await admin.updateFinding({
+        tenant,
+        id,
+        state: FindingState.RESOLVED,
+        assignee,
+        change: changeMetadata(reason, version, changeIds.get(id) ?? ""),
+      });
+      result = { ...result, done: result.done + 1 };
+    } catch (err) {
+      const { code } = ConnectError.from(err);
+      if (code !== Code.FailedPrecondition && code !== Code.Aborted && code !== Code.NotFound) throw err;
+      result = { ...result, skipped: [...result.skipped, f] };
+    }
+    progress(result);
+  }
+  return result;
+}
