@@ -56,7 +56,10 @@ describe("refreshing", () => {
   test("leaves long lists alone", () => {
     const on = listRefreshOptions(5000);
     expect([on.refetchInterval(pages(maxAutoRefreshPages)), on.refetchOnWindowFocus(pages(1))]).toEqual([5000, true]);
-    expect([on.refetchInterval(pages(maxAutoRefreshPages + 1)), on.refetchOnReconnect(pages(maxAutoRefreshPages + 1))]).toEqual([false, false]);
+    expect([on.refetchInterval(pages(maxAutoRefreshPages + 1)), on.refetchOnReconnect(pages(maxAutoRefreshPages + 1))]).toEqual([
+      false,
+      false,
+    ]);
     expect(listRefreshOptions(0).refetchInterval(pages(1))).toBe(false);
   });
 });

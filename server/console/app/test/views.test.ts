@@ -8,7 +8,15 @@ import { toCsv, csvField, toJson } from "../src/audit/export";
 import { differences, draftOf, invalidFields, policyOf } from "../src/consumers/policy-draft";
 import { describeGuarantees } from "../src/consumers/policy-guarantees";
 import { toWindowRequest, settings, invalidSettings } from "../src/consumers/upstream-settings";
-import { toPlanRequest as ask, sliders, rateSteps, rateAt, defaultWorkload, stores, sliderLabels } from "../src/capacity/workload";
+import {
+  toPlanRequest as ask,
+  sliders,
+  rateSteps,
+  rateAt,
+  defaultWorkload,
+  stores,
+  sliderLabels,
+} from "../src/capacity/workload";
 import { KafkaOffsetReset, PlanStore, PlanWindowRequestSchema } from "../src/gen/warifu/v1/plan_pb";
 import { kindOf } from "../src/findings/kinds";
 import { AuditEntrySchema, ConsumerPolicySchema, KeySchema } from "../src/gen/warifu/v1/admin_pb";
@@ -142,11 +150,11 @@ test("kinds of findings have words, known or not", () => {
 });
 
 test("quotas are full by the tenth of a percent, and without limit not at all", () => {
-  expect([percentUsed({ used: 1n, limit: 0n }), percentUsed({ used: 1n, limit: 8n }), percentUsed({ used: 9n, limit: 8n })]).toEqual([
-    undefined,
-    12.5,
-    100,
-  ]);
+  expect([
+    percentUsed({ used: 1n, limit: 0n }),
+    percentUsed({ used: 1n, limit: 8n }),
+    percentUsed({ used: 9n, limit: 8n }),
+  ]).toEqual([undefined, 12.5, 100]);
 });
 
 describe("a plan of capacity", () => {
@@ -174,7 +182,9 @@ describe("a plan of capacity", () => {
       expect(
         Object.values(high).filter((v, i) => JSON.stringify(v, text) !== JSON.stringify(Object.values(low)[i], text)),
       ).toHaveLength(1);
-      expect(sliderLabels[name]({ ...defaultWorkload, [name]: max })).not.toBe(sliderLabels[name]({ ...defaultWorkload, [name]: 0 }));
+      expect(sliderLabels[name]({ ...defaultWorkload, [name]: max })).not.toBe(
+        sliderLabels[name]({ ...defaultWorkload, [name]: 0 }),
+      );
     }
     expect(stores.map((_, i) => ask({ ...defaultWorkload, store: i }, none).spare)).toEqual([0, 1, 1]);
   });
@@ -204,7 +214,10 @@ describe("what delivers events", () => {
   });
 
   test("what cannot be read is named", () => {
-    expect(invalidSettings(settings.webhook, { delays: "10s soon", attempts: "-1", initial: "1m" })).toEqual(["delays", "attempts"]);
+    expect(invalidSettings(settings.webhook, { delays: "10s soon", attempts: "-1", initial: "1m" })).toEqual([
+      "delays",
+      "attempts",
+    ]);
   });
 
   test("has no setting that the API does not know", () => {

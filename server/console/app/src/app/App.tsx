@@ -43,7 +43,8 @@ export function sessionOptions(queries: QueryClient) {
   const loadSession = async (): Promise<Session | null> => {
     const before = queries.getQueryData<Session | null>(sessionKey);
     const latest = await fetchSession();
-    if (before !== undefined && before !== null && (latest?.keyId !== before.keyId || latest.person !== before.person)) clearUserData(queries);
+    if (before !== undefined && before !== null && (latest?.keyId !== before.keyId || latest.person !== before.person))
+      clearUserData(queries);
     return latest;
   };
   return queryOptions({

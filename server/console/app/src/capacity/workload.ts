@@ -40,7 +40,17 @@ export interface Workload {
 
 type SliderName = Exclude<keyof Workload, "store">;
 
-export const defaultWorkload: Workload = { store: 0, peak: 60, factor: 3, duplicates: 10, retention: 4, result: 1, cores: 2, utilization: 60, spare: 1 };
+export const defaultWorkload: Workload = {
+  store: 0,
+  peak: 60,
+  factor: 3,
+  duplicates: 10,
+  retention: 4,
+  result: 1,
+  cores: 2,
+  utilization: 60,
+  spare: 1,
+};
 
 /** The sliders in display order. */
 export const sliders: readonly { readonly name: SliderName; readonly max: number }[] = [

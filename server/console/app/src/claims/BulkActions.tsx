@@ -55,7 +55,13 @@ export function BulkActions({ filter, selected, done }: BulkActionsProps): React
       ))}
       <Modal opened={action !== null} onClose={close} title={action === null ? "" : `${labels[action]} ${targetLabel}`}>
         {action !== null && (
-          <BulkForm action={action} filter={filter} claims={[...selected.values()]} close={close} onStart={() => setStarted(true)} />
+          <BulkForm
+            action={action}
+            filter={filter}
+            claims={[...selected.values()]}
+            close={close}
+            onStart={() => setStarted(true)}
+          />
         )}
       </Modal>
     </Group>
@@ -121,7 +127,8 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
       {stage === "counting" && error === null && <Text>Counting… {formatCount(found.matched)} so far.</Text>}
       {stage !== "counting" && (
         <Text>
-          {formatCount(found.matched)} claims of {filter.consumer === "" ? "several consumers" : <EscapedCode text={filter.consumer} />}
+          {formatCount(found.matched)} claims of{" "}
+          {filter.consumer === "" ? "several consumers" : <EscapedCode text={filter.consumer} />}
           {claims.length === 0 && <FilterSummary filter={filter} states={states} />}.
         </Text>
       )}
@@ -158,7 +165,11 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
           {stage === "running" && error === null ? "Stop" : "Close"}
         </Button>
         {stage === "confirming" && (
-          <Button color={action === "forget" ? "red" : "blue"} disabled={reason.trim() === "" || found.matched === 0} onClick={start}>
+          <Button
+            color={action === "forget" ? "red" : "blue"}
+            disabled={reason.trim() === "" || found.matched === 0}
+            onClick={start}
+          >
             {labels[action]}
           </Button>
         )}

@@ -30,7 +30,16 @@ export function claimKey(claim: { readonly consumer: string; readonly eventId: s
 const rowHeight = 40;
 
 /** A virtualized table. It renders only the visible rows, so long lists scroll as fast as short ones. */
-export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLoadMore, selected, onSelect, assigneeOf }: TableProps): ReactNode {
+export function ClaimsTable({
+  claims,
+  activeRow,
+  onActiveRowChange,
+  onOpen,
+  onLoadMore,
+  selected,
+  onSelect,
+  assigneeOf,
+}: TableProps): ReactNode {
   const frame = useRef<HTMLDivElement>(null);
   // eslint-disable-next-line react-hooks/incompatible-library -- the build does not use React Compiler
   const virtualizer = useVirtualizer({
@@ -54,7 +63,8 @@ export function ClaimsTable({ claims, activeRow, onActiveRowChange, onOpen, onLo
     const activeClaim = claims[activeRow];
     if (step !== 0) onActiveRowChange(Math.max(0, Math.min(claims.length - 1, activeRow + step)));
     else if (event.key === "Enter" && activeClaim !== undefined) onOpen(activeClaim);
-    else if (event.key === "x" && activeClaim !== undefined && onSelect !== undefined) onSelect(activeClaim, !selected.has(claimKey(activeClaim)));
+    else if (event.key === "x" && activeClaim !== undefined && onSelect !== undefined)
+      onSelect(activeClaim, !selected.has(claimKey(activeClaim)));
     else return;
     event.preventDefault();
   };

@@ -14,7 +14,14 @@ import { useAuth } from "../app/auth-context";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, type State } from "../gen/warifu/v1/claim_pb";
 import { formatCount } from "../format/bytes";
-import { assignmentOf, filterByAssignment, useAssignments, type AssignmentFilter, AssignmentFilterControl } from "./assignments";
+import {
+  assignmentOf,
+  filterByAssignment,
+  useAssignments,
+  type AssignmentFilter,
+  type AssignmentFilterProps,
+  AssignmentFilterControl,
+} from "./assignments";
 import { BulkActions } from "./BulkActions";
 import { ClaimDrawer, type ClaimId } from "./ClaimDrawer";
 import { toRequest, emptyFilter, type Filter, parseFilter, formatFilter } from "./filter";
@@ -66,7 +73,7 @@ export interface ClaimsViewProps {
   /** Overrides the filter's states. The in-doubt queue uses this. */
   readonly fixed?: readonly State[];
   /** If set, the view shows assignees and a control to filter by assignment. */
-  readonly queue?: { readonly assignment: AssignmentFilter; readonly onAssignmentChange: (assignment: AssignmentFilter) => void };
+  readonly queue?: AssignmentFilterProps;
   /** Invalid URL parameters. If not empty, the view shows a warning and hides the bulk actions. */
   readonly ignoredParams?: string;
 }

@@ -27,7 +27,11 @@ export function assignmentOf(byClaim: Assignments, claim: ClaimRecord): Assignme
   return claim.state === State.IN_DOUBT && found?.fence === claim.fence ? found : undefined;
 }
 
-export function filterByAssignment(claims: readonly ClaimRecord[], byClaim: Assignments, assignment: AssignmentFilter): readonly ClaimRecord[] {
+export function filterByAssignment(
+  claims: readonly ClaimRecord[],
+  byClaim: Assignments,
+  assignment: AssignmentFilter,
+): readonly ClaimRecord[] {
   if (assignment === "all") return claims;
   return claims.filter((claim) => (assignmentOf(byClaim, claim) !== undefined) === (assignment === "somebody"));
 }
@@ -40,7 +44,12 @@ export function useAssignments(enabled: boolean): { byClaim: Assignments; error:
   return { byClaim, error: query.error, loaded: enabled && data !== undefined, refetch: () => void query.refetch() };
 }
 
-export function AssignmentFilterControl({ assignment, onAssignmentChange }: { readonly assignment: AssignmentFilter; readonly onAssignmentChange: (assignment: AssignmentFilter) => void }): ReactNode {
+export interface AssignmentFilterProps {
+  readonly assignment: AssignmentFilter;
+  readonly onAssignmentChange: (assignment: AssignmentFilter) => void;
+}
+
+export function AssignmentFilterControl({ assignment, onAssignmentChange }: AssignmentFilterProps): ReactNode {
   return (
     <SegmentedControl
       aria-label="Assignment"
@@ -82,7 +91,9 @@ export function ClaimAssignee({ record, now }: { readonly record: ClaimRecord; r
           Assign…
         </Button>
       )}
-      {open !== null && <AssignDialog record={open} currentAssignee={assignment?.assignee ?? ""} close={() => setOpen(null)} done={refetch} />}
+      {open !== null && (
+        <AssignDialog record={open} currentAssignee={assignment?.assignee ?? ""} close={() => setOpen(null)} done={refetch} />
+      )}
     </Group>
   );
 }

@@ -16,7 +16,11 @@ export interface Tally {
 export const emptyTally: Tally = { matched: 0, changed: 0, skipped: 0 };
 
 /** Returns the states that both match the filter and allow the action. */
-export function statesFor(action: BulkActionName, filter: Filter, allowedStates: (action: BulkActionName) => readonly State[]): readonly State[] {
+export function statesFor(
+  action: BulkActionName,
+  filter: Filter,
+  allowedStates: (action: BulkActionName) => readonly State[],
+): readonly State[] {
   // Only completed claims have an outcome.
   const possible = allowedStates(action).filter((state) => filter.outcomes.length === 0 || state === State.COMPLETED);
   return filter.states.length === 0 ? possible : filter.states.filter((state) => possible.includes(state));

@@ -82,7 +82,10 @@ export function PolicyForm({ consumer, onSaved }: PolicyFormProps): ReactNode {
             key={name}
             label={fields[name][0]}
             placeholder={fields[name][1]}
-            error={invalid.has(name) && (durationFields.some((l) => l === name) ? "Enter a duration, such as 36h" : "Enter a whole number")}
+            error={
+              invalid.has(name) &&
+              (durationFields.some((l) => l === name) ? "Enter a duration, such as 36h" : "Enter a whole number")
+            }
             value={draft[name]}
             onChange={(event) => set(name, event.currentTarget.value)}
           />
@@ -242,7 +245,8 @@ function Impact({ impact }: { readonly impact: Consequence }): ReactNode {
   return (
     <Alert title="Impact on stored claims">
       <Text size="sm">
-        {formatCount(impact.retainedKeys)} retained claims, {formatCount(impact.liveLeases)} active leases, {formatCount(impact.inDoubt)} in doubt.
+        {formatCount(impact.retainedKeys)} retained claims, {formatCount(impact.liveLeases)} active leases,{" "}
+        {formatCount(impact.inDoubt)} in doubt.
       </Text>
       {impact.notes.map((note) => (
         <Text size="sm" key={note}>

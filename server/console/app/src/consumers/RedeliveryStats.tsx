@@ -29,8 +29,8 @@ export function RedeliveryStats({ consumer }: { readonly consumer: string }): Re
       <Alert color={color} title={title}>
         <Text size="sm">{r.why}</Text>
         <Text size="sm">
-          Current: window {formatDuration(r.window)}, retention {formatDuration(r.retention)}. Recommended: {formatDuration(r.recommendedWindow)}{" "}
-          and {formatDuration(r.recommendedRetention)}.
+          Current: window {formatDuration(r.window)}, retention {formatDuration(r.retention)}. Recommended:{" "}
+          {formatDuration(r.recommendedWindow)} and {formatDuration(r.recommendedRetention)}.
         </Text>
         {r.notes.map((note) => (
           <Text size="sm" key={note}>
@@ -52,8 +52,9 @@ function Histogram({ stats }: { readonly stats: Redeliveries }): ReactNode {
   return (
     <>
       <Text size="sm">
-        {formatCount(stats.total)} duplicates: half within {formatDuration(stats.p50)}, 99 % within {formatDuration(stats.p99)}, the oldest after{" "}
-        {formatDuration(stats.oldest)}. {stats.afterWindow > 0n && `${formatCount(stats.afterWindow)} came after the window. `}
+        {formatCount(stats.total)} duplicates: half within {formatDuration(stats.p50)}, 99 % within {formatDuration(stats.p99)},
+        the oldest after {formatDuration(stats.oldest)}.{" "}
+        {stats.afterWindow > 0n && `${formatCount(stats.afterWindow)} came after the window. `}
         {stats.tooOld > 0n && `${formatCount(stats.tooOld)} were TOO_OLD. `}
         {!stats.shared && "These figures cover one server since it started."}
       </Text>

@@ -73,7 +73,8 @@ function Resolve({ findings, more, close, done }: ResolveProps): ReactNode {
       if (skipped.length === 0) close();
     },
   });
-  if (mutation.data !== undefined && mutation.data.skipped.length > 0) return <SkippedDialog resolved={mutation.data} close={close} />;
+  if (mutation.data !== undefined && mutation.data.skipped.length > 0)
+    return <SkippedDialog resolved={mutation.data} close={close} />;
   const handled = progress.done + progress.skipped.length;
   return (
     <ChangeForm

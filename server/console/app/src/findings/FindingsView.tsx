@@ -72,19 +72,18 @@ export function FindingsView({ status, kind, consumer, onFilter }: FindingsViewP
       intro="Issues that need an operator, such as events that ran twice, conflicting results and late redeliveries."
     >
       <Group gap="xs">
-        <SegmentedControl
-          aria-label="Status"
-          data={statusLabels}
-          value={status}
-          onChange={(s) => onFilter(s, kind, consumer)}
-        />
+        <SegmentedControl aria-label="Status" data={statusLabels} value={status} onChange={(s) => onFilter(s, kind, consumer)} />
         <ConsumerFilter key={consumer} consumer={consumer} onConsumer={(c) => onFilter(status, kind, c)} />
         {kind !== "" && (
           <Button variant="default" onClick={() => onFilter(status, "", consumer)}>
-            Kind:&nbsp;<EscapedText text={kindOf(kind).label} />&nbsp;×
+            Kind:&nbsp;
+            <EscapedText text={kindOf(kind).label} />
+            &nbsp;×
           </Button>
         )}
-        {selected.size > 0 && <Button onClick={() => setBulkTarget([...selected.values()])}>Resolve {selected.size} selected…</Button>}
+        {selected.size > 0 && (
+          <Button onClick={() => setBulkTarget([...selected.values()])}>Resolve {selected.size} selected…</Button>
+        )}
         {selected.size === 0 && status === "open" && findings.length > 0 && (
           <Button variant="default" onClick={() => setBulkTarget({ tenant, kind, consumer })}>
             Resolve all that match…
@@ -106,7 +105,9 @@ export function FindingsView({ status, kind, consumer, onFilter }: FindingsViewP
           ))}
         </DataTable>
       </PagedList>
-      {open !== null && <UpdateFinding finding={open.finding} action={open.action} close={close} done={() => deselect([open.finding.id])} />}
+      {open !== null && (
+        <UpdateFinding finding={open.finding} action={open.action} close={close} done={() => deselect([open.finding.id])} />
+      )}
       {bulkTarget !== null && <BulkResolveDialog target={bulkTarget} close={close} done={deselect} />}
     </Page>
   );

@@ -23,7 +23,9 @@ export function History({ history, now }: { readonly history: EventHistory; read
           A server version that keeps no history wrote this record. Earlier attempts, callers and operator actions are unknown.
         </Notice>
       )}
-      {history.truncated && <Notice title="Truncated history">This event has too many entries to keep, so some were dropped.</Notice>}
+      {history.truncated && (
+        <Notice title="Truncated history">This event has too many entries to keep, so some were dropped.</Notice>
+      )}
       <ol className={classes["timeline"]} aria-label="Timeline">
         {history.entries.map((entry, i) => {
           const { title, badge, color, note } = stepOf(history.entries, i);
@@ -73,8 +75,8 @@ export function DroppedNotice({ until }: { readonly until: Timestamp | undefined
   if (until === undefined) return null;
   return (
     <Notice title="Some deliveries may be missing">
-      This tenant reached its history limit, so duplicates and rejections up to {formatTimestamp(until, zone)} may be missing. Attempts
-      and operator actions are not affected.
+      This tenant reached its history limit, so duplicates and rejections up to {formatTimestamp(until, zone)} may be missing.
+      Attempts and operator actions are not affected.
     </Notice>
   );
 }
@@ -112,7 +114,9 @@ function Facts({ entry: { kind, time } }: { readonly entry: HistoryEntry }): Rea
           {fence !== 0n && <Fact name="Fencing token">{String(fence)}</Fact>}
           {time !== undefined && endTime !== undefined && (
             <Fact name="Duration">
-              <span title={`Ended ${formatTimestamp(endTime, zone)}`}>{formatMillis(Math.max(0, toMillis(endTime) - toMillis(time)))}</span>
+              <span title={`Ended ${formatTimestamp(endTime, zone)}`}>
+                {formatMillis(Math.max(0, toMillis(endTime) - toMillis(time)))}
+              </span>
             </Fact>
           )}
         </>

@@ -138,7 +138,8 @@ export function RotateKey({ apiKey: key, close }: { readonly apiKey: Key; readon
   const changeId = useChangeId();
   const [overlap, setOverlap] = useState("86400");
   const overlapLabel = overlaps.find((o) => o.value === overlap)?.label ?? "";
-  if (rotate.data !== undefined) return <SecretDialog secret={rotate.data.secret} note={`The old key ${overlapLabel}.`} close={close} />;
+  if (rotate.data !== undefined)
+    return <SecretDialog secret={rotate.data.secret} note={`The old key ${overlapLabel}.`} close={close} />;
   const submit = (reason: string): void =>
     rotate.mutate({
       tenant,
@@ -173,7 +174,8 @@ export function RevokeKey({ apiKey: key, close }: { readonly apiKey: Key; readon
   const revoke = useMutation(TenantAdminService.method.revokeKey, { onSuccess: close });
   const changeId = useChangeId();
   const [typed, setTyped] = useState("");
-  const submit = (reason: string): void => revoke.mutate({ tenant, id: key.id, change: changeMetadata(reason, key.version, changeId(reason)) });
+  const submit = (reason: string): void =>
+    revoke.mutate({ tenant, id: key.id, change: changeMetadata(reason, key.version, changeId(reason)) });
   return (
     <ChangeForm
       title={`Revoke ${key.id}`}

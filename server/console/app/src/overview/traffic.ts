@@ -3,7 +3,7 @@ import { formatCount } from "../format/bytes";
 import { toMillis } from "../format/time";
 
 /** One series of a chart. */
-export interface Series {
+interface Series {
   readonly key: string;
   readonly label: string;
   readonly color: string;

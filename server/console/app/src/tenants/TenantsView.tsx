@@ -120,7 +120,12 @@ function Create({ close }: { readonly close: () => void }): ReactNode {
       busy={create.isPending}
       ready={name !== ""}
       submit={(reason) =>
-        create.mutate({ name, note, strictConsumers: strict, change: changeMetadata(reason, 0n, changeId([reason, name, note, strict])) })
+        create.mutate({
+          name,
+          note,
+          strictConsumers: strict,
+          change: changeMetadata(reason, 0n, changeId([reason, name, note, strict])),
+        })
       }
       close={close}
     >
@@ -133,11 +138,7 @@ function Create({ close }: { readonly close: () => void }): ReactNode {
         onChange={(event) => setName(event.currentTarget.value)}
       />
       <TextInput label="Note" maxLength={500} value={note} onChange={(event) => setNote(event.currentTarget.value)} />
-      <Switch
-        label="Reject undeclared consumers"
-        checked={strict}
-        onChange={(event) => setStrict(event.currentTarget.checked)}
-      />
+      <Switch label="Reject undeclared consumers" checked={strict} onChange={(event) => setStrict(event.currentTarget.checked)} />
     </ChangeForm>
   );
 }
