@@ -137,8 +137,8 @@ func (j *job) do(ctx context.Context) (s measure.Sample, err error) {
 		return s, fmt.Errorf("unknown role %q", j.Role)
 	}
 	if j.Profile != "" {
-		f, err := os.Create(j.Profile)
-		if err != nil {
+		var f *os.File
+		if f, err = os.Create(j.Profile); err != nil {
 			return s, fmt.Errorf("profile: %w", err)
 		}
 		if err := pprof.StartCPUProfile(f); err != nil {
