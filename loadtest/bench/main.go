@@ -75,6 +75,7 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.StringVar(&o.baseline, "baseline", "", "warifu binary that the regression experiments compare with (default: the measured one)")
 	flags.StringVar(&o.binary, "binary", "", "warifu binary to measure (default: built from this checkout)")
 	flags.StringVar(&o.server, "server-flags", "", "extra flags for every warifu server, separated by spaces")
+	flags.String("tools", "", "deprecated and ignored")
 	flags.BoolVar(&o.quick, "quick", false, "run one short round with small stores, to check the setup")
 	flags.StringVar(&o.profile, "profile", "", "directory for CPU profiles, named EXPERIMENT-SIDE-ROUND.{client,server}.pprof")
 	flags.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores, on the disk to measure")
