@@ -4,9 +4,9 @@ import "context"
 
 type inlineKey struct{}
 
-// AllowInline marks the calls of a caller that does not need them to return when its
-// context ends, because its own client enforces the deadline. When nothing else is
-// queued, such a call may run on the caller's goroutine all the way to the disk.
+// AllowInline lets an idle store write to disk on the caller's goroutine, which saves a handoff.
+// Such a call may not return promptly when ctx is done, so use it only if the remote client
+// enforces the deadline.
 func AllowInline(ctx context.Context) context.Context {
 	return context.WithValue(ctx, inlineKey{}, true)
 }

@@ -83,9 +83,9 @@ type Store interface {
 	// event ID byte for byte. Bodies are not loaded.
 	List(ctx context.Context, l List) (Page, error)
 
-	// Scan calls each for every key that was written before the scan and not deleted since, in any
-	// order. It stops at the first error from each and returns it. The Bloom filter is rebuilt with
-	// it.
+	// Scan passes to the callback, in any order, every key that was written before the scan and not
+	// deleted since. It stops at the callback's first error and returns it. The Bloom filter is
+	// rebuilt with it.
 	Scan(ctx context.Context, each func(claim.Key) error) error
 
 	// Tally counts one page of a tenant's records, in any order, without loading result bodies. Sum
@@ -138,8 +138,8 @@ type Swept struct {
 	Now claim.Time
 	// OldestDue is the earliest expiry among the due records, or 0 if there are none.
 	OldestDue claim.Time
-	// OldestExpired is the earliest expiry among candidates left behind because
-	// their grace has not passed; 0 when none was seen.
+	// OldestExpired is the earliest expiry among the records that were kept because they are still
+	// within the grace period, or 0 if none was seen.
 	OldestExpired claim.Time
 }
 
@@ -151,9 +151,9 @@ type LapseStep struct {
 	Shard  int    // 0 ≤ Shard < Stats.Shards
 	Cursor []byte // nil at first, then the previous Lapses.Cursor
 	Limit  int    // candidates to examine; 1–LapseLimitMax
-	// After skips leases that expired before it, so that a pass can start where the previous one
-	// ended. Such a pass may miss records that were written late or while the clock stepped back.
-	// An occasional pass with After 0 finds them.
+	// After, unless 0, skips leases that expired before it, so that a pass can start where the
+	// previous one ended. Such a pass may miss records that were written late or while the clock
+	// stepped back. An occasional pass with After 0 finds them.
 	After claim.Time
 }
 
@@ -240,7 +240,7 @@ type TalliedRecord struct {
 	Counts    Counts
 }
 
-// Add counts a record of the given size as it is at t.Now. t.Counts must not be nil.
+// Add counts a record of the given size, in its effective state at t.Now. t.Counts must not be nil.
 func (t *Tallied) Add(r *claim.Record, bytes int64) {
 	one := TalliedRecord{Consumer: r.Key.Consumer, ClaimedAt: r.ClaimedAt, ExpiresAt: r.ExpiresAt}
 	one.Counts.Count(r, t.Now, bytes)

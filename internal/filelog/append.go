@@ -241,7 +241,8 @@ func isDiskFull(err error) bool {
 }
 
 // fullOrBroken returns ErrFull for a full disk, and marks the log as broken for any other error.
-// l.files is held.
+// Appends continue after ErrFull, so the caller must have undone any partial write. l.files is
+// held.
 func (l *Log) fullOrBroken(err error) error {
 	if !isDiskFull(err) {
 		return l.markBroken(err)

@@ -69,7 +69,8 @@ type Batch struct {
 	Oldest int64
 }
 
-// Config configures a [Log]. Meanwhile and the fields that have a default are optional.
+// Config configures a [Log]. All fields are required, except those with a default and
+// [Config.Meanwhile].
 type Config struct {
 	// Dir is the log's directory. New creates it if needed, but its parent must exist. Put
 	// it on a persistent volume.

@@ -116,8 +116,9 @@ func (l *Log) recoverSegment(first Cursor, data []byte, last bool) (segment, err
 	return segment{header: s.header, size: s.size, next: s.next, oldest: oldest}, nil
 }
 
-// reopen durably truncates the last file to keep and makes it active. It also rewrites keep,
-// because an earlier failed sync may have left pages that are marked clean but are not on disk.
+// reopen durably truncates the last file to its valid bytes and makes it active. It also rewrites
+// those bytes, because an earlier failed sync may have left pages that are marked clean but are not
+// on disk.
 func (l *Log) reopen(first Cursor, keep []byte, torn int64) error {
 	f, err := l.fs.Open(l.path(first))
 	if err != nil {

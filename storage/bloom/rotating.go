@@ -86,9 +86,9 @@ func (r *rotating) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// build fills a new generation from a scan. The generation is consulted from
-// the start. If the store's estimate was missing or too low, the scan has
-// counted the keys, and a second one fills a generation of the right size.
+// build fills a new generation from a scan, and lookups use it meanwhile. If the store's record
+// estimate was missing or too low, build scans again into a generation sized from the first scan's
+// count.
 func (r *rotating) build(ctx context.Context) error {
 	stats, err := r.cfg.Store.Stats(ctx)
 	if err != nil {

@@ -240,8 +240,8 @@ func (r *Record) AtCap() bool {
 	return r.Policy.AttemptsMax > 0 && r.Attempt >= r.Policy.AttemptsMax
 }
 
-// EndsInDoubt reports whether the end of the record's lease leaves it in doubt,
-// and not free for another attempt.
+// EndsInDoubt reports whether the record will be in doubt when its lease expires, rather than
+// available to another attempt.
 func (r *Record) EndsInDoubt() bool {
 	return r.State == InProgress && (r.Policy.Hold || r.AtCap())
 }

@@ -13,8 +13,8 @@ func FreshDated(r *Request, now, dated Time, floor Fence) Record {
 	return rec
 }
 
-// extendExpiryDated is extendExpiry for a write timestamped with dated. The first claim may predate
-// the jump, so a postdated write also restarts the retention.
+// extendExpiryDated is extendExpiry for a write timestamped with dated. If dated is later than now,
+// it also restarts the retention, because the first claim may predate the jump.
 func (r *Record) extendExpiryDated(now, dated Time) {
 	r.extendExpiry(dated)
 	if dated > now {

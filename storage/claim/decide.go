@@ -42,14 +42,14 @@ type Request struct {
 	Restored Time
 	Lease    time.Duration
 	Policy   Policy // the current policy, which a first claim copies to the record
-	// AcceptNoCommonScheme is the consumer's policy for digests that share no
-	// scheme with the stored ones; by default they are a mismatch.
+	// AcceptNoCommonScheme accepts digests that share no scheme with the stored ones. By default
+	// they are a mismatch.
 	AcceptNoCommonScheme bool
 	// Sliding makes a duplicate extend the record's expiry. It comes from the current policy and
 	// not from the record, because keeping a record longer is always safe.
 	Sliding bool
-	// Record is the outcome of a one-shot claim: it is stored with the grant,
-	// in one write.
+	// Record, if set, makes this a one-shot claim: a single write grants the claim and completes it
+	// with this result.
 	Record *Completion
 	// Caller is stored in the record's history with a grant.
 	Caller Caller

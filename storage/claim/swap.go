@@ -42,12 +42,12 @@ type Swap struct {
 	// keeps both valid, so a driver need not recompute them.
 	From    State
 	Digests []Digest
-	// History replaces the record's in BeginAnew, TakeOver and the admin verbs.
+	// History is the record's new history, if Kind.SetsHistory is true.
 	History []byte
 }
 
-// NewSwap returns the swap of kind on the record that was read. req may be nil
-// where the kind needs none.
+// NewSwap returns a swap that expects rec's fence and version. req may be nil if the kind does not
+// use Swap.Request.
 func NewSwap(kind SwapKind, rec *Record, req *Request) Swap {
 	s := Swap{
 		Kind: kind, Key: rec.Key, Fence: rec.Fence, Version: rec.Version, Request: req,

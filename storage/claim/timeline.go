@@ -27,7 +27,8 @@ type Timeline struct {
 	Entries []Entry // oldest first
 	// Truncated means that entries were dropped to stay within the limits.
 	Truncated bool
-	// Partial means that a server that keeps no history wrote the record.
+	// Partial means that entries may be missing, because the stored history is absent or
+	// unreadable, or an older server did not update it.
 	Partial bool
 }
 
@@ -45,7 +46,7 @@ type Entry struct {
 	Status    AttemptStatus
 	EndedAt   Time
 
-	// These describe an action.
+	// These describe an operator's action.
 	Actor, Reason string
 }
 
@@ -90,7 +91,7 @@ func (r *Record) attemptEnd(now Time) (AttemptStatus, Time) {
 // historyAfterGrant returns the history of rec once req has replaced its attempt.
 func historyAfterGrant(rec *Record, req *Request) []byte {
 	if rec.History == nil && req.Caller == (Caller{}) {
-		return nil // the program that uses the store keeps no history
+		return nil // without caller information, no history is kept
 	}
 	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // only an ended attempt is replaced
 }

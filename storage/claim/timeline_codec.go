@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// Record.History has this stored form, which may only grow by a new version:
+// Record.History has this stored format. Any change requires a new version.
 //
 //	version, flags, checksum of the latest attempt ID (4 bytes), its caller, entries...
 //
-// A server of an earlier release grants without updating the history. The checksum
-// shows that the caller is then not the latest attempt's.
+// Older servers grant claims without updating the history. A checksum mismatch reveals this, and
+// means that the stored caller belongs to an earlier attempt.
 const historyVersion = 1
 
 const (
@@ -55,7 +55,7 @@ func encodeHistory(t Timeline, latest AttemptID, caller *Caller) []byte {
 		for i := range t.Entries {
 			b = appendEntry(b, &t.Entries[i])
 		}
-		// The latest attempt may add one entry that is not stored.
+		// Leave space for the latest attempt, whose entry Record.Timeline adds when decoding.
 		if len(b) <= HistoryBytesMax && len(t.Entries) < TimelineEntriesMax {
 			return b
 		}

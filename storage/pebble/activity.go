@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Activity rows are checksummed like the registry's and sort after them, so older
-// binaries keep and verify them.
+// Activity rows lie at the end of the registry's key range and use its checksums. Older binaries
+// therefore preserve and verify them.
 var activityLower = namedKey(tagActivity, "")
 
 // activityKeyPrefixLen is the length of an activity key's prefix and tenant.
@@ -29,8 +29,8 @@ type activityStore struct{ *Store }
 // Activity returns the store's activity rows. It lives as long as the store.
 func (s *Store) Activity() activity.Store { return activityStore{s} }
 
-// exclusive runs do while no other call changes activity rows. It then waits until
-// everything that do saw or wrote is durable.
+// exclusive calls fn under the activity lock, and then waits until all data that fn read or wrote
+// is durable.
 func (s activityStore) exclusive(ctx context.Context, do func() error) error {
 	end, err := s.acquire(ctx, s.activityLock)
 	if err != nil {
@@ -142,7 +142,8 @@ func (s activityStore) Purge(ctx context.Context, tenant claim.TenantID) (delete
 	return deleted, nil
 }
 
-// commitBuilt queues operations that were encoded outside Store.mu, which claims need.
+// commitBuilt applies b under Store.mu. Callers fill b beforehand, so that encoding does not block
+// claims.
 func (s activityStore) commitBuilt(ctx context.Context, b *builder) error {
 	if err := s.lockToWrite(ctx); err != nil {
 		b.discard()

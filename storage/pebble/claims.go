@@ -63,7 +63,7 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 		if len(ks.values[i]) > 0 {
 			continue
 		}
-		s.filter.add(ks.hashes[i]) // a rebuild may have begun since the filter's test
+		s.filter.add(ks.hashes[i]) // a filter rebuild may have started since the lookup
 		s.insert(b, ks.key(i), &reqs[i], &found[i], at)
 	}
 	absent := 0

@@ -33,8 +33,8 @@ func (c *clock) read() storetime.Reading { return c.Observe(claim.FromTime(c.wal
 
 var _ storetime.Keeper = (*Store)(nil)
 
-// resumeClock continues from the last commit. Downtime and a wrong clock look the
-// same, so a long gap is suspect at first.
+// resumeClock continues store time from the last commit. Downtime cannot be distinguished from a
+// clock jump, so the clock is suspect at first after a long gap.
 func (s *Store) resumeClock(last claim.Time) {
 	steady := storetime.StartSteadyMin
 	if s.loadJumpMarker() {

@@ -121,7 +121,7 @@ func isUnfinished(value []byte) bool {
 // hasSeparateBody reports whether the record's result body is stored under a body key.
 func hasSeparateBody(value []byte) bool { return len(value) > 1 && value[1]&flagBodySeparate != 0 }
 
-// isFirstVersion reports whether value is a record that replaced no other.
+// isFirstVersion reports whether the encoded record has not been updated since its insert.
 func isFirstVersion(value []byte) bool {
 	version, _ := binary.Varint(value[min(versionOffset, len(value)):])
 	return version == 1

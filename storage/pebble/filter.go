@@ -82,8 +82,8 @@ func (f *filter) install(b *blockedBloom, capacity, count, delta int64) {
 
 func (f *filter) ready() bool { return f.current != nil }
 
-// testAndAdd adds a key by its hash and reports whether it may have been there before,
-// and whether a negative is due for an audit.
+// testAndAdd adds a key's hash and reports whether the key may already have been in the filter. If
+// audit is true, the caller must verify the negative result with a read.
 func (f *filter) testAndAdd(hash uint64) (seen, audit bool) {
 	if seen = f.current.add(hash); seen {
 		return true, false
@@ -229,7 +229,7 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 // filterCapacity returns the capacity for a store with this many keys. Each rebuild reads every
 // key, so a small filter grows fourfold. A large one gets 2 bytes per stored key.
 func filterCapacity(keys int64) int64 {
-	const small = 16 << 20 // 20 MiB
+	const small = 16 << 20 // keys; their filter takes 20 MiB
 	return max(keys*8/5, min(keys*4, small))
 }
 

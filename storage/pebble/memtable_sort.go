@@ -32,7 +32,7 @@ func (m *memtable) sort(items []sortItem, shared int) {
 	}
 }
 
-// sortEqual sorts operations whose keys have more than shared bytes in common.
+// sortEqual sorts items whose prefix fields, taken at key offset shared, are equal.
 func (m *memtable) sortEqual(items []sortItem, shared int) {
 	more := shared
 	if len(items) > plainSortMax {

@@ -66,15 +66,15 @@ func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bo
 	return v, nil
 }
 
-// Most views read one page, so they sort only the first keys of the memtables.
-// Each further window costs another pass over them.
+// Memtables are unsorted, and most views read only one page. A view therefore sorts a growing
+// window of keys at a time. Each window costs one pass over the memtables.
 const (
 	windowMin    = 2048
 	windowGrowth = 16
 )
 
-// newestOps returns the last operation on each of the first limit keys of a
-// range, in its order, and the rest of the range if that has more keys.
+// newestOps returns, in span's order, the newest operation on each of its first limit keys. If span
+// has more keys, rest is the remaining range.
 func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRange, more bool) {
 	type numbered struct {
 		raw, key []byte

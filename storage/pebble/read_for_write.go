@@ -15,15 +15,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// loadTries is how often a write reads the engine without the lock. Its last
-// try holds the lock, so that frequent flushes cannot starve it.
+// loadTries is how many times a write reads the engine without Store.mu. It then reads once more
+// under the lock, so that frequent flushes cannot starve it.
 const loadTries = 3
 
 // lockAndLoad takes Store.mu for a write and fills ks.values and ks.bodies. With useFilter, it
 // skips keys that the Bloom filter rules out. After an error the lock is not held.
 //
 // To avoid disk reads under the lock, it releases the lock to read the engine, and then checks the
-// memtables for newer writes. If a flush finished in between, it starts over.
+// memtables for newer writes. A flush that finished in between may have removed such writes from
+// the memtables, so it then starts over.
 func (s *Store) lockAndLoad(ctx context.Context, ks *keyset, useFilter bool) (err error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return err
@@ -64,8 +65,8 @@ func (s *Store) lockAndLoad(ctx context.Context, ks *keyset, useFilter bool) (er
 	return err
 }
 
-// lookUp takes each key's value from memory and lists the other keys in
-// ks.engine. Store.mu is held.
+// lookUp fills ks.values from the memtables, and lists the keys that they lack in ks.engine.
+// Store.mu is held.
 func (s *Store) lookUp(ks *keyset) {
 	ks.engine, ks.audits = ks.engine[:0], ks.audits[:0]
 	clear(ks.bodies)
@@ -101,7 +102,8 @@ func (s *Store) lookUpFiltered(ks *keyset) error {
 	return nil
 }
 
-// refresh replaces loaded values with those written since. Store.mu is held.
+// refresh updates ks.values with the writes that occurred during the unlocked read, and checks the
+// filter's audited negatives. Store.mu is held.
 func (s *Store) refresh(ks *keyset) error {
 	for _, i := range ks.audits {
 		if len(ks.values[i]) > 0 && s.memtableValue(ks.hashes[i], ks.key(i)) == nil {

@@ -73,8 +73,8 @@ func (s registryStore) read(key []byte) ([]byte, error) {
 	return payload, s.wrapError("read the registry", err)
 }
 
-// each calls do with the keys and payloads of a range in order, until it
-// returns false. The payload is valid during the call.
+// each visits the keys and payloads of a range in order, until the callback returns false. The
+// payload is valid only during the callback.
 func (s registryStore) each(ctx context.Context, lower, upper []byte, do func(key, payload []byte) (bool, error)) (err error) {
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {

@@ -185,8 +185,8 @@ type Store struct {
 
 var _ storage.Store = (*Store)(nil)
 
-// Run maintains the Bloom filter and monitors the disk. It returns nil when ctx is done, or an
-// error if the store must no longer be used.
+// Run loads the lease index, maintains the Bloom filter and monitors the disk. It returns nil when
+// ctx is done, or an error if the store must no longer be used.
 func (s *Store) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -76,7 +76,7 @@ func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, err
 	if err != nil {
 		return storage.Swept{}, err
 	}
-	if c == nil { // a dry run
+	if c == nil { // nothing was written
 		return out, nil
 	}
 	return out, s.waitDurable(ctx, c)
@@ -208,7 +208,8 @@ func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error
 	return nil
 }
 
-// oldestMemtable returns the next memtable to be flushed. Store.mu is held.
+// oldestMemtable returns the next memtable to be flushed. If two calls return the same one, all
+// writes between them are still in the memtables. Store.mu is held.
 func (s *Store) oldestMemtable() *memtable {
 	if f := &s.mu.memtables; len(f.frozen) > 0 {
 		return f.frozen[0]
@@ -235,7 +236,7 @@ func (s *Store) refreshCandidates(cand *candidates) (err error) {
 }
 
 // sweepDelete deletes the candidates that are still due, and the consumed index entries. It returns
-// a nil commit for a dry run.
+// a nil commit if it wrote nothing, as in a dry run.
 func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.Swept) (*commit, error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err
@@ -257,7 +258,7 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 		b.discard()
 		return nil, nil
 	}
-	// No later flush adds an entry to this range, because all unflushed records expire after it.
+	// No later flush adds an entry to this range, because all unflushed records expire later.
 	if cand.consumedTo != nil {
 		b.deleteRange(cand.consumedFrom, cand.consumedTo)
 	}

@@ -108,8 +108,8 @@ func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	return n, closer.Close()
 }
 
-// walkTenant calls onStart, and then each for up to step.Limit records or until each returns stop.
-// It returns the next step's cursor, or nil after the tenant's last record.
+// walkTenant calls onStart, and then visits up to step.Limit records, or fewer if the callback
+// stops it. It returns the next step's cursor, or nil after the tenant's last record.
 func (s *Store) walkTenant(ctx context.Context, action string, step storage.TenantStep,
 	each func(v *view) (stop bool, err error), onStart func(),
 ) (cursor []byte, err error) {

@@ -33,8 +33,8 @@ const (
 	// sparesMax is how many flushed segments are kept for reuse. One flush frees several, and a new
 	// segment must be filled with zeros.
 	sparesMax = sealedMax + 1
-	// zeroChunk is how much of a new segment is filled and synced at once, so
-	// that commits do not wait behind all of it.
+	// zeroChunk is how many bytes of a new segment are zeroed between syncs. One large sync would
+	// delay commits.
 	zeroChunk = 4 << 20
 	// zeroWrite is the size of each write of zeros. Linux sizes page cache folios by the write that
 	// creates them, and large folios slow down every later sync.

@@ -26,8 +26,8 @@ func (l Lease) Taken(name, owner string, ttl time.Duration, now claim.Time) (Lea
 	return l, true
 }
 
-// EndLeases ends every live lease and keeps its cursor. After store time has moved
-// back, the lease of a stopped server would otherwise last for the length of the jump.
+// EndLeases releases every live lease and keeps its cursor. Call it after moving store time back,
+// or a stopped server's leases would be extended by the size of the jump.
 func EndLeases(ctx context.Context, r Registry) error {
 	all, err := r.Leases(ctx)
 	if err != nil {

@@ -164,11 +164,11 @@ func (p *Prepared) Labels() []string {
 	return labels
 }
 
-// World is the stored state that Plan needs. The driver must exclude other writers from reading it
-// until the commit.
+// World is the stored state that Plan needs. The driver must block other writers between reading
+// this state and committing.
 type World struct {
 	Rows       map[Ref]Stored // tombstones included
-	Holders    map[string]Ref // the row that currently has each label
+	Holders    map[string]Ref // maps a tenant name to the row that has it
 	LastTenant claim.TenantID
 	// Proof is the result of an earlier Apply of this change, if its audit entry exists.
 	Proof *Applied

@@ -20,8 +20,8 @@ type batchMethod[I any] struct {
 	call           func(context.Context, []I) ([]storage.Found, error)
 }
 
-// runBatch encrypts the items' results, calls the inner store and decrypts the returned records.
-// Items that sealAll fails are not sent.
+// runBatch encrypts the items' results, calls the inner store and decrypts the returned records. It
+// does not send the items that sealAll rejects.
 func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I]) ([]storage.Found, error) {
 	send, stored, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, binding) {
 		c, b := k.completion(&items[i])
@@ -142,5 +142,5 @@ func keyUnavailable(action string, err error) error {
 	if errors.Is(err, storage.ErrUnavailable) {
 		return fmt.Errorf("%s: %w", action, err)
 	}
-	return fmt.Errorf("%s: %w (%v)", action, storage.ErrUnavailable, err) //nolint:errorlint // the cause's sentinel could contradict the item's
+	return fmt.Errorf("%s: %w (%v)", action, storage.ErrUnavailable, err) //nolint:errorlint // err may match a sentinel that contradicts ErrUnavailable
 }

@@ -99,7 +99,8 @@ func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Comp
 	return &c
 }
 
-// withoutKey returns the stored form of a completion that cannot be encrypted.
+// withoutKey returns the stored form of a completion that cannot be encrypted. It drops the digest
+// too, because a plaintext digest could reveal a short body.
 func withoutKey(c *claim.Completion) *claim.Completion {
 	w := c.Without(claim.Unreadable)
 	w.ContentType, w.Sum = escape(c.ContentType), [32]byte{}

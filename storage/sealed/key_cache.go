@@ -103,8 +103,8 @@ func (r *Ring) Update(c registry.Changes) {
 	}
 }
 
-// merge installs a new snapshot at revision known, which a full load may raise. restored discards
-// the old snapshot. The caller holds r.mu.
+// merge applies c to the cache. revision is the new snapshot's revision, unless c is a newer full
+// load. If restored is true, the old snapshot is discarded. The caller holds r.mu.
 func (r *Ring) merge(c registry.Changes, known registry.Revision, restored bool) {
 	old, next := r.cache.Load(), newSnapshot()
 	if restored {

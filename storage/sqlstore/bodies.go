@@ -24,7 +24,7 @@ func (s *Store) fillRecords(ctx context.Context, k *keyArrays, f *batchResults, 
 		}
 	}
 	if err := s.fillBodies(ctx, k, f, key); err != nil {
-		sentinel = fmt.Errorf("%w: read a result: %v", sentinel, err) //nolint:errorlint // the cause's sentinel could contradict the item's
+		sentinel = fmt.Errorf("%w: read a result: %v", sentinel, err) //nolint:errorlint // err may match a contradictory sentinel
 	}
 	for i, size := range f.outOfLine {
 		if size > 0 {

@@ -43,8 +43,9 @@ func (v clockVerdict) covers(reading claim.Time, ageMax time.Duration) bool {
 	return age >= -nodeSkewMax && age <= ageMax
 }
 
-// next returns the verdict to follow, given a server's own. A starting server
-// has no elapsed time to judge by, so it compares wall clocks.
+// next returns the verdict to adopt, given the stored one (v) and this server's measurement (own).
+// A starting server has no earlier monotonic reading, so it detects a jump by comparing the hosts'
+// wall clocks.
 func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
 	age := own.Reading.Sub(v.Reading)
 	sinceStoreTime := age + v.Ahead
@@ -84,9 +85,9 @@ func (c *sharedClock) verdict() clockVerdict {
 
 func (s *Store) sharesClock() bool { return s.cfg.Monotonic != nil && s.cfg.Clock == nil }
 
-// checkClock runs after a transaction that used the time within bounds b. It
-// returns errClockChanged if the other servers use another time. That costs a
-// round trip only while the clock is suspect or the verdict is old.
+// checkClock verifies the clock bounds b that a finished transaction used. It returns
+// errClockChanged if they disagree with the shared verdict. It needs a round trip only if the clock
+// is suspect or the verdict is older than ageMax.
 func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Duration) error {
 	s := t.s
 	if !s.sharesClock() {
@@ -103,8 +104,8 @@ func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Du
 	return nil
 }
 
-// syncClock reads the shared verdict, replaces it if it is outdated, and
-// follows it. An operator's action declares the clock trusted.
+// syncClock reads the shared verdict, replaces it if it is outdated, and adopts it. The operator
+// actions confirmClock and repairClock also mark the clock as trusted.
 func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 	s := t.s
 	var (

@@ -73,8 +73,8 @@ func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
 
 func (s *Store) clockBehind() bool { return s.time.Ahead() < 0 }
 
-// checkNotBehind rejects a call while the clock is behind. It reads the clock again
-// first, because the clock may be back or another server may have repaired the time.
+// checkNotBehind rejects a call while the clock is behind store time. It reads the clock again
+// first, because the jump may have been undone, or repaired by another server.
 func (s *Store) checkNotBehind(ctx context.Context) error {
 	if !s.clockBehind() {
 		return nil

@@ -24,8 +24,9 @@ const serverChangedSetting = "warifu.retrying_after_restart_or_failover"
 // It returns the ID and WAL position of a transaction that wrote.
 //
 // If $2 is true, it makes even a read-only commit wait for the synchronous standbys. The
-// transaction may have read a commit that exists only on the primary. WAL is replicated in order,
-// so once this commit reaches the standbys, the data that it read has too.
+// transaction may have read a commit whose replication wait was cancelled, and which exists only on
+// the primary. WAL is replicated in order, so once this commit reaches the standbys, the data that
+// it read has too.
 var sqlGuard = sqlText{postgres: `SELECT
   CASE WHEN pg_postmaster_start_time() <> $1::TIMESTAMPTZ THEN current_setting('` + serverChangedSetting + `') END,
   CASE WHEN $2::BOOL AND current_setting('synchronous_standby_names') <> '' THEN pg_logical_emit_message(true, 'warifu', '') IS NULL END,

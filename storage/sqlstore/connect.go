@@ -32,7 +32,7 @@ func behindPooler(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[flagP
 // route caches how the database is reached. All pools of a store share one.
 type route struct {
 	pooled atomic.Bool
-	host   atomic.Pointer[string] // host:port of the URL that worked last
+	host   atomic.Pointer[string] // host:port of the last successful connection
 }
 
 // connector creates connections for one purpose.
@@ -91,7 +91,8 @@ func (k *connector) connect(ctx context.Context) (*pgx.Conn, error) {
 	}
 }
 
-// discover learns the route before a pool opens its connections.
+// discover connects once to find a working host and detect a pooler, before a pool opens its
+// connections.
 func (k *connector) discover(ctx context.Context) error {
 	conn, err := k.connect(ctx)
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 // registryPage keeps a page of the largest documents within a batch.
 const registryPage = transfer.BatchBytes / registry.DocumentMax
 
-// activityPageBytes holds at least registryPage rows, so only a table's last page is shorter.
+// activityPageBytes fits at least registryPage activity rows, because Export treats a shorter page
+// as the end of its table.
 const activityPageBytes = registryPage * activity.ValueBytesMax
 
 var sqlReadClaims = copyStatement("read_claims")

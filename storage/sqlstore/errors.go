@@ -26,7 +26,8 @@ const (
 	classRolledBack
 	// classAmbiguous: the transaction may have committed. Retry after a backoff.
 	classAmbiguous
-	// classDisconnected: the connection or its node is gone. Retry at once on another connection.
+	// classDisconnected: the connection or its node is gone. Retry on another connection, the first
+	// time without a backoff.
 	classDisconnected
 	// classStale: a prepared statement predates the schema, or the server changed. Retry at once.
 	classStale

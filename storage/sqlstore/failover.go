@@ -109,8 +109,8 @@ type walTracker struct {
 	mu struct {
 		sync.Mutex
 		walPosition
-		// xids is a ring of the latest writes, one per connection. Only their
-		// commit records can lie beyond lsn.
+		// xids is a ring buffer of the latest transaction IDs, with one slot per connection. Only
+		// these transactions can have commit records beyond lsn.
 		xids   []int64
 		losses []HistoryLoss
 	}

@@ -17,11 +17,9 @@ const fenceNote = "store/fence-offset"
 // clockFence matches the expression that turns the store's time into a fence.
 var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\)::INT8`)
 
-// fenceOffset is how far fences run ahead of the database's clock. It is zero
-// unless the store was copied from one whose fences were ahead of this clock,
-// or its time was repaired.
-// A fixed floor would not do: a swept key would get the same fence again.
-// Servers read it at the start and with each clock verdict.
+// fenceOffset is how far fences run ahead of the database's clock. It is zero, except after a clock
+// repair or a copy from a store with larger fences. A fixed minimum fence would not work, because a
+// swept key would get the same fence again. Servers load the offset at startup and in syncClock.
 type fenceOffset struct {
 	micros     int64
 	statements map[string]string // maps each statement that generates fences to its text with the offset added

@@ -10,14 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// multiHost reports whether a URL names several hosts. Fallbacks also lists the
-// same host with another TLS mode.
+// multiHost reports whether a URL names several hosts. Counting Fallbacks is not enough, because it
+// also lists the same host with other TLS modes.
 func multiHost(cfg *pgconn.Config) bool {
 	return slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port })
 }
 
-// preferHost moves one host:port to the front, so that a silent host before it
-// does not cost every new connection a timeout.
+// preferHost moves one host:port to the front, so that new connections do not first time out on an
+// unresponsive host.
 func preferHost(cfg *pgconn.Config, address string) {
 	hosts := append([]*pgconn.FallbackConfig{{Host: cfg.Host, Port: cfg.Port, TLSConfig: cfg.TLSConfig}}, cfg.Fallbacks...)
 	i := slices.IndexFunc(hosts, func(h *pgconn.FallbackConfig) bool {

@@ -20,8 +20,8 @@ type Durability struct {
 	Standbys int64
 	// WALError is why lossy failovers cannot be detected; empty if they can.
 	WALError string
-	// MigrationSettings are the ALTER ROLE statements that migrations need behind a
-	// pooler. They run outside transactions, so they cannot apply their own.
+	// MigrationSettings are the ALTER ROLE statements that migrations need behind a pooler.
+	// Migrations run outside explicit transactions, so they cannot use SET LOCAL.
 	MigrationSettings string
 }
 
@@ -99,7 +99,7 @@ func (d *Durability) read(ctx context.Context, conn *pgx.Conn) error {
 // Throttling is what CockroachDB reports about its licence.
 type Throttling struct {
 	Active  bool   // the cluster rejects transactions now
-	Message string // its error, or its warning that throttling will begin; empty: neither
+	Message string // the cluster's throttling error or advance warning, if any
 }
 
 // throttleProbes exceeds the five open transactions that a throttled node allows.

@@ -114,8 +114,8 @@ func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
 	return b.out, nil
 }
 
-// isolate runs blocked items again without the locked keys. Where it cannot see
-// the lock, it bisects: first between tenants, then within one.
+// isolate retries the blocked items without the locked keys. If sqlLocked cannot identify those
+// keys, it bisects the items, first by tenant and then within a tenant.
 func (b *batch[T]) isolate(ctx context.Context, blocked []int) {
 	ctx, cancel := context.WithTimeout(ctx, b.pool.callTimeout)
 	defer cancel()

@@ -109,8 +109,8 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	}
 	cfg := k.config
 	cfg.MinConns, cfg.MaxConns, cfg.AfterConnect = 0, maintenanceConns, k.checkDialect
-	// A named statement whose preparation was cut off would block its name for
-	// the retry.
+	// Avoid named statements. If a prepare is interrupted, its retry could fail because the name is
+	// taken.
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	if !multiHost(&cfg.ConnConfig.Config) {
 		cfg.ConnConfig.ValidateConnect = nil // the schema of a standby may be inspected
@@ -147,7 +147,8 @@ func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	if err == nil {
 		return conn, nil
 	}
-	// Without other calls, Acquire timed out on a ping or a connection attempt.
+	// Report a full pool only if other calls hold connections. Otherwise Acquire timed out on a
+	// ping or a connection attempt.
 	if ctx.Err() != nil && max(calls, p.calls.Load()) > 0 && !p.unresponsive.Load() {
 		err = fmt.Errorf("%w: %w", errPoolFull, err)
 	}

@@ -33,7 +33,7 @@ var offs = []string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "
 // session holds the settings that a connection needs, whatever the defaults of
 // its role or database are.
 type session struct {
-	startup map[string]string // always sent at startup: the URL's, and those that PgBouncer tracks
+	startup map[string]string // always sent at startup: the URL's parameters, and settings that PgBouncer tracks
 	pinned  map[string]string // sent at startup, or in each transaction behind a pooler
 }
 

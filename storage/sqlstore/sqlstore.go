@@ -59,10 +59,9 @@ type Config struct {
 	Isolation Isolation
 	// SweepGrace is how long expired records are kept. The default is claim.SweepGrace.
 	SweepGrace time.Duration
-	// Conns and SweepConns bound the connections for traffic and for sweeps.
-	// Ready uses one more, and Activity and Consumers share another two.
-	// All services together should have no more than four active ones for each
-	// vCPU of the database.
+	// Conns bounds the connections for claims. SweepConns bounds those for sweeps, lists and other
+	// background work. Ready uses one more, and Activity and Consumers share another two. Across
+	// all servers, aim for at most four active connections per database vCPU.
 	Conns, SweepConns int32
 	// AcquireTimeout is how long a call waits for a connection when all are in
 	// use, before it fails with storage.ErrBusy.

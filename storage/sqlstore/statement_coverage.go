@@ -12,8 +12,8 @@ import (
 // number of stores may share one through Config.Coverage. The zero value is ready.
 type Coverage struct{ ran sync.Map }
 
-// otherStatements have no file in queries/. Connection setup is not listed: it
-// depends on the route, and nothing else runs unless it succeeds.
+// otherStatements have no file in queries/. Connection setup is not listed, because it differs
+// behind a pooler, and nothing else runs unless it succeeds.
 var otherStatements = map[string]sqlText{
 	"guard": sqlGuard, "wal_state": sqlWALState, "locked": sqlLocked,
 	"transaction_savepoint": {cockroach: "SAVEPOINT cockroach_restart"},
@@ -60,7 +60,7 @@ func (s *Store) CheckRestart(ctx context.Context) error {
 	})
 }
 
-// coverageTracer observes the driver, so it records the text that was really sent.
+// coverageTracer is a pgx tracer, so it records the SQL that was actually sent.
 type coverageTracer struct{ *Coverage }
 
 type tracedSQL struct{}

@@ -113,7 +113,7 @@ func activityGuard(e *activityEnv) {
 	e.write(b, true)
 	b.Puts, b.Deletes = []activity.Row{activityRow("b", "y")}, []string{"a", "absent"}
 	for _, b.Was = range [][]byte{nil, []byte("0"), []byte("11")} {
-		e.write(b, false) // although the guard has the batch's new value
+		e.write(b, false) // rejected, even though the stored guard equals the batch's new value
 	}
 	e.wantRows(testTenant, activityRow("a", "x"), activityRow("g", "1"))
 	b.Guard, b.Was = activityRow("g", "2"), []byte("1")

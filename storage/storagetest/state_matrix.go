@@ -14,8 +14,8 @@ import (
 // shortLease expires while leases of testLease are still live.
 const shortLease = 2 * time.Second
 
-// stateSpec is a recipe for a record state. claim edits the first request, the steps in then run
-// immediately, and the steps in later run after shortLease has expired.
+// stateSpec is a recipe for a record state. claim edits the first request. The beforeExpiry steps
+// run immediately, and the afterExpiry steps run once shortLease has expired.
 type stateSpec struct {
 	name  string
 	claim func(*claim.Request)
@@ -90,8 +90,8 @@ func inBatches[I any](e *env, recs []claim.Record, send func(...I) []storage.Fou
 	return out
 }
 
-// statesOf creates copies records for each of stateSpecs, and returns them grouped by spec. It
-// advances the clock by shortLease.
+// statesOf creates the given number of records for each of stateSpecs, and returns them grouped by
+// spec. It advances the clock by shortLease.
 func statesOf(e *env, copies int) [][]claim.Record {
 	e.Helper()
 	all := make([][]claim.Record, len(stateSpecs))

@@ -12,8 +12,8 @@ import (
 // runs them around the time at which the record becomes due, and compares the result with the
 // model.
 //
-// between must install a hook, so that the next sweep of s that finds a due record calls do once
-// before deleting. do calls s itself. A nil do removes the hook.
+// setHook must make the next sweep of s that finds a due record call hook once, before deleting.
+// The hook calls methods of s. A nil hook removes the previous one.
 func SweepBetween(t *testing.T, open Opener, between func(s storage.Store, do func())) {
 	t.Helper()
 	for _, from := range betweenStates {

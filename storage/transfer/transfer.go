@@ -47,8 +47,8 @@ type Store interface {
 
 	// Clock returns the store's time and fence position.
 	Clock(ctx context.Context) (Clock, error)
-	// Advance makes the fences of later servers start above c.Fence. A driver that
-	// owns its clock also keeps it from running behind c.Now.
+	// Advance ensures that servers started later issue fences above c.Fence. A driver that controls
+	// its clock also raises store time to at least c.Now.
 	Advance(ctx context.Context, c Clock) error
 
 	Registry() registry.Registry

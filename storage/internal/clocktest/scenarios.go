@@ -72,7 +72,8 @@ func writesSurvive(w *World, end func()) {
 	w.Expect("released", claim.Mismatch, digest(2))
 }
 
-// repair corrects a clock whose jump ahead was accepted.
+// repair confirms a forward jump, moves the clock back, and checks that RepairTime restores
+// service.
 func repair(w *World, jump func(time.Duration)) {
 	ctx := w.t.Context()
 	w.Expect("before", claim.Granted, Recorded, func(r *claim.Request) { r.Policy.Retention = 2 * Far })

@@ -34,7 +34,7 @@ func run(name string, args []string) (err error) {
 	defer stop()
 
 	var server *pgtest.Server
-	url := os.Getenv(pgtest.URLVariable) //nolint:forbidigo // this is a program
+	url := os.Getenv(pgtest.URLVariable) //nolint:forbidigo // a main package may read the environment
 	if url != "" {
 		// Attaching reports a bad URL once, before any test runs.
 		server, err = pgtest.Attach(ctx, url)

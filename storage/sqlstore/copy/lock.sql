@@ -1,4 +1,4 @@
--- Every release refuses to serve a negative version, and none can migrate it.
+-- Locks or unlocks the store. The lock is a negative version, which no release serves or migrates.
 UPDATE warifu_schema AS s
 SET version = CASE WHEN $1::BOOL THEN least(s.version, -s.version) ELSE greatest(s.version, -s.version) END
 WHERE s.id = 1

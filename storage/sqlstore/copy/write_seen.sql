@@ -1,2 +1,2 @@
--- When an API key was last used, whatever this database's clock says.
+-- Copies an API key's last use, even if it is ahead of this database's clock.
 INSERT INTO registry_seen (key_id, seen_at) VALUES ($1::TEXT, $2::TIMESTAMPTZ)

@@ -136,8 +136,8 @@ func (m *Migrator) compare(at position, ran []Step) error {
 	return nil
 }
 
-// readRow returns the zero row where there is none yet. A copy locks a store by
-// negating its version, which every release then refuses to serve or migrate.
+// readRow returns the zero row for an empty database. A negative version means that a store copy
+// has locked the database, and every release refuses to serve or migrate it.
 func readRow(ctx context.Context, db DB) (schemaRow, error) {
 	rows, err := db.Query(ctx, readRowSQL)
 	if err == nil {

@@ -141,7 +141,7 @@ func (s *session) late(t *trip) error {
 	return errors.Join(errDropped, err)
 }
 
-// twice passes the trip and executes its bytes again.
+// twice forwards the trip and its reply, and then executes the trip again.
 func (s *session) twice(t *trip) error {
 	t.record = true
 	if err := s.pass(t); err != nil {
@@ -186,7 +186,7 @@ func (p *Proxy) Held(ctx context.Context, n int) error {
 	return p.wait(ctx, func() bool { return p.mu.held >= n })
 }
 
-// Release lets all trips pass that are held now.
+// Release forwards all trips that a Hold fault is currently blocking.
 func (p *Proxy) Release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,5 +1,5 @@
--- Deletes rows, if this transaction took the guard. They are found as in activity_get.sql,
--- and the guard keeps them from moving.
+-- Deletes activity rows, if this transaction locked the guard row (see activity_lock.sql).
+-- The lookup is that of activity_get.sql. The lock keeps the rows' physical addresses stable.
 DELETE FROM activity AS a
 WHERE a.ctid = ANY (ARRAY(
     SELECT (SELECT o.ctid FROM activity AS o WHERE o.tenant_id = $1::INT8 AND o.name = i.name)

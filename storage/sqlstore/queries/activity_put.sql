@@ -1,4 +1,4 @@
--- Writes the guard row and the other rows, if this transaction took the guard.
+-- Writes a batch's rows, if this transaction locked the guard row (see activity_lock.sql).
 INSERT INTO activity (tenant_id, name, doc)
 SELECT $1::INT8, i.name, i.doc
 FROM unnest($3::BYTEA[], $4::BYTEA[]) AS i (name, doc)

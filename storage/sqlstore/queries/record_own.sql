@@ -1,4 +1,4 @@
--- The outcome of a one-shot claim on the attempt's own grant.
+-- Completes an attempt's existing grant with the result of its one-shot claim.
 UPDATE claims AS c
 SET
   version = c.version + 1, state = CASE WHEN i.outcome = 0 THEN 1 ELSE 4 END, ended_at = CASE WHEN i.outcome = 0 THEN NULL ELSE t.dated END,

@@ -1,4 +1,4 @@
--- One short range of the primary key of one shard. Bytes are those of codec.RecordBytes.
+-- Reads the states and sizes of a short key range in one shard. Sizes match codec.RecordBytes.
 SELECT
   c.consumer, c.event_id, c.state, c.hold, c.claimed_at, c.lease_until, c.expires_at,
   $6::INT8 + octet_length(c.consumer) + octet_length(c.event_id) + octet_length(c.digests) + c.aside_bytes
