@@ -134,7 +134,7 @@ func (l *Log) commit(group []*pendingAppend) {
 // segment if they do not fit in the current one.
 func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	l.mu.Lock()
-	held, active, broken := l.bytes(), l.active().size, l.mu.broken
+	stored, active, broken := l.bytes(), l.active().size, l.mu.broken
 	l.mu.Unlock()
 	if broken != nil {
 		return group, broken
@@ -142,9 +142,9 @@ func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	var size int64
 	for _, w := range group {
 		// Allow for the header of a new segment.
-		if held+size+w.size()+headerBytes > l.cfg.BytesMax {
+		if stored+size+w.size()+headerBytes > l.cfg.BytesMax {
 			l.logFullOnce("bound")
-			l.finishAppend(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, held))
+			l.finishAppend(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, stored))
 			continue
 		}
 		fits = append(fits, w)

@@ -119,14 +119,14 @@ func (l *Log) recoverSegment(first Cursor, data []byte, last bool) (segment, err
 // reopen durably truncates the last file to its valid bytes and makes it active. It also rewrites
 // those bytes, because an earlier failed sync may have left pages that are marked clean but are not
 // on disk.
-func (l *Log) reopen(first Cursor, keep []byte, torn int64) error {
+func (l *Log) reopen(first Cursor, valid []byte, torn int64) error {
 	f, err := l.fs.Open(l.path(first))
 	if err != nil {
 		return fmt.Errorf("open: %w", err)
 	}
-	_, err = f.WriteAt(keep, 0)
+	_, err = f.WriteAt(valid, 0)
 	if err == nil {
-		err = f.Truncate(int64(len(keep)))
+		err = f.Truncate(int64(len(valid)))
 	}
 	if err == nil {
 		err = f.Sync()

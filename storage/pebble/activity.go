@@ -31,12 +31,12 @@ func (s *Store) Activity() activity.Store { return activityStore{s} }
 
 // exclusive calls fn under the activity lock, and then waits until all data that fn read or wrote
 // is durable.
-func (s activityStore) exclusive(ctx context.Context, do func() error) error {
+func (s activityStore) exclusive(ctx context.Context, fn func() error) error {
 	end, err := s.acquire(ctx, s.activityLock)
 	if err != nil {
 		return err
 	}
-	err = do()
+	err = fn()
 	end()
 	if err != nil {
 		return err

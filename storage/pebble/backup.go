@@ -115,17 +115,17 @@ func (s *Store) flushAll(ctx context.Context) (asOf claim.Time, err error) {
 	s.mu.Unlock()
 	for {
 		s.mu.Lock()
-		f := &s.mu.memtables
-		if f.active == last {
+		tables := &s.mu.memtables
+		if tables.active == last {
 			s.freeze() // does nothing if the memtable is empty or the flush queue is full
 		}
 		wait := last
-		if f.active == last {
-			if len(f.frozen) == 0 {
+		if tables.active == last {
+			if len(tables.frozen) == 0 {
 				s.mu.Unlock()
 				return asOf, nil
 			}
-			wait = f.frozen[0]
+			wait = tables.frozen[0]
 		}
 		s.mu.Unlock()
 		select {

@@ -22,15 +22,15 @@ type diskStatus struct {
 }
 
 // freeBytes returns the free space, or -1 if it is unknown.
-func (g *diskStatus) freeBytes() int64 {
-	if free := g.free.Load(); free <= math.MaxInt64 {
+func (d *diskStatus) freeBytes() int64 {
+	if free := d.free.Load(); free <= math.MaxInt64 {
 		return int64(free)
 	}
 	return -1
 }
 
-func (g *diskStatus) rejectsClaims() bool { return g.free.Load() < g.freeClaimsMin }
-func (g *diskStatus) dropsBodies() bool   { return g.free.Load() < g.freeBodiesMin }
+func (d *diskStatus) rejectsClaims() bool { return d.free.Load() < d.freeClaimsMin }
+func (d *diskStatus) dropsBodies() bool   { return d.free.Load() < d.freeBodiesMin }
 
 // runDiskMonitor commits periodic heartbeats. If one takes longer than StallMax, the store rejects
 // new calls with storage.ErrUnavailable until that heartbeat finishes.

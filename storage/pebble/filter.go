@@ -199,11 +199,11 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 	if err := s.loadLeases(ctx); err != nil || f.off {
 		return err
 	}
-	known := f.count.Load()
+	estimate := f.count.Load()
 	if !f.isReady.Load() {
-		known = s.estimateRecords()
+		estimate = s.estimateRecords()
 	}
-	capacity := max(f.keysMin, filterCapacity(known))
+	capacity := max(f.keysMin, filterCapacity(estimate))
 	next := f.newGeneration(capacity)
 	s.mu.Lock()
 	f.next = next

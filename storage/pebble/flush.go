@@ -42,14 +42,14 @@ const flushName = "flush.sst"
 // freeze queues the active memtable for flushing and starts a new one. It does nothing if the
 // memtable is empty or the queue is full. Store.mu is held.
 func (s *Store) freeze() {
-	f := &s.mu.memtables
-	if f.active.meta.seq == 0 || len(f.frozen) >= frozenMax {
+	tables := &s.mu.memtables
+	if tables.active.meta.seq == 0 || len(tables.frozen) >= frozenMax {
 		return
 	}
 	s.wal.wantsFlush.Store(false)
-	f.frozen = append(f.frozen, f.active)
-	s.pacer.onFreeze(len(f.frozen), s.cfg.Clock())
-	f.active = newMemtable(s.seed)
+	tables.frozen = append(tables.frozen, tables.active)
+	s.pacer.onFreeze(len(tables.frozen), s.cfg.Clock())
+	tables.active = newMemtable(s.seed)
 	notify(s.flusher.wake)
 }
 
@@ -209,13 +209,13 @@ func (s *Store) waitForCompactions() bool {
 func (s *Store) flushDue(ctx context.Context, due int64) error {
 	for {
 		s.mu.Lock()
-		f := &s.mu.memtables
-		if f.dueMin() > due {
+		tables := &s.mu.memtables
+		if tables.dueMin() > due {
 			s.mu.Unlock()
 			return nil
 		}
 		s.freeze()
-		oldest := f.frozen[0]
+		oldest := tables.frozen[0]
 		s.mu.Unlock()
 		select {
 		case <-oldest.flushed:

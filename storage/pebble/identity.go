@@ -34,7 +34,7 @@ func (id identity) sum() uint32 {
 	return crc32.Checksum(fmt.Appendf(nil, "%d %s %d", id.Format, id.ID, id.Created.UnixNano()), castagnoli)
 }
 
-func (s *Store) readIdentity() (known bool, err error) {
+func (s *Store) readIdentity() (exists bool, err error) {
 	data, err := readFile(s.cfg.FS, s.cfg.FS.PathJoin(s.cfg.Dir, identityName))
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil

@@ -105,9 +105,9 @@ func storedLease(encoded, value []byte) (x lease, ok bool, err error) {
 // loadLeases adds the leases from before the store was opened, once.
 func (s *Store) loadLeases(ctx context.Context) error {
 	s.mu.Lock()
-	known := s.mu.leases.loaded
+	loaded := s.mu.leases.loaded
 	s.mu.Unlock()
-	if known {
+	if loaded {
 		return nil
 	}
 	if err := s.enter(ctx, 0); err != nil {
@@ -201,7 +201,7 @@ func (s *Store) lapsed(after lease, limit int, now claim.Time) (storage.Lapses, 
 			out.Records = append(out.Records, rec)
 		}
 	}
-	s.forgetLeases(stale)
+	s.removeStaleLeases(stale)
 	return out, nil
 }
 
@@ -215,7 +215,7 @@ func (s *Store) leaseRecord(x lease, value []byte) (rec claim.Record, err error)
 	return rec, err
 }
 
-func (s *Store) forgetLeases(stale []lease) {
+func (s *Store) removeStaleLeases(stale []lease) {
 	if len(stale) == 0 {
 		return
 	}

@@ -34,18 +34,18 @@ func (m *memtable) sort(items []sortItem, shared int) {
 
 // sortEqual sorts items whose prefix fields, taken at key offset shared, are equal.
 func (m *memtable) sortEqual(items []sortItem, shared int) {
-	more := shared
+	common := shared
 	if len(items) > plainSortMax {
-		more = m.sharedPrefix(items)
+		common = m.sharedPrefix(items)
 	}
-	if more == shared { // a small group, or a key that ends at offset shared
+	if common == shared { // a small group, or a key that ends at offset shared
 		slices.SortFunc(items, func(a, b sortItem) int { return bytes.Compare(m.at(a.r).key, m.at(b.r).key) })
 		return
 	}
 	for i := range items {
-		items[i].prefix = eightBytes(m.at(items[i].r).key[more:])
+		items[i].prefix = eightBytes(m.at(items[i].r).key[common:])
 	}
-	m.sort(items, more)
+	m.sort(items, common)
 }
 
 func (m *memtable) sharedPrefix(items []sortItem) int {

@@ -13,12 +13,12 @@ type memtables struct {
 }
 
 // get returns the newest operation on key in any memtable.
-func (f *memtables) get(hash uint64, key []byte) (op, bool) {
-	if o, ok := f.active.get(hash, key); ok {
+func (ms *memtables) get(hash uint64, key []byte) (op, bool) {
+	if o, ok := ms.active.get(hash, key); ok {
 		return o, true
 	}
-	for i := len(f.frozen) - 1; i >= 0; i-- {
-		if o, ok := f.frozen[i].get(hash, key); ok {
+	for i := len(ms.frozen) - 1; i >= 0; i-- {
+		if o, ok := ms.frozen[i].get(hash, key); ok {
 			return o, true
 		}
 	}
@@ -26,21 +26,21 @@ func (f *memtables) get(hash uint64, key []byte) (op, bool) {
 }
 
 // dueMin returns the earliest expiry bucket of any record that is not yet in the expiry index.
-func (f *memtables) dueMin() int64 {
-	least := f.active.dueMin
-	for _, m := range f.frozen {
-		least = min(least, m.dueMin)
+func (ms *memtables) dueMin() int64 {
+	earliest := ms.active.dueMin
+	for _, m := range ms.frozen {
+		earliest = min(earliest, m.dueMin)
 	}
-	return least
+	return earliest
 }
 
 // all returns the memtables, oldest first.
-func (f *memtables) all() []*memtable { return append(slices.Clip(f.frozen), f.active) }
+func (ms *memtables) all() []*memtable { return append(slices.Clip(ms.frozen), ms.active) }
 
 // snapshot returns the encoded operations of all memtables, oldest first for each key. For a range
 // of registry or activity keys, it omits the other kinds of operations.
-func (f *memtables) snapshot(lower, upper []byte) (chunks [][]byte) {
-	for _, m := range f.all() {
+func (ms *memtables) snapshot(lower, upper []byte) (chunks [][]byte) {
+	for _, m := range ms.all() {
 		if lower[0] != registryPrefix {
 			chunks = append(chunks, m.chunks...)
 			continue

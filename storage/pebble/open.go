@@ -50,18 +50,18 @@ func (s *Store) open() error {
 		return fmt.Errorf("open store: %w: a restore into %s did not finish; delete the directory and restore again",
 			storage.ErrDamaged, s.cfg.Dir)
 	}
-	known, err := s.readIdentity()
+	exists, err := s.readIdentity()
 	if err != nil {
 		return err
 	}
-	if known {
+	if exists {
 		return s.openExisting()
 	}
 	return s.create()
 }
 
-func (s *Store) corruptOnOpen(why string) error {
-	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, why)
+func (s *Store) corruptOnOpen(reason string) error {
+	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, reason)
 }
 
 // create initializes a directory that has no identity file. That file is durable before the first
@@ -71,11 +71,11 @@ func (s *Store) create() error {
 	if err := s.openDB(false); err != nil {
 		return err
 	}
-	holds, err := s.holdsClaims()
+	hasCommits, err := s.hasCommits()
 	if err = errors.Join(err, s.db.Close()); err != nil {
 		return s.wrapOpenError(err)
 	}
-	if holds {
+	if hasCommits {
 		return s.corruptOnOpen("it contains claims but its identity file is missing")
 	}
 	if err := s.wal.begin(firstSegment); err != nil {
@@ -90,22 +90,22 @@ func (s *Store) create() error {
 	return s.openExisting()
 }
 
-// holdsClaims reports whether the store has any commits. An unreadable log is not an error, because
+// hasCommits reports whether the store has any commits. An unreadable log is not an error, because
 // an interrupted creation leaves one.
-func (s *Store) holdsClaims() (bool, error) {
+func (s *Store) hasCommits() (bool, error) {
 	m, err := s.readMeta()
 	if err != nil || m.seq > 0 {
 		return true, err
 	}
-	holds := false
+	hasCommits := false
 	err = replay(s.cfg.FS, s.cfg.Dir, m.segment, m.seq, func(uint64, meta, []byte) error {
-		holds = true
+		hasCommits = true
 		return nil
 	})
 	if errors.Is(err, errCorruptLog) {
 		err = nil
 	}
-	return holds, err
+	return hasCommits, err
 }
 
 // openExisting opens the engine, replays the log, and starts the syncer and the flusher.

@@ -131,12 +131,12 @@ func (s *Store) flushNow(ctx context.Context) error {
 func (s *Store) newestMemtable() *memtable {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f := &s.mu.memtables
-	switch n := len(f.frozen); {
-	case f.active.meta.seq != 0:
-		return f.active
+	tables := &s.mu.memtables
+	switch n := len(tables.frozen); {
+	case tables.active.meta.seq != 0:
+		return tables.active
 	case n > 0:
-		return f.frozen[n-1]
+		return tables.frozen[n-1]
 	}
 	return nil
 }

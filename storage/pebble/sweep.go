@@ -211,8 +211,8 @@ func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error
 // oldestMemtable returns the next memtable to be flushed. If two calls return the same one, all
 // writes between them are still in the memtables. Store.mu is held.
 func (s *Store) oldestMemtable() *memtable {
-	if f := &s.mu.memtables; len(f.frozen) > 0 {
-		return f.frozen[0]
+	if tables := &s.mu.memtables; len(tables.frozen) > 0 {
+		return tables.frozen[0]
 	}
 	return s.mu.memtables.active
 }

@@ -77,8 +77,8 @@ type indexView struct {
 // indexView returns a view that is complete for the first limit+1 keys of the range.
 func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (*indexView, error) {
 	s.mu.Lock()
-	f := memtables{active: s.mu.memtables.active, frozen: slices.Clone(s.mu.memtables.frozen)}
-	active := memtable{chunks: slices.Clone(f.active.chunks), unfinished: maps.Clone(f.active.unfinished)}
+	tables := memtables{active: s.mu.memtables.active, frozen: slices.Clone(s.mu.memtables.frozen)}
+	active := memtable{chunks: slices.Clone(tables.active.chunks), unfinished: maps.Clone(tables.active.unfinished)}
 	s.mu.Unlock()
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{
 		LowerBound: appendUnfinishedKey(nil, lower), UpperBound: appendUnfinishedKey(nil, upper),
@@ -86,8 +86,8 @@ func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (
 	if err != nil {
 		return nil, err
 	}
-	memory := firstUnfinished(append([]*memtable{&active}, f.frozen...), lower, upper, limit)
-	return &indexView{s: s, memtables: f, memory: memory, it: it, valid: it.First()}, nil
+	memory := firstUnfinished(append([]*memtable{&active}, tables.frozen...), lower, upper, limit)
+	return &indexView{s: s, memtables: tables, memory: memory, it: it, valid: it.First()}, nil
 }
 
 // firstUnfinished returns the sorted keys of the tables' unfinished records in a

@@ -307,19 +307,19 @@ func (w *wal) replayStart(seq uint64) uint64 {
 // releaseBefore recycles or deletes the segments numbered below first.
 func (w *wal) releaseBefore(first uint64) error {
 	w.mu.Lock()
-	var gone []segment
+	var obsolete []segment
 	for len(w.mu.sealed) > 0 && w.mu.sealed[0].number < first {
 		s := w.mu.sealed[0]
 		w.mu.sealed = w.mu.sealed[1:]
 		if s.size == w.sizeMax && len(w.mu.spare) < sparesMax {
 			w.mu.spare = append(w.mu.spare, s)
 		} else {
-			gone = append(gone, s)
+			obsolete = append(obsolete, s)
 		}
 	}
 	w.mu.Unlock()
 	var errs []error
-	for _, s := range gone {
+	for _, s := range obsolete {
 		errs = append(errs, w.fs.Remove(w.path(s.number)))
 	}
 	return errors.Join(errs...)

@@ -79,9 +79,9 @@ func checkJSON(field string, doc json.RawMessage) error {
 	return nil
 }
 
-func checkTenant(field string, id, least claim.TenantID) error {
-	if id < least || id > TenantIDMax {
-		return invalid(field, "is %d; it must be between %d and %d", id, least, int64(TenantIDMax))
+func checkTenant(field string, id, minID claim.TenantID) error {
+	if id < minID || id > TenantIDMax {
+		return invalid(field, "is %d; it must be between %d and %d", id, minID, int64(TenantIDMax))
 	}
 	return nil
 }

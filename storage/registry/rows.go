@@ -117,12 +117,12 @@ func AuditedKeys(keys []DataKey) []DataKey {
 	if keys == nil {
 		return nil
 	}
-	shown := make([]DataKey, len(keys))
+	redacted := make([]DataKey, len(keys))
 	for i, k := range keys {
 		k.Wrapped = nil
-		shown[i] = k
+		redacted[i] = k
 	}
-	return shown
+	return redacted
 }
 
 // Limits are a tenant's quotas; 0 is the installation's default.

@@ -82,9 +82,9 @@ func sealCompletion(dk DataKey, key *claim.Key, b binding, c *claim.Completion) 
 	w.Body = r.seal(make([]byte, 0, Overhead+len(plain)), flags, payloadBody, plain, c.Sum[:])
 	w.Sum = sha256.Sum256(w.Body)
 	var buf [Overhead + sha256.Size]byte
-	mark := r.seal(buf[:0], b.flag(), payloadSum, c.Sum[:], nil)
+	sumEnvelope := r.seal(buf[:0], b.flag(), payloadSum, c.Sum[:], nil)
 	text := make([]byte, 0, markerLen+len(c.ContentType))
-	text = sumText.AppendEncode(append(text, sealedPrefix...), mark)
+	text = sumText.AppendEncode(append(text, sealedPrefix...), sumEnvelope)
 	w.ContentType = string(append(text, c.ContentType...))
 	return &w, nil
 }
@@ -97,16 +97,16 @@ func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	if err != nil {
 		return nil, err
 	}
-	mark, err := parseEnvelope(b)
+	sumEnvelope, err := parseEnvelope(b)
 	if err != nil {
 		return nil, err
 	}
 	c.ContentType = originalContentType(c.ContentType)
-	r, err := newRecordCipher(dk, &rec.Key, bindingOf(rec, mark.flags), &c, c.ContentType)
+	r, err := newRecordCipher(dk, &rec.Key, bindingOf(rec, sumEnvelope.flags), &c, c.ContentType)
 	if err != nil {
 		return nil, err
 	}
-	sum, err := r.open(&mark, payloadSum, nil)
+	sum, err := r.open(&sumEnvelope, payloadSum, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -114,17 +114,17 @@ func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 		return nil, fmt.Errorf("%w: a result's digest has an invalid length of %d bytes", storage.ErrDamaged, len(sum))
 	}
 	if len(c.Body) > 0 {
-		c.Body, err = openBody(r, &mark, c.Body, c.Sum[:])
+		c.Body, err = openBody(r, &sumEnvelope, c.Body, c.Sum[:])
 	}
 	return &c, err
 }
 
-func openBody(r *recordCipher, mark *envelope, stored, sum []byte) ([]byte, error) {
+func openBody(r *recordCipher, sumEnvelope *envelope, stored, sum []byte) ([]byte, error) {
 	e, err := parseEnvelope(stored)
 	if err != nil {
 		return nil, err
 	}
-	if e.id != mark.id || (e.flags^mark.flags)&flagByFence != 0 {
+	if e.id != sumEnvelope.id || (e.flags^sumEnvelope.flags)&flagByFence != 0 {
 		return nil, fmt.Errorf("%w: a result and its digest have different encryption headers", storage.ErrDamaged)
 	}
 	plain, err := r.open(&e, payloadBody, sum)

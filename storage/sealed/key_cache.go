@@ -105,19 +105,19 @@ func (r *Ring) Update(c registry.Changes) {
 
 // merge applies c to the cache. revision is the new snapshot's revision, unless c is a newer full
 // load. If restored is true, the old snapshot is discarded. The caller holds r.mu.
-func (r *Ring) merge(c registry.Changes, known registry.Revision, restored bool) {
+func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bool) {
 	old, next := r.cache.Load(), newSnapshot()
 	if restored {
-		old, known = newSnapshot(), 0
+		old, revision = newSnapshot(), 0
 	}
 	next.tenants, next.consumers = maps.Clone(old.tenants), maps.Clone(old.consumers)
 	if c.Full { // drop the rows that a full load omits, unless they are newer than it
-		known = max(known, c.Revision)
+		revision = max(revision, c.Revision)
 		maps.DeleteFunc(next.tenants, func(_ claim.TenantID, row registry.Tenant) bool { return row.Revision <= c.Revision })
 		maps.DeleteFunc(next.consumers, func(_ owner, row registry.Consumer) bool { return row.Revision <= c.Revision })
-		clear(r.mu.gone) // keys that were missing may exist again
+		clear(r.mu.missing) // keys that were missing may exist again
 	}
-	next.revision = known
+	next.revision = revision
 	for _, row := range c.Tenants {
 		if was := old.tenants[row.ID]; was.Revision > row.Revision {
 			row = was
@@ -205,10 +205,10 @@ func (r *Ring) refresh(ctx context.Context) error {
 func (r *Ring) mergeRefresh(c registry.Changes, since registry.Revision) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	known := r.cache.Load().revision
-	restored := c.Full && c.Revision < min(since, known)
+	cached := r.cache.Load().revision
+	restored := c.Full && c.Revision < min(since, cached)
 	if restored {
 		r.mu.updated = 0 // so that Update does not discard the cache again for the same restore
 	}
-	r.merge(c, max(known, c.Revision), restored)
+	r.merge(c, max(cached, c.Revision), restored)
 }

@@ -42,11 +42,11 @@ type omissionLog struct {
 }
 
 // report logs an omitted result, unless its cause was logged recently.
-func (n *omissionLog) report(ctx context.Context, reason cause, key *claim.Key, err error) {
-	if n.logger == nil {
+func (l *omissionLog) report(ctx context.Context, reason cause, key *claim.Key, err error) {
+	if l.logger == nil {
 		return
 	}
-	suppressed, ok := n.due(reason)
+	suppressed, ok := l.due(reason)
 	if !ok {
 		return
 	}
@@ -56,23 +56,23 @@ func (n *omissionLog) report(ctx context.Context, reason cause, key *claim.Key, 
 	}
 	switch reason {
 	case causeUnavailable:
-		n.logger.WarnContext(ctx, textUnavailable, attrs...) // only a warning, because it may be temporary
+		l.logger.WarnContext(ctx, textUnavailable, attrs...) // only a warning, because it may be temporary
 	case causeCorrupt:
-		n.logger.ErrorContext(ctx, textDamaged, attrs...)
+		l.logger.ErrorContext(ctx, textDamaged, attrs...)
 	case causeNotStored:
-		n.logger.ErrorContext(ctx, textNotStored, attrs...)
+		l.logger.ErrorContext(ctx, textNotStored, attrs...)
 	case causeCount:
 	}
 }
 
-func (n *omissionLog) due(reason cause) (suppressed int64, ok bool) {
-	now := n.clock()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if now.Before(n.mu.next[reason]) {
-		n.mu.suppressed[reason]++
+func (l *omissionLog) due(reason cause) (suppressed int64, ok bool) {
+	now := l.clock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now.Before(l.mu.next[reason]) {
+		l.mu.suppressed[reason]++
 		return 0, false
 	}
-	suppressed, n.mu.suppressed[reason], n.mu.next[reason] = n.mu.suppressed[reason], 0, now.Add(NoticeEvery)
+	suppressed, l.mu.suppressed[reason], l.mu.next[reason] = l.mu.suppressed[reason], 0, now.Add(NoticeEvery)
 	return suppressed, true
 }

@@ -66,11 +66,11 @@ type Ring struct {
 
 	mu struct {
 		sync.RWMutex
-		updated registry.Revision // revision of the last Update
-		secrets map[secretID]DataKey
-		gone    map[secretID]struct{}  // keys that were still missing after a refresh
-		failed  map[secretID]time.Time // end of each key's backoff
-		down    map[string]time.Time   // end of each KEK's backoff
+		updated    registry.Revision // revision of the last Update
+		secrets    map[secretID]DataKey
+		missing    map[secretID]struct{}  // keys that were still missing after a refresh
+		keyBackoff map[secretID]time.Time // end of each key's backoff
+		kekBackoff map[string]time.Time   // end of each KEK's backoff
 	}
 }
 
@@ -125,8 +125,8 @@ func NewRing(c RingConfig) (*Ring, error) {
 		return nil, err
 	}
 	r.cache.Store(newSnapshot())
-	r.mu.secrets, r.mu.gone = map[secretID]DataKey{}, map[secretID]struct{}{}
-	r.mu.failed, r.mu.down = map[secretID]time.Time{}, map[string]time.Time{}
+	r.mu.secrets, r.mu.missing = map[secretID]DataKey{}, map[secretID]struct{}{}
+	r.mu.keyBackoff, r.mu.kekBackoff = map[secretID]time.Time{}, map[string]time.Time{}
 	return r, nil
 }
 
@@ -151,18 +151,18 @@ func (r *Ring) Open(ctx context.Context, tenant claim.TenantID, consumer string,
 	o, k, ok := r.cache.Load().find(tenant, consumer, id)
 	if !ok {
 		wanted := secretID{owner{tenant, consumer}, id}
-		if r.isGone(wanted) {
+		if r.isMissing(wanted) {
 			return DataKey{}, ErrShredded
 		}
 		if err := r.refreshForKey(ctx, wanted); err != nil {
 			return DataKey{}, fmt.Errorf("look up a data key: %w: %v", storage.ErrUnavailable, err) //nolint:errorlint // a failed read must match only ErrUnavailable
 		}
-		known := r.cache.Load()
-		if o, k, ok = known.find(tenant, consumer, id); !ok && known.hasUnreadableRow(tenant, consumer) {
+		cache := r.cache.Load()
+		if o, k, ok = cache.find(tenant, consumer, id); !ok && cache.hasUnreadableRow(tenant, consumer) {
 			return DataKey{}, fmt.Errorf("a row with data keys cannot be read: %w", storage.ErrUnavailable)
 		}
 		if !ok {
-			r.markGone(wanted)
+			r.markMissing(wanted)
 			r.cfg.Logger.WarnContext(ctx, "results are encrypted with a data key that no longer exists",
 				slog.Int64("tenant", int64(tenant)), slog.String("consumer", consumer), slog.Int64("data_key", int64(id)))
 			return DataKey{}, ErrShredded
@@ -186,19 +186,19 @@ func (r *Ring) refreshForKey(ctx context.Context, id secretID) error {
 	return err
 }
 
-func (r *Ring) isGone(id secretID) bool {
+func (r *Ring) isMissing(id secretID) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	_, gone := r.mu.gone[id]
-	return gone
+	_, missing := r.mu.missing[id]
+	return missing
 }
 
-// markGone caches a missing key. The entry needs no expiry, because key IDs are never reused.
-func (r *Ring) markGone(id secretID) {
+// markMissing caches a missing key. The entry needs no expiry, because key IDs are never reused.
+func (r *Ring) markMissing(id secretID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.mu.gone) >= SecretsMax {
-		clear(r.mu.gone)
+	if len(r.mu.missing) >= SecretsMax {
+		clear(r.mu.missing)
 	}
-	r.mu.gone[id] = struct{}{}
+	r.mu.missing[id] = struct{}{}
 }

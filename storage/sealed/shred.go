@@ -63,12 +63,12 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit regis
 // shredConsumers shreds the current keys of the tenant's consumers. Keys created meanwhile encrypt
 // only later results, and are kept.
 func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit registry.AuditEntry) error {
-	left := r.cache.Load().liveConsumerKeys(tenant)
-	for conflicts := 0; len(left) > 0; {
+	remaining := r.cache.Load().liveConsumerKeys(tenant)
+	for conflicts := 0; len(remaining) > 0; {
 		t := r.cache.Load()
-		left = slices.DeleteFunc(left, func(id secretID) bool { return !t.live(id) })
+		remaining = slices.DeleteFunc(remaining, func(id secretID) bool { return !t.live(id) })
 		var owners []owner
-		for _, id := range left {
+		for _, id := range remaining {
 			if len(owners) < shredRows && !slices.Contains(owners, id.owner) {
 				owners = append(owners, id.owner)
 			}
@@ -76,7 +76,7 @@ func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit 
 		if len(owners) == 0 {
 			return nil
 		}
-		err := r.shredSome(ctx, t, owners, left, audit)
+		err := r.shredSome(ctx, t, owners, remaining, audit)
 		if err != nil && !errors.Is(err, registry.ErrConflict) {
 			return err
 		}

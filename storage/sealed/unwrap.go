@@ -88,7 +88,7 @@ func (r *Ring) inBackoff(id secretID, kek string) bool {
 	now := r.cfg.Clock()
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return now.Before(r.mu.failed[id]) || now.Before(r.mu.down[kek])
+	return now.Before(r.mu.keyBackoff[id]) || now.Before(r.mu.kekBackoff[kek])
 }
 
 // startBackoff suspends calls for a key. After a timeout it suspends the whole KEK, or a batch
@@ -98,13 +98,13 @@ func (r *Ring) startBackoff(id secretID, kek string, timedOut bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if timedOut {
-		r.mu.down[kek] = until
+		r.mu.kekBackoff[kek] = until
 		return
 	}
-	if len(r.mu.failed) >= SecretsMax {
-		clear(r.mu.failed)
+	if len(r.mu.keyBackoff) >= SecretsMax {
+		clear(r.mu.keyBackoff)
 	}
-	r.mu.failed[id] = until
+	r.mu.keyBackoff[id] = until
 }
 
 // wrap encrypts a data key.

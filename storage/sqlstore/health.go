@@ -21,11 +21,11 @@ var ErrEncoding = errors.New("the database's encoding is not UTF8")
 
 // checkDatabase rejects an unsupported database, and loads the initial clock and fence state.
 func (s *Store) checkDatabase(ctx context.Context) error {
-	var announced, encoding string
+	var serverVersion, encoding string
 	err := s.retry(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
 		pg := t.conn.Conn().PgConn()
-		if announced = pg.ParameterStatus("crdb_version"); announced == "" {
-			announced = pg.ParameterStatus("server_version")
+		if serverVersion = pg.ParameterStatus("crdb_version"); serverVersion == "" {
+			serverVersion = pg.ParameterStatus("server_version")
 		}
 		encoding = pg.ParameterStatus("server_encoding")
 		return nil
@@ -37,8 +37,8 @@ func (s *Store) checkDatabase(ctx context.Context) error {
 	if s.dialect == Cockroach {
 		oldest = version{CockroachMajorMin, CockroachMinorMin}
 	}
-	if v := parseVersion(announced); !v.atLeast(oldest) {
-		return fmt.Errorf("sqlstore: %w: found %q, but %d.%d or later is required", ErrVersion, announced, oldest.major, oldest.minor)
+	if v := parseVersion(serverVersion); !v.atLeast(oldest) {
+		return fmt.Errorf("sqlstore: %w: found %q, but %d.%d or later is required", ErrVersion, serverVersion, oldest.major, oldest.minor)
 	}
 	if s.dialect == Postgres && encoding != "UTF8" {
 		return fmt.Errorf("sqlstore: %w: found %s; create the database with ENCODING 'UTF8'", ErrEncoding, encoding)

@@ -30,28 +30,28 @@ type optimisticBackoff struct {
 }
 
 // allow reports whether the next batch should be inserted optimistically.
-func (t *optimisticBackoff) allow() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.mu.remaining == 0 {
+func (b *optimisticBackoff) allow() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.remaining == 0 {
 		return true
 	}
-	t.mu.remaining--
+	b.mu.remaining--
 	return false
 }
 
 // record takes the result of an optimistic insert. Each conflict doubles the backoff. The backoff
 // resets after as many successful batches as it was long.
-func (t *optimisticBackoff) record(succeeded bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (b *optimisticBackoff) record(succeeded bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if !succeeded {
-		t.mu.length = min(max(2*t.mu.length, backoffBatchesMin), backoffBatchesMax)
-		t.mu.remaining, t.mu.successes = t.mu.length, 0
+		b.mu.length = min(max(2*b.mu.length, backoffBatchesMin), backoffBatchesMax)
+		b.mu.remaining, b.mu.successes = b.mu.length, 0
 		return
 	}
-	if t.mu.successes++; t.mu.successes >= t.mu.length {
-		t.mu.length, t.mu.successes = 0, 0
+	if b.mu.successes++; b.mu.successes >= b.mu.length {
+		b.mu.length, b.mu.successes = 0, 0
 	}
 }
 
@@ -66,16 +66,16 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResu
 	var (
 		inserted int64
 		fence    claim.Fence
-		reader   *recordReader
+		rd       *recordReader
 	)
 	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
-		reader = s.newRecordReader(k, t.bounds, f)
+		rd = s.newRecordReader(k, t.bounds, f)
 		inserted = 0 // insert_one may return no row
 		return []query{{
 			sql: sql, args: clockArgs(t.bounds, args...),
 			row: func(r row) error {
 				inserted, fence = r.int8(), claim.Fence(r.int8())
-				reader.asOf(r.time())
+				rd.asOf(r.time())
 				return r.end()
 			},
 			tolerate: func(err error) bool {
@@ -90,7 +90,7 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResu
 	succeeded := inserted == int64(len(reqs))
 	if s.optimistic.record(succeeded); succeeded {
 		for i := range reqs {
-			f.set(i, reader.granted(&reqs[i], fence))
+			f.set(i, rd.granted(&reqs[i], fence))
 		}
 	}
 	return nil

@@ -143,8 +143,8 @@ func explainPostgres(ctx context.Context, conn *pgx.Conn, sql string) (found sca
 		return scans{}, err
 	}
 	defer func() {
-		_, cleared := conn.Exec(ctx, "DEALLOCATE "+name)
-		err = errors.Join(err, cleared)
+		_, deallocErr := conn.Exec(ctx, "DEALLOCATE "+name)
+		err = errors.Join(err, deallocErr)
 	}()
 	execute := "EXECUTE " + name
 	if n := len(parameterTypes(sql)); n > 0 {
@@ -200,13 +200,13 @@ func narrows(index, cond string) bool {
 	if index == "claims_in_progress_idx" || index == "claims_unfinished_idx" {
 		return strings.Contains(cond, "tenant_id") && statusColumn.MatchString(cond)
 	}
-	return shardColumn.MatchString(cond) && furtherColumn.MatchString(cond)
+	return shardColumn.MatchString(cond) && secondColumn.MatchString(cond)
 }
 
 var (
-	statusColumn  = regexp.MustCompile(`\b(hold|state)\b`)
-	shardColumn   = regexp.MustCompile(`\b(expiry_)?shard\b`)
-	furtherColumn = regexp.MustCompile(`\b(tenant_id|expires_at|lease_until)\b`)
+	statusColumn = regexp.MustCompile(`\b(hold|state)\b`)
+	shardColumn  = regexp.MustCompile(`\b(expiry_)?shard\b`)
+	secondColumn = regexp.MustCompile(`\b(tenant_id|expires_at|lease_until)\b`)
 )
 
 func (s scans) sorted() scans {

@@ -27,8 +27,8 @@ var poolNames = [...]string{"warifu", "warifu-sweep", "warifu-probe", "warifu-ac
 // all other statements queue behind it.
 const migrationLockTimeout = "5s"
 
-// offs are PostgreSQL's spellings of off.
-var offs = []string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"}
+// offSpellings are PostgreSQL's spellings of off.
+var offSpellings = []string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"}
 
 // session holds the settings that a connection needs, whatever the defaults of
 // its role or database are.
@@ -69,7 +69,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (se
 		}
 		return s, nil
 	}
-	if slices.Contains(offs, strings.ToLower(s.pinned["synchronous_commit"])) {
+	if slices.Contains(offSpellings, strings.ToLower(s.pinned["synchronous_commit"])) {
 		return s, fmt.Errorf("sqlstore: %w: synchronous_commit=off can lose acknowledged writes; turn it on", ErrMismatch)
 	}
 	force("client_min_messages", "warning") // PostgreSQL reports a commit that missed the standbys as a warning

@@ -78,33 +78,33 @@ func pattern(n, seed int) []byte {
 
 // fullRequests returns requests with boundary values in every field.
 func fullRequests() []claim.Request {
-	least := request("least", 1)
-	least.Digests, least.Policy = nil, claim.Policy{Window: claim.WindowMin, Retention: claim.WindowMin, HoldMax: claim.LeaseMin}
-	least.Lease = claim.LeaseMin
+	smallest := request("least", 1)
+	smallest.Digests, smallest.Policy = nil, claim.Policy{Window: claim.WindowMin, Retention: claim.WindowMin, HoldMax: claim.LeaseMin}
+	smallest.Lease = claim.LeaseMin
 
-	most := request(strings.Repeat("\U0001f363", claim.EventIDBytesMax/4), 1)
-	most.Key.Consumer = strings.Repeat("C", claim.ConsumerCharsMax)
-	most.Key.Tenant = 1<<63 - 1
-	most.Digests = nil
+	largest := request(strings.Repeat("\U0001f363", claim.EventIDBytesMax/4), 1)
+	largest.Key.Consumer = strings.Repeat("C", claim.ConsumerCharsMax)
+	largest.Key.Tenant = 1<<63 - 1
+	largest.Digests = nil
 	for i := range claim.DigestsMax {
-		most.Digests = append(most.Digests, claim.Digest{
+		largest.Digests = append(largest.Digests, claim.Digest{
 			Scheme: strings.Repeat(string(rune('a'+i)), claim.SchemeCharsMax), Value: pattern(claim.DigestBytesMax, i),
 		})
 	}
-	most.Lease = claim.LeaseMax
-	most.Policy = claim.Policy{
+	largest.Lease = claim.LeaseMax
+	largest.Policy = claim.Policy{
 		Hold: true, AttemptsMax: 1<<32 - 1, Window: claim.WindowMax, Retention: 2 * claim.WindowMax,
 		HoldMax: 365 * 24 * time.Hour, ResultBytesMax: claim.ResultBytesMax,
 	}
-	most.EventTime = claim.FromTime(Start.Add(-time.Hour)) + 1
-	for i := range most.Attempt {
-		most.Attempt[i] = 0xff
+	largest.EventTime = claim.FromTime(Start.Add(-time.Hour)) + 1
+	for i := range largest.Attempt {
+		largest.Attempt[i] = 0xff
 	}
 
 	unordered := request("digests keep their order", 1)
 	unordered.Digests = []claim.Digest{{Scheme: "z", Value: []byte{0}}, {Scheme: "a"}, {Scheme: "Z", Value: []byte{0, 0xff, 0}}}
 	unordered.EventTime = 1
-	return []claim.Request{least, most, unordered}
+	return []claim.Request{smallest, largest, unordered}
 }
 
 // fullCompletions returns completions with boundary values in every field.

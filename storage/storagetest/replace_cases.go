@@ -12,9 +12,9 @@ var replaceCases = []testCase{
 	{"replace/every-guard-at-every-boundary", replaceMatrix},
 	{"replace/absent", func(e *env) {
 		req := request("a", 2)
-		ghost := claim.Fresh(&req, e.now(), 0)
+		unstored := claim.Fresh(&req, e.now(), 0)
 		for _, kind := range swapKinds {
-			f := e.replace(swapOf(kind, ghost, &req))[0]
+			f := e.replace(swapOf(kind, unstored, &req))[0]
 			if f.Applied || f.Record.State != claim.Absent {
 				e.Fatalf("kind %d made %s of nothing", kind, show(f.Record))
 			}

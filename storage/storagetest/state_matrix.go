@@ -17,10 +17,10 @@ const shortLease = 2 * time.Second
 // stateSpec is a recipe for a record state. claim edits the first request. The beforeExpiry steps
 // run immediately, and the afterExpiry steps run once shortLease has expired.
 type stateSpec struct {
-	name  string
-	claim func(*claim.Request)
-	then  []step
-	later []step
+	name         string
+	claim        func(*claim.Request)
+	beforeExpiry []step
+	afterExpiry  []step
 }
 
 // step applies one write to each record and returns the updated records.
@@ -34,15 +34,15 @@ var stateSpecs = []stateSpec{
 	{name: "lapsing", claim: short},
 	{name: "lapsing-hold", claim: func(r *claim.Request) { short(r); hold(r) }},
 	{name: "lapsing-capped", claim: func(r *claim.Request) { short(r); capped(r) }},
-	{name: "in-doubt", claim: func(r *claim.Request) { short(r); hold(r) }, later: []step{swapAll(claim.PutInDoubt)}},
-	{name: "renewed", claim: short, later: []step{swapAll(claim.Renew)}},
-	{name: "released", then: []step{releaseAll}},
-	{name: "released-capped", claim: capped, then: []step{releaseAll}},
-	{name: "taken-over", then: []step{releaseAll, swapAll(claim.TakeOver)}},
-	{name: "completed", then: []step{completeAll}},
-	{name: "completed-late", claim: short, later: []step{completeAll}},
-	{name: "forgotten", then: []step{completeAll, swapAll(claim.Forget)}},
-	{name: "begun-anew", then: []step{completeAll, swapAll(claim.Forget), swapAll(claim.BeginAnew)}},
+	{name: "in-doubt", claim: func(r *claim.Request) { short(r); hold(r) }, afterExpiry: []step{swapAll(claim.PutInDoubt)}},
+	{name: "renewed", claim: short, afterExpiry: []step{swapAll(claim.Renew)}},
+	{name: "released", beforeExpiry: []step{releaseAll}},
+	{name: "released-capped", claim: capped, beforeExpiry: []step{releaseAll}},
+	{name: "taken-over", beforeExpiry: []step{releaseAll, swapAll(claim.TakeOver)}},
+	{name: "completed", beforeExpiry: []step{completeAll}},
+	{name: "completed-late", claim: short, afterExpiry: []step{completeAll}},
+	{name: "forgotten", beforeExpiry: []step{completeAll, swapAll(claim.Forget)}},
+	{name: "begun-anew", beforeExpiry: []step{completeAll, swapAll(claim.Forget), swapAll(claim.BeginAnew)}},
 }
 
 func hold(r *claim.Request)   { r.Policy.Hold = true }
@@ -109,13 +109,13 @@ func statesOf(e *env, copies int) [][]claim.Record {
 				all[i] = append(all[i], f.Record)
 			}
 		}
-		for _, do := range spec.then {
+		for _, do := range spec.beforeExpiry {
 			all[i] = do(e, all[i])
 		}
 	}
 	e.clock.Advance(shortLease)
 	for i, spec := range stateSpecs {
-		for _, do := range spec.later {
+		for _, do := range spec.afterExpiry {
 			all[i] = do(e, all[i])
 		}
 	}

@@ -196,13 +196,13 @@ func sweepStates(e *env) {
 		e.goTo(end - 1)
 		e.wantSwept(0)
 		e.goTo(end)
-		goes := 0
+		due := 0
 		for _, rec := range recs {
 			if rec.Sweepable(end, e.grace) {
-				goes++
+				due++
 			}
 		}
-		e.wantSwept(goes)
+		e.wantSwept(due)
 		for _, rec := range recs {
 			if rec.Sweepable(end, e.grace) {
 				e.wantAbsent(rec.Key)

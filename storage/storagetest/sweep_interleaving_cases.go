@@ -14,7 +14,7 @@ import (
 //
 // setHook must make the next sweep of s that finds a due record call hook once, before deleting.
 // The hook calls methods of s. A nil hook removes the previous one.
-func SweepBetween(t *testing.T, open Opener, between func(s storage.Store, do func())) {
+func SweepBetween(t *testing.T, open Opener, setHook func(s storage.Store, hook func())) {
 	t.Helper()
 	for _, from := range betweenStates {
 		t.Run(from.name, func(t *testing.T) {
@@ -23,7 +23,7 @@ func SweepBetween(t *testing.T, open Opener, between func(s storage.Store, do fu
 			for _, act := range betweenActions {
 				for late := claim.Time(-1); late <= 1; late++ {
 					b := &betweenCase{env: e, late: late, what: fmt.Sprintf("%s, %+d µs", act.name, late)}
-					b.run(from.make, act.do, between)
+					b.run(from.make, act.do, setHook)
 				}
 			}
 		})
@@ -83,7 +83,7 @@ type betweenCase struct {
 }
 
 // run performs act in the middle of the store's sweep and before the model's, and compares them.
-func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(*env, claim.Record), between func(storage.Store, func())) {
+func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(*env, claim.Record), setHook func(storage.Store, func())) {
 	b.Helper()
 	model := &env{T: b.T, clock: b.clock, grace: b.grace, store: NewModel(b.clock.Now, b.grace)}
 	began := b.now()
@@ -95,13 +95,13 @@ func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(
 	b.goTo(recs[0].ExpiresAt.Add(b.grace) + b.late)
 	done := false
 	do := func() { done = true; act(b.env, recs[0]) }
-	between(b.store, do)
+	setHook(b.store, do)
 	b.sweepAll(storage.SweepLimitMax, func() {})
 	if !done { // allowed only if the record was not due yet
 		if b.late >= 0 {
 			b.Fatalf("%s: nothing was found", b.what)
 		}
-		between(b.store, nil)
+		setHook(b.store, nil)
 		do()
 	}
 	act(model, recs[1])

@@ -11,8 +11,8 @@ import (
 var transitionCases = []testCase{
 	{"transition/every-guard-at-every-boundary", transitionMatrix},
 	{"transition/absent", func(e *env) {
-		ghost := claim.Fresh(ptr(request("a", 1)), e.now(), 0)
-		for _, t := range []claim.Transition{complete(ghost, result("one")), extend(ghost, time.Minute), release(ghost)} {
+		unstored := claim.Fresh(ptr(request("a", 1)), e.now(), 0)
+		for _, t := range []claim.Transition{complete(unstored, result("one")), extend(unstored, time.Minute), release(unstored)} {
 			f := e.transition(t)[0]
 			if f.Applied || f.Record.State != claim.Absent {
 				e.Fatalf("kind %d made %s of nothing", t.Kind, show(f.Record))

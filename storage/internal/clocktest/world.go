@@ -17,7 +17,7 @@ import (
 const (
 	Lease     = 30 * time.Minute
 	Retention = claim.RetentionDefault
-	Far       = 5 * 24 * time.Hour
+	JumpSize  = 5 * 24 * time.Hour
 )
 
 // Store is the driver under test.
@@ -34,8 +34,8 @@ type Host interface {
 	Pass(time.Duration) // moves all clocks
 }
 
-// World is one scenario's host and its running store.
-type World struct {
+// Fixture is one scenario's host and its running store.
+type Fixture struct {
 	Host
 	Store
 	t        *testing.T
@@ -44,25 +44,25 @@ type World struct {
 }
 
 // New starts a store on h.
-func New(t *testing.T, h Host) *World {
+func New(t *testing.T, h Host) *Fixture {
 	t.Helper()
-	return &World{Host: h, Store: h.Start(), t: t, grants: map[string]claim.Transition{}}
+	return &Fixture{Host: h, Store: h.Start(), t: t, grants: map[string]claim.Transition{}}
 }
 
 // Must ends the test on an error.
-func (w *World) Must(err error) {
-	w.t.Helper()
+func (f *Fixture) Must(err error) {
+	f.t.Helper()
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 }
 
 // Restart stops the store, moves its wall clock and starts it again.
-func (w *World) Restart(jump time.Duration) {
-	w.t.Helper()
-	w.Must(w.Close())
-	w.Jump(jump)
-	w.Store = w.Start()
+func (f *Fixture) Restart(jump time.Duration) {
+	f.t.Helper()
+	f.Must(f.Close())
+	f.Jump(jump)
+	f.Store = f.Start()
 }
 
 // Recorded makes a claim complete at once. Its result is stored out of line.
@@ -75,59 +75,59 @@ func result() *claim.Completion {
 
 // Expect claims an event with a new attempt. claim.Undecided stands for
 // storage.ErrClockSuspect. A grant must have a larger token than the event's last.
-func (w *World) Expect(event string, want claim.Decision, options ...func(*claim.Request)) {
-	w.t.Helper()
-	w.attempts++
+func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*claim.Request)) {
+	f.t.Helper()
+	f.attempts++
 	r := claim.Request{
-		Key: claim.Key{Tenant: 1, Consumer: "c", EventID: event}, Attempt: claim.AttemptID{w.attempts},
+		Key: claim.Key{Tenant: 1, Consumer: "c", EventID: event}, Attempt: claim.AttemptID{f.attempts},
 		InsertBefore: claim.Never, Lease: Lease, Policy: claim.DefaultPolicy(),
 	}
 	for _, set := range options {
 		set(&r)
 	}
-	answers, err := storagetest.Claim(w.t.Context(), w.Store, []claim.Request{r})
+	answers, err := storagetest.Claim(f.t.Context(), f.Store, []claim.Request{r})
 	if want == claim.Undecided && errors.Is(err, storage.ErrClockSuspect) {
 		return
 	}
-	w.Must(err)
+	f.Must(err)
 	a := answers[0]
 	if a.Decision != want || max(a.Lease, a.RetryAfter) > Lease || a.Age < 0 {
-		w.t.Fatalf("%s: %+v, want %v", event, a, want)
+		f.t.Fatalf("%s: %+v, want %v", event, a, want)
 	}
 	if want != claim.Granted {
 		return
 	}
-	if last := w.grants[event].Fence; a.Fence <= last {
-		w.t.Errorf("%s: token %d after %d", event, a.Fence, last)
+	if last := f.grants[event].Fence; a.Fence <= last {
+		f.t.Errorf("%s: token %d after %d", event, a.Fence, last)
 	}
-	w.grants[event] = claim.Transition{Key: r.Key, Attempt: r.Attempt, Fence: a.Fence, Lease: Lease}
+	f.grants[event] = claim.Transition{Key: r.Key, Attempt: r.Attempt, Fence: a.Fence, Lease: Lease}
 }
 
-// Move completes, extends or releases an event's latest grant.
-func (w *World) Move(event string, kind claim.TransitionKind) {
-	w.t.Helper()
-	t := w.grants[event]
+// ApplyTransition completes, extends or releases an event's latest grant.
+func (f *Fixture) ApplyTransition(event string, kind claim.TransitionKind) {
+	f.t.Helper()
+	t := f.grants[event]
 	if t.Kind = kind; kind == claim.Complete {
 		t.Completion = result()
 	}
-	replies, err := storagetest.Move(w.t.Context(), w.Store, []claim.Transition{t})
-	w.Must(err)
+	replies, err := storagetest.Move(f.t.Context(), f.Store, []claim.Transition{t})
+	f.Must(err)
 	if r := replies[0]; r.Status != claim.OK || kind == claim.Extend && (r.Lease-Lease).Abs() > time.Minute {
-		w.t.Fatalf("%s: %+v", event, r)
+		f.t.Fatalf("%s: %+v", event, r)
 	}
 }
 
 // SweepAll sweeps every shard and returns the number of deleted records.
-func (w *World) SweepAll() (deleted int) {
-	w.t.Helper()
-	stats, err := w.Stats(w.t.Context())
-	w.Must(err)
+func (f *Fixture) SweepAll() (deleted int) {
+	f.t.Helper()
+	stats, err := f.Stats(f.t.Context())
+	f.Must(err)
 	for shard := range stats.Shards {
-		swept, err := w.Sweep(w.t.Context(), storage.Sweep{Shard: shard, Limit: storage.SweepLimitMax})
+		swept, err := f.Sweep(f.t.Context(), storage.Sweep{Shard: shard, Limit: storage.SweepLimitMax})
 		if errors.Is(err, storage.ErrClockSuspect) {
 			break
 		}
-		w.Must(err)
+		f.Must(err)
 		deleted += swept.Deleted
 	}
 	return deleted

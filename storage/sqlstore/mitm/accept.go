@@ -52,7 +52,7 @@ func (p *Proxy) register(client net.Conn) (*session, bool) {
 	if p.mu.refusing || p.mu.closed {
 		return nil, false
 	}
-	s := &session{proxy: p, client: client, fromClient: bufio.NewReader(client), dead: make(chan struct{})}
+	s := &session{proxy: p, client: client, fromClient: bufio.NewReader(client), closed: make(chan struct{})}
 	s.out.w = bufio.NewWriter(client)
 	s.names = names{statements: map[string]*statement{}, portals: map[string]string{}}
 	p.mu.sessions[s] = struct{}{}
@@ -129,7 +129,7 @@ func (s *session) connect(ctx context.Context) error {
 	s.mu.Unlock()
 	s.fromServer = bufio.NewReader(server)
 	select {
-	case <-s.dead: // close may have run before s.server was set
+	case <-s.closed: // close may have run before s.server was set
 		closeQuietly(server)
 		return errDropped
 	default:
@@ -184,6 +184,6 @@ func isAuthChallenge(f frame) bool {
 	if f.kind() != toClientAuthentication || len(f.body()) < 4 {
 		return false
 	}
-	silent := []uint32{pgproto3.AuthTypeOk, pgproto3.AuthTypeSASLFinal}
-	return !slices.Contains(silent, binary.BigEndian.Uint32(f.body()))
+	noResponse := []uint32{pgproto3.AuthTypeOk, pgproto3.AuthTypeSASLFinal}
+	return !slices.Contains(noResponse, binary.BigEndian.Uint32(f.body()))
 }

@@ -44,15 +44,15 @@ func (p *Proxy) Late(ctx context.Context) (int, error) {
 // password.
 func (p *Proxy) Redeliver(ctx context.Context) (int, error) {
 	p.mu.Lock()
-	again := p.mu.deferred.duplicates
+	duplicates := p.mu.deferred.duplicates
 	p.mu.deferred.duplicates = nil
 	p.mu.Unlock()
-	for i, d := range again {
+	for i, d := range duplicates {
 		if err := p.redeliver(ctx, d); err != nil {
-			return i, fmt.Errorf("deliver trip %d of %d again: %w", i+1, len(again), err)
+			return i, fmt.Errorf("deliver trip %d of %d again: %w", i+1, len(duplicates), err)
 		}
 	}
-	return len(again), nil
+	return len(duplicates), nil
 }
 
 // saveDuplicate stores a trip for Redeliver.
@@ -131,9 +131,9 @@ func (s *session) late(t *trip) error {
 	}
 	err := errDropped
 	select {
-	case <-s.dead: // Cut or Close has also closed the database connection
+	case <-s.closed: // Cut or Close has also closed the database connection
 	default:
-		s.gone.Store(true)
+		s.clientGone.Store(true)
 		closeQuietly(s.client)
 		_, err = s.exec(t, false)
 	}
@@ -197,7 +197,7 @@ func (p *Proxy) Release() {
 }
 
 // hold waits for Release. It returns false when the session was cut first.
-func (p *Proxy) hold(dead <-chan struct{}) bool {
+func (p *Proxy) hold(closed <-chan struct{}) bool {
 	p.mu.Lock()
 	gate := p.mu.gate
 	p.mu.held++
@@ -206,7 +206,7 @@ func (p *Proxy) hold(dead <-chan struct{}) bool {
 	select {
 	case <-gate:
 		return true
-	case <-dead:
+	case <-closed:
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,7 +33,7 @@ func (s *session) apply(t *trip, f Fault) error {
 	case TwiceLate:
 		return s.twiceLate(t)
 	case Hold:
-		if !s.proxy.hold(s.dead) {
+		if !s.proxy.hold(s.closed) {
 			return errDropped
 		}
 		return s.pass(t)
@@ -203,7 +203,7 @@ func (s *session) copyIn(t *trip, r *reply) error {
 
 // readCopy reads a COPY message, or returns CopyFail if the client has disconnected.
 func (s *session) readCopy() (frame, error) {
-	if s.gone.Load() {
+	if s.clientGone.Load() {
 		return encode(&pgproto3.CopyFail{Message: "the client has gone"}), nil
 	}
 	return s.read()

@@ -54,18 +54,18 @@ type Proxy struct {
 
 	mu struct {
 		sync.Mutex
-		listener net.Listener
-		cancel   context.CancelFunc
-		closed   bool
-		refusing bool
-		sessions map[*session]struct{}
-		numbers  int // connections so far, for Trip.Conn; never reset
-		stats    Stats
-		trips    []Trip
-		deferred deferredTrips
-		gate     chan struct{} // closed by Release
-		held     int
-		changed  chan struct{} // closed and replaced when anything here changes
+		listener  net.Listener
+		cancel    context.CancelFunc
+		closed    bool
+		refusing  bool
+		sessions  map[*session]struct{}
+		connCount int // connections so far, for Trip.Conn; never reset
+		stats     Stats
+		trips     []Trip
+		deferred  deferredTrips
+		gate      chan struct{} // closed by Release
+		held      int
+		changed   chan struct{} // closed and replaced when anything here changes
 	}
 }
 

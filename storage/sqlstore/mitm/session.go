@@ -14,11 +14,11 @@ import (
 // session pairs a client connection with a database connection. The serve goroutine reads from the
 // client, and the pump goroutine from the database.
 type session struct {
-	proxy  *Proxy
-	number int
-	dead   chan struct{} // closed when the session ends
-	once   sync.Once
-	gone   atomic.Bool // the client gave up: nothing is written to it any more
+	proxy      *Proxy
+	number     int
+	closed     chan struct{} // closed when the session ends
+	once       sync.Once
+	clientGone atomic.Bool // the client gave up: nothing is written to it any more
 
 	client     net.Conn
 	fromClient *bufio.Reader
@@ -49,7 +49,7 @@ var errDropped = errors.New("the connection is dropped")
 // close closes both connections. It is idempotent.
 func (s *session) close() {
 	s.once.Do(func() {
-		close(s.dead)
+		close(s.closed)
 		closeQuietly(s.client)
 		s.mu.Lock()
 		server := s.server
@@ -197,7 +197,7 @@ func (s *session) deliver(f frame) error {
 		return err
 	}
 	if toClient {
-		if err := s.relay(f); err != nil && !s.gone.Load() {
+		if err := s.relay(f); err != nil && !s.clientGone.Load() {
 			return err
 		}
 	}

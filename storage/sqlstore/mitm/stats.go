@@ -62,8 +62,8 @@ func (p *Proxy) connected() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.stats.Connections++
-	p.mu.numbers++
-	return p.mu.numbers - 1
+	p.mu.connCount++
+	return p.mu.connCount - 1
 }
 
 // decide records a trip and returns its fault.

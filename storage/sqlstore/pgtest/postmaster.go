@@ -156,13 +156,13 @@ func (s *Server) args() []string {
 	} else {
 		settings = append(settings, "fsync=off", "synchronous_commit=off", "full_page_writes=off", "shared_buffers=64MB")
 	}
-	var further []string
+	var overrides []string
 	for name, value := range s.cfg.Settings {
-		further = append(further, name+"="+value)
+		overrides = append(overrides, name+"="+value)
 	}
-	slices.Sort(further)
+	slices.Sort(overrides)
 	args := []string{"-D", s.dataDir()}
-	for _, setting := range append(settings, further...) {
+	for _, setting := range append(settings, overrides...) {
 		args = append(args, "-c", setting)
 	}
 	return args

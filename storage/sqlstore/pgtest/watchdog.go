@@ -31,28 +31,28 @@ func startWatchdog(ctx context.Context, data string, p programs, owner account) 
 	if err := owner.checkAccess(ctx, data); err != nil {
 		return nil, err
 	}
-	k := &watchdog{exited: make(chan struct{})}
-	k.cmd = owner.command(context.WithoutCancel(ctx), "/", "/bin/sh", "-c", watchdogScript, "watchdog", data, p.postgres, p.initdb)
-	pipe, err := k.cmd.StdinPipe()
+	w := &watchdog{exited: make(chan struct{})}
+	w.cmd = owner.command(context.WithoutCancel(ctx), "/", "/bin/sh", "-c", watchdogScript, "watchdog", data, p.postgres, p.initdb)
+	pipe, err := w.cmd.StdinPipe()
 	if err != nil {
 		return nil, fmt.Errorf("start the watchdog: %w", err)
 	}
-	if err := k.cmd.Start(); err != nil {
+	if err := w.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start the watchdog: %w", err)
 	}
-	k.pipe = pipe
+	w.pipe = pipe
 	go func() {
-		defer close(k.exited)
-		_ = k.cmd.Wait() // Close finishes the cleanup if the script fails
+		defer close(w.exited)
+		_ = w.cmd.Wait() // Close finishes the cleanup if the script fails
 	}()
-	return k, nil
+	return w, nil
 }
 
 // release triggers the cleanup and waits for it.
-func (k *watchdog) release() error {
-	_ = k.pipe.Close() // Wait has already closed it if the watchdog was killed
+func (w *watchdog) release() error {
+	_ = w.pipe.Close() // Wait has already closed it if the watchdog was killed
 	select {
-	case <-k.exited:
+	case <-w.exited:
 		return nil
 	case <-time.After(watchdogTimeout):
 		return fmt.Errorf("the watchdog did not end within %v", watchdogTimeout)
