@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/warifu/warifu/storage"
 )
@@ -179,42 +178,3 @@ func (e engineError) Error() string { return e.cause.Error() }
 type notSentError struct{ error }
 
 func (e notSentError) Unwrap() error { return e.error }
-
-// detach returns a context that ignores the cancellation of ctx. It expires at the pool's call
-// timeout or at ctx's deadline, whichever is first.
-func (p *pool) detach(ctx context.Context) (context.Context, context.CancelFunc) {
-	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.callTimeout)
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return call, cancel
-	}
-	call, inner := context.WithDeadline(call, deadline)
-	return call, func() { inner(); cancel() }
-}
-
-// withConn calls fn with a connection, and discards the connection if it broke.
-func (p *pool) withConn(ctx context.Context, fn func(context.Context, *pgxpool.Conn) error) error {
-	conn, err := p.acquireConn(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Release()
-	p.calls.Add(1)
-	defer p.calls.Add(-1)
-	if err = fn(ctx, conn); err == nil {
-		p.unresponsive.Store(false)
-		return nil
-	}
-	c, _ := classify(err)
-	if p.unresponsive.Store(c == classDisconnected); c == classDisconnected && !conn.Conn().IsClosed() {
-		p.discard(ctx, conn)
-	}
-	return err
-}
-
-// discard closes a connection, so that the pool replaces it after Release.
-func (p *pool) discard(ctx context.Context, conn *pgxpool.Conn) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pingTimeout)
-	defer cancel()
-	_ = conn.Conn().Close(ctx) // the connection is already broken
-}

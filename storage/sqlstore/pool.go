@@ -154,3 +154,42 @@ func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	}
 	return nil, notSentError{err}
 }
+
+// detach returns a context that ignores the cancellation of ctx. It expires at the pool's call
+// timeout or at ctx's deadline, whichever is first.
+func (p *pool) detach(ctx context.Context) (context.Context, context.CancelFunc) {
+	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.callTimeout)
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return call, cancel
+	}
+	call, inner := context.WithDeadline(call, deadline)
+	return call, func() { inner(); cancel() }
+}
+
+// withConn calls fn with a connection, and discards the connection if it broke.
+func (p *pool) withConn(ctx context.Context, fn func(context.Context, *pgxpool.Conn) error) error {
+	conn, err := p.acquireConn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	p.calls.Add(1)
+	defer p.calls.Add(-1)
+	if err = fn(ctx, conn); err == nil {
+		p.unresponsive.Store(false)
+		return nil
+	}
+	c, _ := classify(err)
+	if p.unresponsive.Store(c == classDisconnected); c == classDisconnected && !conn.Conn().IsClosed() {
+		p.discard(ctx, conn)
+	}
+	return err
+}
+
+// discard closes a connection, so that the pool replaces it after Release.
+func (p *pool) discard(ctx context.Context, conn *pgxpool.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pingTimeout)
+	defer cancel()
+	_ = conn.Conn().Close(ctx) // the connection is already broken
+}
