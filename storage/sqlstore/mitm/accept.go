@@ -94,7 +94,7 @@ func (s *session) handshake(ctx context.Context) (bool, error) {
 			return true, s.forwardStartup(ctx, body)
 		}
 	}
-	return false, errors.New("the client goes on asking for encryption")
+	return false, errors.New("too many encryption requests")
 }
 
 // forwardCancel sends a CancelRequest on a separate connection, and waits for the database to close

@@ -38,7 +38,7 @@ func (s *session) apply(t *trip, f Fault) error {
 		}
 		return s.pass(t)
 	default:
-		return fmt.Errorf("there is no fault of %v", f.Kind)
+		return fmt.Errorf("unknown fault: %v", f.Kind)
 	}
 }
 

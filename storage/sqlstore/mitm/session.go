@@ -83,7 +83,7 @@ func (s *session) serve() {
 	}
 }
 
-var errTerminated = errors.New("the client said goodbye")
+var errTerminated = errors.New("the client sent Terminate")
 
 // readTrip collects the client's messages to the end of a trip.
 func (s *session) readTrip() (*trip, error) {

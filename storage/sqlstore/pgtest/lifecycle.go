@@ -124,7 +124,7 @@ func (s *Server) shutdownLocked(sig syscall.Signal) error {
 	s.mu.main = nil
 	var err error
 	if sig == syscall.SIGINT && !main.cmd.ProcessState.Success() {
-		err = fmt.Errorf("the server did not end well: %s", main.exitReport())
+		err = fmt.Errorf("the server did not exit cleanly: %s", main.exitReport())
 	}
 	return errors.Join(err, main.log.Close())
 }

@@ -91,7 +91,7 @@ func (s *Server) initdb(ctx context.Context) error {
 	}
 	output, err := s.account.command(ctx, s.dataDir(), s.programs.initdb, args...).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("initdb: %w; it said:\n%s", err, lastLines(output))
+		return fmt.Errorf("initdb: %w; output:\n%s", err, lastLines(output))
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func (m *postmaster) freeze() error {
 		case <-ticker.C:
 		}
 	}
-	return fmt.Errorf("processes of the server still move after %v", freezePollsMax*freezePoll)
+	return fmt.Errorf("server processes are still running after %v", freezePollsMax*freezePoll)
 }
 
 // stopRunning sends SIGSTOP to the processes that are still running, and returns their number.
