@@ -1,31 +1,22 @@
 /** The client: all calls, and their life. */
 
-import { Abandoned } from "./failure-policy/abandoned-attempts.js";
-import { Asker } from "./retry/claim-calls.js";
-import type { FailOpen } from "./failure-policy/interface.js";
-import { Breaker } from "./transport/breaker.js";
-import { Budget } from "./retry/retry-budget.js";
 import type { CallOptions, ClaimOptions, Doer, Handler } from "./api/call.js";
-import { Core } from "./retry/call-runner.js";
-import { run, runAlone } from "./do/do.js";
-import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, Stored, UnprotectedGrant, WarifuEvent } from "./api/event.js";
-import { failOpenOf } from "./failure-policy/failure-policy.js";
-import { Failure, answered, invalid, type Try } from "./transport/errors.js";
-import { Gate } from "./claim/call-gate.js";
-import { Keeper, Lease } from "./do/lease-renewal.js";
-import type { Attempt, Draft } from "./transport/request.js";
-import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./transport/request.js";
-import type { ClientOptions } from "./api/options.js";
-import { configOf } from "./api/options.js";
-import { Pending, conclusive } from "./failure-policy/pending-completions.js";
-import { Policies } from "./failure-policy/policy-cache.js";
+import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, WarifuEvent } from "./api/event.js";
+import { type ClientOptions, configOf } from "./api/options.js";
 import type { Policy } from "./api/policy.js";
-import type { Scope } from "./runtime/call-scope.js";
-import { unbounded } from "./runtime/call-scope.js";
 import type { UnprotectedStats } from "./api/settlement.js";
-import { handlerOf, spanOf, within, withTrace } from "./tracing/tracing.js";
-import type { Left } from "./retry/lifecycle-calls.js";
-import { Transitions, checkGrant } from "./retry/lifecycle-calls.js";
+import { Gate } from "./claim/call-gate.js";
+import { ClaimLifecycle } from "./claim/lifecycle.js";
+import { type Hands, run, runAlone } from "./do/do.js";
+import { Keeper, Lease } from "./do/lease-renewal.js";
+import { Policies } from "./failure-policy/policy-cache.js";
+import { Core } from "./retry/call-runner.js";
+import { Budget } from "./retry/retry-budget.js";
+import { type Scope, unbounded } from "./runtime/call-scope.js";
+import { handlerOf, spanOf, within } from "./tracing/tracing.js";
+import { Breaker } from "./transport/breaker.js";
+import { type Try, Failure, answered, invalid } from "./transport/errors.js";
+import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./transport/request.js";
 import { type Way, wayOf } from "./transport/select.js";
 
 /**
@@ -42,11 +33,7 @@ export function createClient(options: ClientOptions = {}): Client {
 export class Client implements Doer, AsyncDisposable {
   readonly #core: Core;
   readonly #policies: Policies;
-  readonly #asker: Asker;
-  readonly #transitions: Transitions;
-  readonly #pending: Pending;
-  readonly #abandoned: Abandoned;
-  readonly #open: FailOpen;
+  readonly #claims: ClaimLifecycle;
   readonly #way: Way;
   readonly #gate = new Gate();
   #closing: Promise<void> | undefined;
@@ -57,11 +44,7 @@ export class Client implements Doer, AsyncDisposable {
     this.#way = wayOf(config);
     this.#core = new Core(config, this.#way.rpc, new Budget(config.delayMaxMs), new Breaker());
     this.#policies = new Policies(this.#core);
-    this.#transitions = new Transitions(this.#core);
-    this.#asker = new Asker(this.#core, (grant, ours) => this.#giveBack(grant, null, ours));
-    this.#pending = new Pending(this.#core, (scope, grant, draft) => this.#completeProtected(scope, grant, draft));
-    this.#abandoned = new Abandoned(this.#core, this.#asker, this.#transitions, this.#releaseAny.bind(this));
-    this.#open = failOpenOf(this.#core, this.#policies, this.#asker, this.#pending, this.#abandoned);
+    this.#claims = new ClaimLifecycle(this.#core, this.#policies);
   }
 
   /**
@@ -76,7 +59,7 @@ export class Client implements Doer, AsyncDisposable {
    * reconciles the journal with the server after the outage.
    */
   claim(event: WarifuEvent, options?: ClaimOptions): Promise<Claim> {
-    return this.#gate.call("claim", options, (scope) => this.#decide(scope, event, attemptOf(options), undefined));
+    return this.#gate.call("claim", options, (scope) => this.#claims.claim(scope, event, attemptOf(options), undefined));
   }
 
   /**
@@ -94,10 +77,10 @@ export class Client implements Doer, AsyncDisposable {
       const asked = frozen(event);
       const draft = await draftOf("claim", completion);
       if (draft instanceof Failure) return draft;
-      const answer = await this.#decide(scope, asked, attempt, draft);
+      const answer = await this.#claims.claim(scope, asked, attempt, draft);
       if (!tooLarge(answer, draft)) return answer;
       const smaller = await draftOf("claim", draft.stored, true);
-      return smaller instanceof Failure ? smaller : this.#decide(scope, asked, attempt, smaller);
+      return smaller instanceof Failure ? smaller : this.#claims.claim(scope, asked, attempt, smaller);
     });
   }
 
@@ -123,7 +106,7 @@ export class Client implements Doer, AsyncDisposable {
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const act = async (scope: Scope): Promise<Try<Result>> => {
       const attempt = attemptOf(options);
-      const claim = await this.#decide(scope, event, attempt, undefined);
+      const claim = await this.#claims.claim(scope, event, attempt, undefined);
       if (claim instanceof Failure) return claim;
       const acts = handlerOf(scope, handler);
       if (claim.decision === "GRANTED") return run(this.#hands(scope, attempt.ours), scope, claim.grant, options, acts);
@@ -149,8 +132,8 @@ export class Client implements Doer, AsyncDisposable {
     return this.#gate.call("complete", options, async (scope) => {
       const draft = await draftOf("complete", completion);
       const left = grant.unprotected
-        ? await this.#completeAlone(scope, grant, draft)
-        : await this.#completeProtected(scope, grant, draft);
+        ? await this.#claims.completeUnprotected(scope, grant, draft)
+        : await this.#claims.complete(scope, grant, draft);
       return left instanceof Failure ? left : undefined;
     });
   }
@@ -161,7 +144,7 @@ export class Client implements Doer, AsyncDisposable {
    * the lease has expired or another attempt owns the event.
    */
   extend(grant: ProtectedGrant, options?: CallOptions & { readonly leaseMs?: number }): Promise<ProtectedGrant> {
-    return this.#gate.call("extend", options, (scope) => this.#extendProtected(scope, grant, options?.leaseMs));
+    return this.#gate.call("extend", options, (scope) => this.#claims.extend(scope, grant, options?.leaseMs));
   }
 
   /**
@@ -173,7 +156,7 @@ export class Client implements Doer, AsyncDisposable {
       logger: this.#core.config.logger,
       extend: (g: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal) =>
         this.#closing === undefined
-          ? this.#extendProtected({ ...unbounded, signal, deadline: g.leaseUntilMs }, g, leaseMs)
+          ? this.#claims.extend({ ...unbounded, signal, deadline: g.leaseUntilMs }, g, leaseMs)
           : Promise.resolve(answered("extend", "CLOSED")), // the lease ends by itself
     };
     return new Lease(new Keeper(keeping, grant, options.leaseMs, options.signal), {
@@ -187,12 +170,12 @@ export class Client implements Doer, AsyncDisposable {
    * the attempt had no effect. For an unprotected grant, it updates the journal and does not call the server.
    */
   release(grant: Grant, options?: CallOptions): Promise<void> {
-    return this.#gate.call("release", options, (scope) => this.#releaseAny(scope, grant));
+    return this.#gate.call("release", options, (scope) => this.#claims.release(scope, grant));
   }
 
   /** Reads an event's record without changing it. The state is ABSENT if there is no record. */
   lookup(consumer: string, eventId: string, options?: CallOptions): Promise<EventRecord> {
-    return this.#gate.call("lookup", options, (scope) => this.#transitions.lookup(scope, consumer, eventId));
+    return this.#gate.call("lookup", options, (scope) => this.#claims.calls.lookup(scope, consumer, eventId));
   }
 
   /**
@@ -211,7 +194,7 @@ export class Client implements Doer, AsyncDisposable {
 
   /** Returns counts of this client's unprotected runs and of their reconciliation results. */
   unprotected(): UnprotectedStats {
-    return this.#open.stats();
+    return this.#claims.failures.stats();
   }
 
   /**
@@ -228,19 +211,7 @@ export class Client implements Doer, AsyncDisposable {
 
   async #end(): Promise<void> {
     await this.#gate.close();
-    this.#core.life.abort();
-    const unrecorded = await this.#pending.close();
-    await this.#core.backgroundEnds(() => this.#abandoned.close());
-    try {
-      await this.#open.close();
-    } catch (error) {
-      // If both steps failed, the journal's error keeps its kind and reason, and has the other as its cause.
-      if (unrecorded !== undefined && error instanceof Error) error.cause = unrecorded.error();
-      throw error;
-    } finally {
-      this.#way.hangUp();
-    }
-    if (unrecorded !== undefined) throw unrecorded.error();
+    await this.#claims.close().finally(this.#way.hangUp);
   }
 
   /** Calls `close`. */
@@ -248,72 +219,18 @@ export class Client implements Doer, AsyncDisposable {
     return this.close();
   }
 
-  #decide(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
-    const fault = checkClaim(event, attempt);
-    if (fault !== undefined) return Promise.resolve(fault);
-    const asked = frozen(event);
-    return this.#core.traced(scope, "claim", asked.consumer, (own) => {
-      const sent = withTrace(attempt, spanOf(own));
-      if (!this.#abandoned.has(asked)) return this.#decideOnce(own, asked, sent, record);
-      return this.#abandoned.claim(own, asked, sent, (next) => this.#decideOnce(own, asked, next, record));
-    });
-  }
-
-  #decideOnce(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
-    return this.#pending.claim(scope, event, (closed) =>
-      this.#open.decide(scope, event, closed ? { ...attempt, closed } : attempt, record),
-    );
-  }
-
-  async #completeProtected(scope: Scope, grant: ProtectedGrant, draft: Try<Draft>): Promise<Try<Left>> {
-    const complete = (own: Scope): Promise<Try<Left>> => this.#transitions.complete(own, grant, draft);
-    const left = await this.#core.traced(scope, "complete", grant.consumer, complete);
-    if (!(left instanceof Failure)) this.#open.ended(grant, left.stored);
-    else if (left.kind === "STALE" || left.kind === "RESULT_CONFLICT") this.#open.ended(grant, undefined);
-    return left;
-  }
-
-  #completeAlone(scope: Scope, grant: UnprotectedGrant, draft: Try<Draft>): Promise<Try<Stored>> {
-    return this.#core.traced(scope, "complete", grant.consumer, () => this.#open.complete(grant, draft));
-  }
-
-  async #extendProtected(
-    scope: Scope,
-    grant: ProtectedGrant,
-    leaseMs: number | undefined,
-  ): Promise<Try<ProtectedGrant>> {
-    const longer = await this.#transitions.extend(scope, grant, leaseMs);
-    if (!(longer instanceof Failure)) this.#open.extended(longer);
-    return longer;
-  }
-
-  async #releaseAny(scope: Scope, grant: Grant): Promise<Failure | undefined> {
-    if (grant.unprotected) return checkGrant("release", grant) ?? this.#open.release(grant);
-    const f = await this.#transitions.release(scope, grant);
-    if (f === undefined) this.#open.released(grant);
-    if (f === undefined || f.kind === "STALE") this.#open.ended(grant, undefined);
-    return f;
-  }
-
-  /** A failed release is resent only if the attempt ID is ours: a caller may run a handler under its own ID again. */
-  async #giveBack(grant: Grant, span: ReturnType<typeof spanOf>, ours: boolean): Promise<Failure | undefined> {
-    const f = await this.#transitions.giveBack(grant, (scope) => this.#releaseAny(within(span, scope), grant));
-    if (ours && !grant.unprotected && f !== undefined && !conclusive(f)) await this.#abandoned.resend(grant);
-    return f;
-  }
-
   /** What `do` needs, which also has scopes of its own: all of it is its call's. */
-  #hands(call: Scope, ours: boolean): Parameters<typeof run>[0] {
+  #hands(call: Scope, ours: boolean): Hands {
     const span = spanOf(call);
     return {
       core: this.#core,
-      pending: this.#pending,
-      complete: (scope, grant, draft) => this.#completeProtected(within(span, scope), grant, draft),
-      extend: (scope, grant, leaseMs) => this.#extendProtected(within(span, scope), grant, leaseMs),
-      giveBack: (grant) => this.#giveBack(grant, span, ours),
-      completeAlone: (grant, draft) => this.#completeAlone(call, grant, draft),
+      pending: this.#claims.pending,
+      complete: (scope, grant, draft) => this.#claims.complete(within(span, scope), grant, draft),
+      extend: (scope, grant, leaseMs) => this.#claims.extend(within(span, scope), grant, leaseMs),
+      giveBack: (grant) => this.#claims.releaseUnused(grant, span, ours),
+      completeAlone: (grant, draft) => this.#claims.completeUnprotected(call, grant, draft),
       endUnknown: (grant) => {
-        this.#open.endUnknown(grant);
+        this.#claims.failures.endUnknown(grant);
       },
     };
   }

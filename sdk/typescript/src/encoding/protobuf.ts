@@ -4,9 +4,9 @@
  * of any kind would be half of this client, and takes several times as long.
  */
 
+import { utf8 } from "./text.js";
 import type { Span } from "./time.js";
 
-const encoder = /* @__PURE__ */ new TextEncoder();
 const decoder = /* @__PURE__ */ new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Writes one message. What is its type's default takes no room, as proto3 has it. */
@@ -116,7 +116,7 @@ export class Writer {
         return;
       }
     }
-    const encoded = encoder.encode(text);
+    const encoded = utf8(text);
     this.#varint(encoded.length);
     bytes.set(encoded, this.#at);
     this.#at += encoded.length;

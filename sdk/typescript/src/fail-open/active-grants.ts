@@ -3,7 +3,7 @@
 import { leaseClock } from "../runtime/clock.js";
 import type { ProtectedGrant } from "../api/event.js";
 import type { InHand } from "./unprotected-runs.js";
-import { runKeyOf } from "./unprotected-runs.js";
+import { runKeyOf } from "../encoding/map-key.js";
 
 /** How many are kept; a grant beyond is one whose completion is not remembered. */
 const grantsMax = 1 << 16;

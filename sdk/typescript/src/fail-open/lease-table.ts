@@ -7,11 +7,6 @@ const keysMax = 1 << 16;
 /** The least time between two sweeps of a table that is full: one looks at all keys. */
 const sweepEveryMs = 1000;
 
-/** Names an event of a consumer. Two events never have the same. */
-export function keyOf(consumer: string, eventId: string): string {
-  return `${String(consumer.length)}/${consumer}/${eventId}`;
-}
-
 /** An attempt that holds a key. */
 export interface Hold {
   readonly attemptId: string;

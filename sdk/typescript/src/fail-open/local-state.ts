@@ -2,7 +2,8 @@
 
 import { leaseClock } from "../runtime/clock.js";
 import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "../api/event.js";
-import { Holding, keyOf } from "./lease-table.js";
+import { keyOf } from "../encoding/map-key.js";
+import { Holding } from "./lease-table.js";
 import { InHands } from "./active-grants.js";
 import type { Policy } from "../api/policy.js";
 import { Recent, agree, copyOf, textsOf, windowOf } from "./completed-cache.js";

@@ -4,7 +4,7 @@ import type { Core } from "../retry/call-runner.js";
 import { Failure, distrust, failedCall, failedItem, type Try } from "../transport/errors.js";
 import { Evidence, ResultOmitted, Settlement as WireSettlement } from "../gen/warifu/v1/claim_pb.js";
 import type { ReconcileItem, ReconcileResult } from "../gen/warifu/v1/claim_wire.js";
-import { keyOf } from "./lease-table.js";
+import { keyOf } from "../encoding/map-key.js";
 import { checkVersion, stateOf } from "../transport/response.js";
 import type { Run } from "../journal/run-log.js";
 import { emptied, runAt } from "../journal/entry.js";

@@ -6,7 +6,7 @@
 import { WarifuError } from "../api/error.js";
 import type { Digest, UnprotectedGrant, WarifuEvent } from "../api/event.js";
 import { Evidence } from "../gen/warifu/v1/claim_pb.js";
-import { keyOf } from "./lease-table.js";
+import { keyOf, runKeyOf } from "../encoding/map-key.js";
 import type { Policy } from "../api/policy.js";
 import { windowOf } from "./completed-cache.js";
 import type { Run, Runs } from "../journal/run-log.js";
@@ -45,14 +45,6 @@ export function inHandOf(e: WarifuEvent, attemptId: string, policy: Policy): InH
     holdMaxMs: policy.holdMaxMs > 0 ? policy.holdMaxMs : holdUnknownMs,
     resultBytesMax: policy.resultBytesMax,
   };
-}
-
-/**
- * Names a run: whose attempt IDs are not as random as they should be has it run for one
- * event what it was given for another otherwise.
- */
-export function runKeyOf(g: { readonly consumer: string; readonly eventId: string; readonly attemptId: string }): string {
-  return `${g.attemptId}/${keyOf(g.consumer, g.eventId)}`;
 }
 
 export function grantOf({ consumer, eventId, attemptId }: InHand): UnprotectedGrant {

@@ -7,7 +7,7 @@ import type { Asker } from "../retry/claim-calls.js";
 import type { Core } from "../retry/call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { Failure, type Try } from "../transport/errors.js";
-import { keyOf } from "../fail-open/lease-table.js";
+import { keyOf } from "../encoding/map-key.js";
 import type { Attempt } from "../transport/request.js";
 import { Pending } from "./pending-completions.js";
 import type { Scope } from "../runtime/call-scope.js";

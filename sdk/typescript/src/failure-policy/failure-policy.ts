@@ -7,12 +7,11 @@
 import type { Abandoned } from "./abandoned-attempts.js";
 import type { Asker } from "../retry/claim-calls.js";
 import { isShort } from "../retry/claim-calls.js";
-import type { FailOpen } from "./interface.js";
 import type { Core } from "../retry/call-runner.js";
 import type { Op } from "../api/error.js";
 import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
 import { Failure, answered, type Try } from "../transport/errors.js";
-import { keyOf } from "../fail-open/lease-table.js";
+import { keyOf } from "../encoding/map-key.js";
 import { journalError, memoryJournal } from "../journal/journal.js";
 import type { Attempt, Draft } from "../transport/request.js";
 import { encode } from "../transport/request.js";
@@ -27,12 +26,8 @@ import type { Scope } from "../runtime/call-scope.js";
 import { ended } from "../runtime/call-scope.js";
 import type { UnprotectedStats } from "../api/settlement.js";
 import type { InHand, OpenRun } from "../fail-open/unprotected-runs.js";
-import { Unprotected, grantOf, inHandOf, runKeyOf } from "../fail-open/unprotected-runs.js";
-
-/** Makes it of a client's parts. It throws a `WarifuError` for a journal that cannot be read. */
-export function failOpenOf(core: Core, policies: Policies, asker: Asker, pending: Pending, abandoned: Abandoned): FailOpen {
-  return new FailingOpen(core, policies, asker, pending, abandoned);
-}
+import { runKeyOf } from "../encoding/map-key.js";
+import { Unprotected, grantOf, inHandOf } from "../fail-open/unprotected-runs.js";
 
 /** What is not asked of one claim. */
 interface Question {
@@ -45,7 +40,8 @@ interface Question {
   readonly record: Draft | undefined;
 }
 
-class FailingOpen implements FailOpen {
+/** Applies the failure policy. The constructor throws a `WarifuError` if the journal is unreadable. */
+export class FailureHandler {
   readonly #own: Own;
   readonly #unprotected: Unprotected;
   readonly #reconciler: Reconciler;
@@ -88,6 +84,7 @@ class FailingOpen implements FailOpen {
     }
   }
 
+  /** Sends the claim, and applies the failure policy if the server gives no decision. */
   async decide(scope: Scope, event: WarifuEvent, asked: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
     const known = this.#policies.use(event.consumer);
     const key = keyOf(event.consumer, event.id);
@@ -189,6 +186,7 @@ class FailingOpen implements FailOpen {
     return unprotected(undefined);
   }
 
+  /** Stops tracking a grant. `stored` is its result if it was completed. */
   ended(grant: ProtectedGrant, stored: Stored | undefined): void {
     this.#own.ended(grant, stored);
   }
@@ -201,6 +199,7 @@ class FailingOpen implements FailOpen {
     this.#own.extended(grant);
   }
 
+  /** Journals that an unprotected run finished, and returns the result that reconciliation will store. */
   async complete(grant: UnprotectedGrant, draft: Try<Draft>): Promise<Try<Stored>> {
     const most = this.#unprotected.find(runKeyOf(grant))?.resultBytesMax ?? 0;
     if (draft instanceof Failure) return draft;
@@ -214,6 +213,7 @@ class FailingOpen implements FailOpen {
     return stored;
   }
 
+  /** Journals that an unprotected run had no effect. */
   release(grant: UnprotectedGrant): Promise<Failure | undefined> {
     return this.#end("release", grant, async ({ run, inHand }) => {
       await this.#unprotected.runs.voided(run);
@@ -222,6 +222,7 @@ class FailingOpen implements FailOpen {
     });
   }
 
+  /** Ends an unprotected run whose effect is unknown. */
   endUnknown(grant: UnprotectedGrant): void {
     const r = this.#unprotected.take(grant);
     try {
@@ -259,6 +260,7 @@ class FailingOpen implements FailOpen {
     return { ...stats, waiting: Math.max(0, waiting - this.#reconciler.ahead), settled: { ...this.#reconciler.settled } };
   }
 
+  /** Reconciles and closes the journal. Throws a `WarifuError` if runs remain. */
   async close(): Promise<void> {
     for (const grant of this.#unprotected.left()) this.endUnknown(grant);
     const cause = await this.#reconciler.drain(this.#core.config.closeTimeoutMs);

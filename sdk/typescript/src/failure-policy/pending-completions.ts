@@ -8,7 +8,7 @@ import { leaseClock, sleep } from "../runtime/clock.js";
 import type { Core } from "../retry/call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { Failure, type Try } from "../transport/errors.js";
-import { keyOf } from "../fail-open/lease-table.js";
+import { keyOf } from "../encoding/map-key.js";
 import type { Draft } from "../transport/request.js";
 import { encode, sizeOfTexts } from "../transport/request.js";
 import type { Scope } from "../runtime/call-scope.js";

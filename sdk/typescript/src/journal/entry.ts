@@ -4,6 +4,7 @@ import type { Stored } from "../api/event.js";
 import { Outcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
 import { readReconcileItem, writeReconcileItem } from "../gen/warifu/v1/claim_wire.js";
+import { utf8 } from "../encoding/text.js";
 import { Reader, Writer } from "../encoding/protobuf.js";
 
 /** The contract's limits, in bytes: what is beyond them is nothing that the server would take. */
@@ -40,10 +41,9 @@ function allowed(c: Completion): boolean {
   );
 }
 
-const utf8 = /* @__PURE__ */ new TextEncoder();
 
 function utf8Length(s: string): number {
-  return utf8.encode(s).length;
+  return utf8(s).length;
 }
 
 /** A run as the journal has it. */

@@ -13,7 +13,7 @@
 import { WarifuError } from "../api/error.js";
 import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
-import { keyOf } from "../fail-open/lease-table.js";
+import { keyOf } from "../encoding/map-key.js";
 import type { Journal } from "./journal.js";
 import { journalError } from "./journal.js";
 import { forms, kept, packed, runAt, unpacked, within } from "./entry.js";

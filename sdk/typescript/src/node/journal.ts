@@ -45,7 +45,7 @@ async function lockedDirectory(directory: string): Promise<() => Promise<void>> 
     return await lock(directory);
   } catch (e) {
     if (e instanceof WarifuError) throw e;
-    throw journalError("BROKEN", `cannot use the directory ${directory}: ${textOf(e)}`, e);
+    throw journalError("BROKEN", `cannot use the directory ${directory}: ${messageOf(e)}`, e);
   }
 }
 
@@ -109,7 +109,7 @@ class FileJournal implements Journal {
         const what = `${this.#path}: ${e.message}; move the directory aside for inspection and start with an empty one`;
         throw journalError("DAMAGED", what);
       }
-      throw journalError("BROKEN", `cannot open ${this.#path}: ${textOf(e)}`, e);
+      throw journalError("BROKEN", `cannot open ${this.#path}: ${messageOf(e)}`, e);
     }
   }
 
@@ -288,10 +288,6 @@ function fileOf(entries: readonly JournalEntry[]): NewFile {
     from = to;
   }
   return { frames, nonce, live, size };
-}
-
-function textOf(e: unknown): string {
-  return messageOf(e);
 }
 
 function noSpace(e: unknown): boolean {

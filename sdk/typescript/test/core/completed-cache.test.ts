@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 
 import type { Digest, Stored } from "../../src/api/event.js";
-import { keyOf } from "../../src/fail-open/lease-table.js";
+import { keyOf } from "../../src/encoding/map-key.js";
 import { Recent, windowOf } from "../../src/fail-open/completed-cache.js";
 import type { Completed } from "../../src/fail-open/completed-cache.js";
 import fc from "../fast-check.js";

@@ -1,6 +1,7 @@
 import { expect, it } from "vitest";
 
-import { Holding, keyOf } from "../../src/fail-open/lease-table.js";
+import { keyOf } from "../../src/encoding/map-key.js";
+import { Holding } from "../../src/fail-open/lease-table.js";
 import fc from "../fast-check.js";
 
 const minute = 60_000;
