@@ -5,19 +5,19 @@ import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, War
 import { type ClientOptions, configOf } from "./api/options.js";
 import type { Policy } from "./api/policy.js";
 import type { UnprotectedStats } from "./api/settlement.js";
-import { Gate } from "./claim/call-gate.js";
+import { CallGate } from "./claim/call-gate.js";
 import { ClaimLifecycle } from "./claim/lifecycle.js";
-import { type Hands, run, runAlone } from "./do/do.js";
-import { Keeper, Lease } from "./do/lease-renewal.js";
-import { Policies } from "./failure-policy/policy-cache.js";
-import { Core } from "./retry/call-runner.js";
-import { Budget } from "./retry/retry-budget.js";
+import { type DoContext, runGranted, runUnprotected } from "./do/do.js";
+import { LeaseRenewer, Lease } from "./do/lease-renewal.js";
+import { PolicyCache } from "./failure-policy/policy-cache.js";
+import { CallRunner } from "./retry/call-runner.js";
+import { RetryBudget } from "./retry/retry-budget.js";
 import { type Scope, unbounded } from "./runtime/call-scope.js";
-import { handlerOf, spanOf, within } from "./tracing/tracing.js";
+import { traceHandler, spanOf, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
-import { type Try, Failure, answered, invalid } from "./transport/errors.js";
-import { attemptOf, checkClaim, checkText, draftOf, frozen, tooLarge } from "./transport/request.js";
-import { type Way, wayOf } from "./transport/select.js";
+import { type Try, Failure, notAppliedError, invalid } from "./transport/errors.js";
+import { attemptOf, checkClaim, checkText, prepareCompletion, copyEvent, isResultTooLarge } from "./transport/request.js";
+import { type SelectedTransport, selectTransport } from "./transport/select.js";
 
 /**
  * Creates a client for one server and one tenant. Share it across the process, because it batches concurrent calls.
@@ -31,20 +31,20 @@ export function createClient(options: ClientOptions = {}): Client {
 
 /** A Warifu client. Create one with `createClient`. */
 export class Client implements Doer, AsyncDisposable {
-  readonly #core: Core;
-  readonly #policies: Policies;
+  readonly #runner: CallRunner;
+  readonly #policies: PolicyCache;
   readonly #claims: ClaimLifecycle;
-  readonly #way: Way;
-  readonly #gate = new Gate();
+  readonly #transport: SelectedTransport;
+  readonly #gate = new CallGate();
   #closing: Promise<void> | undefined;
 
   /** Use `createClient`. */
   constructor(options: ClientOptions) {
     const config = configOf(options);
-    this.#way = wayOf(config);
-    this.#core = new Core(config, this.#way.rpc, new Budget(config.delayMaxMs), new Breaker());
-    this.#policies = new Policies(this.#core);
-    this.#claims = new ClaimLifecycle(this.#core, this.#policies);
+    this.#transport = selectTransport(config);
+    this.#runner = new CallRunner(config, this.#transport.rpc, new RetryBudget(config.delayMaxMs), new Breaker());
+    this.#policies = new PolicyCache(this.#runner);
+    this.#claims = new ClaimLifecycle(this.#runner, this.#policies);
   }
 
   /**
@@ -72,15 +72,15 @@ export class Client implements Doer, AsyncDisposable {
   record(event: WarifuEvent, completion: Completion, options?: ClaimOptions): Promise<Claim> {
     return this.#gate.call("claim", options, async (scope) => {
       const attempt = attemptOf(options);
-      const fault = checkClaim(event, attempt);
-      if (fault !== undefined) return fault;
-      const asked = frozen(event);
-      const draft = await draftOf("claim", completion);
-      if (draft instanceof Failure) return draft;
-      const answer = await this.#claims.claim(scope, asked, attempt, draft);
-      if (!tooLarge(answer, draft)) return answer;
-      const smaller = await draftOf("claim", draft.stored, true);
-      return smaller instanceof Failure ? smaller : this.#claims.claim(scope, asked, attempt, smaller);
+      const failure = checkClaim(event, attempt);
+      if (failure !== undefined) return failure;
+      const snapshot = copyEvent(event);
+      const prepared = await prepareCompletion("claim", completion);
+      if (prepared instanceof Failure) return prepared;
+      const claim = await this.#claims.claim(scope, snapshot, attempt, prepared);
+      if (!isResultTooLarge(claim, prepared)) return claim;
+      const smaller = await prepareCompletion("claim", prepared.stored, true);
+      return smaller instanceof Failure ? smaller : this.#claims.claim(scope, snapshot, attempt, smaller);
     });
   }
 
@@ -104,19 +104,19 @@ export class Client implements Doer, AsyncDisposable {
    *   invalid, and the event was completed with its outcome only.
    */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
-    const act = async (scope: Scope): Promise<Try<Result>> => {
+    const claimAndRun = async (scope: Scope): Promise<Try<Result>> => {
       const attempt = attemptOf(options);
       const claim = await this.#claims.claim(scope, event, attempt, undefined);
       if (claim instanceof Failure) return claim;
-      const acts = handlerOf(scope, handler);
-      if (claim.decision === "GRANTED") return run(this.#hands(scope, attempt.ours), scope, claim.grant, options, acts);
+      const tracedHandler = traceHandler(scope, handler);
+      if (claim.decision === "GRANTED") return runGranted(this.#doContext(scope, attempt.generatedId), scope, claim.grant, options, tracedHandler);
       if (claim.decision !== "UNPROTECTED") return claim;
-      if (claim.grant !== undefined) return runAlone(this.#hands(scope, attempt.ours), scope, claim.grant, acts);
-      return answered("do", "UNAVAILABLE");
+      if (claim.grant !== undefined) return runUnprotected(this.#doContext(scope, attempt.generatedId), scope, claim.grant, tracedHandler);
+      return notAppliedError("do", "UNAVAILABLE");
     };
     // Said by JavaScript's callers; a claim would wait for its lease to end.
     if (typeof handler !== "function") return Promise.reject(invalid("do", "handler", "a function").error());
-    return this.#gate.call("do", options, (scope) => this.#core.traced(scope, "do", event.consumer, act));
+    return this.#gate.call("do", options, (scope) => this.#runner.traced(scope, "do", event.consumer, claimAndRun));
   }
 
   /**
@@ -130,11 +130,11 @@ export class Client implements Doer, AsyncDisposable {
    */
   complete(grant: Grant, completion: Completion = {}, options?: CallOptions): Promise<void> {
     return this.#gate.call("complete", options, async (scope) => {
-      const draft = await draftOf("complete", completion);
-      const left = grant.unprotected
-        ? await this.#claims.completeUnprotected(scope, grant, draft)
-        : await this.#claims.complete(scope, grant, draft);
-      return left instanceof Failure ? left : undefined;
+      const prepared = await prepareCompletion("complete", completion);
+      const result = grant.unprotected
+        ? await this.#claims.completeUnprotected(scope, grant, prepared)
+        : await this.#claims.complete(scope, grant, prepared);
+      return result instanceof Failure ? result : undefined;
     });
   }
 
@@ -152,14 +152,14 @@ export class Client implements Doer, AsyncDisposable {
    * client.hold(claim.grant)`. Pass the same `leaseMs` as for the claim.
    */
   hold(grant: ProtectedGrant, options: { readonly signal?: AbortSignal; readonly leaseMs?: number } = {}): Lease {
-    const keeping = {
-      logger: this.#core.config.logger,
+    const renewal = {
+      logger: this.#runner.config.logger,
       extend: (g: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal) =>
         this.#closing === undefined
           ? this.#claims.extend({ ...unbounded, signal, deadline: g.leaseUntilMs }, g, leaseMs)
-          : Promise.resolve(answered("extend", "CLOSED")), // the lease ends by itself
+          : Promise.resolve(notAppliedError("extend", "CLOSED")), // the lease ends by itself
     };
-    return new Lease(new Keeper(keeping, grant, options.leaseMs, options.signal), {
+    return new Lease(new LeaseRenewer(renewal, grant, options.leaseMs, options.signal), {
       complete: (g, completion) => this.complete(g, completion),
       release: (g) => this.release(g),
     });
@@ -205,13 +205,13 @@ export class Client implements Doer, AsyncDisposable {
    * @throws WarifuError with the reason NOT_RECONCILED if runs remain, or else NOT_RECORDED if completions remain.
    */
   close(): Promise<void> {
-    this.#closing ??= this.#end();
+    this.#closing ??= this.#shutDown();
     return this.#closing;
   }
 
-  async #end(): Promise<void> {
+  async #shutDown(): Promise<void> {
     await this.#gate.close();
-    await this.#claims.close().finally(this.#way.hangUp);
+    await this.#claims.close().finally(this.#transport.close);
   }
 
   /** Calls `close`. */
@@ -220,15 +220,15 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /** What `do` needs, which also has scopes of its own: all of it is its call's. */
-  #hands(call: Scope, ours: boolean): Hands {
+  #doContext(call: Scope, ours: boolean): DoContext {
     const span = spanOf(call);
     return {
-      core: this.#core,
+      runner: this.#runner,
       pending: this.#claims.pending,
-      complete: (scope, grant, draft) => this.#claims.complete(within(span, scope), grant, draft),
-      extend: (scope, grant, leaseMs) => this.#claims.extend(within(span, scope), grant, leaseMs),
-      giveBack: (grant) => this.#claims.releaseUnused(grant, span, ours),
-      completeAlone: (grant, draft) => this.#claims.completeUnprotected(call, grant, draft),
+      complete: (scope, grant, prepared) => this.#claims.complete(withSpan(span, scope), grant, prepared),
+      extend: (scope, grant, leaseMs) => this.#claims.extend(withSpan(span, scope), grant, leaseMs),
+      releaseUnused: (grant) => this.#claims.releaseUnused(grant, span, ours),
+      completeUnprotected: (grant, prepared) => this.#claims.completeUnprotected(call, grant, prepared),
       endUnknown: (grant) => {
         this.#claims.failures.endUnknown(grant);
       },

@@ -36,7 +36,7 @@ import type { Reply } from "./http/problem.js";
 export * from "./http/public-api.js";
 
 /** A request that has been looked at. */
-interface Begun {
+interface Inspected {
   readonly exchange: Exchange<FastifyRequest>;
   readonly found: Identified;
 }
@@ -50,19 +50,19 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
     done(error instanceof Error ? error : new Error(String(error)));
     return;
   }
-  const begun = new WeakMap<FastifyRequest, Begun>();
+  const inspected = new WeakMap<FastifyRequest, Inspected>();
   app.addHook("preParsing", (request, reply, payload, next) => {
-    look(settings, request, reply, payload).then((b) => {
+    inspect(settings, request, reply, payload).then((b) => {
       if (b.found.found === "REFUSED") {
-        answer(reply, b.found.reply, next);
+        respond(reply, b.found.reply, next);
         return;
       }
-      if (b.found.found === "EVENT") begun.set(request, b);
+      if (b.found.found === "EVENT") inspected.set(request, b);
       next();
     }, next);
   });
   app.addHook("preHandler", (request, reply, next) => {
-    const b = begun.get(request);
+    const b = inspected.get(request);
     if (b === undefined) {
       next();
       return;
@@ -74,7 +74,7 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
       limits: settings,
       begin: next,
       reply: (r) => {
-        answer(reply, r, next);
+        respond(reply, r, next);
       },
     }).catch(next);
   });
@@ -83,12 +83,12 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
 // The hooks are for the instance that registers the plugin, and not for one of its own.
 Object.defineProperty(idempotency, Symbol.for("skip-override"), { value: true });
 
-async function look(
+async function inspect(
   settings: RequestSettings<FastifyRequest>,
   request: FastifyRequest,
   reply: FastifyReply,
   payload: Readable,
-): Promise<Begun> {
+): Promise<Inspected> {
   const view = nodeView(request.raw, request.originalUrl);
   const exchange = new Exchange(settings, view, request, headersOf(reply));
   const found = await exchange.identify((max) => readNodeBody(request.raw, max, payload), request, request.raw);
@@ -101,7 +101,7 @@ function headersOf(reply: FastifyReply): ReturnType<typeof fromNode> {
 }
 
 /** Answers in place of the handler. Headers that others set may be none that can be sent. */
-function answer(reply: FastifyReply, r: Reply, fail: (error: Error) => void): void {
+function respond(reply: FastifyReply, r: Reply, fail: (error: Error) => void): void {
   try {
     sendReply(reply.raw, r);
   } catch (error) {

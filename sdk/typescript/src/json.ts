@@ -6,7 +6,7 @@ import type { Applied, AppliedUnprotected, Completion, Duplicate, Grant, Refusal
 import { invalid } from "./transport/errors.js";
 import { checkText } from "./transport/request.js";
 import { messageOf, textOf, utf8 } from "./encoding/text.js";
-import { found, reject, findMark } from "./do/handler-error.js";
+import { findCause, reject, findMark } from "./do/handler-error.js";
 
 /** The content type of what is stored. */
 const jsonType = "application/json";
@@ -44,7 +44,7 @@ export interface Codec<T> {
   /** Returns what `JSON.stringify` is given. If it throws, the event completes without a result. */
   encode(value: T): unknown;
   /** Rebuilds the value from what `JSON.parse` returned. If it throws, the duplicate gets NO_RESULT. */
-  decode(stored: unknown): T;
+  decode(decodeResult: unknown): T;
 }
 
 /** Options for `doJSON`. */
@@ -91,17 +91,17 @@ export async function doJSON<T, E extends Error = never>(
 ): Promise<JSONResult<T, E>> {
   const rejections = options.rejections ?? [];
   checkRejections(rejections);
-  let made: { value: T; fault: string | undefined } | undefined;
+  let returned: { value: T; problem: string | undefined } | undefined;
   const result = await client.do(
     event,
     async (grant, signal) => {
       try {
         const value = await handler(grant, signal);
-        const [completion, fault] = encoded(() => (options.codec === undefined ? value : options.codec.encode(value)));
-        made = { value, fault };
+        const [completion, problem] = encodeValue(() => (options.codec === undefined ? value : options.codec.encode(value)));
+        returned = { value, problem };
         return completion;
       } catch (error) {
-        throw rejected(rejections, error);
+        throw toRejection(rejections, error);
       }
     },
     options,
@@ -109,22 +109,22 @@ export async function doJSON<T, E extends Error = never>(
   switch (result.decision) {
     case "GRANTED":
     case "UNPROTECTED":
-      if (result.stored.outcome === "REJECTED" || made === undefined) return stored(result, options);
-      if (made.fault !== undefined) return { is: "NO_RESULT", why: made.fault, result };
-      return { is: "VALUE", value: made.value, result };
+      if (result.stored.outcome === "REJECTED" || returned === undefined) return decodeResult(result, options);
+      if (returned.problem !== undefined) return { is: "NO_RESULT", why: returned.problem, result };
+      return { is: "VALUE", value: returned.value, result };
     case "DUPLICATE":
-      return stored(result, options);
+      return decodeResult(result, options);
     default:
       return { is: "REFUSED", result };
   }
 }
 
 /** It comes after the effect: what a value's own `toJSON` throws must not cost the completion. */
-function encoded(make: () => unknown): [completion: Completion, fault: string | undefined] {
+function encodeValue(getValue: () => unknown): [completion: Completion, fault: string | undefined] {
   try {
-    const value = make();
+    const value = getValue();
     // Of undefined and functions it is undefined, whatever the types say.
-    const body = JSON.stringify(value, finite) as string | undefined;
+    const body = JSON.stringify(value, rejectNonFinite) as string | undefined;
     if (body === undefined) throw new TypeError(`cannot encode a value of type ${typeof value} as JSON`);
     return [{ contentType: jsonType, body: utf8(body) }, undefined];
   } catch (error) {
@@ -134,17 +134,17 @@ function encoded(make: () => unknown): [completion: Completion, fault: string | 
 }
 
 /** JSON would write null in its place, and duplicates would get that. */
-function finite(_: string, value: unknown): unknown {
+function rejectNonFinite(_: string, value: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`cannot encode ${String(value)} as JSON`);
   return value;
 }
 
 /** What is stored, read again. */
-function stored<T, E extends Error>(result: Done, options: JSONOptions<T, E>): JSONResult<T, E> {
+function decodeResult<T, E extends Error>(result: Done, options: JSONOptions<T, E>): JSONResult<T, E> {
   const s = result.stored;
   if (s.outcome === "REJECTED") return { is: "REJECTED", rejection: rejectionOf(s, options.rejections ?? []), result };
   try {
-    const value: unknown = read(s);
+    const value: unknown = parseBody(s);
     if (options.codec !== undefined) return { is: "VALUE", value: options.codec.decode(value), result };
     // Whoever gives no decode says that it is a T.
     return { is: "VALUE", value: options.decode === undefined ? (value as T) : options.decode(value), result };
@@ -153,7 +153,7 @@ function stored<T, E extends Error>(result: Done, options: JSONOptions<T, E>): J
   }
 }
 
-function read(s: Stored): unknown {
+function parseBody(s: Stored): unknown {
   if (s.omitted !== "NONE") throw new Error(`the body was omitted: ${s.omitted}`);
   if (s.metadata[unencodableKey] !== undefined) throw new Error("the original value could not be encoded");
   const kind = (s.contentType.split(";")[0] ?? "").trim().toLowerCase();
@@ -164,7 +164,7 @@ function read(s: Stored): unknown {
 function rejectionOf<E extends Error>(s: Stored, rejections: readonly Rejection<E>[]): E | undefined {
   const kind = rejections.find((r) => r.name === s.metadata[rejectionKey]);
   try {
-    return kind?.decode(read(s));
+    return kind?.decode(parseBody(s));
   } catch {
     return undefined; // it stays a plain rejection
   }
@@ -174,13 +174,13 @@ function rejectionOf<E extends Error>(s: Stored, rejections: readonly Rejection<
  * Turns a handler's error into the refusal it stands for. `reject` and `retryable` are the
  * handler's own words, and go before.
  */
-function rejected<E extends Error>(rejections: readonly Rejection<E>[], error: unknown): unknown {
+function toRejection<E extends Error>(rejections: readonly Rejection<E>[], error: unknown): unknown {
   if (findMark(error) !== undefined) return error;
   for (const kind of rejections) {
-    const one = found(error, (e): e is E => !(e instanceof WarifuError) && kind.is(e));
-    if (one === undefined) continue;
+    const match = findCause(error, (e): e is E => !(e instanceof WarifuError) && kind.is(e));
+    if (match === undefined) continue;
     // It is final whether or not it can be written.
-    const [{ body }] = encoded(() => kind.encode(one));
+    const [{ body }] = encodeValue(() => kind.encode(match));
     return reject({ contentType: jsonType, ...(body !== undefined && { body }), metadata: { [rejectionKey]: kind.name } });
   }
   return error;
@@ -188,12 +188,12 @@ function rejected<E extends Error>(rejections: readonly Rejection<E>[], error: u
 
 function checkRejections(rejections: readonly { readonly name: string }[]): void {
   const names = new Set(rejections.map((r) => r.name));
-  const good = rejections.every((r) => r.name !== "" && utf8(r.name).length <= rejectionNameMax);
-  if (!good || names.size !== rejections.length) {
+  const valid = rejections.every((r) => r.name !== "" && utf8(r.name).length <= rejectionNameMax);
+  if (!valid || names.size !== rejections.length) {
     throw invalid("do", "rejections", `Rejection values with distinct names of 1-${String(rejectionNameMax)} bytes`).error();
   }
-  const fault = rejections.length > rejectionsMax
+  const problem = rejections.length > rejectionsMax
     ? invalid("do", "rejections", `at most ${String(rejectionsMax)}`)
     : rejections.map(({ name }) => checkText("do", "rejections", name)).find((f) => f !== undefined);
-  if (fault !== undefined) throw fault.error();
+  if (problem !== undefined) throw problem.error();
 }

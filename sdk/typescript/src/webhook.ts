@@ -87,25 +87,25 @@ export interface Receiver {
  * @throws TypeError that lists every invalid option.
  */
 export function createReceiver(options: ReceiverOptions): Receiver {
-  const faults: string[] = [];
-  if (typeof options.sender !== "function") faults.push("a sender is required to keep the IDs of different senders separate");
-  if (!hasMethod(options.id, "extract")) faults.push("id is required");
-  if (typeof options.handle !== "function") faults.push("handle is required");
+  const errors: string[] = [];
+  if (typeof options.sender !== "function") errors.push("a sender is required to keep the IDs of different senders separate");
+  if (!hasMethod(options.id, "extract")) errors.push("id is required");
+  if (typeof options.handle !== "function") errors.push("handle is required");
   let settings: RequestSettings<RequestView> | undefined;
   try {
     settings = settingsOf({ ...options, key: options.id, principal: () => "" }, webStatusMax, "receiver"); // sender has its place
   } catch (error) {
     if (!(error instanceof TypeError)) throw error;
-    faults.unshift(error.message.replace(/^warifu: receiver: /, ""));
+    errors.unshift(error.message.replace(/^warifu: receiver: /, ""));
   }
-  if (settings === undefined || faults.length > 0) throw new TypeError(`warifu: receiver: ${faults.join("\n")}`);
-  const taker = new Taker(settings, options);
+  if (settings === undefined || errors.length > 0) throw new TypeError(`warifu: receiver: ${errors.join("\n")}`);
+  const handler = new DeliveryHandler(settings, options);
   return {
     fetch: async (request) =>
-      toResponse(await taker.take(webView(request), (max) => readWebBody(request, max), request.signal)),
+      toResponse(await handler.receive(webView(request), (max) => readWebBody(request, max), request.signal)),
     node: async (request, response) => {
       const read = (max: number): Promise<BodyRead> => readNodeBody(request, max);
-      sendReply(response, await taker.take(nodeView(request, request.url ?? ""), read, disconnectSignal(response)));
+      sendReply(response, await handler.receive(nodeView(request, request.url ?? ""), read, disconnectSignal(response)));
     },
   };
 }
@@ -115,23 +115,23 @@ type Read =
   | { readonly read: "DELIVERY"; readonly id: string; readonly sender: string; readonly body: Uint8Array; readonly content: Uint8Array }
   | { readonly read: "REFUSED"; readonly reply: Reply };
 
-class Taker {
+class DeliveryHandler {
   constructor(
     private readonly s: RequestSettings<RequestView>,
     private readonly o: ReceiverOptions,
   ) {}
 
   /** Takes one delivery. */
-  async take(view: RequestView, readBody: (max: number) => Promise<BodyRead>, client: AbortSignal): Promise<Reply> {
+  async receive(view: RequestView, readBody: (max: number) => Promise<BodyRead>, client: AbortSignal): Promise<Reply> {
     if (view.method !== "POST") return { status: 405, headers: new Map([["Allow", ["POST"]]]), body: new Uint8Array() };
     const d = await this.read(view, await readBody(this.s.requestBytesMax));
     if (d.read === "REFUSED") return d.reply;
     const call = new AbortController();
-    const leave = (): void => {
+    const onDisconnect = (): void => {
       call.abort(client.reason);
     };
-    if (client.aborted) leave();
-    client.addEventListener("abort", leave, { once: true });
+    if (client.aborted) onDisconnect();
+    client.addEventListener("abort", onDisconnect, { once: true });
     const run = { begun: false };
     const digests = [await requestDigest(this.s.fingerprint.scheme, "", "", d.content)];
     if (this.s.defaultFingerprint) digests.push(await requestDigest(schemeIdOnly, "", "", new Uint8Array()));
@@ -140,7 +140,7 @@ class Taker {
       const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.guarded.do(
         event,
         async (grant, signal) => {
-          client.removeEventListener("abort", leave); // the client's leaving ends nothing that has begun
+          client.removeEventListener("abort", onDisconnect); // the client's leaving ends nothing that has begun
           if (!run.begun && call.signal.aborted) throw retryable(new Error("the client disconnected"));
           run.begun = true;
           await this.o.handle({ id: d.id, sender: d.sender, request: view, body: d.body, grant }, signal);
@@ -152,10 +152,10 @@ class Taker {
     } catch (error) {
       const { problem, afterMs } = problemForError(error);
       // Whatever the handler's error says of other events.
-      const told = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
-      return this.denied(told, d.id, afterMs, error);
+      const reported = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
+      return this.denied(reported, d.id, afterMs, error);
     } finally {
-      client.removeEventListener("abort", leave);
+      client.removeEventListener("abort", onDisconnect);
     }
   }
 
@@ -229,7 +229,7 @@ export type Acceptance =
   | { readonly accepted: false; readonly proof: false; readonly reason: string };
 
 /** Bounds what `checkAccepted` reads. */
-const answerBytesMax = 64 << 10;
+const responseBytesMax = 64 << 10;
 
 /**
  * Checks whether a response proves that the delivery with this ID was accepted, so that the sender can stop
@@ -237,22 +237,22 @@ const answerBytesMax = 64 << 10;
  * true. A status alone, "true", 1 or another delivery's ID is not enough. This function consumes the body.
  */
 export async function checkAccepted(response: Response, id: string): Promise<Acceptance> {
-  const none = (reason: string): Acceptance => ({
+  const noProof = (reason: string): Acceptance => ({
     accepted: false,
     proof: false,
     reason: `the response gives no proof that the delivery was accepted: ${reason}`,
   });
-  const read = await readStream(response.body, answerBytesMax);
+  const read = await readStream(response.body, responseBytesMax);
   const status = `status ${String(response.status)}`;
-  if (read.read === "TOO_LARGE") return none(`the body exceeds ${String(answerBytesMax)} bytes`);
-  if (read.read !== "BODY") return none("the body cannot be read");
-  if (id === "") return none("the delivery has no ID");
-  const about = lookUp(read.body, ["id"]);
-  if (about.found === "FAULT") return none(`${status}: ${about.fault}`);
-  if (about.found === "NOTHING" || about.value !== id) return none(`${status}, and the ID does not match the delivery`);
-  const said = lookUp(read.body, ["accepted"]);
-  if (said.found === "FAULT") return none(`${status}: ${said.fault}`);
-  if (said.found === "NOTHING" || typeof said.value !== "boolean") return none(`${status}, and accepted is not a boolean`);
-  if (!said.value) return { accepted: false, proof: true };
-  return response.ok ? { accepted: true, proof: true } : none(`accepted is true, but with ${status}`);
+  if (read.read === "TOO_LARGE") return noProof(`the body exceeds ${String(responseBytesMax)} bytes`);
+  if (read.read !== "BODY") return noProof("the body cannot be read");
+  if (id === "") return noProof("the delivery has no ID");
+  const idField = lookUp(read.body, ["id"]);
+  if (idField.found === "FAULT") return noProof(`${status}: ${idField.fault}`);
+  if (idField.found === "NOTHING" || idField.value !== id) return noProof(`${status}, and the ID does not match the delivery`);
+  const acceptedField = lookUp(read.body, ["accepted"]);
+  if (acceptedField.found === "FAULT") return noProof(`${status}: ${acceptedField.fault}`);
+  if (acceptedField.found === "NOTHING" || typeof acceptedField.value !== "boolean") return noProof(`${status}, and accepted is not a boolean`);
+  if (!acceptedField.value) return { accepted: false, proof: true };
+  return response.ok ? { accepted: true, proof: true } : noProof(`accepted is true, but with ${status}`);
 }

@@ -3,7 +3,7 @@
 import { WarifuError } from "./error.js";
 import type { ErrorKind } from "./error.js";
 import type { Claim, Result } from "./event.js";
-import { found } from "../do/handler-error.js";
+import { findCause } from "../do/handler-error.js";
 
 /**
  * What to do with a broker message.
@@ -24,7 +24,7 @@ export type Action =
 /** The least delay where nobody said when to come again. */
 const nackMs = 1000;
 /** The least delay where somebody has to mend something first: a key, a consumer, a proxy, the server. */
-const mendMs = 60_000;
+const operatorFixMs = 60_000;
 /** The least delay of an event in doubt. */
 const parkMs = 300_000;
 /** Bounds delays, whatever was asked: an owner may complete long before its lease ends. */
@@ -33,17 +33,17 @@ const delayMaxMs = 900_000;
 type Rule = readonly [kind: Action["kind"], leastMs: number];
 
 const nack: Rule = ["NACK", nackMs];
-const mend: Rule = ["NACK", mendMs];
+const awaitFix: Rule = ["NACK", operatorFixMs];
 const deadLetter: Rule = ["DEAD_LETTER", 0];
 
 /** The errors that are not just nacked. */
 const byKind: Partial<Record<ErrorKind, Rule>> = {
   INVALID: deadLetter,
-  UNAUTHENTICATED: mend,
-  PERMISSION_DENIED: mend,
-  UNKNOWN_CONSUMER: mend,
-  REPLY: mend,
-  INTERNAL: mend,
+  UNAUTHENTICATED: awaitFix,
+  PERMISSION_DENIED: awaitFix,
+  UNKNOWN_CONSUMER: awaitFix,
+  REPLY: awaitFix,
+  INTERNAL: awaitFix,
 };
 
 /**
@@ -67,7 +67,7 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
     case "TOO_OLD":
       return action(deadLetter, 0, spread);
     default:
-      return never(answer, spread);
+      return unknownDecision(answer, spread);
   }
 }
 
@@ -76,19 +76,19 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
  * even if it came from a call for another event. A call's error is also recognized as the `cause` of another error.
  */
 export function dispositionOf(error: unknown, spread = Math.random()): Action {
-  const called = found(error, (e) => e instanceof WarifuError);
+  const callError = findCause(error, (e) => e instanceof WarifuError);
   // An event that was completed without its result is no dead letter: its redelivery is a DUPLICATE.
-  if (called === undefined || called.reason === "RESULT_OMITTED") return action(nack, 0, spread);
-  return action(byKind[called.kind] ?? nack, called.retryAfterMs, spread);
+  if (callError === undefined || callError.reason === "RESULT_OMITTED") return action(nack, 0, spread);
+  return action(byKind[callError.kind] ?? nack, callError.retryAfterMs, spread);
 }
 
-function action([kind, leastMs]: Rule, askedMs: number, spread: number): Action {
+function action([kind, minMs]: Rule, retryAfterMs: number, spread: number): Action {
   if (kind !== "NACK" && kind !== "PARK") return { kind };
-  const ms = Math.min(Math.max(askedMs, leastMs), (delayMaxMs / 3) * 2);
+  const ms = Math.min(Math.max(retryAfterMs, minMs), (delayMaxMs / 3) * 2);
   return { kind, delayMs: ms + (spread * ms) / 2 };
 }
 
 /** What is no decision, said by JavaScript's callers. */
-function never(_: never, spread: number): Action {
+function unknownDecision(_: never, spread: number): Action {
   return action(nack, 0, spread);
 }

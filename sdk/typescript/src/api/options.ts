@@ -141,7 +141,7 @@ export function configOf(o: ClientOptions): Config {
     worker: o.worker ?? "",
     transport: o.transport,
     fetch: o.fetch,
-    tryTimeoutMs: timed(o.tryTimeoutMs),
+    tryTimeoutMs: timeoutOf(o.tryTimeoutMs),
     tries: o.retry?.tries ?? 3,
     delayMinMs,
     delayMaxMs: o.retry?.delayMaxMs ?? Math.max(2000, delayMinMs),
@@ -151,23 +151,23 @@ export function configOf(o: ClientOptions): Config {
     memoryBytes: o.memoryBytes ?? 16 << 20,
     journal: o.journal,
     onReconciled: o.onReconciled,
-    closeTimeoutMs: timed(o.closeTimeoutMs),
+    closeTimeoutMs: timeoutOf(o.closeTimeoutMs),
     hedgingMs: o.hedgingMs ?? 0,
-    logger: { debug: quietly(o.logger, "debug"), warn: quietly(o.logger, "warn") },
+    logger: { debug: safeLog(o.logger, "debug"), warn: safeLog(o.logger, "warn") },
     tracing: o.tracing,
   };
-  const faults = faultsOf(config);
-  if (faults.length > 0) throw new TypeError(`warifu: new client: ${faults.join("\n")}`);
+  const errors = validate(config);
+  if (errors.length > 0) throw new TypeError(`warifu: new client: ${errors.join("\n")}`);
   return config;
 }
 
-function faultsOf(c: Config): string[] {
+function validate(c: Config): string[] {
   const rules: readonly (readonly [good: boolean, fault: string])[] = [
-    [within(c.tries, 1, triesMax), `retry tries must be 1-${String(triesMax)}`],
+    [inRange(c.tries, 1, triesMax), `retry tries must be 1-${String(triesMax)}`],
     [c.delayMinMs >= 0 && c.delayMaxMs >= c.delayMinMs, "minimum retry delay must be between 0 and the maximum delay"],
     [c.tryTimeoutMs > 0, "timeout must be positive"],
-    [within(c.itemsMax, 1, itemsMax), `batch size must be 1-${String(itemsMax)}`],
-    [within(c.senders, 1, sendersMax), `batch senders must be 1-${String(sendersMax)}`],
+    [inRange(c.itemsMax, 1, itemsMax), `batch size must be 1-${String(itemsMax)}`],
+    [inRange(c.senders, 1, sendersMax), `batch senders must be 1-${String(sendersMax)}`],
     [["AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"].includes(c.failurePolicy), "unknown failure policy"],
     [c.memoryBytes >= 0, "memory size must not be negative"],
     [c.closeTimeoutMs > 0, "close timeout must be positive"],
@@ -177,10 +177,10 @@ function faultsOf(c: Config): string[] {
     [c.transport !== undefined || isURL(c.url), "URL must be http(s)://host:port; pass it as an argument or set WARIFU_URL"],
     [c.transport !== undefined || c.apiKey !== "", "apiKey or WARIFU_API_KEY is required"],
   ];
-  return rules.flatMap(([good, fault]) => (good ? [] : [fault]));
+  return rules.flatMap(([valid, message]) => (valid ? [] : [message]));
 }
 
-function within(n: number, min: number, max: number): boolean {
+function inRange(n: number, min: number, max: number): boolean {
   return Number.isInteger(n) && n >= min && n <= max;
 }
 
@@ -194,12 +194,12 @@ function isURL(text: string): boolean {
 }
 
 /** A time that is given once, as far as timers go: above, they go off at once. */
-function timed(ms = 5000): number {
+function timeoutOf(ms = 5000): number {
   return Math.min(ms, timerMaxMs);
 }
 
 /** A log that fails costs a line, and no completion: most is logged between an effect and its completion. */
-function quietly(logger: Logger | undefined, level: keyof Logger): Logger["warn"] {
+function safeLog(logger: Logger | undefined, level: keyof Logger): Logger["warn"] {
   return (message, fields) => {
     try {
       logger?.[level](message, fields);

@@ -3,7 +3,7 @@
 import type { WarifuError } from "./error.js";
 import type { State } from "./event.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
-import { wordOf } from "../encoding/enum.js";
+import { enumName } from "../encoding/enum.js";
 
 /**
  * The result of reconciling an unprotected run with the server.
@@ -24,7 +24,7 @@ export type Settlement = Reconciled["settlement"];
 /** An unprotected run after reconciliation. Switch on `settlement`. */
 export type Reconciled = Settled | NotSettled;
 
-interface Told {
+interface RunInfo {
   readonly consumer: string;
   readonly eventId: string;
   readonly attemptId: string;
@@ -35,7 +35,7 @@ interface Told {
 }
 
 /** A run that the server has reconciled. */
-export interface Settled extends Told {
+export interface Settled extends RunInfo {
   readonly settlement: Exclude<keyof typeof pb.Settlement, "UNSPECIFIED"> | "OTHER";
   /** The event's current state. */
   readonly state: State;
@@ -44,7 +44,7 @@ export interface Settled extends Told {
 }
 
 /** A run that the server rejected permanently. */
-export interface NotSettled extends Told {
+export interface NotSettled extends RunInfo {
   readonly settlement: "NOT_SETTLED";
   /** The server's error. */
   readonly error: WarifuError;
@@ -52,7 +52,7 @@ export interface NotSettled extends Told {
 
 /** The word for a settlement that was received, which is not UNSPECIFIED. */
 export function settlementOf(s: pb.Settlement): Settled["settlement"] {
-  return wordOf(pb.Settlement, s) ?? "OTHER";
+  return enumName(pb.Settlement, s) ?? "OTHER";
 }
 
 /** Statistics on a client's unprotected runs. */

@@ -4,62 +4,62 @@
  */
 
 import type { Claim, Grant, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
-import { Abandoned } from "../failure-policy/abandoned-attempts.js";
+import { AbandonedAttempts } from "../failure-policy/abandoned-attempts.js";
 import { FailureHandler } from "../failure-policy/failure-policy.js";
-import { Pending, conclusive } from "../failure-policy/pending-completions.js";
-import type { Policies } from "../failure-policy/policy-cache.js";
-import type { Core } from "../retry/call-runner.js";
-import { Asker } from "../retry/claim-calls.js";
-import { type Left, Transitions, checkGrant } from "../retry/lifecycle-calls.js";
+import { PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
+import type { PolicyCache } from "../failure-policy/policy-cache.js";
+import type { CallRunner } from "../retry/call-runner.js";
+import { ClaimCalls } from "../retry/claim-calls.js";
+import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";
-import { spanOf, within, withTrace } from "../tracing/tracing.js";
+import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
 import { Failure, type Try } from "../transport/errors.js";
-import { type Attempt, type Draft, checkClaim, frozen } from "../transport/request.js";
+import { type Attempt, type PreparedCompletion, checkClaim, copyEvent } from "../transport/request.js";
 
 export class ClaimLifecycle {
-  readonly calls: Transitions;
-  readonly pending: Pending;
+  readonly calls: LifecycleCalls;
+  readonly pending: PendingCompletions;
   readonly failures: FailureHandler;
-  readonly #abandoned: Abandoned;
-  readonly #core: Core;
+  readonly #abandoned: AbandonedAttempts;
+  readonly #runner: CallRunner;
 
-  constructor(core: Core, policies: Policies) {
-    this.#core = core;
-    this.calls = new Transitions(core);
-    const asker = new Asker(core, (grant, ours) => this.releaseUnused(grant, null, ours));
-    this.pending = new Pending(core, (scope, grant, draft) => this.complete(scope, grant, draft));
-    this.#abandoned = new Abandoned(core, asker, this.calls, this.release.bind(this));
-    this.failures = new FailureHandler(core, policies, asker, this.pending, this.#abandoned);
+  constructor(runner: CallRunner, policies: PolicyCache) {
+    this.#runner = runner;
+    this.calls = new LifecycleCalls(runner);
+    const claimCalls = new ClaimCalls(runner, (grant, generatedId) => this.releaseUnused(grant, null, generatedId));
+    this.pending = new PendingCompletions(runner, (scope, grant, prepared) => this.complete(scope, grant, prepared));
+    this.#abandoned = new AbandonedAttempts(runner, claimCalls, this.calls, this.release.bind(this));
+    this.failures = new FailureHandler(runner, policies, claimCalls, this.pending, this.#abandoned);
   }
 
   /** Validates a claim and passes it through the abandoned attempts, the pending completions and the failure policy. */
-  claim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
-    const fault = checkClaim(event, attempt);
-    if (fault !== undefined) return Promise.resolve(fault);
-    const asked = frozen(event);
-    return this.#core.traced(scope, "claim", asked.consumer, (own) => {
-      const sent = withTrace(attempt, spanOf(own));
-      if (!this.#abandoned.has(asked)) return this.#claimWithPending(own, asked, sent, record);
-      return this.#abandoned.claim(own, asked, sent, (next) => this.#claimWithPending(own, asked, next, record));
+  claim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
+    const failure = checkClaim(event, attempt);
+    if (failure !== undefined) return Promise.resolve(failure);
+    const snapshot = copyEvent(event);
+    return this.#runner.traced(scope, "claim", snapshot.consumer, (inner) => {
+      const tracedAttempt = withTrace(attempt, spanOf(inner));
+      if (!this.#abandoned.has(snapshot)) return this.#claimWithPending(inner, snapshot, tracedAttempt, record);
+      return this.#abandoned.claim(inner, snapshot, tracedAttempt, (next) => this.#claimWithPending(inner, snapshot, next, record));
     });
   }
 
-  #claimWithPending(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
-    return this.pending.claim(scope, event, (closed) =>
-      this.failures.decide(scope, event, closed ? { ...attempt, closed } : attempt, record),
+  #claimWithPending(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
+    return this.pending.claim(scope, event, (failClosed) =>
+      this.failures.decide(scope, event, failClosed ? { ...attempt, failClosed } : attempt, record),
     );
   }
 
-  async complete(scope: Scope, grant: ProtectedGrant, draft: Try<Draft>): Promise<Try<Left>> {
-    const complete = (own: Scope): Promise<Try<Left>> => this.calls.complete(own, grant, draft);
-    const left = await this.#core.traced(scope, "complete", grant.consumer, complete);
-    if (!(left instanceof Failure)) this.failures.ended(grant, left.stored);
-    else if (left.kind === "STALE" || left.kind === "RESULT_CONFLICT") this.failures.ended(grant, undefined);
-    return left;
+  async complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
+    const complete = (inner: Scope): Promise<Try<CompleteResult>> => this.calls.complete(inner, grant, prepared);
+    const result = await this.#runner.traced(scope, "complete", grant.consumer, complete);
+    if (!(result instanceof Failure)) this.failures.ended(grant, result.stored);
+    else if (result.kind === "STALE" || result.kind === "RESULT_CONFLICT") this.failures.ended(grant, undefined);
+    return result;
   }
 
-  completeUnprotected(scope: Scope, grant: UnprotectedGrant, draft: Try<Draft>): Promise<Try<Stored>> {
-    return this.#core.traced(scope, "complete", grant.consumer, () => this.failures.complete(grant, draft));
+  completeUnprotected(scope: Scope, grant: UnprotectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<Stored>> {
+    return this.#runner.traced(scope, "complete", grant.consumer, () => this.failures.complete(grant, prepared));
   }
 
   async extend(
@@ -67,9 +67,9 @@ export class ClaimLifecycle {
     grant: ProtectedGrant,
     leaseMs: number | undefined,
   ): Promise<Try<ProtectedGrant>> {
-    const longer = await this.calls.extend(scope, grant, leaseMs);
-    if (!(longer instanceof Failure)) this.failures.extended(longer);
-    return longer;
+    const extended = await this.calls.extend(scope, grant, leaseMs);
+    if (!(extended instanceof Failure)) this.failures.extended(extended);
+    return extended;
   }
 
   async release(scope: Scope, grant: Grant): Promise<Failure | undefined> {
@@ -81,17 +81,17 @@ export class ClaimLifecycle {
   }
 
   /** A failed release is resent only if the attempt ID is ours: a caller may run a handler under its own ID again. */
-  async releaseUnused(grant: Grant, span: ReturnType<typeof spanOf>, ours: boolean): Promise<Failure | undefined> {
-    const f = await this.calls.giveBack(grant, (scope) => this.release(within(span, scope), grant));
-    if (ours && !grant.unprotected && f !== undefined && !conclusive(f)) await this.#abandoned.resend(grant);
+  async releaseUnused(grant: Grant, span: ReturnType<typeof spanOf>, generatedId: boolean): Promise<Failure | undefined> {
+    const f = await this.calls.releaseUnused(grant, (scope) => this.release(withSpan(span, scope), grant));
+    if (generatedId && !grant.unprotected && f !== undefined && !isConclusive(f)) await this.#abandoned.resend(grant);
     return f;
   }
 
   /** Resends pending completions and releases, and then reconciles the journal. See `Client.close` for the errors. */
   async close(): Promise<void> {
-    this.#core.life.abort();
+    this.#runner.closing.abort();
     const unrecorded = await this.pending.close();
-    await this.#core.backgroundEnds(() => this.#abandoned.close());
+    await this.#runner.drain(() => this.#abandoned.close());
     try {
       await this.failures.close();
     } catch (error) {

@@ -10,7 +10,7 @@ import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import type { Inbox } from "../pg/inbox.js";
 import { messageOf } from "../encoding/text.js";
-import { found, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
+import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
 import { crashed } from "./crash.js";
 import { bookkeepingTimeoutMs, mark, type Marker, type MarkerClient } from "./crash-marker.js";
@@ -94,7 +94,7 @@ export function isUnavailable(error: unknown): boolean {
 function hasMark(error: unknown, type: new () => Error): boolean {
   if (!(error instanceof Error)) return false;
   const others: unknown[] = error instanceof AggregateError ? error.errors : [];
-  return [error.cause, ...others].some((cause) => found(cause, (e): e is Error => e instanceof type) !== undefined);
+  return [error.cause, ...others].some((cause) => findCause(cause, (e): e is Error => e instanceof type) !== undefined);
 }
 
 /**

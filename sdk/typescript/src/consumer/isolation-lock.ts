@@ -11,7 +11,7 @@ interface Cohort {
 }
 
 /** Unlike a read-write lock, it stops waiting for a holder after a limit, because a handler can hang. */
-export class Gate {
+export class IsolationLock {
   readonly #turn = new Semaphore(1);
   #running: Cohort = { size: 0 };
   /** Attempts that hold or wait for the turn. */

@@ -8,7 +8,7 @@ import { headerOf } from "./id.js";
 import type { Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop.js";
 import { type Signals, sleepUnless } from "./wait.js";
-import type { Place, Window } from "./window.js";
+import type { WindowState, Window } from "./window.js";
 
 /** Delays a configuration error, so that the loop sees its prefetched messages and can park those near the delivery limit. */
 const stopGraceMs = 500;
@@ -21,7 +21,7 @@ export class Job {
   readonly dueAt: number;
   /** The signals that make it give up. */
   readonly interrupts: Signals;
-  readonly place: Place = { waiting: false, blocking: false, warnedAt: 0 };
+  readonly place: WindowState = { waiting: false, blocking: false, warnedAt: 0 };
   readonly history: History;
   identity: Identified = { id: "" };
   suspicion: Suspicion = "unsuspected";

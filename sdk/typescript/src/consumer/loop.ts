@@ -5,7 +5,7 @@ import { messageOf } from "../encoding/text.js";
 import { ConfigError, TooLargeError } from "./broker.js";
 import { Circuit } from "./circuit.js";
 import { delay, pauseDelays } from "./decide.js";
-import { Gate } from "./isolation-lock.js";
+import { IsolationLock } from "./isolation-lock.js";
 import { IdGuard } from "./missing-id-guard.js";
 import type { ConsumerStats, Settings } from "./options.js";
 import type { Replay } from "./replay.js";
@@ -26,7 +26,7 @@ export class Loop {
   readonly abort = new AbortController();
   /** Ends the wait for handlers that ignore `abort`. */
   readonly abandon = new AbortController();
-  readonly gate = new Gate();
+  readonly gate = new IsolationLock();
   readonly suspects = new Suspects();
   /** IDs of the inbox events whose running attempt is counted. */
   readonly counting = new Set<string>();

@@ -13,7 +13,7 @@ const waitingBytesMax = 64 << 20;
 const overflowAt = 256;
 
 /** A job's state in its window. Times come from `performance.now`. */
-export interface Place {
+export interface WindowState {
   /** Aborts when the job is first in its lane. Absent if it always was. */
   turn?: AbortController;
   /** When the job became first in its lane. */
@@ -27,7 +27,7 @@ export interface Place {
 }
 
 interface Held {
-  readonly place: Place;
+  readonly place: WindowState;
   readonly orderKey: string;
   readonly bytes: number;
   readonly dueAt: number;

@@ -3,18 +3,18 @@
 import { onAbort } from "../runtime/abort.js";
 import type { ClaimOptions, Handler } from "../api/call.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
-import type { Core } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/call-runner.js";
 import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "../api/event.js";
 import { Failure, type Try } from "../transport/errors.js";
-import { Keeper } from "./lease-renewal.js";
-import type { Draft } from "../transport/request.js";
-import type { Pending } from "../failure-policy/pending-completions.js";
-import { conclusive } from "../failure-policy/pending-completions.js";
+import { LeaseRenewer } from "./lease-renewal.js";
+import type { PreparedCompletion } from "../transport/request.js";
+import type { PendingCompletions } from "../failure-policy/pending-completions.js";
+import { isConclusive } from "../failure-policy/pending-completions.js";
 import type { Scope } from "../runtime/call-scope.js";
-import { ended, scopeOf } from "../runtime/call-scope.js";
-import { storable } from "./sanitize-completion.js";
-import type { Left } from "../retry/lifecycle-calls.js";
-import { RejectError, settle, findMark } from "./handler-error.js";
+import { abortFailure, scopeOf } from "../runtime/call-scope.js";
+import { sanitizeCompletion } from "./sanitize-completion.js";
+import type { CompleteResult } from "../retry/lifecycle-calls.js";
+import { RejectError, scopeError, findMark } from "./handler-error.js";
 
 /** Bounds a completion whose lease is already over. */
 const completeTimeoutMs = 10_000;
@@ -23,87 +23,87 @@ const completeTimeoutMs = 10_000;
  * twice as long, up to `pauseMaxMs` and to half of what is left of the lease, so that its
  * end is not missed.
  */
-const pauseMs = 2000;
-const pauseMaxMs = 8000;
+const roundDelayMs = 2000;
+const roundDelayMaxMs = 8000;
 
 /**
  * The pause before another round of a completion: a share of its bound, spread in [0,1)
  * and at least half, and what the server asked for; undefined when the lease would be
  * over. It is pure.
  */
-export function nextRound(round: number, spread: number, askedMs: number, leftMs: number): number | undefined {
-  const bound = Math.max(Math.min(backoff(pauseMs, pauseMaxMs, round), leftMs / 2), pauseMs / 2);
-  const pause = Math.max(askedMs, (bound * (1 + spread)) / 2);
-  return pause < leftMs ? pause : undefined;
+export function roundDelay(round: number, jitter: number, retryAfterMs: number, leftMs: number): number | undefined {
+  const bound = Math.max(Math.min(backoff(roundDelayMs, roundDelayMaxMs, round), leftMs / 2), roundDelayMs / 2);
+  const delay = Math.max(retryAfterMs, (bound * (1 + jitter)) / 2);
+  return delay < leftMs ? delay : undefined;
 }
 
 /** What running a handler needs of its client. */
-export interface Hands {
-  readonly core: Core;
-  readonly pending: Pending;
-  complete(scope: Scope, grant: ProtectedGrant, draft: Draft): Promise<Try<Left>>;
+export interface DoContext {
+  readonly runner: CallRunner;
+  readonly pending: PendingCompletions;
+  complete(scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Try<CompleteResult>>;
   extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>>;
   /** Within a time of its own; what fails is logged. */
-  giveBack(grant: ProtectedGrant | UnprotectedGrant): Promise<Failure | undefined>;
-  completeAlone(grant: UnprotectedGrant, draft: Draft): Promise<Try<Stored>>;
+  releaseUnused(grant: ProtectedGrant | UnprotectedGrant): Promise<Failure | undefined>;
+  completeUnprotected(grant: UnprotectedGrant, prepared: PreparedCompletion): Promise<Try<Stored>>;
   endUnknown(grant: UnprotectedGrant): void;
 }
 
 /** What a handler came to. */
-type Ran =
-  | { readonly how: "completed"; readonly completion: Completion }
-  | { readonly how: "nothing"; readonly error: unknown }
-  | { readonly how: "unknown"; readonly error: unknown };
+type HandlerOutcome =
+  | { readonly effect: "completed"; readonly completion: Completion }
+  | { readonly effect: "nothing"; readonly error: unknown }
+  | { readonly effect: "unknown"; readonly error: unknown };
 
-async function ran(handler: Handler, grant: ProtectedGrant | UnprotectedGrant, signal: AbortSignal): Promise<Ran> {
+async function callHandler(handler: Handler, grant: ProtectedGrant | UnprotectedGrant, signal: AbortSignal): Promise<HandlerOutcome> {
   try {
-    return { how: "completed", completion: (await handler(grant, signal)) ?? {} };
+    return { effect: "completed", completion: (await handler(grant, signal)) ?? {} };
   } catch (error) {
-    const verdict = findMark(error);
-    if (verdict instanceof RejectError) return { how: "completed", completion: verdict.completion };
-    return { how: verdict === undefined ? "unknown" : "nothing", error };
+    const mark = findMark(error);
+    if (mark instanceof RejectError) return { effect: "completed", completion: mark.completion };
+    return { effect: mark === undefined ? "unknown" : "nothing", error };
   }
 }
 
 /** Has the handler act under the grant. */
-export async function run(
-  hands: Hands,
+export async function runGranted(
+  context: DoContext,
   scope: Scope,
   grant: ProtectedGrant,
   options: ClaimOptions | undefined,
   handler: Handler,
 ): Promise<Applied> {
-  const keeping = {
-    logger: hands.core.config.logger,
+  const renewal = {
+    logger: context.runner.config.logger,
     extend: (g: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal) =>
-      hands.extend({ signal, deadline: g.leaseUntilMs, close: () => undefined }, g, leaseMs),
+      context.extend({ signal, deadline: g.leaseUntilMs, close: () => undefined }, g, leaseMs),
   };
-  const keeper = new Keeper(keeping, grant, options?.leaseMs, scope.signal);
-  if (keeper.signal.aborted) {
+  const renewer = new LeaseRenewer(renewal, grant, options?.leaseMs, scope.signal);
+  if (renewer.signal.aborted) {
     // The answer came too late to begin, so nothing has happened.
-    await keeper.stop();
-    await hands.giveBack(grant);
-    throw tooLate(scope);
+    await renewer.stop();
+    await context.releaseUnused(grant);
+    throw lateGrantError(scope);
   }
-  const result = await ran(handler, grant, keeper.signal);
-  await keeper.stop(); // no extension may overtake what follows
-  if (result.how === "completed") return record(hands, grant, result.completion, (draft) => finish(hands, keeper.grant, draft));
-  if (result.how === "nothing") await hands.giveBack(grant);
-  throw settle(result.error, result.how === "nothing");
+  const result = await callHandler(handler, grant, renewer.signal);
+  await renewer.stop(); // no extension may overtake what follows
+  if (result.effect === "completed") return storeCompletion(context, grant, result.completion, (prepared) => completeWithinLease(context, renewer.grant, prepared));
+  if (result.effect === "nothing") await context.releaseUnused(grant);
+  throw scopeError(result.error, result.effect === "nothing");
 }
 
 /** Records a handler's completion with `store`. An invalid one is reported after its outcome is recorded. */
-async function record<T>(hands: Hands, grant: Grant, completion: Completion, store: (draft: Draft) => Promise<T>): Promise<T> {
-  const { draft, fault } = await storable(completion);
-  if (fault === undefined) return store(draft);
-  hands.core.config.logger.warn("warifu: invalid completion; its result is omitted", { consumer: grant.consumer, field: fault.field });
-  await store(draft);
-  throw fault.error();
+async function storeCompletion<T>(context: DoContext, grant: Grant, completion: Completion, store: (prepared: PreparedCompletion) => Promise<T>): Promise<T> {
+  const { prepared, failure } = await sanitizeCompletion(completion);
+  if (failure === undefined) return store(prepared);
+  context.runner.config.logger.warn("warifu: invalid completion; its result is omitted", { consumer: grant.consumer, field: failure.field });
+  await store(prepared);
+  throw failure.error();
 }
 
 /** The error of a grant that came when its caller had left, or its lease was over. */
-function tooLate(scope: Scope): Error {
-  if (scope.signal?.aborted === true) return ended(scope, "do", false).error();
+function lateGrantError(scope: Scope): Error {
+  if (scope.signal?.aborted === true) return abortFailure(scope, "do", false).error();
   const f = new Failure("do", "UNAVAILABLE");
   f.detail = "the lease expired before the grant arrived";
   f.notApplied = true;
@@ -111,35 +111,35 @@ function tooLate(scope: Scope): Error {
 }
 
 /** Has the handler act unprotected, and journals what it came to. */
-export async function runAlone(
-  hands: Hands,
+export async function runUnprotected(
+  context: DoContext,
   scope: Scope,
   grant: UnprotectedGrant,
   handler: Handler,
 ): Promise<AppliedUnprotected> {
   if (scope.signal?.aborted === true) {
     // The journal took too long, and nothing has happened.
-    if ((await hands.giveBack(grant)) !== undefined) hands.endUnknown(grant);
-    throw ended(scope, "do", false).error();
+    if ((await context.releaseUnused(grant)) !== undefined) context.endUnknown(grant);
+    throw abortFailure(scope, "do", false).error();
   }
-  const over = new AbortController(); // what the caller does later is not for a handler that has ended
-  const end = onAbort(scope.signal, () => {
-    over.abort(scope.signal?.reason);
+  const controller = new AbortController(); // what the caller does later is not for a handler that has ended
+  const unsubscribe = onAbort(scope.signal, () => {
+    controller.abort(scope.signal?.reason);
   });
-  const result = await ran(handler, grant, over.signal);
-  end();
-  if (result.how === "completed") {
-    return record<AppliedUnprotected>(hands, grant, result.completion, async (draft) => {
-      const stored = await hands.completeAlone(grant, draft);
+  const result = await callHandler(handler, grant, controller.signal);
+  unsubscribe();
+  if (result.effect === "completed") {
+    return storeCompletion<AppliedUnprotected>(context, grant, result.completion, async (prepared) => {
+      const stored = await context.completeUnprotected(grant, prepared);
       if (!(stored instanceof Failure)) return { decision: "UNPROTECTED", accepted: true, stored };
-      hands.endUnknown(grant);
+      context.endUnknown(grant);
       stored.applied = true;
       throw stored.error();
     });
   }
-  const back = result.how === "nothing" ? await hands.giveBack(grant) : undefined;
-  if (result.how === "unknown" || back !== undefined) hands.endUnknown(grant);
-  throw settle(result.error, result.how === "nothing");
+  const releaseFailure = result.effect === "nothing" ? await context.releaseUnused(grant) : undefined;
+  if (result.effect === "unknown" || releaseFailure !== undefined) context.endUnknown(grant);
+  throw scopeError(result.error, result.effect === "nothing");
 }
 
 /**
@@ -149,40 +149,40 @@ export async function runAlone(
  * are bounded by the retry policy and its budget; rounds follow each other as `awaitRound`
  * has it. After that the completion stays pending.
  */
-async function finish(hands: Hands, grant: ProtectedGrant, draft: Draft): Promise<Applied> {
+async function completeWithinLease(context: DoContext, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Applied> {
   const scope = scopeOf({ timeoutMs: Math.max(grant.leaseUntilMs - leaseClock(), completeTimeoutMs) });
-  hands.pending.track(grant, draft);
+  context.pending.track(grant, prepared);
   try {
-    return await rounds(hands, scope, grant, draft);
+    return await completeInRounds(context, scope, grant, prepared);
   } finally {
     scope.close();
   }
 }
 
-async function rounds(hands: Hands, scope: Scope, grant: ProtectedGrant, draft: Draft): Promise<Applied> {
+async function completeInRounds(context: DoContext, scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Applied> {
   const untilMs = grant.leaseUntilMs;
   const round = { n: 0 };
   let unknown = false;
-  let left = await hands.complete(scope, grant, draft);
-  while (left instanceof Failure && left.open) {
-    unknown ||= !left.notApplied;
-    if (!(await awaitRound(hands.core, scope, left, round, untilMs))) break;
-    const fields = { consumer: grant.consumer, error: left.error() };
-    hands.core.config.logger.warn("warifu: resending a completion", fields);
-    left = await hands.complete(scope, grant, draft);
+  let result = await context.complete(scope, grant, prepared);
+  while (result instanceof Failure && result.indeterminate) {
+    unknown ||= !result.notApplied;
+    if (!(await awaitRound(context.runner, scope, result, round, untilMs))) break;
+    const fields = { consumer: grant.consumer, error: result.error() };
+    context.runner.config.logger.warn("warifu: resending a completion", fields);
+    result = await context.complete(scope, grant, prepared);
   }
-  if (left instanceof Failure && !conclusive(left)) {
-    await hands.pending.keep(grant, draft);
+  if (result instanceof Failure && !isConclusive(result)) {
+    await context.pending.retain(grant, prepared);
     unknown = true; // it may still be applied
   } else {
-    hands.pending.remove(grant);
+    context.pending.remove(grant);
   }
-  if (!(left instanceof Failure)) {
-    return { decision: "GRANTED", accepted: true, stored: left.stored, expiresAt: left.expiresAt };
+  if (!(result instanceof Failure)) {
+    return { decision: "GRANTED", accepted: true, stored: result.stored, expiresAt: result.expiresAt };
   }
-  if (unknown && left.state === "UNKNOWN") left.notApplied = false; // an answer would have told the state
-  left.applied = true;
-  throw left.error();
+  if (unknown && result.state === "UNKNOWN") result.notApplied = false; // an answer would have told the state
+  result.applied = true;
+  throw result.error();
 }
 
 /**
@@ -191,17 +191,17 @@ async function rounds(hands: Hands, scope: Scope, grant: ProtectedGrant, draft: 
  * the server is back, or when the lease is about to end. False when there will be none.
  */
 async function awaitRound(
-  core: Core,
+  runner: CallRunner,
   scope: Scope,
   failed: Failure,
   round: { n: number },
   untilMs: number,
 ): Promise<boolean> {
-  const { alive } = core.budget;
+  const { successes } = runner.budget;
   for (;;) {
-    const pause = nextRound(round.n, Math.random(), failed.retryAfterMs, untilMs - leaseClock());
-    if (pause === undefined || !(await sleep(pause, scope.signal))) return false;
+    const delay = roundDelay(round.n, Math.random(), failed.retryAfterMs, untilMs - leaseClock());
+    if (delay === undefined || !(await sleep(delay, scope.signal))) return false;
     round.n++;
-    if (untilMs - leaseClock() <= pauseMs / 2 || core.budget.alive !== alive || core.budget.spend(failed)) return true;
+    if (untilMs - leaseClock() <= roundDelayMs / 2 || runner.budget.successes !== successes || runner.budget.spend(failed)) return true;
   }
 }

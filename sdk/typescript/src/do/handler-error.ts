@@ -53,28 +53,28 @@ export function retryable(cause: unknown): RetryableError {
  * call's own handler marked it. The handler then had no effect, and the message can be redelivered at once.
  */
 export function isRetryable(error: unknown): boolean {
-  return (isObject(error) ? spent.get(error) : undefined) ?? findMark(error) instanceof RetryableError;
+  return (isObject(error) ? consumed.get(error) : undefined) ?? findMark(error) instanceof RetryableError;
 }
 
 /** Handlers' errors that a `do` threw, and whether their verdict was that nothing has happened. */
-const spent = sharedMap<boolean>("spent");
+const consumed = sharedMap<boolean>("spent");
 
 /**
  * Spends the verdict of a handler's error, and returns what `do` throws. A mark may be a
  * constant of the program, which other handlers throw too: a copy is spent in its place.
  */
-export function settle(error: unknown, nothingHappened: boolean): unknown {
-  let own = error;
+export function scopeError(error: unknown, noEffect: boolean): unknown {
+  let scoped = error;
   if (error instanceof RetryableError && isDirectInstance(error, "RetryableError")) {
-    own = Object.assign(new RetryableError(error.cause), { stack: error.stack });
+    scoped = Object.assign(new RetryableError(error.cause), { stack: error.stack });
   }
-  consumeMark(own, nothingHappened);
-  return own;
+  consumeMark(scoped, noEffect);
+  return scoped;
 }
 
 /** Spends the verdict of a handler's error that is about to be thrown. */
-export function consumeMark(error: unknown, nothingHappened: boolean): void {
-  if (isObject(error)) spent.set(error, nothingHappened);
+export function consumeMark(error: unknown, noEffect: boolean): void {
+  if (isObject(error)) consumed.set(error, noEffect);
 }
 
 /** How deep causes are followed. */
@@ -82,20 +82,20 @@ const depthMax = 16;
 
 /** Finds a verdict in an error and its causes, but not in what another `do` has spent. */
 export function findMark(error: unknown): RejectError | RetryableError | undefined {
-  return found(error, (e) => e instanceof RejectError || e instanceof RetryableError);
+  return findCause(error, (e) => e instanceof RejectError || e instanceof RetryableError);
 }
 
 /** Finds such an error in an error and its causes, as `findMark` does. */
-export function found<E extends Error>(error: unknown, is: (e: Error) => e is E, depth = 0): E | undefined {
-  if (!(error instanceof Error) || spent.has(error) || depth > depthMax) return undefined;
-  if (is(error)) return error;
+export function findCause<E extends Error>(error: unknown, matches: (e: Error) => e is E, depth = 0): E | undefined {
+  if (!(error instanceof Error) || consumed.has(error) || depth > depthMax) return undefined;
+  if (matches(error)) return error;
   // Why a call ended, such as what a signal was aborted with, is no handler's word.
   if (error instanceof WarifuError) return undefined;
   // `errors` is any[] to the compiler; each is looked at before it is believed.
   const inner: unknown[] = error instanceof AggregateError ? [error.cause, ...(error.errors as unknown[])] : [error.cause];
   for (const e of inner) {
-    const one = found(e, is, depth + 1);
-    if (one !== undefined) return one;
+    const match = findCause(e, matches, depth + 1);
+    if (match !== undefined) return match;
   }
   return undefined;
 }

@@ -8,16 +8,16 @@ import { Failure, type Try } from "../transport/errors.js";
 import type { Logger } from "../api/options.js";
 
 /** The next extension is sent when a third of what is left has passed, give or take `beatJitter` of it. */
-const beatShare = 3;
-const beatJitter = 0.2;
+const renewalDivisor = 3;
+const renewalJitter = 0.2;
 /** Keeps heartbeats apart when a lease cannot be lengthened further. */
-const beatMinMs = 100;
+const renewalMinMs = 100;
 /** The signal is aborted a tenth of the lease, at most a second, before the lease ends. */
-const marginShare = 10;
+const marginDivisor = 10;
 const marginMaxMs = 1000;
 
 /** What a lease needs of its client. */
-export interface Keeping {
+export interface RenewalClient {
   extend(grant: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal): Promise<Try<ProtectedGrant>>;
   readonly logger: Logger;
 }
@@ -28,22 +28,22 @@ export interface Keeping {
  * the lease is watched by a timer of its own, so that it is noticed also when heartbeats
  * hang; `alive` tells it too where a handler lets no timer run.
  */
-export class Keeper {
+export class LeaseRenewer {
   readonly #controller = new AbortController();
-  readonly #beats = new AbortController();
+  readonly #renewals = new AbortController();
   readonly #marginMs: number;
-  #beating: Promise<void>;
+  #renewing: Promise<void>;
   #stopAlarm: () => void = () => undefined;
   #stopped = false;
   #lost = false;
   #current: ProtectedGrant;
 
-  readonly #client: Keeping;
+  readonly #client: RenewalClient;
   readonly #leaseMs: number | undefined;
-  readonly #unheard: () => void;
+  readonly #unsubscribe: () => void;
 
   constructor(
-    client: Keeping,
+    client: RenewalClient,
     grant: ProtectedGrant,
     leaseMs: number | undefined,
     outer: AbortSignal | undefined,
@@ -52,19 +52,19 @@ export class Keeper {
     this.#leaseMs = leaseMs;
     this.#current = grant;
     const leftMs = grant.leaseUntilMs - leaseClock();
-    this.#marginMs = Math.max(0, Math.min(leftMs / marginShare, marginMaxMs));
+    this.#marginMs = Math.max(0, Math.min(leftMs / marginDivisor, marginMaxMs));
     if (outer?.aborted === true) this.#controller.abort(outer.reason);
     // A handler may finish its work after its caller went away: the lease is kept until it
     // has ended.
-    this.#unheard = onAbort(outer, () => {
+    this.#unsubscribe = onAbort(outer, () => {
       this.#controller.abort(outer?.reason);
     });
-    this.#beating = Promise.resolve();
+    this.#renewing = Promise.resolve();
     // A grant that says no end, as JavaScript's callers may have made it, has no lease.
     if (!(leftMs > this.#marginMs)) this.#lose("it expired before renewal");
     else {
-      this.#watch();
-      this.#beating = this.#beat(leftMs);
+      this.#watchExpiry();
+      this.#renewing = this.#renew(leftMs);
     }
   }
 
@@ -86,29 +86,29 @@ export class Keeper {
   /** Ends the heartbeats and waits for the last one: no extension may overtake what follows. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#silence();
-    this.#unheard();
-    await this.#beating;
+    this.#stopTimers();
+    this.#unsubscribe();
+    await this.#renewing;
   }
 
-  #silence(): void {
+  #stopTimers(): void {
     this.#stopAlarm();
-    this.#beats.abort();
+    this.#renewals.abort();
   }
 
   /** Sets the alarm for the end of the lease as it is known now. */
-  #watch(): void {
+  #watchExpiry(): void {
     this.#stopAlarm();
     this.#stopAlarm = alarm(this.#current.leaseUntilMs - this.#marginMs, () => {
       this.#lose("it expired before renewal");
     });
   }
 
-  #lose(why: string, cause?: unknown): void {
+  #lose(detail: string, cause?: unknown): void {
     if (this.#stopped || this.#lost) return;
     this.#lost = true;
-    this.#silence();
-    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", detail: why, notApplied: true, cause });
+    this.#stopTimers();
+    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", detail: detail, notApplied: true, cause });
     this.#controller.abort(reason);
     this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
@@ -117,33 +117,33 @@ export class Keeper {
    * Extends the lease again and again. What fails is tried again in a third of what is
    * left, except that a lease the server calls stale is lost.
    */
-  async #beat(leftMs: number): Promise<void> {
-    const { signal } = this.#beats;
-    let nextMs = nextBeat(leftMs);
+  async #renew(leftMs: number): Promise<void> {
+    const { signal } = this.#renewals;
+    let nextMs = renewalDelay(leftMs);
     while (await sleep(nextMs, signal, true)) {
-      const answer = await this.#client.extend(this.#current, this.#leaseMs, signal);
-      if (!(answer instanceof Failure)) this.#current = answer;
+      const result = await this.#client.extend(this.#current, this.#leaseMs, signal);
+      if (!(result instanceof Failure)) this.#current = result;
       if (signal.aborted) return;
-      if (!(answer instanceof Failure)) {
-        this.#watch();
-      } else if (answer.kind === "STALE") {
-        this.#lose("it expired or was taken over", answer.error());
+      if (!(result instanceof Failure)) {
+        this.#watchExpiry();
+      } else if (result.kind === "STALE") {
+        this.#lose("it expired or was taken over", result.error());
         return;
       } else {
-        const fields = { consumer: this.#current.consumer, error: answer.error() };
+        const fields = { consumer: this.#current.consumer, error: result.error() };
         this.#client.logger.warn("warifu: lease renewal failed", fields);
       }
-      nextMs = nextBeat(this.#current.leaseUntilMs - leaseClock());
+      nextMs = renewalDelay(this.#current.leaseUntilMs - leaseClock());
     }
   }
 }
 
-function nextBeat(leftMs: number): number {
-  return Math.max(beatMinMs, (leftMs / beatShare) * (1 + beatJitter * (2 * Math.random() - 1)));
+function renewalDelay(leftMs: number): number {
+  return Math.max(renewalMinMs, (leftMs / renewalDivisor) * (1 + renewalJitter * (2 * Math.random() - 1)));
 }
 
 /** What a lease does with its grant when it is ended. */
-interface Ending {
+interface GrantActions {
   complete(grant: ProtectedGrant, completion: Completion): Promise<void>;
   release(grant: ProtectedGrant): Promise<void>;
 }
@@ -155,8 +155,8 @@ interface Ending {
  * neither, the effect is unknown, and the consumer's policy applies when the lease expires.
  */
 export class Lease implements AsyncDisposable {
-  readonly #keeper: Keeper;
-  readonly #ending: Ending;
+  readonly #renewer: LeaseRenewer;
+  readonly #actions: GrantActions;
 
   /**
    * Only a client makes them.
@@ -164,26 +164,26 @@ export class Lease implements AsyncDisposable {
    * @internal
    */
   constructor(
-    keeper: Keeper,
-    ending: Ending,
+    renewer: LeaseRenewer,
+    actions: GrantActions,
   ) {
-    this.#keeper = keeper;
-    this.#ending = ending;
+    this.#renewer = renewer;
+    this.#actions = actions;
   }
 
   /** The grant, with the latest known lease expiry. */
   get grant(): ProtectedGrant {
-    return this.#keeper.grant;
+    return this.#renewer.grant;
   }
 
   /** The fencing token. Have the resources that you write to reject a token lower than the highest that they have seen. */
   get fence(): bigint {
-    return this.#keeper.grant.fence;
+    return this.#renewer.grant.fence;
   }
 
   /** Aborts when the lease is lost. Stop and make no more changes. */
   get signal(): AbortSignal {
-    return this.#keeper.signal;
+    return this.#renewer.signal;
   }
 
   /**
@@ -191,13 +191,13 @@ export class Lease implements AsyncDisposable {
    * blocked event loop delays `signal`.
    */
   get alive(): boolean {
-    return this.#keeper.alive;
+    return this.#renewer.alive;
   }
 
   /** Stops the renewals and stores the outcome. It throws the same errors as `Client.complete`. */
   async complete(completion: Completion = {}): Promise<void> {
-    await this.#keeper.stop();
-    await this.#ending.complete(this.#keeper.grant, completion);
+    await this.#renewer.stop();
+    await this.#actions.complete(this.#renewer.grant, completion);
   }
 
   /**
@@ -205,12 +205,12 @@ export class Lease implements AsyncDisposable {
    * as `Client.release`.
    */
   async release(): Promise<void> {
-    await this.#keeper.stop();
-    await this.#ending.release(this.#keeper.grant);
+    await this.#renewer.stop();
+    await this.#actions.release(this.#renewer.grant);
   }
 
   /** Stops the renewals. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#keeper.stop();
+    await this.#renewer.stop();
   }
 }

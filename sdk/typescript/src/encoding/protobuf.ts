@@ -15,8 +15,8 @@ export class Writer {
   #at = 0;
 
   /** `about`: how many bytes there will be; it grows beyond. */
-  constructor(about = 64) {
-    this.#bytes = new Uint8Array(about);
+  constructor(sizeHint = 64) {
+    this.#bytes = new Uint8Array(sizeHint);
   }
 
   /** All that was written. */
@@ -30,7 +30,7 @@ export class Writer {
 
   bytes(tag: number, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
-    this.#room(bytes.length + 10);
+    this.#reserve(bytes.length + 10);
     this.#varint(tag);
     this.#varint(bytes.length);
     const at = this.#at;
@@ -47,19 +47,19 @@ export class Writer {
       this.big(tag, BigInt(n));
       return;
     }
-    this.#room(15);
+    this.#reserve(15);
     this.#varint(tag);
     this.#varint(n);
   }
 
-  flag(tag: number, is: boolean): void {
-    this.int(tag, is ? 1 : 0);
+  flag(tag: number, value: boolean): void {
+    this.int(tag, value ? 1 : 0);
   }
 
   /** An int64. */
   big(tag: number, n: bigint): void {
     if (n === 0n) return;
-    this.#room(15);
+    this.#reserve(15);
     this.#varint(tag);
     if (n > 0n && n <= Number.MAX_SAFE_INTEGER) {
       this.#varint(Number(n));
@@ -79,7 +79,7 @@ export class Writer {
 
   /** Begins a message within this one; what it returns ends it. */
   begin(tag: number): number {
-    this.#room(10);
+    this.#reserve(10);
     this.#varint(tag);
     return ++this.#at;
   }
@@ -88,9 +88,9 @@ export class Writer {
   end(start: number): void {
     const length = this.#at - start;
     if (length > 127) {
-      this.#room(10);
-      const wide = length < 1 << 14 ? 1 : length < 1 << 21 ? 2 : length < 1 << 28 ? 3 : 4;
-      this.#bytes.copyWithin(start + wide, start, this.#at);
+      this.#reserve(10);
+      const extraBytes = length < 1 << 14 ? 1 : length < 1 << 21 ? 2 : length < 1 << 28 ? 3 : 4;
+      this.#bytes.copyWithin(start + extraBytes, start, this.#at);
       this.#at = start - 1;
       this.#varint(length);
       this.#at += length;
@@ -99,7 +99,7 @@ export class Writer {
 
   #text(tag: number, text: string): void {
     const { length } = text;
-    this.#room(3 * length + 10);
+    this.#reserve(3 * length + 10);
     this.#varint(tag);
     const bytes = this.#bytes;
     if (length < 128) {
@@ -130,10 +130,10 @@ export class Writer {
     this.#bytes[this.#at++] = left;
   }
 
-  #room(more: number): void {
-    const least = this.#at + more;
-    if (least <= this.#bytes.length) return;
-    const larger = new Uint8Array(Math.max(least, 2 * this.#bytes.length));
+  #reserve(more: number): void {
+    const needed = this.#at + more;
+    if (needed <= this.#bytes.length) return;
+    const larger = new Uint8Array(Math.max(needed, 2 * this.#bytes.length));
     larger.set(this.#bytes.subarray(0, this.#at));
     this.#bytes = larger;
   }
@@ -168,7 +168,7 @@ export class Reader {
 
   /** There is more of what ends there. */
   more(end: number): boolean {
-    if (this.at > end) throw cut();
+    if (this.at > end) throw corruptError();
     return this.at < end;
   }
 
@@ -178,7 +178,7 @@ export class Reader {
     let low = 0;
     this.#high = 0;
     for (let shift = 0; shift < 70; shift += 7) {
-      if (this.at >= this.length) throw cut();
+      if (this.at >= this.length) throw corruptError();
       const b = bytes[this.at++] ?? 0;
       if (shift < 28) low |= (b & 127) << shift;
       else if (shift === 28) {
@@ -218,16 +218,16 @@ export class Reader {
   /** Where a field with a length ends. */
   until(outer: number): number {
     const end = this.uint() + this.at;
-    if (end > outer) throw cut();
+    if (end > outer) throw corruptError();
     return end;
   }
 
   text(outer: number): string {
     const end = this.until(outer);
-    const most = Math.min(this.#next + expectedAhead, this.#expected.length);
-    for (let i = this.#next; i < most; i++) {
+    const limit = Math.min(this.#next + expectedAhead, this.#expected.length);
+    for (let i = this.#next; i < limit; i++) {
       const text = this.#expected[i] ?? "";
-      if (!this.#is(text, end)) continue;
+      if (!this.#equalsASCII(text, end)) continue;
       this.#next = i + 1;
       this.at = end;
       return text;
@@ -236,7 +236,7 @@ export class Reader {
   }
 
   /** The bytes up to there are this text, which is all ASCII. */
-  #is(text: string, end: number): boolean {
+  #equalsASCII(text: string, end: number): boolean {
     const { at } = this;
     const { length } = text;
     if (end - at !== length) return false;
@@ -293,7 +293,7 @@ export class Reader {
         this.at = this.until(end);
         break;
       case 3:
-        if (groups === 0) throw cut();
+        if (groups === 0) throw corruptError();
         // The end of another group is of no known kind.
         for (let inner = this.uint(); inner !== tag + 1; inner = this.uint()) this.skip(inner, end, groups - 1);
         break;
@@ -303,10 +303,10 @@ export class Reader {
       default:
         throw new Error("unknown wire type");
     }
-    if (tag < 8 || this.at > end) throw cut();
+    if (tag < 8 || this.at > end) throw corruptError();
   }
 }
 
-function cut(): Error {
+function corruptError(): Error {
   return new Error("truncated or corrupt message");
 }

@@ -12,7 +12,7 @@ const blockBytes = 64;
 const constants = new Int32Array(64);
 const initial = new Int32Array(8);
 
-function fill(): void {
+function computeConstants(): void {
   const fraction = (root: number): number => ((root - Math.floor(root)) * 2 ** 32) | 0;
   let n = 0;
   for (let p = 2; n < 64; p++) {
@@ -23,7 +23,7 @@ function fill(): void {
     constants[n++] = fraction(Math.cbrt(p));
   }
 }
-fill();
+computeConstants();
 
 /** Returns the digest of `data` in lower-case hexadecimal. */
 export function sha256Hex(data: Uint8Array): string {
@@ -48,7 +48,7 @@ export class Sha256 {
       this.block.set(part, this.filled);
       at += part.length;
       this.filled += part.length;
-      if (this.filled === blockBytes) this.turn();
+      if (this.filled === blockBytes) this.compress();
     }
   }
 
@@ -61,14 +61,14 @@ export class Sha256 {
     this.block.fill(0, this.filled);
     this.view.setUint32(lengthAt, Math.floor(bits / 2 ** 32));
     this.view.setUint32(lengthAt + 4, bits >>> 0);
-    this.turn();
+    this.compress();
     this.state.forEach((word, i) => {
       this.view.setInt32(i * 4, word);
     });
     return hex(this.block.subarray(0, 32));
   }
 
-  private turn(): void {
+  private compress(): void {
     const w = this.words;
     const at = (i: number): number => w[i] ?? 0;
     for (let i = 0; i < 16; i++) w[i] = this.view.getInt32(i * 4);
@@ -79,9 +79,9 @@ export class Sha256 {
     }
     let [a = 0, b = 0, c = 0, d = 0, e = 0, f = 0, g = 0, h = 0] = this.state;
     for (let i = 0; i < 64; i++) {
-      const one = (h + (rot(e, 6) ^ rot(e, 11) ^ rot(e, 25)) + ((e & f) ^ (~e & g)) + (constants[i] ?? 0) + at(i)) | 0;
-      const two = ((rot(a, 2) ^ rot(a, 13) ^ rot(a, 22)) + ((a & b) ^ (a & c) ^ (b & c))) | 0;
-      [h, g, f, e, d, c, b, a] = [g, f, e, (d + one) | 0, c, b, a, (one + two) | 0];
+      const t1 = (h + (rot(e, 6) ^ rot(e, 11) ^ rot(e, 25)) + ((e & f) ^ (~e & g)) + (constants[i] ?? 0) + at(i)) | 0;
+      const t2 = ((rot(a, 2) ^ rot(a, 13) ^ rot(a, 22)) + ((a & b) ^ (a & c) ^ (b & c))) | 0;
+      [h, g, f, e, d, c, b, a] = [g, f, e, (d + t1) | 0, c, b, a, (t1 + t2) | 0];
     }
     [a, b, c, d, e, f, g, h].forEach((word, i) => {
       this.state[i] = ((this.state[i] ?? 0) + word) | 0;

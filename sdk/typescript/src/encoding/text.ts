@@ -18,7 +18,7 @@ export function hex(bytes: Uint8Array): string {
 }
 
 /** The text's length as UTF-8; of a short one estimated from above, at three bytes for a unit. */
-export function bytesOf(text: string): number {
+export function utf8LengthBound(text: string): number {
   return text.length < 1024 ? 3 * text.length : utf8(text).length;
 }
 

@@ -7,14 +7,14 @@ export interface Span {
 }
 
 /** Whole milliseconds. */
-export function spanOf(ms: number): Span {
+export function durationOf(ms: number): Span {
   const whole = Math.round(ms);
   const seconds = Math.trunc(whole / 1000);
   return { seconds: BigInt(seconds), nanos: (whole - seconds * 1000) * 1_000_000 || 0 };
 }
 
 /** An instant: its nanoseconds are never negative. */
-export function instantOf(ms: number): Span {
+export function timestampOf(ms: number): Span {
   const seconds = Math.floor(ms / 1000);
   return { seconds: BigInt(seconds), nanos: (Math.trunc(ms) - seconds * 1000) * 1_000_000 };
 }

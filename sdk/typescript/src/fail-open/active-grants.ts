@@ -2,8 +2,8 @@
 
 import { leaseClock } from "../runtime/clock.js";
 import type { ProtectedGrant } from "../api/event.js";
-import type { InHand } from "./unprotected-runs.js";
-import { runKeyOf } from "../encoding/map-key.js";
+import type { ActiveGrant } from "./unprotected-runs.js";
+import { attemptKey } from "../encoding/map-key.js";
 
 /** How many are kept; a grant beyond is one whose completion is not remembered. */
 const grantsMax = 1 << 16;
@@ -13,18 +13,18 @@ const lateMs = 60_000;
 const sweptMax = 8;
 
 /** By attempt, since a grant is data that is copied. It starts no timers. */
-export class InHands {
+export class ActiveGrants {
   // In the order in which their leases were given, and so more or less in that of their ends.
-  readonly #grants = new Map<string, { readonly inHand: InHand; readonly untilMs: number }>();
+  readonly #grants = new Map<string, { readonly active: ActiveGrant; readonly untilMs: number }>();
 
-  put(grant: ProtectedGrant, inHand: InHand): void {
+  put(grant: ProtectedGrant, active: ActiveGrant): void {
     this.#sweep();
-    if (this.#grants.size < grantsMax) this.#grants.set(runKeyOf(grant), { inHand, untilMs: grant.leaseUntilMs });
+    if (this.#grants.size < grantsMax) this.#grants.set(attemptKey(grant), { active, untilMs: grant.leaseUntilMs });
   }
 
-  take(grant: ProtectedGrant): InHand | undefined {
-    const key = runKeyOf(grant);
-    const found = this.#grants.get(key)?.inHand;
+  take(grant: ProtectedGrant): ActiveGrant | undefined {
+    const key = attemptKey(grant);
+    const found = this.#grants.get(key)?.active;
     this.#grants.delete(key);
     return found;
   }

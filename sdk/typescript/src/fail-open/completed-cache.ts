@@ -41,13 +41,13 @@ export interface Completed {
 }
 
 /** What is known of an event: nothing, that it was completed, or that its ID was, with other content. */
-export type Found =
+export type CacheLookup =
   | { readonly found: "NONE" | "OTHER" }
   /** `stored` is a copy, the caller's own. */
   | { readonly found: "SAME"; readonly stored: Stored; readonly attemptId: string };
 
 /** The texts of a completion, which are copied. */
-interface Texts {
+interface EntryStrings {
   readonly key: string;
   readonly attemptId: string;
   readonly contentType: string;
@@ -69,8 +69,8 @@ interface Entry {
 }
 
 /** The events that were completed lately, by the keys of `keyOf`. It starts no timers. */
-export class Recent {
-  readonly #known = new Map<string, Entry>();
+export class CompletedCache {
+  readonly #entries = new Map<string, Entry>();
   #first: Entry | undefined;
   #last: Entry | undefined;
   #bytes = 0;
@@ -96,20 +96,20 @@ export class Recent {
     const expiresMs = now + windowMs - ageMs;
     if (expiresMs <= now || this.#live(key, now) !== undefined) return; // what follows copies all of it
     const { contentType, metadata } = stored;
-    const texts = { key, attemptId, contentType, metadata, digests: textsOf(digests) };
+    const strings = { key, attemptId, contentType, metadata, digests: packDigests(digests) };
     const fits = stored.body.length <= bodyMax;
-    const body = fits ? stored.body : none;
-    const bytes = bytesOf(texts, body.length);
+    const body = fits ? stored.body : emptyBody;
+    const bytes = entrySize(strings, body.length);
     if (bytes > this.#bytesMax) return;
     this.#sweep(now);
     while (this.#bytes + bytes > this.#bytesMax) this.#pop();
-    const mine = own(texts);
+    const detached = detach(strings);
     const omitted = fits ? stored.omitted : "BATCH_BUDGET";
     this.#push({
-      key: mine.key,
-      attemptId: mine.attemptId,
-      digests: mine.digests,
-      stored: copyOf({ ...stored, contentType: mine.contentType, metadata: mine.metadata, body, omitted }),
+      key: detached.key,
+      attemptId: detached.attemptId,
+      digests: detached.digests,
+      stored: copyOf({ ...stored, contentType: detached.contentType, metadata: detached.metadata, body, omitted }),
       completedMs: now - ageMs,
       expiresMs,
       bytes,
@@ -118,27 +118,27 @@ export class Recent {
   }
 
   /** What is known of an event with content of these digests. */
-  find(key: string, digests: readonly Digest[], policy: Pick<Policy, "windowMs" | "acceptNoCommonScheme">): Found {
-    const e = this.#within(key, policy);
+  find(key: string, digests: readonly Digest[], policy: Pick<Policy, "windowMs" | "acceptNoCommonScheme">): CacheLookup {
+    const e = this.#withinWindow(key, policy);
     if (e === undefined) return { found: "NONE" };
-    if (!agree(e.digests, digests, policy.acceptNoCommonScheme)) return { found: "OTHER" };
+    if (!digestsMatch(e.digests, digests, policy.acceptNoCommonScheme)) return { found: "OTHER" };
     return { found: "SAME", stored: copyOf(e.stored), attemptId: e.attemptId };
   }
 
   /** Whether `find` finds anything, for less. */
-  knows(key: string, policy: Pick<Policy, "windowMs">): boolean {
-    return this.#within(key, policy) !== undefined;
+  has(key: string, policy: Pick<Policy, "windowMs">): boolean {
+    return this.#withinWindow(key, policy) !== undefined;
   }
 
   /** It may have been put when the window was not known, or another one. */
-  #within(key: string, policy: Pick<Policy, "windowMs">): Entry | undefined {
+  #withinWindow(key: string, policy: Pick<Policy, "windowMs">): Entry | undefined {
     const now = this.#clock();
     const e = this.#live(key, now);
     return e !== undefined && now - e.completedMs < windowOf(policy) ? e : undefined;
   }
 
   #live(key: string, now: number): Entry | undefined {
-    const e = this.#known.get(key);
+    const e = this.#entries.get(key);
     return e !== undefined && now < e.expiresMs ? e : undefined;
   }
 
@@ -158,7 +158,7 @@ export class Recent {
     if (this.#last === undefined) this.#first = e;
     else this.#last.next = e;
     this.#last = e;
-    this.#known.set(e.key, e);
+    this.#entries.set(e.key, e);
     this.#bytes += e.bytes;
   }
 
@@ -169,7 +169,7 @@ export class Recent {
     this.#first = e.next;
     if (this.#first === undefined) this.#last = undefined;
     this.#bytes -= e.bytes;
-    if (this.#known.get(e.key) === e) this.#known.delete(e.key);
+    if (this.#entries.get(e.key) === e) this.#entries.delete(e.key);
   }
 }
 
@@ -177,13 +177,13 @@ export class Recent {
  * Whether digests are of the same content: a difference in a common scheme is one,
  * whatever others say, and where neither side has any there is none.
  */
-export function agree(kept: readonly string[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
-  if (kept.length === 0 && given.length === 0) return true;
+export function digestsMatch(packed: readonly string[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
+  if (packed.length === 0 && given.length === 0) return true;
   let common = false;
   for (const d of given) {
-    for (let i = 0; i < kept.length; i += 2) {
-      if (kept[i] !== d.scheme) continue;
-      if (kept[i + 1] !== textOf(d)) return false;
+    for (let i = 0; i < packed.length; i += 2) {
+      if (packed[i] !== d.scheme) continue;
+      if (packed[i + 1] !== packValue(d)) return false;
       common = true;
     }
   }
@@ -191,34 +191,34 @@ export function agree(kept: readonly string[], given: readonly Digest[], acceptN
 }
 
 /** Digests in the form that `agree` takes first. */
-export function textsOf(digests: readonly Digest[]): string[] {
-  return digests.flatMap((d) => [d.scheme, textOf(d)]);
+export function packDigests(digests: readonly Digest[]): string[] {
+  return digests.flatMap((d) => [d.scheme, packValue(d)]);
 }
 
 /** A short array takes several times the memory of a text. */
-function textOf(d: Digest): string {
+function packValue(d: Digest): string {
   return String.fromCharCode(...d.value);
 }
 
 /** Copies texts: they are small, and what they are cut from may be large, and would stay in memory for them. */
-function own(texts: Texts): Texts {
-  return JSON.parse(JSON.stringify(texts)) as Texts; // the same texts
+function detach(strings: EntryStrings): EntryStrings {
+  return JSON.parse(JSON.stringify(strings)) as EntryStrings; // the same texts
 }
 
-const none = new Uint8Array();
+const emptyBody = new Uint8Array();
 
 /** Shares nothing with `s` that can change. */
 export function copyOf(s: Stored): Stored {
   return {
     ...s,
-    body: s.body.length === 0 ? none : new Uint8Array(s.body),
+    body: s.body.length === 0 ? emptyBody : new Uint8Array(s.body),
     metadata: { ...s.metadata },
     completedAt: s.completedAt && new Date(s.completedAt),
   };
 }
 
 /** Texts count as if their characters took two bytes each. */
-function bytesOf(t: Texts, bodyLength: number): number {
+function entrySize(t: EntryStrings, bodyLength: number): number {
   let chars = t.key.length + t.attemptId.length + t.contentType.length;
   let bytes = entryBytes + (t.digests.length / 2) * digestBytes;
   for (const text of t.digests) chars += text.length;

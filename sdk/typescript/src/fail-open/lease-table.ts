@@ -8,19 +8,19 @@ const keysMax = 1 << 16;
 const sweepEveryMs = 1000;
 
 /** An attempt that holds a key. */
-export interface Hold {
+export interface Holder {
   readonly attemptId: string;
   /** For how much longer, more than 0; Infinity where that is until it is dropped. */
   readonly leftMs: number;
 }
 
 /** The keys that are held, by their attempts. It starts no timers. */
-export class Holding {
+export class LeaseTable {
   /** How many keys were not tracked for want of room so far. */
   untracked = 0;
 
   readonly #keys = new Map<string, { readonly attemptId: string; readonly untilMs: number }>();
-  #swept = -Infinity;
+  #sweptAt = -Infinity;
 
   readonly #clock: () => number;
 
@@ -37,12 +37,12 @@ export class Holding {
    */
   add(key: string, attemptId: string, untilMs: number): boolean {
     const now = this.#clock();
-    const known = this.#keys.get(key);
-    if (known === undefined && !this.#room(now)) {
+    const lease = this.#keys.get(key);
+    if (lease === undefined && !this.#ensureCapacity(now)) {
       this.untracked++;
       return false;
     }
-    if (known !== undefined && known.attemptId !== attemptId && now < known.untilMs) return false;
+    if (lease !== undefined && lease.attemptId !== attemptId && now < lease.untilMs) return false;
     this.#keys.set(key, { attemptId, untilMs });
     return true;
   }
@@ -53,17 +53,17 @@ export class Holding {
   }
 
   /** The attempt that holds a key; undefined where none does. */
-  held(key: string): Hold | undefined {
-    const known = this.#keys.get(key);
-    const leftMs = (known?.untilMs ?? 0) - this.#clock();
-    return known !== undefined && leftMs > 0 ? { attemptId: known.attemptId, leftMs } : undefined;
+  holder(key: string): Holder | undefined {
+    const lease = this.#keys.get(key);
+    const leftMs = (lease?.untilMs ?? 0) - this.#clock();
+    return lease !== undefined && leftMs > 0 ? { attemptId: lease.attemptId, leftMs } : undefined;
   }
 
   /** Makes room for one more key where it can, by dropping what lapsed. */
-  #room(now: number): boolean {
+  #ensureCapacity(now: number): boolean {
     if (this.#keys.size < keysMax) return true;
-    if (now - this.#swept < sweepEveryMs) return false;
-    this.#swept = now;
+    if (now - this.#sweptAt < sweepEveryMs) return false;
+    this.#sweptAt = now;
     for (const [key, { untilMs }] of this.#keys) if (now >= untilMs) this.#keys.delete(key);
     return this.#keys.size < keysMax;
   }

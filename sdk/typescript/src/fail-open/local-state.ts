@@ -2,14 +2,14 @@
 
 import { leaseClock } from "../runtime/clock.js";
 import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "../api/event.js";
-import { keyOf } from "../encoding/map-key.js";
-import { Holding } from "./lease-table.js";
-import { InHands } from "./active-grants.js";
+import { eventKey } from "../encoding/map-key.js";
+import { LeaseTable } from "./lease-table.js";
+import { ActiveGrants } from "./active-grants.js";
 import type { Policy } from "../api/policy.js";
-import { Recent, agree, copyOf, textsOf, windowOf } from "./completed-cache.js";
-import type { Runs } from "../journal/run-log.js";
+import { CompletedCache, digestsMatch, copyOf, packDigests, windowOf } from "./completed-cache.js";
+import type { RunLog } from "../journal/run-log.js";
 import { storedOf } from "../journal/entry.js";
-import type { InHand } from "./unprotected-runs.js";
+import type { ActiveGrant } from "./unprotected-runs.js";
 
 /**
  * When to come back for an event that this client is working on itself, at most: most end
@@ -22,118 +22,118 @@ const policyRetryAfterMs = 1000;
 const leaseUnknownMs = 30_000;
 
 /** What it saw completed lately, and what it works on. */
-export class Own {
-  readonly #memory: Recent;
-  readonly #holding = new Holding();
+export class LocalState {
+  readonly #completed: CompletedCache;
+  readonly #leases = new LeaseTable();
   /** Keys that the server recently declined to grant. */
-  readonly #denied = new Holding();
-  readonly #inHands = new InHands();
-  readonly #runs: Runs;
+  readonly #denied = new LeaseTable();
+  readonly #grants = new ActiveGrants();
+  readonly #runs: RunLog;
 
-  constructor(memoryBytes: number, runs: Runs) {
+  constructor(memoryBytes: number, runs: RunLog) {
     this.#runs = runs;
-    this.#memory = new Recent(memoryBytes);
+    this.#completed = new CompletedCache(memoryBytes);
   }
 
   /** Remembers what an earlier process completed, that long ago. */
-  recollect(key: string, digests: readonly Digest[], stored: Stored, attemptId: string, ageMs: number): void {
-    this.#memory.put(key, digests, { stored, attemptId, windowMs: windowOf({ windowMs: 0 }), ageMs: Math.max(0, ageMs) });
+  restore(key: string, digests: readonly Digest[], stored: Stored, attemptId: string, ageMs: number): void {
+    this.#completed.put(key, digests, { stored, attemptId, windowMs: windowOf({ windowMs: 0 }), ageMs: Math.max(0, ageMs) });
   }
 
   /** The answer to a claim, as far as it is known here. */
-  recall(key: string, event: WarifuEvent, attemptId: string, policy: Policy): Claim | undefined {
+  decideLocally(key: string, event: WarifuEvent, attemptId: string, policy: Policy): Claim | undefined {
     const { digests = [] } = event;
-    const answer = { local: true, expiresAt: undefined };
-    let memory = this.#memory.find(key, digests, policy);
+    const base = { local: true, expiresAt: undefined };
+    let cached = this.#completed.find(key, digests, policy);
     const run = this.#runs.finished(key);
     // The cache may have a body that the journal omitted.
-    if (run?.completion !== undefined && (memory.found !== "SAME" || memory.stored.omitted !== "NONE")) {
-      const ran = textsOf(run.digests);
-      const same = agree(ran, digests, policy.acceptNoCommonScheme);
-      if (!same && policy.version === "" && agree(ran, digests, true)) {
+    if (run?.completion !== undefined && (cached.found !== "SAME" || cached.stored.omitted !== "NONE")) {
+      const runDigests = packDigests(run.digests);
+      const same = digestsMatch(runDigests, digests, policy.acceptNoCommonScheme);
+      if (!same && policy.version === "" && digestsMatch(runDigests, digests, true)) {
         // MISMATCH would dead-letter an event that the policy may accept.
-        return { ...answer, decision: "IN_PROGRESS", accepted: false, retryAfterMs: policyRetryAfterMs };
+        return { ...base, decision: "IN_PROGRESS", accepted: false, retryAfterMs: policyRetryAfterMs };
       }
-      memory = same ? { found: "SAME", stored: copyOf(storedOf(run.completion)), attemptId: run.attemptId } : { found: "OTHER" };
+      cached = same ? { found: "SAME", stored: copyOf(storedOf(run.completion)), attemptId: run.attemptId } : { found: "OTHER" };
     }
-    if (memory.found === "OTHER") return { ...answer, decision: "MISMATCH", accepted: false };
-    if (memory.found === "SAME") {
-      const ownAttempt = memory.attemptId === attemptId;
-      return { ...answer, decision: "DUPLICATE", accepted: true, stored: memory.stored, ownAttempt };
+    if (cached.found === "OTHER") return { ...base, decision: "MISMATCH", accepted: false };
+    if (cached.found === "SAME") {
+      const ownAttempt = cached.attemptId === attemptId;
+      return { ...base, decision: "DUPLICATE", accepted: true, stored: cached.stored, ownAttempt };
     }
-    const hold = this.#holding.held(key);
+    const hold = this.#leases.holder(key);
     if (hold === undefined || hold.attemptId === attemptId) return undefined;
     const retryAfterMs = Math.ceil(Math.min(hold.leftMs, heldRetryAfterMs));
-    return { ...answer, decision: "IN_PROGRESS", accepted: false, retryAfterMs };
+    return { ...base, decision: "IN_PROGRESS", accepted: false, retryAfterMs };
   }
 
   /** Whether the event is cached as completed, or held by another attempt. */
   knows(key: string, attemptId: string, policy: Policy): boolean {
-    if (this.#memory.knows(key, policy)) return true;
-    const hold = this.#holding.held(key);
+    if (this.#completed.has(key, policy)) return true;
+    const hold = this.#leases.holder(key);
     return hold !== undefined && hold.attemptId !== attemptId;
   }
 
   /** The server recently declined to grant the key. */
   denied(key: string): boolean {
-    return this.#denied.held(key) !== undefined;
+    return this.#denied.holder(key) !== undefined;
   }
 
   /** The lease that a redelivery saw was this grant's. */
   released(grant: ProtectedGrant): void {
-    this.#denied.drop(keyOf(grant.consumer, grant.eventId), "");
+    this.#denied.drop(eventKey(grant.consumer, grant.eventId), "");
   }
 
   /** Keeps what the server's answer tells of an event; `record` is what was to be recorded. */
-  note(inHand: InHand, record: Stored | undefined, answer: Claim, policy: Policy): void {
-    if (answer.decision === "GRANTED") this.#denied.drop(inHand.key, "");
-    if (answer.decision === "DUPLICATE") {
+  cacheDecision(active: ActiveGrant, record: Stored | undefined, claim: Claim, policy: Policy): void {
+    if (claim.decision === "GRANTED") this.#denied.drop(active.key, "");
+    if (claim.decision === "DUPLICATE") {
       // Another's attempt ID is told to nobody.
-      this.#remember(answer.ownAttempt ? inHand : { ...inHand, attemptId: "" }, answer.stored);
-    } else if (answer.decision === "GRANTED" && answer.grant.recorded) {
-      if (record !== undefined) this.#remember(inHand, record);
-    } else if (answer.decision === "GRANTED") {
-      this.#inHands.put(answer.grant, inHand);
-      this.#holding.add(inHand.key, inHand.attemptId, answer.grant.leaseUntilMs);
-    } else if (answer.decision === "IN_PROGRESS") {
+      this.#cacheCompletion(claim.ownAttempt ? active : { ...active, attemptId: "" }, claim.stored);
+    } else if (claim.decision === "GRANTED" && claim.grant.recorded) {
+      if (record !== undefined) this.#cacheCompletion(active, record);
+    } else if (claim.decision === "GRANTED") {
+      this.#grants.put(claim.grant, active);
+      this.#leases.add(active.key, active.attemptId, claim.grant.leaseUntilMs);
+    } else if (claim.decision === "IN_PROGRESS") {
       // The reply does not include the end of the lease, so assume a whole one.
-      this.#denied.add(inHand.key, "", leaseClock() + Math.max(answer.retryAfterMs, policy.leaseDefaultMs || leaseUnknownMs));
+      this.#denied.add(active.key, "", leaseClock() + Math.max(claim.retryAfterMs, policy.leaseDefaultMs || leaseUnknownMs));
     } else {
-      this.#denied.add(inHand.key, "", leaseClock() + inHand.windowMs);
+      this.#denied.add(active.key, "", leaseClock() + active.windowMs);
     }
   }
 
   /** Holds an event that is to run unprotected. Where the table is full, it is not tracked. */
-  hold({ key, attemptId, holdMaxMs }: InHand): void {
-    this.#holding.add(key, attemptId, leaseClock() + holdMaxMs);
+  hold({ key, attemptId, holdMaxMs }: ActiveGrant): void {
+    this.#leases.add(key, attemptId, leaseClock() + holdMaxMs);
   }
 
   /** See `FailOpen`. */
   ended(grant: ProtectedGrant, stored: Stored | undefined): void {
-    const inHand = this.#inHands.take(grant);
-    if (inHand !== undefined) this.done(inHand, stored);
+    const active = this.#grants.take(grant);
+    if (active !== undefined) this.done(active, stored);
   }
 
   /** See `FailOpen`. */
   extended(grant: ProtectedGrant): void {
-    const inHand = this.#inHands.take(grant);
-    if (inHand === undefined) return;
-    this.#inHands.put(grant, inHand);
-    this.#holding.add(inHand.key, inHand.attemptId, grant.leaseUntilMs);
+    const active = this.#grants.take(grant);
+    if (active === undefined) return;
+    this.#grants.put(grant, active);
+    this.#leases.add(active.key, active.attemptId, grant.leaseUntilMs);
   }
 
   /**
    * Remembers the completion of a held event and lets go of it, in this order: there is no
    * moment at which it looks new. Without an outcome it only lets go.
    */
-  done(inHand: InHand, stored: Stored | undefined): void {
-    if (stored !== undefined) this.#remember(inHand, stored);
-    this.#holding.drop(inHand.key, inHand.attemptId);
+  done(active: ActiveGrant, stored: Stored | undefined): void {
+    if (stored !== undefined) this.#cacheCompletion(active, stored);
+    this.#leases.drop(active.key, active.attemptId);
   }
 
-  #remember({ key, digests, attemptId, windowMs }: InHand, stored: Stored): void {
+  #cacheCompletion({ key, digests, attemptId, windowMs }: ActiveGrant, stored: Stored): void {
     // Whoever completed is told of the body also where it was left out.
     const body = stored.omitted === "NONE" ? stored.body : new Uint8Array();
-    this.#memory.put(key, digests, { stored: { ...stored, body }, attemptId, windowMs });
+    this.#completed.put(key, digests, { stored: { ...stored, body }, attemptId, windowMs });
   }
 }

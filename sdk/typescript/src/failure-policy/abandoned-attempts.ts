@@ -3,16 +3,16 @@
  * The client generated their IDs and runs nothing more under them, so releasing them is always safe.
  */
 
-import type { Asker } from "../retry/claim-calls.js";
-import type { Core } from "../retry/call-runner.js";
+import type { ClaimCalls } from "../retry/claim-calls.js";
+import type { CallRunner } from "../retry/call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { Failure, type Try } from "../transport/errors.js";
-import { keyOf } from "../encoding/map-key.js";
+import { eventKey } from "../encoding/map-key.js";
 import type { Attempt } from "../transport/request.js";
-import { Pending } from "./pending-completions.js";
+import { PendingCompletions } from "./pending-completions.js";
 import type { Scope } from "../runtime/call-scope.js";
-import { storable } from "../do/sanitize-completion.js";
-import type { Transitions } from "../retry/lifecycle-calls.js";
+import { sanitizeCompletion } from "../do/sanitize-completion.js";
+import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 
 const eventsMax = 10_000;
 const attemptsMax = 8;
@@ -25,33 +25,33 @@ type Decide = (attempt: Attempt) => Promise<Try<Claim>>;
 type Release = (scope: Scope, grant: ProtectedGrant) => Promise<Failure | undefined>;
 
 /** Remembers abandoned attempts and releases those that block a later claim. */
-export class Abandoned {
+export class AbandonedAttempts {
   readonly #events = new Map<string, readonly Entry[]>();
 
-  readonly #core: Core;
-  readonly #asker: Asker;
-  readonly #transitions: Transitions;
+  readonly #runner: CallRunner;
+  readonly #claimCalls: ClaimCalls;
+  readonly #lifecycleCalls: LifecycleCalls;
   readonly #release: Release;
-  readonly #releases: Pending;
+  readonly #releases: PendingCompletions;
 
-  constructor(core: Core, asker: Asker, transitions: Transitions, release: Release) {
-    this.#core = core;
-    this.#asker = asker;
-    this.#transitions = transitions;
+  constructor(runner: CallRunner, claimCalls: ClaimCalls, lifecycleCalls: LifecycleCalls, release: Release) {
+    this.#runner = runner;
+    this.#claimCalls = claimCalls;
+    this.#lifecycleCalls = lifecycleCalls;
     this.#release = release;
-    this.#releases = new Pending(core, release, true);
+    this.#releases = new PendingCompletions(runner, release, true);
   }
 
   /** Takes over a grant whose release failed. */
   async resend(grant: ProtectedGrant): Promise<void> {
-    this.add(keyOf(grant.consumer, grant.eventId), grant);
-    await this.#releases.keep(grant, (await storable({})).draft);
+    this.add(eventKey(grant.consumer, grant.eventId), grant);
+    await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
   }
 
   /** Resends failed releases for the last time. Losing one repeats no effect, so it is only logged. */
   async close(): Promise<void> {
     const f = await this.#releases.close();
-    if (f !== undefined) this.#core.config.logger.warn("warifu: cannot release a grant", { error: f.cause });
+    if (f !== undefined) this.#runner.config.logger.warn("warifu: cannot release a grant", { error: f.cause });
   }
 
   /** Keeps an event's earliest attempts and its latest. A full table evicts its oldest event. */
@@ -63,26 +63,26 @@ export class Abandoned {
   }
 
   has(event: WarifuEvent): boolean {
-    return this.#events.size > 0 && this.#events.has(keyOf(event.consumer, event.id));
+    return this.#events.size > 0 && this.#events.has(eventKey(event.consumer, event.id));
   }
 
   /** Releases only after the server has reported the event as held, so an outage sees no additional requests. */
   async claim(scope: Scope, event: WarifuEvent, attempt: Attempt, decide: Decide): Promise<Try<Claim>> {
-    const key = keyOf(event.consumer, event.id);
+    const key = eventKey(event.consumer, event.id);
     const entries = this.#events.get(key) ?? [];
-    const answer = await decide({ ...attempt, waitMs: undefined }); // an abandoned attempt never finishes
-    if (answer instanceof Failure || answer.local) return answer;
-    if (["GRANTED", "DUPLICATE"].includes(answer.decision)) this.#remove(key, entries);
-    if (!["IN_PROGRESS", "IN_DOUBT"].includes(answer.decision)) return answer;
+    const claim = await decide({ ...attempt, waitMs: undefined }); // an abandoned attempt never finishes
+    if (claim instanceof Failure || claim.local) return claim;
+    if (["GRANTED", "DUPLICATE"].includes(claim.decision)) this.#remove(key, entries);
+    if (!["IN_PROGRESS", "IN_DOUBT"].includes(claim.decision)) return claim;
     for (const entry of entries) {
-      const f = await (typeof entry === "string" ? this.#withdraw(scope, event, { ...attempt, attemptId: entry }, answer) : this.#release(scope, entry));
+      const f = await (typeof entry === "string" ? this.#withdraw(scope, event, { ...attempt, attemptId: entry }, claim) : this.#release(scope, entry));
       if (f !== undefined && f.kind !== "STALE" && f.kind !== "ATTEMPT_ENDED") {
-        this.#core.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: f.error() });
+        this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: f.error() });
         break;
       }
       this.#remove(key, [entry]);
     }
-    return decide({ ...attempt, closed: true });
+    return decide({ ...attempt, failClosed: true });
   }
 
   /**
@@ -90,10 +90,10 @@ export class Abandoned {
    * that only `lookup` does, which needs the read scope.
    */
   async #withdraw(scope: Scope, event: WarifuEvent, attempt: Attempt, held: Claim): Promise<Failure | undefined> {
-    const answer = held.decision === "IN_DOUBT" ? held : await this.#asker.ask(scope, event, { ...attempt, waitMs: undefined, closed: true }, undefined);
-    if (answer instanceof Failure) return answer;
-    if (answer.decision !== "GRANTED" && answer.decision !== "IN_DOUBT") return undefined;
-    const holder = answer.decision === "GRANTED" ? answer.grant : await this.#transitions.lookup(scope, event.consumer, event.id);
+    const claim = held.decision === "IN_DOUBT" ? held : await this.#claimCalls.requestClaim(scope, event, { ...attempt, waitMs: undefined, failClosed: true }, undefined);
+    if (claim instanceof Failure) return claim;
+    if (claim.decision !== "GRANTED" && claim.decision !== "IN_DOUBT") return undefined;
+    const holder = claim.decision === "GRANTED" ? claim.grant : await this.#lifecycleCalls.lookup(scope, event.consumer, event.id);
     if (holder instanceof Failure) return holder;
     // Releasing a takeover would hide from the next handler that an earlier one may have run.
     if (holder.attemptId !== attempt.attemptId || holder.takeover === "LEASE_LAPSED") return undefined;

@@ -5,15 +5,15 @@
  */
 
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
-import type { Core } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/call-runner.js";
 import type { OnUnavailable } from "../api/error.js";
-import { Failure, distrust, failedCall, type Try } from "../transport/errors.js";
+import { Failure, invalidResponse, rpcError, type Try } from "../transport/errors.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type { GetPolicyResponse } from "../gen/warifu/v1/claim_wire.js";
 import type { FailurePolicy, Policy } from "../api/policy.js";
 import { checkVersion } from "../transport/response.js";
 import type { Scope } from "../runtime/call-scope.js";
-import { ended, inTime } from "../runtime/call-scope.js";
+import { abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
 import { msOf } from "../encoding/time.js";
 
 /** How many consumers' policies are kept and refreshed. */
@@ -29,22 +29,22 @@ const idleMs = 3_600_000;
  */
 const refreshJitter = 0.25;
 /** The first pause after a failure; each one is twice the one before, up to the default. */
-const askAgainMinMs = 1000;
+const retryMinMs = 1000;
 /** How long a policy is used when the server does not say, and the bounds of what it says. */
 const refreshDefaultMs = 30_000;
 const refreshMinMs = 1000;
 const refreshMaxMs = 3_600_000;
 
 /** What is known of one consumer's policy. */
-export interface Known {
+export interface CachedPolicy {
   /** It was claimed for since it was last looked at. */
   used: boolean;
   /** The last policy that came, or the client's own and why it holds. */
   policy: Policy;
   failure: Failure | undefined;
   /** Resolves when the first question was answered or failed. */
-  readonly first: Promise<void>;
-  asked: boolean;
+  readonly firstLoad: Promise<void>;
+  attempted: boolean;
   failures: number;
 }
 
@@ -52,63 +52,63 @@ export interface Known {
  * The stricter of what the client and the consumer say, where AS_DECLARED is to have said
  * nothing: of the consumer, that its policy was never learned. It is pure.
  */
-export function effective(client: FailurePolicy, consumer: FailurePolicy): OnUnavailable {
+export function stricterPolicy(client: FailurePolicy, consumer: FailurePolicy): OnUnavailable {
   if (client === "FAIL_CLOSED" || consumer === "FAIL_CLOSED") return "FAIL_CLOSED";
   return client === "FAIL_OPEN" || consumer === "FAIL_OPEN" ? "FAIL_OPEN" : "FAIL_CLOSED";
 }
 
 /** All of a client's. */
-export class Policies {
-  readonly #known = new Map<string, Known>();
+export class PolicyCache {
+  readonly #entries = new Map<string, CachedPolicy>();
   /** The client's own failure policy. */
-  readonly own: FailurePolicy;
+  readonly clientPolicy: FailurePolicy;
 
-  readonly #core: Core;
+  readonly #runner: CallRunner;
 
-  constructor(core: Core) {
-    this.#core = core;
-    this.own = core.config.failurePolicy;
+  constructor(runner: CallRunner) {
+    this.#runner = runner;
+    this.clientPolicy = runner.config.failurePolicy;
   }
 
   /** Notes that a consumer is claimed for. It waits for nothing. Undefined when there are too many. */
-  use(consumer: string): Known | undefined {
-    const k = this.#known.get(consumer);
-    if (k === undefined) return this.#add(consumer);
-    k.used = true;
-    return k;
+  use(consumer: string): CachedPolicy | undefined {
+    const entry = this.#entries.get(consumer);
+    if (entry === undefined) return this.#add(consumer);
+    entry.used = true;
+    return entry;
   }
 
-  #add(consumer: string): Known | undefined {
-    if (this.#known.size >= consumersMax) return undefined;
-    const k: Known = {
+  #add(consumer: string): CachedPolicy | undefined {
+    if (this.#entries.size >= consumersMax) return undefined;
+    const entry: CachedPolicy = {
       used: true,
-      policy: this.#unknown(consumer),
+      policy: this.#fallback(consumer),
       failure: undefined,
-      first: Promise.resolve().then(async () => {
-        const pauseMs = await this.#refresh(consumer, k);
-        k.asked = true;
-        this.#core.background(this.#keep(consumer, k, pauseMs));
+      firstLoad: Promise.resolve().then(async () => {
+        const delayMs = await this.#refresh(consumer, entry);
+        entry.attempted = true;
+        this.#runner.background(this.#refreshLoop(consumer, entry, delayMs));
       }),
-      asked: false,
+      attempted: false,
       failures: 0,
     };
-    this.#known.set(consumer, k);
-    this.#core.background(k.first);
-    return k;
+    this.#entries.set(consumer, entry);
+    this.#runner.background(entry.firstLoad);
+    return entry;
   }
 
   /** Asks for one consumer's policy as long as the consumer is claimed for. */
-  async #keep(consumer: string, k: Known, firstMs: number): Promise<void> {
+  async #refreshLoop(consumer: string, entry: CachedPolicy, firstMs: number): Promise<void> {
     let usedAt = leaseClock();
-    let pauseMs = firstMs;
-    while (await sleep(pauseMs, this.#core.life.signal, true)) {
-      if (k.used) usedAt = leaseClock();
-      k.used = false;
+    let delayMs = firstMs;
+    while (await sleep(delayMs, this.#runner.closing.signal, true)) {
+      if (entry.used) usedAt = leaseClock();
+      entry.used = false;
       if (leaseClock() - usedAt >= idleMs) {
-        this.#known.delete(consumer);
+        this.#entries.delete(consumer);
         return;
       }
-      pauseMs = await this.#refresh(consumer, k);
+      delayMs = await this.#refresh(consumer, entry);
     }
   }
 
@@ -116,45 +116,45 @@ export class Policies {
    * Asks once and returns when to ask again. The last known policy holds while nobody can
    * be asked; who is told no knows nothing any more.
    */
-  async #refresh(consumer: string, k: Known): Promise<number> {
-    const answer = await this.#ask(consumer, this.#core.life.signal);
-    if (!(answer instanceof Failure)) {
-      k.failures = 0;
-      k.policy = answer.policy;
-      k.failure = undefined;
-      return jittered(answer.refreshMs, Math.random());
+  async #refresh(consumer: string, entry: CachedPolicy): Promise<number> {
+    const result = await this.#fetch(consumer, this.#runner.closing.signal);
+    if (!(result instanceof Failure)) {
+      entry.failures = 0;
+      entry.policy = result.policy;
+      entry.failure = undefined;
+      return jittered(result.refreshMs, Math.random());
     }
-    if (k.failures === 0 && !this.#core.life.signal.aborted) {
-      this.#core.config.logger.warn("warifu: cannot load a policy", { consumer, error: answer.error() });
+    if (entry.failures === 0 && !this.#runner.closing.signal.aborted) {
+      this.#runner.config.logger.warn("warifu: cannot load a policy", { consumer, error: result.error() });
     }
-    if (!answer.open || k.policy.version === "") {
-      const { onUnavailable } = k.policy;
-      const none = this.#unknown(consumer);
+    if (!result.indeterminate || entry.policy.version === "") {
+      const { onUnavailable } = entry.policy;
+      const fallback = this.#fallback(consumer);
       // Who was told to be closed, and is told nothing any more, stays closed.
-      k.policy = { ...none, onUnavailable: effective(none.onUnavailable, onUnavailable) };
-      k.failure = answer;
-      if (answer.open) answer.onUnavailable = k.policy.onUnavailable;
+      entry.policy = { ...fallback, onUnavailable: stricterPolicy(fallback.onUnavailable, onUnavailable) };
+      entry.failure = result;
+      if (result.indeterminate) result.onUnavailable = entry.policy.onUnavailable;
     }
-    const pauseMs = backoff(askAgainMinMs, refreshDefaultMs, k.failures);
-    k.failures++;
-    return jittered(pauseMs, Math.random());
+    const delayMs = backoff(retryMinMs, refreshDefaultMs, entry.failures);
+    entry.failures++;
+    return jittered(delayMs, Math.random());
   }
 
   /** Makes one try. */
-  async #ask(consumer: string, signal: AbortSignal | undefined): Promise<Try<Learned>> {
-    let answer: Try<Learned>;
+  async #fetch(consumer: string, signal: AbortSignal | undefined): Promise<Try<LoadedPolicy>> {
+    let result: Try<LoadedPolicy>;
     try {
-      const options = { timeoutMs: this.#core.config.tryTimeoutMs, ...(signal !== undefined && { signal }) };
-      answer = readPolicy(consumer, await this.#core.rpc.getPolicy({ consumer }, options));
+      const options = { timeoutMs: this.#runner.config.tryTimeoutMs, ...(signal !== undefined && { signal }) };
+      result = readPolicy(consumer, await this.#runner.rpc.getPolicy({ consumer }, options));
     } catch (error) {
-      answer = failedCall("policy", error);
+      result = rpcError("policy", error);
     }
-    if (answer instanceof Failure) {
-      answer.notApplied = true; // there was nothing to apply
-      return answer;
+    if (result instanceof Failure) {
+      result.notApplied = true; // there was nothing to apply
+      return result;
     }
-    const { policy, refreshMs } = answer;
-    return { policy: { ...policy, onUnavailable: effective(this.own, policy.onUnavailable) }, refreshMs };
+    const { policy, refreshMs } = result;
+    return { policy: { ...policy, onUnavailable: stricterPolicy(this.clientPolicy, policy.onUnavailable) }, refreshMs };
   }
 
   /**
@@ -162,23 +162,23 @@ export class Policies {
    * scope has ended.
    */
   async get(scope: Scope, consumer: string): Promise<Try<Policy>> {
-    const k = this.use(consumer);
-    if (k === undefined) {
-      const answer = await this.#ask(consumer, scope.signal);
-      if (!(answer instanceof Failure)) return answer.policy;
-      return scope.signal?.aborted === true ? ended(scope, "policy", false) : answer;
+    const entry = this.use(consumer);
+    if (entry === undefined) {
+      const result = await this.#fetch(consumer, scope.signal);
+      if (!(result instanceof Failure)) return result.policy;
+      return scope.signal?.aborted === true ? abortFailure(scope, "policy", false) : result;
     }
-    if (!k.asked && !(await inTime(k.first, scope.signal))) return ended(scope, "policy", false);
-    return k.failure ?? { ...k.policy }; // a copy: claims go by the other one
+    if (!entry.attempted && !(await waitUnlessAborted(entry.firstLoad, scope.signal))) return abortFailure(scope, "policy", false);
+    return entry.failure ?? { ...entry.policy }; // a copy: claims go by the other one
   }
 
   /**
    * A consumer may turn out to be FAIL_OPEN: nothing is known of its policy yet. Who was
    * refused it is not told later either.
    */
-  learning(k: Known | undefined): boolean {
-    if (k === undefined || this.own === "FAIL_CLOSED") return false;
-    return k.policy.version === "" && (k.failure?.open ?? true);
+  mayFailOpen(entry: CachedPolicy | undefined): boolean {
+    if (entry === undefined || this.clientPolicy === "FAIL_CLOSED") return false;
+    return entry.policy.version === "" && (entry.failure?.indeterminate ?? true);
   }
 
   /**
@@ -187,19 +187,19 @@ export class Policies {
    * side by side, and one that is about to learn that a consumer is closed could still
    * have been told.
    */
-  async settled(scope: Scope, consumer: string, k: Known | undefined): Promise<Policy> {
-    if (k !== undefined && !k.asked && this.own === "FAIL_OPEN") await inTime(k.first, scope.signal);
-    return this.inForce(consumer, k);
+  async afterFirstLoad(scope: Scope, consumer: string, entry: CachedPolicy | undefined): Promise<Policy> {
+    if (entry !== undefined && !entry.attempted && this.clientPolicy === "FAIL_OPEN") await waitUnlessAborted(entry.firstLoad, scope.signal);
+    return this.current(consumer, entry);
   }
 
   /** The policy in force as far as it is known now, for what `use` returned. */
-  inForce(consumer: string, k: Known | undefined): Policy {
-    return k?.policy ?? this.#unknown(consumer);
+  current(consumer: string, entry: CachedPolicy | undefined): Policy {
+    return entry?.policy ?? this.#fallback(consumer);
   }
 
   /** The policy of a consumer of whom nothing was learned. */
-  #unknown(consumer: string): Policy {
-    return { ...unknownPolicy, consumer, onUnavailable: effective(this.own, "AS_DECLARED") };
+  #fallback(consumer: string): Policy {
+    return { ...unknownPolicy, consumer, onUnavailable: stricterPolicy(this.clientPolicy, "AS_DECLARED") };
   }
 }
 
@@ -218,17 +218,17 @@ const unknownPolicy: Omit<Policy, "consumer" | "onUnavailable"> = {
   acceptNoCommonScheme: false,
 };
 
-interface Learned {
+interface LoadedPolicy {
   readonly policy: Policy;
   readonly refreshMs: number;
 }
 
-function readPolicy(consumer: string, r: GetPolicyResponse): Try<Learned> {
-  const fault = checkVersion("policy", r.protocolVersion);
-  if (fault !== undefined) return fault;
-  if (r.consumer !== consumer) return distrust("policy", "the policy is for another consumer");
+function readPolicy(consumer: string, r: GetPolicyResponse): Try<LoadedPolicy> {
+  const failure = checkVersion("policy", r.protocolVersion);
+  if (failure !== undefined) return failure;
+  if (r.consumer !== consumer) return invalidResponse("policy", "the policy is for another consumer");
   const m = r.policy;
-  if (m === undefined || r.version === "") return distrust("policy", "the policy is missing");
+  if (m === undefined || r.version === "") return invalidResponse("policy", "the policy is missing");
   const policy: Policy = {
     consumer,
     version: r.version,
@@ -251,6 +251,6 @@ function readPolicy(consumer: string, r: GetPolicyResponse): Try<Learned> {
 }
 
 /** Less a share of it, for a spread in [0,1): never more than `ms`, and never all of it. It is pure. */
-function jittered(ms: number, spread: number): number {
-  return ms - ms * refreshJitter * ((1 + spread) / 2);
+function jittered(ms: number, jitter: number): number {
+  return ms - ms * refreshJitter * ((1 + jitter) / 2);
 }

@@ -19,8 +19,8 @@ export function runAt(item: ReconcileItem): number {
 }
 
 /** Whether the run is within the contract's limits. */
-export function within(item: ReconcileItem): boolean {
-  const fits = (s: string, most: number): boolean => s !== "" && utf8Length(s) <= most;
+export function withinLimits(item: ReconcileItem): boolean {
+  const fits = (s: string, max: number): boolean => s !== "" && utf8Length(s) <= max;
   return (
     fits(item.consumer, limits.consumer) &&
     fits(item.eventId, limits.event) &&
@@ -30,7 +30,7 @@ export function within(item: ReconcileItem): boolean {
   );
 }
 
-function allowed(c: Completion): boolean {
+function completionWithinLimits(c: Completion): boolean {
   const pairs = Object.entries(c.metadata);
   return (
     c.result.length <= completionLimits.body &&
@@ -47,45 +47,45 @@ function utf8Length(s: string): number {
 }
 
 /** A run as the journal has it. */
-export function packed(item: ReconcileItem): Uint8Array {
+export function encodeEntry(item: ReconcileItem): Uint8Array {
   const w = new Writer();
   writeReconcileItem(w, item);
   return w.finish();
 }
 
 /** Throws for what is none. */
-export function unpacked(data: Uint8Array): ReconcileItem {
+export function decodeEntry(data: Uint8Array): ReconcileItem {
   return readReconcileItem(new Reader(data), data.length);
 }
 
 /** The completion without what it left. */
-export function emptied(c: Partial<Completion>): Completion {
+export function withoutResult(c: Partial<Completion>): Completion {
   const { outcome = Outcome.UNSPECIFIED, resultOmitted = ResultOmitted.UNSPECIFIED } = c;
   return { outcome, result: new Uint8Array(), contentType: "", metadata: {}, resultOmitted, resultSha256: new Uint8Array() };
 }
 
 /** How many forms of a completion there are. */
-export const forms = 3;
+export const trimLevels = 3;
 
 /**
  * What is kept of a completion: all of it, or without the body, or no more than how the
  * run ended. Undefined where that is beyond the limits; the last form always is within.
  */
-export async function kept(c: Completion, form: number): Promise<Completion | undefined> {
-  if (form === 0) return allowed(c) ? c : undefined;
-  const less = { ...emptied(c), resultSha256: c.resultSha256 };
+export async function trimCompletion(c: Completion, level: number): Promise<Completion | undefined> {
+  if (level === 0) return completionWithinLimits(c) ? c : undefined;
+  const trimmed = { ...withoutResult(c), resultSha256: c.resultSha256 };
   if (c.result.length > 0 || c.resultOmitted === ResultOmitted.UNSPECIFIED) {
-    less.resultOmitted = ResultOmitted.TOO_LARGE;
+    trimmed.resultOmitted = ResultOmitted.TOO_LARGE;
     // Of a copy, since a view may be of memory that is shared.
-    less.resultSha256 = new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(c.result)));
+    trimmed.resultSha256 = new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(c.result)));
   }
-  if (form > 1) {
-    less.resultSha256 = less.resultSha256.slice(0, completionLimits.sha256);
-    return less;
+  if (level > 1) {
+    trimmed.resultSha256 = trimmed.resultSha256.slice(0, completionLimits.sha256);
+    return trimmed;
   }
-  less.contentType = c.contentType;
-  less.metadata = c.metadata;
-  return allowed(less) ? less : undefined;
+  trimmed.contentType = c.contentType;
+  trimmed.metadata = c.metadata;
+  return completionWithinLimits(trimmed) ? trimmed : undefined;
 }
 
 /** What a journaled completion left. */

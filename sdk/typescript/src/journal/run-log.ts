@@ -13,11 +13,11 @@
 import { WarifuError } from "../api/error.js";
 import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
-import { keyOf } from "../encoding/map-key.js";
+import { eventKey } from "../encoding/map-key.js";
 import type { Journal } from "./journal.js";
 import { journalError } from "./journal.js";
-import { forms, kept, packed, runAt, unpacked, within } from "./entry.js";
-import { or, timely } from "./timeout.js";
+import { trimLevels, trimCompletion, encodeEntry, runAt, decodeEntry, withinLimits } from "./entry.js";
+import { abortable, withTimeout } from "./timeout.js";
 
 /** What an entry costs beside its data. */
 const entryBytes = 40;
@@ -25,9 +25,9 @@ const entryBytes = 40;
  * Reserved for what ends a run: results of about this size are kept however full the
  * journal is, longer ones while there is room.
  */
-const endRoom = 1 << 10;
+const completionReserve = 1 << 10;
 /** How many entries may wait to be forgotten; runs are refused above it. */
-const unforgottenMax = 1 << 16;
+const removalsMax = 1 << 16;
 
 /** One run that is held. Only `Runs` changes it. */
 export interface Run {
@@ -38,7 +38,7 @@ export interface Run {
   readonly bytes: number;
 }
 
-interface Held extends Run {
+interface TrackedRun extends Run {
   item: ReconcileItem;
   bytes: number;
   /** While it is "beginning" and "ending" the journal works; "waiting" is to be reconciled. */
@@ -46,7 +46,7 @@ interface Held extends Run {
 }
 
 /** What is held. */
-export interface RunsStats {
+export interface RunLogStats {
   /** Runs under way. */
   readonly open: number;
   /** Runs that ended and wait to be reconciled. */
@@ -62,11 +62,11 @@ export interface RunsStats {
   readonly oldest: Date | undefined;
 }
 
-export class Runs {
-  readonly #held = new Map<number, Held>(); // in order of their IDs, which is the order of `begin`
+export class RunLog {
+  readonly #runs = new Map<number, TrackedRun>(); // in order of their IDs, which is the order of `begin`
   /** The runs that have a completion, by event. */
   readonly #finished = new Map<string, Set<Run>>();
-  readonly #unforgotten = new Set<number>();
+  readonly #removals = new Set<number>();
   #lastId = 0;
   #bytes = 0;
   #refused = 0;
@@ -78,16 +78,16 @@ export class Runs {
    * It throws a `WarifuError` of the reason DAMAGED for what cannot be read.
    */
   constructor(readonly journal: Journal) {
-    const left = [...journal.recover()].sort((a, b) => a.id - b.id);
-    for (const { id, data } of left) {
+    const recovered = [...journal.recover()].sort((a, b) => a.id - b.id);
+    for (const { id, data } of recovered) {
       let item: ReconcileItem;
       try {
-        item = unpacked(data);
+        item = decodeEntry(data);
       } catch (e) {
-        const what = "an entry is corrupt; move the journal aside and start with an empty one";
-        throw journalError("DAMAGED", what, e);
+        const detail = "an entry is corrupt; move the journal aside and start with an empty one";
+        throw journalError("DAMAGED", detail, e);
       }
-      this.#take({ id, item, bytes: entryBytes + data.length, state: "waiting" });
+      this.#add({ id, item, bytes: entryBytes + data.length, state: "waiting" });
     }
   }
 
@@ -98,12 +98,12 @@ export class Runs {
    */
   async begin(item: ReconcileItem, signal?: AbortSignal): Promise<Run> {
     signal?.throwIfAborted();
-    if (!within(item)) {
+    if (!withinLimits(item)) {
       throw journalError("", "a consumer, event ID, attempt ID or digest exceeds its limit");
     }
-    const data = packed(item);
-    const bytes = entryBytes + data.length + endRoom;
-    const run: Held = { id: this.#lastId + 1, item, bytes, state: "beginning" };
+    const data = encodeEntry(item);
+    const bytes = entryBytes + data.length + completionReserve;
+    const run: TrackedRun = { id: this.#lastId + 1, item, bytes, state: "beginning" };
     try {
       this.#reserve(run);
     } catch (e) {
@@ -111,25 +111,25 @@ export class Runs {
       throw e;
     }
     try {
-      void this.#tell().catch(ignored); // what waits to be forgotten goes with what is written next
-      await or(this.#put(run.id, data), signal);
+      void this.#flushRemovals().catch(ignored); // what waits to be forgotten goes with what is written next
+      await abortable(this.#put(run.id, data), signal);
       run.state = "open";
       return run;
     } catch (e) {
       this.#drop(run);
-      void this.#tell().catch(ignored); // it may have come there all the same
+      void this.#flushRemovals().catch(ignored); // it may have come there all the same
       if (signal?.aborted !== true) this.#refused++;
       throw e;
     }
   }
 
-  #reserve(run: Held): void {
-    if (this.#closed) throw closed();
+  #reserve(run: TrackedRun): void {
+    if (this.#closed) throw closedError();
     if (this.#bytes + run.bytes > this.journal.bytesMax) {
       throw journalError("FULL", `${String(this.#bytes)} bytes of unprotected runs are not reconciled`);
     }
-    if (this.#unforgotten.size >= unforgottenMax) throw journalError("FULL", "too many removals are pending");
-    this.#take(run);
+    if (this.#removals.size >= removalsMax) throw journalError("FULL", "too many removals are pending");
+    this.#add(run);
   }
 
   /**
@@ -138,38 +138,38 @@ export class Runs {
    * way still and may be ended again; where it is not, it is found after a restart as one
    * that may have run, or did.
    */
-  async ran(run: Run, completion: Completion): Promise<void> {
-    const held = this.#leave(run);
-    const reserved = held.bytes;
-    held.state = "ending";
+  async complete(run: Run, completion: Completion): Promise<void> {
+    const tracked = this.#requireOpen(run);
+    const reserved = tracked.bytes;
+    tracked.state = "ending";
     try {
-      const { item, data } = await this.#place(held, completion);
+      const { item, data } = await this.#fitCompletion(tracked, completion);
       const size = entryBytes + data.length;
-      await timely(this.#put(held.id, data));
-      this.#resize(held, size);
-      held.item = item;
-      this.#index(held);
-      held.state = "waiting";
+      await withTimeout(this.#put(tracked.id, data));
+      this.#resize(tracked, size);
+      tracked.item = item;
+      this.#index(tracked);
+      tracked.state = "waiting";
     } catch (e) {
-      this.#resize(held, reserved);
-      held.state = "open";
+      this.#resize(tracked, reserved);
+      tracked.state = "open";
       throw e;
     }
   }
 
   /** Makes room for what ended the run, in the place of what `begin` reserved; what is not needed is free once it is written. */
-  async #place(held: Held, done: Completion): Promise<{ item: ReconcileItem; data: Uint8Array }> {
-    for (let form = 0; ; form++) {
-      const completion = await kept(done, form);
+  async #fitCompletion(tracked: TrackedRun, done: Completion): Promise<{ item: ReconcileItem; data: Uint8Array }> {
+    for (let level = 0; ; level++) {
+      const completion = await trimCompletion(done, level);
       if (completion === undefined) continue;
-      const item = { ...held.item, evidence: Evidence.RAN, completion };
-      const data = packed(item);
-      const more = Math.max(0, entryBytes + data.length - held.bytes);
+      const item = { ...tracked.item, evidence: Evidence.RAN, completion };
+      const data = encodeEntry(item);
+      const more = Math.max(0, entryBytes + data.length - tracked.bytes);
       // The last form is smaller than what was reserved: that a run ended is never lost for its size.
-      if (more > 0 && form < forms - 1 && this.#bytes + more > this.journal.bytesMax) continue;
-      this.#resize(held, held.bytes + more);
+      if (more > 0 && level < trimLevels - 1 && this.#bytes + more > this.journal.bytesMax) continue;
+      this.#resize(tracked, tracked.bytes + more);
       // What is sent later is what the journal has: the completion may be its caller's to change by then.
-      return { item: unpacked(data), data };
+      return { item: decodeEntry(data), data };
     }
   }
 
@@ -178,24 +178,24 @@ export class Runs {
    * cannot have that now it has it later, and a crash before that makes it a run that may
    * have run.
    */
-  async voided(run: Run): Promise<void> {
-    this.#drop(this.#leave(run));
-    await timely(this.#tell()).catch(ignored);
+  async discard(run: Run): Promise<void> {
+    this.#drop(this.#requireOpen(run));
+    await withTimeout(this.#flushRemovals()).catch(ignored);
   }
 
   /** Notes that nobody knows whether the effect happened. That is what the journal has already. */
-  unknown(run: Run): void {
-    const held = this.#leave(run);
-    this.#resize(held, held.bytes - endRoom);
-    held.state = "waiting";
+  endUnknown(run: Run): void {
+    const tracked = this.#requireOpen(run);
+    this.#resize(tracked, tracked.bytes - completionReserve);
+    tracked.state = "waiting";
   }
 
   /** A run that is under way, which one caller ends. */
-  #leave(run: Run): Held {
-    if (this.#closed) throw closed();
-    const held = this.#held.get(run.id);
-    if (held?.state !== "open") throw journalError("", "the run has already ended");
-    return held;
+  #requireOpen(run: Run): TrackedRun {
+    if (this.#closed) throw closedError();
+    const tracked = this.#runs.get(run.id);
+    if (tracked?.state !== "open") throw journalError("", "the run has already ended");
+    return tracked;
   }
 
   /**
@@ -203,12 +203,12 @@ export class Runs {
    * `after`, in the order in which they began. It gives the same ones until they are
    * settled.
    */
-  pending(after: number, most: number): readonly Run[] {
-    if (this.#closed) throw closed();
+  pending(after: number, limit: number): readonly Run[] {
+    if (this.#closed) throw closedError();
     const runs: Run[] = [];
-    for (const held of this.#held.values()) {
-      if (runs.length >= most) break;
-      if (held.state === "waiting" && held.id > after) runs.push(held);
+    for (const tracked of this.#runs.values()) {
+      if (runs.length >= limit) break;
+      if (tracked.state === "waiting" && tracked.id > after) runs.push(tracked);
     }
     return runs;
   }
@@ -217,13 +217,13 @@ export class Runs {
    * Forgets what was reconciled. After an error they are not pending any more, and may be
    * after a restart.
    */
-  async settled(runs: readonly Run[]): Promise<void> {
-    if (this.#closed) throw closed();
+  async remove(runs: readonly Run[]): Promise<void> {
+    if (this.#closed) throw closedError();
     for (const run of runs) {
-      const held = this.#held.get(run.id);
-      if (held?.state === "waiting") this.#drop(held);
+      const tracked = this.#runs.get(run.id);
+      if (tracked?.state === "waiting") this.#drop(tracked);
     }
-    await timely(this.#tell());
+    await withTimeout(this.#flushRemovals());
   }
 
   /** The first pending run of an event that has a completion. */
@@ -231,11 +231,11 @@ export class Runs {
     return this.#finished.get(key)?.values().next().value?.item;
   }
 
-  stats(): RunsStats {
+  stats(): RunLogStats {
     let open = 0;
     let waiting = 0;
     let oldest = Infinity;
-    for (const { state, item } of this.#held.values()) {
+    for (const { state, item } of this.#runs.values()) {
       if (state === "open" || state === "ending") open++;
       if (state !== "waiting") continue;
       waiting++;
@@ -256,34 +256,34 @@ export class Runs {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    await timely(this.#tell()).catch(ignored); // otherwise settled runs are sent again, which does no harm
+    await withTimeout(this.#flushRemovals()).catch(ignored); // otherwise settled runs are sent again, which does no harm
     await this.journal.close();
   }
 
-  #take(run: Held): void {
-    this.#held.set(run.id, run);
+  #add(run: TrackedRun): void {
+    this.#runs.set(run.id, run);
     this.#lastId = run.id;
     this.#bytes += run.bytes;
     this.#index(run);
   }
 
   #index(run: Run): void {
-    const key = keyOf(run.item.consumer, run.item.eventId);
+    const key = eventKey(run.item.consumer, run.item.eventId);
     if (run.item.completion !== undefined) this.#finished.set(key, (this.#finished.get(key) ?? new Set<Run>()).add(run));
   }
 
-  #resize(run: Held, bytes: number): void {
+  #resize(run: TrackedRun, bytes: number): void {
     this.#bytes += bytes - run.bytes;
     run.bytes = bytes;
   }
 
-  #drop(run: Held): void {
-    const key = keyOf(run.item.consumer, run.item.eventId);
+  #drop(run: TrackedRun): void {
+    const key = eventKey(run.item.consumer, run.item.eventId);
     const finished = this.#finished.get(key);
     if (finished?.delete(run) === true && finished.size === 0) this.#finished.delete(key);
-    this.#held.delete(run.id);
+    this.#runs.delete(run.id);
     this.#bytes -= run.bytes;
-    this.#unforgotten.add(run.id);
+    this.#removals.add(run.id);
     run.state = "gone";
   }
 
@@ -298,20 +298,20 @@ export class Runs {
   }
 
   /** Has the journal forget what it was not told yet. */
-  async #tell(): Promise<void> {
-    const ids = [...this.#unforgotten];
+  async #flushRemovals(): Promise<void> {
+    const ids = [...this.#removals];
     if (ids.length === 0) return;
-    this.#unforgotten.clear();
+    this.#removals.clear();
     try {
       await this.journal.remove(ids);
     } catch (e) {
-      for (const id of ids) this.#unforgotten.add(id);
+      for (const id of ids) this.#removals.add(id);
       throw e;
     }
   }
 }
 
-function closed(): WarifuError {
+function closedError(): WarifuError {
   return journalError("BROKEN", "the journal is closed");
 }
 

@@ -5,30 +5,30 @@ import { sleep } from "../runtime/clock.js";
 import { journalError } from "./journal.js";
 
 /** How long the end of a run waits. */
-const endTimeoutMs = 10_000;
+const writeTimeoutMs = 10_000;
 
 /** Rejects with the reason of `signal` when it is aborted first. */
-export function or<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return work;
   return new Promise<T>((resolve, reject) => {
-    const end = onAbort(signal, () => {
+    const unsubscribe = onAbort(signal, () => {
       // As the platform's own calls reject: with the reason, which may be anything.
       // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors
       reject(signal.reason);
     });
-    void work.then(resolve, reject).finally(end);
+    void work.then(resolve, reject).finally(unsubscribe);
   });
 }
 
 /** Bounds what nobody gave a signal for. */
-export async function timely(work: Promise<void>): Promise<void> {
-  const over = new AbortController();
-  const late = sleep(endTimeoutMs, over.signal, true).then((slept) => {
+export async function withTimeout(work: Promise<void>): Promise<void> {
+  const controller = new AbortController();
+  const timeout = sleep(writeTimeoutMs, controller.signal, true).then((slept) => {
     if (slept) throw journalError("BROKEN", "timed out");
   });
   try {
-    await Promise.race([work, late]);
+    await Promise.race([work, timeout]);
   } finally {
-    over.abort();
+    controller.abort();
   }
 }

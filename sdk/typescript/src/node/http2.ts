@@ -17,8 +17,8 @@ export interface HTTP2Options {
  */
 export function http2Transport(options: HTTP2Options): Transport {
   // Loaded when it is used: who wants the journal alone need not have it.
-  let made: Promise<Transport> | undefined;
-  const inner = (): Promise<Transport> => (made ??= load(options));
+  let loading: Promise<Transport> | undefined;
+  const inner = (): Promise<Transport> => (loading ??= load(options));
   return {
     unary: async (...call) => (await inner()).unary(...call),
     stream: async (...call) => (await inner()).stream(...call),

@@ -19,8 +19,8 @@ import { createHash, randomBytes } from "node:crypto";
 const magic = "WARIFUJ";
 const version = 1;
 export const headerBytes = 32;
-const frameBytes = 20; // of a frame's header
-const checkBytes = 8;
+const frameHeaderBytes = 20; // of a frame's header
+const checksumBytes = 8;
 const kindPut = 1;
 const kindRemove = 2;
 
@@ -31,7 +31,7 @@ export interface Change {
 }
 
 /** Where the data of an entry stands. */
-export interface Place {
+export interface Extent {
   readonly at: number;
   readonly length: number;
 }
@@ -40,7 +40,7 @@ export interface Place {
 export interface Scanned {
   readonly nonce: Buffer;
   /** The entries that are not removed. */
-  readonly live: Map<number, Place>;
+  readonly live: Map<number, Extent>;
 }
 
 /** What is wrong with a file, and where. */
@@ -63,7 +63,7 @@ export function headerOf(nonce: Buffer, durableBytes: number): Buffer {
   b.writeUInt8(version, 7);
   nonce.copy(b, 16);
   b.writeUInt32LE(durableBytes, 24);
-  checkOf(b.subarray(16)).copy(b, 8);
+  checksum(b.subarray(16)).copy(b, 8);
   return b;
 }
 
@@ -77,25 +77,25 @@ export function frameOf(nonce: Buffer, changes: readonly Change[]): Buffer {
     if (data !== undefined) head.writeUInt32LE(data.length, 9);
     parts.push(head, data ?? new Uint8Array());
   }
-  const b = Buffer.concat([Buffer.alloc(frameBytes), ...parts]);
-  nonce.copy(b, checkBytes);
-  b.writeUInt32LE(b.length - frameBytes, 16);
-  checkOf(b.subarray(checkBytes)).copy(b);
+  const b = Buffer.concat([Buffer.alloc(frameHeaderBytes), ...parts]);
+  nonce.copy(b, checksumBytes);
+  b.writeUInt32LE(b.length - frameHeaderBytes, 16);
+  checksum(b.subarray(checksumBytes)).copy(b);
   return b;
 }
 
 /** Reads a file. What a crash tore at its end is left out; what is damaged throws a FormatError. */
 export function scan(b: Buffer): Scanned {
   const { nonce, durable } = parseHeader(b);
-  const live = new Map<number, Place>();
+  const live = new Map<number, Extent>();
   let at = headerBytes;
   for (;;) {
     const end = frameAt(b, at, nonce);
     if (end === undefined) break;
-    apply(b, at + frameBytes, end, live);
+    apply(b, at + frameHeaderBytes, end, live);
     at = end;
   }
-  if (at < durable || (at < b.length && vouched(b, at, nonce))) {
+  if (at < durable || (at < b.length && hasFrameAfter(b, at, nonce))) {
     throw new FormatError(false, `an acknowledged entry is corrupt at byte ${String(at)}`);
   }
   return { nonce, live };
@@ -106,7 +106,7 @@ function parseHeader(b: Buffer): { nonce: Buffer; durable: number } {
     throw new FormatError(false, "the file is not a journal");
   }
   if (b.readUInt8(7) > version) throw new FormatError(true, "a newer version of this package wrote the file");
-  if (!checkOf(b.subarray(16, headerBytes)).equals(b.subarray(8, 16))) {
+  if (!checksum(b.subarray(16, headerBytes)).equals(b.subarray(8, 16))) {
     throw new FormatError(false, "the header is corrupt");
   }
   return { nonce: b.subarray(16, 24), durable: b.readUInt32LE(24) };
@@ -114,21 +114,21 @@ function parseHeader(b: Buffer): { nonce: Buffer; durable: number } {
 
 /** The end of the frame that stands here, if one does. */
 function frameAt(b: Buffer, at: number, nonce: Buffer): number | undefined {
-  if (b.length - at < frameBytes || !b.subarray(at + checkBytes, at + 16).equals(nonce)) return undefined;
-  const end = at + frameBytes + b.readUInt32LE(at + 16);
-  if (end > b.length || !checkOf(b.subarray(at + checkBytes, end)).equals(b.subarray(at, at + checkBytes))) return undefined;
+  if (b.length - at < frameHeaderBytes || !b.subarray(at + checksumBytes, at + 16).equals(nonce)) return undefined;
+  const end = at + frameHeaderBytes + b.readUInt32LE(at + 16);
+  if (end > b.length || !checksum(b.subarray(at + checksumBytes, end)).equals(b.subarray(at, at + checksumBytes))) return undefined;
   return end;
 }
 
 /** A whole frame stands behind this place. Lengths are not trusted on the way. */
-function vouched(b: Buffer, from: number, nonce: Buffer): boolean {
-  for (let at = b.indexOf(nonce, from + checkBytes + 1); at >= 0; at = b.indexOf(nonce, at + 1)) {
-    if (frameAt(b, at - checkBytes, nonce) !== undefined) return true;
+function hasFrameAfter(b: Buffer, from: number, nonce: Buffer): boolean {
+  for (let at = b.indexOf(nonce, from + checksumBytes + 1); at >= 0; at = b.indexOf(nonce, at + 1)) {
+    if (frameAt(b, at - checksumBytes, nonce) !== undefined) return true;
   }
   return false;
 }
 
-function apply(b: Buffer, from: number, end: number, live: Map<number, Place>): void {
+function apply(b: Buffer, from: number, end: number, live: Map<number, Extent>): void {
   for (let at = from; at < end; ) {
     const kind = b.readUInt8(at);
     const id = Number(b.readBigUInt64LE(at + 1));
@@ -144,16 +144,16 @@ function apply(b: Buffer, from: number, end: number, live: Map<number, Place>): 
 }
 
 /** Where the data of a frame's changes stands, once it is written at a place of the file. */
-export function placesOf(changes: readonly Change[], at: number): Map<number, Place | undefined> {
-  const places = new Map<number, Place | undefined>();
-  let next = at + frameBytes;
+export function extentsOf(changes: readonly Change[], at: number): Map<number, Extent | undefined> {
+  const extents = new Map<number, Extent | undefined>();
+  let next = at + frameHeaderBytes;
   for (const { id, data } of changes) {
-    places.set(id, data === undefined ? undefined : { at: next + 13, length: data.length });
+    extents.set(id, data === undefined ? undefined : { at: next + 13, length: data.length });
     next += data === undefined ? 9 : 13 + data.length;
   }
-  return places;
+  return extents;
 }
 
-function checkOf(b: Uint8Array): Buffer {
-  return createHash("sha256").update(b).digest().subarray(0, checkBytes);
+function checksum(b: Uint8Array): Buffer {
+  return createHash("sha256").update(b).digest().subarray(0, checksumBytes);
 }

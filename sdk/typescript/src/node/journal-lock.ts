@@ -24,7 +24,7 @@ import { codeOf } from "./journal-disk.js";
 const suffix = ".lock";
 const tries = 5;
 /** Between two tries, on average. */
-const pauseMs = 20;
+const retryDelayMs = 20;
 /** What the address of a socket has room for, on all systems. */
 const pathBytesMax = 103;
 
@@ -33,7 +33,7 @@ export async function lock(dir: string): Promise<() => Promise<void>> {
   for (let n = 0; n < tries; n++) {
     const unlock = await tryLock(dir);
     if (unlock !== undefined) return unlock;
-    await sleep(2 * pauseMs * Math.random());
+    await sleep(2 * retryDelayMs * Math.random());
   }
   throw journalError("LOCKED", `another client is using ${dir}; give each client a separate directory`);
 }
@@ -41,14 +41,14 @@ export async function lock(dir: string): Promise<() => Promise<void>> {
 async function tryLock(dir: string): Promise<(() => Promise<void>) | undefined> {
   const own = randomBytes(4).toString("hex") + suffix;
   const server = await listen(join(dir, own));
-  const unlock = (): Promise<void> => end(server);
+  const unlock = (): Promise<void> => closeServer(server);
   try {
-    const gone = await look(dir, own);
-    if (gone === undefined) {
+    const stale = await staleSockets(dir, own);
+    if (stale === undefined) {
       await unlock();
       return undefined;
     }
-    await Promise.all(gone.map((name) => remove(join(dir, name))));
+    await Promise.all(stale.map((name) => remove(join(dir, name))));
     return unlock;
   } catch (e) {
     await unlock();
@@ -57,9 +57,9 @@ async function tryLock(dir: string): Promise<(() => Promise<void>) | undefined> 
 }
 
 /** The sockets of who is gone; undefined when somebody is alive. */
-async function look(dir: string, own: string): Promise<string[] | undefined> {
+async function staleSockets(dir: string, own: string): Promise<string[] | undefined> {
   const others = (await readdir(dir)).filter((name) => name.endsWith(suffix) && name !== own);
-  const alive = await Promise.all(others.map((name) => answers(join(dir, name))));
+  const alive = await Promise.all(others.map((name) => isListening(join(dir, name))));
   if (alive.includes(true)) return undefined;
   // Who came before may have taken this one for gone, in the moment before it listened.
   // Then nobody would see it: it is looked for last, so that what was removed until now counts.
@@ -87,7 +87,7 @@ function listen(path: string): Promise<Server> {
   });
 }
 
-function answers(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(addressOf(path));
     socket.on("connect", () => {
@@ -103,19 +103,19 @@ function answers(path: string): Promise<boolean> {
 
 /** The shorter way to a socket; one that is cut off would be another's. */
 function addressOf(path: string): string {
-  const near = relative(process.cwd(), path);
-  const address = Buffer.byteLength(near) < Buffer.byteLength(path) ? near : path;
+  const relativePath = relative(process.cwd(), path);
+  const address = Buffer.byteLength(relativePath) < Buffer.byteLength(path) ? relativePath : path;
   if (process.platform === "win32") {
     throw journalError("BROKEN", "file journals are not supported on this operating system, which has no directory lock");
   }
   if (Buffer.byteLength(address) > pathBytesMax) {
-    const most = pathBytesMax - suffix.length - 9;
-    throw journalError("BROKEN", `the directory path is too long for a lock; the limit is ${String(most)} bytes`);
+    const limit = pathBytesMax - suffix.length - 9;
+    throw journalError("BROKEN", `the directory path is too long for a lock; the limit is ${String(limit)} bytes`);
   }
   return address;
 }
 
-function end(server: Server): Promise<void> {
+function closeServer(server: Server): Promise<void> {
   return new Promise((resolve) => {
     server.close(() => {
       resolve();

@@ -5,8 +5,8 @@ import type { Journal, JournalEntry, JournalOptions } from "../journal/journal.j
 import { journalBytes, journalError } from "../journal/journal.js";
 import type { Disk, DiskFile } from "./journal-disk.js";
 import { codeOf, disk as osDisk, makeDirectory } from "./journal-disk.js";
-import type { Change, Place } from "./journal-format.js";
-import { FormatError, frameOf, headerBytes, headerOf, newNonce, placesOf, scan } from "./journal-format.js";
+import type { Change, Extent } from "./journal-format.js";
+import { FormatError, frameOf, headerBytes, headerOf, newNonce, extentsOf, scan } from "./journal-format.js";
 import { lock } from "./journal-lock.js";
 import { messageOf } from "../encoding/text.js";
 
@@ -16,7 +16,7 @@ const groupBytesMax = 1 << 20;
 /** A file without entries is written anew from this size on. */
 const emptyBytesMax = 64 << 10;
 /** Sizes in a file take 32 bits. */
-const bytesMaxMost = 1 << 30;
+const bytesMaxLimit = 1 << 30;
 
 /**
  * Opens a file journal in `directory`. It creates the directory if necessary, but not its parent. Only one client
@@ -35,7 +35,7 @@ const bytesMaxMost = 1 << 30;
  */
 export async function fileJournal(directory: string, options: JournalOptions = {}): Promise<Journal> {
   const bytesMax = journalBytes(options);
-  if (bytesMax > bytesMaxMost) throw new TypeError(`warifu: journal: bytesMax must be at most ${String(bytesMaxMost)}`);
+  if (bytesMax > bytesMaxLimit) throw new TypeError(`warifu: journal: bytesMax must be at most ${String(bytesMaxLimit)}`);
   return openOn(osDisk, directory, bytesMax, await lockedDirectory(directory));
 }
 
@@ -61,7 +61,7 @@ export async function openOn(disk: Disk, directory: string, bytesMax: number, un
   return journal;
 }
 
-interface Waiting {
+interface QueuedWrite {
   readonly changes: readonly Change[];
   readonly bytes: number;
   readonly resolve: () => void;
@@ -70,8 +70,8 @@ interface Waiting {
 
 class FileJournal implements Journal {
   readonly #path: string;
-  readonly #queue: Waiting[] = [];
-  #left: JournalEntry[] = [];
+  readonly #queue: QueuedWrite[] = [];
+  #recovered: JournalEntry[] = [];
   #writer: Promise<void> | undefined;
   #broken: WarifuError | undefined;
   #closed = false;
@@ -79,7 +79,7 @@ class FileJournal implements Journal {
   #file: DiskFile | undefined;
   #nonce: Buffer = newNonce();
   #size = 0; // of the file, as far as it is durable
-  #live = new Map<number, Place>();
+  #live = new Map<number, Extent>();
 
   constructor(
     private readonly disk: Disk,
@@ -99,24 +99,24 @@ class FileJournal implements Journal {
       const b = await this.disk.read(this.#path);
       if (b !== undefined) {
         this.#live = scan(b).live;
-        this.#left = [...this.#live].map(([id, { at, length }]) => ({ id, data: b.subarray(at, at + length) }));
-        this.#left.sort((x, y) => x.id - y.id);
+        this.#recovered = [...this.#live].map(([id, { at, length }]) => ({ id, data: b.subarray(at, at + length) }));
+        this.#recovered.sort((x, y) => x.id - y.id);
       }
-      await this.#rewrite(this.#left);
+      await this.#rewrite(this.#recovered);
     } catch (e) {
       await this.#file?.close().catch(() => undefined);
       if (e instanceof FormatError && !e.newer) {
-        const what = `${this.#path}: ${e.message}; move the directory aside for inspection and start with an empty one`;
-        throw journalError("DAMAGED", what);
+        const detail = `${this.#path}: ${e.message}; move the directory aside for inspection and start with an empty one`;
+        throw journalError("DAMAGED", detail);
       }
       throw journalError("BROKEN", `cannot open ${this.#path}: ${messageOf(e)}`, e);
     }
   }
 
   recover(): readonly JournalEntry[] {
-    const left = this.#left;
-    this.#left = [];
-    return left;
+    const recovered = this.#recovered;
+    this.#recovered = [];
+    return recovered;
   }
 
   put(id: number, data: Uint8Array): Promise<void> {
@@ -141,7 +141,7 @@ class FileJournal implements Journal {
   /** Writes what waits, all that came meanwhile at once, until nothing does. */
   async #write(): Promise<void> {
     await Promise.resolve(); // for what comes in the same moment
-    for (let group = this.#group(); group.length > 0; group = this.#group()) {
+    for (let group = this.#takeGroup(); group.length > 0; group = this.#takeGroup()) {
       try {
         await this.#commit(group.flatMap((w) => w.changes));
         for (const w of group) w.resolve();
@@ -154,7 +154,7 @@ class FileJournal implements Journal {
     this.#writer = undefined;
   }
 
-  #group(): Waiting[] {
+  #takeGroup(): QueuedWrite[] {
     let n = 0;
     for (let bytes = 0; n < this.#queue.length && (n === 0 || bytes <= groupBytesMax); n++) bytes += this.#queue[n]?.bytes ?? 0;
     return this.#queue.splice(0, n);
@@ -168,9 +168,9 @@ class FileJournal implements Journal {
       frame = frameOf(this.#nonce, changes);
     }
     await this.#append(frame);
-    for (const [id, place] of placesOf(changes, this.#size)) {
-      if (place === undefined) this.#live.delete(id);
-      else this.#live.set(id, place);
+    for (const [id, extent] of extentsOf(changes, this.#size)) {
+      if (extent === undefined) this.#live.delete(id);
+      else this.#live.set(id, extent);
     }
     this.#size += frame.length;
   }
@@ -220,7 +220,7 @@ class FileJournal implements Journal {
       await this.disk.rename(path, this.#path);
       await this.disk.syncDir(this.place);
     } catch (e) {
-      throw this.#break(e);
+      throw this.#markBroken(e);
     } finally {
       await old?.close().catch(() => undefined);
     }
@@ -231,11 +231,11 @@ class FileJournal implements Journal {
 
   #failure(e: unknown): WarifuError {
     if (this.#broken !== undefined) return this.#broken;
-    return e instanceof WarifuError && e.reason === "FULL" ? e : this.#break(e);
+    return e instanceof WarifuError && e.reason === "FULL" ? e : this.#markBroken(e);
   }
 
   /** Ends writing for good: after a sync that failed nobody knows what is on disk. */
-  #break(cause: unknown): WarifuError {
+  #markBroken(cause: unknown): WarifuError {
     this.#broken ??= journalError("BROKEN", `cannot write ${this.#path} until the journal is reopened`, cause);
     return this.#broken;
   }
@@ -244,7 +244,7 @@ class FileJournal implements Journal {
     this.#closed = true;
     await this.#writer;
     try {
-      if (this.#broken === undefined) await this.#vouch();
+      if (this.#broken === undefined) await this.#finalize();
     } finally {
       try {
         await this.#file?.close();
@@ -255,7 +255,7 @@ class FileJournal implements Journal {
   }
 
   /** So that damage to the last write is told from a torn one, too; and nothing stays of what is settled. */
-  async #vouch(): Promise<void> {
+  async #finalize(): Promise<void> {
     try {
       if (this.#live.size === 0) await this.#rewrite([]);
       else await this.#append(frameOf(this.#nonce, []));
@@ -268,13 +268,13 @@ class FileJournal implements Journal {
 interface NewFile {
   readonly frames: readonly Buffer[];
   readonly nonce: Buffer;
-  readonly live: Map<number, Place>;
+  readonly live: Map<number, Extent>;
   readonly size: number;
 }
 
 function fileOf(entries: readonly JournalEntry[]): NewFile {
   const nonce = newNonce();
-  const live = new Map<number, Place>();
+  const live = new Map<number, Extent>();
   const frames: Buffer[] = [];
   let size = headerBytes;
   for (let from = 0; from < entries.length; ) {
@@ -282,7 +282,7 @@ function fileOf(entries: readonly JournalEntry[]): NewFile {
     for (let bytes = 0; to < entries.length && bytes <= groupBytesMax; to++) bytes += entries[to]?.data.length ?? 0;
     const changes = entries.slice(from, to);
     const frame = frameOf(nonce, changes);
-    for (const [id, place] of placesOf(changes, size)) if (place !== undefined) live.set(id, place);
+    for (const [id, extent] of extentsOf(changes, size)) if (extent !== undefined) live.set(id, extent);
     frames.push(frame);
     size += frame.length;
     from = to;

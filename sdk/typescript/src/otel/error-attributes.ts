@@ -7,7 +7,7 @@ import { isCode } from "../transport/rpc-error.js";
  * An error of the client. It goes by the name, since a program may have loaded one half of
  * this package as a module and the other by `require`.
  */
-export function isOurs(error: unknown): error is WarifuError {
+export function isWarifuError(error: unknown): error is WarifuError {
   return error instanceof Error && error.name === "WarifuError";
 }
 

@@ -1,14 +1,14 @@
 /** Asks the server about claims: with others, or alone. */
 
-import type { Answered } from "../batch/batcher.js";
+import type { TimedResponse } from "../batch/batcher.js";
 import { Batcher } from "../batch/batcher.js";
 import { leaseClock } from "../runtime/clock.js";
-import type { Core } from "./call-runner.js";
+import type { CallRunner } from "./call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { Failure, failedItem, type Try } from "../transport/errors.js";
+import { Failure, itemError, type Try } from "../transport/errors.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
-import type { Attempt, Draft } from "../transport/request.js";
-import { claimOf, sizeOfClaim } from "../transport/request.js";
+import type { Attempt, PreparedCompletion } from "../transport/request.js";
+import { claimRequest, sizeOfClaim } from "../transport/request.js";
 import { readClaim } from "../transport/response.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { scopeOf } from "../runtime/call-scope.js";
@@ -20,57 +20,57 @@ export const releaseTimeoutMs = 5000;
 interface Item {
   readonly event: WarifuEvent;
   readonly attempt: Attempt;
-  readonly record: Draft | undefined;
+  readonly record: PreparedCompletion | undefined;
 }
 
 /** Asks about claims. */
-export class Asker {
+export class ClaimCalls {
   readonly #claims: Batcher<Item, ClaimResponse, Claim>;
 
-  readonly #core: Core;
+  readonly #runner: CallRunner;
   /** Gives a grant back; what fails is logged there. */
-  readonly giveBack: (grant: ProtectedGrant, ours: boolean) => Promise<unknown>;
+  readonly releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>;
 
   constructor(
-    core: Core,
-    giveBack: (grant: ProtectedGrant, ours: boolean) => Promise<unknown>,
+    runner: CallRunner,
+    releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>,
   ) {
-    this.#core = core;
-    this.giveBack = giveBack;
-    this.#claims = new Batcher(core, {
+    this.#runner = runner;
+    this.releaseUnused = releaseUnused;
+    this.#claims = new Batcher(runner, {
       op: "claim",
       send: async (items, options) => {
-        const request = { items: items.map((i) => claimOf(i.event, i.attempt, i.record, core.config.worker)) };
-        const { results } = await core.rpc.batchClaim(request, options);
-        return results.map(({ result: r }) => (r.case === "claim" ? r.value : failedItem("claim", r)));
+        const request = { items: items.map((i) => claimRequest(i.event, i.attempt, i.record, runner.config.worker)) };
+        const { results } = await runner.rpc.batchClaim(request, options);
+        return results.map(({ result: r }) => (r.case === "claim" ? r.value : itemError("claim", r)));
       },
       read,
-      orphan: (item, answer) => {
-        this.#returnOrphan(item, read(item, answer));
+      orphan: (item, result) => {
+        this.#releaseOrphan(item, read(item, result));
       },
     });
   }
 
   /** Makes the claim, with others or alone. What has no room in a common reply is not in the answer: see `whole`. */
-  ask(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined): Promise<Try<Claim>> {
+  requestClaim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
     const item = { event, attempt, record };
-    if (attempt.waitMs !== undefined) return this.#alone(scope, item);
-    return this.#claims.do(scope, item, sizeOfClaim(event, attempt, record, this.#core.config.worker));
+    if (attempt.waitMs !== undefined) return this.#claimUnbatched(scope, item);
+    return this.#claims.do(scope, item, sizeOfClaim(event, attempt, record, this.#runner.config.worker));
   }
 
   /**
    * Makes one claim by itself: those that wait would hold up others. Whoever does nothing
    * under its attempt after a failure calls `leave`.
    */
-  async #alone(scope: Scope, item: Item): Promise<Try<Claim>> {
+  async #claimUnbatched(scope: Scope, item: Item): Promise<Try<Claim>> {
     const { event, attempt, record } = item;
     let sentAtMs = 0;
-    const reply = await this.#core.single(
+    const reply = await this.#runner.callUnbatched(
       scope,
       "claim",
       (options) => {
         sentAtMs = leaseClock();
-        return this.#core.rpc.claim(claimOf(event, attempt, record, this.#core.config.worker), options);
+        return this.#runner.rpc.claim(claimRequest(event, attempt, record, this.#runner.config.worker), options);
       },
       attempt.waitMs,
     );
@@ -82,19 +82,19 @@ export class Asker {
    * be had, the answer stands without it. When the record has expired or was forgotten in
    * between, the event is this attempt's to act on.
    */
-  async whole(scope: Scope, event: WarifuEvent, attempt: Attempt, record: Draft | undefined, without: Claim): Promise<Claim> {
-    const closed = { ...attempt, closed: true }; // it is done: no server is to say UNPROTECTED
-    const full = await this.#alone(scope, { event, attempt: closed, record });
-    if (full instanceof Failure) this.leave(event, closed, record, full);
+  async fetchOmittedResult(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, partial: Claim): Promise<Claim> {
+    const closed: Attempt = { ...attempt, failClosed: true }; // it is done: no server is to say UNPROTECTED
+    const full = await this.#claimUnbatched(scope, { event, attempt: closed, record });
+    if (full instanceof Failure) this.withdrawIfUnknown(event, closed, record, full);
     else if (full.decision === "DUPLICATE" || full.decision === "GRANTED") return full;
     const error = full instanceof Failure ? full.error() : undefined;
-    this.#core.config.logger.warn("warifu: cannot fetch a stored result", { consumer: event.consumer, error });
-    return without;
+    this.#runner.config.logger.warn("warifu: cannot fetch a stored result", { consumer: event.consumer, error });
+    return partial;
   }
 
   /** Gives back what a lone claim that failed may have been granted without anybody knowing. */
-  leave(event: WarifuEvent, attempt: Attempt, record: Draft | undefined, f: Failure): void {
-    if (attempt.ours && record === undefined && !f.notApplied && this.#core.budget.spend(f)) this.#withdraw(event, attempt);
+  withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, f: Failure): void {
+    if (attempt.generatedId && record === undefined && !f.notApplied && this.#runner.budget.spend(f)) this.#withdraw(event, attempt);
   }
 
   /**
@@ -105,19 +105,19 @@ export class Asker {
    */
   #withdraw(event: WarifuEvent, attempt: Attempt): void {
     // Nobody will run, and a server is not to journal that one may.
-    const item = { event, attempt: { ...attempt, waitMs: undefined, closed: true }, record: undefined };
+    const item: Item = { event, attempt: { ...attempt, waitMs: undefined, failClosed: true }, record: undefined };
     const work = async (): Promise<void> => {
       const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
-      const answer = await this.#claims.do(scope, item, sizeOfClaim(event, attempt, undefined, this.#core.config.worker));
+      const result = await this.#claims.do(scope, item, sizeOfClaim(event, attempt, undefined, this.#runner.config.worker));
       scope.close();
-      if (!(answer instanceof Failure)) {
-        this.#returnOrphan(item, answer);
+      if (!(result instanceof Failure)) {
+        this.#releaseOrphan(item, result);
         return;
       }
-      const fields = { consumer: event.consumer, error: answer.error() };
-      this.#core.config.logger.warn("warifu: an abandoned claim may be granted", fields);
+      const fields = { consumer: event.consumer, error: result.error() };
+      this.#runner.config.logger.warn("warifu: an abandoned claim may be granted", fields);
     };
-    this.#core.background(work());
+    this.#runner.background(work());
   }
 
   /**
@@ -125,19 +125,19 @@ export class Asker {
    * can ask for it again: its attempt ID was never told. Left alone it would block the
    * event for a lease, or put it in doubt.
    */
-  #returnOrphan(item: Item, claim: Try<Claim>): void {
-    if (!item.attempt.ours) return;
+  #releaseOrphan(item: Item, claim: Try<Claim>): void {
+    if (!item.attempt.generatedId) return;
     if (claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded) return;
-    this.#core.background(this.giveBack(claim.grant, true));
+    this.#runner.background(this.releaseUnused(claim.grant, true));
   }
 }
 
 /** It was left out because the bodies of one reply were too large together. */
-export function isShort(claim: Try<Claim>): claim is Claim {
+export function isResultOmitted(claim: Try<Claim>): claim is Claim {
   return !(claim instanceof Failure) && claim.decision === "DUPLICATE" && claim.stored.omitted === "BATCH_BUDGET";
 }
 
-function read(item: Item, { reply, sentAtMs }: Answered<ClaimResponse>): Try<Claim> {
-  const asked = { event: item.event, attemptId: item.attempt.attemptId, recording: item.record !== undefined };
-  return readClaim(asked, reply, sentAtMs);
+function read(item: Item, { reply, sentAtMs }: TimedResponse<ClaimResponse>): Try<Claim> {
+  const sent = { event: item.event, attemptId: item.attempt.attemptId, recording: item.record !== undefined };
+  return readClaim(sent, reply, sentAtMs);
 }

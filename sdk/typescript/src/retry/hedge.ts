@@ -1,7 +1,7 @@
 import { onAbort } from "../runtime/abort.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
 import { sleep } from "../runtime/clock.js";
-import type { Core } from "./call-runner.js";
+import type { CallRunner } from "./call-runner.js";
 import { Failure } from "../transport/errors.js";
 
 /**
@@ -9,30 +9,30 @@ import { Failure } from "../transport/errors.js";
  * `hedgingMs` and the budget of resends pays for it. The first answer counts; the other
  * request is ended.
  */
-export async function hedged<R>(core: Core, options: RPCOptions, read: (options: RPCOptions) => Promise<R>): Promise<R> {
-  const { hedgingMs } = core.config;
+export async function hedged<R>(runner: CallRunner, options: RPCOptions, read: (options: RPCOptions) => Promise<R>): Promise<R> {
+  const { hedgingMs } = runner.config;
   if (hedgingMs <= 0) return read(options);
-  const over = new AbortController();
-  const end = (): void => {
-    over.abort(options.signal?.reason);
+  const controller = new AbortController();
+  const cancel = (): void => {
+    controller.abort(options.signal?.reason);
   };
-  const unheard = onAbort(options.signal, end);
-  const send = (): Promise<R> => read({ ...options, signal: over.signal });
+  const unsubscribe = onAbort(options.signal, cancel);
+  const send = (): Promise<R> => read({ ...options, signal: controller.signal });
   const first = send();
-  let twice = false;
-  const second = sleep(hedgingMs, over.signal).then((due) => {
-    twice = due && core.budget.spend(new Failure("lookup", "UNAVAILABLE"));
-    return twice ? send() : first;
+  let hedgeSent = false;
+  const second = sleep(hedgingMs, controller.signal).then((due) => {
+    hedgeSent = due && runner.budget.spend(new Failure("lookup", "UNAVAILABLE"));
+    return hedgeSent ? send() : first;
   });
   first.catch(() => {
-    if (!twice) end(); // nothing is left to wait for
+    if (!hedgeSent) cancel(); // nothing is left to wait for
   });
   try {
     return await Promise.any([first, second]);
   } catch (error) {
     throw error instanceof AggregateError ? error.errors[0] : error;
   } finally {
-    unheard();
-    end();
+    unsubscribe();
+    cancel();
   }
 }

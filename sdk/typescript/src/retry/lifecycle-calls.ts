@@ -2,21 +2,21 @@
 
 import { releaseTimeoutMs } from "./claim-calls.js";
 import { Batcher } from "../batch/batcher.js";
-import type { Core } from "./call-runner.js";
+import type { CallRunner } from "./call-runner.js";
 import type { Op } from "../api/error.js";
 import type { EventRecord, Grant, ProtectedGrant, Stored } from "../api/event.js";
-import { Failure, failedItem, invalid, type Try } from "../transport/errors.js";
+import { Failure, itemError, invalid, type Try } from "../transport/errors.js";
 import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
 import { hedged } from "./hedge.js";
-import type { Draft } from "../transport/request.js";
-import { checkMs, checkNames, checkText, encode, sizeOfTexts, tooLarge } from "../transport/request.js";
+import type { PreparedCompletion } from "../transport/request.js";
+import { checkMs, checkNames, checkText, encodeCompletion, estimateSize, isResultTooLarge } from "../transport/request.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { scopeOf } from "../runtime/call-scope.js";
-import { spanOf } from "../encoding/time.js";
+import { durationOf } from "../encoding/time.js";
 
 /** What a completion left. */
-export interface Left {
+export interface CompleteResult {
   readonly stored: Stored;
   /** In the store's time. */
   readonly expiresAt: Date | undefined;
@@ -24,7 +24,7 @@ export interface Left {
 
 interface CompleteItem {
   readonly grant: ProtectedGrant;
-  readonly draft: Draft;
+  readonly prepared: PreparedCompletion;
 }
 
 interface ExtendItem {
@@ -33,101 +33,101 @@ interface ExtendItem {
 }
 
 /** What becomes of grants of the server. */
-export class Transitions {
-  readonly #completes: Batcher<CompleteItem, CompleteResponse, Left>;
+export class LifecycleCalls {
+  readonly #completes: Batcher<CompleteItem, CompleteResponse, CompleteResult>;
   readonly #extends: Batcher<ExtendItem, ExtendAnswer, ProtectedGrant>;
 
-  readonly #core: Core;
+  readonly #runner: CallRunner;
 
-  constructor(core: Core) {
-    this.#core = core;
-    this.#completes = new Batcher(core, {
+  constructor(runner: CallRunner) {
+    this.#runner = runner;
+    this.#completes = new Batcher(runner, {
       op: "complete",
       send: async (items, options) => {
-        const request = { items: items.map((i) => ({ ...named(i.grant), completion: i.draft.message })) };
-        const { results } = await core.rpc.batchComplete(request, options);
-        return results.map(({ result: r }) => (r.case === "complete" ? r.value : failedItem("complete", r)));
+        const request = { items: items.map((i) => ({ ...grantFields(i.grant), completion: i.prepared.message })) };
+        const { results } = await runner.rpc.batchComplete(request, options);
+        return results.map(({ result: r }) => (r.case === "complete" ? r.value : itemError("complete", r)));
       },
-      read: ({ grant, draft }, { reply }) =>
-        readComplete(grant, reply) ?? { stored: draft.stored, expiresAt: dateOf(reply.expiresAt) },
+      read: ({ grant, prepared }, { reply }) =>
+        readComplete(grant, reply) ?? { stored: prepared.stored, expiresAt: dateOf(reply.expiresAt) },
     });
-    this.#extends = new Batcher(core, {
+    this.#extends = new Batcher(runner, {
       op: "extend",
       send: async (items, options) => {
-        const lease = (ms: number | undefined): object => (ms ? { lease: spanOf(ms) } : {});
-        const request = { items: items.map((i) => ({ ...named(i.grant), ...lease(i.leaseMs) })) };
-        const reply = await core.rpc.extend(request, options);
+        const lease = (ms: number | undefined): object => (ms ? { lease: durationOf(ms) } : {});
+        const request = { items: items.map((i) => ({ ...grantFields(i.grant), ...lease(i.leaseMs) })) };
+        const reply = await runner.rpc.extend(request, options);
         if (checkVersion("extend", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");
-        return reply.results.map(({ result: r }) => (r.case === "extend" ? r.value : failedItem("extend", r)));
+        return reply.results.map(({ result: r }) => (r.case === "extend" ? r.value : itemError("extend", r)));
       },
       read: ({ grant }, { reply, sentAtMs }) => readExtend(grant, reply, sentAtMs),
     });
   }
 
   /** Stores the outcome; a body that the server finds too large is left out. */
-  async complete(scope: Scope, grant: ProtectedGrant, draft: Try<Draft>): Promise<Try<Left>> {
-    const fault = checkGrant("complete", grant);
-    if (fault !== undefined) return fault;
-    if (draft instanceof Failure) return draft;
-    const left = await this.#completeOnce(scope, { grant, draft });
-    if (!tooLarge(left, draft)) return left;
-    return this.#completeOnce(scope, { grant, draft: await encode(draft.stored, true) });
+  async complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
+    const failure = checkGrant("complete", grant);
+    if (failure !== undefined) return failure;
+    if (prepared instanceof Failure) return prepared;
+    const result = await this.#requestComplete(scope, { grant, prepared });
+    if (!isResultTooLarge(result, prepared)) return result;
+    return this.#requestComplete(scope, { grant, prepared: await encodeCompletion(prepared.stored, true) });
   }
 
-  #completeOnce(scope: Scope, item: CompleteItem): Promise<Try<Left>> {
-    return this.#completes.do(scope, item, sizeOfGrant(item.grant) + item.draft.bytes);
+  #requestComplete(scope: Scope, item: CompleteItem): Promise<Try<CompleteResult>> {
+    return this.#completes.do(scope, item, sizeOfGrant(item.grant) + item.prepared.bytes);
   }
 
   async extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>> {
-    const fault = checkGrant("extend", grant) ?? checkMs("extend", "lease", leaseMs);
-    if (fault !== undefined) return fault;
-    return this.#core.traced(scope, "extend", grant.consumer, (own) => this.#extends.do(own, { grant, leaseMs }, sizeOfGrant(grant)));
+    const failure = checkGrant("extend", grant) ?? checkMs("extend", "lease", leaseMs);
+    if (failure !== undefined) return failure;
+    return this.#runner.traced(scope, "extend", grant.consumer, (inner) => this.#extends.do(inner, { grant, leaseMs }, sizeOfGrant(grant)));
   }
 
   async release(scope: Scope, grant: ProtectedGrant): Promise<Failure | undefined> {
-    const fault = checkGrant("release", grant);
-    if (fault !== undefined) return fault;
-    return this.#core.traced(scope, "release", grant.consumer, async (own) => {
-      const reply = await this.#core.single(own, "release", (options) => this.#core.rpc.release(named(grant), options));
+    const failure = checkGrant("release", grant);
+    if (failure !== undefined) return failure;
+    return this.#runner.traced(scope, "release", grant.consumer, async (inner) => {
+      const reply = await this.#runner.callUnbatched(inner, "release", (options) => this.#runner.rpc.release(grantFields(grant), options));
       return reply instanceof Failure ? reply : readRelease(grant, reply);
     });
   }
 
   /** Releases a grant under which nothing happened. */
-  async giveBack(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
+  async releaseUnused(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
     const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
     const f = await release(scope);
     scope.close();
     if (f !== undefined) {
       const fields = { consumer: grant.consumer, error: f.error() };
-      this.#core.config.logger.warn("warifu: cannot release a grant", fields);
+      this.#runner.config.logger.warn("warifu: cannot release a grant", fields);
     }
     return f;
   }
 
   async lookup(scope: Scope, consumer: string, eventId: string): Promise<Try<EventRecord>> {
-    const fault = checkText("lookup", "consumer", consumer) ?? checkText("lookup", "event_id", eventId);
-    if (fault !== undefined) return fault;
-    return this.#core.traced(scope, "lookup", consumer, async (own) => {
-      const reply = await this.#core.single(own, "lookup", (options) =>
-        hedged(this.#core, options, (o) => this.#core.rpc.lookup({ consumer, eventId }, o)),
+    const failure = checkText("lookup", "consumer", consumer) ?? checkText("lookup", "event_id", eventId);
+    if (failure !== undefined) return failure;
+    return this.#runner.traced(scope, "lookup", consumer, async (inner) => {
+      const reply = await this.#runner.callUnbatched(inner, "lookup", (options) =>
+        hedged(this.#runner, options, (o) => this.#runner.rpc.lookup({ consumer, eventId }, o)),
       );
       return reply instanceof Failure ? reply : readLookup(consumer, eventId, reply);
     });
   }
 }
 
-function named(g: ProtectedGrant): { consumer: string; eventId: string; attemptId: string; fence: bigint } {
+function grantFields(g: ProtectedGrant): { consumer: string; eventId: string; attemptId: string; fence: bigint } {
   return { consumer: g.consumer, eventId: g.eventId, attemptId: g.attemptId, fence: g.fence };
 }
 
 function sizeOfGrant(g: ProtectedGrant): number {
-  return sizeOfTexts(g.consumer, g.eventId, g.attemptId);
+  return estimateSize(g.consumer, g.eventId, g.attemptId);
 }
 
 export function checkGrant(op: Op, g: Grant): Failure | undefined {
-  const fault = checkNames(op, g.consumer, g.eventId, g.attemptId);
-  if (fault !== undefined || g.unprotected) return fault;
+  const failure = checkNames(op, g.consumer, g.eventId, g.attemptId);
+  if (failure !== undefined || g.unprotected) return failure;
   // A grant that was kept as text may come back with another kind of number.
   const { fence }: { fence: unknown } = g;
   return typeof fence === "bigint" && BigInt.asIntN(64, fence) === fence ? undefined : invalid(op, "fence", "a 64-bit bigint");

@@ -4,37 +4,37 @@
  * of them whenever another comes. So a signal gets one listener, which calls those here.
  */
 
-interface Waiting {
-  readonly all: Set<() => void>;
-  readonly ring: () => void;
+interface Subscribers {
+  readonly callbacks: Set<() => void>;
+  readonly dispatch: () => void;
 }
 
-const waiting = new WeakMap<AbortSignal, Waiting>();
+const subscribers = new WeakMap<AbortSignal, Subscribers>();
 
 /** Calls `left` when the signal is aborted, and not for one that is already. The function returned ends that. */
-export function onAbort(signal: AbortSignal | undefined, left: () => void): () => void {
+export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
   if (signal === undefined) return () => undefined;
-  const w = waiting.get(signal) ?? listened(signal);
+  const w = subscribers.get(signal) ?? listen(signal);
   // Of its own for each: the same function may wait more than once.
-  const one = (): void => {
-    left();
+  const wrapper = (): void => {
+    callback();
   };
-  w.all.add(one);
+  w.callbacks.add(wrapper);
   return () => {
-    if (!w.all.delete(one) || w.all.size > 0) return;
-    signal.removeEventListener("abort", w.ring);
-    waiting.delete(signal);
+    if (!w.callbacks.delete(wrapper) || w.callbacks.size > 0) return;
+    signal.removeEventListener("abort", w.dispatch);
+    subscribers.delete(signal);
   };
 }
 
-function listened(signal: AbortSignal): Waiting {
-  const all = new Set<() => void>();
-  const ring = (): void => {
-    waiting.delete(signal);
-    for (const one of all) one();
+function listen(signal: AbortSignal): Subscribers {
+  const callbacks = new Set<() => void>();
+  const dispatch = (): void => {
+    subscribers.delete(signal);
+    for (const wrapper of callbacks) wrapper();
   };
-  const w = { all, ring };
-  waiting.set(signal, w);
-  signal.addEventListener("abort", ring, { once: true });
+  const w = { callbacks, dispatch };
+  subscribers.set(signal, w);
+  signal.addEventListener("abort", dispatch, { once: true });
   return w;
 }

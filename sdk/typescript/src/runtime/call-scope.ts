@@ -22,40 +22,40 @@ export const unbounded: Scope = { signal: undefined, deadline: Infinity, close: 
 export function scopeOf(options: CallOptions | undefined): Scope {
   const { signal, timeoutMs } = options ?? {};
   if (timeoutMs === undefined) return signal === undefined ? unbounded : { ...unbounded, signal };
-  const bound = deadline(timeoutMs, signal);
-  return { signal: bound.signal, deadline: leaseClock() + timeoutMs, close: bound.clear };
+  const timeout = deadline(timeoutMs, signal);
+  return { signal: timeout.signal, deadline: leaseClock() + timeoutMs, close: timeout.clear };
 }
 
 /**
  * The failure of a caller whose scope ended. Only a deadline leaves the question open; a
  * caller that cancels does not want it answered.
  */
-export function ended(scope: Scope, op: Op, sent: boolean): Failure {
+export function abortFailure(scope: Scope, op: Op, sent: boolean): Failure {
   const reason: unknown = scope.signal?.reason;
-  const late = reason instanceof Error && reason.name === "TimeoutError";
-  const f = new Failure(op, late ? "UNAVAILABLE" : "CANCELED");
+  const timedOut = reason instanceof Error && reason.name === "TimeoutError";
+  const f = new Failure(op, timedOut ? "UNAVAILABLE" : "CANCELED");
   f.cause = reason;
   f.notApplied = !sent;
   return f;
 }
 
 /** Waits for `work`; false when the signal was aborted first. */
-export async function inTime(work: Promise<void>, signal: AbortSignal | undefined): Promise<boolean> {
+export async function waitUnlessAborted(work: Promise<void>, signal: AbortSignal | undefined): Promise<boolean> {
   if (signal === undefined) return work.then(() => true);
   if (signal.aborted) return false;
-  let end = (): void => undefined;
-  const left = new Promise<false>((resolve) => {
-    end = onAbort(signal, () => {
+  let unsubscribe = (): void => undefined;
+  const aborted = new Promise<false>((resolve) => {
+    unsubscribe = onAbort(signal, () => {
       resolve(false);
     });
   });
-  const result = await Promise.race([work.then(() => true), left]);
-  end();
+  const result = await Promise.race([work.then(() => true), aborted]);
+  unsubscribe();
   return result;
 }
 
 /** Begins work; what it throws at once, as of JavaScript's callers, comes as what it throws later. */
-export function begun<T>(work: (scope: Scope) => Promise<T>, scope: Scope): Promise<T> {
+export function promiseTry<T>(work: (scope: Scope) => Promise<T>, scope: Scope): Promise<T> {
   try {
     return work(scope);
   } catch (error) {

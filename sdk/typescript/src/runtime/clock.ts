@@ -7,7 +7,7 @@ const aheadMaxMs = 1000;
 /** Timers take 31 bits, and go off at once above; a longer wait is a chain of them. */
 export const timerMaxMs = 2 ** 31 - 1;
 /** How often an alarm looks whether the machine slept meanwhile. */
-const lookEveryMs = 10_000;
+const alarmPollMs = 10_000;
 
 /** What `setTimeout` returns: an object in Node, Bun and Deno, a number in browsers. */
 export type Timer = ReturnType<typeof setTimeout> | number;
@@ -20,21 +20,21 @@ export type Timer = ReturnType<typeof setTimeout> | number;
  */
 export function clockOf(monotonic: () => number, wall: () => number): () => number {
   let offset = 0;
-  let last = 0; // of monotonic
-  let least = Infinity; // of what the wall clock is ahead
+  let lastMonotonic = 0; // of monotonic
+  let aheadMin = Infinity; // of what the wall clock is ahead
   return () => {
     const now = monotonic();
-    if (now < last) {
+    if (now < lastMonotonic) {
       // Another clock took its place, such as a test's: go on from here.
-      offset += last - now;
-      least = Infinity;
+      offset += lastMonotonic - now;
+      aheadMin = Infinity;
     }
-    last = now;
+    lastMonotonic = now;
     const ahead = wall() - now - offset;
     // It is compared with the least: who was put back an hour, and sleeps for less
     // than that, is behind all the same.
-    least = Math.min(least, ahead);
-    if (ahead - least > aheadMaxMs) offset += ahead - least;
+    aheadMin = Math.min(aheadMin, ahead);
+    if (ahead - aheadMin > aheadMaxMs) offset += ahead - aheadMin;
     return now + offset;
   };
 }
@@ -67,12 +67,12 @@ export function sleep(ms: number, signal?: AbortSignal, background = false): Pro
     const stop = after(
       ms,
       () => {
-        end();
+        unsubscribe();
         resolve(true);
       },
       background,
     );
-    const end = onAbort(signal, () => {
+    const unsubscribe = onAbort(signal, () => {
       stop();
       resolve(false);
     });
@@ -85,13 +85,13 @@ export function backoff(baseMs: number, maxMs: number, retries: number): number 
 }
 
 /** Rings once after `ms`, however long that is; the function returned stops it. */
-export function after(ms: number, ring: () => void, background = false): () => void {
+export function after(ms: number, callback: () => void, background = false): () => void {
   let timer: Timer;
   const step = (left: number): void => {
     const part = Math.min(left, timerMaxMs);
     timer = setTimeout(() => {
       if (left > part) step(left - part);
-      else ring();
+      else callback();
     }, part);
     if (background) unref(timer);
   };
@@ -106,16 +106,16 @@ export function after(ms: number, ring: () => void, background = false): () => v
  * machine slept through that, and never before. It does not hold the process open. The
  * function returned stops it.
  */
-export function alarm(untilMs: number, ring: () => void): () => void {
+export function alarm(untilMs: number, callback: () => void): () => void {
   let timer: Timer;
-  const look = (): void => {
+  const check = (): void => {
     const left = untilMs - leaseClock();
-    if (left <= 0) ring();
+    if (left <= 0) callback();
     else wait(left);
   };
   // A timer may be early by a part of a millisecond; then it is set once more.
   const wait = (left: number): void => {
-    timer = setTimeout(look, Math.min(Math.ceil(Math.max(left, 0)), lookEveryMs));
+    timer = setTimeout(check, Math.min(Math.ceil(Math.max(left, 0)), alarmPollMs));
     unref(timer);
   };
   wait(untilMs - leaseClock());
@@ -143,20 +143,20 @@ export function deadline(ms: number, outer?: AbortSignal): Deadline {
   let passed = false;
   const stop = after(ms, () => {
     passed = true;
-    end();
+    unsubscribe();
     inner.abort(new DOMException("timed out", "TimeoutError"));
   });
-  const left = (): void => {
+  const forwardAbort = (): void => {
     stop();
     inner.abort(outer?.reason);
   };
-  const end = onAbort(outer, left);
-  if (outer?.aborted) left();
+  const unsubscribe = onAbort(outer, forwardAbort);
+  if (outer?.aborted) forwardAbort();
   return {
     signal: inner.signal,
     passed: () => passed,
     clear: () => {
-      end();
+      unsubscribe();
       stop();
     },
   };

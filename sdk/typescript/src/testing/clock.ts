@@ -31,28 +31,28 @@ export interface ServerClock extends TestClock {
 }
 
 /** `moved` is called when the test has moved the clock. */
-export function newClock(start: Date, moved: () => void): ServerClock {
-  let stood: Micros = start.getTime() * 1000;
-  let since: number | undefined; // of the client's time, in milliseconds; undefined: it stands still
-  const micros = (): Micros => stood + (since === undefined ? 0 : Date.now() - since) * 1000;
-  const put = (to: Micros): void => {
-    stood = Math.trunc(to);
-    if (since !== undefined) since = Date.now();
-    moved();
+export function newClock(start: Date, onChange: () => void): ServerClock {
+  let base: Micros = start.getTime() * 1000;
+  let runningSinceMs: number | undefined; // of the client's time, in milliseconds; undefined: it stands still
+  const micros = (): Micros => base + (runningSinceMs === undefined ? 0 : Date.now() - runningSinceMs) * 1000;
+  const setTime = (to: Micros): void => {
+    base = Math.trunc(to);
+    if (runningSinceMs !== undefined) runningSinceMs = Date.now();
+    onChange();
   };
   return {
     micros,
-    running: () => since !== undefined,
+    running: () => runningSinceMs !== undefined,
     now: () => new Date(Math.floor(micros() / 1000)),
-    advance: (ms) => { put(micros() + ms * 1000); },
-    set: (to) => { put(to.getTime() * 1000); },
+    advance: (ms) => { setTime(micros() + ms * 1000); },
+    set: (to) => { setTime(to.getTime() * 1000); },
     run: () => {
-      since ??= Date.now();
-      moved();
+      runningSinceMs ??= Date.now();
+      onChange();
     },
     stop: () => {
-      stood = micros();
-      since = undefined;
+      base = micros();
+      runningSinceMs = undefined;
     },
   };
 }

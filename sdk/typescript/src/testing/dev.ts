@@ -64,15 +64,15 @@ interface Running {
  * ```
  */
 export async function startDev(options: DevOptions = {}): Promise<DevServer> {
-  const folder = await mkdtemp(join(tmpdir(), "warifu-dev-"));
-  folders.add(folder);
+  const dir = await mkdtemp(join(tmpdir(), "warifu-dev-"));
+  directories.add(dir);
   const log = newLog();
-  const launch = (listen: string): Promise<Running> => start(options, folder, listen, log.add);
+  const launch = (listen: string): Promise<Running> => start(options, dir, listen, log.add);
   let running: Running | undefined;
   try {
     running = await launch("127.0.0.1:0");
   } catch (error) {
-    await forget(folder);
+    await removeDirectory(dir);
     throw error;
   }
   const { url, apiKey } = running;
@@ -85,7 +85,7 @@ export async function startDev(options: DevOptions = {}): Promise<DevServer> {
   };
   const stop = async (): Promise<void> => {
     await end("SIGTERM");
-    await forget(folder);
+    await removeDirectory(dir);
   };
   return {
     url,
@@ -94,7 +94,7 @@ export async function startDev(options: DevOptions = {}): Promise<DevServer> {
     log: log.text,
     kill: () => end("SIGKILL"),
     restart: async () => {
-      if (!folders.has(folder)) throw new Error("warifu dev: the server was stopped and its store was deleted");
+      if (!directories.has(dir)) throw new Error("warifu dev: the server was stopped and its store was deleted");
       await end("SIGTERM");
       running = await launch(new URL(url).host);
     },
@@ -104,50 +104,50 @@ export async function startDev(options: DevOptions = {}): Promise<DevServer> {
 
 async function start(
   options: DevOptions,
-  folder: string,
+  dir: string,
   listen: string,
   log: (text: string) => void,
 ): Promise<Running> {
   const binary = options.binary ?? process.env["WARIFU_BINARY"] ?? "warifu";
-  const args = ["dev", "--listen", listen, "--data", join(folder, "data"), ...(options.args ?? [])];
-  const child: Child = spawn(binary, args, { cwd: folder, env: environment(options.env), stdio: ["ignore", "pipe", "pipe"] });
+  const args = ["dev", "--listen", listen, "--data", join(dir, "data"), ...(options.args ?? [])];
+  const child: Child = spawn(binary, args, { cwd: dir, env: environment(options.env), stdio: ["ignore", "pipe", "pipe"] });
   children.add(child);
-  const over = new Promise<void>((resolve) => {
+  const closed = new Promise<void>((resolve) => {
     child.once("close", () => { resolve(); });
   });
-  const exited = over.then(() => { children.delete(child); });
-  let said = "";
+  const exited = closed.then(() => { children.delete(child); });
+  let output = "";
   child.stderr.setEncoding("utf8").on("data", (text: string) => {
-    said = (said + text).slice(-logMax);
+    output = (output + text).slice(-logMax);
     log(text);
   });
   try {
-    const stopWatching = await guard(child, folder);
+    const stopWatching = await startWatchdog(child, dir);
     void exited.then(stopWatching);
-    return { child, exited, ...(await welcome(child, options.startTimeoutMs ?? 30_000)) };
+    return { child, exited, ...(await awaitReady(child, options.startTimeoutMs ?? 30_000)) };
   } catch (error) {
     if (child.pid !== undefined) {
       child.kill("SIGKILL");
       await exited;
     }
     children.delete(child);
-    throw new Error(reason(binary, error, said), { cause: error });
+    throw new Error(startErrorMessage(binary, error, output), { cause: error });
   }
 }
 
 /** What the server prints when it serves; nothing else says so without asking again and again. */
-async function welcome(child: Child, timeoutMs: number): Promise<{ readonly url: string; readonly apiKey: string }> {
+async function awaitReady(child: Child, timeoutMs: number): Promise<{ readonly url: string; readonly apiKey: string }> {
   return new Promise((resolve, reject) => {
-    let said = "";
+    let output = "";
     const timer = setTimeout(() => { reject(new Error(`the server was not ready after ${String(timeoutMs)} ms`)); }, timeoutMs);
     child.once("close", (code) => {
       clearTimeout(timer);
       reject(new Error(`the server exited with code ${String(code)}`));
     });
     child.stdout.setEncoding("utf8").on("data", (text: string) => {
-      said = (said + text).slice(0, logMax);
-      const url = /listens on (\S+)\n/.exec(said)?.[1];
-      const apiKey = /API key +(\S+)\n/.exec(said)?.[1];
+      output = (output + text).slice(0, logMax);
+      const url = /listens on (\S+)\n/.exec(output)?.[1];
+      const apiKey = /API key +(\S+)\n/.exec(output)?.[1];
       if (url === undefined || apiKey === undefined) return;
       clearTimeout(timer);
       resolve({ url, apiKey });
@@ -160,14 +160,14 @@ function environment(more: Readonly<Record<string, string>> = {}): Record<string
   return { ...Object.fromEntries(inherited), ...more };
 }
 
-function reason(binary: string, error: unknown, said: string): string {
+function startErrorMessage(binary: string, error: unknown, output: string): string {
   if (error instanceof Error && "code" in error && (error.code === "ENOENT" || error.code === "EACCES")) {
     return (
       `warifu dev: cannot start "${binary}" (${error.code}); install warifu, ` +
       "or set its path with the `binary` option or WARIFU_BINARY"
     );
   }
-  return `warifu dev: ${error instanceof Error ? error.message : String(error)}${said === "" ? "" : `:\n${said}`}`;
+  return `warifu dev: ${error instanceof Error ? error.message : String(error)}${output === "" ? "" : `:\n${output}`}`;
 }
 
 /**
@@ -175,13 +175,13 @@ function reason(binary: string, error: unknown, said: string): string {
  * that waits for the end of a pipe from here: that comes in every case. Returns what ends the
  * watch, which is to be called when the server has ended.
  */
-async function guard(child: Child, folder: string): Promise<() => void> {
+async function startWatchdog(child: Child, dir: string): Promise<() => void> {
   if (child.pid === undefined) {
     await once(child, "spawn"); // it never will be: this throws the reason
   }
   if (process.platform === "win32") return () => undefined;
   const script = 'trap "" INT TERM HUP; read -r _; kill -9 "$1" && rm -rf -- "$2"';
-  const watcher = spawn("/bin/sh", ["-c", script, "warifu-dev-watch", String(child.pid), folder], {
+  const watcher = spawn("/bin/sh", ["-c", script, "warifu-dev-watch", String(child.pid), dir], {
     stdio: ["pipe", "ignore", "ignore"],
   });
   await once(watcher, "spawn");
@@ -191,25 +191,25 @@ async function guard(child: Child, folder: string): Promise<() => void> {
 }
 
 const children = new Set<Child>();
-const folders = new Set<string>();
+const directories = new Set<string>();
 process.on("exit", () => {
   for (const child of children) child.kill("SIGKILL");
-  for (const folder of folders) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  for (const dir of directories) rmSync(dir, { recursive: true, force: true, maxRetries: 5 });
 });
 
-async function forget(folder: string): Promise<void> {
-  folders.delete(folder);
-  await rm(folder, { recursive: true, force: true, maxRetries: 5 }).catch(() => undefined);
+async function removeDirectory(dir: string): Promise<void> {
+  directories.delete(dir);
+  await rm(dir, { recursive: true, force: true, maxRetries: 5 }).catch(() => undefined);
 }
 
 const logMax = 64 << 10;
 
 function newLog(): { readonly add: (text: string) => void; readonly text: () => string } {
-  let kept = "";
+  let tail = "";
   return {
     add: (text) => {
-      kept = (kept + text).slice(-logMax);
+      tail = (tail + text).slice(-logMax);
     },
-    text: () => kept,
+    text: () => tail,
   };
 }

@@ -7,7 +7,7 @@ import type { ItemErrorSchema } from "../gen/warifu/v1/error_pb.js";
 import { ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb.js";
 
 /** Thrown inside the server for one call or one item; it never leaves as it is. */
-export class Refusal extends Error {
+export class ServerError extends Error {
   constructor(
     readonly reason: Reason,
     message: string,
@@ -18,26 +18,26 @@ export class Refusal extends Error {
   }
 
   /** The same with its field named inside an outer one: "items[3]". */
-  within(outer: string): Refusal {
+  within(outer: string): ServerError {
     if (this.field === "") return this;
     const field = `${outer}.${this.field}`;
-    return new Refusal(this.reason, `${field}: must be ${this.limit}`, field, this.limit);
+    return new ServerError(this.reason, `${field}: must be ${this.limit}`, field, this.limit);
   }
 
   /** The error of a whole call. */
-  wire(requestId: string): ConnectError {
-    const [code] = meaning(this.reason);
+  toConnectError(requestId: string): ConnectError {
+    const [code] = infoOf(this.reason);
     return new ConnectError(this.message, code, undefined, [{ desc: ErrorInfoSchema, value: this.info(requestId) }]);
   }
 
   /** The answer to one item of a batch. */
-  item(requestId: string): MessageInitShape<typeof ItemErrorSchema> {
-    const [, word] = meaning(this.reason);
-    return { code: word, message: this.message, info: this.info(requestId) };
+  toItemError(requestId: string): MessageInitShape<typeof ItemErrorSchema> {
+    const [, codeName] = infoOf(this.reason);
+    return { code: codeName, message: this.message, info: this.info(requestId) };
   }
 
   private info(requestId: string): MessageInitShape<typeof ErrorInfoSchema> {
-    const [, , notApplied, retryAfterMs] = meaning(this.reason);
+    const [, , notApplied, retryAfterMs] = infoOf(this.reason);
     const { reason, field, limit } = this;
     const retry = retryAfterMs > 0 ? { retryAfter: durationFromMs(retryAfterMs) } : {};
     return { reason, field, limit, requestId, notApplied, ...retry };
@@ -45,41 +45,41 @@ export class Refusal extends Error {
 }
 
 /** A field that breaks a limit or a rule. */
-export function invalid(field: string, limit: string): Refusal {
-  return new Refusal(Reason.INVALID_FIELD, `${field}: must be ${limit}`, field, limit);
+export function invalid(field: string, limit: string): ServerError {
+  return new ServerError(Reason.INVALID_FIELD, `${field}: must be ${limit}`, field, limit);
 }
 
 /** What anything that was thrown is for the caller. What nobody meant is a bug, and says nothing. */
-export function refusalOf(error: unknown): Refusal {
-  if (error instanceof Refusal) return error;
-  return new Refusal(Reason.INTERNAL, `internal error in the in-memory server: ${String(error)}`);
+export function toServerError(error: unknown): ServerError {
+  if (error instanceof ServerError) return error;
+  return new ServerError(Reason.INTERNAL, `internal error in the in-memory server: ${String(error)}`);
 }
 
-export const unauthenticated = new Refusal(
+export const unauthenticated = new ServerError(
   Reason.UNAUTHENTICATED,
   "no valid API key; send one as 'Authorization: Bearer wf_...'",
 );
-export const attemptEnded = new Refusal(
+export const attemptEnded = new ServerError(
   Reason.ATTEMPT_ENDED,
   "this attempt was released or forgotten; claim with a new attempt ID",
 );
-export const storeUnavailable = new Refusal(
+export const storeUnavailable = new ServerError(
   Reason.STORE_UNAVAILABLE,
   "the store is unavailable; nothing was applied; retry after retry_after",
 );
-export const keySeen = new Refusal(
+export const keySeen = new ServerError(
   Reason.OVERLOADED,
   "the store failed after it found a record of this event; resend the request after retry_after",
 );
-export const callerGone = new Refusal(Reason.CANCELED, "the client canceled the request; nothing was applied");
+export const canceled = new ServerError(Reason.CANCELED, "the client canceled the request; nothing was applied");
 
-type Meaning = readonly [code: Code, word: string, notApplied: boolean, retryAfterMs: number];
+type ReasonInfo = readonly [code: Code, word: string, notApplied: boolean, retryAfterMs: number];
 
-function meaning(reason: Reason): Meaning {
-  return meanings[reason] ?? [Code.Internal, "internal", false, 0];
+function infoOf(reason: Reason): ReasonInfo {
+  return reasons[reason] ?? [Code.Internal, "internal", false, 0];
 }
 
-const meanings: Partial<Record<Reason, Meaning>> = {
+const reasons: Partial<Record<Reason, ReasonInfo>> = {
   [Reason.INVALID_FIELD]: [Code.InvalidArgument, "invalid_argument", true, 0],
   [Reason.UNAUTHENTICATED]: [Code.Unauthenticated, "unauthenticated", true, 0],
   [Reason.ATTEMPT_ENDED]: [Code.FailedPrecondition, "failed_precondition", true, 0],

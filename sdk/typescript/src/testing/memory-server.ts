@@ -13,12 +13,12 @@ import { newClock } from "./clock.js";
 import { consumerLimit, isConsumer } from "./validate.js";
 import type { Fault, Running } from "./network-link.js";
 import { Link } from "./network-link.js";
-import type { ConsumerPolicy, InForce } from "./policy.js";
+import type { ConsumerPolicy, ActivePolicy } from "./policy.js";
 import { policyOf } from "./policy.js";
 import { protocolVersion, recordReply } from "./response.js";
 import { inDoubt } from "./rules/claims.js";
-import type { Entry, Found, Kept, Micros } from "./rules/record.js";
-import { effective, overdue } from "./rules/record.js";
+import type { Entry, Found, StoredResult, Micros } from "./rules/record.js";
+import { effectiveState, overdue } from "./rules/record.js";
 import { forgotten, resolvedDone, resolvedRetry } from "./rules/operator-actions.js";
 import { serviceOf } from "./service.js";
 import { Store } from "./store.js";
@@ -66,7 +66,7 @@ export class MemoryServer extends Link {
   readonly clock: TestClock;
   private readonly time: ServerClock;
   private readonly store: Store;
-  private readonly policies = new Map<string, InForce>();
+  private readonly policies = new Map<string, ActivePolicy>();
   private readonly outages: Fault[] = [];
   private readonly findings = new Map<string, string>();
   private running: Running & { readonly end: (crashed: boolean) => void };
@@ -104,16 +104,16 @@ export class MemoryServer extends Link {
    */
   storeOutage(): Fault {
     const { store } = this;
-    const before = store.denied;
-    const back = store.away();
+    const before = store.failedCalls;
+    const restore = store.startOutage();
     let hits: number | undefined;
     const outage: Fault = {
       end: () => {
-        if (hits === undefined) back();
-        hits ??= store.denied - before;
+        if (hits === undefined) restore();
+        hits ??= store.failedCalls - before;
       },
       get hits() {
-        return hits ?? store.denied - before;
+        return hits ?? store.failedCalls - before;
       },
     };
     this.outages.push(outage);
@@ -128,7 +128,7 @@ export class MemoryServer extends Link {
 
   /** The number of claims that are currently waiting for another attempt to finish. */
   get waiting(): number {
-    return this.store.watched;
+    return this.store.waiting;
   }
 
   /** Restarts the server with the same store. Waiting claims get a response. Leases and records are unaffected. */
@@ -145,7 +145,7 @@ export class MemoryServer extends Link {
 
   /** Returns an event's record. Faults do not affect this method, and `requests` does not count it. */
   lookup(consumer: string, eventId: string): EventRecord {
-    const record = recordReply({ consumer, eventId }, this.seen(consumer, eventId), this.store.now());
+    const record = recordReply({ consumer, eventId }, this.readMonitored(consumer, eventId), this.store.now());
     const read = readLookup(consumer, eventId, create(LookupResponseSchema, { record, protocolVersion }));
     if (read instanceof Failure) throw read.error();
     return read;
@@ -156,12 +156,12 @@ export class MemoryServer extends Link {
    * `resolveRetry` and `forget`, it throws if the event's state does not allow the operation.
    */
   resolveDone(consumer: string, eventId: string, done: Completion = {}): void {
-    this.rule("resolve", consumer, eventId, (found, now) => resolvedDone(found, keptOf(done), now));
+    this.applyAction("resolve", consumer, eventId, (found, now) => resolvedDone(found, storedResultOf(done), now));
   }
 
   /** Resolves an in-doubt or in-progress event as having had no effect, as an operator would. The next claim is granted. */
   resolveRetry(consumer: string, eventId: string): void {
-    this.rule("resolve", consumer, eventId, resolvedRetry);
+    this.applyAction("resolve", consumer, eventId, resolvedRetry);
   }
 
   /**
@@ -169,27 +169,27 @@ export class MemoryServer extends Link {
    * with a larger fencing token.
    */
   forget(consumer: string, eventId: string): void {
-    this.rule("forget", consumer, eventId, forgotten);
+    this.applyAction("forget", consumer, eventId, forgotten);
   }
 
-  private rule(verb: string, consumer: string, eventId: string, change: (found: Found, now: Micros) => Entry | undefined): void {
-    this.seen(consumer, eventId);
+  private applyAction(action: string, consumer: string, eventId: string, change: (found: Found, now: Micros) => Entry | undefined): void {
+    this.readMonitored(consumer, eventId);
     this.store.change({ consumer, eventId }, (found, now) => {
       const entry = change(found, now);
       if (entry !== undefined) return { entry };
-      throw new Error(`warifu: cannot ${verb} ${eventId} of ${consumer}: not allowed in state ${effective(found, now)}`);
+      throw new Error(`warifu: cannot ${action} ${eventId} of ${consumer}: not allowed in state ${effectiveState(found, now)}`);
     });
   }
 
   /** The record as an operator meets it: the lease monitor has been there before. */
-  private seen(consumer: string, eventId: string): Found {
+  private readMonitored(consumer: string, eventId: string): Found {
     const monitored = (found: Found, now: Micros): { entry: Found } => ({
       entry: found !== undefined && overdue(found, now) ? inDoubt(found, now) : found,
     });
     return this.store.change({ consumer, eventId }, monitored).entry;
   }
 
-  private policyOf(consumer: string): InForce {
+  private policyOf(consumer: string): ActivePolicy {
     return this.policies.get(consumer) ?? policyOf({}, false, undefined, 0);
   }
 
@@ -206,7 +206,7 @@ export class MemoryServer extends Link {
     });
     return {
       transport: createRouterTransport((router) => { router.service(ClaimService, service); }),
-      dead: () => dead,
+      crashed: () => dead,
       end: (crashed) => {
         dead = crashed;
         stopping.abort();
@@ -221,7 +221,7 @@ export class MemoryServer extends Link {
   }
 }
 
-function keptOf({ outcome = "SUCCEEDED", body = "", contentType = "", metadata = {} }: Completion): Kept {
+function storedResultOf({ outcome = "SUCCEEDED", body = "", contentType = "", metadata = {} }: Completion): StoredResult {
   const bytes = typeof body === "string" ? utf8(body) : body;
   const sorted = Object.entries(metadata).sort(([a], [b]) => (a < b ? -1 : 1));
   return { outcome, contentType, omitted: "NONE", body: bytes, sum: sha256Hex(bytes), metadata: sorted };

@@ -3,7 +3,7 @@
 import type { Transport } from "@connectrpc/connect";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Client } from "../client.js";
-import { over } from "../transport/connect.js";
+import { connectCaller } from "../transport/connect.js";
 import { useConnect } from "../transport/rpc.js";
 import { createClient } from "../client.js";
 import { sleep } from "../runtime/clock.js";
@@ -16,9 +16,9 @@ import type { ClientOptions } from "../api/options.js";
  */
 export type Call = "claim" | "complete" | "extend" | "release" | "lookup" | "policy" | "reconcile";
 
-const own: ReadonlySet<Call> = new Set(["policy", "reconcile"]);
-const asked: readonly Call[] = ["claim", "complete", "extend", "release", "lookup"];
-const kinds: Readonly<Record<string, Call>> = {
+const backgroundCalls: ReadonlySet<Call> = new Set(["policy", "reconcile"]);
+const foregroundCalls: readonly Call[] = ["claim", "complete", "extend", "release", "lookup"];
+const callByMethod: Readonly<Record<string, Call>> = {
   Claim: "claim",
   BatchClaim: "claim",
   Complete: "complete",
@@ -45,17 +45,17 @@ export interface Fault {
 export interface Running {
   readonly transport: Transport;
   /** It crashed: its answers reach nobody. */
-  readonly dead: () => boolean;
+  readonly crashed: () => boolean;
 }
 
 /** What becomes of one request. */
-interface Fate {
-  readonly unheard: boolean;
+interface FaultEffect {
+  readonly unreachable: boolean;
   readonly lost: boolean;
   readonly delayMs: number;
 }
 
-interface Kind extends Fate {
+interface FaultSpec extends FaultEffect {
   readonly calls: readonly Call[];
   /** 0: until it is ended. */
   readonly times: number;
@@ -65,16 +65,16 @@ class LinkFault implements Fault {
   hits = 0;
   private ended = false;
 
-  constructor(readonly kind: Kind) {}
+  constructor(readonly spec: FaultSpec) {}
 
   end(): void {
     this.ended = true;
   }
 
   /** Whether it befalls a call; takes note of it. */
-  strikes(call: Call): boolean {
-    const { calls, times } = this.kind;
-    if (calls.length > 0 ? !calls.includes(call) : times > 0 && own.has(call)) return false;
+  consume(call: Call): boolean {
+    const { calls, times } = this.spec;
+    if (calls.length > 0 ? !calls.includes(call) : times > 0 && backgroundCalls.has(call)) return false;
     if (this.ended || (times > 0 && this.hits >= times)) return false;
     this.hits++;
     return true;
@@ -97,8 +97,8 @@ export class Link {
     server: () => Running | undefined,
     private readonly outer?: Link,
   ) {
-    useConnect(over); // what happens here follows simulated clocks
-    this.transport = routed(server, (call) => this.fate(call));
+    useConnect(connectCaller); // what happens here follows simulated clocks
+    this.transport = faultyTransport(server, (call) => this.effect(call));
   }
 
   /** Creates a client on this link. The test must close it. Call `heal` first if the client has pending work to send. */
@@ -112,12 +112,12 @@ export class Link {
    * `n` skips "policy" and "reconcile".
    */
   loseReplies(n: number, ...calls: readonly Call[]): Fault {
-    return this.add({ unheard: false, lost: true, delayMs: 0, calls, times: n });
+    return this.add({ unreachable: false, lost: true, delayMs: 0, calls, times: n });
   }
 
   /** Fails the next `n` requests before they reach the server. See `loseReplies` for `n` and `calls`. */
   unavailable(n: number, ...calls: readonly Call[]): Fault {
-    return this.add({ unheard: true, lost: false, delayMs: 0, calls, times: n });
+    return this.add({ unreachable: true, lost: false, delayMs: 0, calls, times: n });
   }
 
   /**
@@ -125,7 +125,7 @@ export class Link {
    * server has already applied the requests. See `loseReplies` for `n` and `calls`.
    */
   slow(n: number, ms: number, ...calls: readonly Call[]): Fault {
-    return this.add({ unheard: false, lost: false, delayMs: ms, calls, times: n });
+    return this.add({ unreachable: false, lost: false, delayMs: ms, calls, times: n });
   }
 
   /**
@@ -133,7 +133,7 @@ export class Link {
    * counts all operations except "policy" and "reconcile". Concurrent calls share a request.
    */
   requests(...calls: readonly Call[]): number {
-    return (calls.length > 0 ? calls : asked).reduce((sum, call) => sum + (this.sent.get(call) ?? 0), 0);
+    return (calls.length > 0 ? calls : foregroundCalls).reduce((sum, call) => sum + (this.sent.get(call) ?? 0), 0);
   }
 
   /** Ends all faults on this link, so that clients can send their pending work. */
@@ -141,48 +141,48 @@ export class Link {
     for (const fault of this.faults.splice(0)) fault.end();
   }
 
-  private add(kind: Kind): Fault {
-    const fault = new LinkFault(kind);
+  private add(spec: FaultSpec): Fault {
+    const fault = new LinkFault(spec);
     this.faults.push(fault);
     return fault;
   }
 
   /** The fate of the next request. Who is not heard meets no other fault. */
-  private fate(call: Call): Fate {
+  private effect(call: Call): FaultEffect {
     this.sent.set(call, (this.sent.get(call) ?? 0) + 1);
-    let fate: Fate = { unheard: false, lost: false, delayMs: 0 };
+    let effect: FaultEffect = { unreachable: false, lost: false, delayMs: 0 };
     for (const fault of this.faults) {
-      if (!fault.strikes(call)) continue;
-      fate = both(fate, fault.kind);
-      if (fate.unheard) return fate;
+      if (!fault.consume(call)) continue;
+      effect = combine(effect, fault.spec);
+      if (effect.unreachable) return effect;
     }
-    return this.outer === undefined ? fate : both(fate, this.outer.fate(call));
+    return this.outer === undefined ? effect : combine(effect, this.outer.effect(call));
   }
 }
 
-function both(a: Fate, b: Fate): Fate {
-  return { unheard: a.unheard || b.unheard, lost: a.lost || b.lost, delayMs: a.delayMs + b.delayMs };
+function combine(a: FaultEffect, b: FaultEffect): FaultEffect {
+  return { unreachable: a.unreachable || b.unreachable, lost: a.lost || b.lost, delayMs: a.delayMs + b.delayMs };
 }
 
 /** A transport of requests whose replies may not come. */
-function routed(server: () => Running | undefined, fateOf: (call: Call) => Fate): Transport {
+function faultyTransport(server: () => Running | undefined, effectOf: (call: Call) => FaultEffect): Transport {
   return {
     unary: async (method, signal, timeoutMs, header, input, values) => {
-      const call = kinds[method.name];
+      const call = callByMethod[method.name];
       if (call === undefined) throw new ConnectError(`unknown method: ${method.name}`, Code.Unimplemented);
-      const fate = fateOf(call);
+      const effect = effectOf(call);
       const running = server();
-      if (fate.unheard || running === undefined) throw unheard();
-      const late = after(fate.delayMs, signal, timeoutMs);
-      late.catch(() => undefined); // it may come to nothing while the server is still at work
+      if (effect.unreachable || running === undefined) throw unreachable();
+      const delayed = delay(effect.delayMs, signal, timeoutMs);
+      delayed.catch(() => undefined); // it may come to nothing while the server is still at work
       try {
         const reply = await running.transport.unary(method, signal, timeoutMs, header, input, values);
-        await late;
-        if (fate.lost || running.dead()) throw lost();
+        await delayed;
+        if (effect.lost || running.crashed()) throw lost();
         return reply;
       } catch (error) {
-        await late;
-        throw fate.lost || running.dead() ? lost() : error;
+        await delayed;
+        throw effect.lost || running.crashed() ? lost() : error;
       }
     },
     stream: () => Promise.reject(new ConnectError("streaming is not supported", Code.Unimplemented)),
@@ -190,15 +190,15 @@ function routed(server: () => Running | undefined, fateOf: (call: Call) => Fate)
 }
 
 /** Waits for `ms`, and rejects when the caller has given up first. */
-async function after(ms: number, signal: AbortSignal | undefined, timeoutMs: number | undefined): Promise<void> {
+async function delay(ms: number, signal: AbortSignal | undefined, timeoutMs: number | undefined): Promise<void> {
   if (ms <= 0) return;
-  const over = timeoutMs !== undefined && timeoutMs > 0 && timeoutMs < ms;
-  if (!(await sleep(over ? timeoutMs : ms, signal))) throw ConnectError.from(signal?.reason, Code.Canceled);
-  if (over) throw new ConnectError("the response timed out", Code.DeadlineExceeded);
+  const timesOut = timeoutMs !== undefined && timeoutMs > 0 && timeoutMs < ms;
+  if (!(await sleep(timesOut ? timeoutMs : ms, signal))) throw ConnectError.from(signal?.reason, Code.Canceled);
+  if (timesOut) throw new ConnectError("the response timed out", Code.DeadlineExceeded);
 }
 
 /** The error of a connection that could not be made, as Node reports it. */
-function unheard(): ConnectError {
+function unreachable(): ConnectError {
   const cause = Object.assign(new Error("connection refused"), { code: "ECONNREFUSED", syscall: "connect" });
   return new ConnectError("the server cannot be reached", Code.Unavailable, undefined, undefined, cause);
 }

@@ -43,7 +43,7 @@ export interface ConsumerPolicy {
 }
 
 /** A policy in force. */
-export interface InForce {
+export interface ActivePolicy {
   readonly terms: Terms;
   readonly lease: Micros;
   readonly leaseMax: Micros;
@@ -69,7 +69,7 @@ const day = 24 * hour;
  * Fills in the defaults. `before` is what was in force: a retention that is raised counts from
  * `now` on only. Throws a TypeError that names every rule that is broken.
  */
-export function policyOf(p: ConsumerPolicy, declared: boolean, before: InForce | undefined, now: Micros): InForce {
+export function policyOf(p: ConsumerPolicy, declared: boolean, before: ActivePolicy | undefined, now: Micros): ActivePolicy {
   const windowMs = p.windowMs ?? day;
   const leaseMaxMs = p.leaseMaxMs ?? day;
   const full: Required<ConsumerPolicy> = {
@@ -78,8 +78,8 @@ export function policyOf(p: ConsumerPolicy, declared: boolean, before: InForce |
     retentionMs: 2 * windowMs, leaseMs: Math.min(30 * second, leaseMaxMs), holdMaxMs: day, resultBytesMax: 256 << 10,
     ...p, windowMs, leaseMaxMs,
   };
-  const faults = faultsOf(full);
-  if (faults.length > 0) throw new TypeError(`warifu: consumer: ${faults.join("\n")}`);
+  const errors = validate(full);
+  if (errors.length > 0) throw new TypeError(`warifu: consumer: ${errors.join("\n")}`);
   const retention = micros(full.retentionMs);
   const raised = before !== undefined && before.history.retention < retention;
   const raises = [
@@ -98,7 +98,7 @@ export function policyOf(p: ConsumerPolicy, declared: boolean, before: InForce |
   };
 }
 
-function faultsOf(p: Required<ConsumerPolicy>): string[] {
+function validate(p: Required<ConsumerPolicy>): string[] {
   const rules: readonly (readonly [good: boolean, fault: string])[] = [
     [p.windowMs >= second && p.windowMs <= 400 * day, "windowMs must be between 1 s and 400 d"],
     [p.retentionMs >= p.windowMs, "retentionMs must be at least windowMs"],
@@ -112,7 +112,7 @@ function faultsOf(p: Required<ConsumerPolicy>): string[] {
       "hold conflicts with FAIL_OPEN; set acceptHoldFailOpen to use both",
     ],
   ];
-  return rules.flatMap(([good, fault]) => (good ? [] : [fault]));
+  return rules.flatMap(([valid, message]) => (valid ? [] : [message]));
 }
 
 function micros(ms: number): Micros {

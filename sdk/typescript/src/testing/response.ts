@@ -5,10 +5,10 @@ import type * as schema from "../gen/warifu/v1/claim_pb.js";
 import {
   Decision, OnLeaseLoss, OnTooOld, OnUnavailable, Outcome, ResultOmitted, State, Status, Takeover,
 } from "../gen/warifu/v1/claim_pb.js";
-import type { InForce } from "./policy.js";
+import type { ActivePolicy } from "./policy.js";
 import type { Answer } from "./rules/claims.js";
-import type { Found, Kept, Micros } from "./rules/record.js";
-import { effective, expired } from "./rules/record.js";
+import type { Found, StoredResult, Micros } from "./rules/record.js";
+import { effectiveState, expired } from "./rules/record.js";
 import type { Reply } from "./rules/transitions.js";
 
 export const protocolVersion = 1;
@@ -17,7 +17,7 @@ const retryAfterMax: Micros = 5_000_000;
 const doubtRetryAfter: Micros = 60_000_000;
 
 /** What names an event in a request and in its reply. */
-interface Named {
+interface EventRef {
   readonly consumer: string;
   readonly eventId: string;
 }
@@ -30,7 +30,7 @@ export type ClaimAnswer = Exclude<Answer, { readonly decision: "ATTEMPT_ENDED" }
  * is added to what a caller is told to wait, as servers do so that not all come back at once.
  */
 export function claimReply(
-  { consumer, eventId }: Named,
+  { consumer, eventId }: EventRef,
   answer: ClaimAnswer,
   waited: Micros = 0,
 ): MessageInitShape<typeof schema.ClaimResponseSchema> {
@@ -60,25 +60,25 @@ export function claimReply(
   }
 }
 
-export function completeReply({ consumer, eventId }: Named, r: Reply): MessageInitShape<typeof schema.CompleteResponseSchema> {
+export function completeReply({ consumer, eventId }: EventRef, r: Reply): MessageInitShape<typeof schema.CompleteResponseSchema> {
   const until = r.state === "IN_DOUBT" ? {} : expiry(r.expiresAt);
   const accepted = r.status === "OK";
   return { status: Status[r.status], state: State[r.state], consumer, eventId, accepted, protocolVersion, ...until };
 }
 
-export function extendAnswer({ consumer, eventId }: Named, r: Reply): MessageInitShape<typeof schema.ExtendAnswerSchema> {
+export function extendAnswer({ consumer, eventId }: EventRef, r: Reply): MessageInitShape<typeof schema.ExtendAnswerSchema> {
   const left = r.status === "OK" ? { leaseRemaining: duration(r.lease) } : {};
   return { status: Status[r.status], state: State[r.state], consumer, eventId, ...left };
 }
 
 /** A record as decisions see it: what has expired is absent, swept or not. */
 export function recordReply(
-  { consumer, eventId }: Named,
+  { consumer, eventId }: EventRef,
   found: Found,
   now: Micros,
 ): MessageInitShape<typeof schema.ClaimRecordSchema> {
   if (found === undefined || expired(found, now)) return { consumer, eventId, state: State.ABSENT };
-  const state = effective(found, now);
+  const state = effectiveState(found, now);
   const { attemptId, attempt, fence } = found;
   return {
     consumer, eventId, state: State[state], attemptId, attempt, fence, takeover: takeovers[found.takeover],
@@ -92,7 +92,7 @@ export function recordReply(
   };
 }
 
-export function policyReply(consumer: string, p: InForce): MessageInitShape<typeof schema.GetPolicyResponseSchema> {
+export function policyReply(consumer: string, p: ActivePolicy): MessageInitShape<typeof schema.GetPolicyResponseSchema> {
   const policy = {
     onLeaseLoss: onLeaseLoss(p.terms.hold),
     onUnavailable: OnUnavailable[p.onUnavailable],
@@ -106,10 +106,10 @@ export function policyReply(consumer: string, p: InForce): MessageInitShape<type
   return { consumer, policy, version, declared, protocolVersion, refreshAfter: duration(30_000_000) };
 }
 
-function stored(kept: Kept, endedAt: Micros | undefined): MessageInitShape<typeof schema.StoredResultSchema> {
+function stored(result: StoredResult, endedAt: Micros | undefined): MessageInitShape<typeof schema.StoredResultSchema> {
   return {
-    outcome: Outcome[kept.outcome], result: kept.body, contentType: kept.contentType,
-    metadata: Object.fromEntries(kept.metadata), resultOmitted: omissions[kept.omitted],
+    outcome: Outcome[result.outcome], result: result.body, contentType: result.contentType,
+    metadata: Object.fromEntries(result.metadata), resultOmitted: omissions[result.omitted],
     ...(endedAt === undefined ? {} : { completedAt: timestamp(endedAt) }),
   };
 }

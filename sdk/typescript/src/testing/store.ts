@@ -13,11 +13,11 @@ export interface Key {
 
 export class Store {
   private readonly entries = new Map<string, NonNullable<Found>>();
-  private readonly watches = new Set<() => void>();
+  private readonly waiters = new Set<() => void>();
   private highest: Micros = 0;
   private outages = 0;
   /** How often it was asked while it was away. */
-  denied = 0;
+  failedCalls = 0;
 
   constructor(private readonly clock: ServerClock) {}
 
@@ -30,7 +30,7 @@ export class Store {
   /** What is kept of a key. What has been expired for long is deleted. */
   read(key: Key): Found {
     if (this.outages > 0) {
-      this.denied++;
+      this.failedCalls++;
       throw storeUnavailable;
     }
     const id = idOf(key);
@@ -52,7 +52,7 @@ export class Store {
   }
 
   /** Takes the store away until the function returned is called. */
-  away(): () => void {
+  startOutage(): () => void {
     this.outages++;
     return () => {
       this.outages--;
@@ -64,13 +64,13 @@ export class Store {
   }
 
   /** How many wait for a change. */
-  get watched(): number {
-    return this.watches.size;
+  get waiting(): number {
+    return this.waiters.size;
   }
 
   /** Has everybody who waits look again. */
   wake(): void {
-    for (const look of [...this.watches]) look();
+    for (const notify of [...this.waiters]) notify();
   }
 
   /** Waits for the next change, or for `ms`, or until one of the signals is aborted. */
@@ -80,12 +80,12 @@ export class Store {
       const done = (): void => {
         clearTimeout(timer);
         for (const end of ends) end();
-        this.watches.delete(done);
+        this.waiters.delete(done);
         resolve();
       };
       const timer = setTimeout(done, ms);
       const ends = signals.map((signal) => onAbort(signal, done));
-      this.watches.add(done);
+      this.waiters.add(done);
     });
   }
 }

@@ -6,14 +6,14 @@ import type * as pb from "../gen/warifu/v1/claim_pb.js";
 import { Evidence, Outcome as WireOutcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { durationText, hex, utf8 } from "../encoding/text.js";
-import type { InForce } from "./policy.js";
-import { Refusal, invalid } from "./errors.js";
-import type { Asked } from "./rules/claims.js";
+import type { ActivePolicy } from "./policy.js";
+import { ServerError, invalid } from "./errors.js";
+import type { ClaimInput } from "./rules/claims.js";
 import { insertBefore } from "./rules/event-age.js";
-import type { Found, Kept, Micros } from "./rules/record.js";
+import type { Found, StoredResult, Micros } from "./rules/record.js";
 import { live, never } from "./rules/record.js";
 import type { Run } from "./rules/reconcile.js";
-import { ranAlone } from "./rules/reconcile.js";
+import { markUnprotected } from "./rules/reconcile.js";
 
 const second: Micros = 1_000_000;
 const day: Micros = 86_400 * second;
@@ -44,16 +44,16 @@ export function checkBatch(items: readonly unknown[], bytes: number): void {
 }
 
 /** A claim; `p` is its consumer's policy. */
-export function asked(m: pb.ClaimRequest, p: InForce, now: Micros): Asked {
+export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): ClaimInput {
   const attemptId = claimAttempt(m.attemptId, p);
   checkCaller(m);
   const digests = digestsOf(m.digests, p.digestRequired);
   const lease = leaseOf(m.lease, p);
-  if (m.lease !== undefined && span(m.lease) > p.leaseMax) {
-    throw invalid("lease", `at most ${text(p.leaseMax)}, the maximum lease of this consumer`);
+  if (m.lease !== undefined && durationMicros(m.lease) > p.leaseMax) {
+    throw invalid("lease", `at most ${formatDuration(p.leaseMax)}, the maximum lease of this consumer`);
   }
   const eventTime = eventTimeOf(m.eventTime, p, now);
-  const record = m.record === undefined ? undefined : inside("record", () => completion(m.record, p));
+  const record = m.record === undefined ? undefined : withinField("record", () => parseCompletion(m.record, p));
   const { terms, sliding, acceptNoCommonScheme } = p;
   return {
     attemptId, digests, lease, eventTime, record, terms, sliding, acceptNoCommonScheme,
@@ -70,28 +70,28 @@ function checkCaller(m: pb.ClaimRequest): void {
 }
 
 /** A claim that resends a live or completed grant, which the current policy does not reject; otherwise undefined. */
-export function resent(m: pb.ClaimRequest, p: InForce, now: Micros, read: () => Found): Asked | undefined {
+export function parseResentClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros, read: () => Found): ClaimInput | undefined {
   try {
     const found = read();
     if (found === undefined || found.attemptId !== attemptOf(m.attemptId)) return undefined;
     if (!live(found, now) && found.state !== "COMPLETED") return undefined;
     const loosest = { ...p, terms: found.terms, leaseMax: day, skew: skewMax, digestRequired: false, eventTimeRequired: false };
-    return asked(m, loosest, now);
+    return parseClaim(m, loosest, now);
   } catch (error) {
-    if (error instanceof Refusal) return undefined;
+    if (error instanceof ServerError) return undefined;
     throw error;
   }
 }
 
 /** How long a claim may wait, in milliseconds. */
 export function waitOf(wait: Duration | undefined): number {
-  const micros = wait === undefined ? 0 : span(wait);
+  const micros = wait === undefined ? 0 : durationMicros(wait);
   if (!(micros >= 0 && micros <= 30 * second)) throw invalid("wait", "0s-30s");
   return micros / 1000;
 }
 
 /** What complete, extend and release have in common. */
-export function owner(m: { readonly attemptId: string; readonly fence: bigint }): { attemptId: string; fence: bigint } {
+export function parseOwner(m: { readonly attemptId: string; readonly fence: bigint }): { attemptId: string; fence: bigint } {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) throw invalid("attempt_id", uuid);
   if (m.fence <= 0n) throw invalid("fence", "the grant's fencing token, a positive integer");
@@ -99,31 +99,31 @@ export function owner(m: { readonly attemptId: string; readonly fence: bigint })
 }
 
 /** A lease, or the consumer's default. */
-export function leaseOf(lease: Duration | undefined, p: InForce): Micros {
+export function leaseOf(lease: Duration | undefined, p: ActivePolicy): Micros {
   if (lease === undefined) return p.lease;
-  const micros = span(lease);
+  const micros = durationMicros(lease);
   if (!(micros >= second && micros <= day)) throw invalid("lease", "1s-24h0m0s");
   return Math.trunc(micros);
 }
 
 /** The outcome of an attempt. */
-export function completion(m: pb.Completion | undefined, p: InForce, most = p.terms.resultBytesMax): Kept {
+export function parseCompletion(m: pb.Completion | undefined, p: ActivePolicy, bytesMax = p.terms.resultBytesMax): StoredResult {
   const outcome = outcomes.get(m?.outcome ?? WireOutcome.UNSPECIFIED);
   if (m === undefined || outcome === undefined) throw invalid("outcome", "OUTCOME_SUCCEEDED or OUTCOME_REJECTED");
-  if (m.result.length > most) throw invalid("result", `at most ${String(most)} bytes, the result limit of this consumer`);
+  if (m.result.length > bytesMax) throw invalid("result", `at most ${String(bytesMax)} bytes, the result limit of this consumer`);
   if (!isPlain(m.contentType, 255)) throw invalid("content_type", "at most 255 characters without control characters");
   const [omitted, sum] = omission(m);
   return { outcome, omitted, sum, contentType: m.contentType, body: m.result, metadata: metadataOf(m.metadata) };
 }
 
 /** A run that nobody had granted. */
-export function runOf(m: pb.ReconcileItem, p: InForce, now: Micros): Run {
+export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) {
     throw invalid("attempt_id", "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)");
   }
   const digests = digestsOf(m.digests, false); // what is required now may not have been then
-  const at = m.ranAt === undefined ? NaN : instant(m.ranAt);
+  const at = m.ranAt === undefined ? NaN : timestampMicros(m.ranAt);
   if (!(at > 0 && at <= now + skewMax)) {
     throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m0s in the future");
   }
@@ -132,33 +132,33 @@ export function runOf(m: pb.ReconcileItem, p: InForce, now: Micros): Run {
   if (evidence === "MAY_HAVE_RUN" && m.completion !== undefined) {
     throw invalid("completion", "unset unless evidence is EVIDENCE_RAN");
   }
-  const claim: Asked = {
+  const claim: ClaimInput = {
     attemptId, digests, eventTime: undefined, lease: p.lease, terms: p.terms, sliding: false,
     acceptNoCommonScheme: p.acceptNoCommonScheme,
     insertBefore: insertBefore(p.history, at, 0), // the run's own time, which nothing has skewed
-    record: evidence === "RAN" ? ranAlone(left(m.completion, p), at) : undefined,
+    record: evidence === "RAN" ? markUnprotected(runResult(m.completion, p), at) : undefined,
   };
   return { claim, evidence };
 }
 
 /** What a run left, as far as its client knows. */
-function left(m: pb.Completion | undefined, p: InForce): Kept {
+function runResult(m: pb.Completion | undefined, p: ActivePolicy): StoredResult {
   const unknown = { omitted: "UNPROTECTED", sum: "" } as const;
   if (m === undefined) {
     return { ...unknown, outcome: "SUCCEEDED", contentType: "", body: new Uint8Array(), metadata: [] };
   }
-  return inside("completion", () => {
+  return withinField("completion", () => {
     if (m.resultOmitted !== ResultOmitted.UNPROTECTED) {
-      const kept = completion(m, p, resultBytesMax);
-      return kept.body.length > p.terms.resultBytesMax ? { ...kept, body: new Uint8Array(), omitted: "TOO_LARGE" } : kept;
+      const result = parseCompletion(m, p, resultBytesMax);
+      return result.body.length > p.terms.resultBytesMax ? { ...result, body: new Uint8Array(), omitted: "TOO_LARGE" } : result;
     }
     if (m.result.length > 0) throw invalid("result", "empty when result_omitted is set");
     if (m.resultSha256.length > 0) throw invalid("result_sha256", "empty unless result_omitted is set");
-    return { ...completion({ ...m, resultOmitted: ResultOmitted.UNSPECIFIED }, p), ...unknown };
+    return { ...parseCompletion({ ...m, resultOmitted: ResultOmitted.UNSPECIFIED }, p), ...unknown };
   });
 }
 
-function claimAttempt(given: string, p: InForce): string {
+function claimAttempt(given: string, p: ActivePolicy): string {
   if (given === "") {
     if (p.terms.hold) {
       throw invalid("attempt_id", "a client-generated UUID, because this consumer's on_lease_loss is HOLD");
@@ -182,7 +182,7 @@ function digestsOf(ms: readonly pb.Digest[], required: boolean): readonly Digest
   if (ms.length === 0 && required) throw invalid("digests", "set, because this consumer requires a digest");
   if (ms.length > 8) throw invalid("digests", "at most 8 digests");
   return ms.map(({ scheme, value }, i) =>
-    inside(`digests[${String(i)}]`, () => {
+    withinField(`digests[${String(i)}]`, () => {
       if (scheme === "" || !isPlain(scheme, 64)) throw invalid("scheme", "1-64 characters without control characters");
       if (value.length < 1 || value.length > 64) throw invalid("value", "1-64 bytes");
       if (ms.slice(0, i).some((before) => before.scheme === scheme)) throw invalid("scheme", "unique within the claim");
@@ -191,15 +191,15 @@ function digestsOf(ms: readonly pb.Digest[], required: boolean): readonly Digest
   );
 }
 
-function eventTimeOf(time: Timestamp | undefined, p: InForce, now: Micros): Micros | undefined {
+function eventTimeOf(time: Timestamp | undefined, p: ActivePolicy, now: Micros): Micros | undefined {
   if (time === undefined) {
     if (p.eventTimeRequired) throw invalid("event_time", "set, because this consumer requires an event time");
     return undefined;
   }
-  const made = instant(time);
-  if (!(made > 0)) throw invalid("event_time", "a valid time after 1970-01-01T00:00:00Z"); // the epoch is a forgotten field
-  if (made > now + p.skew) throw invalid("event_time", `at most ${text(p.skew)} in the future`);
-  return made;
+  const createdAt = timestampMicros(time);
+  if (!(createdAt > 0)) throw invalid("event_time", "a valid time after 1970-01-01T00:00:00Z"); // the epoch is a forgotten field
+  if (createdAt > now + p.skew) throw invalid("event_time", `at most ${formatDuration(p.skew)} in the future`);
+  return createdAt;
 }
 
 /** Why there is no body, and the digest of the plain one, which is the caller's word where it is left out. */
@@ -225,11 +225,11 @@ function metadataOf(metadata: Readonly<Record<string, string>>): readonly (reado
   return pairs.sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-function inside<T>(outer: string, check: () => T): T {
+function withinField<T>(outer: string, check: () => T): T {
   try {
     return check();
   } catch (error) {
-    throw error instanceof Refusal ? error.within(outer) : error;
+    throw error instanceof ServerError ? error.within(outer) : error;
   }
 }
 
@@ -244,21 +244,21 @@ const evidences: ReadonlyMap<Evidence, Run["evidence"]> = new Map([
 ]);
 
 /** A duration in microseconds, with what is below one as a fraction; NaN where it is malformed. */
-function span({ seconds, nanos }: Duration): number {
+function durationMicros({ seconds, nanos }: Duration): number {
   const s = Number(seconds);
   const bad = Math.abs(s) > 315_576_000_000 || Math.abs(nanos) > 999_999_999 || s * nanos < 0;
   return bad ? NaN : s * second + nanos / 1000;
 }
 
 /** An instant; NaN where it is malformed. */
-function instant({ seconds, nanos }: Timestamp): Micros {
+function timestampMicros({ seconds, nanos }: Timestamp): Micros {
   const s = Number(seconds);
   const bad = s < -62_135_596_800 || s > 253_402_300_799 || nanos < 0 || nanos > 999_999_999;
   return bad ? NaN : s * second + Math.floor(nanos / 1000);
 }
 
 /** A duration as the server writes it: "24h0m0s", "1m30s", "0s". */
-function text(micros: Micros): string {
+function formatDuration(micros: Micros): string {
   return micros === 0 ? "0s" : durationText(micros / 1000);
 }
 

@@ -35,22 +35,22 @@ export type TracingOutcome =
   | { readonly failed: true; readonly error: unknown };
 
 /** A scope whose call may have a span; null where it is nobody's. */
-interface Spanned extends Scope {
+interface TracedScope extends Scope {
   readonly span?: TracingSpan | null;
 }
 
 /** The span of a scope's call. */
-export function spanOf(scope: Spanned): Spanned["span"] {
+export function spanOf(scope: TracedScope): TracedScope["span"] {
   return scope.span;
 }
 
 /** The scope with the span of another's call, or with nobody's. */
-export function within(span: Spanned["span"], scope: Scope): Spanned {
+export function withSpan(span: TracedScope["span"], scope: Scope): TracedScope {
   return span === undefined ? scope : { ...scope, span };
 }
 
 /** Adds the span's trace ID to an attempt that has none. A header cannot carry it, because a batch has many traces. */
-export function withTrace(attempt: Attempt, span: Spanned["span"]): Attempt {
+export function withTrace(attempt: Attempt, span: TracedScope["span"]): Attempt {
   return span && attempt.traceId === "" ? { ...attempt, traceId: traceIdOf(span.headers()["traceparent"]) ?? "" } : attempt;
 }
 
@@ -63,10 +63,10 @@ export function traced<T>(
   work: (scope: Scope) => Promise<Try<T>>,
 ): Promise<Try<T>> {
   const span = tracing?.call(op, consumer, spanOf(scope));
-  return span === undefined ? work(scope) : ending(span, () => work(within(span, scope)));
+  return span === undefined ? work(scope) : runAndEnd(span, () => work(withSpan(span, scope)));
 }
 
-async function ending<T>(span: TracingSpan, work: () => Promise<Try<T>>): Promise<Try<T>> {
+async function runAndEnd<T>(span: TracingSpan, work: () => Promise<Try<T>>): Promise<Try<T>> {
   let value: Try<T>;
   try {
     value = await work();
@@ -79,8 +79,8 @@ async function ending<T>(span: TracingSpan, work: () => Promise<Try<T>>): Promis
 }
 
 /** Makes one request under a span, and tells the server of it. */
-export function sent<T>(
-  span: Spanned["span"],
+export function sendTraced<T>(
+  span: TracedScope["span"],
   options: RPCOptions,
   send: (options: RPCOptions) => Promise<T>,
 ): Promise<T> {
@@ -88,7 +88,7 @@ export function sent<T>(
 }
 
 /** The handler, acting under the span of its call. */
-export function handlerOf(scope: Scope, handler: Handler): Handler {
+export function traceHandler(scope: Scope, handler: Handler): Handler {
   const span = spanOf(scope);
   return span ? (grant, signal) => span.run(async () => handler(grant, signal)) : handler;
 }

@@ -23,17 +23,17 @@ const failuresMin = 2;
  * For how long next to nothing must have been answered. A failover that drops all
  * connections at once, and takes new ones soon, opens nothing.
  */
-const silenceMinMs = 1000;
+const streakMinMs = 1000;
 /** The part of a run's trips (one in so many) that may be answered without ending the run. */
-const answeredShare = 10;
+const responseOneIn = 10;
 /** Ends a run when nobody asked for so long: two failures hours apart are no outage. */
-const forgetAfterMs = 10_000;
+const streakGapMaxMs = 10_000;
 /**
  * Bound the time from one probe to the next, which doubles from the one to the other;
  * half of it is jitter. Who is back is met within `probeLastMs`.
  */
-const probeFirstMs = 250;
-const probeLastMs = 1500;
+const probeIntervalMinMs = 250;
+const probeIntervalMaxMs = 1500;
 /**
  * How long a probe may take while another one is under way. That one may take as long
  * as any trip, so that who is slow is found to answer; these must be over when the next
@@ -45,14 +45,14 @@ const probeTimeoutMs = 500;
 export type BreakerState = "closed" | "half_open" | "open";
 
 /** What `admit` says of a call. */
-export type Pass =
+export type Admission =
   /** Do not ask; asking again may help after so long, more than 0. */
   | { readonly refused: true; readonly afterMs: number }
   /** Ask. With `probe` the call shows whether the other side is back, and should do nothing but ask it. */
   | { readonly refused: false; readonly probe: boolean };
 
 /** One request to the other side. Who began it, and was not refused, calls exactly one of the ends when it is over. */
-export interface Trip {
+export interface RoundTrip {
   /** It must not be made; then it needs no end. */
   readonly refused: boolean;
   /**
@@ -64,11 +64,11 @@ export interface Trip {
    * The other side said something by itself, also a refusal, or that it is overloaded: it
    * is no use not to ask it.
    */
-  answered(): void;
+  responded(): void;
   /** Nothing was heard: no connection, a reply that was lost, or a timeout. */
-  silent(): void;
+  failed(): void;
   /** Nobody waited long enough to know, such as when the caller's signal was aborted. */
-  left(): void;
+  canceled(): void;
 }
 
 /** Decides whether claims ask the other side. It starts no timers. */
@@ -80,29 +80,29 @@ export class Breaker {
 
   #open = false;
   /** When the other side answered last. */
-  #heard = 0;
+  #respondedAt = 0;
   /** When the last outage ended. */
   #closedAt = -Infinity;
 
   // The run of trips without an answer, while closed.
   #failed = 0;
-  #answered = 0;
+  #responded = 0;
   /** The first of them began, but not before `heard`. */
-  #since = 0;
+  #streakStart = 0;
   /** The last of them ended. */
-  #last = 0;
+  #failedAt = 0;
 
   // Probes, while open.
   /** Between the last one and the next. */
   #interval = 0;
   /** When the last one was admitted. */
-  #admitted = 0;
+  #probeAdmittedAt = 0;
   /** When the next one is due. */
-  #next = 0;
+  #nextProbeAt = 0;
   /** One was let in, while open, and its trip has not begun. */
-  #owed = false;
+  #probePending = false;
   /** Their trips that are under way. */
-  #out = 0;
+  #probesInFlight = 0;
 
   readonly #clock: () => number;
   readonly #random: () => number;
@@ -117,29 +117,29 @@ export class Breaker {
   }
 
   /** Claims are refused, but for probes. */
-  get away(): boolean {
+  get isOpen(): boolean {
     return this.#open;
   }
 
   get state(): BreakerState {
     if (!this.#open) return "closed";
-    return this.#owed || this.#out > 0 ? "half_open" : "open";
+    return this.#probePending || this.#probesInFlight > 0 ? "half_open" : "open";
   }
 
   /**
    * Decides whether a call with claims may ask. Who was admitted still has to `begin`. One
    * that is refused is told when the next probe is due, and up to half an interval more.
    */
-  admit(claims = 1): Pass {
+  admit(claims = 1): Admission {
     if (!this.#open) return { refused: false, probe: false };
     const now = this.#clock();
-    if (now < this.#next) {
+    if (now < this.#nextProbeAt) {
       this.refused += claims;
-      return { refused: true, afterMs: this.#next - now + (this.#random() * this.#interval) / 2 };
+      return { refused: true, afterMs: this.#nextProbeAt - now + (this.#random() * this.#interval) / 2 };
     }
-    this.#owed = true;
-    this.#admitted = now;
-    this.#schedule(now, Math.min(2 * this.#interval, probeLastMs));
+    this.#probePending = true;
+    this.#probeAdmittedAt = now;
+    this.#schedule(now, Math.min(2 * this.#interval, probeIntervalMaxMs));
     return { refused: false, probe: true };
   }
 
@@ -148,87 +148,87 @@ export class Breaker {
    * breaker is open there is one trip for each probe that was admitted: what was queued
    * before it opened must not wait either.
    */
-  begin(claims: number): Trip {
-    if (!this.#open) return this.always();
-    if (!this.#owed) {
+  begin(claims: number): RoundTrip {
+    if (!this.#open) return this.beginAlways();
+    if (!this.#probePending) {
       this.refused += claims;
-      return this.#trip({ refused: true });
+      return this.#roundTrip({ refused: true });
     }
-    this.#owed = false;
-    this.#out++;
-    return this.#trip({ probe: true, limitMs: this.#out > 1 ? probeTimeoutMs : 0 });
+    this.#probePending = false;
+    this.#probesInFlight++;
+    return this.#roundTrip({ probe: true, limitMs: this.#probesInFlight > 1 ? probeTimeoutMs : 0 });
   }
 
   /** Begins a trip that is made whatever the state. */
-  always(): Trip {
-    return this.#trip({});
+  beginAlways(): RoundTrip {
+    return this.#roundTrip({});
   }
 
-  #trip({ refused = false, probe = false, limitMs = 0 }): Trip {
-    const began = this.#clock();
+  #roundTrip({ refused = false, probe = false, limitMs = 0 }): RoundTrip {
+    const startedAt = this.#clock();
     const end = (): void => {
-      if (probe) this.#out--;
+      if (probe) this.#probesInFlight--;
     };
     return {
       refused,
       limitMs,
-      answered: () => {
+      responded: () => {
         end();
-        this.#answer();
+        this.#onResponse();
       },
-      silent: () => {
+      failed: () => {
         end();
-        if (probe) this.#probeFailed(began);
-        this.#fail(began);
+        if (probe) this.#probeFailed(startedAt);
+        this.#onFailure(startedAt);
       },
-      left: end,
+      canceled: end,
     };
   }
 
   #schedule(now: number, interval: number): void {
     this.#interval = interval;
-    this.#next = now + (interval * (1 + this.#random())) / 2;
+    this.#nextProbeAt = now + (interval * (1 + this.#random())) / 2;
   }
 
   /**
    * Restarts the interval if the latest probe outlasted it. Otherwise every claim of a
    * sequential caller would be a probe and wait for its timeout.
    */
-  #probeFailed(began: number): void {
+  #probeFailed(startedAt: number): void {
     const now = this.#clock();
-    if (this.#open && began >= this.#admitted && now >= this.#next) this.#schedule(now, this.#interval);
+    if (this.#open && startedAt >= this.#probeAdmittedAt && now >= this.#nextProbeAt) this.#schedule(now, this.#interval);
   }
 
   /**
    * One answer is enough to close: whoever is let in wrongly loses a wait, as before it
    * opened, and whoever is kept out wrongly runs unprotected.
    */
-  #answer(): void {
-    this.#heard = this.#clock();
+  #onResponse(): void {
+    this.#respondedAt = this.#clock();
     if (this.#open) {
       this.#open = false;
-      this.#closedAt = this.#heard;
-      this.#failed = this.#answered = 0;
+      this.#closedAt = this.#respondedAt;
+      this.#failed = this.#responded = 0;
       return;
     }
-    if (this.#failed > 0) this.#answered++;
-    if (this.#answered * answeredShare > this.#failed + this.#answered) this.#failed = this.#answered = 0;
+    if (this.#failed > 0) this.#responded++;
+    if (this.#responded * responseOneIn > this.#failed + this.#responded) this.#failed = this.#responded = 0;
   }
 
-  #fail(began: number): void {
+  #onFailure(startedAt: number): void {
     // A call from the last outage can time out long after recovery.
-    if (this.#open || began < this.#closedAt) return;
+    if (this.#open || startedAt < this.#closedAt) return;
     const now = this.#clock();
-    if (this.#failed === 0 || began - this.#last > forgetAfterMs) {
-      this.#failed = this.#answered = 0;
-      this.#since = Math.max(began, this.#heard);
+    if (this.#failed === 0 || startedAt - this.#failedAt > streakGapMaxMs) {
+      this.#failed = this.#responded = 0;
+      this.#streakStart = Math.max(startedAt, this.#respondedAt);
     }
     this.#failed++;
-    this.#last = now;
-    if (this.#failed < failuresMin || now - this.#since < silenceMinMs) return;
+    this.#failedAt = now;
+    if (this.#failed < failuresMin || now - this.#streakStart < streakMinMs) return;
     this.#open = true;
-    this.#owed = false;
+    this.#probePending = false;
     this.opened++;
-    this.#schedule(now, probeFirstMs);
+    this.#schedule(now, probeIntervalMinMs);
   }
 }

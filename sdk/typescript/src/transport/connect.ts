@@ -1,11 +1,11 @@
 /** The calls of the service over any of Connect's transports. Loaded when a client is given one. */
 
 import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
-import { headersOf, type OverConnect } from "./rpc-caller.js";
+import { headersOf, type ConnectAdapter } from "./rpc-caller.js";
 import { ClaimService } from "../gen/warifu/v1/claim_pb.js";
 
 /** Connect's own client is for services of any shape, streams among them, and larger than this one needs. */
-export const over: OverConnect =
+export const connectCaller: ConnectAdapter =
   (transport, apiKey) =>
   async (name, input, options) => {
     // One of the nine, as any of them.

@@ -6,14 +6,14 @@
 import type { ErrorKind, OnUnavailable, Op } from "../api/error.js";
 import { WarifuError } from "../api/error.js";
 import type { State } from "../api/event.js";
-import type { CodeWord } from "./rpc-error.js";
-import { faultOf, isCode } from "./rpc-error.js";
+import type { CodeName } from "./rpc-error.js";
+import { parseError, isCode } from "./rpc-error.js";
 import { Reason } from "../gen/warifu/v1/error_pb.js";
 import type { ErrorInfo, ItemError } from "../gen/warifu/v1/error_wire.js";
 import { readErrorInfo } from "../gen/warifu/v1/error_wire.js";
 import { msOf } from "../encoding/time.js";
 import { Reader } from "../encoding/protobuf.js";
-import { wordOf } from "../encoding/enum.js";
+import { enumName } from "../encoding/enum.js";
 
 /** What was had, or what went wrong. */
 export type Try<T> = T | Failure;
@@ -33,9 +33,9 @@ export class Failure {
   applied = false;
   cause: unknown;
   /** It may be sent again, as it is. */
-  again = false;
+  retryable = false;
   /** In [0,1): where in the back-off interval; one value for a whole batch. */
-  spread = 0;
+  jitter = 0;
 
   constructor(
     public op: Op,
@@ -52,26 +52,26 @@ export class Failure {
   }
 
   /** It leaves open what became of the call: nobody could be asked, or nobody could say. */
-  get open(): boolean {
-    return openKinds.has(this.kind);
+  get indeterminate(): boolean {
+    return indeterminateKinds.has(this.kind);
   }
 
   /**
    * An outage: the server is unreachable, or reports that its store is. Only an outage fails
    * open or opens the circuit breaker.
    */
-  get unasked(): boolean {
-    return this.kind === "UNAVAILABLE" && outages.has(this.reason);
+  get isOutage(): boolean {
+    return this.kind === "UNAVAILABLE" && outageReasons.has(this.reason);
   }
 }
 
-const openKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"]);
+const indeterminateKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"]);
 
 /** Every other reason is a refusal, including those that a newer server adds. */
-const outages: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
+const outageReasons: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
 
 /** The failure of an answer: the server was asked and changed nothing. */
-export function answered(op: Op, kind: ErrorKind): Failure {
+export function notAppliedError(op: Op, kind: ErrorKind): Failure {
   const f = new Failure(op, kind);
   f.notApplied = true;
   return f;
@@ -79,44 +79,44 @@ export function answered(op: Op, kind: ErrorKind): Failure {
 
 /** A request that breaks a rule, found before it was sent. */
 export function invalid(op: Op, field: string, limit: string): Failure {
-  const f = answered(op, "INVALID");
+  const f = notAppliedError(op, "INVALID");
   f.field = field;
   f.limit = limit;
   return f;
 }
 
 /** Refuses a reply. */
-export function distrust(op: Op, why: string): Failure {
+export function invalidResponse(op: Op, detail: string): Failure {
   const f = new Failure(op, "REPLY");
-  f.detail = why;
+  f.detail = detail;
   return f;
 }
 
 /** The failure of an RPC, which may have carried many items, as that of each. */
-export function failedCall(op: Op, error: unknown): Failure {
-  const fault = faultOf(error);
+export function rpcError(op: Op, error: unknown): Failure {
+  const parsed = parseError(error);
   const f = new Failure(op, "REPLY");
-  f.code = fault.code;
-  f.detail = fault.message;
-  f.cause = fault.cause;
+  f.code = parsed.code;
+  f.detail = parsed.message;
+  f.cause = parsed.cause;
   let info: ErrorInfo | undefined;
-  for (const { type, value } of fault.details) {
-    if (type === "warifu.v1.ErrorInfo") info = decoded(() => readErrorInfo(new Reader(value), value.length));
-    if (type === "google.rpc.RetryInfo") f.retryAfterMs = decoded(() => retryDelayMs(value)) ?? 0;
+  for (const { type, value } of parsed.details) {
+    if (type === "warifu.v1.ErrorInfo") info = tryDecode(() => readErrorInfo(new Reader(value), value.length));
+    if (type === "google.rpc.RetryInfo") f.retryAfterMs = tryDecode(() => retryDelayMs(value)) ?? 0;
   }
-  describe(f, info, fault.code);
-  if (f.kind === "REPLY" && fault.lost) {
+  classify(f, info, parsed.code);
+  if (f.kind === "REPLY" && parsed.network) {
     f.kind = "UNAVAILABLE";
     f.code = "unavailable";
-    f.again = true;
+    f.retryable = true;
   }
-  if (fault.unsent) f.notApplied = true;
+  if (parsed.unsent) f.notApplied = true;
   return f;
 }
 
 /** The failure of one item of a batch that was not answered as it should be. */
-export function failedItem(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
-  return isItemError(result) ? itemFailure(op, result.value) : distrust(op, "an item has no result");
+export function itemError(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
+  return isItemError(result) ? itemFailure(op, result.value) : invalidResponse(op, "an item has no result");
 }
 
 function isItemError(r: { readonly case?: string | undefined }): r is { readonly case: "error"; readonly value: ItemError } {
@@ -127,32 +127,32 @@ function itemFailure(op: Op, item: ItemError): Failure {
   const f = new Failure(op, "REPLY");
   f.code = item.code;
   f.detail = item.message;
-  describe(f, item.info, isCode(item.code) ? item.code : "");
+  classify(f, item.info, isCode(item.code) ? item.code : "");
   return f;
 }
 
-function describe(f: Failure, info: ErrorInfo | undefined, code: CodeWord | ""): void {
+function classify(f: Failure, info: ErrorInfo | undefined, code: CodeName | ""): void {
   if (info !== undefined) {
-    if (info.reason !== Reason.UNSPECIFIED) f.reason = wordOf(Reason, info.reason) ?? String(info.reason);
+    if (info.reason !== Reason.UNSPECIFIED) f.reason = enumName(Reason, info.reason) ?? String(info.reason);
     f.field = info.field;
     f.limit = info.limit;
     f.requestId = info.requestId;
     f.notApplied = info.notApplied;
     if (info.retryAfter !== undefined) f.retryAfterMs = Math.ceil(msOf(info.retryAfter));
   }
-  [f.again, f.kind] = byReason.get(f.reason) ?? byCode.get(code) ?? [false, "REPLY"];
+  [f.retryable, f.kind] = byReason.get(f.reason) ?? byCode.get(code) ?? [false, "REPLY"];
   // A completion comes after the effect: unless it was refused, it is worth another send
   // where any other call would be given up.
-  if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.again = true;
+  if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.retryable = true;
 }
 
-type Meaning = readonly [again: boolean, kind: ErrorKind];
+type Classification = readonly [again: boolean, kind: ErrorKind];
 
 /**
  * The one table from the server's reasons to kinds. NOT_FOUND, ALREADY_EXISTS and CONFLICT are answers to
  * administrators. What is UNAVAILABLE and not to be sent again lasts longer than a call.
  */
-const byReason = meanings({
+const byReason = parseTable({
   INVALID: "INVALID_FIELD INVALID_PAGE_TOKEN NOT_FOUND ALREADY_EXISTS CONFLICT",
   QUOTA_EXCEEDED: "QUOTA_EXCEEDED",
   UNAUTHENTICATED: "UNAUTHENTICATED",
@@ -165,7 +165,7 @@ const byReason = meanings({
 });
 
 /** Errors without a reason come from what stands between us and the server. */
-const byCode = meanings({
+const byCode = parseTable({
   UNAVAILABLE: "unavailable! deadline_exceeded! canceled! aborted!",
   OVERLOADED: "resource_exhausted!",
   UNAUTHENTICATED: "unauthenticated",
@@ -175,10 +175,10 @@ const byCode = meanings({
 });
 
 /** Reads a table of words by kind; "!" says that sending the same request soon can help. */
-function meanings(table: Readonly<Partial<Record<ErrorKind, string>>>): ReadonlyMap<string, Meaning> {
+function parseTable(table: Readonly<Partial<Record<ErrorKind, string>>>): ReadonlyMap<string, Classification> {
   return new Map(
     (Object.entries(table) as [ErrorKind, string][]).flatMap(([kind, text]) => // keys are kinds, by its type
-      text.split(" ").map((word) => [word.replace("!", ""), [word.endsWith("!"), kind]] as const),
+      text.split(" ").map((name) => [name.replace("!", ""), [name.endsWith("!"), kind]] as const),
     ),
   );
 }
@@ -187,7 +187,7 @@ function meanings(table: Readonly<Partial<Record<ErrorKind, string>>>): Readonly
 export const codeTimeout = "deadline_exceeded";
 
 /** Details of others, or damaged ones, say nothing. */
-function decoded<T>(decode: () => T): T | undefined {
+function tryDecode<T>(decode: () => T): T | undefined {
   try {
     return decode();
   } catch {

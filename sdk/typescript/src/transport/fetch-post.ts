@@ -1,7 +1,7 @@
 /** Posting by fetch, whose connections belong to the runtime. */
 
 import type { Pool } from "./http.js";
-import { Parts } from "./http.js";
+import { BodyBuffer } from "./http.js";
 
 /** One default lease. A silent connection that is still pooled afterwards costs one more try. */
 const bypassMs = 30_000;
@@ -43,7 +43,7 @@ async function bodyOf(response: Response): Promise<Uint8Array | undefined> {
   // Not all that calls itself fetch has streams.
   const reader = (response.body as Response["body"] | undefined)?.getReader();
   if (reader === undefined) return new Uint8Array(await response.arrayBuffer());
-  const parts = new Parts();
+  const parts = new BodyBuffer();
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
     if (parts.add(next.value)) continue;
     reader.cancel().catch(() => undefined); // what becomes of the rest is nobody's business

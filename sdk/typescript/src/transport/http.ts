@@ -4,16 +4,16 @@
  */
 
 import { deadline } from "../runtime/clock.js";
-import type { CodeWord, Detail } from "./rpc-error.js";
-import { LostError, RPCError, isCode } from "./rpc-error.js";
+import type { CodeName, Detail } from "./rpc-error.js";
+import { NetworkError, RPCError, isCode } from "./rpc-error.js";
 import { base64Decode } from "../encoding/text.js";
 
 const contentType = "application/proto";
 /** Bounds a reply, as the Go client does; the server's are below. */
-const replyBytesMax = 4 << 20;
+const responseBytesMax = 4 << 20;
 
 /** Makes one call of the service: the path behind its URL, headers, and a message for a message. */
-export type Exchange = (
+export type UnaryCall = (
   path: string,
   headers: Readonly<Record<string, string>>,
   body: Uint8Array<ArrayBuffer>,
@@ -29,7 +29,7 @@ export type Post = (
   headers: Readonly<Record<string, string>>,
   body: Uint8Array<ArrayBuffer>,
   signal: AbortSignal,
-) => Promise<Reply>;
+) => Promise<HTTPResponse>;
 
 /** The connections that a client posts on. */
 export interface Pool {
@@ -40,7 +40,7 @@ export interface Pool {
 }
 
 /** A reply, whatever it says. */
-export interface Reply {
+export interface HTTPResponse {
   readonly status: number;
   readonly type: string | null;
   /** Undefined where it is too large to be one of the server's. */
@@ -48,7 +48,7 @@ export interface Reply {
 }
 
 /** The parts of a reply as they come. */
-export class Parts {
+export class BodyBuffer {
   readonly #parts: Uint8Array[] = [];
   #length = 0;
 
@@ -56,7 +56,7 @@ export class Parts {
   add(part: Uint8Array): boolean {
     this.#parts.push(part);
     this.#length += part.length;
-    return this.#length <= replyBytesMax;
+    return this.#length <= responseBytesMax;
   }
 
   /** All of them in memory of their own, which shares nothing with what the network reads into. */
@@ -72,7 +72,7 @@ export class Parts {
 }
 
 /** Calls of the server at `url`. */
-export function exchangeOf(url: string, pool: Pool): Exchange {
+export function unaryCaller(url: string, pool: Pool): UnaryCall {
   const base = url.replace(/\/+$/, "");
   return async (path, headers, body, { timeoutMs, signal }) => {
     const all = {
@@ -81,11 +81,11 @@ export function exchangeOf(url: string, pool: Pool): Exchange {
       "connect-protocol-version": "1",
       "connect-timeout-ms": String(Math.ceil(timeoutMs)),
     };
-    const reply = await posted(pool, base + path, all, body, timeoutMs, signal);
-    if (reply.status !== 200) throw refusal(reply);
-    if (reply.type !== contentType) throw new RPCError(`unsupported content type ${reply.type ?? ""}`, "unknown");
-    if (reply.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");
-    return reply.body;
+    const response = await postWithTimeout(pool, base + path, all, body, timeoutMs, signal);
+    if (response.status !== 200) throw errorOf(response);
+    if (response.type !== contentType) throw new RPCError(`unsupported content type ${response.type ?? ""}`, "unknown");
+    if (response.body === undefined) throw new RPCError("the response is too large", "resource_exhausted");
+    return response.body;
   };
 }
 
@@ -93,31 +93,31 @@ export function exchangeOf(url: string, pool: Pool): Exchange {
  * Posts, and tells a network that failed, before or within the reply, from a reply that is
  * wrong: the first may be asked again.
  */
-async function posted(
+async function postWithTimeout(
   pool: Pool,
   url: string,
   headers: Readonly<Record<string, string>>,
   body: Uint8Array<ArrayBuffer>,
   timeoutMs: number,
   outer: AbortSignal | undefined,
-): Promise<Reply> {
-  const bound = deadline(timeoutMs, outer);
+): Promise<HTTPResponse> {
+  const timeout = deadline(timeoutMs, outer);
   try {
-    return await pool.post(url, headers, body, bound.signal);
+    return await pool.post(url, headers, body, timeout.signal);
   } catch (error) {
-    if (bound.passed()) {
+    if (timeout.passed()) {
       pool.retire();
       throw new RPCError("the operation timed out", "deadline_exceeded");
     }
-    if (bound.signal.aborted) throw new RPCError("the operation was aborted", "canceled");
-    throw new LostError(error);
+    if (timeout.signal.aborted) throw new RPCError("the operation was aborted", "canceled");
+    throw new NetworkError(error);
   } finally {
-    bound.clear();
+    timeout.clear();
   }
 }
 
 /** What a status means by the protocol, where the body does not say. */
-const codeOfStatus: Readonly<Record<number, CodeWord>> = {
+const codeOfStatus: Readonly<Record<number, CodeName>> = {
   400: "internal",
   401: "unauthenticated",
   403: "permission_denied",
@@ -133,8 +133,8 @@ const codeOfStatus: Readonly<Record<number, CodeWord>> = {
  * goes by the body alone: a proxy that puts another content type on it, such as one with a
  * charset, must not turn what the server refused into what nobody answered.
  */
-function refusal({ status, body }: Reply): RPCError {
-  const { message, code, details } = json(body);
+function errorOf({ status, body }: HTTPResponse): RPCError {
+  const { message, code, details } = parseJSON(body);
   return new RPCError(
     typeof message === "string" ? message : `HTTP ${String(status)}`,
     isCode(code) ? code : (codeOfStatus[status] ?? "unknown"),
@@ -154,7 +154,7 @@ function detailOf(detail: Partial<Record<string, unknown>> | null): Detail[] {
 }
 
 /** It is whatever it is, and looked at as such. */
-function json(body: Uint8Array | undefined): Partial<Record<string, unknown>> {
+function parseJSON(body: Uint8Array | undefined): Partial<Record<string, unknown>> {
   try {
     return (JSON.parse(new TextDecoder().decode(body)) ?? {}) as Partial<Record<string, unknown>>; // each is looked at
   } catch {

@@ -6,8 +6,8 @@ import type { Completion, Omission, Stored, WarifuEvent } from "../api/event.js"
 import { Failure, invalid } from "./errors.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
-import { bytesOf, isBytes, utf8, wellFormed } from "../encoding/text.js";
-import { instantOf, spanOf } from "../encoding/time.js";
+import { utf8LengthBound, isBytes, utf8, wellFormed } from "../encoding/text.js";
+import { timestampOf, durationOf } from "../encoding/time.js";
 
 /** What a message costs on the wire beyond its texts and bodies. */
 const itemBytes = 128;
@@ -18,11 +18,11 @@ const resultBytesMax = 512 << 10;
 export interface Attempt {
   readonly attemptId: string;
   /** Nobody else knows the attempt ID. */
-  readonly ours: boolean;
+  readonly generatedId: boolean;
   readonly leaseMs: number | undefined;
   readonly waitMs: number | undefined;
   /** This client is stricter than the consumer's policy, or has to be. */
-  readonly closed: boolean;
+  readonly failClosed: boolean;
   /** Empty if there is none. */
   readonly traceId: string;
 }
@@ -31,23 +31,23 @@ export interface Attempt {
 export function attemptOf(options: ClaimOptions | undefined): Attempt {
   return {
     attemptId: options?.attemptId || crypto.randomUUID(),
-    ours: !options?.attemptId,
+    generatedId: !options?.attemptId,
     leaseMs: options?.leaseMs === 0 ? undefined : options?.leaseMs, // NaN is refused
     waitMs: options?.waitMs === 0 ? undefined : options?.waitMs,
-    closed: false,
+    failClosed: false,
     traceId: options?.traceId ?? "",
   };
 }
 
 /** As it was asked for: the caller may leave, and change it, while a sender still reads. */
-export function frozen(e: WarifuEvent): WarifuEvent {
+export function copyEvent(e: WarifuEvent): WarifuEvent {
   const { consumer, id } = e;
   const digests = (e.digests ?? []).map(({ scheme, value }) => ({ scheme, value: new Uint8Array(value) }));
   return e.time === undefined ? { consumer, id, digests } : { consumer, id, digests, time: new Date(e.time) };
 }
 
 /** A completion on its way; what is sent, and what will be stored of it. */
-export interface Draft {
+export interface PreparedCompletion {
   readonly message: wire.Completion;
   readonly stored: Stored;
   readonly bytes: number;
@@ -57,12 +57,12 @@ export interface Draft {
  * The completion for the wire. Bodies above every limit, and those the server found too
  * large, are left out; their digest lets a resend be recognised.
  */
-export async function draftOf(op: Op, c: Completion, omit = false): Promise<Draft | Failure> {
-  return checkCompletion(op, c) ?? (await encode(c, omit));
+export async function prepareCompletion(op: Op, c: Completion, omit = false): Promise<PreparedCompletion | Failure> {
+  return checkCompletion(op, c) ?? (await encodeCompletion(c, omit));
 }
 
 /** As `draftOf`, for a completion that is known to be well formed. */
-export async function encode(c: Completion, omit: boolean): Promise<Draft> {
+export async function encodeCompletion(c: Completion, omit: boolean): Promise<PreparedCompletion> {
   // A copy: the caller may change its own while a sender still reads.
   let body: Uint8Array<ArrayBuffer> = typeof c.body === "string" ? utf8(c.body) : new Uint8Array(c.body ?? []);
   const outcome = c.outcome ?? "SUCCEEDED";
@@ -76,8 +76,8 @@ export async function encode(c: Completion, omit: boolean): Promise<Draft> {
   }
   const stored: Stored = { outcome, body, contentType, metadata, omitted, completedAt: undefined };
   if (omitted !== "NONE") body = new Uint8Array();
-  let bytes = sizeOfTexts(contentType) + body.length;
-  for (const entry of Object.entries(metadata)) bytes += sizeOfTexts(...entry);
+  let bytes = estimateSize(contentType) + body.length;
+  for (const entry of Object.entries(metadata)) bytes += estimateSize(...entry);
   const message = {
     outcome: pb.Outcome[outcome],
     result: body,
@@ -90,15 +90,15 @@ export async function encode(c: Completion, omit: boolean): Promise<Draft> {
 }
 
 /** The server's refusal of a body above the consumer's limit, which only the server knows. */
-export function tooLarge(f: unknown, draft: Draft): boolean {
+export function isResultTooLarge(f: unknown, prepared: PreparedCompletion): boolean {
   if (!(f instanceof Failure) || f.kind !== "INVALID") return false;
-  return draft.stored.body.length > 0 && /(^|\.)result$/.test(f.field);
+  return prepared.stored.body.length > 0 && /(^|\.)result$/.test(f.field);
 }
 
-export function claimOf(
+export function claimRequest(
   e: WarifuEvent,
   a: Attempt,
-  record: Draft | undefined,
+  record: PreparedCompletion | undefined,
   worker: string,
 ): wire.ClaimRequest {
   return {
@@ -106,26 +106,26 @@ export function claimOf(
     eventId: e.id,
     attemptId: a.attemptId,
     digests: e.digests ?? [],
-    eventTime: e.time && instantOf(e.time.getTime()),
-    lease: a.leaseMs === undefined ? undefined : spanOf(a.leaseMs),
-    wait: a.waitMs === undefined ? undefined : spanOf(a.waitMs),
+    eventTime: e.time && timestampOf(e.time.getTime()),
+    lease: a.leaseMs === undefined ? undefined : durationOf(a.leaseMs),
+    wait: a.waitMs === undefined ? undefined : durationOf(a.waitMs),
     record: record?.message,
-    onUnavailable: a.closed ? pb.OnUnavailable.FAIL_CLOSED : pb.OnUnavailable.UNSPECIFIED,
+    onUnavailable: a.failClosed ? pb.OnUnavailable.FAIL_CLOSED : pb.OnUnavailable.UNSPECIFIED,
     historyWorker: worker,
     historyTraceId: a.traceId,
   };
 }
 
-export function sizeOfClaim(e: WarifuEvent, a: Attempt, record: Draft | undefined, worker: string): number {
-  let n = sizeOfTexts(e.consumer, e.id, a.attemptId, worker) + a.traceId.length + (record?.bytes ?? 0);
-  for (const d of e.digests ?? []) n += sizeOfTexts(d.scheme) + d.value.length;
+export function sizeOfClaim(e: WarifuEvent, a: Attempt, record: PreparedCompletion | undefined, worker: string): number {
+  let n = estimateSize(e.consumer, e.id, a.attemptId, worker) + a.traceId.length + (record?.bytes ?? 0);
+  for (const d of e.digests ?? []) n += estimateSize(d.scheme) + d.value.length;
   return n;
 }
 
 /** What a message with these texts takes, estimated from above. */
-export function sizeOfTexts(...texts: readonly string[]): number {
+export function estimateSize(...texts: readonly string[]): number {
   let n = itemBytes;
-  for (const text of texts) n += bytesOf(text);
+  for (const text of texts) n += utf8LengthBound(text);
   return n;
 }
 
@@ -133,8 +133,8 @@ export function sizeOfTexts(...texts: readonly string[]): number {
 // would fail all that travel with it. All others are the server's.
 
 export function checkClaim(e: WarifuEvent, a: Attempt): Failure | undefined {
-  const fault = checkNames("claim", e.consumer, e.id, a.attemptId);
-  if (fault !== undefined) return fault;
+  const failure = checkNames("claim", e.consumer, e.id, a.attemptId);
+  if (failure !== undefined) return failure;
   for (const d of e.digests ?? []) {
     const bad = checkText("claim", "digests.scheme", d.scheme);
     if (bad !== undefined) return bad;
@@ -166,8 +166,8 @@ export function checkMs(op: Op, field: string, ms: number | undefined): Failure 
 }
 
 function checkCompletion(op: Op, c: Completion): Failure | undefined {
-  const fault = checkText(op, "completion.content_type", c.contentType ?? "");
-  if (fault !== undefined) return fault;
+  const failure = checkText(op, "completion.content_type", c.contentType ?? "");
+  if (failure !== undefined) return failure;
   const { body } = c;
   if (typeof body === "string" && !wellFormed(body)) return invalid(op, "completion.result", "valid UTF-8");
   if (body !== undefined && typeof body !== "string" && !isBytes(body)) {

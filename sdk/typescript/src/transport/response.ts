@@ -7,17 +7,17 @@
 import { leaseClock } from "../runtime/clock.js";
 import type { Op } from "../api/error.js";
 import type { Claim, EventRecord, ProtectedGrant, State, Stored, WarifuEvent } from "../api/event.js";
-import { Failure, answered, distrust, type Try } from "./errors.js";
+import { Failure, notAppliedError, invalidResponse, type Try } from "./errors.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import type { Span } from "../encoding/time.js";
 import { msOf } from "../encoding/time.js";
-import { wordOf } from "../encoding/enum.js";
+import { enumName } from "../encoding/enum.js";
 
 /** The only one this client speaks. */
 const protocolVersion = 1;
 
-const unasked = "the result is for another event";
+const wrongEvent = "the result is for another event";
 
 interface Echo {
   readonly consumer: string;
@@ -28,39 +28,39 @@ interface Echo {
 function checkEcho(op: Op, reply: Echo, consumer: string, eventId: string): Failure | undefined {
   return (
     checkVersion(op, reply.protocolVersion) ??
-    (reply.consumer === consumer && reply.eventId === eventId ? undefined : distrust(op, unasked))
+    (reply.consumer === consumer && reply.eventId === eventId ? undefined : invalidResponse(op, wrongEvent))
   );
 }
 
 /** Undefined where that kind of reply has none. */
 export function checkVersion(op: Op, version: number | undefined): Failure | undefined {
   if (version === undefined || version === protocolVersion) return undefined;
-  return distrust(op, `protocol version ${String(version)} instead of ${String(protocolVersion)}`);
+  return invalidResponse(op, `protocol version ${String(version)} instead of ${String(protocolVersion)}`);
 }
 
 /** What was asked. */
-export interface Asked {
+export interface SentClaim {
   readonly event: WarifuEvent;
   readonly attemptId: string;
   readonly recording: boolean;
 }
 
 /** What a newer server says, or what it leaves out. */
-function unknown(op: Op, what: string, n: number): Failure {
-  return distrust(op, `unknown ${what} ${n === 0 ? `${what.toUpperCase()}_UNSPECIFIED` : String(n)}`);
+function unknownEnum(op: Op, field: string, n: number): Failure {
+  return invalidResponse(op, `unknown ${field} ${n === 0 ? `${field.toUpperCase()}_UNSPECIFIED` : String(n)}`);
 }
 
-export function readClaim(asked: Asked, r: wire.ClaimResponse, sentAtMs: number): Try<Claim> {
-  const fault = checkEcho("claim", r, asked.event.consumer, asked.event.id);
-  if (fault !== undefined) return fault;
-  if (r.accepted === undefined) return distrust("claim", "accepted is missing");
+export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: number): Try<Claim> {
+  const failure = checkEcho("claim", r, sent.event.consumer, sent.event.id);
+  if (failure !== undefined) return failure;
+  if (r.accepted === undefined) return invalidResponse("claim", "accepted is missing");
   const { accepted } = r;
   const local = false;
   const expiresAt = dateOf(r.expiresAt);
   const retryAfterMs = Math.ceil(msOf(r.retryAfter));
   switch (r.decision) {
     case pb.Decision.GRANTED: {
-      const grant = readGrant(asked, r.grant, sentAtMs);
+      const grant = readGrant(sent, r.grant, sentAtMs);
       return grant instanceof Failure ? grant : { decision: "GRANTED", accepted, local, expiresAt, grant };
     }
     case pb.Decision.DUPLICATE: {
@@ -80,23 +80,23 @@ export function readClaim(asked: Asked, r: wire.ClaimResponse, sentAtMs: number)
       return { decision: "UNPROTECTED", accepted, local, expiresAt, grant: undefined };
     case pb.Decision.UNSPECIFIED:
     default:
-      return unknown("claim", "decision", r.decision);
+      return unknownEnum("claim", "decision", r.decision);
   }
 }
 
-function readGrant(asked: Asked, g: wire.Grant | undefined, sentAtMs: number): Try<ProtectedGrant> {
-  if (g === undefined || g.fence <= 0n) return distrust("claim", "the grant has no fence");
-  if (g.attemptId !== asked.attemptId) return distrust("claim", "the grant is for another attempt");
-  if (g.recorded !== asked.recording) return distrust("claim", "the grant does not match the claim");
+function readGrant(sent: SentClaim, g: wire.Grant | undefined, sentAtMs: number): Try<ProtectedGrant> {
+  if (g === undefined || g.fence <= 0n) return invalidResponse("claim", "the grant has no fence");
+  if (g.attemptId !== sent.attemptId) return invalidResponse("claim", "the grant is for another attempt");
+  if (g.recorded !== sent.recording) return invalidResponse("claim", "the grant does not match the claim");
   return {
     unprotected: false,
-    consumer: asked.event.consumer,
-    eventId: asked.event.id,
+    consumer: sent.event.consumer,
+    eventId: sent.event.id,
     attemptId: g.attemptId,
     fence: g.fence,
     attempt: g.attempt,
-    takeover: wordOf(pb.Takeover, g.takeover) ?? "NONE",
-    leaseUntilMs: g.recorded ? 0 : decidedAfter(g, sentAtMs) + msOf(g.leaseRemaining),
+    takeover: enumName(pb.Takeover, g.takeover) ?? "NONE",
+    leaseUntilMs: g.recorded ? 0 : earliestGrantTime(g, sentAtMs) + msOf(g.leaseRemaining),
     recorded: g.recorded,
   };
 }
@@ -105,14 +105,14 @@ function readGrant(asked: Asked, g: wire.Grant | undefined, sentAtMs: number): T
  * An instant before which the grant was not decided: when it was asked for, or as much
  * later as the server waited before it decided. More than has passed here is not believed.
  */
-function decidedAfter(g: wire.Grant, sentAtMs: number): number {
+function earliestGrantTime(g: wire.Grant, sentAtMs: number): number {
   return sentAtMs + Math.max(0, Math.min(msOf(g.waited), leaseClock() - sentAtMs));
 }
 
 function readStored(op: Op, r: wire.StoredResult | undefined): Try<Stored> {
-  const outcome = wordOf(pb.Outcome, r?.outcome ?? pb.Outcome.UNSPECIFIED);
+  const outcome = enumName(pb.Outcome, r?.outcome ?? pb.Outcome.UNSPECIFIED);
   if (r === undefined || outcome === undefined) {
-    return unknown(op, "outcome", r?.outcome ?? pb.Outcome.UNSPECIFIED);
+    return unknownEnum(op, "outcome", r?.outcome ?? pb.Outcome.UNSPECIFIED);
   }
   return {
     outcome,
@@ -121,74 +121,74 @@ function readStored(op: Op, r: wire.StoredResult | undefined): Try<Stored> {
     contentType: r.contentType,
     metadata: r.metadata,
     // A body that is missing for a reason which only a newer server knows is missing.
-    omitted: r.resultOmitted === pb.ResultOmitted.UNSPECIFIED ? "NONE" : (wordOf(pb.ResultOmitted, r.resultOmitted) ?? "UNREADABLE"),
+    omitted: r.resultOmitted === pb.ResultOmitted.UNSPECIFIED ? "NONE" : (enumName(pb.ResultOmitted, r.resultOmitted) ?? "UNREADABLE"),
     completedAt: dateOf(r.completedAt),
   };
 }
 
 export function stateOf(s: pb.State): State {
-  return wordOf(pb.State, s) ?? "UNKNOWN";
+  return enumName(pb.State, s) ?? "UNKNOWN";
 }
 
 function readStatus(op: Op, status: pb.Status, state: pb.State): Failure | undefined {
   if (status === pb.Status.OK) return undefined;
   if (status !== pb.Status.STALE && status !== pb.Status.RESULT_CONFLICT) {
-    return unknown(op, "status", status);
+    return unknownEnum(op, "status", status);
   }
-  const f = answered(op, status === pb.Status.STALE ? "STALE" : "RESULT_CONFLICT");
+  const f = notAppliedError(op, status === pb.Status.STALE ? "STALE" : "RESULT_CONFLICT");
   f.state = stateOf(state);
   return f;
 }
 
 /** What every grant is known by. */
-interface Named {
+interface EventRef {
   readonly consumer: string;
   readonly eventId: string;
 }
 
-export function readComplete(g: Named, r: wire.CompleteResponse): Failure | undefined {
-  const fault = checkEcho("complete", r, g.consumer, g.eventId);
-  if (fault !== undefined) return fault;
-  if (r.accepted === undefined) return distrust("complete", "accepted is missing");
+export function readComplete(g: EventRef, r: wire.CompleteResponse): Failure | undefined {
+  const failure = checkEcho("complete", r, g.consumer, g.eventId);
+  if (failure !== undefined) return failure;
+  if (r.accepted === undefined) return invalidResponse("complete", "accepted is missing");
   return readStatus("complete", r.status, r.state);
 }
 
 /** The grant with its new end. */
 export function readExtend(g: ProtectedGrant, r: wire.ExtendAnswer, sentAtMs: number): Try<ProtectedGrant> {
-  const fault = checkEcho("extend", r, g.consumer, g.eventId) ?? readStatus("extend", r.status, r.state);
-  if (fault !== undefined) return fault;
+  const failure = checkEcho("extend", r, g.consumer, g.eventId) ?? readStatus("extend", r.status, r.state);
+  if (failure !== undefined) return failure;
   return { ...g, leaseUntilMs: Math.max(g.leaseUntilMs, sentAtMs + msOf(r.leaseRemaining)) };
 }
 
-export function readRelease(g: Named, r: wire.ReleaseResponse): Failure | undefined {
+export function readRelease(g: EventRef, r: wire.ReleaseResponse): Failure | undefined {
   return checkEcho("release", r, g.consumer, g.eventId) ?? readStatus("release", r.status, r.state);
 }
 
 export function readLookup(consumer: string, eventId: string, r: wire.LookupResponse): Try<EventRecord> {
-  const k = r.record;
-  const fault = checkVersion("lookup", r.protocolVersion);
-  if (fault !== undefined) return fault;
-  if (k?.consumer !== consumer || k.eventId !== eventId) return distrust("lookup", unasked);
-  const state = wordOf(pb.State, k.state);
+  const record = r.record;
+  const failure = checkVersion("lookup", r.protocolVersion);
+  if (failure !== undefined) return failure;
+  if (record?.consumer !== consumer || record.eventId !== eventId) return invalidResponse("lookup", wrongEvent);
+  const state = enumName(pb.State, record.state);
   if (state === undefined) {
-    return k.state === pb.State.UNSPECIFIED ? distrust("lookup", "the state is missing") : unknown("lookup", "state", k.state);
+    return record.state === pb.State.UNSPECIFIED ? invalidResponse("lookup", "the state is missing") : unknownEnum("lookup", "state", record.state);
   }
-  const stored = state === "COMPLETED" ? readStored("lookup", k.result) : undefined;
+  const stored = state === "COMPLETED" ? readStored("lookup", record.result) : undefined;
   if (stored instanceof Failure) return stored;
   return {
     state,
-    attemptId: k.attemptId,
-    attempt: k.attempt,
-    fence: k.fence,
-    takeover: wordOf(pb.Takeover, k.takeover) ?? "NONE",
-    digestSchemes: k.digestSchemes,
-    claimedAt: dateOf(k.claimedAt),
-    grantedAt: dateOf(k.grantedAt),
-    leaseUntil: dateOf(k.leaseUntil),
-    expiresAt: dateOf(k.expiresAt),
-    eventTime: dateOf(k.eventTime),
+    attemptId: record.attemptId,
+    attempt: record.attempt,
+    fence: record.fence,
+    takeover: enumName(pb.Takeover, record.takeover) ?? "NONE",
+    digestSchemes: record.digestSchemes,
+    claimedAt: dateOf(record.claimedAt),
+    grantedAt: dateOf(record.grantedAt),
+    leaseUntil: dateOf(record.leaseUntil),
+    expiresAt: dateOf(record.expiresAt),
+    eventTime: dateOf(record.eventTime),
     stored,
-    hold: k.onLeaseLoss === pb.OnLeaseLoss.HOLD,
+    hold: record.onLeaseLoss === pb.OnLeaseLoss.HOLD,
   };
 }
 

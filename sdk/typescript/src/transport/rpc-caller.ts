@@ -24,4 +24,4 @@ export function headersOf(apiKey: string, { headers }: RPCOptions): Record<strin
 }
 
 /** How calls are made over a transport of Connect's. */
-export type OverConnect = (transport: Transport, apiKey: string) => Caller;
+export type ConnectAdapter = (transport: Transport, apiKey: string) => Caller;

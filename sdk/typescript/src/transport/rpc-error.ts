@@ -3,7 +3,7 @@
 import { messageOf } from "../encoding/text.js";
 
 /** The protocol's codes as words, in the order of Connect's numbers. */
-const words = [
+const codeNames = [
   "",
   "canceled",
   "unknown",
@@ -24,11 +24,11 @@ const words = [
 ] as const;
 
 /** The protocol's codes. */
-export type CodeWord = Exclude<(typeof words)[number], "">;
+export type CodeName = Exclude<(typeof codeNames)[number], "">;
 
 /** The text is a code. */
-export function isCode(text: unknown): text is CodeWord {
-  return text !== "" && words.some((word) => word === text);
+export function isCode(text: unknown): text is CodeName {
+  return text !== "" && codeNames.some((name) => name === text);
 }
 
 /** What came with an error beside its text. */
@@ -41,7 +41,7 @@ export interface Detail {
 export class RPCError extends Error {
   constructor(
     message: string,
-    readonly code: CodeWord,
+    readonly code: CodeName,
     readonly details: readonly Detail[] = [],
   ) {
     super(message);
@@ -49,50 +49,50 @@ export class RPCError extends Error {
 }
 
 /** The network failed: nothing was received, or not all of it. */
-export class LostError extends Error {
+export class NetworkError extends Error {
   constructor(cause: unknown) {
     super(messageOf(cause), { cause });
   }
 }
 
 /** An error as it is read. */
-export interface Fault {
+export interface ParsedError {
   /** Empty where the error says none: it is not the transport's. */
-  readonly code: CodeWord | "";
+  readonly code: CodeName | "";
   readonly message: string;
   readonly details: readonly Detail[];
   readonly cause: unknown;
   /** The network failed. */
-  readonly lost: boolean;
+  readonly network: boolean;
   /** Nothing was sent. */
   readonly unsent: boolean;
 }
 
 /** Reads an error of our own transport, one of Connect's, or any other. */
-export function faultOf(error: unknown): Fault {
-  const all = causes(error);
-  const lost = all.some((e) => e instanceof LostError || "syscall" in e);
-  const told = { lost, unsent: all.some(isUnsent) };
+export function parseError(error: unknown): ParsedError {
+  const chain = causes(error);
+  const network = chain.some((e) => e instanceof NetworkError || "syscall" in e);
+  const flags = { network, unsent: chain.some(isUnsent) };
   if (error instanceof RPCError) {
-    return { ...told, code: error.code, message: error.message, details: error.details, cause: error.cause };
+    return { ...flags, code: error.code, message: error.message, details: error.details, cause: error.cause };
   }
-  if (isConnects(error)) {
+  if (isConnectError(error)) {
     const details = error.details.filter(isDetail);
-    return { ...told, code: words[error.code] ?? "unknown", message: error.rawMessage, details, cause: error.cause };
+    return { ...flags, code: codeNames[error.code] ?? "unknown", message: error.rawMessage, details, cause: error.cause };
   }
   // "fetch failed" says nothing; the innermost cause does.
-  const message = (lost ? all.at(-1)?.message : undefined) ?? messageOf(error);
-  return { ...told, code: "", message, details: [], cause: error };
+  const message = (network ? chain.at(-1)?.message : undefined) ?? messageOf(error);
+  return { ...flags, code: "", message, details: [], cause: error };
 }
 
 /** A ConnectError, told by its shape as Connect does: a program may have more than one copy of it. */
-interface ConnectsError extends Error {
+interface ConnectErrorLike extends Error {
   readonly code: number;
   readonly rawMessage: string;
   readonly details: readonly unknown[];
 }
 
-function isConnects(error: unknown): error is ConnectsError {
+function isConnectError(error: unknown): error is ConnectErrorLike {
   return error instanceof Error && error.name === "ConnectError" && "rawMessage" in error && "details" in error;
 }
 
@@ -111,12 +111,12 @@ function causes(error: unknown): Error[] {
   const found: Error[] = [];
   for (let e = error; e instanceof Error && found.length < 8; ) {
     found.push(e);
-    e = e instanceof AggregateError ? worst(e.errors) : e.cause;
+    e = e instanceof AggregateError ? preferSent(e.errors) : e.cause;
   }
   return found;
 }
 
 /** Of a name with many addresses, all of which failed: one that may have been sent, if any was. */
-function worst(errors: readonly unknown[]): unknown {
+function preferSent(errors: readonly unknown[]): unknown {
   return errors.find((e) => !(e instanceof Error && isUnsent(e))) ?? errors[0];
 }

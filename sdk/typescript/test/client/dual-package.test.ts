@@ -2,7 +2,7 @@ import { expect, it, vi } from "vitest";
 import { isPermanent, isUnavailable } from "../../src/consumer/handler.js";
 import { RunState, attachRun } from "../../src/http/key-action.js";
 import { RejectError, RetryableError, WarifuError } from "../../src/index.js";
-import { settle, findMark } from "../../src/do/handler-error.js";
+import { scopeError, findMark } from "../../src/do/handler-error.js";
 import { grantFor } from "../http/memory.js";
 
 // A second copy, as in an application that both imports and requires the package.
@@ -24,12 +24,12 @@ it("recognizes the errors of another copy of the package", () => {
 });
 
 it("ignores a verdict that a nested call through another copy has used", () => {
-  expect(findMark(other.settle(other.retryable("busy"), true))).toBeUndefined();
+  expect(findMark(other.scopeError(other.retryable("busy"), true))).toBeUndefined();
 });
 
 it("lets handlers throw another copy's constant error again", () => {
   const busy = other.retryable("busy");
-  settle(busy, true);
+  scopeError(busy, true);
   expect(findMark(busy)).toBe(busy);
 });
 

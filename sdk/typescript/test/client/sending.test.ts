@@ -4,18 +4,18 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { Batcher } from "../../src/batch/batcher.js";
 import { Breaker } from "../../src/transport/breaker.js";
-import { Budget } from "../../src/retry/retry-budget.js";
+import { RetryBudget } from "../../src/retry/retry-budget.js";
 import { leaseClock } from "../../src/runtime/clock.js";
-import { Core } from "../../src/retry/call-runner.js";
+import { CallRunner } from "../../src/retry/call-runner.js";
 import type { ProtectedGrant } from "../../src/index.js";
 import { writeBatchClaimRequest } from "../../src/gen/warifu/v1/claim_wire.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { configOf } from "../../src/api/options.js";
-import { rpcOver } from "../../src/transport/rpc.js";
+import { connectRPC } from "../../src/transport/rpc.js";
 import { unbounded } from "../../src/runtime/call-scope.js";
 import { Writer } from "../../src/encoding/protobuf.js";
-import { attemptOf, claimOf, draftOf, sizeOfClaim } from "../../src/transport/request.js";
+import { attemptOf, claimRequest, prepareCompletion, sizeOfClaim } from "../../src/transport/request.js";
 import { Failure } from "../../src/transport/errors.js";
 import { ended, event, failing, like, refusal, Scene, settle, thrown, unavailable } from "./scene.js";
 
@@ -165,7 +165,7 @@ describe("batches", () => {
   test("the queue is bounded", async () => {
     const scene = new Scene();
     const config = configOf({ transport: scene.server.transport, batching: { senders: 1 } });
-    const core = new Core(config, rpcOver(scene.server.transport, ""), new Budget(2000), new Breaker());
+    const core = new CallRunner(config, connectRPC(scene.server.transport, ""), new RetryBudget(2000), new Breaker());
     const batcher = new Batcher<number, object, object>(core, { op: "complete", send: () => new Promise(() => undefined), read: (_, { reply }) => reply });
     void batcher.do(unbounded, 0, 1);
     await settle(); // it is sent, and never answered
@@ -179,12 +179,12 @@ describe("batches", () => {
     const digests = Array.from({ length: 8 }, (_, n) => ({ scheme: `s${n}`.padEnd(64, "ü"), value: new Uint8Array(64) }));
     const e = { consumer: "c".repeat(128), id, digests, time: new Date() };
     for (const contentType of ["t", "t".repeat(255), "é".repeat(5000)]) {
-      const draft = await draftOf("claim", { body: new Uint8Array(1000), contentType, metadata: { a: "🎉", é: "" } });
+      const draft = await prepareCompletion("claim", { body: new Uint8Array(1000), contentType, metadata: { a: "🎉", é: "" } });
       if (draft instanceof Failure) throw draft.error();
-      const attempt = { ...attemptOf({ leaseMs: 3_600_001, waitMs: 1001, traceId: "1".repeat(32) }), closed: true };
+      const attempt = { ...attemptOf({ leaseMs: 3_600_001, waitMs: 1001, traceId: "1".repeat(32) }), failClosed: true };
       const worker = "w".repeat(128);
       const w = new Writer();
-      writeBatchClaimRequest(w, { items: [claimOf(e, attempt, draft, worker)] });
+      writeBatchClaimRequest(w, { items: [claimRequest(e, attempt, draft, worker)] });
       const size = w.finish().length;
       expect(sizeOfClaim(e, attempt, draft, worker)).toBeGreaterThanOrEqual(size);
       expect(sizeOfClaim(e, attempt, draft, worker)).toBeLessThan(size + 6000);

@@ -8,7 +8,7 @@ import { BatchClaimRequestSchema, ClaimService, ReconcileItemSchema } from "../.
 import { methods, readReconcileItem, writeReconcileItem } from "../../src/gen/warifu/v1/claim_wire.js";
 import { ErrorInfoSchema } from "../../src/gen/warifu/v1/error_pb.js";
 import { readErrorInfo } from "../../src/gen/warifu/v1/error_wire.js";
-import { instantOf, msOf, spanOf } from "../../src/encoding/time.js";
+import { timestampOf, msOf, durationOf } from "../../src/encoding/time.js";
 import { Reader, Writer } from "../../src/encoding/protobuf.js";
 import fc from "../fast-check.js";
 import { soak } from "../soak.js";
@@ -233,12 +233,12 @@ test("durations and instants are what protobuf-es makes of them", () => {
   const nanos = fc.integer({ min: -999_999_999, max: 999_999_999 });
   fc.assert(
     fc.property(time, nanos, (ms, n) => {
-      expect(spanOf(ms)).toEqual(bare(durationFromMs(ms)));
-      expect(instantOf(ms)).toEqual(bare(timestampFromMs(ms)));
+      expect(durationOf(ms)).toEqual(bare(durationFromMs(ms)));
+      expect(timestampOf(ms)).toEqual(bare(timestampFromMs(ms)));
       const span = { seconds: BigInt(Math.trunc(ms / 1000)), nanos: n };
       expect(msOf(span)).toBe(durationMs(create(DurationSchema, span)));
     }),
     { numRuns: 10 * numRuns },
   );
-  expect(spanOf(1.6)).toEqual({ seconds: 0n, nanos: 2_000_000 }); // no part of a millisecond
+  expect(durationOf(1.6)).toEqual({ seconds: 0n, nanos: 2_000_000 }); // no part of a millisecond
 });

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 
 import { Breaker } from "../../src/transport/breaker.js";
-import type { BreakerState, Trip } from "../../src/transport/breaker.js";
+import type { BreakerState, RoundTrip } from "../../src/transport/breaker.js";
 import fc from "../fast-check.js";
 
 const s = 1000;
@@ -16,7 +16,7 @@ class Bench {
     () => this.now,
     () => this.draw,
   );
-  readonly probes: Trip[] = [];
+  readonly probes: RoundTrip[] = [];
 
   /** Something happens at a time, and the state is then. */
   at(ms: number, what: Event): BreakerState {
@@ -33,14 +33,14 @@ function fails(tookMs: number): Event {
   return (b) => {
     const { now } = b;
     b.now = now - tookMs;
-    const trip = b.breaker.always();
+    const trip = b.breaker.beginAlways();
     b.now = now;
-    trip.silent();
+    trip.failed();
   };
 }
 
 const answers: Event = (b) => {
-  b.breaker.always().answered();
+  b.breaker.beginAlways().responded();
 };
 
 /** A claim that comes in and goes as far as it is let. */
@@ -51,7 +51,7 @@ const claims: Event = (b) => {
 };
 
 const leaves: Event = (b) => {
-  b.probes.shift()?.left();
+  b.probes.shift()?.canceled();
 };
 
 function many(n: number, what: Event): Event {
@@ -142,7 +142,7 @@ it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between prob
     expect(b.breaker.admit(1)).toEqual({ refused: false, probe: true });
     const probe = b.breaker.begin(1);
     b.now += timeout;
-    probe.silent();
+    probe.failed();
     const failedAt = b.now;
     b.now = failedAt + probeFirst - least;
     expect(b.breaker.admit(1).refused, `after probe ${String(i)}`).toBe(true);
@@ -152,21 +152,21 @@ it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between prob
 
 it("other failures do not postpone the next probe", () => {
   const b = opened();
-  const probeAfter = (failure: string): Trip => {
+  const probeAfter = (failure: string): RoundTrip => {
     expect(b.breaker.admit(1), failure).toEqual({ refused: false, probe: true });
     return b.breaker.begin(1);
   };
   b.now += probeLast;
-  b.breaker.always().silent();
+  b.breaker.beginAlways().failed();
   const fast = probeAfter("a failed completion");
   b.now += probeFirst - 1; // the next probe is due after probeFirst
-  fast.silent();
+  fast.failed();
   b.now += 1;
   const older = probeAfter("a failure within the interval");
   b.now += probeLast;
-  probeAfter("a hanging probe").silent();
+  probeAfter("a hanging probe").failed();
   b.now += probeLast;
-  older.silent();
+  older.failed();
   probeAfter("the failure of an older probe");
 });
 
@@ -181,7 +181,7 @@ it("of what is queued when it opens one trip is sent for each probe, and only th
   expect([asks.refused, asks.limitMs]).toEqual([false, 0]);
   b.at(2 * s, many(2, fails(2 * s)));
   expect(b.breaker.begin(1).refused).toBe(true);
-  const probe = (limitMs: number): Trip => {
+  const probe = (limitMs: number): RoundTrip => {
     b.now += 2 * s;
     expect(b.breaker.admit(1)).toEqual({ refused: false, probe: true });
     const trip = b.breaker.begin(1);
@@ -190,30 +190,30 @@ it("of what is queued when it opens one trip is sent for each probe, and only th
     return trip;
   };
   const [first, second] = [probe(0), probe(probeTimeout)];
-  b.breaker.always().silent(); // a completion
+  b.breaker.beginAlways().failed(); // a completion
   const third = probe(probeTimeout);
-  first.left();
-  second.left();
-  third.silent();
+  first.canceled();
+  second.canceled();
+  third.failed();
   const late = probe(0);
-  b.breaker.always().answered();
+  b.breaker.beginAlways().responded();
   expect(b.breaker.begin(1).limitMs).toBe(0);
   b.now += 2 * s;
   many(2, fails(2 * s))(b);
   const again = probe(probeTimeout); // one of the last time is still out
-  late.left();
-  again.left();
+  late.canceled();
+  again.canceled();
   probe(0);
 });
 
 describe("what a trip that is over says of the other side", () => {
-  const ends = [["answered", false, true], ["silent", true, false], ["left", false, false]] as const;
+  const ends = [["responded", false, true], ["failed", true, false], ["canceled", false, false]] as const;
   const begins = {
-    claims: (b: Breaker): Trip => {
+    claims: (b: Breaker): RoundTrip => {
       b.admit(1);
       return b.begin(1);
     },
-    always: (b: Breaker): Trip => b.always(),
+    always: (b: Breaker): RoundTrip => b.beginAlways(),
   };
   const rows = ends.flatMap(([end, opens, closes]) =>
     Object.entries(begins).map(([kind, begin]) => ({ end, kind, begin, opens, closes })),
@@ -226,13 +226,13 @@ describe("what a trip that is over says of the other side", () => {
       b.now += s;
       trip[end]();
     }
-    expect([breaker.away, breaker.opened, breaker.state]).toEqual([opens, opens ? 1 : 0, opens ? "open" : "closed"]);
-    while (!breaker.away) b.at(b.now + s, fails(s));
+    expect([breaker.isOpen, breaker.opened, breaker.state]).toEqual([opens, opens ? 1 : 0, opens ? "open" : "closed"]);
+    while (!breaker.isOpen) b.at(b.now + s, fails(s));
     b.now += probeLast;
     const trip = begin(breaker);
     expect(trip.refused).toBe(false);
     trip[end]();
-    expect([breaker.away, breaker.opened]).toEqual([!closes, 1]);
+    expect([breaker.isOpen, breaker.opened]).toEqual([!closes, 1]);
   });
 });
 
@@ -256,7 +256,7 @@ it("while it is open neither gate lets claims through but for a probe, and refus
   b.now += probeLast;
   b.breaker.admit(1);
   expect(b.breaker.state).toBe("half_open"); // its trip has not begun
-  b.breaker.begin(1).left();
+  b.breaker.begin(1).canceled();
   expect([b.breaker.state, b.breaker.refused]).toEqual(["open", 7]);
 });
 
@@ -289,23 +289,23 @@ it("whatever happens, an answer closes, and trips while it is open are bounded b
       for (const { passed, what, took, draw } of steps) {
         b.now += passed;
         b.draw = draw;
-        const was = breaker.away;
+        const was = breaker.isOpen;
         if (what === 0) {
           answers(b);
-          if (breaker.away) throw new Error("open after an answer");
+          if (breaker.isOpen) throw new Error("open after an answer");
         } else if (what < 8) {
           fails(Math.min(took, b.now))(b);
         } else {
           const pass = breaker.admit(1);
-          if (breaker.away && !pass.refused) due = b.now + probeLast; // the next is let in by then
+          if (breaker.isOpen && !pass.refused) due = b.now + probeLast; // the next is let in by then
           if (pass.refused && b.now >= due) throw new Error("no probe is let in");
           const trip = breaker.begin(1);
           if (was && !trip.refused) trips++;
-          if (!trip.refused) trip.left();
+          if (!trip.refused) trip.canceled();
         }
-        if (breaker.away && !was) [since, trips, due] = [b.now, 0, b.now + probeFirst];
+        if (breaker.isOpen && !was) [since, trips, due] = [b.now, 0, b.now + probeFirst];
         const most = 4 + (b.now - since) / (probeLast / 2);
-        if (breaker.away && trips > most) throw new Error(`${String(trips)} trips, want at most ${String(most)}`);
+        if (breaker.isOpen && trips > most) throw new Error(`${String(trips)} trips, want at most ${String(most)}`);
       }
     }),
     { numRuns: 50 },
@@ -325,12 +325,12 @@ describe("by the real clock", () => {
     for (let i = 0; i < 2; i++) {
       const trip = breaker.begin(1);
       vi.advanceTimersByTime(s);
-      trip.silent();
+      trip.failed();
     }
     expect(breaker.admit().refused).toBe(true);
     vi.advanceTimersByTime(probeFirst);
     expect(breaker.admit()).toEqual({ refused: false, probe: true });
-    breaker.begin(1).answered();
+    breaker.begin(1).responded();
     expect(breaker.state).toBe("closed");
   });
 });

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 
 import type { Digest, Stored } from "../../src/api/event.js";
-import { keyOf } from "../../src/encoding/map-key.js";
-import { Recent, windowOf } from "../../src/fail-open/completed-cache.js";
+import { eventKey } from "../../src/encoding/map-key.js";
+import { CompletedCache, windowOf } from "../../src/fail-open/completed-cache.js";
 import type { Completed } from "../../src/fail-open/completed-cache.js";
 import fc from "../fast-check.js";
 
@@ -13,7 +13,7 @@ const least = 0.001;
 const strict = { windowMs: 400 * day, acceptNoCommonScheme: false };
 
 function key(i: number): string {
-  return keyOf("orders", `event-${String(i).padStart(6, "0")}`);
+  return eventKey("orders", `event-${String(i).padStart(6, "0")}`);
 }
 
 /** Digests of schemes and values by turns. */
@@ -33,15 +33,15 @@ function completed(left: string | number, windowMs = hour, more: Partial<Complet
   return { stored, attemptId: "", windowMs, ...more };
 }
 
-function setup(bytesMax = 1 << 20): { recent: Recent; now: { ms: number } } {
+function setup(bytesMax = 1 << 20): { recent: CompletedCache; now: { ms: number } } {
   const now = { ms: 1000 };
-  return { recent: new Recent(bytesMax, () => now.ms), now };
+  return { recent: new CompletedCache(bytesMax, () => now.ms), now };
 }
 
 /** What is found, and what it left. */
-function finds(recent: Recent, k: string, digests: readonly Digest[] = [], policy = strict): string {
+function finds(recent: CompletedCache, k: string, digests: readonly Digest[] = [], policy = strict): string {
   const f = recent.find(k, digests, policy);
-  expect(recent.knows(k, policy)).toBe(f.found !== "NONE");
+  expect(recent.has(k, policy)).toBe(f.found !== "NONE");
   return f.found === "SAME" ? `SAME ${new TextDecoder().decode(f.stored.body)}`.trim() : f.found;
 }
 
@@ -52,7 +52,7 @@ function cost(k: string, digests: readonly Digest[], c: Completed): number {
     const middle = (low + high) >> 1;
     const { recent } = setup(middle);
     recent.put(k, digests, c);
-    if (recent.knows(k, strict)) high = middle;
+    if (recent.has(k, strict)) high = middle;
     else low = middle + 1;
   }
   return low;
@@ -128,7 +128,7 @@ it("a completed key is what it was until its time is over, and may then be remem
   recent.put(k, seven, completed("third", 2 * hour));
   expect(finds(recent, k, seven)).toBe("SAME first");
   expect(finds(recent, k, eight)).toBe("OTHER");
-  expect(finds(recent, keyOf("other", "event-000007"), seven)).toBe("NONE");
+  expect(finds(recent, eventKey("other", "event-000007"), seven)).toBe("NONE");
   expect(finds(recent, key(8), seven)).toBe("NONE");
   now.ms += hour - least;
   expect(finds(recent, k, seven)).toBe("SAME first");
@@ -217,14 +217,14 @@ describe("the room", () => {
     const { recent } = setup(10 * each);
     for (let i = 0; i < 30; i++) {
       recent.put(key(i), [], completed("v"));
-      for (let n = 0; n < 10; n++) recent.knows(key(0), strict);
+      for (let n = 0; n < 10; n++) recent.has(key(0), strict);
     }
     for (let i = 0; i < 30; i++) expect(finds(recent, key(i))).toBe(i >= 20 ? "SAME v" : "NONE");
     recent.put(key(98), [], completed(10 * each));
     expect(finds(recent, key(98))).toBe("NONE");
     expect(finds(recent, key(20))).toBe("SAME v");
     recent.put(key(99), [], completed(7 * each));
-    expect([99, 27, 28].map((i) => recent.knows(key(i), strict))).toEqual([true, false, true]);
+    expect([99, 27, 28].map((i) => recent.has(key(i), strict))).toEqual([true, false, true]);
   });
 
   it("is none where there is none", () => {
@@ -239,7 +239,7 @@ describe("the room", () => {
     for (let i = 1; i < 100; i++) recent.put(key(i), [], completed("v", 60 * second));
     now.ms += hour; // the first too
     for (let i = 0; i < 100; i++) recent.put(key(1000 + i), [], completed("v"));
-    for (let i = 0; i < 100; i++) expect(recent.knows(key(1000 + i), strict)).toBe(true);
+    for (let i = 0; i < 100; i++) expect(recent.has(key(1000 + i), strict)).toBe(true);
   });
 
   it("counts texts, digests, metadata and bodies", () => {
@@ -277,7 +277,7 @@ it("a key is known exactly if it is not expired and all that came since fits bes
         const bytes = costs(size);
         if (!known(k) && bytes <= bytesMax) came.push({ key: k, expires: now.ms + lasts * second, bytes });
         recent.put(key(k), [], completed(size, lasts * second));
-        if (recent.knows(key(look), strict) !== known(look)) throw new Error(`event ${String(look)}: ${String(known(look))}`);
+        if (recent.has(key(look), strict) !== known(look)) throw new Error(`event ${String(look)}: ${String(known(look))}`);
       }
     }),
     { numRuns: 50 },
@@ -305,7 +305,7 @@ describe("bytes", () => {
     ["a short result", 1, 30, 36, 2000], ["a result", 1, 1024, 36, 2000], ["a map that just grew", 0, 0, 0, 4200],
   ])("are honest: %s", (_, digests, body, attempt, n) => {
     const before = heap();
-    const recent = new Recent(1 << 30);
+    const recent = new CompletedCache(1 << 30);
     let counted = 0;
     for (let i = 0; i < n; i++) {
       const given = Array.from({ length: digests }, (_, d) => ({
@@ -316,7 +316,7 @@ describe("bytes", () => {
       recent.put(key(i), given, c);
     }
     const grown = heap() - before;
-    expect(recent.knows(key(0), strict)).toBe(true);
+    expect(recent.has(key(0), strict)).toBe(true);
     expect(grown).toBeLessThan(counted * 1.05);
     expect(grown).toBeGreaterThan(counted * 0.5);
   });
@@ -329,7 +329,7 @@ describe("bytes", () => {
     now.ms += second;
     for (let i = 0; i < 50; i++) recent.put(key(1000 + i), [], completed(""));
     expect(heap() - before).toBeLessThan(2 << 20);
-    expect(recent.knows(key(1000), strict)).toBe(true);
+    expect(recent.has(key(1000), strict)).toBe(true);
   });
 
   it("a message does not stay in memory for what was cut from it", () => {
@@ -340,9 +340,9 @@ describe("bytes", () => {
       const cut = (n: number): string => message.slice(n, n + 40);
       const c = completed("", hour, { attemptId: cut(0) });
       const stored = { ...c.stored, contentType: cut(50), metadata: { [cut(100)]: cut(150) } };
-      recent.put(keyOf(cut(200), cut(250)), ds(cut(300), cut(350)), { ...c, stored });
+      recent.put(eventKey(cut(200), cut(250)), ds(cut(300), cut(350)), { ...c, stored });
     }
     expect(heap() - before).toBeLessThan(4 << 20);
-    expect(recent.knows("", strict)).toBe(false); // it lives until here
+    expect(recent.has("", strict)).toBe(false); // it lives until here
   });
 });

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 
-import { keyOf } from "../../src/encoding/map-key.js";
-import { Holding } from "../../src/fail-open/lease-table.js";
+import { eventKey } from "../../src/encoding/map-key.js";
+import { LeaseTable } from "../../src/fail-open/lease-table.js";
 import fc from "../fast-check.js";
 
 const minute = 60_000;
@@ -9,13 +9,13 @@ const hour = 60 * minute;
 const least = 0.001;
 const keysMax = 65_536;
 
-function setup(): { holding: Holding; now: { ms: number } } {
+function setup(): { holding: LeaseTable; now: { ms: number } } {
   const now = { ms: 1000 };
-  return { holding: new Holding(() => now.ms), now };
+  return { holding: new LeaseTable(() => now.ms), now };
 }
 
 function key(i: number): string {
-  return keyOf("orders", `event-${String(i)}`);
+  return eventKey("orders", `event-${String(i)}`);
 }
 
 it("no two events have one key", () => {
@@ -24,7 +24,7 @@ it("no two events have one key", () => {
     fc.property(texts, fc.nat(5), fc.nat(5), fc.constantFrom("", "/"), (parts, n, m, by) => {
       const cut = (i: number): readonly [string, string] => [parts.slice(0, i).join(by), parts.slice(i).join(by)];
       const [[c1, e1], [c2, e2]] = [cut(n), cut(m)];
-      expect(keyOf(c1, e1) === keyOf(c2, e2)).toBe(c1 === c2 && e1 === e2);
+      expect(eventKey(c1, e1) === eventKey(c2, e2)).toBe(c1 === c2 && e1 === e2);
     }),
   );
 });
@@ -34,16 +34,16 @@ it("a lease ends at its time", () => {
   const k = key(7);
   expect(holding.add(k, "a", now.ms + minute)).toBe(true);
   expect(holding.add(k, "b", now.ms + hour)).toBe(false);
-  expect(holding.held(k)).toEqual({ attemptId: "a", leftMs: minute });
-  expect(holding.held(keyOf("other", "event-7"))).toBeUndefined();
+  expect(holding.holder(k)).toEqual({ attemptId: "a", leftMs: minute });
+  expect(holding.holder(eventKey("other", "event-7"))).toBeUndefined();
   now.ms += minute - least;
-  expect(holding.held(k)?.leftMs).toBeCloseTo(least, 6);
+  expect(holding.holder(k)?.leftMs).toBeCloseTo(least, 6);
   expect(holding.add(k, "b", now.ms + hour), "it is lost before its end").toBe(false);
   now.ms += least;
-  expect(holding.held(k)).toBeUndefined();
+  expect(holding.holder(k)).toBeUndefined();
   expect(holding.add(k, "b", now.ms + hour), "it is kept after its end").toBe(true);
   holding.drop(k, "a");
-  expect(holding.held(k)).toEqual({ attemptId: "b", leftMs: hour });
+  expect(holding.holder(k)).toEqual({ attemptId: "b", leftMs: hour });
   expect(holding.untracked).toBe(0);
 });
 
@@ -52,13 +52,13 @@ it("without an end it is held until it is dropped", () => {
   const k = key(7);
   holding.add(k, "a", Infinity);
   now.ms += 1000 * hour;
-  expect(holding.held(k)).toEqual({ attemptId: "a", leftMs: Infinity });
+  expect(holding.holder(k)).toEqual({ attemptId: "a", leftMs: Infinity });
   expect(holding.add(k, "b", Infinity)).toBe(false);
   holding.drop(k, "b");
   holding.drop(key(8), "a");
-  expect(holding.held(k)?.attemptId).toBe("a");
+  expect(holding.holder(k)?.attemptId).toBe("a");
   holding.drop(k, "a");
-  expect(holding.held(k)).toBeUndefined();
+  expect(holding.holder(k)).toBeUndefined();
   holding.drop(k, "a");
   expect(holding.add(k, "b", Infinity)).toBe(true);
 });
@@ -68,10 +68,10 @@ it("its own attempt extends it", () => {
   holding.add(key(7), "a", now.ms + minute);
   now.ms += minute / 2;
   expect(holding.add(key(7), "a", now.ms + minute)).toBe(true);
-  expect(holding.held(key(7))?.leftMs).toBe(minute);
+  expect(holding.holder(key(7))?.leftMs).toBe(minute);
   holding.add(key(7), "a", Infinity);
   now.ms += hour;
-  expect(holding.held(key(7))?.attemptId).toBe("a");
+  expect(holding.holder(key(7))?.attemptId).toBe("a");
 });
 
 it("a full table tracks no more, counts what it does not, still knows its own, and finds room in what lapsed", () => {
@@ -81,15 +81,15 @@ it("a full table tracks no more, counts what it does not, still knows its own, a
   for (let i = 0; i < keysMax + 10; i++) if (holding.add(key(i), "a", until)) held++;
   expect([held, holding.untracked]).toEqual([keysMax, 10]);
   const refused = key(keysMax);
-  expect(holding.held(refused)).toBeUndefined();
-  expect(holding.held(key(1))).toEqual({ attemptId: "a", leftMs: minute });
+  expect(holding.holder(refused)).toBeUndefined();
+  expect(holding.holder(key(1))).toEqual({ attemptId: "a", leftMs: minute });
   expect(holding.add(key(1), "a", until + hour), "its own are not extended").toBe(true);
   holding.drop(key(2), "a");
   expect(holding.add(key(-1), "a", until), "what was dropped makes no room").toBe(true);
   now.ms = until;
   expect(holding.add(refused, "b", Infinity), "lapsed ones make no room").toBe(true);
-  expect(holding.held(refused)?.attemptId).toBe("b");
-  expect(holding.held(key(1))).toEqual({ attemptId: "a", leftMs: hour });
+  expect(holding.holder(refused)?.attemptId).toBe("b");
+  expect(holding.holder(key(1))).toEqual({ attemptId: "a", leftMs: hour });
   held = 2;
   for (let i = 0; i < keysMax; i++) if (holding.add(key(-5 - i), "c", Infinity)) held++;
   expect(held).toBe(keysMax);
@@ -131,7 +131,7 @@ it("whatever happens, one attempt at a time holds a key, until its end", () => {
           if (known?.attempt === attempt) model.delete(n);
         }
         const { attempt: by, until = 0 } = model.get(n) ?? {};
-        expect(holding.held(key(n))).toEqual(until > now.ms ? { attemptId: by, leftMs: until - now.ms } : undefined);
+        expect(holding.holder(key(n))).toEqual(until > now.ms ? { attemptId: by, leftMs: until - now.ms } : undefined);
       }
     }),
   );

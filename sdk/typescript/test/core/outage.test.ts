@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 
 import { Breaker } from "../../src/transport/breaker.js";
-import { Budget } from "../../src/retry/retry-budget.js";
-import type { Failing } from "../../src/retry/retry-budget.js";
+import { RetryBudget } from "../../src/retry/retry-budget.js";
+import type { FailedCall } from "../../src/retry/retry-budget.js";
 import { backoff, sleep } from "../../src/runtime/clock.js";
 
 const second = 1000;
@@ -10,7 +10,7 @@ const [tries, delayMinMs, delayMaxMs, timeoutMs] = [3, 50, 2000, 5000];
 
 /** Calls as a client makes them, one request for each, to a server that may be away. */
 class Outage {
-  readonly budget = new Budget(delayMaxMs);
+  readonly budget = new RetryBudget(delayMaxMs);
   readonly breaker = new Breaker();
   down = false;
   /** Claims that were asked for, first sends, those of completions among them, and resends, while it is away. */
@@ -40,24 +40,24 @@ class Outage {
     for (let n = 1; ; n++) {
       const gated = op === "claim" && !this.asks;
       if (gated && this.breaker.admit().refused) return false;
-      const trip = gated ? this.breaker.begin(1) : this.breaker.always();
+      const trip = gated ? this.breaker.begin(1) : this.breaker.beginAlways();
       if (trip.refused) return false;
       const { down } = this;
       if (down && n > 1) this.more++;
       else if (down) this.first++;
       if (down && n === 1 && op === "complete") this.completions++;
       if (!down) {
-        trip.answered();
-        this.budget.settle(1, []);
+        trip.responded();
+        this.budget.record(1, []);
         return true;
       }
       if (this.hangs) await sleep(trip.limitMs > 0 ? trip.limitMs : timeoutMs);
-      trip.silent();
+      trip.failed();
       const code = this.hangs ? "deadline_exceeded" : "unavailable";
-      const f: Failing = { op, code, retryAfterMs: 0, again: n < tries, spread: 0 };
-      this.budget.settle(0, [f]);
-      if (!f.again) return false;
-      await sleep(f.spread * backoff(delayMinMs, delayMaxMs, n - 1));
+      const f: FailedCall = { op, code, retryAfterMs: 0, retryable: n < tries, jitter: 0 };
+      this.budget.record(0, [f]);
+      if (!f.retryable) return false;
+      await sleep(f.jitter * backoff(delayMinMs, delayMaxMs, n - 1));
     }
   }
 }

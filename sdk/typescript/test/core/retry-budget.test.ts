@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 
-import { Budget } from "../../src/retry/retry-budget.js";
-import type { Failing } from "../../src/retry/retry-budget.js";
+import { RetryBudget } from "../../src/retry/retry-budget.js";
+import type { FailedCall } from "../../src/retry/retry-budget.js";
 import type { Op } from "../../src/api/error.js";
 import fc from "../fast-check.js";
 
@@ -11,22 +11,22 @@ const patient = 2000;
 const timeout = "deadline_exceeded";
 
 /** Failures of one kind that the budget is asked about. */
-function failures(n: number, op: Op, code = "unavailable", more: Partial<Failing> = {}): Failing[] {
-  return Array.from({ length: n }, () => ({ op, code, retryAfterMs: 0, again: true, spread: -1, ...more }));
+function failures(n: number, op: Op, code = "unavailable", more: Partial<FailedCall> = {}): FailedCall[] {
+  return Array.from({ length: n }, () => ({ op, code, retryAfterMs: 0, retryable: true, jitter: -1, ...more }));
 }
 
-function granted(failed: readonly Failing[]): number {
-  return failed.filter((f) => f.again).length;
+function granted(failed: readonly FailedCall[]): number {
+  return failed.filter((f) => f.retryable).length;
 }
 
-function setup(): { budget: Budget; now: { ms: number } } {
+function setup(): { budget: RetryBudget; now: { ms: number } } {
   const now = { ms: 5 };
-  return { budget: new Budget(patient, () => now.ms), now };
+  return { budget: new RetryBudget(patient, () => now.ms), now };
 }
 
 describe("the budget counts items", () => {
   // So many succeed, then time passes, then these fail, of whom so many are sent again.
-  const rows: readonly (readonly [string, number, number, readonly Failing[], number])[] = [
+  const rows: readonly (readonly [string, number, number, readonly FailedCall[], number])[] = [
     ["one request of many claims", 0, 0, failures(500, "claim"), 10],
     ["time-outs cost more", 0, 0, failures(500, "claim", timeout), 5],
     ["completions have a reserve", 0, 0, failures(500, "complete"), 15],
@@ -35,7 +35,7 @@ describe("the budget counts items", () => {
     ["releases have none", 0, 0, failures(500, "release"), 10],
     ["extensions have none", 0, 0, failures(500, "extend"), 10],
     ["what is not to be sent again costs nothing", 0, 0,
-      [...failures(20, "claim", "internal", { again: false }), ...failures(10, "claim")], 10],
+      [...failures(20, "claim", "internal", { retryable: false }), ...failures(10, "claim")], 10],
     ["who must wait longer than calls do costs nothing", 0, 0,
       [...failures(20, "claim", "unavailable", { retryAfterMs: patient + 1 }), ...failures(7, "claim")], 7],
     ["who must wait as long as calls do is sent again", 0, 0, failures(9, "claim", "unavailable", { retryAfterMs: patient }), 9],
@@ -47,9 +47,9 @@ describe("the budget counts items", () => {
   ];
   it.each(rows)("%s", (_, succeeded, idleMs, failed, want) => {
     const { budget, now } = setup();
-    budget.settle(succeeded, []);
+    budget.record(succeeded, []);
     now.ms += idleMs;
-    budget.settle(0, failed);
+    budget.record(0, failed);
     expect(granted(failed)).toBe(want);
   });
 });
@@ -58,7 +58,7 @@ it("spent tokens come back with successes; those of the reserve, slowly, with ti
   const { budget, now } = setup();
   const ask = (op: Op, n: number, succeeded = 0): number => {
     const failed = failures(n, op, "");
-    budget.settle(succeeded, failed);
+    budget.record(succeeded, failed);
     return granted(failed);
   };
   ask("complete", 500);
@@ -73,20 +73,20 @@ it("spent tokens come back with successes; those of the reserve, slowly, with ti
 
 it("those that failed together come back together", () => {
   const draws = [0.25, 0.75];
-  const budget = new Budget(patient, () => 0, () => draws.shift() ?? 0);
+  const budget = new RetryBudget(patient, () => 0, () => draws.shift() ?? 0);
   const [first, second] = [failures(20, "claim"), failures(3, "complete")];
-  budget.settle(0, first);
-  budget.settle(0, second);
-  expect(new Set(first.map((f) => f.spread))).toEqual(new Set([0.25]));
-  expect(new Set(second.map((f) => f.spread))).toEqual(new Set([0.75]));
+  budget.record(0, first);
+  budget.record(0, second);
+  expect(new Set(first.map((f) => f.jitter))).toEqual(new Set([0.25]));
+  expect(new Set(second.map((f) => f.jitter))).toEqual(new Set([0.75]));
 });
 
 it("alive changes whenever anything succeeds", () => {
   const { budget } = setup();
-  const seen = [budget.alive];
+  const seen = [budget.successes];
   for (const [succeeded, failed] of [[0, 5], [1, 0], [0, 0], [7, 7]] as const) {
-    budget.settle(succeeded, failures(failed, "claim"));
-    seen.push(budget.alive);
+    budget.record(succeeded, failures(failed, "claim"));
+    seen.push(budget.successes);
   }
   expect(seen.map((n, i) => i > 0 && n !== seen[i - 1])).toEqual([false, false, true, false, true]);
 });
@@ -112,7 +112,7 @@ it("never grants more than it had and earned, whatever happens", () => {
       for (const { passed, succeeded, failed, op, code } of steps) {
         now.ms += passed;
         const fs = failures(failed, op, code);
-        budget.settle(succeeded, fs);
+        budget.record(succeeded, fs);
         earned += succeeded / 10;
         const spent = granted(fs) * (code === timeout ? 2 : 1);
         all += spent;

@@ -10,7 +10,7 @@ import type { Transport } from "@connectrpc/connect";
 import { vi } from "vitest";
 import type { Client } from "../../src/client.js";
 import { createClient } from "../../src/client.js";
-import { over } from "../../src/transport/connect.js";
+import { connectCaller } from "../../src/transport/connect.js";
 import type { Digest, WarifuEvent } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import type { ItemError, Reason } from "../../src/gen/warifu/v1/error_pb.js";
@@ -60,7 +60,7 @@ export class Fake {
   private fence = 0n;
 
   get transport(): Transport {
-    useConnect(over); // first calls are not to wait for it, by a clock that stands still
+    useConnect(connectCaller); // first calls are not to wait for it, by a clock that stands still
     return createRouterTransport((router) => {
       router.service(pb.ClaimService, {
         claim: (r, { signal }) => this.serve("Claim", signal, () => this.claim(r)),

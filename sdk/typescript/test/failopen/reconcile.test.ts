@@ -3,9 +3,9 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { Breaker } from "../../src/transport/breaker.js";
-import { Budget } from "../../src/retry/retry-budget.js";
+import { RetryBudget } from "../../src/retry/retry-budget.js";
 import type { Client } from "../../src/client.js";
-import { Core } from "../../src/retry/call-runner.js";
+import { CallRunner } from "../../src/retry/call-runner.js";
 import type { Completion } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import type { ItemError } from "../../src/gen/warifu/v1/error_pb.js";
@@ -14,12 +14,12 @@ import type { Journal, JournalEntry } from "../../src/journal/journal.js";
 import { memoryJournal } from "../../src/journal/journal.js";
 import { configOf } from "../../src/api/options.js";
 import type { Policy } from "../../src/api/policy.js";
-import { Pass } from "../../src/fail-open/reconcile-round.js";
-import { Runs } from "../../src/journal/run-log.js";
-import { rpcOver } from "../../src/transport/rpc.js";
+import { ReconcilePass } from "../../src/fail-open/reconcile-round.js";
+import { RunLog } from "../../src/journal/run-log.js";
+import { connectRPC } from "../../src/transport/rpc.js";
 import type { Reconciled } from "../../src/api/settlement.js";
-import type { InHand } from "../../src/fail-open/unprotected-runs.js";
-import { Unprotected, grantOf, inHandOf } from "../../src/fail-open/unprotected-runs.js";
+import type { ActiveGrant } from "../../src/fail-open/unprotected-runs.js";
+import { UnprotectedRuns, grantOf, activeGrantOf } from "../../src/fail-open/unprotected-runs.js";
 import { Fake, event, failingOpen, fakeTime, itemError, pass, rpcError, settleAll, setup } from "./fake.js";
 import { MapJournal } from "./map.js";
 
@@ -255,17 +255,17 @@ test("runs that end late are not forgotten, by who reconciles nor by close", asy
 test("a pass that did not see the first run says nothing of the journal as a whole", async () => {
   const fake = new Fake();
   const config = configOf({ transport: fake.transport });
-  const core = new Core(config, rpcOver(fake.transport, ""), new Budget(1), new Breaker());
-  const unprotected = new Unprotected(new Runs(memoryJournal()));
-  const begin = (id: string): Promise<InHand> => unprotected.begin(inHandOf(event(id), `attempt-${id}`, policy), undefined);
-  const end = (h: InHand): void => { unprotected.runs.unknown(unprotected.take(grantOf(h))?.run ?? expect.fail()); };
+  const core = new CallRunner(config, connectRPC(fake.transport, ""), new RetryBudget(1), new Breaker());
+  const unprotected = new UnprotectedRuns(new RunLog(memoryJournal()));
+  const begin = (id: string): Promise<ActiveGrant> => unprotected.begin(activeGrantOf(event(id), `attempt-${id}`, policy), undefined);
+  const end = (h: ActiveGrant): void => { unprotected.runs.endUnknown(unprotected.take(grantOf(h))?.run ?? expect.fail()); };
   const [early, late] = [await begin("early"), await begin("late")];
   end(late);
-  const reconcile = new Pass(core, unprotected);
-  const steps = [await reconcile.round(core.life.signal)];
+  const reconcile = new ReconcilePass(core, unprotected);
+  const steps = [await reconcile.round(core.closing.signal)];
   end(early); // behind the back of this pass
-  for (let n = 0; n < 4; n++) steps.push(await reconcile.round(core.life.signal));
-  const did = steps.map((s) => `${s.more ? "more" : "end"}${s.settled ? ", settled" : ""}`);
+  for (let n = 0; n < 4; n++) steps.push(await reconcile.round(core.closing.signal));
+  const did = steps.map((s) => `${s.more ? "more" : "end"}${s.progressed ? ", settled" : ""}`);
   expect(did).toEqual(["more, settled", "more", "more, settled", "more", "end"]);
   expect(fake.runs.map((r) => r.eventId)).toEqual(["late", "early"]);
 });

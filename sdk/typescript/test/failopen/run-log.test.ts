@@ -6,9 +6,9 @@ import type { Completion, ReconcileItem } from "../../src/gen/warifu/v1/claim_wi
 import type { JournalEntry } from "../../src/journal/journal.js";
 import { journalError, memoryJournal } from "../../src/journal/journal.js";
 import type { Run } from "../../src/journal/run-log.js";
-import { Runs } from "../../src/journal/run-log.js";
-import { emptied } from "../../src/journal/entry.js";
-import { instantOf } from "../../src/encoding/time.js";
+import { RunLog } from "../../src/journal/run-log.js";
+import { withoutResult } from "../../src/journal/entry.js";
+import { timestampOf } from "../../src/encoding/time.js";
 import fc from "../fast-check.js";
 import { fakeTime, pass } from "./fake.js";
 import { MapJournal } from "./map.js";
@@ -22,18 +22,18 @@ function item(n: number): ReconcileItem {
     attemptId: `attempt-${String(n)}`,
     digests: [{ scheme: "sha256/order.v1", value: new Uint8Array([1, n]) }],
     evidence: Evidence.MAY_HAVE_RUN,
-    ranAt: instantOf(1000 * n + 1),
+    ranAt: timestampOf(1000 * n + 1),
   };
 }
 
 function completion(n: number, bytes: number): Completion {
   const outcome = n % 2 === 0 ? Outcome.SUCCEEDED : Outcome.REJECTED;
   const result = new Uint8Array(bytes).fill(n);
-  return { ...emptied({ outcome }), result, contentType: "text/plain", metadata: { n: String(n) } };
+  return { ...withoutResult({ outcome }), result, contentType: "text/plain", metadata: { n: String(n) } };
 }
 
 /** What is pending, in short. */
-function pending(runs: Runs, after = 0, most = Infinity): string[] {
+function pending(runs: RunLog, after = 0, most = Infinity): string[] {
   return runs.pending(after, most).map(({ item: { eventId, evidence, completion: c } }) => {
     const left = c === undefined ? "" : ` ${c.resultOmitted === ResultOmitted.UNSPECIFIED ? String(c.result.length) : "omitted"}`;
     return `${eventId} ${Evidence[evidence]}${left}`;
@@ -44,32 +44,32 @@ test.each([
   ["in memory", undefined],
   ["on a shelf", [] as JournalEntry[]],
 ])("what was begun is pending once it has ended, in the order of its begin, until it is settled: %s", async (_, shelf) => {
-  const runs = new Runs(shelf === undefined ? memoryJournal() : new MapJournal(shelf));
+  const runs = new RunLog(shelf === undefined ? memoryJournal() : new MapJournal(shelf));
   const all: Run[] = [];
   for (let n = 0; n < 5; n++) all.push(await runs.begin(item(n)));
   const [a, b, c, d, e] = all as [Run, Run, Run, Run, Run]; // as many as were begun
   expect(pending(runs)).toEqual([]);
-  await runs.ran(d, completion(3, 10));
-  runs.unknown(a);
-  await runs.voided(b);
-  await runs.ran(c, completion(2, 10));
+  await runs.complete(d, completion(3, 10));
+  runs.endUnknown(a);
+  await runs.discard(b);
+  await runs.complete(c, completion(2, 10));
   expect(pending(runs)).toEqual(["order-0 MAY_HAVE_RUN", "order-2 RAN 10", "order-3 RAN 10"]);
   expect(pending(runs, a.id, 1)).toEqual(["order-2 RAN 10"]);
   expect(runs.stats()).toMatchObject({ waiting: 3, open: 1, oldest: new Date(1), broken: false, refused: 0 });
   const two = runs.pending(0, 2);
-  await runs.settled(two);
-  await runs.settled(two); // again is no harm
+  await runs.remove(two);
+  await runs.remove(two); // again is no harm
   expect(pending(runs)).toEqual(["order-3 RAN 10"]);
-  for (const again of [runs.ran(d, completion(3, 1)), runs.voided(b)]) await expect(again).rejects.toThrow("already ended");
-  expect(() => { runs.unknown(a); }).toThrow("already ended");
-  await runs.voided(e);
-  await runs.settled(runs.pending(0, 9));
+  for (const again of [runs.complete(d, completion(3, 1)), runs.discard(b)]) await expect(again).rejects.toThrow("already ended");
+  expect(() => { runs.endUnknown(a); }).toThrow("already ended");
+  await runs.discard(e);
+  await runs.remove(runs.pending(0, 9));
   expect(runs.stats()).toMatchObject({ waiting: 0, open: 0, bytes: 0, oldest: undefined });
   const last = await runs.begin(item(9));
   await runs.close();
   await runs.close();
   const closed = { reason: "BROKEN", op: "journal" };
-  for (const late of [runs.begin(item(10)), runs.ran(last, completion(9, 1)), runs.voided(last), runs.settled([])]) {
+  for (const late of [runs.begin(item(10)), runs.complete(last, completion(9, 1)), runs.discard(last), runs.remove([])]) {
     await expect(late).rejects.toMatchObject(closed);
   }
   expect(() => runs.pending(0, 1)).toThrow("closed");
@@ -78,12 +78,12 @@ test.each([
 
 test("after a restart what was under way may have run, the rest is as it was, and no ID is used twice", async () => {
   const shelf: JournalEntry[] = [];
-  const first = new Runs(new MapJournal(shelf));
+  const first = new RunLog(new MapJournal(shelf));
   await first.begin(item(0));
-  await first.ran(await first.begin(item(1)), completion(1, 5000));
-  await first.voided(await first.begin(item(2)));
-  first.unknown(await first.begin(item(3)));
-  const second = new Runs(new MapJournal(shelf));
+  await first.complete(await first.begin(item(1)), completion(1, 5000));
+  await first.discard(await first.begin(item(2)));
+  first.endUnknown(await first.begin(item(3)));
+  const second = new RunLog(new MapJournal(shelf));
   expect(pending(second)).toEqual(["order-0 MAY_HAVE_RUN", "order-1 RAN 5000", "order-3 MAY_HAVE_RUN"]);
   const [, ran] = second.pending(0, 9);
   expect(ran?.item).toMatchObject({ ...item(1), evidence: Evidence.RAN, completion: completion(1, 5000) });
@@ -92,12 +92,12 @@ test("after a restart what was under way may have run, the rest is as it was, an
   expect(next.id).toBe(Math.max(...shelf.map((e) => e.id)));
   expect(new Set(shelf.map((e) => e.id)).size).toBe(4);
   const damaged = new MapJournal([{ id: 1, data: new Uint8Array([0xff, 0xff]) }]);
-  expect(() => new Runs(damaged)).toThrow(/DAMAGED.*move the journal aside/);
+  expect(() => new RunLog(damaged)).toThrow(/DAMAGED.*move the journal aside/);
 });
 
 test("the bound refuses runs before they begin; those that began end all the same", async () => {
   const shelf: JournalEntry[] = [];
-  const runs = new Runs(new MapJournal(shelf));
+  const runs = new RunLog(new MapJournal(shelf));
   const all: Run[] = [];
   let full: unknown;
   while (full === undefined) {
@@ -106,9 +106,9 @@ test("the bound refuses runs before they begin; those that began end all the sam
   expect(full).toMatchObject({ reason: "FULL" });
   expect(all.length).toBeGreaterThan(40);
   const [first, second] = all as [Run, Run]; // there are more
-  await runs.ran(first, completion(0, 20_000)); // no room for its body
-  await runs.ran(second, completion(1, 900));
-  for (const run of all.slice(2)) await runs.ran(run, completion(2, 1));
+  await runs.complete(first, completion(0, 20_000)); // no room for its body
+  await runs.complete(second, completion(1, 900));
+  for (const run of all.slice(2)) await runs.complete(run, completion(2, 1));
   const left = pending(runs);
   expect(left.slice(0, 3)).toEqual(["order-0 RAN omitted", "order-1 RAN 900", "order-2 RAN 1"]);
   const kept = runs.pending(0, 1)[0]?.item.completion;
@@ -117,8 +117,8 @@ test("the bound refuses runs before they begin; those that began end all the sam
   const { bytes, bytesMax, refused } = runs.stats();
   expect([bytes <= bytesMax, refused]).toEqual([true, 1]);
   expect(bytes).toBe(shelf.reduce((n, e) => n + 40 + e.data.length, 0));
-  await runs.ran(await runs.begin(item(99)), completion(2, 20_000)); // what was not needed is free
-  expect(pending(new Runs(new MapJournal(shelf)))).toEqual(pending(runs));
+  await runs.complete(await runs.begin(item(99)), completion(2, 20_000)); // what was not needed is free
+  expect(pending(new RunLog(new MapJournal(shelf)))).toEqual(pending(runs));
 });
 
 const many = Object.fromEntries(Array.from({ length: 17 }, (_, n) => [String(n), ""]));
@@ -132,10 +132,10 @@ test.each<[string, Partial<Completion>, boolean]>([
   ["largest", { result: new Uint8Array(512 << 10), contentType: "t".repeat(255), metadata: { k: big.slice(2) } }, true],
 ])("that a run ended is never lost for its size: %s", async (_, more, whole) => {
   const shelf: JournalEntry[] = [];
-  const runs = new Runs(new MapJournal(shelf, 1 << 20));
-  const done = { ...emptied({ outcome: Outcome.REJECTED }), ...more };
-  await runs.ran(await runs.begin(item(1)), done);
-  const kept = new Runs(new MapJournal(shelf)).pending(0, 1)[0]?.item.completion;
+  const runs = new RunLog(new MapJournal(shelf, 1 << 20));
+  const done = { ...withoutResult({ outcome: Outcome.REJECTED }), ...more };
+  await runs.complete(await runs.begin(item(1)), done);
+  const kept = new RunLog(new MapJournal(shelf)).pending(0, 1)[0]?.item.completion;
   const { result, ...rest } = done;
   if (whole) expect([kept, Buffer.compare(kept?.result ?? new Uint8Array(), result)]).toMatchObject([rest, 0]);
   const less = { outcome: Outcome.REJECTED, resultOmitted: ResultOmitted.TOO_LARGE, result: new Uint8Array() };
@@ -151,7 +151,7 @@ test.each<[string, Partial<ReconcileItem>]>([
   ["digests", { digests: Array.from({ length: 9 }, () => item(0).digests).flat() }],
   ["value", { digests: item(0).digests.map((d) => ({ ...d, value: new Uint8Array(65) })) }],
 ])("a run beyond the contract's limits is none: %s", async (_, more) => {
-  const runs = new Runs(memoryJournal());
+  const runs = new RunLog(memoryJournal());
   await expect(runs.begin({ ...item(1), ...more })).rejects.toMatchObject({ kind: "INVALID" });
   await runs.begin({ ...item(1), eventId: "é".repeat(256) });
   expect(runs.stats()).toMatchObject({ open: 1, refused: 0 });
@@ -165,21 +165,21 @@ describe("a journal that fails", () => {
   ])("%s: nothing is begun, and what is under way can be ended when it works again", async (_, fault, broken) => {
     const shelf: JournalEntry[] = [];
     const journal = new MapJournal(shelf);
-    const runs = new Runs(journal);
+    const runs = new RunLog(journal);
     const run = await runs.begin(item(0));
     const empty = await runs.begin(item(1));
     journal.fault = () => Promise.reject(fault);
-    await runs.voided(empty);
+    await runs.discard(empty);
     await expect(runs.begin(item(2))).rejects.toBe(fault);
-    await expect(runs.ran(run, completion(0, 10))).rejects.toBe(fault);
+    await expect(runs.complete(run, completion(0, 10))).rejects.toBe(fault);
     expect(pending(runs)).toEqual([]);
     expect(runs.stats()).toMatchObject({ open: 1, waiting: 0, refused: 1, broken });
     journal.fault = () => Promise.resolve();
-    await runs.ran(run, completion(0, 10));
+    await runs.complete(run, completion(0, 10));
     expect(runs.stats().broken).toBe(false);
     const done = runs.pending(0, 9);
     journal.fault = () => Promise.reject(fault);
-    await expect(runs.settled(done)).rejects.toBe(fault);
+    await expect(runs.remove(done)).rejects.toBe(fault);
     expect(pending(runs)).toEqual([]);
     journal.fault = () => Promise.resolve();
     await runs.close(); // what was not forgotten is now
@@ -189,7 +189,7 @@ describe("a journal that fails", () => {
   test("who does not wait for it does not run, and what came there is forgotten", async () => {
     const shelf: JournalEntry[] = [];
     const journal = new MapJournal(shelf);
-    const runs = new Runs(journal);
+    const runs = new RunLog(journal);
     let letGo = (): void => undefined;
     const slow = new Promise<void>((resolve) => { letGo = resolve; });
     journal.fault = () => slow;
@@ -201,23 +201,23 @@ describe("a journal that fails", () => {
     await expect(runs.begin(item(1), caller.signal)).rejects.toBe("left");
     letGo();
     await runs.begin(item(2));
-    expect(pending(new Runs(new MapJournal(shelf)))).toEqual(["order-2 MAY_HAVE_RUN"]);
+    expect(pending(new RunLog(new MapJournal(shelf)))).toEqual(["order-2 MAY_HAVE_RUN"]);
   });
 
   test("the end of a run waits 10 s for it", async () => {
     fakeTime();
     const journal = new MapJournal([]);
-    const runs = new Runs(journal);
+    const runs = new RunLog(journal);
     const run = await runs.begin(item(0));
     const other = await runs.begin(item(1));
     journal.fault = () => new Promise(() => undefined);
-    const ended = runs.ran(run, completion(0, 1)).then(() => "ran", String);
-    const voided = runs.voided(other).then(() => "voided", String);
+    const ended = runs.complete(run, completion(0, 1)).then(() => "ran", String);
+    const voided = runs.discard(other).then(() => "voided", String);
     await pass(9999);
     expect(runs.stats()).toMatchObject({ open: 1, waiting: 0 });
     await pass(1);
     expect(await Promise.all([ended, voided])).toEqual([expect.stringContaining("timed out"), "voided"]);
-    runs.unknown(run);
+    runs.endUnknown(run);
     expect(pending(runs)).toEqual(["order-0 MAY_HAVE_RUN"]);
   });
 });
@@ -238,7 +238,7 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
     fc.asyncProperty(ops, async (history) => {
       const shelf: JournalEntry[] = [];
       let journal = new MapJournal(shelf);
-      let runs = new Runs(journal);
+      let runs = new RunLog(journal);
       const all: Known[] = [];
       for (const [op, x] of history) {
         const open = all.filter((k) => k.run !== undefined);
@@ -255,10 +255,10 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
           for (const { item: settled } of runs.pending(0, x)) {
             Object.assign(all[Number(settled.eventId.slice(6))] ?? {}, { must: false });
           }
-          await runs.settled(runs.pending(0, x)).catch(() => undefined);
+          await runs.remove(runs.pending(0, x)).catch(() => undefined);
         } else if (op === "crash") {
           journal = new MapJournal(shelf);
-          runs = new Runs(journal);
+          runs = new RunLog(journal);
           const found = new Map(runs.pending(0, Infinity).map((r) => [r.item.eventId, r.item]));
           for (const k of all) {
             const entry = found.get(`order-${String(k.n)}`);
@@ -272,11 +272,11 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
           one.run = undefined;
           if (op === "ran") {
             one.mayRan = true;
-            await runs.ran(run, completion(one.n, 10 * x)).then(() => { one.ran = true; }, () => { one.run = run; });
+            await runs.complete(run, completion(one.n, 10 * x)).then(() => { one.ran = true; }, () => { one.run = run; });
           } else if (op === "void") {
             one.must = false;
-            await runs.voided(run);
-          } else runs.unknown(run);
+            await runs.discard(run);
+          } else runs.endUnknown(run);
         }
         const want = all.filter((k) => k.must && k.run === undefined).length;
         expect(runs.stats().waiting).toBe(want);

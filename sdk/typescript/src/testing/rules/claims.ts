@@ -5,12 +5,12 @@
  */
 
 import type { Digest, Takeover } from "../../api/event.js";
-import { joined, mismatch } from "./digests.js";
-import type { Entry, Found, Kept, Micros, Terms } from "./record.js";
-import { atCap, completed, expired, keep, lapsed, live, same } from "./record.js";
+import { mergeDigests, mismatch } from "./digests.js";
+import type { Entry, Found, StoredResult, Micros, Terms } from "./record.js";
+import { atCap, completed, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
 
 /** One valid claim. */
-export interface Asked {
+export interface ClaimInput {
   readonly attemptId: string;
   readonly digests: readonly Digest[];
   readonly eventTime: Micros | undefined;
@@ -22,7 +22,7 @@ export interface Asked {
   /** A duplicate extends what is remembered. */
   readonly sliding: boolean;
   /** The outcome of a one-shot claim. */
-  readonly record: Kept | undefined;
+  readonly record: StoredResult | undefined;
 }
 
 /** The answers; ATTEMPT_ENDED is an error on the wire. */
@@ -41,7 +41,7 @@ export type Answer =
   | {
       readonly decision: "DUPLICATE";
       readonly ownAttempt: boolean;
-      readonly result: Kept | undefined;
+      readonly result: StoredResult | undefined;
       readonly endedAt: Micros | undefined;
       readonly expiresAt: Micros;
     }
@@ -58,10 +58,10 @@ export interface Decided {
 }
 
 /** Answers a claim, and makes its write. */
-export function claim(found: Found, asked: Asked, now: Micros): Decided {
-  const step = decide(found, asked, now);
-  const entry = step.write === undefined ? found : keep(step.write, now);
-  const { answer } = step.write === undefined ? step : decide(entry, asked, now);
+export function claim(found: Found, input: ClaimInput, now: Micros): Decided {
+  const step = decide(found, input, now);
+  const entry = step.write === undefined ? found : extendExpiry(step.write, now);
+  const { answer } = step.write === undefined ? step : decide(entry, input, now);
   if (answer === undefined) throw new Error("a claim has no decision after its write");
   return { entry, answer };
 }
@@ -71,48 +71,48 @@ type Step =
   | { readonly answer: Answer; readonly write?: Entry | undefined }
   | { readonly answer?: undefined; readonly write: Entry };
 
-function decide(found: Found, asked: Asked, now: Micros): Step {
-  const own = found?.attemptId === asked.attemptId;
+function decide(found: Found, input: ClaimInput, now: Micros): Step {
+  const own = found?.attemptId === input.attemptId;
   if (found === undefined || found.state === "FORGOTTEN" || (expired(found, now) && !own)) {
     if (own) return { answer: { decision: "ATTEMPT_ENDED" } }; // only a tombstone comes here with its own attempt
-    if (now >= asked.insertBefore) return { answer: { decision: "TOO_OLD" } };
-    return { write: fresh(asked, now, found === undefined ? 0n : found.fence + 1n) };
+    if (now >= input.insertBefore) return { answer: { decision: "TOO_OLD" } };
+    return { write: firstGrant(input, now, found === undefined ? 0n : found.fence + 1n) };
   }
-  if (mismatch(found.digests, asked.digests, asked.acceptNoCommonScheme)) return { answer: { decision: "MISMATCH" } };
+  if (mismatch(found.digests, input.digests, input.acceptNoCommonScheme)) return { answer: { decision: "MISMATCH" } };
   switch (found.state) {
     case "COMPLETED":
-      return replayed(found, asked, own, now);
+      return replayed(found, input, own, now);
     case "IN_DOUBT":
       return { answer: { decision: "IN_DOUBT" } };
     case "RELEASED":
-      return own ? { answer: { decision: "ATTEMPT_ENDED" } } : { write: takenOver(found, asked, now) };
+      return own ? { answer: { decision: "ATTEMPT_ENDED" } } : { write: takenOver(found, input, now) };
     case "IN_PROGRESS":
-      return inProgress(found, asked, own, now);
+      return inProgress(found, input, own, now);
   }
 }
 
-function inProgress(found: Entry, asked: Asked, own: boolean, now: Micros): Step {
+function inProgress(found: Entry, input: ClaimInput, own: boolean, now: Micros): Step {
   if (live(found, now)) {
     if (!own) return { answer: { decision: "IN_PROGRESS", left: found.leaseUntil - now, expiresAt: found.expiresAt } };
-    return asked.record === undefined ? { answer: granted(found, false, now) } : { write: shot(found, asked, now) };
+    return input.record === undefined ? { answer: granted(found, false, now) } : { write: completeIfRecording(found, input, now) };
   }
   if (found.terms.hold) return { answer: { decision: "IN_DOUBT" } };
-  if (own) return { write: renewed(found, asked, now) };
+  if (own) return { write: renewed(found, input, now) };
   if (atCap(found)) return { write: inDoubt(found, now) };
-  return { write: takenOver(found, asked, now) };
+  return { write: takenOver(found, input, now) };
 }
 
 /**
  * A one-shot claim that meets its own record had its reply lost: it is granted again. One
  * that brings another result than it recorded is told what is stored.
  */
-function replayed(found: Entry, asked: Asked, own: boolean, now: Micros): Step {
-  if (own && asked.record !== undefined && same(asked.record, found.result)) {
+function replayed(found: Entry, input: ClaimInput, own: boolean, now: Micros): Step {
+  if (own && input.record !== undefined && sameResult(input.record, found.result)) {
     return { answer: granted(found, true, now) };
   }
   const { result, endedAt, expiresAt } = found;
   const answer: Answer = { decision: "DUPLICATE", ownAttempt: own, result, endedAt, expiresAt };
-  return { answer, write: asked.sliding ? slid(found, now) : undefined };
+  return { answer, write: input.sliding ? slideExpiry(found, now) : undefined };
 }
 
 function granted(entry: Entry, recorded: boolean, now: Micros): Answer {
@@ -122,55 +122,55 @@ function granted(entry: Entry, recorded: boolean, now: Micros): Answer {
 }
 
 /** The first grant of a life. */
-function fresh(asked: Asked, now: Micros, floor: bigint): Entry {
+function firstGrant(input: ClaimInput, now: Micros, floor: bigint): Entry {
   const entry: Entry = {
     state: "IN_PROGRESS",
     takeover: "NONE",
     attempt: 1,
-    attemptId: asked.attemptId,
+    attemptId: input.attemptId,
     fence: larger(BigInt(now), floor),
-    digests: asked.digests,
-    eventTime: asked.eventTime,
+    digests: input.digests,
+    eventTime: input.eventTime,
     claimedAt: now,
     grantedAt: now,
-    leaseUntil: now + asked.lease,
-    holdUntil: now + Math.max(asked.terms.holdMax, asked.lease),
-    expiresAt: now + asked.terms.retention,
+    leaseUntil: now + input.lease,
+    holdUntil: now + Math.max(input.terms.holdMax, input.lease),
+    expiresAt: now + input.terms.retention,
     endedAt: undefined,
-    terms: asked.terms,
+    terms: input.terms,
     result: undefined,
   };
   // Before its one-shot outcome, so that both are kept for as long.
-  return shot(keep(entry, now), asked, now);
+  return completeIfRecording(extendExpiry(entry, now), input, now);
 }
 
 /** The next attempt of the same life: its terms, its first claim and its event time stay. */
-function takenOver(found: Entry, asked: Asked, now: Micros): Entry {
+function takenOver(found: Entry, input: ClaimInput, now: Micros): Entry {
   const entry: Entry = {
     ...found,
     state: "IN_PROGRESS",
     takeover: found.state === "RELEASED" ? "RELEASED" : "LEASE_LAPSED",
     attempt: found.attempt + 1,
-    attemptId: asked.attemptId,
+    attemptId: input.attemptId,
     fence: larger(BigInt(now), found.fence + 1n),
-    digests: joined(found.digests, asked.digests),
+    digests: mergeDigests(found.digests, input.digests),
     grantedAt: now,
-    leaseUntil: now + asked.lease,
-    holdUntil: now + Math.max(found.terms.holdMax, asked.lease),
+    leaseUntil: now + input.lease,
+    holdUntil: now + Math.max(found.terms.holdMax, input.lease),
     endedAt: undefined,
   };
-  return shot(entry, asked, now);
+  return completeIfRecording(entry, input, now);
 }
 
 /** The same grant again, after its own lapsed lease. */
-function renewed(found: Entry, asked: Asked, now: Micros): Entry {
-  const holdUntil = now + Math.max(found.terms.holdMax, asked.lease);
-  return shot({ ...found, leaseUntil: now + asked.lease, holdUntil }, asked, now);
+function renewed(found: Entry, input: ClaimInput, now: Micros): Entry {
+  const holdUntil = now + Math.max(found.terms.holdMax, input.lease);
+  return completeIfRecording({ ...found, leaseUntil: now + input.lease, holdUntil }, input, now);
 }
 
 /** What a one-shot claim leaves of what it was just granted. */
-function shot(entry: Entry, asked: Asked, now: Micros): Entry {
-  return asked.record === undefined ? entry : completed(entry, asked.record, now);
+function completeIfRecording(entry: Entry, input: ClaimInput, now: Micros): Entry {
+  return input.record === undefined ? entry : completed(entry, input.record, now);
 }
 
 /** What the lease monitor writes, and who meets the attempt cap. */
@@ -180,11 +180,11 @@ export function inDoubt(found: Entry, now: Micros): Entry {
 }
 
 /** A duplicate's write: made when it is worth a sixteenth of the retention, and never of what is expired. */
-function slid(found: Entry, now: Micros): Entry | undefined {
-  const kept = found.terms.retention;
-  const step = Math.max(kept / 16, Math.min(1_000_000, kept / 2));
-  const worth = now < found.expiresAt && now + kept >= found.expiresAt + step;
-  return worth ? { ...found, expiresAt: now + kept } : undefined;
+function slideExpiry(found: Entry, now: Micros): Entry | undefined {
+  const retention = found.terms.retention;
+  const step = Math.max(retention / 16, Math.min(1_000_000, retention / 2));
+  const worthWriting = now < found.expiresAt && now + retention >= found.expiresAt + step;
+  return worthWriting ? { ...found, expiresAt: now + retention } : undefined;
 }
 
 function larger(a: bigint, b: bigint): bigint {

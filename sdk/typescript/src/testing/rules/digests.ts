@@ -21,7 +21,7 @@ export function mismatch(stored: readonly Digest[], given: readonly Digest[], ac
 }
 
 /** What is kept after a takeover: where a common scheme agreed, the schemes of both. */
-export function joined(stored: readonly Digest[], given: readonly Digest[]): readonly Digest[] {
+export function mergeDigests(stored: readonly Digest[], given: readonly Digest[]): readonly Digest[] {
   if (compare(stored, given) !== "AGREE") return stored;
   const added = given.filter((b) => !stored.some((a) => a.scheme === b.scheme));
   return [...stored, ...added].slice(0, digestsMax);

@@ -19,8 +19,8 @@ export function skewOf(window: Micros, retention: Micros): Micros {
 /** The instant from which an absent key with this event time is TOO_OLD. */
 export function insertBefore(history: History, eventTime: Micros | undefined, skew: Micros): Micros {
   if (eventTime === undefined) return never;
-  const made = eventTime - skew;
-  if (made <= 0) return 0;
-  const kept = history.raises.filter((raise) => made <= raise.at).map((raise) => raise.from);
-  return made + Math.min(history.retention, ...kept);
+  const earliest = eventTime - skew;
+  if (earliest <= 0) return 0;
+  const earlierRetentions = history.raises.filter((raise) => earliest <= raise.at).map((raise) => raise.from);
+  return earliest + Math.min(history.retention, ...earlierRetentions);
 }

@@ -1,15 +1,15 @@
 /** What becomes of runs that nobody had granted. */
 
-import type { Asked } from "./claims.js";
+import type { ClaimInput } from "./claims.js";
 import { claim } from "./claims.js";
 import { mismatch } from "./digests.js";
-import type { Entry, Found, Kept, Micros } from "./record.js";
+import type { Entry, Found, StoredResult, Micros } from "./record.js";
 import { expired } from "./record.js";
 import { transition } from "./transitions.js";
 
 /** One run. `claim.record` is what it left, where it is known to have run. */
 export interface Run {
-  readonly claim: Asked;
+  readonly claim: ClaimInput;
   readonly evidence: "RAN" | "MAY_HAVE_RUN";
 }
 
@@ -29,7 +29,7 @@ export interface Settled {
 }
 
 /** Whether a person has to look. */
-export function doubtful(settlement: Settlement): boolean {
+export function needsFinding(settlement: Settlement): boolean {
   return settlement !== "COMPLETED" && settlement !== "UNCHANGED" && settlement !== "RECORDED";
 }
 
@@ -38,24 +38,24 @@ export function reconcile(found: Found, run: Run, now: Micros): Settled {
   const own = found?.attemptId === run.claim.attemptId;
   if (own && found.state === "FORGOTTEN") return { entry: found, settlement: "UNCHANGED" };
   if (found === undefined || (!own && (found.state === "FORGOTTEN" || expired(found, now)))) {
-    return ofAbsent(found, run, now);
+    return reconcileAbsent(found, run, now);
   }
   const settled = (settlement: Settlement): Settled => ({ entry: found, settlement });
   const differs = mismatch(found.digests, run.claim.digests, run.claim.acceptNoCommonScheme);
-  if (own) return differs ? settled("CONFLICT") : ofOwn(found, run, now);
+  if (own) return differs ? settled("CONFLICT") : reconcileOwnAttempt(found, run, now);
   if (found.state !== "COMPLETED") return settled("MAY_RUN_TWICE");
   if (differs) return settled("CONFLICT");
   return settled(run.evidence === "RAN" ? "RAN_TWICE" : "MAY_RUN_TWICE");
 }
 
-function ofAbsent(found: Found, run: Run, now: Micros): Settled {
+function reconcileAbsent(found: Found, run: Run, now: Micros): Settled {
   if (run.evidence !== "RAN") return { entry: found, settlement: "UNKNOWN_RUN" };
   if (now >= run.claim.insertBefore) return { entry: found, settlement: "CANNOT_TELL" };
   return { entry: claim(found, run.claim, now).entry, settlement: "RECORDED" };
 }
 
 /** The store did grant this attempt, though its client never heard. */
-function ofOwn(found: Entry, run: Run, now: Micros): Settled {
+function reconcileOwnAttempt(found: Entry, run: Run, now: Micros): Settled {
   const result = run.claim.record;
   if (run.evidence !== "RAN" || result === undefined || found.state === "COMPLETED") {
     return { entry: found, settlement: "UNCHANGED" };
@@ -69,9 +69,9 @@ function ofOwn(found: Entry, run: Run, now: Micros): Settled {
 const unprotectedAt = "warifu.unprotected_at";
 
 /** What is stored of such a run: what it left, marked. */
-export function ranAlone(left: Kept, at: Micros): Kept {
+export function markUnprotected(result: StoredResult, at: Micros): StoredResult {
   const when = `${new Date(Math.floor(at / 1000)).toISOString().slice(0, 19)}Z`;
-  const others = left.metadata.filter(([name]) => name !== unprotectedAt);
+  const others = result.metadata.filter(([name]) => name !== unprotectedAt);
   const metadata = [...others, [unprotectedAt, when] as const];
-  return { ...left, metadata: metadata.sort(([a], [b]) => (a < b ? -1 : 1)) };
+  return { ...result, metadata: metadata.sort(([a], [b]) => (a < b ? -1 : 1)) };
 }

@@ -11,7 +11,7 @@ export type Micros = number;
 export const never: Micros = Infinity;
 
 /** What a stored result is. It is never changed once made. */
-export interface Kept {
+export interface StoredResult {
   readonly outcome: Outcome;
   readonly omitted: Omission;
   readonly contentType: string;
@@ -23,7 +23,7 @@ export interface Kept {
 }
 
 /** Whether two results are the same: outcome, content type, metadata and digest of the plain bytes. */
-export function same(a: Kept | undefined, b: Kept | undefined): boolean {
+export function sameResult(a: StoredResult | undefined, b: StoredResult | undefined): boolean {
   if (a === undefined || b === undefined) return a === b;
   return (
     a.outcome === b.outcome &&
@@ -48,10 +48,10 @@ export interface Terms {
 }
 
 /** The states that something is kept in. */
-export type KeptState = Exclude<State, "UNKNOWN" | "ABSENT">;
+export type StoredState = Exclude<State, "UNKNOWN" | "ABSENT">;
 
 export interface Entry {
-  readonly state: KeptState;
+  readonly state: StoredState;
   readonly takeover: Takeover;
   /** 1 for the first attempt of this life. */
   readonly attempt: number;
@@ -70,7 +70,7 @@ export interface Entry {
   readonly endedAt: Micros | undefined;
   readonly terms: Terms;
   /** With COMPLETED. */
-  readonly result: Kept | undefined;
+  readonly result: StoredResult | undefined;
 }
 
 /** What is stored of a key: undefined when nothing is. */
@@ -88,14 +88,14 @@ export function lapsed(entry: Entry, now: Micros): boolean {
 }
 
 /** The state as decisions see it: what lapsed under HOLD is in doubt before anybody has written so. */
-export function effective(found: Found, now: Micros): Exclude<State, "UNKNOWN"> {
+export function effectiveState(found: Found, now: Micros): Exclude<State, "UNKNOWN"> {
   if (found === undefined) return "ABSENT";
   return lapsed(found, now) && found.terms.hold ? "IN_DOUBT" : found.state;
 }
 
 /** What is in doubt never expires, written or not, and neither does a live lease. */
 function expirable(entry: Entry, now: Micros): boolean {
-  return effective(entry, now) !== "IN_DOUBT" && !live(entry, now);
+  return effectiveState(entry, now) !== "IN_DOUBT" && !live(entry, now);
 }
 
 /** Whether claims by other attempts see the record as absent. */
@@ -118,12 +118,12 @@ export function overdue(entry: Entry, now: Micros): boolean {
 }
 
 /** The one expiry rule, after every write: never less than a window after now and the lease. */
-export function keep(entry: Entry, now: Micros): Entry {
-  const least = Math.max(now, entry.leaseUntil) + entry.terms.window;
-  return least > entry.expiresAt ? { ...entry, expiresAt: least } : entry;
+export function extendExpiry(entry: Entry, now: Micros): Entry {
+  const earliest = Math.max(now, entry.leaseUntil) + entry.terms.window;
+  return earliest > entry.expiresAt ? { ...entry, expiresAt: earliest } : entry;
 }
 
 /** The entry completed with a result. */
-export function completed(entry: Entry, result: Kept, now: Micros): Entry {
+export function completed(entry: Entry, result: StoredResult, now: Micros): Entry {
   return { ...entry, state: "COMPLETED", result, endedAt: now };
 }

@@ -1,11 +1,11 @@
 /** What the owner of a grant does with it, guarded by attempt and fence; who is not the owner changes nothing. */
 
 import type { State } from "../../api/event.js";
-import type { Entry, Found, Kept, Micros } from "./record.js";
-import { completed, effective, keep, live, same } from "./record.js";
+import type { Entry, Found, StoredResult, Micros } from "./record.js";
+import { completed, effectiveState, extendExpiry, live, sameResult } from "./record.js";
 
 export type Transition = { readonly attemptId: string; readonly fence: bigint } & (
-  | { readonly kind: "COMPLETE"; readonly result: Kept }
+  | { readonly kind: "COMPLETE"; readonly result: StoredResult }
   | { readonly kind: "EXTEND"; readonly lease: Micros }
   | { readonly kind: "RELEASE" }
 );
@@ -23,16 +23,16 @@ export interface Reply {
 export function transition(found: Found, t: Transition, now: Micros): { readonly entry: Found; readonly reply: Reply } {
   const refused = (status: "STALE" | "RESULT_CONFLICT"): { entry: Found; reply: Reply } => ({
     entry: found,
-    reply: { status, state: effective(found, now), lease: 0, expiresAt: found?.expiresAt },
+    reply: { status, state: effectiveState(found, now), lease: 0, expiresAt: found?.expiresAt },
   });
   if (found?.attemptId !== t.attemptId || found.fence !== t.fence) return refused("STALE");
   if (t.kind === "COMPLETE" && found.state === "COMPLETED") {
-    return same(found.result, t.result) ? { entry: found, reply: ok(found, t, now) } : refused("RESULT_CONFLICT");
+    return sameResult(found.result, t.result) ? { entry: found, reply: ok(found, t, now) } : refused("RESULT_CONFLICT");
   }
   if (t.kind === "RELEASE" && found.state === "RELEASED") return { entry: found, reply: ok(found, t, now) };
   const next = changed(found, t, now);
   if (next === undefined) return refused("STALE");
-  const entry = keep(next, now);
+  const entry = extendExpiry(next, now);
   return { entry, reply: ok(entry, t, now) };
 }
 
@@ -52,5 +52,5 @@ function changed(found: Entry, t: Transition, now: Micros): Entry | undefined {
 
 function ok(entry: Entry, t: Transition, now: Micros): Reply {
   const lease = t.kind === "EXTEND" ? entry.leaseUntil - now : 0;
-  return { status: "OK", state: effective(entry, now), lease, expiresAt: entry.expiresAt };
+  return { status: "OK", state: effectiveState(entry, now), lease, expiresAt: entry.expiresAt };
 }
