@@ -1,15 +1,14 @@
 /**
- * One side of P10: callers that claim new events, each one after the other.
+ * The Node side of the SDK throughput benchmark. Each caller claims new events in a loop.
  *
  *     node claims.mjs warifu|redis ADDRESS API_KEY CALLERS WARM_MS WINDOW_MS
  *
- * It says "counting" when it begins to count and then, in one line of JSON, what came of
- * it. It finds `@warifu/client` in this package, which has to be built.
+ * It prints "counting" after the warm-up, and then the results as one line of JSON. Build this package first.
  */
 
 import process from "node:process";
 
-const keepMs = 48 * 3_600_000; // as long as Warifu remembers by default
+const keepMs = 48 * 3_600_000; // Warifu's default retention
 
 const sides = {
   async warifu(url, apiKey) {

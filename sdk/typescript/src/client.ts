@@ -1,4 +1,13 @@
-/** The client: all calls, and their life. */
+/**
+ * The public client. A call passes down through these folders:
+ *
+ * - `do/` runs the handler, renews its lease and stores its completion.
+ * - `claim/` routes each step of a claim to the server or the journal.
+ * - `failure-policy/` handles calls that get no decision, with `fail-open/` and `journal/`.
+ * - `retry/` resends failed calls within a budget.
+ * - `batch/` combines concurrent calls into one request.
+ * - `transport/` encodes and sends requests, and validates responses.
+ */
 
 import type { CallOptions, ClaimOptions, Doer, Handler } from "./api/call.js";
 import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, WarifuEvent } from "./api/event.js";
@@ -114,7 +123,7 @@ export class Client implements Doer, AsyncDisposable {
       if (claim.grant !== undefined) return runUnprotected(this.#doContext(scope, attempt.generatedId), scope, claim.grant, tracedHandler);
       return notAppliedError("do", "UNAVAILABLE");
     };
-    // Said by JavaScript's callers; a claim would wait for its lease to end.
+    // Check before claiming. Otherwise the unused grant would block the event until its lease expires.
     if (typeof handler !== "function") return Promise.reject(invalid("do", "handler", "a function").error());
     return this.#gate.call("do", options, (scope) => this.#runner.traced(scope, "do", event.consumer, claimAndRun));
   }
@@ -157,7 +166,7 @@ export class Client implements Doer, AsyncDisposable {
       extend: (g: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal) =>
         this.#closing === undefined
           ? this.#claims.extend({ ...unbounded, signal, deadline: g.leaseUntilMs }, g, leaseMs)
-          : Promise.resolve(notAppliedError("extend", "CLOSED")), // the lease ends by itself
+          : Promise.resolve(notAppliedError("extend", "CLOSED")), // the lease is left to expire
     };
     return new Lease(new LeaseRenewer(renewal, grant, options.leaseMs, options.signal), {
       complete: (g, completion) => this.complete(g, completion),
@@ -219,7 +228,7 @@ export class Client implements Doer, AsyncDisposable {
     return this.close();
   }
 
-  /** What `do` needs, which also has scopes of its own: all of it is its call's. */
+  /** Returns the operations that `do` needs. They have separate scopes, but all are traced under the span of `call`. */
   #doContext(call: Scope, ours: boolean): DoContext {
     const span = spanOf(call);
     return {

@@ -35,7 +35,7 @@ import type { Reply } from "./http/problem.js";
 
 export * from "./http/public-api.js";
 
-/** A request that has been looked at. */
+/** The state that the preParsing hook passes to the preHandler hook. */
 interface Inspected {
   readonly exchange: Exchange<FastifyRequest>;
   readonly found: Identified;
@@ -80,7 +80,7 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
   });
   done();
 };
-// The hooks are for the instance that registers the plugin, and not for one of its own.
+// Disables Fastify's encapsulation, so that the hooks apply to the instance that registers the plugin.
 Object.defineProperty(idempotency, Symbol.for("skip-override"), { value: true });
 
 async function inspect(
@@ -95,12 +95,12 @@ async function inspect(
   return { exchange, found };
 }
 
-/** What was set so far, by hooks and around Fastify. */
+/** Returns the headers set so far, through Fastify or on the raw response. */
 function headersOf(reply: FastifyReply): ReturnType<typeof fromNode> {
   return fromNode({ ...reply.raw.getHeaders(), ...reply.getHeaders() });
 }
 
-/** Answers in place of the handler. Headers that others set may be none that can be sent. */
+/** Responds instead of the handler. Sending can throw if earlier code set an invalid header. */
 function respond(reply: FastifyReply, r: Reply, fail: (error: Error) => void): void {
   try {
     sendReply(reply.raw, r);

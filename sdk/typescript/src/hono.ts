@@ -39,7 +39,7 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
   const settings = settingsOf(options, webStatusMax);
   return async (c, next) => {
     const { raw } = c.req;
-    const before = fromFetch(c.newResponse(null).headers); // what others have set already
+    const before = fromFetch(c.newResponse(null).headers); // headers from earlier middleware
     const exchange = new Exchange<Context<E>>(settings, viewOf(c), c, before);
     const found = await exchange.identify((max) => readBody(c, max), c);
     if (found.found === "REFUSED") {
@@ -67,13 +67,13 @@ export function idempotent<E extends Env = Env>(options: IdempotencyOptions<Cont
   };
 }
 
-/** Makes this the response, without what Hono would add of the one before. */
+/** Sets the response. Clearing it first stops Hono from merging in the previous response's headers. */
 function replace(c: Context, response: Response): void {
   c.res = undefined;
   c.res = response;
 }
 
-/** Over Node's server its own request tells what was sent, before URL and Headers changed it. */
+/** Prefers Node's raw request if there is one, because URL and Headers normalize the values that the client sent. */
 function viewOf<E extends Env>(c: Context<E>): RequestView {
   const env: unknown = c.env;
   const incoming = typeof env === "object" && env !== null && "incoming" in env ? env.incoming : undefined;

@@ -8,16 +8,12 @@ import { checkText } from "./transport/request.js";
 import { messageOf, textOf, utf8 } from "./encoding/text.js";
 import { findCause, reject, findMark } from "./do/handler-error.js";
 
-/** The content type of what is stored. */
 const jsonType = "application/json";
-/**
- * Marks, in the metadata, a completion whose result could not be written as JSON. Words of
- * the protocol between clients begin with "warifu-".
- */
+/** The metadata key that marks a result that could not be encoded as JSON. The SDKs' own keys start with "warifu-". */
 const unencodableKey = "warifu-unencodable";
 /** The metadata under which a rejection's name is stored. */
 const rejectionKey = "warifu-rejection";
-/** Bounds the kinds of one call, and a kind's name in bytes. */
+/** The maximum number of rejection types in one call, and the maximum length of a name in bytes. */
 const rejectionsMax = 64;
 const rejectionNameMax = 64;
 
@@ -119,11 +115,11 @@ export async function doJSON<T, E extends Error = never>(
   }
 }
 
-/** It comes after the effect: what a value's own `toJSON` throws must not cost the completion. */
+/** Never throws, because the effect has happened. An error from a codec or `toJSON` must not lose the completion. */
 function encodeValue(getValue: () => unknown): [completion: Completion, fault: string | undefined] {
   try {
     const value = getValue();
-    // Of undefined and functions it is undefined, whatever the types say.
+    // Despite its type, JSON.stringify returns undefined for undefined and for functions.
     const body = JSON.stringify(value, rejectNonFinite) as string | undefined;
     if (body === undefined) throw new TypeError(`cannot encode a value of type ${typeof value} as JSON`);
     return [{ contentType: jsonType, body: utf8(body) }, undefined];
@@ -133,20 +129,19 @@ function encodeValue(getValue: () => unknown): [completion: Completion, fault: s
   }
 }
 
-/** JSON would write null in its place, and duplicates would get that. */
+/** JSON would encode NaN and Infinity as null, and duplicates would receive that. */
 function rejectNonFinite(_: string, value: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`cannot encode ${String(value)} as JSON`);
   return value;
 }
 
-/** What is stored, read again. */
 function decodeResult<T, E extends Error>(result: Done, options: JSONOptions<T, E>): JSONResult<T, E> {
   const s = result.stored;
   if (s.outcome === "REJECTED") return { is: "REJECTED", rejection: rejectionOf(s, options.rejections ?? []), result };
   try {
     const value: unknown = parseBody(s);
     if (options.codec !== undefined) return { is: "VALUE", value: options.codec.decode(value), result };
-    // Whoever gives no decode says that it is a T.
+    // Without `decode`, the caller vouches for the type.
     return { is: "VALUE", value: options.decode === undefined ? (value as T) : options.decode(value), result };
   } catch (error) {
     return { is: "NO_RESULT", why: messageOf(error), result };
@@ -166,20 +161,20 @@ function rejectionOf<E extends Error>(s: Stored, rejections: readonly Rejection<
   try {
     return kind?.decode(parseBody(s));
   } catch {
-    return undefined; // it stays a plain rejection
+    return undefined; // report the rejection without a typed error
   }
 }
 
 /**
- * Turns a handler's error into the refusal it stands for. `reject` and `retryable` are the
- * handler's own words, and go before.
+ * Converts a handler's error to a rejection if it matches one of `rejections`. `reject` and `retryable` take
+ * precedence.
  */
 function toRejection<E extends Error>(rejections: readonly Rejection<E>[], error: unknown): unknown {
   if (findMark(error) !== undefined) return error;
   for (const kind of rejections) {
     const match = findCause(error, (e): e is E => !(e instanceof WarifuError) && kind.is(e));
     if (match === undefined) continue;
-    // It is final whether or not it can be written.
+    // The rejection is permanent even if the error cannot be encoded.
     const [{ body }] = encodeValue(() => kind.encode(match));
     return reject({ contentType: jsonType, ...(body !== undefined && { body }), metadata: { [rejectionKey]: kind.name } });
   }

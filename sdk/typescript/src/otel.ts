@@ -26,7 +26,7 @@ export interface TracingOptions {
   readonly tracerProvider?: TracerProvider;
 }
 
-/** Names this library to tracing backends. */
+/** The instrumentation scope that tracing backends show. */
 const scope = "@warifu/client";
 
 /**

@@ -27,7 +27,7 @@ export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, poin
 export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/fingerprint.js";
 export { githubWebhook, shopifyWebhook, standardWebhook, stripeWebhook, type WebhookPreset } from "./http/webhook-presets.js";
 
-/** Marks a delivery that was accepted with another body than its first attempt had. Later attempts will differ too. */
+/** Marks a delivery whose accepted body differed from the body of its first attempt. Later attempts may then differ too. */
 const metaBodyVaries = "http-body-varies";
 
 /** One webhook, or another message that is posted until it is accepted. */
@@ -93,7 +93,7 @@ export function createReceiver(options: ReceiverOptions): Receiver {
   if (typeof options.handle !== "function") errors.push("handle is required");
   let settings: RequestSettings<RequestView> | undefined;
   try {
-    settings = settingsOf({ ...options, key: options.id, principal: () => "" }, webStatusMax, "receiver"); // sender has its place
+    settings = settingsOf({ ...options, key: options.id, principal: () => "" }, webStatusMax, "receiver"); // `sender` replaces `principal`
   } catch (error) {
     if (!(error instanceof TypeError)) throw error;
     errors.unshift(error.message.replace(/^warifu: receiver: /, ""));
@@ -110,7 +110,7 @@ export function createReceiver(options: ReceiverOptions): Receiver {
   };
 }
 
-/** A delivery that was read, or why it was not. */
+/** A parsed delivery, or the response that rejects it. */
 type Read =
   | { readonly read: "DELIVERY"; readonly id: string; readonly sender: string; readonly body: Uint8Array; readonly content: Uint8Array }
   | { readonly read: "REFUSED"; readonly reply: Reply };
@@ -121,7 +121,6 @@ class DeliveryHandler {
     private readonly o: ReceiverOptions,
   ) {}
 
-  /** Takes one delivery. */
   async receive(view: RequestView, readBody: (max: number) => Promise<BodyRead>, client: AbortSignal): Promise<Reply> {
     if (view.method !== "POST") return { status: 405, headers: new Map([["Allow", ["POST"]]]), body: new Uint8Array() };
     const d = await this.read(view, await readBody(this.s.requestBytesMax));
@@ -140,7 +139,7 @@ class DeliveryHandler {
       const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.guarded.do(
         event,
         async (grant, signal) => {
-          client.removeEventListener("abort", onDisconnect); // the client's leaving ends nothing that has begun
+          client.removeEventListener("abort", onDisconnect); // a disconnect must not abort a running handler
           if (!run.begun && call.signal.aborted) throw retryable(new Error("the client disconnected"));
           run.begun = true;
           await this.o.handle({ id: d.id, sender: d.sender, request: view, body: d.body, grant }, signal);
@@ -151,7 +150,7 @@ class DeliveryHandler {
       return this.conclude(d.id, result, relaxed);
     } catch (error) {
       const { problem, afterMs } = problemForError(error);
-      // Whatever the handler's error says of other events.
+      // Once the handler has started, ignore the error's kind. It may come from a call for another event.
       const reported = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
       return this.denied(reported, d.id, afterMs, error);
     } finally {
@@ -164,11 +163,11 @@ class DeliveryHandler {
       return this.denied(problems.keyReused, id, 0, undefined);
     }
     if (result.accepted) return acceptedReply(id);
-    const { problem, afterMs } = "stored" in result ? problemForError(undefined) : problemForDecision(result); // nobody leaves a result unaccepted
+    const { problem, afterMs } = "stored" in result ? problemForError(undefined) : problemForDecision(result); // a stored result is always accepted
     return this.denied(problem, id, afterMs, undefined);
   }
 
-  /** Finds out which delivery it is. */
+  /** Authenticates the sender, and extracts the delivery's ID and content. */
   private async read(view: RequestView, body: BodyRead): Promise<Read> {
     const refused = (p: Problem, detail: string, id = ""): Read => ({ read: "REFUSED", reply: this.refuse(p, id, detail) });
     if (body.read !== "BODY") {
@@ -187,7 +186,7 @@ class DeliveryHandler {
     }
   }
 
-  /** Empty when nobody knows. */
+  /** Returns the sender's name, or "" if authentication fails. */
   private async sender(view: RequestView, body: Uint8Array): Promise<string> {
     let error: unknown;
     try {
@@ -211,7 +210,7 @@ class DeliveryHandler {
   }
 }
 
-/** Says the same to the first delivery and to each later one. */
+/** Returns the response to an accepted delivery and to its duplicates. */
 function acceptedReply(id: string): Reply {
   const headers: HeaderLines = new Map();
   set(headers, "Content-Type", "application/json");
@@ -223,12 +222,12 @@ function acceptedReply(id: string): Reply {
 export type Acceptance =
   /** The sender may stop. */
   | { readonly accepted: true; readonly proof: true }
-  /** The receiver's own word that it has not accepted. */
+  /** The receiver states that it has not accepted the delivery. */
   | { readonly accepted: false; readonly proof: true }
-  /** The response says nothing that can be relied on. */
+  /** The response proves neither acceptance nor rejection. */
   | { readonly accepted: false; readonly proof: false; readonly reason: string };
 
-/** Bounds what `checkAccepted` reads. */
+/** The largest body that `checkAccepted` reads. */
 const responseBytesMax = 64 << 10;
 
 /**

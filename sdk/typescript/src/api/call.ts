@@ -1,4 +1,4 @@
-/** What the calls of a client take beside the event. */
+/** The options and the handler that a client's calls accept. */
 
 import type { Completion, Grant, Result, WarifuEvent } from "./event.js";
 

@@ -1,4 +1,4 @@
-/** What to do with the message that brought an event. */
+/** Maps a decision or an error to an action on the broker message. */
 
 import { WarifuError } from "./error.js";
 import type { ErrorKind } from "./error.js";
@@ -21,13 +21,13 @@ export type Action =
   | { readonly kind: "KEEP" | "ACK" | "DEAD_LETTER" }
   | { readonly kind: "NACK" | "PARK"; readonly delayMs: number };
 
-/** The least delay where nobody said when to come again. */
+/** The minimum redelivery delay. */
 const nackMs = 1000;
-/** The least delay where somebody has to mend something first: a key, a consumer, a proxy, the server. */
+/** The minimum delay after an error that an operator must fix, such as a revoked key or a broken proxy. */
 const operatorFixMs = 60_000;
-/** The least delay of an event in doubt. */
+/** The minimum delay for an event in doubt. */
 const parkMs = 300_000;
-/** Bounds delays, whatever was asked: an owner may complete long before its lease ends. */
+/** Caps every delay, because the holder of a long lease may complete well before it expires. */
 const delayMaxMs = 900_000;
 
 type Rule = readonly [kind: Action["kind"], leastMs: number];
@@ -36,7 +36,7 @@ const nack: Rule = ["NACK", nackMs];
 const awaitFix: Rule = ["NACK", operatorFixMs];
 const deadLetter: Rule = ["DEAD_LETTER", 0];
 
-/** The errors that are not just nacked. */
+/** Kinds that are not listed here use `nack`. */
 const byKind: Partial<Record<ErrorKind, Rule>> = {
   INVALID: deadLetter,
   UNAUTHENTICATED: awaitFix,
@@ -77,7 +77,7 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
  */
 export function dispositionOf(error: unknown, spread = Math.random()): Action {
   const callError = findCause(error, (e) => e instanceof WarifuError);
-  // An event that was completed without its result is no dead letter: its redelivery is a DUPLICATE.
+  // RESULT_OMITTED means that the event was completed. Its redelivery is a DUPLICATE, so do not dead-letter it.
   if (callError === undefined || callError.reason === "RESULT_OMITTED") return action(nack, 0, spread);
   return action(byKind[callError.kind] ?? nack, callError.retryAfterMs, spread);
 }
@@ -88,7 +88,7 @@ function action([kind, minMs]: Rule, retryAfterMs: number, spread: number): Acti
   return { kind, delayMs: ms + (spread * ms) / 2 };
 }
 
-/** What is no decision, said by JavaScript's callers. */
+/** Handles an invalid decision from an untyped caller. The `never` parameter keeps the switch exhaustive. */
 function unknownDecision(_: never, spread: number): Action {
   return action(nack, 0, spread);
 }

@@ -1,4 +1,4 @@
-/** What is claimed, what is answered, and what is kept. */
+/** The public data types: events, grants, decisions and stored results. */
 
 /** A business event, as seen by one consumer. */
 export interface WarifuEvent {

@@ -1,4 +1,4 @@
-/** What a client is made with. */
+/** A client's options, their defaults and their validation. */
 
 import type { Transport } from "@connectrpc/connect";
 import { timerMaxMs } from "../runtime/clock.js";
@@ -128,16 +128,16 @@ export interface Config {
 }
 
 const triesMax = 10;
-const itemsMax = 500; // the contract's bound for one batch
+const itemsMax = 500; // the protocol's limit for one batch
 const sendersMax = 64;
 
-/** Fills in the defaults, and throws one TypeError that names all faults. */
+/** Fills in the defaults. Throws one TypeError that lists every invalid option. */
 export function configOf(o: ClientOptions): Config {
   const environment = o.transport === undefined;
   const delayMinMs = o.retry?.delayMinMs ?? 50;
   const config: Config = {
     url: o.url ?? (environment ? env("WARIFU_URL") : ""),
-    apiKey: (o.apiKey ?? (environment ? env("WARIFU_API_KEY") : "")).trim(), // files end in a newline
+    apiKey: (o.apiKey ?? (environment ? env("WARIFU_API_KEY") : "")).trim(), // a key file may end in a newline
     worker: o.worker ?? "",
     transport: o.transport,
     fetch: o.fetch,
@@ -188,30 +188,33 @@ function isWorker(name: unknown): boolean {
   return typeof name === "string" && wellFormed(name) && !name.includes("\0") && utf8(name).length <= 128;
 }
 
-/** Of credentials and queries fetch would make an error that looks like an outage. */
+/** Rejects credentials and queries, for which fetch would fail with an error that looks like an outage. */
 function isURL(text: string): boolean {
   return /^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(text) && URL.canParse(text);
 }
 
-/** A time that is given once, as far as timers go: above, they go off at once. */
+/** Applies the default timeout and caps it, because a timer with a longer delay fires immediately. */
 function timeoutOf(ms = 5000): number {
   return Math.min(ms, timerMaxMs);
 }
 
-/** A log that fails costs a line, and no completion: most is logged between an effect and its completion. */
+/**
+ * Ignores errors from the logger. Many messages are logged between an effect and its completion, which must not be
+ * lost.
+ */
 function safeLog(logger: Logger | undefined, level: keyof Logger): Logger["warn"] {
   return (message, fields) => {
     try {
       logger?.[level](message, fields);
     } catch {
-      // There is nowhere else to say it.
+      // There is nowhere else to report it.
     }
   };
 }
 
-/** Workers and browsers have no environment. */
+/** Reads an environment variable. Returns "" in workers and browsers. */
 function env(name: string): string {
-  // Nobody declares it for every platform; what is there is looked at before it is used.
+  // Not every platform declares `process`, so each level is optional.
   const { process } = globalThis as { process?: { env?: Record<string, string | undefined> } };
   return process?.env?.[name] ?? "";
 }

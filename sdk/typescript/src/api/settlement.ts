@@ -1,4 +1,4 @@
-/** What becomes of unprotected runs. */
+/** The results of reconciling unprotected runs. */
 
 import type { WarifuError } from "./error.js";
 import type { State } from "./event.js";
@@ -50,7 +50,6 @@ export interface NotSettled extends RunInfo {
   readonly error: WarifuError;
 }
 
-/** The word for a settlement that was received, which is not UNSPECIFIED. */
 export function settlementOf(s: pb.Settlement): Settled["settlement"] {
   return enumName(pb.Settlement, s) ?? "OTHER";
 }

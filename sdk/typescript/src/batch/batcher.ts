@@ -1,7 +1,6 @@
 /**
- * Lets calls that are made at the same time travel together. Nobody waits for company: a
- * free sender takes all that is queued, and while its request is under way the next one
- * fills. Senders are few, so that requests are full.
+ * Combines concurrent calls into one request. A sender never waits to fill a batch. It takes the queued calls, and the
+ * next batch accumulates while its request is in flight. A small number of senders keeps batches large.
  */
 
 import { onAbort } from "../runtime/abort.js";
@@ -15,40 +14,39 @@ import type { Scope } from "../runtime/call-scope.js";
 import { abortFailure } from "../runtime/call-scope.js";
 import { sendTraced, spanOf } from "../tracing/tracing.js";
 
-/** Bounds the calls of a kind that wait for a sender. */
+/** The maximum number of queued calls for one operation. */
 const queueMax = 1 << 16;
-/** Bounds what one request carries: the contract's 1 MiB, less what the estimates may be off. */
+/** The protocol's limit of 1 MiB per request, less a margin for errors in the size estimates. */
 const batchBytesMax = (1 << 20) - (32 << 10);
 
-/** An answer, and when the request was sent that it came with. */
+/** One item's response, and the time at which its request was sent. */
 export interface TimedResponse<R> {
   readonly reply: R;
   readonly sentAtMs: number;
 }
 
-/** One item on its way: queued by its caller, sent by a sender, and woken once. */
+/** One try of one item. `wake` is called exactly once, with its result. */
 interface Call<I, R> {
   readonly item: I;
   readonly bytes: number;
   readonly span: ReturnType<typeof spanOf>;
-  /** There will be no further try. */
   lastTry: boolean;
   state: "queued" | "sent" | "done" | "canceled";
   wake: (result: Try<TimedResponse<R>>) => void;
 }
 
-/** How one kind of call is sent. */
+/** The operation-specific parts of a batcher. */
 export interface BatchMethod<I, R, O> {
   readonly op: Op;
-  /** One request; it returns one reply, or failure, for each item, in order. */
+  /** Sends one request. Returns a response or a failure for each item, in order. */
   send(items: readonly I[], options: RPCOptions): Promise<readonly Try<R>[]>;
-  /** What an answer says. */
+  /** Validates and converts one item's response. */
   read(item: I, response: TimedResponse<R>): Try<O>;
-  /** Gets what was answered after its caller had left. */
+  /** Receives a response that arrived after its caller canceled. */
   orphan?(item: I, response: TimedResponse<R>): void;
 }
 
-/** The queue of one kind of call. */
+/** Queues and sends the calls of one operation. */
 export class Batcher<I, R extends object, O> {
   #queue: Call<I, R>[] = [];
   #senders = 0;
@@ -64,7 +62,7 @@ export class Batcher<I, R extends object, O> {
     this.#method = method;
   }
 
-  /** Sends the item, of about so many bytes, until it is answered or there is no point in going on. */
+  /** Sends an item, with retries. `bytes` is its estimated size. */
   do(scope: Scope, item: I, bytes: number): Promise<Try<O>> {
     if (bytes > batchBytesMax) {
       const f = notAppliedError(this.#method.op, "INVALID");
@@ -72,7 +70,7 @@ export class Batcher<I, R extends object, O> {
       f.limit = "1 MiB";
       return Promise.resolve(f);
     }
-    // The first try costs one promise, and those after it as many as they like.
+    // The first try is the hot path, so it uses a callback and allocates only one promise.
     return new Promise((resolve) => {
       const read = (result: Try<TimedResponse<R>>): Try<O> => (result instanceof Failure ? result : this.#method.read(item, result));
       this.#submit(scope, item, bytes, this.#runner.config.tries <= 1, (result) => {
@@ -82,7 +80,6 @@ export class Batcher<I, R extends object, O> {
     });
   }
 
-  /** All tries after the first. */
   #retry(scope: Scope, item: I, bytes: number, first: Failure): Promise<Try<TimedResponse<R>>> {
     const once = (lastTry: boolean): Promise<Try<TimedResponse<R>>> =>
       new Promise((resolve) => {
@@ -91,10 +88,7 @@ export class Batcher<I, R extends object, O> {
     return this.#runner.withRetries(scope, once, first);
   }
 
-  /**
-   * Queues the item and waits for its turn. A caller whose scope ends leaves at once; its
-   * failure says whether a sender had the call already.
-   */
+  /** Queues one try. If the scope ends first, `wake` immediately gets a failure that records whether the item was sent. */
   #submit(scope: Scope, item: I, bytes: number, lastTry: boolean, wake: Call<I, R>["wake"]): void {
     const { op } = this.#method;
     const { signal } = scope;
@@ -118,7 +112,7 @@ export class Batcher<I, R extends object, O> {
     this.#enqueue(call);
   }
 
-  /** Why a call is not even queued. */
+  /** Returns a failure if the breaker rejects the call or the queue is full. */
   #admit(): Failure | undefined {
     const { op } = this.#method;
     const refused = op === "claim" ? this.#runner.admit() : undefined;
@@ -135,10 +129,10 @@ export class Batcher<I, R extends object, O> {
     this.#runner.background(this.#runSender());
   }
 
-  /** One sender: it sends what waits, batch by batch, until nothing does. */
+  /** Sends batches until the queue is empty. */
   async #runSender(): Promise<void> {
     for (;;) {
-      // Who is about to call, those that were just answered among them, comes along.
+      // Yield two microtasks, so that callers that are about to run, including those just woken, can join this batch.
       await Promise.resolve();
       await Promise.resolve();
       const batch = this.#take();
@@ -148,7 +142,7 @@ export class Batcher<I, R extends object, O> {
     this.#senders--;
   }
 
-  /** Moves calls from the queue into a batch, as far as its bounds allow. */
+  /** Removes the next batch from the queue, within the limits on items and bytes. */
   #take(): Call<I, R>[] {
     const batch: Call<I, R>[] = [];
     let taken = 0;
@@ -157,7 +151,7 @@ export class Batcher<I, R extends object, O> {
       if (batch.length === this.#runner.config.itemsMax) break;
       if (batch.length > 0 && bytes + call.bytes > batchBytesMax) break;
       taken++;
-      if (call.state !== "queued") continue; // its caller left
+      if (call.state !== "queued") continue; // its caller canceled
       call.state = "sent";
       batch.push(call);
       bytes += call.bytes;
@@ -166,13 +160,13 @@ export class Batcher<I, R extends object, O> {
     return batch;
   }
 
-  /** Sends one batch and wakes its callers. It does not depend on the scope of any of them. */
+  /** Sends one batch and wakes its callers. No caller's signal or deadline can cancel the request. */
   async #sendBatch(batch: Call<I, R>[]): Promise<void> {
     const runner = this.#runner;
     const method = this.#method;
     const roundTrip = runner.roundTrip(method.op, batch.length);
     if (roundTrip.refused) {
-      for (const call of batch) this.#finish(call, breakerOpenError()); // it was queued before
+      for (const call of batch) this.#finish(call, breakerOpenError()); // queued before the breaker opened
       return;
     }
     const sentAtMs = leaseClock();
@@ -183,7 +177,7 @@ export class Batcher<I, R extends object, O> {
       result.retryable &&= batch[i]?.lastTry !== true;
       failed.push(result);
     });
-    // The store is silent where all items say so.
+    // The request counts as an outage only if every item reports one.
     const outage = failed.length === batch.length && failed.every((f) => f.isOutage);
     runner.endRoundTrip(roundTrip, outage ? failed[0] : undefined);
     runner.budget.record(batch.length - failed.length, failed);
@@ -192,7 +186,7 @@ export class Batcher<I, R extends object, O> {
     });
   }
 
-  /** One result for each call. */
+  /** Returns one result for each call. It never rejects. */
   async #send(batch: Call<I, R>[], timeoutMs: number, sentAtMs: number): Promise<Try<TimedResponse<R>>[]> {
     const { op } = this.#method;
     const items = batch.map((call) => call.item);

@@ -1,4 +1,7 @@
-/** Detects JetStream stalls. These errors cost no delivery, because a delivery outlives its session. */
+/**
+ * Detects JetStream stalls. The errors restart the session, which causes no redelivery because held messages stay
+ * valid.
+ */
 
 import type { Consumer } from "@nats-io/jetstream";
 import type { NatsConnection } from "@nats-io/transport-node";
@@ -19,7 +22,7 @@ export async function ping(connection: NatsConnection, stop?: AbortSignal): Prom
   throw new Error("the NATS server does not respond");
 }
 
-/** Tells a consumer at its MaxAckPending from an empty stream. */
+/** Distinguishes a consumer that has reached MaxAckPending from an empty stream. */
 export class AckLimitWatch {
   #checkAt = 0;
   #delivered = -1;

@@ -71,7 +71,7 @@ export class JetStreamSession implements Session {
     });
     if (empty) await this.ackLimit?.check(this.#pull);
     if (this.last === Infinity) return;
-    for (const message of newer) message.nak(); // only now, or the open pull request would receive them again
+    for (const message of newer) message.nak(); // after the pull, which would otherwise receive them again
     // A pull is also empty at MaxAckPending and during an outage.
     this.#ended = newer.length > 0 || (empty && (await this.#pull.info()).num_pending === 0);
   }

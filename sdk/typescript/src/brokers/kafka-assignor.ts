@@ -35,7 +35,7 @@ export function assign(
   return assignments;
 }
 
-/** Version 1, without user data or owned partitions. */
+/** Encodes a version 1 subscription, without user data or owned partitions. */
 export function encodeSubscription({ Writer }: Library, topic: string): Buffer {
   return Writer.create().appendInt16(1).appendInt32(1).appendString(topic, false).appendInt32(-1).appendInt32(0).buffer;
 }
@@ -47,7 +47,7 @@ export function decodeSubscription(library: Library, id: string, data: Buffer): 
   return { id, topics, owned: readPartitions(reader) };
 }
 
-/** Version 0, without user data. */
+/** Encodes a version 0 assignment, without user data. */
 export function encodeAssignment({ Writer }: Library, assignment: Assignment): Buffer {
   const writer = Writer.create().appendInt16(0).appendInt32(assignment.size);
   for (const [topic, partitions] of assignment) {

@@ -7,7 +7,7 @@ import type { KafkaRecord } from "./kafka-partition.js";
 
 /** The position of the record that a copy was made from. The Go adapter needs it to replay output. */
 const originHeader = "warifu-origin";
-/** By their number in a record batch. */
+/** The compression codecs, indexed by their number in a record batch. */
 const codecs = ["none", "gzip", "snappy", "lz4", "zstd"] as const;
 
 export function positionOf({ topic, partition, offset }: KafkaRecord): string {

@@ -38,7 +38,7 @@ export function needsRejoin(error: unknown): boolean {
 }
 
 export class GroupMember {
-  /** Has its own connections, because a broker answers nothing else on one with an open fetch. */
+  /** A separate client, because a broker answers no other request on a connection with an open fetch. */
   readonly #client: Base;
   readonly #requester: Requester;
   #coordinator: Broker | undefined;
@@ -93,7 +93,7 @@ export class GroupMember {
 
   async commit(offsets: readonly Commit[], name = this.options.topic): Promise<void> {
     const { group } = this.options;
-    const [id, generation] = [this.#id, this.#generation]; // a retry must not use a later assignment's
+    const [id, generation] = [this.#id, this.#generation]; // a retry must not use a later generation
     const partitions = offsets.map(({ index, offset, metadata = null }) => {
       return { partitionIndex: index, committedOffset: offset, committedLeaderEpoch: -1, committedMetadata: metadata };
     });

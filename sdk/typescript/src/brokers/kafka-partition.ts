@@ -25,7 +25,7 @@ export interface Delivered {
   readonly settle: () => void;
 }
 
-/** A partition with so much buffered is not fetched. */
+/** Fetching pauses for a partition whose buffer reaches this size. */
 const bufferBytesMax = 2 << 20;
 /** Approximates the memory of an empty record. */
 const recordOverhead = 256;

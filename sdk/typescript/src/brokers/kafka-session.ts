@@ -92,7 +92,7 @@ export class KafkaSession implements Session {
   /** Commits what has settled and leaves the group. */
   async close(): Promise<void> {
     try {
-      if (this.#replay) this.#ended.signal.throwIfAborted(); // its last acknowledgements are lost
+      if (this.#replay) this.#ended.signal.throwIfAborted(); // a failed replay session cannot commit
       await within(lastCommitTimeoutMs, () => this.#commit(this.#partitions));
     } catch (error) {
       if (this.#replay || !needsRejoin(error)) throw explain(error);
@@ -173,7 +173,7 @@ export class KafkaSession implements Session {
       const offsets = joining ? [] : [...(await this.#replayed()).values()];
       if (offsets.length > 0) await this.#member.commit(offsets, this.options.names.deadLetter);
     } catch (error) {
-      joining = needsRejoin(error); // otherwise best effort: a deployment that never replays needs no access to its group
+      joining = needsRejoin(error); // other errors are ignored: access to the replay group is optional
     }
     await sleep(joining ? 1000 : backupIntervalMs, this.#ended.signal);
   }

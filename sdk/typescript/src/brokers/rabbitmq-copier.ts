@@ -76,7 +76,7 @@ function send(channel: ConfirmChannel, queue: string, original: Message, extra: 
   // CC would route the copy to more queues. The count belongs to the source queue.
   const inherits = (name: string): boolean => name !== "CC" && name !== countHeader && !isCopyHeader(name) && !Object.hasOwn(extra, name);
   const options: Options.Publish = { ...properties, headers: extra, persistent: true, mandatory: true };
-  delete options.expiration; // so that the copy stays
+  delete options.expiration; // the copy must not expire
   delete options.userId; // it must match the publishing user
   const entries = properties.headers === undefined ? Buffer.alloc(0) : encodedEntries(properties.headers, inherits);
   const output = outputOf(channel);

@@ -13,12 +13,12 @@ import { DeniedError, failStart } from "./shared.js";
 const accessRefused = 403;
 const callTimeoutMs = 15_000;
 const idleCheckIntervalMs = 5000;
-/** Generous, because a new connection costs every held message a delivery. */
+/** The timeout is long, because a reconnect redelivers every held message. */
 const silenceMaxMs = 25_000;
 const closeTimeoutMs = 10_000;
 const ignore = (): undefined => undefined;
 
-/** Excludes another client's exclusive consumer, which has the same code. */
+/** Reports a permission error. A conflict with another client's exclusive consumer has the same code, and is excluded. */
 export function isDenied(error: unknown): error is Error {
   return hasCode(error, accessRefused) && !error.message.includes("exclusive use");
 }
@@ -27,7 +27,10 @@ export function isDenied(error: unknown): error is Error {
 interface Window {
   readonly tag: string;
   unacked: number;
-  /** Acknowledgements wait for this, which keeps a full window full. */
+  /**
+   * Set while the consumer is being replaced. Acknowledgements wait for it, so that the old consumer receives nothing
+   * more.
+   */
   renewal?: Promise<unknown>;
 }
 
@@ -115,7 +118,7 @@ export class RabbitSession implements Session {
     await old.renewal;
   }
 
-  /** Prefetches nothing, so a replay uses no delivery of the messages that it leaves. */
+  /** Gets one message without prefetching, so that a replay does not raise the delivery count of unread messages. */
   async #nextDeadLetter(): Promise<Delivery> {
     const message = this.#unread-- > 0 && (await this.#read(() => this.channel.get(this.#queue)).catch(failStart));
     if (message === false) throw new EndOfReplayError();

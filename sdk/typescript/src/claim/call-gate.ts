@@ -12,14 +12,14 @@ export class CallGate {
   #calls = 0;
   #onIdle: (() => void) | undefined;
 
-  /** Counts a call while it is under way, gives it a scope, and throws its failure. */
+  /** Runs `work` in a new scope, counts it as in flight, and turns its `Failure` into a thrown `WarifuError`. */
   call<T>(op: Op, options: CallOptions | undefined, work: (scope: Scope) => Promise<Try<T>>): Promise<T> {
     if (this.#closed) return Promise.reject(notAppliedError(op, "CLOSED").error());
     const failure = checkMs(op, "timeout", options?.timeoutMs);
     if (failure !== undefined) return Promise.reject(failure.error());
     const scope = scopeOf(options);
     this.#calls++;
-    // No async functions: each costs a promise more, for every claim.
+    // An async function would allocate one more promise for every claim.
     return promiseTry(work, scope).then(
       (result) => {
         this.#finish(scope);

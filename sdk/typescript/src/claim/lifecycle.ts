@@ -80,7 +80,10 @@ export class ClaimLifecycle {
     return f;
   }
 
-  /** A failed release is resent only if the attempt ID is ours: a caller may run a handler under its own ID again. */
+  /**
+   * Releases a grant that had no effect. A failed release is resent only if the client generated the attempt ID,
+   * because a caller that chose the ID may run a handler under it again.
+   */
   async releaseUnused(grant: Grant, span: ReturnType<typeof spanOf>, generatedId: boolean): Promise<Failure | undefined> {
     const f = await this.calls.releaseUnused(grant, (scope) => this.release(withSpan(span, scope), grant));
     if (generatedId && !grant.unprotected && f !== undefined && !isConclusive(f)) await this.#abandoned.resend(grant);

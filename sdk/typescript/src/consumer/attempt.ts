@@ -1,4 +1,4 @@
-/** Runs one attempt: its slot, its isolation and its timeout. */
+/** Runs one attempt at a message. It takes a handler slot, isolates a crash suspect and applies the timeout. */
 
 import { onAbort } from "../runtime/abort.js";
 import { after, deadline } from "../runtime/clock.js";
@@ -20,7 +20,7 @@ const abandonedMax = 1024;
 
 export class AttemptRunner implements Supervisor {
   outcomeUnknown = false;
-  /** The handler did not run, because of the job's suspicion. */
+  /** True if the handler did not run because the message is suspected of crashing the worker. */
   declined = false;
   #supervised = false;
   #leaveGate: (() => void) | undefined;
@@ -54,7 +54,8 @@ export class AttemptRunner implements Supervisor {
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
       let handling: Promise<Attempt> | undefined;
       const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
-      // A supervised call is bounded, and may still be storing a completion. A custom one can hang.
+      // After the drain times out, still wait for a built-in handler, which has a time limit and may be storing a
+      // completion. A custom handler could hang.
       return (await unlessAborted(wrapped, abandon.signal)) ?? (this.#supervised ? await handling : undefined);
     } finally {
       job.inHandler = false;
@@ -141,7 +142,7 @@ export class AttemptRunner implements Supervisor {
   }
 
   #admit(): boolean {
-    // A replay does not pass the message on to the workers.
+    // A replay dead-letters the message again, because parking it would crash the regular workers.
     if (this.job.from === "deadLetter" && this.suspicion === "crashedOften") this.job.suspicion = "crashedParked";
     this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
     return !this.declined;

@@ -1,4 +1,4 @@
-/** What a broker adapter implements. It contains no retry or deduplication policy. */
+/** The interfaces that a broker adapter implements. Adapters contain no retry or deduplication policy. */
 
 import { brand } from "../runtime/dual-package.js";
 
@@ -78,7 +78,10 @@ export interface Warning {
   readonly message: string;
 }
 
-/** A setting that can lose parked or dead-lettered copies. It is no `Warning`, because programs switch over those codes. */
+/**
+ * A setting that can lose parked or dead-lettered copies. It is separate from `Warning`, whose codes programs switch
+ * over.
+ */
 export interface CopyWarning {
   /** DEAD_LETTERS_EXPIRE or FEWER_REPLICAS. Later versions may add codes. */
   readonly code: string;

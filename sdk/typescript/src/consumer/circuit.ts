@@ -19,19 +19,19 @@ const slowProbe = 5;
 export interface Pause {
   readonly resumed: AbortController;
   readonly openedAt: number;
-  /** Between probes. */
+  /** The interval between probes. */
   intervalMs: number;
   cause: unknown;
 }
 
-/** What the circuit knows about one message. */
+/** One message's failure history. */
 export interface History {
-  /** The start of its first failed attempt; until then, when it could first run. */
+  /** The logical time at which its first failed attempt started. Before any failure, the time at which it became ready. */
   start: number;
   firstStreak?: number;
   /** The last streak that it failed in. */
   streak: number;
-  /** A later message succeeded between its failures, so it is no sign of an outage. */
+  /** True if a later message succeeded between its failures, which therefore do not indicate an outage. */
   atFault: boolean;
 }
 
@@ -46,9 +46,9 @@ export class Circuit {
   #clock = 0;
   /** The latest start of a successful attempt. */
   #healthyAt = 0;
-  /** Identifies the failures since the last success. */
+  /** The number of the current failure streak. Each success starts a new one. */
   #streak = 1;
-  /** The events that failed in this streak, and their first IDs, so that duplicates count once. */
+  /** The number of events that failed in this streak. `#first` has the first few IDs, so that duplicates count once. */
   #events = 0;
   #first: string[] = [];
 

@@ -1,19 +1,22 @@
-/** Shows whether an isolated run returned. The event's own lease cannot, because it also lapses after an error. */
+/**
+ * A crash marker is an extra claim that is held while an isolated handler runs. An expired marker proves a crash. The
+ * event's own lease cannot prove one, because it also expires after a handler error.
+ */
 
 import type { Client } from "../client.js";
 import type { WarifuEvent } from "../api/event.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
 
-/** Bounds a late completion, a marker or a change to an attempt count. */
+/** The time limit for a late completion, a marker call or an update of an attempt count. */
 export const bookkeepingTimeoutMs = 5000;
-/** Short, so that the marker has lapsed by the time its event has. */
+/** The marker's lease is short, so that it expires no later than the event's lease. */
 const leaseMs = 1000;
 
 export type MarkerClient = Partial<Pick<Client, "claim" | "release">>;
 
 export interface Marker {
-  /** The last isolated run left its marker behind. */
+  /** True if the previous isolated run never released its marker. */
   readonly crashed: boolean;
   /** Never rejects. */
   release(): Promise<void>;
@@ -32,7 +35,7 @@ export async function mark(client: MarkerClient, event: WarifuEvent, signal: Abo
   if (grant === undefined) return undefined;
   return {
     crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED",
-    // After a failure, the message is at worst moved one crash too early.
+    // If the release fails, the message is at worst parked or dead-lettered one crash too early.
     release: async () => client.release?.(grant, limit).catch(() => undefined),
   };
 }

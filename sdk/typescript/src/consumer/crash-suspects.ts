@@ -1,4 +1,4 @@
-/** Shares a suspicion between the deliveries of one event. */
+/** Shares the crash suspicion level between duplicate deliveries of one event. */
 
 import { settleTimeMs, stronger, type Suspicion } from "./crash.js";
 
@@ -39,7 +39,7 @@ export class Suspects {
     return suspicion;
   }
 
-  /** How long another crash could still undo the latest move. */
+  /** Returns how long to wait for the broker to store the latest parking or dead-lettering, which a crash could undo. */
   untilSettledMs(): number {
     return this.#movedAt + settleTimeMs - performance.now();
   }

@@ -18,7 +18,7 @@ export function stronger(a: Suspicion, b: Suspicion): Suspicion {
   return ascending.indexOf(a) > ascending.indexOf(b) ? a : b;
 }
 
-/** Most single crashes have another cause, so they delay other messages only briefly. */
+/** The isolation limit after one crash. It is short because the message is usually not the cause. */
 export const briefIsolationMs = 5000;
 export const fullIsolationMs = 30_000;
 /** Lets the broker store acknowledgements before a likely crash. */
@@ -33,14 +33,14 @@ export const earlyDeliveries = 10_000;
 
 export const crashed = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 
-/** Judges a delivery by its first grant. */
+/** Returns a delivery's suspicion level from its first grant. `quarantined` means that it was parked because of crashes. */
 export function suspectGrant({ takeover, attempt }: ProtectedGrant, quarantined: boolean): Suspicion {
   if (quarantined) return "crashedAgain";
   if (takeover !== "LEASE_LAPSED") return "unsuspected";
   return attempt > 2 ? "crashedAgain" : "crashedOnce";
 }
 
-/** Judges an inbox event by its unfinished attempts. Those include running duplicates unless the attempt is alone. */
+/** Returns an inbox event's suspicion level. Unless the attempt runs alone, `unfinished` includes running duplicates. */
 export function suspectCount(unfinished: number, quarantined: boolean, alone: boolean): Suspicion {
   if (unfinished === 0) return "unsuspected";
   if (alone && quarantined && unfinished > parkAtCrashes) return "crashedParked";

@@ -11,9 +11,13 @@ import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 export type Reason = "NO_ID" | "INVALID" | "MISMATCH" | "TOO_OLD" | "HANDLER_FAILED" | "IN_DOUBT" | "CRASHED" | "DELIVERY_LIMIT";
 
 /**
- * retry: after a handler failure. wait: another attempt holds the lease. pause: Warifu or the
- * inbox database cannot decide. stop: every message would fail in the same way.
- * isolate: try again while no other handler runs.
+ * The loop's next step for a message.
+ *
+ * - retry: the handler failed.
+ * - wait: another attempt holds the lease.
+ * - pause: Warifu or the inbox database cannot decide.
+ * - stop: every message would fail in the same way.
+ * - isolate: try again while no other handler runs.
  */
 export type Step =
   | { readonly action: "ack" | "wait" | "isolate" }
@@ -61,7 +65,10 @@ export function decideSuspect(suspicion: Suspicion): Step {
   return suspicion === "crashedOften" ? { action: "parking", reason: "CRASHED", cause: crashed } : { action: "isolate" };
 }
 
-/** Leaves one spare delivery, which a prefetched message can use up unseen. */
+/**
+ * Checks the delivery limit with one delivery to spare, because a prefetch can use one without the loop seeing the
+ * message.
+ */
 export function nearLimit({ count = 0, limit = 0 }: Delivery): boolean {
   return limit > 0 && count > 1 && count >= limit - 1;
 }

@@ -7,14 +7,14 @@ import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
 
-/** At most 1 KiB in UTF-8. */
+/** Keeps the error text within 1 KiB of UTF-8. */
 const headerCharactersMax = 340;
 
 type Headers = Record<string, string>;
 
 export async function deadLetter(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
   const headers = headersOf(job, reason, cause);
-  // This does not decode, so a replay cannot take the copy's ID for the original's.
+  // "lost" is deliberately not a valid identity, so a replay cannot mistake the copy's ID for the original's.
   if (cause instanceof IdentityLostError) headers[copyHeaders.identity] = "lost";
   if (!(await store(job, headers))) return false;
   job.loop.stats.deadLettered++;

@@ -36,8 +36,8 @@ export interface HandlerCall {
   /** Lets the loop resume fetching before a long handler has returned. */
   readonly granted: () => void;
   /**
-   * Marks a parked copy whose ID may differ from the original's. A parked event has a record,
-   * so a first grant shows that it does, and the effect must not run.
+   * Marks a parked copy whose ID may differ from the original's. A parked event always has a record. A first-attempt
+   * grant therefore proves that the ID differs, and the effect must not run.
    */
   readonly needsRecord?: boolean;
 }
@@ -90,7 +90,7 @@ export function isUnavailable(error: unknown): boolean {
   return hasMark(error, UnavailableError);
 }
 
-/** Starts at the causes, because `found` skips an error that `do` has thrown. */
+/** Starts at the causes, because `findCause` skips an error that `do` has thrown. */
 function hasMark(error: unknown, type: new () => Error): boolean {
   if (!(error instanceof Error)) return false;
   const others: unknown[] = error instanceof AggregateError ? error.errors : [];
@@ -124,7 +124,7 @@ export function withService(
         if (grant === undefined) throw retryable(crashed);
         const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, lease);
         try {
-          // Not retryable: after a release, a redelivery would pass as the second attempt.
+          // Do not mark this as retryable. After a release, a redelivery would be attempt 2 and would pass the check.
           if (lost) throw new IdentityLostError();
           const work = completing((active) => handler(message, grant, active));
           return await supervisor.supervise(lease, work, (completion) => completeLate(client, grant, completion));
@@ -196,7 +196,7 @@ export function withInbox<P extends ConnectionPool>(
         const result = await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal });
         return { outcome: result.decision };
       } finally {
-        await state.running?.catch(() => undefined); // the inbox leaves a hung handler behind, and the loop must count it
+        await state.running?.catch(() => undefined); // the inbox does not await a hung handler, but the loop must track it
       }
     };
     try {
@@ -216,7 +216,7 @@ export function withInbox<P extends ConnectionPool>(
       const supervisor = supervisorOf(call);
       if (!supervisor.mayHaveCrashed()) return attempt(call);
       const { counting } = supervisor;
-      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // or this duplicate would count as a crash
+      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // a running duplicate would count as a crash
       counting.add(call.event.id);
       return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
     },
@@ -226,7 +226,7 @@ export function withInbox<P extends ConnectionPool>(
 /** Counts an inbox attempt while it runs. A crash rolls back the event's record, so the count has its own transaction. */
 async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
   const supervisor = supervisorOf(call);
-  // Errors need no handling: the attempt reports the database's trouble, and a count that stays expires.
+  // Errors are ignored. The attempt itself reports a database failure, and a leftover count expires.
   const add = (delta: number, signal?: AbortSignal): Promise<number> => {
     const limit = deadline(bookkeepingTimeoutMs, signal);
     return addAttempts(inbox, pool, call.event.consumer, call.event.id, delta, limit.signal).catch(() => 0).finally(limit.clear);

@@ -47,7 +47,7 @@ export function jsonField(pointer: string): IdSource {
     const field = lookUp(body, path);
     if (field.found === "FAULT") throw new Error(field.fault);
     if (field.found === "VALUE" && typeof field.value === "string") return field.value;
-    // The text, because a number loses digits above 2^53.
+    // Use the source text, because a number loses digits above 2^53.
     if (field.found === "VALUE" && /^-?\d+$/.test(field.text)) return field.text;
     throw new Error(`the body has no string or integer at ${pointer}`);
   };

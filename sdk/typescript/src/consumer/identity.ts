@@ -21,15 +21,15 @@ export interface Identity {
 export interface Identified extends Identity {
   /** Why `content` is absent. */
   readonly cause?: unknown;
-  /** The result comes from the header alone, so it says nothing about the ID source. */
+  /** True if the identity was read from a copy's header, without calling the ID source. */
   readonly copied?: boolean;
   /** See `HandlerCall.needsRecord`. */
   readonly needsRecord?: boolean;
 }
 
 /**
- * Ends a parked copy's header, and repeats its retry time. Earlier SDK versions rewrite only
- * the retry time, so a producer's header that they copied does not match.
+ * A parked copy's identity header ends with this field, which repeats the copy's retry time. Older SDKs pass a
+ * producer's identity header on unchanged but set a new retry time, so the mismatch exposes such a header.
  */
 export const dueField = "&due=";
 const digestsMax = 8;
@@ -51,8 +51,8 @@ export async function identify(settings: Settings, message: Message, from: Origi
 }
 
 /**
- * Prefers the configured functions, which may have been corrected since. The broker also adds
- * dead letters, and those have a producer's headers.
+ * Identifies a dead letter. It prefers the configured functions to the identity header, because they may have been
+ * fixed since. Also, if the broker dead-lettered the message, the header came from its producer.
  */
 async function identifyDeadLetter(settings: Settings, message: Message, header: string): Promise<Identified> {
   const found = await read(settings, message, "");
@@ -89,7 +89,7 @@ export async function isPortable(settings: Settings, message: Message, identity:
   return encodeIdentity(await read(settings, withoutOrigin(message), "")) === encodeIdentity(identity);
 }
 
-/** Changes what a copy does not keep: the broker-assigned values in `raw`, and a topic that is already lost. */
+/** Simulates a copy of the message. A copy loses the broker-assigned values in `raw`, and an empty topic may change. */
 function withoutOrigin(message: Message): Message {
   return { ...message, raw: undefined, topic: message.topic || "unknown" };
 }

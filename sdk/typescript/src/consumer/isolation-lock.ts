@@ -14,11 +14,11 @@ interface Cohort {
 export class IsolationLock {
   readonly #turn = new Semaphore(1);
   #running: Cohort = { size: 0 };
-  /** Attempts that hold or wait for the turn. */
+  /** The number of attempts that run alone or are waiting to. */
   #wanted = 0;
   #reopened = new AbortController();
 
-  /** Waits until no attempt wants to run alone, or the signal aborts. Returns the function that leaves. */
+  /** Waits until no attempt wants to run alone, or the signal aborts. Returns the function that unlocks. */
   async enter(signal: AbortSignal): Promise<() => void> {
     while (this.#wanted > 0 && !signal.aborted) await sleepUnless(Infinity, [this.#reopened.signal, signal]);
     const cohort = this.#running;

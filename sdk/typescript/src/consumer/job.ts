@@ -17,9 +17,9 @@ export class Job {
   readonly message: Message;
   readonly orderKey: string;
   readonly bytes: number;
-  /** When it arrived, or when a parked copy is due. */
+  /** When the message arrived, or when a parked copy is due. */
   readonly dueAt: number;
-  /** The signals that make it give up. */
+  /** The signals that make the job give up. */
   readonly interrupts: Signals;
   readonly place: WindowState = { waiting: false, blocking: false, warnedAt: 0 };
   readonly history: History;
@@ -27,7 +27,7 @@ export class Job {
   suspicion: Suspicion = "unsuspected";
   /** An attempt before this delivery may have had an effect. Unknown until the first grant. */
   lapsed: boolean | undefined;
-  /** Its handler has run. */
+  /** Whether the handler has run for this delivery. */
   ran = false;
   inHandler = false;
   paused = false;
@@ -54,7 +54,7 @@ export class Job {
     return headerOf(this.message, name);
   }
 
-  /** Whether the message was moved because of crashes. */
+  /** Whether the message was parked or dead-lettered because of crashes. */
   quarantined(): boolean {
     return this.from !== "source" && this.header(copyHeaders.reason) === "CRASHED";
   }

@@ -16,7 +16,7 @@ import { Semaphore, within } from "./wait.js";
 const brokerTimeoutMs = 15_000;
 
 export type Fields = Readonly<Record<string, unknown>>;
-/** Undefined after a success. */
+/** The error of a broker operation, or undefined after a success. */
 export type CallResult = { readonly error: unknown } | undefined;
 
 export class Loop {

@@ -20,7 +20,7 @@ export interface ReplayResult {
   readonly replayed: number;
   /** Dead-lettered again. */
   readonly failed: number;
-  /** In doubt. */
+  /** Parked, because the event is in doubt. */
   readonly parked: number;
   /** Put back, because of `reasons` or the delivery limit. */
   readonly kept: number;

@@ -11,22 +11,22 @@ import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 import type { Job } from "./job.js";
 
-/** About a second. Most duplicates wait for less, and keep their slots. */
+/** A duplicate frees its slot after this many polls, about a second. Most duplicates finish sooner. */
 const yieldAfterPolls = 6;
-/** How often a claim must fail before the loop can blame the event. */
+/** The number of failed claims after which the loop may attribute the failures to the event and not to an outage. */
 const yieldAfterPauses = 3;
 
 /** A job's state between attempts. */
 interface Retries {
-  /** Of the handler. */
+  /** The number of handler failures. */
   failures: number;
   /** The failures that count towards `maxAttempts`. */
   counted: number;
-  /** Since the last failure. */
+  /** The number of waits since the last failure, for the backoff. */
   waits: number;
   /** `loop.accepted()` when the job paused. */
   accepted: number;
-  /** Its claims fail although others succeed. */
+  /** True if this event's claims fail while others succeed. */
   blamed: boolean;
 }
 
@@ -35,7 +35,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   const { settings, circuit, abort } = job.loop;
   const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
   let alone = job.from === "deadLetter" && job.quarantined();
-  if (job.from === "parking") job.history.start = circuit.now(); // it has waited until it was due
+  if (job.from === "parking") job.history.start = circuit.now(); // a parked copy only became ready now
   for (let { start } = job.history; ; start = circuit.now()) {
     const runner = new AttemptRunner(job, alone);
     const attempt = await runner.run(event);
@@ -69,7 +69,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
         break;
       case "isolate":
         job.warn("message runs alone, because earlier attempts ended without an outcome");
-        if (job.quarantined()) await job.wait(settleTimeMs); // or the original would return and be parked again
+        if (job.quarantined()) await job.wait(settleTimeMs); // lets the broker store the original's ack before a crash
     }
   }
 }
@@ -99,7 +99,7 @@ async function countFailure(job: Job, error: unknown, outcomeUnknown: boolean, r
   retries.waits = 0;
   let counts = circuit.failed(job.history, job.identity.id, error, outcomeUnknown);
   if (counts && settings.maxAttempts === 1 && settings.maxPauseMs !== 0) {
-    // There is no retry during which other failures could reveal an outage.
+    // With a single attempt there is no retry delay, so wait briefly for other failures to reveal an outage.
     await job.wait(Math.min(settings.retryDelayMs / 2, pauseDelays[1]));
     counts = circuit.pause === undefined;
   }

@@ -1,4 +1,4 @@
-/** Takes one job from fetch to settlement. */
+/** Takes one job from its fetch to its acknowledgement or release. */
 
 import { ConfigError, TooLargeError } from "./broker.js";
 import { atLimit, nearLimit } from "./decide.js";
@@ -65,12 +65,15 @@ async function advance(job: Job): Promise<boolean> {
   return (await job.wait(job.dueAt - performance.now())) && handle(job, event);
 }
 
-/** Excludes a copy whose event ID is uncertain, because a new copy would vouch for it. */
+/**
+ * Reports whether the message may be parked. An uncertain event ID forbids it, because the new copy's ID would be
+ * trusted.
+ */
 function mayCopy({ from, identity }: Job): boolean {
   return from !== "deadLetter" && identity.needsRecord !== true && !(identity.cause instanceof IdentityLostError);
 }
 
-/** Keeps copies in order, unless their key is stuck. */
+/** Waits for earlier messages with the same order key, so that copies stay in order. It gives up if they are stuck. */
 async function awaitTurnBriefly({ place, loop, delivery }: Job): Promise<void> {
   if (place.turn) await sleepUnless(blockAfterMs, [place.turn.signal, loop.abort.signal, delivery.revoked]);
 }

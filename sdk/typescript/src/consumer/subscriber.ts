@@ -54,7 +54,7 @@ export class Subscriber {
   async #consume(session: Session): Promise<unknown> {
     const error = await this.#fetch(session).catch((cause: unknown) => cause);
     const ended = error instanceof EndOfReplayError;
-    if (ended || this.loop.stopped()) await Promise.all(this.#jobs); // they settle through the session
+    if (ended || this.loop.stopped()) await Promise.all(this.#jobs); // jobs need the session to acknowledge
     const failed = await this.loop.call("close", () => session.close());
     return ended && failed ? failed.error : error;
   }

@@ -1,4 +1,4 @@
-/** The loop's services to `withService` and `withInbox`. */
+/** The interface through which `withService` and `withInbox` use the loop's crash detection and timeouts. */
 
 import { brand } from "../runtime/dual-package.js";
 import type { Grant } from "../api/event.js";
@@ -26,7 +26,7 @@ export interface Supervisor {
   needsMarker(): boolean;
   /** Declines an isolated run, because the previous one crashed. */
   convict(): void;
-  /** Whether an inbox should pay for counting this attempt. */
+  /** Whether an inbox should count this attempt, which costs extra transactions. */
   mayHaveCrashed(): boolean;
   /** Whether an inbox handler may run. */
   admitCount(unfinished: number): boolean;

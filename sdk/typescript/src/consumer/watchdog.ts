@@ -13,7 +13,7 @@ export const blockAfterMs = 5000;
 const warnAfterMinMs = 30_000;
 const warnAfterMaxMs = 600_000;
 
-/** Returns the function that stops it. */
+/** Starts the watchdog, and returns the function that stops it. */
 export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () => void {
   let previous: Pause | undefined;
   let logged: Pause | undefined;

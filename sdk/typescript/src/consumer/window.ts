@@ -1,4 +1,7 @@
-/** Tracks the messages that one subscription holds. */
+/**
+ * Tracks the messages that one subscription holds. A slot is one unit of concurrency. A lane is the queue of jobs that
+ * share an order key.
+ */
 
 import type { Pause } from "./circuit.js";
 import { Wakeup } from "./wait.js";
@@ -7,8 +10,8 @@ import { Wakeup } from "./wait.js";
 const waitingMax = 4096;
 const waitingBytesMax = 64 << 20;
 /**
- * Above this many waiting messages, the loop parks unordered ones whose failures do not count.
- * It is below JetStream's default MaxAckPending.
+ * Above this many waiting messages, the loop parks unordered ones whose failures do not count towards `maxAttempts`.
+ * The value is below JetStream's default MaxAckPending.
  */
 const overflowAt = 256;
 
@@ -18,11 +21,11 @@ export interface WindowState {
   turn?: AbortController;
   /** When the job became first in its lane. */
   firstAt?: number;
-  /** It uses no slot. */
+  /** True if the job has freed its slot. */
   waiting: boolean;
-  /** The jobs behind it use no slot. */
+  /** True if the jobs behind it in its lane have freed their slots. */
   blocking: boolean;
-  /** Its age at the watchdog's last warning. */
+  /** The job's age at the watchdog's last warning. */
   warnedAt: number;
 }
 
@@ -86,7 +89,7 @@ export class Window<J extends Held> {
       this.waiting--;
       this.#waitingBytes -= job.bytes;
     }
-    if (!job.ran) this.#probedAt = -Infinity; // a duplicate was no probe
+    if (!job.ran) this.#probedAt = -Infinity; // a job whose handler did not run does not count as a probe
     const lane = this.#lanes.get(job.orderKey) ?? [];
     const index = lane.indexOf(job);
     lane.splice(index, 1);

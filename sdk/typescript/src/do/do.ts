@@ -1,4 +1,4 @@
-/** Runs a handler under a grant, and settles what it returns or throws. */
+/** Runs a handler under a grant, and then completes or releases the grant. */
 
 import { onAbort } from "../runtime/abort.js";
 import type { ClaimOptions, Handler } from "../api/call.js";
@@ -16,20 +16,15 @@ import { sanitizeCompletion } from "./sanitize-completion.js";
 import type { CompleteResult } from "../retry/lifecycle-calls.js";
 import { RejectError, scopeError, findMark } from "./handler-error.js";
 
-/** Bounds a completion whose lease is already over. */
+/** The minimum time allowed for a completion, even if its lease has expired. */
 const completeTimeoutMs = 10_000;
-/**
- * The longest first pause between two rounds of a completion; each further one may be
- * twice as long, up to `pauseMaxMs` and to half of what is left of the lease, so that its
- * end is not missed.
- */
+/** The backoff between the rounds of a completion doubles between these bounds. */
 const roundDelayMs = 2000;
 const roundDelayMaxMs = 8000;
 
 /**
- * The pause before another round of a completion: a share of its bound, spread in [0,1)
- * and at least half, and what the server asked for; undefined when the lease would be
- * over. It is pure.
+ * Returns the delay before the next round of a completion, or undefined if the lease would expire first. The backoff
+ * shrinks as the remaining lease (`leftMs`) does, so that a round starts shortly before expiry. `jitter` is in [0,1).
  */
 export function roundDelay(round: number, jitter: number, retryAfterMs: number, leftMs: number): number | undefined {
   const bound = Math.max(Math.min(backoff(roundDelayMs, roundDelayMaxMs, round), leftMs / 2), roundDelayMs / 2);
@@ -37,19 +32,18 @@ export function roundDelay(round: number, jitter: number, retryAfterMs: number, 
   return delay < leftMs ? delay : undefined;
 }
 
-/** What running a handler needs of its client. */
+/** The client operations that `do` uses. */
 export interface DoContext {
   readonly runner: CallRunner;
   readonly pending: PendingCompletions;
   complete(scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Try<CompleteResult>>;
   extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>>;
-  /** Within a time of its own; what fails is logged. */
+  /** Releases the grant under a separate timeout, and logs a failure. */
   releaseUnused(grant: ProtectedGrant | UnprotectedGrant): Promise<Failure | undefined>;
   completeUnprotected(grant: UnprotectedGrant, prepared: PreparedCompletion): Promise<Try<Stored>>;
   endUnknown(grant: UnprotectedGrant): void;
 }
 
-/** What a handler came to. */
 type HandlerOutcome =
   | { readonly effect: "completed"; readonly completion: Completion }
   | { readonly effect: "nothing"; readonly error: unknown }
@@ -65,7 +59,7 @@ async function callHandler(handler: Handler, grant: ProtectedGrant | Unprotected
   }
 }
 
-/** Has the handler act under the grant. */
+/** Runs the handler while renewing the lease, and stores its completion. */
 export async function runGranted(
   context: DoContext,
   scope: Scope,
@@ -80,13 +74,13 @@ export async function runGranted(
   };
   const renewer = new LeaseRenewer(renewal, grant, options?.leaseMs, scope.signal);
   if (renewer.signal.aborted) {
-    // The answer came too late to begin, so nothing has happened.
+    // The grant arrived too late to start the handler.
     await renewer.stop();
     await context.releaseUnused(grant);
     throw lateGrantError(scope);
   }
   const result = await callHandler(handler, grant, renewer.signal);
-  await renewer.stop(); // no extension may overtake what follows
+  await renewer.stop(); // a renewal must not race with the completion or release
   if (result.effect === "completed") return storeCompletion(context, grant, result.completion, (prepared) => completeWithinLease(context, renewer.grant, prepared));
   if (result.effect === "nothing") await context.releaseUnused(grant);
   throw scopeError(result.error, result.effect === "nothing");
@@ -101,7 +95,7 @@ async function storeCompletion<T>(context: DoContext, grant: Grant, completion: 
   throw failure.error();
 }
 
-/** The error of a grant that came when its caller had left, or its lease was over. */
+/** Returns the error for a grant that arrived after the caller canceled or the lease expired. */
 function lateGrantError(scope: Scope): Error {
   if (scope.signal?.aborted === true) return abortFailure(scope, "do", false).error();
   const f = new Failure("do", "UNAVAILABLE");
@@ -110,7 +104,7 @@ function lateGrantError(scope: Scope): Error {
   return f.error();
 }
 
-/** Has the handler act unprotected, and journals what it came to. */
+/** Runs the handler without a lease, and journals its outcome. */
 export async function runUnprotected(
   context: DoContext,
   scope: Scope,
@@ -118,11 +112,11 @@ export async function runUnprotected(
   handler: Handler,
 ): Promise<AppliedUnprotected> {
   if (scope.signal?.aborted === true) {
-    // The journal took too long, and nothing has happened.
+    // The call ended while the run was being journaled. The handler has not started.
     if ((await context.releaseUnused(grant)) !== undefined) context.endUnknown(grant);
     throw abortFailure(scope, "do", false).error();
   }
-  const controller = new AbortController(); // what the caller does later is not for a handler that has ended
+  const controller = new AbortController(); // forwards the caller's abort only while the handler runs
   const unsubscribe = onAbort(scope.signal, () => {
     controller.abort(scope.signal?.reason);
   });
@@ -143,11 +137,9 @@ export async function runUnprotected(
 }
 
 /**
- * Completes, if need be until the lease is over: after the effect, a completion that is
- * lost costs a second effect or an operator. Only an answer of the server ends it, not its
- * bug and not what a proxy makes up, and not the caller's leaving. Resends within a round
- * are bounded by the retry policy and its budget; rounds follow each other as `awaitRound`
- * has it. After that the completion stays pending.
+ * Sends the completion in rounds until the lease expires, because losing it would repeat the effect or leave the event
+ * in doubt. A round is one call with its usual retries. Internal errors, invalid responses and the caller's
+ * cancellation do not stop the rounds. A completion that is still unconfirmed afterwards is resent in the background.
  */
 async function completeWithinLease(context: DoContext, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Applied> {
   const scope = scopeOf({ timeoutMs: Math.max(grant.leaseUntilMs - leaseClock(), completeTimeoutMs) });
@@ -180,15 +172,14 @@ async function completeInRounds(context: DoContext, scope: Scope, grant: Protect
   if (!(result instanceof Failure)) {
     return { decision: "GRANTED", accepted: true, stored: result.stored, expiresAt: result.expiresAt };
   }
-  if (unknown && result.state === "UNKNOWN") result.notApplied = false; // an answer would have told the state
+  if (unknown && result.state === "UNKNOWN") result.notApplied = false; // an earlier round may have been applied
   result.applied = true;
   throw result.error();
 }
 
 /**
- * Waits until a completion may be sent in another round: after a pause, and only when the
- * budget pays for it, when something of this client has succeeded since it failed, so that
- * the server is back, or when the lease is about to end. False when there will be none.
+ * Waits for the next round, and returns false if there is none. After each backoff, a round starts only if the lease is
+ * about to expire, another call has succeeded since the failure, or the retry budget allows it.
  */
 async function awaitRound(
   runner: CallRunner,

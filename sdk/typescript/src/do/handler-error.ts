@@ -1,7 +1,7 @@
 /**
- * What a handler says of its event by what it throws. It is a verdict on the event of the
- * handler that throws it, and spent when that handler's `do` has acted on it: passed on
- * by a handler around it, it is any other error, because that one may have acted already.
+ * A handler marks the error that it throws with `reject` or `retryable`. The mark applies only to that handler's event,
+ * and its `do` consumes it. If an enclosing handler rethrows the error, it counts as unmarked, because the enclosing
+ * handler may already have had an effect.
  */
 
 import { brand, isDirectInstance, sharedMap } from "../runtime/dual-package.js";
@@ -56,12 +56,12 @@ export function isRetryable(error: unknown): boolean {
   return (isObject(error) ? consumed.get(error) : undefined) ?? findMark(error) instanceof RetryableError;
 }
 
-/** Handlers' errors that a `do` threw, and whether their verdict was that nothing has happened. */
+/** The handler errors that a `do` has thrown. The value is true if the error was marked as retryable. */
 const consumed = sharedMap<boolean>("spent");
 
 /**
- * Spends the verdict of a handler's error, and returns what `do` throws. A mark may be a
- * constant of the program, which other handlers throw too: a copy is spent in its place.
+ * Consumes the mark of a handler's error, and returns the error for `do` to throw. A `RetryableError` is copied first,
+ * because it may be a constant that other handlers throw too.
  */
 export function scopeError(error: unknown, noEffect: boolean): unknown {
   let scoped = error;
@@ -72,15 +72,15 @@ export function scopeError(error: unknown, noEffect: boolean): unknown {
   return scoped;
 }
 
-/** Spends the verdict of a handler's error that is about to be thrown. */
+/** Hides the error's mark from enclosing handlers. */
 export function consumeMark(error: unknown, noEffect: boolean): void {
   if (isObject(error)) consumed.set(error, noEffect);
 }
 
-/** How deep causes are followed. */
+/** The maximum depth of a search through causes. */
 const depthMax = 16;
 
-/** Finds a verdict in an error and its causes, but not in what another `do` has spent. */
+/** Finds an unconsumed mark in an error or its causes. */
 export function findMark(error: unknown): RejectError | RetryableError | undefined {
   return findCause(error, (e) => e instanceof RejectError || e instanceof RetryableError);
 }
@@ -89,9 +89,9 @@ export function findMark(error: unknown): RejectError | RetryableError | undefin
 export function findCause<E extends Error>(error: unknown, matches: (e: Error) => e is E, depth = 0): E | undefined {
   if (!(error instanceof Error) || consumed.has(error) || depth > depthMax) return undefined;
   if (matches(error)) return error;
-  // Why a call ended, such as what a signal was aborted with, is no handler's word.
+  // The cause of a failed call, such as an abort reason, is not a mark from the handler.
   if (error instanceof WarifuError) return undefined;
-  // `errors` is any[] to the compiler; each is looked at before it is believed.
+  // `errors` is typed as any[]. The recursive call checks each element.
   const inner: unknown[] = error instanceof AggregateError ? [error.cause, ...(error.errors as unknown[])] : [error.cause];
   for (const e of inner) {
     const match = findCause(e, matches, depth + 1);

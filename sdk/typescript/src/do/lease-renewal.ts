@@ -1,4 +1,4 @@
-/** How a lease is kept. */
+/** Renews a grant's lease in the background. */
 
 import { onAbort } from "../runtime/abort.js";
 import { alarm, leaseClock, sleep } from "../runtime/clock.js";
@@ -7,26 +7,23 @@ import type { Completion, ProtectedGrant } from "../api/event.js";
 import { Failure, type Try } from "../transport/errors.js";
 import type { Logger } from "../api/options.js";
 
-/** The next extension is sent when a third of what is left has passed, give or take `beatJitter` of it. */
+/** A renewal is sent after a third of the remaining lease, with 20% jitter. */
 const renewalDivisor = 3;
 const renewalJitter = 0.2;
-/** Keeps heartbeats apart when a lease cannot be lengthened further. */
+/** Prevents a busy loop when the lease cannot be extended further. */
 const renewalMinMs = 100;
-/** The signal is aborted a tenth of the lease, at most a second, before the lease ends. */
+/** The lease counts as lost shortly before it expires. The margin is a tenth of the lease, and at most a second. */
 const marginDivisor = 10;
 const marginMaxMs = 1000;
 
-/** What a lease needs of its client. */
 export interface RenewalClient {
   extend(grant: ProtectedGrant, leaseMs: number | undefined, signal: AbortSignal): Promise<Try<ProtectedGrant>>;
   readonly logger: Logger;
 }
 
 /**
- * Keeps the lease of one grant until it is stopped, and aborts `signal` when the lease is
- * lost. Heartbeats follow one another, none before the one ahead is answered. The end of
- * the lease is watched by a timer of its own, so that it is noticed also when heartbeats
- * hang; `alive` tells it too where a handler lets no timer run.
+ * Renews one lease until it is stopped, and aborts `signal` if the lease is lost. Only one renewal is in flight at a
+ * time. A separate timer detects expiry, even if a renewal hangs.
  */
 export class LeaseRenewer {
   readonly #controller = new AbortController();
@@ -54,13 +51,12 @@ export class LeaseRenewer {
     const leftMs = grant.leaseUntilMs - leaseClock();
     this.#marginMs = Math.max(0, Math.min(leftMs / marginDivisor, marginMaxMs));
     if (outer?.aborted === true) this.#controller.abort(outer.reason);
-    // A handler may finish its work after its caller went away: the lease is kept until it
-    // has ended.
+    // Renewals continue after the caller cancels, because the handler may still finish its work.
     this.#unsubscribe = onAbort(outer, () => {
       this.#controller.abort(outer?.reason);
     });
     this.#renewing = Promise.resolve();
-    // A grant that says no end, as JavaScript's callers may have made it, has no lease.
+    // The negation also catches NaN, which results from a grant without `leaseUntilMs`.
     if (!(leftMs > this.#marginMs)) this.#lose("it expired before renewal");
     else {
       this.#watchExpiry();
@@ -68,22 +64,22 @@ export class LeaseRenewer {
     }
   }
 
-  /** Aborted when the lease is lost, and when the caller's signal is. */
+  /** Aborts when the lease is lost or the caller's signal aborts. */
   get signal(): AbortSignal {
     return this.#controller.signal;
   }
 
-  /** The grant with the end of its lease as it is known. */
+  /** The grant, with the latest known lease expiry. */
   get grant(): ProtectedGrant {
     return this.#current;
   }
 
-  /** The lease is not over, as far as is known. */
+  /** Whether the lease is still valid. It reads the clock, so it works even if a handler blocks the event loop. */
   get alive(): boolean {
     return !this.#lost && leaseClock() < this.#current.leaseUntilMs - this.#marginMs;
   }
 
-  /** Ends the heartbeats and waits for the last one: no extension may overtake what follows. */
+  /** Stops the renewals and waits for the last one, so that it cannot race with a completion or release. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#stopTimers();
@@ -96,7 +92,6 @@ export class LeaseRenewer {
     this.#renewals.abort();
   }
 
-  /** Sets the alarm for the end of the lease as it is known now. */
   #watchExpiry(): void {
     this.#stopAlarm();
     this.#stopAlarm = alarm(this.#current.leaseUntilMs - this.#marginMs, () => {
@@ -113,10 +108,7 @@ export class LeaseRenewer {
     this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
 
-  /**
-   * Extends the lease again and again. What fails is tried again in a third of what is
-   * left, except that a lease the server calls stale is lost.
-   */
+  /** Runs the renewal loop. STALE means that the lease is lost. Other failures are retried at the next interval. */
   async #renew(leftMs: number): Promise<void> {
     const { signal } = this.#renewals;
     let nextMs = renewalDelay(leftMs);
@@ -142,7 +134,6 @@ function renewalDelay(leftMs: number): number {
   return Math.max(renewalMinMs, (leftMs / renewalDivisor) * (1 + renewalJitter * (2 * Math.random() - 1)));
 }
 
-/** What a lease does with its grant when it is ended. */
 interface GrantActions {
   complete(grant: ProtectedGrant, completion: Completion): Promise<void>;
   release(grant: ProtectedGrant): Promise<void>;
@@ -159,7 +150,7 @@ export class Lease implements AsyncDisposable {
   readonly #actions: GrantActions;
 
   /**
-   * Only a client makes them.
+   * Use `Client.hold`.
    *
    * @internal
    */

@@ -7,8 +7,8 @@ import { prepareCompletion, encodeCompletion } from "../transport/request.js";
 import { utf8 } from "../encoding/text.js";
 
 /**
- * The effect has happened, so an invalid completion is reduced to its outcome and reported.
- * The check is local because an unprotected run has no server to make it.
+ * Reduces an invalid completion to its outcome, because the effect has already happened, and returns the validation
+ * failure with it. The client checks the limits itself, because an unprotected run cannot reach the server.
  */
 export async function sanitizeCompletion(completion: Completion): Promise<{ prepared: PreparedCompletion; failure?: Failure }> {
   let rejected = false;

@@ -1,7 +1,6 @@
 /**
- * Protobuf's binary form, as far as the service's messages need it: what reads and writes
- * them, field by field, is generated beside them (`gen/…_wire.ts`). A library for messages
- * of any kind would be half of this client, and takes several times as long.
+ * A minimal protobuf reader and writer for the generated codecs in `gen/`. A general protobuf library would make up
+ * half of the client's bundle, and is several times slower.
  */
 
 import { utf8 } from "./text.js";
@@ -9,17 +8,15 @@ import type { Span } from "./time.js";
 
 const decoder = /* @__PURE__ */ new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** Writes one message. What is its type's default takes no room, as proto3 has it. */
+/** Writes one message. As proto3 specifies, it omits fields that have their default value. */
 export class Writer {
   #bytes: Uint8Array<ArrayBuffer>;
   #at = 0;
 
-  /** `about`: how many bytes there will be; it grows beyond. */
   constructor(sizeHint = 64) {
     this.#bytes = new Uint8Array(sizeHint);
   }
 
-  /** All that was written. */
   finish(): Uint8Array<ArrayBuffer> {
     return this.#bytes.subarray(0, this.#at);
   }
@@ -34,13 +31,13 @@ export class Writer {
     this.#varint(tag);
     this.#varint(bytes.length);
     const at = this.#at;
-    // A call for a few bytes takes longer than they do.
+    // For short values, a loop is faster than `set`.
     if (bytes.length > 64) this.#bytes.set(bytes, at);
     else for (let i = 0; i < bytes.length; i++) this.#bytes[at + i] = bytes[i] ?? 0;
     this.#at = at + bytes.length;
   }
 
-  /** An enum, a uint32, or an int32. */
+  /** Writes an enum, a uint32 or an int32. */
   int(tag: number, n: number): void {
     if (n === 0) return;
     if (n < 0) {
@@ -56,7 +53,7 @@ export class Writer {
     this.int(tag, value ? 1 : 0);
   }
 
-  /** An int64. */
+  /** Writes an int64. */
   big(tag: number, n: bigint): void {
     if (n === 0n) return;
     this.#reserve(15);
@@ -77,14 +74,14 @@ export class Writer {
     this.end(start);
   }
 
-  /** Begins a message within this one; what it returns ends it. */
+  /** Starts a nested message, and reserves one byte for its length. Pass the returned offset to `end`. */
   begin(tag: number): number {
     this.#reserve(10);
     this.#varint(tag);
     return ++this.#at;
   }
 
-  /** Ends the message that began there: moves it behind its length, where that takes more than a byte. */
+  /** Writes the length of a nested message. It shifts the message if the length needs more than one byte. */
   end(start: number): void {
     const length = this.#at - start;
     if (length > 127) {
@@ -122,7 +119,7 @@ export class Writer {
     this.#at += encoded.length;
   }
 
-  /** Not negative. Its room is there. */
+  /** `n` must not be negative, and the caller must have reserved the space. */
   #varint(n: number): void {
     let left = n;
     for (; left > 0x7fffffff; left = Math.floor(left / 128)) this.#bytes[this.#at++] = (left % 128) | 128;
@@ -139,16 +136,15 @@ export class Writer {
   }
 }
 
-/** How many of the next texts that are expected are tried. */
+/** How many of the next expected strings `text` compares before it decodes. */
 const expectedAhead = 4;
-/** How deep groups may be within one another, as protobuf-es has it. */
+/** The maximum nesting depth of groups, as in protobuf-es. */
 const groupsMax = 99;
 
-/** Reads one message. It throws an Error for what is none, and skips fields that it does not know. */
+/** Reads one message. Its methods throw if the data is malformed. */
 export class Reader {
-  /** Where the next byte is. */
+  /** The offset of the next byte. */
   at = 0;
-  /** How many there are. */
   readonly length: number;
 
   readonly #bytes: Uint8Array;
@@ -157,8 +153,8 @@ export class Reader {
   #high = 0;
 
   /**
-   * `expected`: the texts that are likely to come, in order. Comparing takes much less than
-   * decoding, and makes no text anew.
+   * `expected` lists the strings that the message is likely to contain, in order. Comparing with them is much faster
+   * than decoding, and allocates nothing.
    */
   constructor(bytes: Uint8Array, expected: readonly string[] = []) {
     this.#bytes = bytes;
@@ -166,13 +162,13 @@ export class Reader {
     this.#expected = expected;
   }
 
-  /** There is more of what ends there. */
+  /** Reports whether bytes remain before `end`. */
   more(end: number): boolean {
     if (this.at > end) throw corruptError();
     return this.at < end;
   }
 
-  /** The low 32 bits of a number; `#high` has the others. */
+  /** Returns the low 32 bits of a varint, and stores the high bits in `#high`. */
   #varint(): number {
     const bytes = this.#bytes;
     let low = 0;
@@ -215,7 +211,7 @@ export class Reader {
     return (BigInt(high) << 32n) | BigInt(low);
   }
 
-  /** Where a field with a length ends. */
+  /** Reads a length prefix and returns the field's end offset, which must not exceed `outer`. */
   until(outer: number): number {
     const end = this.uint() + this.at;
     if (end > outer) throw corruptError();
@@ -235,7 +231,6 @@ export class Reader {
     return decoder.decode(this.bytes(end));
   }
 
-  /** The bytes up to there are this text, which is all ASCII. */
   #equalsASCII(text: string, end: number): boolean {
     const { at } = this;
     const { length } = text;
@@ -248,11 +243,11 @@ export class Reader {
     return true;
   }
 
-  /** All up to there, as a part of the whole and no copy. */
+  /** Returns a view of the bytes up to `end`, without copying. */
   bytes(end: number): Uint8Array<ArrayBuffer> {
     const part = this.#bytes.subarray(this.at, end);
     this.at = end;
-    return part as Uint8Array<ArrayBuffer>; // nobody reads a reply into shared memory
+    return part as Uint8Array<ArrayBuffer>; // responses are never in shared memory
   }
 
   span(end: number, before: Span = { seconds: 0n, nanos: 0 }): Span {
@@ -266,7 +261,7 @@ export class Reader {
     return { seconds, nanos };
   }
 
-  /** Adds one entry of a map of texts. */
+  /** Reads one entry of a string map into `map`. */
   entry(end: number, map: Record<string, string>): void {
     let key = "";
     let value = "";
@@ -276,11 +271,11 @@ export class Reader {
       else if (tag === 18) value = this.text(end);
       else this.skip(tag, end);
     }
-    // Of any name, "__proto__" too.
+    // Unlike an assignment, this also works for the key "__proto__".
     Object.defineProperty(map, key, { value, enumerable: true, configurable: true, writable: true });
   }
 
-  /** Skips a field that is not known. */
+  /** Skips an unknown field. */
   skip(tag: number, end: number, groups = groupsMax): void {
     switch (tag & 7) {
       case 0:
@@ -294,7 +289,7 @@ export class Reader {
         break;
       case 3:
         if (groups === 0) throw corruptError();
-        // The end of another group is of no known kind.
+        // Skip to this group's end tag. A mismatched end tag throws as an unknown wire type.
         for (let inner = this.uint(); inner !== tag + 1; inner = this.uint()) this.skip(inner, end, groups - 1);
         break;
       case 5:

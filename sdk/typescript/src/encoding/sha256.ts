@@ -8,7 +8,7 @@ import { hex } from "./text.js";
 
 const blockBytes = 64;
 
-/** The fractional parts of the roots of the first primes, as the standard has them. */
+/** The round constants and the initial state: the fractional parts of the cube and square roots of the first primes. */
 const constants = new Int32Array(64);
 const initial = new Int32Array(8);
 
@@ -32,7 +32,7 @@ export function sha256Hex(data: Uint8Array): string {
   return hash.end();
 }
 
-/** A hash under way. */
+/** An incremental hash. */
 export class Sha256 {
   private readonly state = Int32Array.from(initial);
   private readonly words = new Int32Array(64);
@@ -52,7 +52,7 @@ export class Sha256 {
     }
   }
 
-  /** The hash, in hexadecimal. It ends here. */
+  /** Returns the digest in hexadecimal. The instance cannot be used afterwards. */
   end(): string {
     const bits = this.total * 8;
     this.update(Uint8Array.of(0x80));

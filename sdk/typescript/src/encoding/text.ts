@@ -1,13 +1,13 @@
-/** Texts and bodies on their way to the wire. */
+/** Conversions between strings and bytes, and formatting for error messages. */
 
 const encoder = new TextEncoder();
 
-/** A text as UTF-8; lone surrogates, which have none, become U+FFFD: see `wellFormed`. */
+/** Encodes a string as UTF-8. Lone surrogates become U+FFFD; see `wellFormed`. */
 export function utf8(text: string): Uint8Array<ArrayBuffer> {
   return encoder.encode(text);
 }
 
-/** Bytes of base64, with its padding or without. Throws for what is none. */
+/** Decodes base64 with or without padding. Throws if the input is invalid. */
 export function base64Decode(text: string): Uint8Array {
   return Uint8Array.from(atob(text), (c) => c.charCodeAt(0));
 }
@@ -17,15 +17,15 @@ export function hex(bytes: Uint8Array): string {
   return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join("");
 }
 
-/** The text's length as UTF-8; of a short one estimated from above, at three bytes for a unit. */
+/** Returns an upper bound on the UTF-8 length. Short strings are estimated, to avoid encoding them. */
 export function utf8LengthBound(text: string): number {
   return text.length < 1024 ? 3 * text.length : utf8(text).length;
 }
 
-/** The text has a UTF-8 form: no half of a surrogate pair stands alone. */
+/** Reports whether the string has no lone surrogates, and so can be encoded as UTF-8. */
 export function wellFormed(text: string): boolean {
-  // What is the platform's own looks at no text that has one byte for each unit.
-  const { isWellFormed } = text as { isWellFormed?: () => boolean }; // newer than the language that is compiled for
+  // Prefer the native method, which does not need to scan one-byte strings.
+  const { isWellFormed } = text as { isWellFormed?: () => boolean }; // not in the ES2022 types
   return isWellFormed?.call(text) ?? !/\p{Surrogate}/u.test(text);
 }
 
@@ -34,7 +34,7 @@ export function textOf(stored: { readonly body: Uint8Array }): string {
   return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(stored.body);
 }
 
-/** A duration as Go writes it: "1.5s", "1m30s". */
+/** Formats a duration as Go does: "1.5s", "1m30s". */
 export function durationText(ms: number): string {
   if (ms < 1000) return `${String(ms)}ms`;
   const hours = Math.floor(ms / 3_600_000);
@@ -44,7 +44,7 @@ export function durationText(ms: number): string {
   return `${large}${String(seconds)}s`;
 }
 
-/** What an error, or whatever else was thrown, says. */
+/** Returns the message of any thrown value. It never throws. */
 export function messageOf(error: unknown): string {
   try {
     return String(error instanceof Error ? error.message : error);
@@ -54,8 +54,8 @@ export function messageOf(error: unknown): string {
 }
 
 /**
- * Whether these are bytes: a Uint8Array of whichever realm, or of a class of it. Arrays of
- * larger elements are none, which copying would cut to their low bytes.
+ * Reports whether the value is a Uint8Array from any realm, or a subclass such as Buffer. It rejects other typed
+ * arrays, because copying would truncate their elements.
  */
 export function isBytes(value: unknown): value is Uint8Array {
   return ArrayBuffer.isView(value) && Object.prototype.toString.call(value) === "[object Uint8Array]";

@@ -1,20 +1,20 @@
-/** What is kept of the events that this client was granted, beside their grants. */
+/** Keeps the event data of this client's grants, which is needed to cache their completions. */
 
 import { leaseClock } from "../runtime/clock.js";
 import type { ProtectedGrant } from "../api/event.js";
 import type { ActiveGrant } from "./unprotected-runs.js";
 import { attemptKey } from "../encoding/map-key.js";
 
-/** How many are kept; a grant beyond is one whose completion is not remembered. */
+/** Further grants are not tracked, so their completions are not cached. */
 const grantsMax = 1 << 16;
-/** How long after its lease a grant may still be completed by this client. */
+/** How long an entry outlives its lease, to allow for a late completion. */
 const lateMs = 60_000;
-/** How many that are over one `put` takes out at most. */
+/** The maximum number of expired entries that one `put` removes. */
 const sweptMax = 8;
 
-/** By attempt, since a grant is data that is copied. It starts no timers. */
+/** Entries are keyed by attempt and not by object identity, because callers may copy a grant. */
 export class ActiveGrants {
-  // In the order in which their leases were given, and so more or less in that of their ends.
+  // Insertion order approximates the order of lease expiry.
   readonly #grants = new Map<string, { readonly active: ActiveGrant; readonly untilMs: number }>();
 
   put(grant: ProtectedGrant, active: ActiveGrant): void {
@@ -29,7 +29,7 @@ export class ActiveGrants {
     return found;
   }
 
-  /** Takes out what nobody ended. What is behind a grant that lasts longer waits for that. */
+  /** Removes expired grants that were never completed or released. It stops at the first live one. */
   #sweep(): void {
     const now = leaseClock();
     let n = 0;

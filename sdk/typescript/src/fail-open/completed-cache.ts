@@ -1,58 +1,55 @@
 /**
- * Remembers which events were completed a short while ago, so that a client that can ask
- * nobody still catches the duplicates that it saw itself.
+ * Caches recently completed events, so that a client can detect their duplicates during an outage.
  *
- * It remembers the newest that fit, in the order in which they came: a redelivery comes
- * soon or never. Caches that keep what is read often do not fit, since nothing is read
- * here until there is an outage.
+ * Eviction is first in, first out, because most redeliveries arrive soon. Eviction by use would not help, since results
+ * are not read until an outage.
  */
 
 import { leaseClock } from "../runtime/clock.js";
 import type { Digest, Stored } from "../api/event.js";
 import type { Policy } from "../api/policy.js";
 
-/** The longest body that is remembered; of a longer one only the fact is. */
+/** A completion with a larger body is cached without it. */
 const bodyMax = 64 << 10;
-/** Stands in for the redelivery window where none was learned. */
+/** The redelivery window to assume while the policy is not loaded. */
 const windowUnknownMs = 24 * 3_600_000;
-/** How many expired entries one `put` takes out at most. */
+/** The maximum number of expired entries that one `put` removes. */
 const sweptMax = 8;
-// What things cost beyond their texts, in bytes as V8 needs them: an entry, with its part
-// of a map that just grew; a digest; a body; an entry of the metadata.
+// V8's memory overhead in bytes, excluding contents. `entryBytes` includes the entry's share of a map that has just
+// grown.
 const entryBytes = 380;
 const digestBytes = 48;
 const bodyBytes = 240;
 const metadataBytes = 80;
 
-/** How long an event of this policy's consumer can come again. */
+/** Returns the consumer's redelivery window. */
 export function windowOf(policy: Pick<Policy, "windowMs">): number {
   return policy.windowMs > 0 ? policy.windowMs : windowUnknownMs;
 }
 
-/** One completion, as it is given to be remembered. */
+/** A completion to cache. */
 export interface Completed {
   readonly stored: Stored;
-  /** The attempt that completed; empty where that is not known. */
+  /** The attempt that completed the event, or empty if it is unknown. */
   readonly attemptId: string;
-  /** As of `windowOf`. */
+  /** See `windowOf`. */
   readonly windowMs: number;
   /** How long ago it was completed. Default: 0. */
   readonly ageMs?: number;
 }
 
-/** What is known of an event: nothing, that it was completed, or that its ID was, with other content. */
+/** NONE is a cache miss. SAME is a duplicate. OTHER means that the ID was completed with different content. */
 export type CacheLookup =
   | { readonly found: "NONE" | "OTHER" }
-  /** `stored` is a copy, the caller's own. */
+  /** `stored` is a copy that the caller may modify. */
   | { readonly found: "SAME"; readonly stored: Stored; readonly attemptId: string };
 
-/** The texts of a completion, which are copied. */
 interface EntryStrings {
   readonly key: string;
   readonly attemptId: string;
   readonly contentType: string;
   readonly metadata: Readonly<Record<string, string>>;
-  /** Schemes and values by turns; a value has a character for each byte. */
+  /** See `packDigests`. */
   readonly digests: readonly string[];
 }
 
@@ -64,11 +61,11 @@ interface Entry {
   readonly completedMs: number;
   readonly expiresMs: number;
   readonly bytes: number;
-  /** The one that came next: a Map would pass over all that were deleted to find its first. */
+  /** The next newer entry. The list is needed because a Map scans its deleted entries to find the oldest live one. */
   next: Entry | undefined;
 }
 
-/** The events that were completed lately, by the keys of `keyOf`. It starts no timers. */
+/** The keys come from `eventKey`. Entries expire lazily, without timers. */
 export class CompletedCache {
   readonly #entries = new Map<string, Entry>();
   #first: Entry | undefined;
@@ -78,7 +75,7 @@ export class CompletedCache {
   readonly #bytesMax: number;
   readonly #clock: () => number;
 
-  /** Remembers `bytesMax` bytes at most; 0 remembers nothing. */
+  /** A `bytesMax` of 0 disables the cache. */
   constructor(
     bytesMax: number,
     clock: () => number = leaseClock,
@@ -87,14 +84,11 @@ export class CompletedCache {
     this.#clock = clock;
   }
 
-  /**
-   * Remembers a completion, and copies it. What is remembered stays as it is, since a
-   * completed event never changes.
-   */
+  /** Caches a copy of a completion. It keeps an existing entry, because a completed event never changes. */
   put(key: string, digests: readonly Digest[], { stored, attemptId, windowMs, ageMs = 0 }: Completed): void {
     const now = this.#clock();
     const expiresMs = now + windowMs - ageMs;
-    if (expiresMs <= now || this.#live(key, now) !== undefined) return; // what follows copies all of it
+    if (expiresMs <= now || this.#live(key, now) !== undefined) return; // skips the copying below
     const { contentType, metadata } = stored;
     const strings = { key, attemptId, contentType, metadata, digests: packDigests(digests) };
     const fits = stored.body.length <= bodyMax;
@@ -117,7 +111,6 @@ export class CompletedCache {
     });
   }
 
-  /** What is known of an event with content of these digests. */
   find(key: string, digests: readonly Digest[], policy: Pick<Policy, "windowMs" | "acceptNoCommonScheme">): CacheLookup {
     const e = this.#withinWindow(key, policy);
     if (e === undefined) return { found: "NONE" };
@@ -125,12 +118,12 @@ export class CompletedCache {
     return { found: "SAME", stored: copyOf(e.stored), attemptId: e.attemptId };
   }
 
-  /** Whether `find` finds anything, for less. */
+  /** Reports whether `find` would hit, without copying the result. */
   has(key: string, policy: Pick<Policy, "windowMs">): boolean {
     return this.#withinWindow(key, policy) !== undefined;
   }
 
-  /** It may have been put when the window was not known, or another one. */
+  /** Checks the entry against the current redelivery window, which may have been unknown or different at `put`. */
   #withinWindow(key: string, policy: Pick<Policy, "windowMs">): Entry | undefined {
     const now = this.#clock();
     const e = this.#live(key, now);
@@ -142,18 +135,12 @@ export class CompletedCache {
     return e !== undefined && now < e.expiresMs ? e : undefined;
   }
 
-  /**
-   * Takes out what is expired from the front. What is behind an entry that lives longer
-   * waits for that, or for its room to be needed.
-   */
+  /** Removes expired entries from the front. It stops at the first live entry, even if expired ones follow. */
   #sweep(now: number): void {
     for (let n = 0; n < sweptMax && this.#first !== undefined && now >= this.#first.expiresMs; n++) this.#pop();
   }
 
-  /**
-   * Adds an entry at the end. One of the same key that is expired stays in its place, and
-   * counts, until its turn comes.
-   */
+  /** Appends an entry. An expired entry with the same key stays in the list, and counts, until it reaches the front. */
   #push(e: Entry): void {
     if (this.#last === undefined) this.#first = e;
     else this.#last.next = e;
@@ -162,7 +149,7 @@ export class CompletedCache {
     this.#bytes += e.bytes;
   }
 
-  /** Takes out the entry at the front. */
+  /** Removes the oldest entry. */
   #pop(): void {
     const e = this.#first;
     if (e === undefined) return;
@@ -173,10 +160,7 @@ export class CompletedCache {
   }
 }
 
-/**
- * Whether digests are of the same content: a difference in a common scheme is one,
- * whatever others say, and where neither side has any there is none.
- */
+/** Reports whether two digest lists describe the same content. Every common scheme must agree. Two empty lists match. */
 export function digestsMatch(packed: readonly string[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
   if (packed.length === 0 && given.length === 0) return true;
   let common = false;
@@ -190,24 +174,24 @@ export function digestsMatch(packed: readonly string[], given: readonly Digest[]
   return common || acceptNoCommonScheme;
 }
 
-/** Digests in the form that `agree` takes first. */
+/** Flattens digests into alternating schemes and values. */
 export function packDigests(digests: readonly Digest[]): string[] {
   return digests.flatMap((d) => [d.scheme, packValue(d)]);
 }
 
-/** A short array takes several times the memory of a text. */
+/** Encodes a digest as one character per byte, because a short array takes several times the memory of a string. */
 function packValue(d: Digest): string {
   return String.fromCharCode(...d.value);
 }
 
-/** Copies texts: they are small, and what they are cut from may be large, and would stay in memory for them. */
+/** Copies the strings, because V8 keeps a large string in memory for as long as a slice of it is referenced. */
 function detach(strings: EntryStrings): EntryStrings {
-  return JSON.parse(JSON.stringify(strings)) as EntryStrings; // the same texts
+  return JSON.parse(JSON.stringify(strings)) as EntryStrings; // a JSON round trip preserves the type
 }
 
 const emptyBody = new Uint8Array();
 
-/** Shares nothing with `s` that can change. */
+/** Returns a deep copy. */
 export function copyOf(s: Stored): Stored {
   return {
     ...s,
@@ -217,7 +201,7 @@ export function copyOf(s: Stored): Stored {
   };
 }
 
-/** Texts count as if their characters took two bytes each. */
+/** Estimates an entry's memory, at two bytes per character. */
 function entrySize(t: EntryStrings, bodyLength: number): number {
   let chars = t.key.length + t.attemptId.length + t.contentType.length;
   let bytes = entryBytes + (t.digests.length / 2) * digestBytes;

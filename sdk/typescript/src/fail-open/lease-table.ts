@@ -1,22 +1,21 @@
-/** Knows which keys this client itself holds, so that a second delivery of one is not run beside the first. */
+/** Tracks the events that this client holds, so that two deliveries of one event do not run concurrently. */
 
 import { leaseClock } from "../runtime/clock.js";
 
-/** How many keys are held at most. */
 const keysMax = 1 << 16;
-/** The least time between two sweeps of a table that is full: one looks at all keys. */
+/** The minimum interval between sweeps of a full table, because a sweep scans every key. */
 const sweepEveryMs = 1000;
 
 /** An attempt that holds a key. */
 export interface Holder {
   readonly attemptId: string;
-  /** For how much longer, more than 0; Infinity where that is until it is dropped. */
+  /** The remaining lease, which is positive and may be Infinity. */
   readonly leftMs: number;
 }
 
-/** The keys that are held, by their attempts. It starts no timers. */
+/** Maps event keys to their holders. Leases expire lazily, without timers. */
 export class LeaseTable {
-  /** How many keys were not tracked for want of room so far. */
+  /** The number of keys that were not tracked because the table was full. */
   untracked = 0;
 
   readonly #keys = new Map<string, { readonly attemptId: string; readonly untilMs: number }>();
@@ -29,11 +28,8 @@ export class LeaseTable {
   }
 
   /**
-   * Notes that an attempt holds a key until a time of the clock, or until `drop` where that
-   * is Infinity. An attempt that holds it already holds it until then instead.
-   *
-   * False: another attempt holds it, which `held` then tells, or there is no room and the
-   * key is not tracked.
+   * Records that an attempt holds a key until `untilMs`, replacing the attempt's earlier expiry. Returns false if
+   * another attempt holds the key or the table is full.
    */
   add(key: string, attemptId: string, untilMs: number): boolean {
     const now = this.#clock();
@@ -47,19 +43,18 @@ export class LeaseTable {
     return true;
   }
 
-  /** Ends the hold of an attempt on a key, if there is one. */
+  /** Removes the key if this attempt holds it. */
   drop(key: string, attemptId: string): void {
     if (this.#keys.get(key)?.attemptId === attemptId) this.#keys.delete(key);
   }
 
-  /** The attempt that holds a key; undefined where none does. */
   holder(key: string): Holder | undefined {
     const lease = this.#keys.get(key);
     const leftMs = (lease?.untilMs ?? 0) - this.#clock();
     return lease !== undefined && leftMs > 0 ? { attemptId: lease.attemptId, leftMs } : undefined;
   }
 
-  /** Makes room for one more key where it can, by dropping what lapsed. */
+  /** Reports whether another key fits. If the table is full, it first removes expired leases. */
   #ensureCapacity(now: number): boolean {
     if (this.#keys.size < keysMax) return true;
     if (now - this.#sweptAt < sweepEveryMs) return false;

@@ -1,4 +1,4 @@
-/** What a client knows of events by itself, while nobody can be asked. */
+/** The state from which a client decides claims during an outage. */
 
 import { leaseClock } from "../runtime/clock.js";
 import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "../api/event.js";
@@ -12,16 +12,16 @@ import { storedOf } from "../journal/entry.js";
 import type { ActiveGrant } from "./unprotected-runs.js";
 
 /**
- * When to come back for an event that this client is working on itself, at most: most end
- * long before their lease does.
+ * Caps the retry delay for an event that this client holds, because most handlers finish well before their lease
+ * expires.
  */
 const heldRetryAfterMs = 5000;
 /** When to retry a claim whose decision needs the consumer's policy. */
 const policyRetryAfterMs = 1000;
-/** Stands in for the default lease where no policy was learned. */
+/** The lease to assume while the policy is not loaded. */
 const leaseUnknownMs = 30_000;
 
-/** What it saw completed lately, and what it works on. */
+/** Tracks the events that this client holds or recently saw completed. */
 export class LocalState {
   readonly #completed: CompletedCache;
   readonly #leases = new LeaseTable();
@@ -35,12 +35,12 @@ export class LocalState {
     this.#completed = new CompletedCache(memoryBytes);
   }
 
-  /** Remembers what an earlier process completed, that long ago. */
+  /** Caches a completion that an earlier process journaled `ageMs` ago. */
   restore(key: string, digests: readonly Digest[], stored: Stored, attemptId: string, ageMs: number): void {
     this.#completed.put(key, digests, { stored, attemptId, windowMs: windowOf({ windowMs: 0 }), ageMs: Math.max(0, ageMs) });
   }
 
-  /** The answer to a claim, as far as it is known here. */
+  /** Decides a claim from the cache, the journal and the lease table. Returns undefined if they do not know the event. */
   decideLocally(key: string, event: WarifuEvent, attemptId: string, policy: Policy): Claim | undefined {
     const { digests = [] } = event;
     const base = { local: true, expiresAt: undefined };
@@ -74,21 +74,21 @@ export class LocalState {
     return hold !== undefined && hold.attemptId !== attemptId;
   }
 
-  /** The server recently declined to grant the key. */
+  /** Reports whether the server recently declined to grant the key. */
   denied(key: string): boolean {
     return this.#denied.holder(key) !== undefined;
   }
 
-  /** The lease that a redelivery saw was this grant's. */
+  /** Clears the event's denial, because the released grant is the lease that caused it. */
   released(grant: ProtectedGrant): void {
     this.#denied.drop(eventKey(grant.consumer, grant.eventId), "");
   }
 
-  /** Keeps what the server's answer tells of an event; `record` is what was to be recorded. */
+  /** Updates the state from a server decision. `record` is the completion that a `record` call sent. */
   cacheDecision(active: ActiveGrant, record: Stored | undefined, claim: Claim, policy: Policy): void {
     if (claim.decision === "GRANTED") this.#denied.drop(active.key, "");
     if (claim.decision === "DUPLICATE") {
-      // Another's attempt ID is told to nobody.
+      // The server does not reveal the ID of another attempt.
       this.#cacheCompletion(claim.ownAttempt ? active : { ...active, attemptId: "" }, claim.stored);
     } else if (claim.decision === "GRANTED" && claim.grant.recorded) {
       if (record !== undefined) this.#cacheCompletion(active, record);
@@ -103,18 +103,16 @@ export class LocalState {
     }
   }
 
-  /** Holds an event that is to run unprotected. Where the table is full, it is not tracked. */
+  /** Marks an event as held by an unprotected run, unless the lease table is full. */
   hold({ key, attemptId, holdMaxMs }: ActiveGrant): void {
     this.#leases.add(key, attemptId, leaseClock() + holdMaxMs);
   }
 
-  /** See `FailOpen`. */
   ended(grant: ProtectedGrant, stored: Stored | undefined): void {
     const active = this.#grants.take(grant);
     if (active !== undefined) this.done(active, stored);
   }
 
-  /** See `FailOpen`. */
   extended(grant: ProtectedGrant): void {
     const active = this.#grants.take(grant);
     if (active === undefined) return;
@@ -122,17 +120,14 @@ export class LocalState {
     this.#leases.add(active.key, active.attemptId, grant.leaseUntilMs);
   }
 
-  /**
-   * Remembers the completion of a held event and lets go of it, in this order: there is no
-   * moment at which it looks new. Without an outcome it only lets go.
-   */
+  /** Caches the completion, if any, and then drops the lease. In this order, a completed event never looks new. */
   done(active: ActiveGrant, stored: Stored | undefined): void {
     if (stored !== undefined) this.#cacheCompletion(active, stored);
     this.#leases.drop(active.key, active.attemptId);
   }
 
   #cacheCompletion({ key, digests, attemptId, windowMs }: ActiveGrant, stored: Stored): void {
-    // Whoever completed is told of the body also where it was left out.
+    // `stored` still has an omitted body for the completing caller, but duplicates must not receive it.
     const body = stored.omitted === "NONE" ? stored.body : new Uint8Array();
     this.#completed.put(key, digests, { stored: { ...stored, body }, attemptId, windowMs });
   }

@@ -1,4 +1,4 @@
-/** One request of the reconciler, and what its answers settle. */
+/** Reconciles the journal in rounds. A round sends one batch of runs and handles the results. */
 
 import type { CallRunner } from "../retry/call-runner.js";
 import { Failure, invalidResponse, rpcError, itemError, type Try } from "../transport/errors.js";
@@ -12,35 +12,30 @@ import type { Reconciled, Settlement } from "../api/settlement.js";
 import { settlementOf } from "../api/settlement.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
 
-/** How many runs one request carries at most, and how many bytes, one run excepted. */
+/** The limits of one request. A single run may exceed `bytesMax`. */
 const itemsMax = 500;
 const bytesMax = 1 << 20;
 
-/** What a round did. */
 export interface RoundResult {
-  /** There may be runs left. */
+  /** Whether runs may remain. */
   readonly more: boolean;
-  /** There are fewer than before. */
+  /** Whether the round reconciled at least one run. */
   readonly progressed: boolean;
-  /** The request's failure, or at the end of a pass that of a run that stays. */
+  /** The request's failure. At the end of a pass, it is the failure of a run that must be resent. */
   readonly failure: Failure | undefined;
 }
 
-/**
- * The way through the journal. Rounds follow its order, pass by pass, so that what is not
- * settled now keeps nothing behind it waiting.
- */
+/** Scans the journal in order, and starts over at its end. A failed run waits for the next pass, so it blocks no others. */
 export class ReconcilePass {
-  /** The runs that were settled, by what came of them. */
+  /** The number of reconciled runs, by result. */
   readonly counts: Partial<Record<Settlement, number>> = {};
-  /** How many runs are settled that the journal has not forgotten yet. */
+  /** The number of reconciled runs that are still in the journal. */
   unremoved = 0;
 
-  /** The last run that this pass has seen. */
+  /** The ID of the last run that this pass has sent. */
   #cursor = 0;
-  /** Why a run of this pass has to be sent again. */
+  /** The failure of a run that the next pass must resend. */
   #lastFailure: Failure | undefined;
-  /** How many runs one request may carry. */
   #batchSize = itemsMax;
 
   readonly #runner: CallRunner;
@@ -54,16 +49,13 @@ export class ReconcilePass {
     this.#unprotected = unprotected;
   }
 
-  /**
-   * Settles one request's worth of the journal. What fails stays there, and is sent again
-   * in the next pass: it is settled once all the same.
-   */
+  /** Reconciles the next batch. Failed runs stay in the journal. Resending them is safe, because the call is idempotent. */
   async round(signal: AbortSignal): Promise<RoundResult> {
     const runs = limitBytes(this.#unprotected.runs.pending(this.#cursor, this.#batchSize));
     const last = runs.at(-1);
     if (last === undefined) {
-      // Runs that began before others may have ended after them: a pass that did not see
-      // the first run says nothing of the journal as a whole.
+      // A run before the cursor may have ended in the meantime, so only an empty scan from the start proves that none
+      // remain.
       const step = { more: this.#cursor > 0, progressed: false, failure: this.#lastFailure };
       this.#cursor = 0;
       this.#lastFailure = undefined;
@@ -83,9 +75,8 @@ export class ReconcilePass {
   }
 
   /**
-   * Whether a pass goes on behind a request of so many runs that failed. Where one of them
-   * may be why, it is looked for, in fewer and fewer runs, and left behind when it was sent
-   * alone.
+   * Halves the batch size if a single run may have caused the request's failure. Returns true once that run has failed
+   * alone, so that the pass skips it.
    */
   #bisect(runs: number, f: Failure): boolean {
     if (f.kind !== "INTERNAL" && f.kind !== "INVALID" && f.kind !== "REPLY") return false;
@@ -93,17 +84,17 @@ export class ReconcilePass {
     return runs === 1;
   }
 
-  /** Has the journal forget what is settled. */
+  /** Removes reconciled runs from the journal. */
   async #remove(settled: readonly Run[]): Promise<Failure | undefined> {
     if (settled.length === 0) return undefined;
     const removal = this.#unprotected.runs.remove(settled);
-    this.#unprotected.journalFailed = false; // there is room again
+    this.#unprotected.journalFailed = false; // the removal frees space
     this.unremoved = 0;
     try {
       await removal;
       return undefined;
     } catch (e) {
-      // They may be sent once more after a restart.
+      // These runs may be resent after a restart.
       const f = new Failure("reconcile", "UNAVAILABLE");
       f.notApplied = true;
       f.cause = e;
@@ -112,8 +103,8 @@ export class ReconcilePass {
   }
 
   /**
-   * Sends runs and returns those that are settled. Runs whose completion is refused are
-   * sent once more, without what it left: that they ran matters more.
+   * Sends runs and returns the reconciled ones. If the server rejects a run's completion, the run is resent without its
+   * result, because recording the run matters more.
    */
   async #reconcile(runs: readonly Run[], signal: AbortSignal): Promise<Try<Run[]>> {
     const results = await this.#send(
@@ -156,7 +147,7 @@ export class ReconcilePass {
     return failure ?? results;
   }
 
-  /** Notes what became of one run; false when it has to be sent again. */
+  /** Reports one run's result. Returns false if the run must be resent. */
   #handleResult(item: ReconcileItem, response: ReconcileResult | undefined): boolean {
     const { consumer, eventId, attemptId } = item;
     const run = { consumer, eventId, attemptId, ran: item.evidence === Evidence.RAN, at: new Date(runAt(item)) };
@@ -187,33 +178,33 @@ export class ReconcilePass {
     return true;
   }
 
-  /** Counts a settlement and hands it to who wants to know, whose mistakes hurt nobody else. */
+  /** Counts a result and passes it to `onReconciled`. Errors from that callback are only logged. */
   #report(reconciled: Reconciled): void {
     this.counts[reconciled.settlement] = (this.counts[reconciled.settlement] ?? 0) + 1;
     this.unremoved++;
     this.#unprotected.untrack(eventKey(reconciled.consumer, reconciled.eventId));
     const { logger, onReconciled } = this.#runner.config;
     const failed = (e: unknown): void => {
-      // Its text may hold anything.
+      // Log only the error's name, because its message may contain event data.
       logger.warn("warifu: onReconciled failed", { consumer: reconciled.consumer, name: e instanceof Error ? e.name : typeof e });
     };
     try {
       const result: unknown = onReconciled?.(reconciled);
-      if (result instanceof Promise) result.catch(failed); // as of an async function
+      if (result instanceof Promise) result.catch(failed); // the callback may be async
     } catch (e) {
       failed(e);
     }
   }
 }
 
-/** The runs that one request carries; at least one. */
+/** Returns the leading runs that fit in one request, and at least one. */
 function limitBytes(runs: readonly Run[]): readonly Run[] {
   let bytes = 0;
   const n = runs.findIndex((run, i) => (bytes += run.bytes) > bytesMax && i > 0);
   return n < 0 ? runs : runs.slice(0, n);
 }
 
-/** The run without what its completion left, where it was refused for that. */
+/** Returns the item without its result if the server rejected its completion, and otherwise undefined. */
 function withoutRejectedResult(item: ReconcileItem, response: ReconcileResult | undefined): ReconcileItem | undefined {
   const { completion } = item;
   if (response?.result.case !== "error" || completion === undefined) return undefined;
@@ -225,15 +216,14 @@ function withoutRejectedResult(item: ReconcileItem, response: ReconcileResult | 
 }
 
 /**
- * Sending a run again can never help: it breaks a rule by itself, or its attempt is known
- * to have ended. A time that is in the server's future comes to pass; a key, a tenant and
- * a consumer can be put right, and until then the run is kept.
+ * Reports whether a resend can never succeed. A `ran_at` in the server's future becomes valid later. An operator can
+ * fix errors about the API key, tenant or consumer.
  */
 function isPermanent(f: Failure): boolean {
   return f.kind === "INVALID" ? fieldOf(f) !== "ran_at" : f.kind === "ATTEMPT_ENDED";
 }
 
-/** The field of a run that was refused, without the run's place in the request: "items[3].ran_at". */
+/** Returns the rejected field without its batch index: "items[3].ran_at" becomes "ran_at". */
 function fieldOf(f: Failure): string {
   return f.field.replace(/^items\[\d+\]\./, "");
 }

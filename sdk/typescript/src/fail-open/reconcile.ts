@@ -1,4 +1,4 @@
-/** Settles the journal of unprotected runs when the server answers again. */
+/** Sends journaled unprotected runs to the server after an outage. */
 
 import { onAbort } from "../runtime/abort.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
@@ -8,22 +8,22 @@ import { ReconcilePass } from "./reconcile-round.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
 
 const intervalMinMs = 10;
-/** After a failure, the first pause and the longest; the longest, too, that the server may ask for. */
+/** The bounds of the backoff after a failure, and the cap on a delay that the server requests. */
 const retryMinMs = 250;
 const retryMaxMs = 5000;
 const retryAfterMaxMs = 60_000;
-/** The longest pause after a failure while the client is closed. */
+/** The maximum backoff while the client is closing. */
 const drainRetryMaxMs = 1000;
 
 /**
- * One request at a time, for at most half of the time while the server answers, by work
- * that lasts as long as there is something to settle.
+ * Runs a background loop for as long as there are runs to reconcile. To limit the load on the server, it sends one
+ * request at a time and then waits for as long as that request took.
  */
 export class Reconciler {
   readonly #pass: ReconcilePass;
   #running = false;
   #woken = false;
-  /** While the server is silent: aborted when it answers something. */
+  /** Set during a backoff from an outage. Aborting it ends the backoff early. */
   #outageBackoff: AbortController | undefined;
 
   readonly #runner: CallRunner;
@@ -36,36 +36,36 @@ export class Reconciler {
     this.#pass = new ReconcilePass(runner, unprotected);
   }
 
-  /** How many runs are settled that the journal has not forgotten yet. */
+  /** The number of reconciled runs that are still in the journal. */
   get unremoved(): number {
     return this.#pass.unremoved;
   }
 
-  /** The runs that were settled, by what came of them. */
+  /** The number of reconciled runs, by result. */
   get counts(): ReconcilePass["counts"] {
     return this.#pass.counts;
   }
 
-  /** Says that something waits. It waits for nothing. */
+  /** Signals that a run is ready, and starts the loop if necessary. */
   wake(): void {
     this.#woken = true;
-    if (this.#running || this.#runner.closing.signal.aborted) return; // `drain` settles what comes later
+    if (this.#running || this.#runner.closing.signal.aborted) return; // `drain` handles runs during `close`
     this.#running = true;
     this.#runner.background(this.#run());
   }
 
-  /** The server answered something. */
+  /** Called when the server responds to any request. */
   onResponse(): void {
     this.#outageBackoff?.abort();
   }
 
   async #run(): Promise<void> {
     const { signal } = this.#runner.closing;
-    await Promise.resolve(); // the call that woke it goes first
+    await Promise.resolve(); // lets the caller of `wake` continue first
     for (let failures = 0; ; ) {
       const startedAt = leaseClock();
       const round = await this.#pass.round(signal);
-      if (round.progressed) failures = 0; // a run that stays is sent less and less often
+      if (round.progressed) failures = 0; // only progress resets the backoff
       if (round.failure !== undefined) {
         if (!(await this.#backOff(round.failure, failures++))) break;
         continue;
@@ -77,7 +77,7 @@ export class Reconciler {
     this.#running = false;
   }
 
-  /** Waits after a failure, and for no longer than a server that was silent stays so; false when the client is closed. */
+  /** Waits after a failure, or until an outage ends. Returns false if the client is closing. */
   async #backOff(f: Failure, failures: number): Promise<boolean> {
     const { signal } = this.#runner.closing;
     if (failures === 0 && !signal.aborted) {
@@ -98,8 +98,8 @@ export class Reconciler {
   }
 
   /**
-   * Reconciles what is left before the client ends, for so long. `run` is over by then.
-   * The failure is why something remains, where that is known.
+   * Reconciles the remaining runs during `close`, after the background loop has stopped. If time runs out, it returns
+   * the last failure, if any.
    */
   async drain(timeoutMs: number): Promise<Failure | undefined> {
     const until = leaseClock() + timeoutMs;

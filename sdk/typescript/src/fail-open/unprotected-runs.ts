@@ -1,7 +1,4 @@
-/**
- * The runs that nobody protects: those that are under way here, and how many of each
- * event the server has yet to hear of.
- */
+/** Tracks the unprotected runs in flight, and the number of unreconciled runs of each event. */
 
 import { WarifuError } from "../api/error.js";
 import type { Digest, UnprotectedGrant, WarifuEvent } from "../api/event.js";
@@ -12,28 +9,24 @@ import { windowOf } from "./completed-cache.js";
 import type { Run, RunLog } from "../journal/run-log.js";
 import { timestampOf } from "../encoding/time.js";
 
-/** Stands in for the maximum hold where none was learned. */
+/** The maximum hold time to assume while the policy is not loaded. */
 const holdUnknownMs = 24 * 3_600_000;
 
-/**
- * What is kept beside the grant of an event whose consumer is FAIL_OPEN, or may turn out
- * to be, to be able to remember its completion. It does not change.
- */
+/** The data needed to cache a grant's completion. It is kept only for consumers that may fail open. */
 export interface ActiveGrant {
-  /** As of `keyOf`. */
+  /** See `eventKey`. */
   readonly key: string;
   readonly consumer: string;
   readonly eventId: string;
   readonly attemptId: string;
-  /** Nothing of them is the caller's memory. */
   readonly digests: readonly Digest[];
   readonly windowMs: number;
   readonly holdMaxMs: number;
-  /** 0: unknown. */
+  /** 0 if the limit is unknown. */
   readonly resultBytesMax: number;
 }
 
-/** Of an event that was frozen when its call began: see `frozen`. */
+/** The result shares the event's digests, so pass an event from `copyEvent`. */
 export function activeGrantOf(e: WarifuEvent, attemptId: string, policy: Policy): ActiveGrant {
   return {
     key: eventKey(e.consumer, e.id),
@@ -51,17 +44,14 @@ export function grantOf({ consumer, eventId, attemptId }: ActiveGrant): Unprotec
   return { unprotected: true, consumer, eventId, attemptId };
 }
 
-/** A run under way. */
+/** A run in flight. */
 export interface OpenRun {
   readonly active: ActiveGrant;
   readonly run: Run;
 }
 
 export class UnprotectedRuns {
-  /**
-   * The last run that was to begin found no room in the journal. Then claims say so, so
-   * that the server does not open for this client either.
-   */
+  /** True if the latest run could not be journaled. Claims then tell the server to fail closed too. */
   journalFailed = false;
 
   readonly #open = new Map<string, OpenRun>();
@@ -69,26 +59,26 @@ export class UnprotectedRuns {
 
   constructor(readonly runs: RunLog) {}
 
-  /** Notes that a run of an event is to be reconciled, or will be. */
+  /** Counts a run that will need reconciliation. */
   track(key: string): void {
     this.#runsPerEvent.set(key, (this.#runsPerEvent.get(key) ?? 0) + 1);
   }
 
-  /** Notes that a run of an event is not to be reconciled any more. */
+  /** Undoes one `track`. */
   untrack(key: string): void {
     const count = (this.#runsPerEvent.get(key) ?? 0) - 1;
     if (count > 0) this.#runsPerEvent.set(key, count);
     else this.#runsPerEvent.delete(key);
   }
 
-  /** The server has yet to hear of a run of this event; without a key: of any. */
+  /** Reports whether the event has an unreconciled run. Without a key, it checks all events. */
   has(key?: string): boolean {
     return key === undefined ? this.#runsPerEvent.size > 0 : this.#runsPerEvent.has(key);
   }
 
   /**
-   * Journals a run before anybody acts, and returns what is held for it, or for the same
-   * run where somebody was faster. When it rejects, nobody may act.
+   * Journals a run before its effect starts. If a concurrent call began the same attempt first, it returns that call's
+   * grant. If it rejects, the caller must not process the event.
    */
   async begin(active: ActiveGrant, signal: AbortSignal | undefined): Promise<ActiveGrant> {
     const { key, consumer, eventId, attemptId, digests } = active;
@@ -118,12 +108,11 @@ export class UnprotectedRuns {
     this.#open.set(attemptKey(r.active), r);
   }
 
-  /** What is held for a run under way. */
   find(runKey: string): ActiveGrant | undefined {
     return this.#open.get(runKey)?.active;
   }
 
-  /** Takes a run out, so that it is ended by one caller only. */
+  /** Removes and returns an open run, so that only one caller can end it. */
   take(g: UnprotectedGrant): OpenRun | undefined {
     const runKey = attemptKey(g);
     const r = this.#open.get(runKey);
@@ -131,7 +120,6 @@ export class UnprotectedRuns {
     return r;
   }
 
-  /** The grants of runs that nobody ended. */
   openGrants(): UnprotectedGrant[] {
     return [...this.#open.values()].map((r) => grantOf(r.active));
   }

@@ -16,7 +16,7 @@ import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 
 const eventsMax = 10_000;
 const attemptsMax = 8;
-/** The server grants no longer key. */
+/** The server rejects events with longer keys, so they cannot hold a lease. */
 const keyLengthMax = 1024;
 
 /** The attempt ID of an unanswered claim, or a grant. */
@@ -42,7 +42,7 @@ export class AbandonedAttempts {
     this.#releases = new PendingCompletions(runner, release, true);
   }
 
-  /** Takes over a grant whose release failed. */
+  /** Resends a failed release in the background. */
   async resend(grant: ProtectedGrant): Promise<void> {
     this.add(eventKey(grant.consumer, grant.eventId), grant);
     await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
@@ -54,7 +54,10 @@ export class AbandonedAttempts {
     if (f !== undefined) this.#runner.config.logger.warn("warifu: cannot release a grant", { error: f.cause });
   }
 
-  /** Keeps an event's earliest attempts and its latest. A full table evicts its oldest event. */
+  /**
+   * Records an abandoned attempt. Each event keeps its earliest attempts and its latest one. A full table evicts its
+   * oldest event.
+   */
   add(key: string, entry: Entry): void {
     if (key.length > keyLengthMax) return;
     this.#events.set(key, [...(this.#events.get(key) ?? []).slice(0, attemptsMax - 1), entry]);
@@ -66,11 +69,14 @@ export class AbandonedAttempts {
     return this.#events.size > 0 && this.#events.has(eventKey(event.consumer, event.id));
   }
 
-  /** Releases only after the server has reported the event as held, so an outage sees no additional requests. */
+  /**
+   * Claims an event that has abandoned attempts. If the server reports the event as held, this releases them and claims
+   * again. Claiming first avoids additional requests during an outage.
+   */
   async claim(scope: Scope, event: WarifuEvent, attempt: Attempt, decide: Decide): Promise<Try<Claim>> {
     const key = eventKey(event.consumer, event.id);
     const entries = this.#events.get(key) ?? [];
-    const claim = await decide({ ...attempt, waitMs: undefined }); // an abandoned attempt never finishes
+    const claim = await decide({ ...attempt, waitMs: undefined }); // do not wait for an abandoned attempt
     if (claim instanceof Failure || claim.local) return claim;
     if (["GRANTED", "DUPLICATE"].includes(claim.decision)) this.#remove(key, entries);
     if (!["IN_PROGRESS", "IN_DOUBT"].includes(claim.decision)) return claim;
@@ -86,8 +92,9 @@ export class AbandonedAttempts {
   }
 
   /**
-   * Releases the attempt if it holds the event. Repeating its claim reveals the fencing token of a live lease. After
-   * that only `lookup` does, which needs the read scope.
+   * Releases the attempt if it holds the event. That needs its fencing token. Repeating the claim returns the token
+   * while the lease is live. For an event in doubt only `lookup` returns it, which needs an API key with the read
+   * scope.
    */
   async #withdraw(scope: Scope, event: WarifuEvent, attempt: Attempt, held: Claim): Promise<Failure | undefined> {
     const claim = held.decision === "IN_DOUBT" ? held : await this.#claimCalls.requestClaim(scope, event, { ...attempt, waitMs: undefined, failClosed: true }, undefined);

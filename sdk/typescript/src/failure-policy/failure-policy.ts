@@ -1,7 +1,6 @@
 /**
- * What becomes of a claim. The server answers it; where nobody can be asked and the
- * failure policy in force is FAIL_OPEN, this client does: from what it remembers, from
- * what it holds itself, or with a run that is journaled and nobody protects.
+ * Decides what happens to a claim during an outage. Under FAIL_CLOSED the claim fails. Under FAIL_OPEN the client
+ * decides from its local state, or else journals an unprotected run and lets the caller proceed.
  */
 
 import type { AbandonedAttempts } from "./abandoned-attempts.js";
@@ -29,13 +28,13 @@ import type { ActiveGrant, OpenRun } from "../fail-open/unprotected-runs.js";
 import { attemptKey } from "../encoding/map-key.js";
 import { UnprotectedRuns, grantOf, activeGrantOf } from "../fail-open/unprotected-runs.js";
 
-/** What is not asked of one claim. */
+/** The arguments of one claim. */
 interface ClaimContext {
   readonly scope: Scope;
   readonly event: WarifuEvent;
   readonly key: string;
   readonly attempt: Attempt;
-  /** The attempt as the caller made it. */
+  /** The attempt before `decide` set its `failClosed` flag. */
   readonly original: Attempt;
   readonly record: PreparedCompletion | undefined;
 }
@@ -74,7 +73,7 @@ export class FailureHandler {
     if (this.#unprotected.has()) this.#reconciler.wake();
   }
 
-  /** Remembers what an earlier process left in the journal: it was completed, and the server does not know of it. */
+  /** Tracks the runs that an earlier process left in the journal, and caches their completions. */
   #restoreFromJournal(): void {
     for (const { item } of this.#unprotected.runs.pending(0, Infinity)) {
       const key = eventKey(item.consumer, item.eventId);
@@ -93,7 +92,7 @@ export class FailureHandler {
     if (journaled !== undefined) return journaled;
     let closed = this.#policies.clientPolicy === "FAIL_CLOSED";
     if (policy.onUnavailable === "FAIL_OPEN") {
-      // Where there will be no run, the server is not to journal one either.
+      // If this client will not start an unprotected run, the server must not journal one either.
       closed ||= this.#local.knows(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original) || this.#unprotected.journalFailed;
     }
     const attempt = closed === original.failClosed ? original : { ...original, failClosed: closed };
@@ -104,7 +103,7 @@ export class FailureHandler {
       const outage = claim instanceof Failure ? claim : undefined;
       return this.#applyFailurePolicy({ scope, event, key, attempt, original, record }, loaded, outage);
     }
-    // The policy may have come with the answer, as with a consumer's first claim.
+    // The policy may have loaded while the claim was in flight, as it does for a consumer's first claim.
     const latest = this.#policies.current(event.consumer, cached);
     // Another delivery may have failed open while this claim was in flight.
     const meanwhile = this.#decideFromJournal(key, event, original, latest);
@@ -126,12 +125,15 @@ export class FailureHandler {
     return this.#unprotected.has(key) ? this.#local.decideLocally(key, event, original.attemptId, policy) : undefined;
   }
 
-  /** The client knows that the event must not run unprotected. */
+  /** Reports whether the client knows that the event must not run unprotected. */
   #mustFailClosed(key: string, event: WarifuEvent, original: Attempt): boolean {
     return original.failClosed || this.#local.denied(key) || this.#pending.find(event) !== undefined;
   }
 
-  /** What is to become of a claim that has no answer, for a reason, or which the server answered with UNPROTECTED. */
+  /**
+   * Handles a claim without a decision. `outage` is the call's failure, or undefined if the server returned
+   * UNPROTECTED.
+   */
   #applyFailurePolicy(c: ClaimContext, policy: Policy, outage: Failure | undefined): Try<Claim> | Promise<Try<Claim>> {
     const closed = policy.onUnavailable === "FAIL_CLOSED";
     if (outage !== undefined) {
@@ -141,13 +143,12 @@ export class FailureHandler {
     const storeOutage = new Failure("claim", "UNAVAILABLE");
     storeOutage.detail = "the store is unavailable";
     if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) return this.#failOpen(c, policy, storeOutage);
-    // A server that does not know on_unavailable, or goes by another policy than the one
-    // it told: a client is never looser than that.
+    // The server ignored on_unavailable, or its policy differs from the cached one. The stricter policy wins.
     storeOutage.detail += ", and this client fails closed";
     return this.#failClosed(c, policy, storeOutage);
   }
 
-  /** Says what holds beside a failure. */
+  /** Adds the effective policy to the failure, and arranges to release a grant whose response may have been lost. */
   #failClosed(c: ClaimContext, policy: Policy, f: Failure): Failure {
     if (f.kind === "UNAVAILABLE") f.onUnavailable ??= f.isOutage ? policy.onUnavailable : "FAIL_CLOSED";
     if (c.attempt.waitMs !== undefined) this.#claimCalls.withdrawIfUnknown(c.event, c.attempt, c.record, f);
@@ -156,18 +157,17 @@ export class FailureHandler {
   }
 
   /**
-   * Answers a claim that nobody else could answer; `why` is how that was found, and the
-   * failure where there is no room to journal the run.
+   * Decides the claim locally or starts an unprotected run. If it can do neither, it fails with `outage`.
    *
-   * The attempt may have been granted without anybody knowing. It runs under the same
-   * attempt ID: to reconcile the record's own attempt completes it.
+   * The run keeps the claim's attempt ID. If the server granted that attempt and the response was lost, reconciliation
+   * then completes the grant.
    */
   async #failOpen(c: ClaimContext, policy: Policy, outage: Failure): Promise<Try<Claim>> {
     const { event, key, attempt, record } = c;
     const claim = this.#local.decideLocally(key, event, attempt.attemptId, policy);
     if (claim !== undefined) return claim;
     const run = { consumer: event.consumer, eventId: event.id, attemptId: attempt.attemptId };
-    const existing = this.#unprotected.find(attemptKey(run)); // asked again
+    const existing = this.#unprotected.find(attemptKey(run)); // the caller repeated its claim
     if (existing !== undefined) return unprotectedClaim(record === undefined ? existing : undefined);
     if (this.#mustFailClosed(key, event, c.original)) return this.#failClosed(c, policy, markFailClosed(outage, "the event is known, so it does not fail open"));
     const active = activeGrantOf(event, attempt.attemptId, policy);
@@ -180,8 +180,8 @@ export class FailureHandler {
       return this.#failClosed(c, policy, journalFailure(c.scope, outage, e));
     }
     if (record === undefined) return unprotectedClaim(held);
-    // Whether the effect comes before or after a `record` is known to its caller alone,
-    // who has said all there is to say: it may have run.
+    // A caller of `record` makes no further call, and its effect may come before or after this one. The journal can
+    // only record that the effect may have happened.
     this.endUnknown(grantOf(held));
     return unprotectedClaim(undefined);
   }
@@ -231,16 +231,13 @@ export class FailureHandler {
       this.#local.done(r.active, undefined);
       this.#reconciler.wake();
     } catch (error) {
-      // The journal takes it for unknown by itself, once this client is gone.
+      // The next client that opens the journal treats an unfinished run as unknown anyway.
       if (r !== undefined) this.#unprotected.put(r);
       this.#runner.config.logger.warn("warifu: cannot journal an unprotected run as unknown", { consumer: grant.consumer, error });
     }
   }
 
-  /**
-   * Ends a run of this client as `how` says. Where that cannot be journaled the run stays
-   * under way, and may be ended again.
-   */
+  /** Ends an unprotected run with `journalEnd`. If that fails, the run stays open so that the caller can retry. */
   async #endRun(op: Op, grant: UnprotectedGrant, journalEnd: (r: OpenRun) => Promise<void>): Promise<Failure | undefined> {
     const r = this.#unprotected.take(grant);
     if (r === undefined) return stale(op);
@@ -264,7 +261,7 @@ export class FailureHandler {
   async close(): Promise<void> {
     for (const grant of this.#unprotected.openGrants()) this.endUnknown(grant);
     const cause = await this.#reconciler.drain(this.#runner.config.closeTimeoutMs);
-    const { open, waiting } = this.stats(); // what could not even be written as unknown is still open
+    const { open, waiting } = this.stats(); // a run is still open if `endUnknown` failed
     const { runs } = this.#unprotected;
     const closed = await runs.close().then(
       () => undefined,
@@ -292,14 +289,13 @@ function stale(op: Op): Failure {
   return f;
 }
 
-/** The failure of a run that was not journaled. */
 function journalFailure(scope: Scope, outage: Failure, e: unknown): Failure {
   if (scope.signal?.aborted === true) return abortFailure(scope, "claim", !outage.notApplied);
   outage.cause = e;
   return markFailClosed(outage, e instanceof Error ? e.message : "cannot journal the run");
 }
 
-/** Adds to an outage why the claim does not fail open. */
+/** Adds to a failure the reason why the claim does not fail open. */
 function markFailClosed(outage: Failure, reason: string): Failure {
   outage.onUnavailable = "FAIL_CLOSED";
   outage.detail = outage.detail === "" ? reason : `${outage.detail}; ${reason}`;

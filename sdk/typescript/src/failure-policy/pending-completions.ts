@@ -1,7 +1,7 @@
 /**
- * Finished work that the server has not acknowledged. It is delivered in the background,
- * ahead of a redelivery, and on `close`. The server accepts a late completion until the
- * next grant. A second instance delivers failed releases, whose entries have an empty completion.
+ * Completions that the server has not acknowledged. They are resent in the background, before a new claim for the same
+ * event, and on `close`. The server accepts a late completion until the next grant. `AbandonedAttempts` uses a second
+ * instance, with empty completions, to resend failed releases.
  */
 
 import { leaseClock, sleep } from "../runtime/clock.js";
@@ -15,33 +15,36 @@ import type { Scope } from "../runtime/call-scope.js";
 import { scopeOf } from "../runtime/call-scope.js";
 
 const ageMaxMs = 24 * 3_600_000;
-/** Above half of it, completions are retained without their bodies. */
+/** The memory limit. Above half of it, completions are retained without their bodies. */
 const bytesMax = 64 << 20;
 const entryBytes = 512;
-/** Short, because another client can take an event over as soon as the server is back. As much again is jitter. */
+/**
+ * The minimum delay between rounds, and the maximum jitter. It is short because another client can take an event over
+ * as soon as the server recovers.
+ */
 const delayMs = 500;
 const delayMaxMs = 8000;
-/** Bounds the completions of one round. During an outage a round has one. */
+/** The maximum number of completions in one round. During an outage, a round sends only one. */
 const batchMax = 256;
-/** Smaller, because each release is a request of its own. */
+/** The limit for releases is lower, because they are not batched. */
 const releaseBatchMax = 16;
 
 interface Entry {
   readonly grant: ProtectedGrant;
   readonly prepared: PreparedCompletion;
   readonly expiresMs: number;
-  /** 0 while `do` itself is still sending the completion. */
+  /** The memory counted towards `bytesMax`. It is 0 while `do` itself is still sending the completion. */
   readonly bytes: number;
 }
 
 type Send = (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion) => Promise<Try<object | undefined>>;
 
-/** Resending is pointless after this failure. An authorization error is not conclusive: an operator can correct it. */
+/** Reports whether a resend is pointless. An authorization error is not conclusive, because an operator can correct it. */
 export function isConclusive(f: Failure): boolean {
   return f.kind === "STALE" || f.kind === "RESULT_CONFLICT" || f.kind === "INVALID";
 }
 
-/** At most one completion for each key: that of the latest grant. */
+/** Holds at most one completion for each event, from its latest grant. */
 export class PendingCompletions {
   readonly #entries = new Map<string, Entry>();
   #bytes = 0;
@@ -61,7 +64,7 @@ export class PendingCompletions {
     return this.#entries.size === 0 ? undefined : this.#entries.get(eventKey(event.consumer, event.id));
   }
 
-  /** Adds a completion that `do` is about to send; `do` ends with `remove` or `keep`. */
+  /** Adds a completion that `do` is about to send. `do` must later call `remove` or `retain`. */
   track(grant: ProtectedGrant, prepared: PreparedCompletion): void {
     this.#put({ grant, prepared, expiresMs: Infinity, bytes: 0 });
   }
@@ -107,7 +110,10 @@ export class PendingCompletions {
     return f ?? decide(true);
   }
 
-  /** If the lease expired while the claim was in flight, only the new grant can record the finished work. */
+  /**
+   * Returns the pending completion under the claim's new grant, if the old lease expired while the claim was in flight.
+   * Only the new grant can record it.
+   */
   #takenOver(event: WarifuEvent, claim: Try<Claim>): Entry | undefined {
     if (claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded) return undefined;
     const { grant } = claim;
@@ -146,7 +152,7 @@ export class PendingCompletions {
     return undefined;
   }
 
-  /** Up to n retained entries. They move to the back, so one that keeps failing does not block the others. */
+  /** Returns up to `n` retained entries and moves them to the back, so that a failing one does not block the others. */
   #next(n: number): Entry[] {
     const batch: Entry[] = [];
     for (const entry of this.#entries.values()) {

@@ -1,7 +1,6 @@
 /**
- * The policies of the consumers that are claimed for. Each is asked for behind the
- * claims, holding up none, and again as often as the server says, so that a change
- * reaches the client within that time.
+ * Caches the policies of the consumers in use. Each policy is loaded in the background, so that it does not delay
+ * claims, and is refreshed at the interval that the server specifies.
  */
 
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
@@ -18,49 +17,37 @@ import { msOf } from "../encoding/time.js";
 
 /** How many consumers' policies are kept and refreshed. */
 const consumersMax = 256;
-/**
- * How long one is kept without a claim for its consumer: long enough that one who is
- * seldom claimed for has a policy when it is needed.
- */
+/** How long an unused policy stays cached. It is long so that a quiet consumer still has its policy during an outage. */
 const idleMs = 3_600_000;
-/**
- * A policy is asked for again when all of its time but this share or half of it has
- * passed. The rest is for the answer to come in.
- */
+/** A refresh starts early by up to this fraction of its interval, which leaves time for the response. */
 const refreshJitter = 0.25;
-/** The first pause after a failure; each one is twice the one before, up to the default. */
+/** The first backoff after a failed load. It doubles up to `refreshDefaultMs`. */
 const retryMinMs = 1000;
-/** How long a policy is used when the server does not say, and the bounds of what it says. */
+/** The default refresh interval, and the bounds on the interval that the server specifies. */
 const refreshDefaultMs = 30_000;
 const refreshMinMs = 1000;
 const refreshMaxMs = 3_600_000;
 
-/** What is known of one consumer's policy. */
 export interface CachedPolicy {
-  /** It was claimed for since it was last looked at. */
+  /** Whether the entry was used since the last refresh. */
   used: boolean;
-  /** The last policy that came, or the client's own and why it holds. */
+  /** The latest loaded policy, or the fallback. `failure` is the error that caused the fallback. */
   policy: Policy;
   failure: Failure | undefined;
-  /** Resolves when the first question was answered or failed. */
+  /** Resolves when the first load has succeeded or failed. `attempted` is then true. */
   readonly firstLoad: Promise<void>;
   attempted: boolean;
   failures: number;
 }
 
-/**
- * The stricter of what the client and the consumer say, where AS_DECLARED is to have said
- * nothing: of the consumer, that its policy was never learned. It is pure.
- */
+/** Combines two failure policies. AS_DECLARED states no preference, and stands for a consumer policy that is not loaded. */
 export function stricterPolicy(client: FailurePolicy, consumer: FailurePolicy): OnUnavailable {
   if (client === "FAIL_CLOSED" || consumer === "FAIL_CLOSED") return "FAIL_CLOSED";
   return client === "FAIL_OPEN" || consumer === "FAIL_OPEN" ? "FAIL_OPEN" : "FAIL_CLOSED";
 }
 
-/** All of a client's. */
 export class PolicyCache {
   readonly #entries = new Map<string, CachedPolicy>();
-  /** The client's own failure policy. */
   readonly clientPolicy: FailurePolicy;
 
   readonly #runner: CallRunner;
@@ -70,7 +57,7 @@ export class PolicyCache {
     this.clientPolicy = runner.config.failurePolicy;
   }
 
-  /** Notes that a consumer is claimed for. It waits for nothing. Undefined when there are too many. */
+  /** Returns the consumer's entry without waiting, and starts loading a new one. Returns undefined if the cache is full. */
   use(consumer: string): CachedPolicy | undefined {
     const entry = this.#entries.get(consumer);
     if (entry === undefined) return this.#add(consumer);
@@ -97,7 +84,7 @@ export class PolicyCache {
     return entry;
   }
 
-  /** Asks for one consumer's policy as long as the consumer is claimed for. */
+  /** Refreshes a policy until it has been idle for `idleMs`. */
   async #refreshLoop(consumer: string, entry: CachedPolicy, firstMs: number): Promise<void> {
     let usedAt = leaseClock();
     let delayMs = firstMs;
@@ -113,8 +100,8 @@ export class PolicyCache {
   }
 
   /**
-   * Asks once and returns when to ask again. The last known policy holds while nobody can
-   * be asked; who is told no knows nothing any more.
+   * Loads a policy once and returns the delay until the next load. The cached policy survives an outage, but is dropped
+   * if the server rejects the request.
    */
   async #refresh(consumer: string, entry: CachedPolicy): Promise<number> {
     const result = await this.#fetch(consumer, this.#runner.closing.signal);
@@ -130,7 +117,7 @@ export class PolicyCache {
     if (!result.indeterminate || entry.policy.version === "") {
       const { onUnavailable } = entry.policy;
       const fallback = this.#fallback(consumer);
-      // Who was told to be closed, and is told nothing any more, stays closed.
+      // A consumer that was known to fail closed keeps doing so.
       entry.policy = { ...fallback, onUnavailable: stricterPolicy(fallback.onUnavailable, onUnavailable) };
       entry.failure = result;
       if (result.indeterminate) result.onUnavailable = entry.policy.onUnavailable;
@@ -140,7 +127,7 @@ export class PolicyCache {
     return jittered(delayMs, Math.random());
   }
 
-  /** Makes one try. */
+  /** Sends one request, without retries. */
   async #fetch(consumer: string, signal: AbortSignal | undefined): Promise<Try<LoadedPolicy>> {
     let result: Try<LoadedPolicy>;
     try {
@@ -150,17 +137,14 @@ export class PolicyCache {
       result = rpcError("policy", error);
     }
     if (result instanceof Failure) {
-      result.notApplied = true; // there was nothing to apply
+      result.notApplied = true; // a read changes nothing
       return result;
     }
     const { policy, refreshMs } = result;
     return { policy: { ...policy, onUnavailable: stricterPolicy(this.clientPolicy, policy.onUnavailable) }, refreshMs };
   }
 
-  /**
-   * Waits for the first answer, unless it is there: then it is also had by a caller whose
-   * scope has ended.
-   */
+  /** Returns a policy, waiting for its first load if necessary. A cached policy is returned even if the scope has ended. */
   async get(scope: Scope, consumer: string): Promise<Try<Policy>> {
     const entry = this.use(consumer);
     if (entry === undefined) {
@@ -169,12 +153,12 @@ export class PolicyCache {
       return scope.signal?.aborted === true ? abortFailure(scope, "policy", false) : result;
     }
     if (!entry.attempted && !(await waitUnlessAborted(entry.firstLoad, scope.signal))) return abortFailure(scope, "policy", false);
-    return entry.failure ?? { ...entry.policy }; // a copy: claims go by the other one
+    return entry.failure ?? { ...entry.policy }; // a copy, so that the caller cannot change the cache
   }
 
   /**
-   * A consumer may turn out to be FAIL_OPEN: nothing is known of its policy yet. Who was
-   * refused it is not told later either.
+   * Reports whether the policy is not loaded yet and may still turn out to be FAIL_OPEN. A rejected load rules that
+   * out.
    */
   mayFailOpen(entry: CachedPolicy | undefined): boolean {
     if (entry === undefined || this.clientPolicy === "FAIL_CLOSED") return false;
@@ -182,22 +166,19 @@ export class PolicyCache {
   }
 
   /**
-   * `inForce` for who found that nobody can be asked. A client that is open by itself
-   * first has the answer to its question, or knows that there is none: the two were asked
-   * side by side, and one that is about to learn that a consumer is closed could still
-   * have been told.
+   * Like `current`, but a FAIL_OPEN client first waits for the initial load. That load runs concurrently with the first
+   * claim, and may be about to reveal that the consumer fails closed.
    */
   async afterFirstLoad(scope: Scope, consumer: string, entry: CachedPolicy | undefined): Promise<Policy> {
     if (entry !== undefined && !entry.attempted && this.clientPolicy === "FAIL_OPEN") await waitUnlessAborted(entry.firstLoad, scope.signal);
     return this.current(consumer, entry);
   }
 
-  /** The policy in force as far as it is known now, for what `use` returned. */
+  /** Returns the effective policy for an entry from `use`. */
   current(consumer: string, entry: CachedPolicy | undefined): Policy {
     return entry?.policy ?? this.#fallback(consumer);
   }
 
-  /** The policy of a consumer of whom nothing was learned. */
   #fallback(consumer: string): Policy {
     return { ...unknownPolicy, consumer, onUnavailable: stricterPolicy(this.clientPolicy, "AS_DECLARED") };
   }
@@ -233,7 +214,7 @@ function readPolicy(consumer: string, r: GetPolicyResponse): Try<LoadedPolicy> {
     consumer,
     version: r.version,
     declared: r.declared,
-    // What this client does not know is taken for the stricter of what it does.
+    // An unknown enum value selects the stricter setting.
     onUnavailable: m.onUnavailable === pb.OnUnavailable.FAIL_OPEN ? "FAIL_OPEN" : "FAIL_CLOSED",
     hold: m.onLeaseLoss !== pb.OnLeaseLoss.REGRANT,
     leaseDefaultMs: msOf(m.leaseDefault),
@@ -250,7 +231,7 @@ function readPolicy(consumer: string, r: GetPolicyResponse): Try<LoadedPolicy> {
   return { policy, refreshMs: Math.min(Math.max(refreshMs, refreshMinMs), refreshMaxMs) };
 }
 
-/** Less a share of it, for a spread in [0,1): never more than `ms`, and never all of it. It is pure. */
+/** Shortens `ms` by 12.5% to 25%. `jitter` is in [0,1). */
 function jittered(ms: number, jitter: number): number {
   return ms - ms * refreshJitter * ((1 + jitter) / 2);
 }

@@ -1,4 +1,4 @@
-/** What an unprotected run may hold, and what is kept of a completion. Pure, but for the hash. */
+/** Encodes journal entries, and fits them into the protocol's limits. */
 
 import type { Stored } from "../api/event.js";
 import { Outcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
@@ -7,18 +7,17 @@ import { readReconcileItem, writeReconcileItem } from "../gen/warifu/v1/claim_wi
 import { utf8 } from "../encoding/text.js";
 import { Reader, Writer } from "../encoding/protobuf.js";
 
-/** The contract's limits, in bytes: what is beyond them is nothing that the server would take. */
+/** Upper bounds on the values that the server accepts. `digests` is a count, and the others are bytes. */
 const limits = { consumer: 512, event: 512, attempt: 64, digests: 8, scheme: 256, value: 64 };
 // The protocol counts a content type in characters, each of up to four bytes.
 const completionLimits = { body: 512 << 10, contentType: 4 * 255, metadata: 16, metadataBytes: 4 << 10, sha256: 32 };
 
-/** When a run was allowed to begin, in milliseconds of the epoch. */
+/** Returns when a run was allowed to start, in Unix milliseconds. */
 export function runAt(item: ReconcileItem): number {
   const at = item.ranAt;
   return at === undefined ? 0 : Number(at.seconds) * 1000 + Math.floor(at.nanos / 1e6);
 }
 
-/** Whether the run is within the contract's limits. */
 export function withinLimits(item: ReconcileItem): boolean {
   const fits = (s: string, max: number): boolean => s !== "" && utf8Length(s) <= max;
   return (
@@ -46,37 +45,36 @@ function utf8Length(s: string): number {
   return utf8(s).length;
 }
 
-/** A run as the journal has it. */
 export function encodeEntry(item: ReconcileItem): Uint8Array {
   const w = new Writer();
   writeReconcileItem(w, item);
   return w.finish();
 }
 
-/** Throws for what is none. */
+/** Throws if the data is corrupt. */
 export function decodeEntry(data: Uint8Array): ReconcileItem {
   return readReconcileItem(new Reader(data), data.length);
 }
 
-/** The completion without what it left. */
+/** Keeps only the outcome and the reason why the result was omitted. */
 export function withoutResult(c: Partial<Completion>): Completion {
   const { outcome = Outcome.UNSPECIFIED, resultOmitted = ResultOmitted.UNSPECIFIED } = c;
   return { outcome, result: new Uint8Array(), contentType: "", metadata: {}, resultOmitted, resultSha256: new Uint8Array() };
 }
 
-/** How many forms of a completion there are. */
+/** The number of levels of `trimCompletion`. */
 export const trimLevels = 3;
 
 /**
- * What is kept of a completion: all of it, or without the body, or no more than how the
- * run ended. Undefined where that is beyond the limits; the last form always is within.
+ * Level 0 keeps the whole completion. Level 1 replaces the body with its hash. Level 2 also drops the content type and
+ * metadata. Returns undefined if the result exceeds the limits, which level 2 never does.
  */
 export async function trimCompletion(c: Completion, level: number): Promise<Completion | undefined> {
   if (level === 0) return completionWithinLimits(c) ? c : undefined;
   const trimmed = { ...withoutResult(c), resultSha256: c.resultSha256 };
   if (c.result.length > 0 || c.resultOmitted === ResultOmitted.UNSPECIFIED) {
     trimmed.resultOmitted = ResultOmitted.TOO_LARGE;
-    // Of a copy, since a view may be of memory that is shared.
+    // Hash a copy, because WebCrypto rejects a view of shared memory.
     trimmed.resultSha256 = new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(c.result)));
   }
   if (level > 1) {
@@ -88,14 +86,13 @@ export async function trimCompletion(c: Completion, level: number): Promise<Comp
   return completionWithinLimits(trimmed) ? trimmed : undefined;
 }
 
-/** What a journaled completion left. */
 export function storedOf(c: Completion): Stored {
   return {
     outcome: c.outcome === Outcome.REJECTED ? "REJECTED" : "SUCCEEDED",
     body: c.result,
     contentType: c.contentType,
     metadata: c.metadata,
-    omitted: c.resultOmitted === ResultOmitted.UNSPECIFIED ? "NONE" : "TOO_LARGE", // the only one that is journaled
+    omitted: c.resultOmitted === ResultOmitted.UNSPECIFIED ? "NONE" : "TOO_LARGE", // the journal has no other reason
     completedAt: undefined,
   };
 }

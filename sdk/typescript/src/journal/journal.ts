@@ -1,10 +1,9 @@
-/** Where a client keeps its unprotected runs until the server knows of them. */
+/** The storage interface for unprotected runs, and its in-memory implementation. */
 
 import { WarifuError } from "../api/error.js";
 
-/** How many bytes of runs a journal takes where nobody says otherwise: some 10,000 runs. */
+/** Enough for about 10,000 runs. */
 export const journalBytesDefault = 16 << 20;
-/** The least that a journal may take. */
 export const journalBytesMin = 64 << 10;
 
 /**
@@ -65,12 +64,12 @@ export interface JournalOptions {
  * events can then run again without a finding.
  */
 export function memoryJournal(options: JournalOptions = {}): Journal {
-  // The client has all of it in memory anyway.
+  // There is nothing to store, because `RunLog` keeps every run in memory.
   const done = (): Promise<void> => Promise.resolve();
   return { place: "", bytesMax: journalBytes(options), recover: () => [], put: done, remove: done, close: done };
 }
 
-/** The bound that the options ask for. It throws for one that cannot be. */
+/** Returns the size limit from the options. Throws a TypeError if it is invalid. */
 export function journalBytes({ bytesMax = journalBytesDefault }: JournalOptions): number {
   if (!Number.isSafeInteger(bytesMax) || bytesMax < journalBytesMin) {
     throw new TypeError(`warifu: journal: bytesMax must be an integer of at least ${String(journalBytesMin)}`);
@@ -89,7 +88,7 @@ export function journalBytes({ bytesMax = journalBytesDefault }: JournalOptions)
  */
 export type JournalReason = "FULL" | "BROKEN" | "LOCKED" | "DAMAGED" | "NOT_RECONCILED";
 
-/** The error of a journal; the text says what to do. */
+/** Creates a JOURNAL error, or an INVALID error if `reason` is empty. */
 export function journalError(reason: JournalReason | "", detail: string, cause?: unknown): WarifuError {
   return new WarifuError({
     op: "journal",

@@ -1,13 +1,9 @@
 /**
- * The bookkeeping of unprotected runs: those that a client makes while nobody can be
- * asked and the consumer's policy is to fail open. Each is begun in the journal, ended
- * there, and reconciled with the service when it answers again.
+ * Records unprotected runs in a `Journal`, from their start until they are reconciled.
  *
- * A run is journaled before it runs. What is journaled only when it has ended is not
- * known of while it runs: a process that dies then leaves an effect and no word of it,
- * and the event is granted once more as if nothing had been. To begin also reserves what
- * ends the run: a journal that is full refuses runs before they begin, and never loses
- * the end of one that did.
+ * A run is journaled before it starts. Otherwise a crash would leave an effect without a record, and the event would be
+ * granted again unnoticed. Starting a run also reserves space for its completion, so a full journal rejects new runs
+ * but never loses the end of a started one.
  */
 
 import { WarifuError } from "../api/error.js";
@@ -19,51 +15,43 @@ import { journalError } from "./journal.js";
 import { trimLevels, trimCompletion, encodeEntry, runAt, decodeEntry, withinLimits } from "./entry.js";
 import { abortable, withTimeout } from "./timeout.js";
 
-/** What an entry costs beside its data. */
+/** The overhead of one entry. */
 const entryBytes = 40;
-/**
- * Reserved for what ends a run: results of about this size are kept however full the
- * journal is, longer ones while there is room.
- */
+/** The bytes reserved for a run's completion. A larger result is kept only if the journal has free space. */
 const completionReserve = 1 << 10;
-/** How many entries may wait to be forgotten; runs are refused above it. */
+/** New runs are rejected while this many removals are waiting to be written. */
 const removalsMax = 1 << 16;
 
-/** One run that is held. Only `Runs` changes it. */
+/** One journaled run. Only `RunLog` changes it. */
 export interface Run {
   readonly id: number;
-  /** What is known of it, as it is reconciled. */
+  /** The item to send for reconciliation. */
   readonly item: ReconcileItem;
-  /** What it counts for. */
+  /** The size counted towards the journal's limit. */
   readonly bytes: number;
 }
 
 interface TrackedRun extends Run {
   item: ReconcileItem;
   bytes: number;
-  /** While it is "beginning" and "ending" the journal works; "waiting" is to be reconciled. */
+  /** "beginning" and "ending" mean that a journal write is in flight. A "waiting" run awaits reconciliation. */
   state: "beginning" | "open" | "ending" | "waiting" | "gone";
 }
 
-/** What is held. */
+/** See `UnprotectedStats` for the fields. */
 export interface RunLogStats {
-  /** Runs under way. */
   readonly open: number;
-  /** Runs that ended and wait to be reconciled. */
   readonly waiting: number;
-  /** What they hold, of `bytesMax`, with what open runs have reserved. */
+  /** Includes the space that open runs have reserved. */
   readonly bytes: number;
   readonly bytesMax: number;
-  /** Runs that were not begun, because there was no room or the journal failed. */
   readonly refused: number;
-  /** The journal is closed, or failed when it was last written. */
   readonly broken: boolean;
-  /** When the first of those that wait began. */
   readonly oldest: Date | undefined;
 }
 
 export class RunLog {
-  readonly #runs = new Map<number, TrackedRun>(); // in order of their IDs, which is the order of `begin`
+  readonly #runs = new Map<number, TrackedRun>(); // in ID order, which is start order
   /** The runs that have a completion, by event. */
   readonly #finished = new Map<string, Set<Run>>();
   readonly #removals = new Set<number>();
@@ -74,8 +62,8 @@ export class RunLog {
   #closed = false;
 
   /**
-   * Takes in what an earlier process left: what was under way when it died may have run.
-   * It throws a `WarifuError` of the reason DAMAGED for what cannot be read.
+   * Recovers the runs that an earlier process left. Unfinished ones are reconciled as MAY_HAVE_RUN. Throws a
+   * `WarifuError` with the reason DAMAGED if an entry is corrupt.
    */
   constructor(readonly journal: Journal) {
     const recovered = [...journal.recover()].sort((a, b) => a.id - b.id);
@@ -92,9 +80,8 @@ export class RunLog {
   }
 
   /**
-   * Resolves when the run is journaled: the caller may run then, and ends it. After any
-   * error, and after `signal`, whose reason it rejects with, the caller must not run. The
-   * item's evidence is MAY_HAVE_RUN, and nothing of it is another's.
+   * Journals the start of a run. The caller may process the event only if this resolves, and must then end the run. It
+   * rejects if `signal` aborts. `item` must have the evidence MAY_HAVE_RUN, and must not be modified afterwards.
    */
   async begin(item: ReconcileItem, signal?: AbortSignal): Promise<Run> {
     signal?.throwIfAborted();
@@ -111,13 +98,13 @@ export class RunLog {
       throw e;
     }
     try {
-      void this.#flushRemovals().catch(ignored); // what waits to be forgotten goes with what is written next
+      void this.#flushRemovals().catch(ignored); // pending removals share the next write
       await abortable(this.#put(run.id, data), signal);
       run.state = "open";
       return run;
     } catch (e) {
       this.#drop(run);
-      void this.#flushRemovals().catch(ignored); // it may have come there all the same
+      void this.#flushRemovals().catch(ignored); // the entry may have been written anyway
       if (signal?.aborted !== true) this.#refused++;
       throw e;
     }
@@ -133,10 +120,8 @@ export class RunLog {
   }
 
   /**
-   * Notes that the effect finished. A body that is too long for an entry, or for the room
-   * that is left, is left out: the completion says so. After an error the run is under
-   * way still and may be ended again; where it is not, it is found after a restart as one
-   * that may have run, or did.
+   * Journals that the effect finished. A body that does not fit is marked as omitted. After an error the run stays
+   * open, and the caller may retry. Without a retry, a restart recovers the run as either MAY_HAVE_RUN or RAN.
    */
   async complete(run: Run, completion: Completion): Promise<void> {
     const tracked = this.#requireOpen(run);
@@ -157,7 +142,7 @@ export class RunLog {
     }
   }
 
-  /** Makes room for what ended the run, in the place of what `begin` reserved; what is not needed is free once it is written. */
+  /** Trims a completion until it fits, and grows the run's reservation if necessary. */
   async #fitCompletion(tracked: TrackedRun, done: Completion): Promise<{ item: ReconcileItem; data: Uint8Array }> {
     for (let level = 0; ; level++) {
       const completion = await trimCompletion(done, level);
@@ -165,32 +150,30 @@ export class RunLog {
       const item = { ...tracked.item, evidence: Evidence.RAN, completion };
       const data = encodeEntry(item);
       const more = Math.max(0, entryBytes + data.length - tracked.bytes);
-      // The last form is smaller than what was reserved: that a run ended is never lost for its size.
+      // The last level always fits in the reservation.
       if (more > 0 && level < trimLevels - 1 && this.#bytes + more > this.journal.bytesMax) continue;
       this.#resize(tracked, tracked.bytes + more);
-      // What is sent later is what the journal has: the completion may be its caller's to change by then.
+      // Decode a copy, because the caller may modify its completion before reconciliation.
       return { item: decodeEntry(data), data };
     }
   }
 
   /**
-   * Notes that nothing happened, so that there is nothing to reconcile. Where the journal
-   * cannot have that now it has it later, and a crash before that makes it a run that may
-   * have run.
+   * Removes a run that had no effect. A failed removal is retried later. A crash before then leaves the run as
+   * MAY_HAVE_RUN.
    */
   async discard(run: Run): Promise<void> {
     this.#drop(this.#requireOpen(run));
     await withTimeout(this.#flushRemovals()).catch(ignored);
   }
 
-  /** Notes that nobody knows whether the effect happened. That is what the journal has already. */
+  /** Ends a run whose effect is unknown. It needs no write, because the entry already says MAY_HAVE_RUN. */
   endUnknown(run: Run): void {
     const tracked = this.#requireOpen(run);
     this.#resize(tracked, tracked.bytes - completionReserve);
     tracked.state = "waiting";
   }
 
-  /** A run that is under way, which one caller ends. */
   #requireOpen(run: Run): TrackedRun {
     if (this.#closed) throw closedError();
     const tracked = this.#runs.get(run.id);
@@ -198,11 +181,7 @@ export class RunLog {
     return tracked;
   }
 
-  /**
-   * The first `most` runs to be reconciled of those that began after the one of the ID
-   * `after`, in the order in which they began. It gives the same ones until they are
-   * settled.
-   */
+  /** Returns up to `limit` runs that await reconciliation and have IDs above `after`, in ID order. */
   pending(after: number, limit: number): readonly Run[] {
     if (this.#closed) throw closedError();
     const runs: Run[] = [];
@@ -213,10 +192,7 @@ export class RunLog {
     return runs;
   }
 
-  /**
-   * Forgets what was reconciled. After an error they are not pending any more, and may be
-   * after a restart.
-   */
+  /** Removes reconciled runs. If the write fails, they stop being pending, but may reappear after a restart. */
   async remove(runs: readonly Run[]): Promise<void> {
     if (this.#closed) throw closedError();
     for (const run of runs) {
@@ -226,7 +202,7 @@ export class RunLog {
     await withTimeout(this.#flushRemovals());
   }
 
-  /** The first pending run of an event that has a completion. */
+  /** Returns the event's first unreconciled run that has a completion. */
   finished(key: string): ReconcileItem | undefined {
     return this.#finished.get(key)?.values().next().value?.item;
   }
@@ -252,11 +228,11 @@ export class RunLog {
     };
   }
 
-  /** Gives the journal back. Runs that are open cannot be ended any more. */
+  /** Closes the journal. Open runs cannot be ended afterwards. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    await withTimeout(this.#flushRemovals()).catch(ignored); // otherwise settled runs are sent again, which does no harm
+    await withTimeout(this.#flushRemovals()).catch(ignored); // at worst, runs are reconciled again
     await this.journal.close();
   }
 
@@ -297,7 +273,6 @@ export class RunLog {
     }
   }
 
-  /** Has the journal forget what it was not told yet. */
   async #flushRemovals(): Promise<void> {
     const ids = [...this.#removals];
     if (ids.length === 0) return;
@@ -316,5 +291,5 @@ function closedError(): WarifuError {
 }
 
 function ignored(): void {
-  // It is written with what comes next.
+  // The next flush retries a failed removal.
 }

@@ -1,10 +1,9 @@
-/** For how long a run waits for its journal. */
+/** Limits how long a run waits for a journal write. */
 
 import { onAbort } from "../runtime/abort.js";
 import { sleep } from "../runtime/clock.js";
 import { journalError } from "./journal.js";
 
-/** How long the end of a run waits. */
 const writeTimeoutMs = 10_000;
 
 /** Rejects with the reason of `signal` when it is aborted first. */
@@ -12,7 +11,7 @@ export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined):
   if (signal === undefined) return work;
   return new Promise<T>((resolve, reject) => {
     const unsubscribe = onAbort(signal, () => {
-      // As the platform's own calls reject: with the reason, which may be anything.
+      // Like the platform's APIs, reject with the abort reason, which can be any value.
       // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors
       reject(signal.reason);
     });
@@ -20,7 +19,7 @@ export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined):
   });
 }
 
-/** Bounds what nobody gave a signal for. */
+/** Applies a fixed timeout to a write that has no abort signal. */
 export async function withTimeout(work: Promise<void>): Promise<void> {
   const controller = new AbortController();
   const timeout = sleep(writeTimeoutMs, controller.signal, true).then((slept) => {

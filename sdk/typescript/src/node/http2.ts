@@ -1,4 +1,4 @@
-/** HTTP/2 for Node: one connection for all requests, also in the clear (h2c). */
+/** An HTTP/2 transport for Node, with TLS or without it (h2c). */
 
 import type { Transport } from "@connectrpc/connect";
 
@@ -16,7 +16,7 @@ export interface HTTP2Options {
  * without TLS.
  */
 export function http2Transport(options: HTTP2Options): Transport {
-  // Loaded when it is used: who wants the journal alone need not have it.
+  // Load the optional peer on first use, so that programs that only use the file journal do not need it.
   let loading: Promise<Transport> | undefined;
   const inner = (): Promise<Transport> => (loading ??= load(options));
   return {

@@ -1,22 +1,21 @@
-/** What a journal asks of a file system, apart for tests that crash it. */
+/** The file system operations of the journal. They are an interface so that tests can simulate crashes. */
 
 import { mkdir, open, readFile, rename, unlink } from "node:fs/promises";
 import type { FileHandle } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 
-/** A file system. */
 export interface Disk {
-  /** Undefined for a file that is not there. */
+  /** Returns undefined if the file does not exist. */
   read(path: string): Promise<Buffer | undefined>;
-  /** Makes an empty file, readable by its owner only, in the place of any other. */
+  /** Creates or truncates a file. Only the owner can read a new file. */
   create(path: string): Promise<DiskFile>;
   rename(from: string, to: string): Promise<void>;
   remove(path: string): Promise<void>;
-  /** Makes durable what was renamed and made in the directory. */
+  /** Makes the creation and renaming of files in the directory durable. */
   syncDir(dir: string): Promise<void>;
 }
 
-/** A file that is written. */
+/** A file that is open for writing. */
 export interface DiskFile {
   write(data: Buffer, at: number): Promise<void>;
   truncate(size: number): Promise<void>;
@@ -25,7 +24,7 @@ export interface DiskFile {
   close(): Promise<void>;
 }
 
-/** The operating system's. */
+/** The real file system. */
 export const disk: Disk = {
   async read(path) {
     try {
@@ -70,10 +69,10 @@ class OsFile implements DiskFile {
   }
 }
 
-/** Makes the directory in an existing one, durably, readable by its owner only. */
+/** Durably creates a directory that only its owner can read. The parent must exist. */
 export async function makeDirectory(dir: string): Promise<void> {
   try {
-    // One level: where a volume is not mounted, no folder is made in its place.
+    // Not recursive, so that an unmounted volume causes an error.
     await mkdir(dir, 0o700);
   } catch (e) {
     if (codeOf(e) !== "EEXIST") throw e;
@@ -82,7 +81,7 @@ export async function makeDirectory(dir: string): Promise<void> {
   await disk.syncDir(dirname(resolve(dir)));
 }
 
-/** The operating system's word for an error: "ENOSPC". */
+/** Returns a system error's code, such as "ENOSPC". */
 export function codeOf(e: unknown): unknown {
   return e instanceof Error && "code" in e ? e.code : undefined;
 }

@@ -1,16 +1,17 @@
 /**
- * The bytes of a journal's file: a header, and a frame for each write. Numbers are
- * little-endian; a check is the first 8 bytes of the SHA-256 of the rest.
+ * The journal's file format: a header, followed by one frame for each write. Sizes are in bytes, and numbers are
+ * little-endian. A checksum is the first 8 bytes of the SHA-256 of the fields after it.
  *
- *     header  "WARIFUJ" 7 | version 1 | check 8 | nonce 8 | durable bytes 4 | 0 4
- *     frame   check 8 | nonce 8 | body bytes 4 | body
- *     body    1 | ID 8 | data bytes 4 | data   or   2 | ID 8, again and again
+ *     header  "WARIFUJ" (7) | version (1) | checksum (8) | nonce (8) | durable length (4) | zero (4)
+ *     frame   checksum (8) | nonce (8) | body length (4) | any number of puts and removes
+ *     put     0x01 | ID (8) | data length (4) | data
+ *     remove  0x02 | ID (8)
  *
- * A file comes under its name when its first "durable bytes" are on disk, and a frame is
- * written when all before it is. So what cannot be read has been damaged when it is among
- * the first, or when a whole frame stands behind it; otherwise a crash tore it, and it was
- * never acknowledged. The nonce is random and never leaves the file: no entry that somebody
- * made in the shape of a frame is taken for one.
+ * A file is renamed into place only after its first "durable length" bytes are synced. A frame is appended only after
+ * all earlier ones are synced. An unreadable frame is therefore corrupt if it lies within the durable length or a valid
+ * frame follows it. Otherwise it is a torn write that was never acknowledged.
+ *
+ * The nonce is random and private to the file, so entry data cannot be crafted to look like a frame.
  */
 
 import { Buffer } from "node:buffer";
@@ -19,31 +20,30 @@ import { createHash, randomBytes } from "node:crypto";
 const magic = "WARIFUJ";
 const version = 1;
 export const headerBytes = 32;
-const frameHeaderBytes = 20; // of a frame's header
+const frameHeaderBytes = 20;
 const checksumBytes = 8;
 const kindPut = 1;
 const kindRemove = 2;
 
-/** One change of what is kept; without data it removes. */
+/** A put, or a removal if `data` is undefined. */
 export interface Change {
   readonly id: number;
   readonly data: Uint8Array | undefined;
 }
 
-/** Where the data of an entry stands. */
+/** The position of an entry's data in the file. */
 export interface Extent {
   readonly at: number;
   readonly length: number;
 }
 
-/** What a file holds. */
 export interface Scanned {
   readonly nonce: Buffer;
   /** The entries that are not removed. */
   readonly live: Map<number, Extent>;
 }
 
-/** What is wrong with a file, and where. */
+/** An unreadable file. `newer` means that its format version is too new, and not that it is corrupt. */
 export class FormatError extends Error {
   constructor(
     readonly newer: boolean,
@@ -67,7 +67,7 @@ export function headerOf(nonce: Buffer, durableBytes: number): Buffer {
   return b;
 }
 
-/** A frame of these changes. One without any says that all before it is durable. */
+/** Encodes a frame. An empty frame only proves that all earlier frames are durable. */
 export function frameOf(nonce: Buffer, changes: readonly Change[]): Buffer {
   const parts: Uint8Array[] = [];
   for (const { id, data } of changes) {
@@ -84,7 +84,7 @@ export function frameOf(nonce: Buffer, changes: readonly Change[]): Buffer {
   return b;
 }
 
-/** Reads a file. What a crash tore at its end is left out; what is damaged throws a FormatError. */
+/** Parses a file. It ignores a torn last write, and throws a FormatError for corruption. */
 export function scan(b: Buffer): Scanned {
   const { nonce, durable } = parseHeader(b);
   const live = new Map<number, Extent>();
@@ -112,7 +112,7 @@ function parseHeader(b: Buffer): { nonce: Buffer; durable: number } {
   return { nonce: b.subarray(16, 24), durable: b.readUInt32LE(24) };
 }
 
-/** The end of the frame that stands here, if one does. */
+/** Returns the end of the frame at this offset, or undefined if there is no valid frame. */
 function frameAt(b: Buffer, at: number, nonce: Buffer): number | undefined {
   if (b.length - at < frameHeaderBytes || !b.subarray(at + checksumBytes, at + 16).equals(nonce)) return undefined;
   const end = at + frameHeaderBytes + b.readUInt32LE(at + 16);
@@ -120,7 +120,7 @@ function frameAt(b: Buffer, at: number, nonce: Buffer): number | undefined {
   return end;
 }
 
-/** A whole frame stands behind this place. Lengths are not trusted on the way. */
+/** Reports whether a valid frame follows `from`. It searches for the nonce, because length fields may be corrupt. */
 function hasFrameAfter(b: Buffer, from: number, nonce: Buffer): boolean {
   for (let at = b.indexOf(nonce, from + checksumBytes + 1); at >= 0; at = b.indexOf(nonce, at + 1)) {
     if (frameAt(b, at - checksumBytes, nonce) !== undefined) return true;
@@ -143,7 +143,7 @@ function apply(b: Buffer, from: number, end: number, live: Map<number, Extent>):
   }
 }
 
-/** Where the data of a frame's changes stands, once it is written at a place of the file. */
+/** Returns the extent of each change in a frame written at offset `at`. A removal maps to undefined. */
 export function extentsOf(changes: readonly Change[], at: number): Map<number, Extent | undefined> {
   const extents = new Map<number, Extent | undefined>();
   let next = at + frameHeaderBytes;

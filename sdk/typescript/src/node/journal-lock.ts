@@ -1,13 +1,10 @@
 /**
- * A lock of a directory that ends with its process. Node has none of the kernel's locks
- * for files, so it is a socket in the directory: who listens is alive, and who is gone
- * refuses. Process IDs in a file would not do: they are used again, and another
- * container's mean nothing here.
+ * A directory lock that is released when its process exits. Node has no file locks, so the lock is a Unix socket in the
+ * directory. A live owner accepts connections, and a dead owner's socket refuses them. A PID file would not work,
+ * because PIDs are reused and differ between containers.
  *
- * Everybody listens on a socket of their own first and looks for others then, and whoever
- * sees another one alive gives way. Of two that both got in one would have listened first
- * and been there for the other to see. Two that come at the same moment may both give way,
- * so they try again.
+ * Each contender listens on a new socket, then probes the other sockets, and backs off if any is live. Two contenders
+ * cannot both win, because the later one sees the earlier one's socket. Both may back off, so they retry.
  */
 
 import { Buffer } from "node:buffer";
@@ -23,12 +20,12 @@ import { codeOf } from "./journal-disk.js";
 
 const suffix = ".lock";
 const tries = 5;
-/** Between two tries, on average. */
+/** The average delay between tries. */
 const retryDelayMs = 20;
-/** What the address of a socket has room for, on all systems. */
+/** The longest socket path that all platforms support. */
 const pathBytesMax = 103;
 
-/** Holds an existing directory for this process alone until the function returned is called, or the process ends. */
+/** Locks an existing directory, and returns the function that unlocks it. */
 export async function lock(dir: string): Promise<() => Promise<void>> {
   for (let n = 0; n < tries; n++) {
     const unlock = await tryLock(dir);
@@ -56,13 +53,13 @@ async function tryLock(dir: string): Promise<(() => Promise<void>) | undefined> 
   }
 }
 
-/** The sockets of who is gone; undefined when somebody is alive. */
+/** Returns the sockets of dead processes, or undefined if this contender must back off. */
 async function staleSockets(dir: string, own: string): Promise<string[] | undefined> {
   const others = (await readdir(dir)).filter((name) => name.endsWith(suffix) && name !== own);
   const alive = await Promise.all(others.map((name) => isListening(join(dir, name))));
   if (alive.includes(true)) return undefined;
-  // Who came before may have taken this one for gone, in the moment before it listened.
-  // Then nobody would see it: it is looked for last, so that what was removed until now counts.
+  // An earlier winner may have removed this socket as stale just before it started listening. Later contenders would
+  // not see it then. Check after the probes, to catch every removal up to now.
   try {
     await access(join(dir, own));
   } catch {
@@ -79,7 +76,7 @@ function listen(path: string): Promise<Server> {
       socket.destroy();
     });
     server.on("error", reject);
-    // "exclusive": in a cluster the primary would listen in its worker's place.
+    // Without `exclusive`, a cluster's primary process would own the worker's socket.
     server.listen({ path: address, exclusive: true }, () => {
       server.unref();
       resolve(server);
@@ -95,13 +92,13 @@ function isListening(path: string): Promise<boolean> {
       resolve(true);
     });
     socket.on("error", (e) => {
-      // Whatever else keeps it from answering, such as a full queue, does not say that it is gone.
+      // Other errors, such as a full backlog, do not prove that the owner is dead.
       resolve(!["ECONNREFUSED", "ENOENT"].includes(String(codeOf(e))));
     });
   });
 }
 
-/** The shorter way to a socket; one that is cut off would be another's. */
+/** Returns the shorter of the given and the relative path. It rejects a long path, which the system would truncate. */
 function addressOf(path: string): string {
   const relativePath = relative(process.cwd(), path);
   const address = Buffer.byteLength(relativePath) < Buffer.byteLength(path) ? relativePath : path;
@@ -124,5 +121,5 @@ function closeServer(server: Server): Promise<void> {
 }
 
 async function remove(path: string): Promise<void> {
-  await unlink(path).catch(() => undefined); // one that is in the way is looked at again
+  await unlink(path).catch(() => undefined); // the next contender tries again
 }

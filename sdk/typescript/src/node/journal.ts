@@ -11,11 +11,11 @@ import { lock } from "./journal-lock.js";
 import { messageOf } from "../encoding/text.js";
 
 const fileName = "runs.journal";
-/** How much one write carries, one change excepted. */
+/** A write takes no more changes once it exceeds this size. */
 const groupBytesMax = 1 << 20;
-/** A file without entries is written anew from this size on. */
+/** A file without live entries is rewritten once it exceeds this size. */
 const emptyBytesMax = 64 << 10;
-/** Sizes in a file take 32 bits. */
+/** Keeps lengths within the format's 32-bit fields. */
 const bytesMaxLimit = 1 << 30;
 
 /**
@@ -49,7 +49,7 @@ async function lockedDirectory(directory: string): Promise<() => Promise<void>> 
   }
 }
 
-/** Opens the journal of a directory that is locked. */
+/** Opens the journal in a directory that the caller has locked. */
 export async function openOn(disk: Disk, directory: string, bytesMax: number, unlock: () => Promise<void>): Promise<Journal> {
   const journal = new FileJournal(disk, directory, bytesMax, unlock);
   try {
@@ -78,7 +78,7 @@ class FileJournal implements Journal {
 
   #file: DiskFile | undefined;
   #nonce: Buffer = newNonce();
-  #size = 0; // of the file, as far as it is durable
+  #size = 0; // the durable length of the file
   #live = new Map<number, Extent>();
 
   constructor(
@@ -91,8 +91,8 @@ class FileJournal implements Journal {
   }
 
   /**
-   * Reads the file and writes it anew. That cuts off what a crash tore and leaves out what
-   * is removed; and after a sync that failed, pages may look clean and not be on disk.
+   * Reads the file and rewrites it, which drops removed entries and a torn last write. The rewrite also ensures
+   * durability: after a failed sync, cached pages can look clean without being on disk.
    */
   async open(): Promise<void> {
     try {
@@ -138,9 +138,9 @@ class FileJournal implements Journal {
     });
   }
 
-  /** Writes what waits, all that came meanwhile at once, until nothing does. */
+  /** Commits queued writes in groups until the queue is empty. */
   async #write(): Promise<void> {
-    await Promise.resolve(); // for what comes in the same moment
+    await Promise.resolve(); // lets writes from the same tick join the group
     for (let group = this.#takeGroup(); group.length > 0; group = this.#takeGroup()) {
       try {
         await this.#commit(group.flatMap((w) => w.changes));
@@ -182,13 +182,13 @@ class FileJournal implements Journal {
       await file.write(frame, this.#size);
     } catch (e) {
       if (!noSpace(e)) throw e;
-      await file.truncate(this.#size).catch(() => undefined); // what is left is no frame, and is written over
+      await file.truncate(this.#size).catch(() => undefined); // the next write replaces any remainder
       throw journalError("FULL", "the disk is full", e);
     }
     await file.sync();
   }
 
-  /** Makes room for what comes. Where the disk has none for a copy, the file grows on for a while. */
+  /** Compacts the file before an append of `length` bytes. If that fails, the file may grow to three times `bytesMax`. */
   async #compact(length: number): Promise<void> {
     try {
       const b = (await this.disk.read(this.#path)) ?? Buffer.alloc(0);
@@ -200,7 +200,7 @@ class FileJournal implements Journal {
     }
   }
 
-  /** Writes a file of these entries and puts it in the place of the other one. */
+  /** Atomically replaces the file with one that holds these entries. */
   async #rewrite(entries: readonly JournalEntry[]): Promise<void> {
     const { frames, nonce, live, size } = fileOf(entries);
     const path = `${this.#path}.new`;
@@ -216,7 +216,7 @@ class FileJournal implements Journal {
     const old = this.#file;
     this.#file = file;
     try {
-      // Until both are done a crash may bring back the old file, without what comes now.
+      // Until both steps finish, a crash can restore the old file and lose later writes, so a failure is fatal.
       await this.disk.rename(path, this.#path);
       await this.disk.syncDir(this.place);
     } catch (e) {
@@ -234,7 +234,7 @@ class FileJournal implements Journal {
     return e instanceof WarifuError && e.reason === "FULL" ? e : this.#markBroken(e);
   }
 
-  /** Ends writing for good: after a sync that failed nobody knows what is on disk. */
+  /** Rejects all further writes, because the file's contents are unknown after a failed sync. */
   #markBroken(cause: unknown): WarifuError {
     this.#broken ??= journalError("BROKEN", `cannot write ${this.#path} until the journal is reopened`, cause);
     return this.#broken;
@@ -254,13 +254,16 @@ class FileJournal implements Journal {
     }
   }
 
-  /** So that damage to the last write is told from a torn one, too; and nothing stays of what is settled. */
+  /**
+   * Appends an empty frame, so that corruption of the last write is not mistaken for a torn write. If no entries
+   * remain, it empties the file instead, to erase the reconciled runs.
+   */
   async #finalize(): Promise<void> {
     try {
       if (this.#live.size === 0) await this.#rewrite([]);
       else await this.#append(frameOf(this.#nonce, []));
     } catch {
-      // All that was acknowledged is there.
+      // Every acknowledged entry is already durable.
     }
   }
 }

@@ -1,20 +1,18 @@
-/** Which spans a request belongs to, and how the server is told. */
+/** Links a request's span to the spans of its calls, and propagates it to the server. */
 
 import { type Link, type SpanContext, TraceFlags, isSpanContextValid } from "@opentelemetry/api";
 
 /** Bounds the links of one request, as tracing libraries do by default. */
 export const linksMax = 128;
 
-/** The spans that a request belongs to. */
 export interface Related {
   readonly parent: SpanContext | undefined;
   readonly links: readonly Link[];
 }
 
 /**
- * Picks the parent of a request from the spans of what it carries, and links to the others
- * that somebody will look at. Where none is sampled, the parent says so to the server. It
- * is pure.
+ * Picks a request's parent from the spans of its calls, preferring a sampled one, and links to the other sampled spans.
+ * If none is sampled, the unsampled parent passes that decision on to the server.
  */
 export function relate(items: readonly (SpanContext | undefined)[]): Related {
   let parent: SpanContext | undefined;
@@ -31,13 +29,12 @@ function isSampled({ traceFlags }: SpanContext): boolean {
   return (traceFlags & TraceFlags.SAMPLED) !== 0;
 }
 
-/** The flags that W3C Trace Context knows: sampled, and random. */
+/** The flags that W3C Trace Context defines: sampled and random. */
 const flagsKnown = 0x03;
 
 /**
- * The headers of W3C Trace Context, none for a span that is none. It is pure. No registered
- * propagator is asked: they may send baggage along, which is nobody's business here, or
- * what the server does not read.
+ * Returns the W3C Trace Context headers, or none for an invalid span. It bypasses the registered propagator, which
+ * could leak baggage or use a format that the server does not read.
  */
 export function headersOf(context: SpanContext): Record<string, string> {
   if (!isSpanContextValid(context)) return {};

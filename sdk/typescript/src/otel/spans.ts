@@ -18,7 +18,7 @@ import type { Tracing, TracingOutcome, TracingSpan } from "../tracing/tracing.js
 import { isWarifuError, textOf, typeOf } from "./error-attributes.js";
 import { headersOf, relate } from "./propagation.js";
 
-/** The seam of a client, on one tracer. */
+/** Implements the client's tracing hooks with an OpenTelemetry tracer. */
 export function newTracing(tracer: Tracer): Tracing {
   const start = (name: string, options: SpanOptions, parentContext: Context): Span =>
     guarded(() => tracer.startSpan(name, options, parentContext), trace.wrapSpanContext(INVALID_SPAN_CONTEXT));
@@ -40,7 +40,7 @@ export function newTracing(tracer: Tracer): Tracing {
   };
 }
 
-/** What spans say of a claim, and of a `do`. */
+/** The fields of a claim or `do` result that spans record. */
 interface Decided {
   readonly decision: string;
   readonly accepted: boolean;
@@ -48,11 +48,11 @@ interface Decided {
 }
 
 class OTelSpan implements TracingSpan {
-  /** With this span as the current one. */
+  /** The context in which this span is active. */
   readonly context: Context;
-  /** What its claim came to. */
+  /** The decision of the child claim, if this is the span of a `do`. */
   private decision: string | undefined;
-  /** What its work threw; of a `do`: its handler. */
+  /** The error thrown inside `run`. For a `do`, this is the handler's error. */
   private threw: { readonly error: unknown } | undefined;
 
   constructor(
@@ -106,7 +106,7 @@ class OTelSpan implements TracingSpan {
     });
   }
 
-  /** Says what kind of error it was, in words of this package alone. */
+  /** Records the type of the error but not its message, which may contain event data. */
   private annotateError(error: unknown): void {
     const handlerFailed = this.op === "do" && this.threw !== undefined;
     if (isWarifuError(error) && !(handlerFailed && error === this.threw?.error)) {
@@ -123,7 +123,7 @@ function isDecided(value: unknown): value is Decided {
   return typeof value === "object" && value !== null && "decision" in value;
 }
 
-/** No sampler or processor of somebody else's may fail a call, or keep others from being sent. */
+/** Catches errors from the application's samplers and span processors, which must not fail a call or its batch. */
 function guarded<T>(work: () => T, fallback: T): T {
   try {
     return work();

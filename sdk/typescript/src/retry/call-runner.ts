@@ -1,4 +1,4 @@
-/** What all calls of a client share: the budget, the breaker, and how a call is tried. */
+/** Runs calls with retries, under the client's retry budget and circuit breaker. */
 
 import type { Breaker, RoundTrip } from "../transport/breaker.js";
 import type { RetryBudget } from "./retry-budget.js";
@@ -12,20 +12,19 @@ import type { Scope } from "../runtime/call-scope.js";
 import { abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
 import { sendTraced, spanOf, traced } from "../tracing/tracing.js";
 
-/** When to come back for what was queued when it was found that nobody answers. */
+/** The retry delay for claims that were already queued when the breaker opened. */
 const breakerRetryAfterMs = 1000;
 
-/** The shared state of a client's calls. */
+/** All calls of a client share one runner. It also tracks their background work. */
 export class CallRunner {
-  /** What goes on behind the callers' backs; `close` waits for it. */
   readonly #tasks = new Set<Promise<unknown>>();
-  /** Back-offs under way, by their length. */
+  /** The running backoff timers, by duration. */
   readonly #backoffs = new Map<number, Promise<void>>();
-  /** Aborted at the end of `close`: callers that left during a back-off leave its timer. */
+  /** Aborts at the end of `drain`, to stop the backoff timers that canceled calls left behind. */
   readonly #closed = new AbortController();
-  /** Aborted by `close`, for what would go on forever. */
+  /** Aborts when the client closes, to stop background loops. */
   readonly closing = new AbortController();
-  /** Called when the server has been heard. */
+  /** Called when a request ends without an outage. */
   onResponse: () => void = () => undefined;
 
   constructor(
@@ -35,28 +34,27 @@ export class CallRunner {
     readonly breaker: Breaker,
   ) {}
 
-  /** Lets work go on that nobody waits for but `close`. It must not fail. */
+  /** Registers background work for `drain` to await. `work` must not reject. */
   background(work: Promise<unknown>): void {
     this.#tasks.add(work);
     void work.finally(() => this.#tasks.delete(work));
   }
 
-  /** `last` runs after the background work, which may add to it, and while retries still back off. */
+  /** Waits for all background work, then runs `last`, and then stops the backoff timers. `last` can still use retries. */
   async drain(last?: () => Promise<void>): Promise<void> {
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
     await last?.();
     this.#closed.abort();
   }
 
-  /** Does the work of one call, under a span where there is tracing. */
+  /** Runs a call in a span, if tracing is enabled. */
   traced<T>(scope: Scope, op: Op, consumer: string, work: (scope: Scope) => Promise<Try<T>>): Promise<Try<T>> {
     return traced(this.config.tracing, scope, op, consumer, work);
   }
 
   /**
-   * Tries until there is an answer, a refusal, no more tries, or the server asks for more
-   * patience than a call has. After one send that is unknown the call stays unknown until
-   * it is answered. `first` is what the first try came to, where that was made.
+   * Calls `once` until it succeeds, its failure is not retryable, or the scope ends. If any try may have been applied,
+   * the returned failure has an unknown outcome. Pass `first` if the first try has already failed.
    */
   async withRetries<T>(scope: Scope, once: (last: boolean) => Promise<Try<T>>, first?: Failure): Promise<Try<T>> {
     let unknown = false;
@@ -74,14 +72,14 @@ export class CallRunner {
     }
   }
 
-  /** Waits before the next try; false when there will be none, because the caller's time would be over. */
+  /** Waits before the next try. Returns false if the caller cancels or its deadline would pass first. */
   async #backOff(scope: Scope, f: Failure, n: number): Promise<boolean> {
     const { delayMinMs, delayMaxMs, logger } = this.config;
     const ms = f.retryAfterMs + f.jitter * backoff(delayMinMs, delayMaxMs, n - 1);
     if (scope.deadline - leaseClock() <= ms) return false;
     logger.debug("warifu: retrying", { op: f.op, reason: f.reason, code: f.code, try: n + 1, afterMs: ms });
-    // Timers let what they wake run one by one: those that failed together share one, so
-    // that they meet in one request again. Their spread, and so their time, is the same.
+    // Calls that failed in one batch have the same delay. They share a timer so that they are batched together again.
+    // Separate timers would wake them one at a time.
     let wait = this.#backoffs.get(ms);
     if (wait === undefined) {
       wait = sleep(ms, this.#closed.signal).then(() => void this.#backoffs.delete(ms));
@@ -93,27 +91,23 @@ export class CallRunner {
     return false;
   }
 
-  /** Refuses a claim while nobody answers. */
+  /** Returns a failure if the circuit breaker rejects a new claim. */
   admit(): Failure | undefined {
     const admission = this.breaker.admit();
     return admission.refused ? breakerOpenError(admission.afterMs) : undefined;
   }
 
-  /** Begins one request. */
+  /** Registers a request with the breaker, which rejects only claims. */
   roundTrip(op: Op, items: number): RoundTrip {
     return op === "claim" ? this.breaker.begin(items) : this.breaker.beginAlways();
   }
 
-  /** How long a request may take. */
   timeoutFor(roundTrip: RoundTrip, extraMs = 0): number {
     const ms = Math.min(this.config.tryTimeoutMs + extraMs, timerMaxMs);
     return roundTrip.limitMs > 0 ? Math.min(roundTrip.limitMs, ms) : ms;
   }
 
-  /**
-   * Says what became of a request: its own failure, or that of its items when all of them
-   * say that nobody could be asked. Where the caller left, it says nothing.
-   */
+  /** Reports a request's outcome to the breaker. An outage error does not count if the caller canceled the request. */
   endRoundTrip(roundTrip: RoundTrip, f: Failure | undefined, canceled = false): void {
     if (f?.isOutage === true) {
       if (canceled) roundTrip.canceled();
@@ -124,7 +118,7 @@ export class CallRunner {
     this.onResponse();
   }
 
-  /** Makes one call that is not batched, with tries like all others. */
+  /** Sends a call as a separate request, with retries. `extraMs` extends the timeout of each try. */
   callUnbatched<T>(
     scope: Scope,
     op: Op,
@@ -145,7 +139,7 @@ export class CallRunner {
       } catch (error) {
         return this.#unbatchedFailed(scope, op, roundTrip, rpcError(op, error), last);
       }
-      // Reads say nothing: a server may answer them from memory.
+      // A lookup does not prove that the store is up, because a server may answer it from memory.
       if (op === "lookup") roundTrip.canceled();
       else this.endRoundTrip(roundTrip, undefined);
       this.budget.record(1, []);
@@ -164,12 +158,14 @@ export class CallRunner {
   }
 }
 
-/** A claim that was refused and then cannot reach the server ends with the refusal, so that it does not fail open. */
+/**
+ * If the server rejected a claim and then became unreachable, reports the rejection, so that the claim does not fail
+ * open.
+ */
 function failureToReport(scope: Scope, last: Failure, received: Failure | undefined): Failure {
   return last.op === "claim" && received?.isOutage === false && scope.signal?.aborted !== true ? received : last;
 }
 
-/** The failure of who was not sent because nobody answers. */
 export function breakerOpenError(afterMs = breakerRetryAfterMs): Failure {
   const f = notAppliedError("claim", "UNAVAILABLE");
   f.retryAfterMs = afterMs;

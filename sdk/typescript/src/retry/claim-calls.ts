@@ -1,4 +1,4 @@
-/** Asks the server about claims: with others, or alone. */
+/** Sends claims with retries, and releases grants that never reach their callers. */
 
 import type { TimedResponse } from "../batch/batcher.js";
 import { Batcher } from "../batch/batcher.js";
@@ -13,22 +13,20 @@ import { readClaim } from "../transport/response.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { scopeOf } from "../runtime/call-scope.js";
 
-/** Bounds giving a grant back. */
+/** The time limit for releasing an unused grant. */
 export const releaseTimeoutMs = 5000;
 
-/** One claim on its way. */
 interface Item {
   readonly event: WarifuEvent;
   readonly attempt: Attempt;
   readonly record: PreparedCompletion | undefined;
 }
 
-/** Asks about claims. */
 export class ClaimCalls {
   readonly #claims: Batcher<Item, ClaimResponse, Claim>;
 
   readonly #runner: CallRunner;
-  /** Gives a grant back; what fails is logged there. */
+  /** Releases a grant that had no effect, and logs a failure. */
   readonly releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>;
 
   constructor(
@@ -51,7 +49,7 @@ export class ClaimCalls {
     });
   }
 
-  /** Makes the claim, with others or alone. What has no room in a common reply is not in the answer: see `whole`. */
+  /** Sends a claim. A batched response may omit a stored result; see `fetchOmittedResult`. */
   requestClaim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
     const item = { event, attempt, record };
     if (attempt.waitMs !== undefined) return this.#claimUnbatched(scope, item);
@@ -59,8 +57,8 @@ export class ClaimCalls {
   }
 
   /**
-   * Makes one claim by itself: those that wait would hold up others. Whoever does nothing
-   * under its attempt after a failure calls `leave`.
+   * Sends a claim as a separate request, because a claim that waits would delay its batch. A caller that gives up on
+   * the attempt after a failure must call `withdrawIfUnknown`.
    */
   async #claimUnbatched(scope: Scope, item: Item): Promise<Try<Claim>> {
     const { event, attempt, record } = item;
@@ -78,12 +76,11 @@ export class ClaimCalls {
   }
 
   /**
-   * Asks alone for a duplicate whose body did not fit into a common reply. When it cannot
-   * be had, the answer stands without it. When the record has expired or was forgotten in
-   * between, the event is this attempt's to act on.
+   * Repeats a duplicate's claim unbatched, to get a body that did not fit in the batch response. Returns `partial` if
+   * that fails. Returns a grant if the record has expired or was forgotten in the meantime.
    */
   async fetchOmittedResult(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, partial: Claim): Promise<Claim> {
-    const closed: Attempt = { ...attempt, failClosed: true }; // it is done: no server is to say UNPROTECTED
+    const closed: Attempt = { ...attempt, failClosed: true }; // a completed event must not run unprotected
     const full = await this.#claimUnbatched(scope, { event, attempt: closed, record });
     if (full instanceof Failure) this.withdrawIfUnknown(event, closed, record, full);
     else if (full.decision === "DUPLICATE" || full.decision === "GRANTED") return full;
@@ -92,19 +89,17 @@ export class ClaimCalls {
     return partial;
   }
 
-  /** Gives back what a lone claim that failed may have been granted without anybody knowing. */
+  /** Withdraws a failed unbatched claim if the server may have granted it and the retry budget allows another send. */
   withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, f: Failure): void {
     if (attempt.generatedId && record === undefined && !f.notApplied && this.#runner.budget.spend(f)) this.#withdraw(event, attempt);
   }
 
   /**
-   * Finds out, behind the back of the caller, what became of a claim without an answer,
-   * and gives back what was granted. Sending it again finds out for certain, where a
-   * look-up could come too early: what it is granted anew ends with the release, and the
-   * earlier send, should it still arrive, is refused. It is a resend and has been paid for.
+   * Resends a claim in the background and releases its grant. A lookup would not be enough, because the original
+   * request could arrive after it. Once the attempt is released, the server rejects that late request.
    */
   #withdraw(event: WarifuEvent, attempt: Attempt): void {
-    // Nobody will run, and a server is not to journal that one may.
+    // No handler will run, so the server must not journal an unprotected run.
     const item: Item = { event, attempt: { ...attempt, waitMs: undefined, failClosed: true }, record: undefined };
     const work = async (): Promise<void> => {
       const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
@@ -121,9 +116,8 @@ export class ClaimCalls {
   }
 
   /**
-   * Gives back a grant whose caller left before it came. Nobody acted under it, and nobody
-   * can ask for it again: its attempt ID was never told. Left alone it would block the
-   * event for a lease, or put it in doubt.
+   * Releases a grant that arrived after its caller gave up. The caller does not know the generated attempt ID, so it
+   * cannot recover the grant. Without a release, the grant would block the event for one lease, or put it in doubt.
    */
   #releaseOrphan(item: Item, claim: Try<Claim>): void {
     if (!item.attempt.generatedId) return;
@@ -132,7 +126,7 @@ export class ClaimCalls {
   }
 }
 
-/** It was left out because the bodies of one reply were too large together. */
+/** Reports whether a duplicate's body was omitted because the batch response was too large. */
 export function isResultOmitted(claim: Try<Claim>): claim is Claim {
   return !(claim instanceof Failure) && claim.decision === "DUPLICATE" && claim.stored.omitted === "BATCH_BUDGET";
 }

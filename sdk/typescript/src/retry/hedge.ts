@@ -5,9 +5,8 @@ import type { CallRunner } from "./call-runner.js";
 import { Failure } from "../transport/errors.js";
 
 /**
- * Makes a read, and makes it once more when it has not been answered after the client's
- * `hedgingMs` and the budget of resends pays for it. The first answer counts; the other
- * request is ended.
+ * Sends a read, and sends it again if there is no response after `hedgingMs` and the retry budget allows it. The first
+ * successful response wins, and the other request is canceled.
  */
 export async function hedged<R>(runner: CallRunner, options: RPCOptions, read: (options: RPCOptions) => Promise<R>): Promise<R> {
   const { hedgingMs } = runner.config;
@@ -25,7 +24,7 @@ export async function hedged<R>(runner: CallRunner, options: RPCOptions, read: (
     return hedgeSent ? send() : first;
   });
   first.catch(() => {
-    if (!hedgeSent) cancel(); // nothing is left to wait for
+    if (!hedgeSent) cancel(); // fail at once instead of waiting for the hedge
   });
   try {
     return await Promise.any([first, second]);

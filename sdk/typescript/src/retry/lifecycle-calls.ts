@@ -1,4 +1,4 @@
-/** Completes, extends, releases and looks up: what the server does with a grant. */
+/** Sends completions, extensions, releases and lookups with retries. */
 
 import { releaseTimeoutMs } from "./claim-calls.js";
 import { Batcher } from "../batch/batcher.js";
@@ -15,10 +15,9 @@ import type { Scope } from "../runtime/call-scope.js";
 import { scopeOf } from "../runtime/call-scope.js";
 import { durationOf } from "../encoding/time.js";
 
-/** What a completion left. */
 export interface CompleteResult {
   readonly stored: Stored;
-  /** In the store's time. */
+  /** When the record expires, by the store's clock. */
   readonly expiresAt: Date | undefined;
 }
 
@@ -32,7 +31,6 @@ interface ExtendItem {
   readonly leaseMs: number | undefined;
 }
 
-/** What becomes of grants of the server. */
 export class LifecycleCalls {
   readonly #completes: Batcher<CompleteItem, CompleteResponse, CompleteResult>;
   readonly #extends: Batcher<ExtendItem, ExtendAnswer, ProtectedGrant>;
@@ -64,7 +62,7 @@ export class LifecycleCalls {
     });
   }
 
-  /** Stores the outcome; a body that the server finds too large is left out. */
+  /** Stores the completion. If the server rejects the body as too large, it resends the completion without it. */
   async complete(scope: Scope, grant: ProtectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<CompleteResult>> {
     const failure = checkGrant("complete", grant);
     if (failure !== undefined) return failure;
@@ -93,7 +91,7 @@ export class LifecycleCalls {
     });
   }
 
-  /** Releases a grant under which nothing happened. */
+  /** Releases a grant that had no effect, under a separate timeout, and logs a failure. */
   async releaseUnused(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
     const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
     const f = await release(scope);
@@ -128,7 +126,7 @@ function sizeOfGrant(g: ProtectedGrant): number {
 export function checkGrant(op: Op, g: Grant): Failure | undefined {
   const failure = checkNames(op, g.consumer, g.eventId, g.attemptId);
   if (failure !== undefined || g.unprotected) return failure;
-  // A grant that was kept as text may come back with another kind of number.
+  // A caller that serialized the grant may have restored the fence as another type.
   const { fence }: { fence: unknown } = g;
   return typeof fence === "bigint" && BigInt.asIntN(64, fence) === fence ? undefined : invalid(op, "fence", "a 64-bit bigint");
 }

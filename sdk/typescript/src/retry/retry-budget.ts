@@ -1,50 +1,43 @@
 /**
- * The budget of resends, in items: one token for each call that is sent again, however
- * many travel together. First sends are free, so a budget that ran dry fills again as
- * soon as anything succeeds.
+ * Limits retries with a token bucket. Each retried call costs tokens, even if it shares a request with others. First
+ * tries are free, so an empty budget refills as soon as calls succeed.
  */
 
 import { leaseClock } from "../runtime/clock.js";
 import type { Op } from "../api/error.js";
 import { codeTimeout } from "../transport/errors.js";
 
-/** What a client has that has done nothing lately. */
 const idleTokens = 10;
-/** What one success earns. */
 const tokensPerSuccess = 0.1;
 /**
- * How long earnings beyond `tokens` last: under steady traffic the budget comes to
- * `ratio` of that time's calls. So a request of many calls whose reply was lost can be
- * sent again by a busy client, while a longer outage is never made much worse.
+ * The time constant with which tokens above `idleTokens` decay. Under steady traffic, the budget is a tenth of the
+ * calls in this period. A busy client can then retry a large batch, but adds little load during a long outage.
  */
 const decayMs = 10_000;
 /**
- * Completions may use half as much again when the rest is spent. A claim that is not
- * sent again is redelivered; a completion that is lost costs a second effect.
+ * The relative size of a reserve that only completions may use. A failed claim only causes a redelivery, but a lost
+ * completion repeats an effect.
  */
 const reserveScale = 0.5;
-/**
- * What comes back to the reserve each second by itself: where all workers wait to
- * complete, nothing else would find out that the server is back.
- */
+/** The reserve also refills over time. If every worker is waiting to complete, no other call can detect a recovery. */
 const reserveRefillPerSecond = 0.1;
-/** What a resend costs. Who did not answer in time is busy: another send adds to what it is busy with. */
+/** The cost of a retry. It is higher after a timeout, which suggests that the server is overloaded. */
 const costPlain = 1;
 const costTimeout = 2;
 
-/** What the budget looks at in a call that failed, and what it decides. */
+/** The fields of a `Failure` that the budget reads and updates. */
 export interface FailedCall {
   readonly op: Op;
-  /** The Connect code as a word. */
+  /** The name of the Connect code. */
   readonly code: string;
   readonly retryAfterMs: number;
-  /** It may be sent again, as it is. The budget only ever takes that back. */
+  /** The budget can clear this flag, but never sets it. */
   retryable: boolean;
-  /** In [0,1): where in the back-off interval. Set by the budget. */
+  /** The fraction of the backoff to wait, in [0,1). The budget sets it. */
   jitter: number;
 }
 
-/** Holds tokens: `share` of all that a whole budget has and earns. */
+/** `scale` multiplies both the idle size of the bucket and the tokens that it earns. */
 class TokenBucket {
   #tokens: number;
   #agedMs = 0;
@@ -54,14 +47,14 @@ class TokenBucket {
 
   constructor(
     scale: number,
-    refillPerSecond: number, // per second
+    refillPerSecond: number,
   ) {
     this.#scale = scale;
     this.#refillPerSecond = refillPerSecond;
     this.#tokens = scale * idleTokens;
   }
 
-  /** Forgets what was earned long ago, and adds what trickles in. */
+  /** Applies the decay or the refill for the elapsed time. */
   age(nowMs: number): void {
     const floor = this.#scale * idleTokens;
     const elapsedMs = Math.max(0, nowMs - this.#agedMs);
@@ -92,11 +85,7 @@ export class RetryBudget {
   readonly #clock: () => number;
   readonly #random: () => number;
 
-  /**
-   * `patienceMs` is the longest that a call waits because the server asks for it. Who is
-   * told to come back later than that is not sent again, and must not spend what others
-   * could be sent again for.
-   */
+  /** A call is not retried, and spends no tokens, if the server requests a delay above `retryAfterMaxMs`. */
   constructor(
     retryAfterMaxMs: number,
     clock: () => number = leaseClock,
@@ -108,9 +97,8 @@ export class RetryBudget {
   }
 
   /**
-   * Accounts for one request: for the calls it carried that succeeded, and for those that
-   * failed, in order, whether they may be sent again. Those that failed together also come
-   * back at the same point of their back-off, so that they meet in one request again.
+   * Records the results of one request, and clears `retryable` on the failed calls that the budget cannot cover. All of
+   * them get the same jitter, so that their retries share a request again.
    */
   record(succeeded: number, failed: readonly FailedCall[]): void {
     this.#age();
@@ -124,14 +112,14 @@ export class RetryBudget {
     }
   }
 
-  /** Pays for sending the failed call again; false when it is not to be sent. */
+  /** Takes the tokens for one retry. Returns false if there are too few. */
   spend({ op, code }: Pick<FailedCall, "op" | "code">): boolean {
     this.#age();
     const cost = code === codeTimeout ? costTimeout : costPlain;
     return this.#shared.spend(cost) || (op === "complete" && this.#reserve.spend(cost));
   }
 
-  /** Changes whenever anything succeeds. */
+  /** The number of requests in which a call succeeded. */
   get successes(): number {
     return this.#successes;
   }

@@ -1,7 +1,6 @@
 /**
- * Many who wait for one signal. A program has one signal for its end and passes it to all
- * of its calls; Node warns of a signal with more than ten listeners, and looks through all
- * of them whenever another comes. So a signal gets one listener, which calls those here.
+ * Shares one listener among all subscribers to an abort signal. Programs often pass one shutdown signal to every call.
+ * Node warns about more than ten listeners, and scans them all whenever one is added.
  */
 
 interface Subscribers {
@@ -11,11 +10,11 @@ interface Subscribers {
 
 const subscribers = new WeakMap<AbortSignal, Subscribers>();
 
-/** Calls `left` when the signal is aborted, and not for one that is already. The function returned ends that. */
+/** Calls `callback` when the signal aborts, unless it has already aborted. Returns a function that unsubscribes. */
 export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
   if (signal === undefined) return () => undefined;
   const w = subscribers.get(signal) ?? listen(signal);
-  // Of its own for each: the same function may wait more than once.
+  // The wrapper lets the same function subscribe more than once.
   const wrapper = (): void => {
     callback();
   };

@@ -1,4 +1,4 @@
-/** What ends a call for its caller: a signal, and the time that it has. */
+/** The cancellation signal and deadline of a call, like a Go context. */
 
 import { onAbort } from "./abort.js";
 import type { CallOptions } from "../api/call.js";
@@ -6,19 +6,18 @@ import { deadline, leaseClock } from "./clock.js";
 import type { Op } from "../api/error.js";
 import { Failure } from "../transport/errors.js";
 
-/** As long as the call lasts; whoever opens one closes it. */
+/** The creator of a scope must close it when the call ends. */
 export interface Scope {
-  /** Aborted when the caller's signal is, and when the time is over. */
+  /** Aborts when the caller cancels or the deadline passes. */
   readonly signal: AbortSignal | undefined;
   /** In milliseconds of `leaseClock()`; Infinity when there is none. */
   readonly deadline: number;
   close(): void;
 }
 
-/** The scope of what nobody waits for. */
+/** A scope that never ends. */
 export const unbounded: Scope = { signal: undefined, deadline: Infinity, close: () => undefined };
 
-/** Opens the scope of a call. */
 export function scopeOf(options: CallOptions | undefined): Scope {
   const { signal, timeoutMs } = options ?? {};
   if (timeoutMs === undefined) return signal === undefined ? unbounded : { ...unbounded, signal };
@@ -26,10 +25,7 @@ export function scopeOf(options: CallOptions | undefined): Scope {
   return { signal: timeout.signal, deadline: leaseClock() + timeoutMs, close: timeout.clear };
 }
 
-/**
- * The failure of a caller whose scope ended. Only a deadline leaves the question open; a
- * caller that cancels does not want it answered.
- */
+/** Returns the failure of a call whose scope has ended: UNAVAILABLE after a timeout, and otherwise CANCELED. */
 export function abortFailure(scope: Scope, op: Op, sent: boolean): Failure {
   const reason: unknown = scope.signal?.reason;
   const timedOut = reason instanceof Error && reason.name === "TimeoutError";
@@ -39,7 +35,7 @@ export function abortFailure(scope: Scope, op: Op, sent: boolean): Failure {
   return f;
 }
 
-/** Waits for `work`; false when the signal was aborted first. */
+/** Waits for `work`. Returns false if the signal aborts first. */
 export async function waitUnlessAborted(work: Promise<void>, signal: AbortSignal | undefined): Promise<boolean> {
   if (signal === undefined) return work.then(() => true);
   if (signal.aborted) return false;
@@ -54,7 +50,7 @@ export async function waitUnlessAborted(work: Promise<void>, signal: AbortSignal
   return result;
 }
 
-/** Begins work; what it throws at once, as of JavaScript's callers, comes as what it throws later. */
+/** Calls `work`, and turns a synchronous exception, such as one from invalid arguments, into a rejection. */
 export function promiseTry<T>(work: (scope: Scope) => Promise<T>, scope: Scope): Promise<T> {
   try {
     return work(scope);

@@ -1,38 +1,36 @@
-/** The time by which leases end, and waits of any length. */
+/** The lease clock, and timers of any length. */
 
 import { onAbort } from "./abort.js";
 
-/** How far the wall clock may run ahead of the monotonic one before it is believed. */
+/** If the wall clock gains more than this on the monotonic clock, the machine is assumed to have slept. */
 const aheadMaxMs = 1000;
-/** Timers take 31 bits, and go off at once above; a longer wait is a chain of them. */
+/** The longest delay of `setTimeout`. A longer one fires immediately. */
 export const timerMaxMs = 2 ** 31 - 1;
-/** How often an alarm looks whether the machine slept meanwhile. */
+/** How often an alarm checks the clock, in case the machine has slept. */
 const alarmPollMs = 10_000;
 
-/** What `setTimeout` returns: an object in Node, Bun and Deno, a number in browsers. */
+/** A timer handle: an object in Node, Bun and Deno, and a number in browsers. */
 export type Timer = ReturnType<typeof setTimeout> | number;
 
 /**
- * Makes a clock of a monotonic one and the wall's, in milliseconds. It never goes back.
- * Where the monotonic clock stood still while the machine slept, the wall clock shows
- * it, and this clock is moved on for good; it may stay behind by `aheadMaxMs` at most.
- * A wall clock that is put back changes nothing.
+ * Returns a millisecond clock that never goes back and that counts system sleep. The monotonic clock stops during
+ * sleep, so the result jumps forward when the wall clock gains more than `aheadMaxMs`. Setting the wall clock back has
+ * no effect.
  */
 export function clockOf(monotonic: () => number, wall: () => number): () => number {
   let offset = 0;
-  let lastMonotonic = 0; // of monotonic
-  let aheadMin = Infinity; // of what the wall clock is ahead
+  let lastMonotonic = 0;
+  let aheadMin = Infinity; // the wall clock's smallest lead so far
   return () => {
     const now = monotonic();
     if (now < lastMonotonic) {
-      // Another clock took its place, such as a test's: go on from here.
+      // The monotonic clock was replaced, for example by fake timers. Continue from the last reading.
       offset += lastMonotonic - now;
       aheadMin = Infinity;
     }
     lastMonotonic = now;
     const ahead = wall() - now - offset;
-    // It is compared with the least: who was put back an hour, and sleeps for less
-    // than that, is behind all the same.
+    // Compare with the smallest lead, so that a short sleep is detected even after the wall clock was set back.
     aheadMin = Math.min(aheadMin, ahead);
     if (ahead - aheadMin > aheadMaxMs) offset += ahead - aheadMin;
     return now + offset;
@@ -49,14 +47,14 @@ export const leaseClock: () => number = /* @__PURE__ */ clockOf(
   () => Date.now(),
 );
 
-/** Keeps a timer from holding its process open, where timers do. */
+/** Prevents a timer from keeping the process alive. */
 export function unref(timer: Timer): void {
   if (typeof timer === "object") timer.unref();
 }
 
 /**
- * Waits for `ms`; none of it where that is not positive. False when `signal` was aborted
- * first; it never rejects. `background`: the wait does not hold the process open.
+ * Waits for `ms`. Resolves to false if `signal` aborts first, and never rejects. A `background` wait does not keep the
+ * process alive.
  */
 export function sleep(ms: number, signal?: AbortSignal, background = false): Promise<boolean> {
   return new Promise((resolve) => {
@@ -84,7 +82,7 @@ export function backoff(baseMs: number, maxMs: number, retries: number): number 
   return Math.min(maxMs, baseMs * 2 ** retries);
 }
 
-/** Rings once after `ms`, however long that is; the function returned stops it. */
+/** Like `setTimeout`, but for a delay of any length. Returns a function that cancels the timer. */
 export function after(ms: number, callback: () => void, background = false): () => void {
   let timer: Timer;
   const step = (left: number): void => {
@@ -102,9 +100,8 @@ export function after(ms: number, callback: () => void, background = false): () 
 }
 
 /**
- * Rings once when `leaseClock` has come to `untilMs`, soon after waking where the
- * machine slept through that, and never before. It does not hold the process open. The
- * function returned stops it.
+ * Calls `callback` once `leaseClock` reaches `untilMs`, and never earlier. If the machine sleeps past that time, it
+ * fires soon after waking. It does not keep the process alive. Returns a function that cancels it.
  */
 export function alarm(untilMs: number, callback: () => void): () => void {
   let timer: Timer;
@@ -113,7 +110,7 @@ export function alarm(untilMs: number, callback: () => void): () => void {
     if (left <= 0) callback();
     else wait(left);
   };
-  // A timer may be early by a part of a millisecond; then it is set once more.
+  // A timer can fire a fraction of a millisecond early. `check` then sets it again.
   const wait = (left: number): void => {
     timer = setTimeout(check, Math.min(Math.ceil(Math.max(left, 0)), alarmPollMs));
     unref(timer);
@@ -124,19 +121,18 @@ export function alarm(untilMs: number, callback: () => void): () => void {
   };
 }
 
-/** A bound of some work: `signal` is aborted when it is over. Whoever made it clears it. */
+/** A signal that aborts after a timeout. Its creator must call `clear`. */
 export interface Deadline {
   readonly signal: AbortSignal;
-  /** The time was over, rather than that the outer signal was aborted. */
+  /** Reports whether the timeout, and not the outer signal, caused the abort. */
   readonly passed: () => boolean;
-  /** Ends the wait for both. */
+  /** Stops the timer and unsubscribes from the outer signal. */
   readonly clear: () => void;
 }
 
 /**
- * Bounds work by time and by `outer`, whose reason `signal` is aborted with. As
- * AbortSignal.timeout and any, which not all platforms have, and whose timers cannot be
- * cleared.
+ * Returns a deadline that aborts after `ms` or when `outer` does. It replaces `AbortSignal.timeout` and
+ * `AbortSignal.any`, which some platforms lack and whose timers cannot be cleared.
  */
 export function deadline(ms: number, outer?: AbortSignal): Deadline {
   const inner = new AbortController();

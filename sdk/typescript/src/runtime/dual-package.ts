@@ -1,6 +1,6 @@
 /**
- * An application can load two copies of this package, such as the ES module and the CommonJS build.
- * A handler's verdict must still reach the client, or its event runs again.
+ * An application can load two copies of this package, such as the ES module and the CommonJS build. A client must
+ * recognize a `reject` or `retryable` error from either copy, or the event runs again.
  */
 
 /** Makes `instanceof` accept instances from every copy. Subclasses keep the usual check. */

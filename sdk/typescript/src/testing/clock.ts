@@ -1,4 +1,4 @@
-/** The server's time, which a test moves. */
+/** The in-memory server's clock, which a test controls. */
 
 import type { Micros } from "./rules/record.js";
 
@@ -23,17 +23,17 @@ export interface TestClock {
   stop(): void;
 }
 
-/** The clock as the server reads it. */
+/** The server's internal view of the clock. */
 export interface ServerClock extends TestClock {
   micros(): Micros;
-  /** Whether it goes on by itself. */
+  /** Reports whether the clock advances with `Date.now()`. */
   running(): boolean;
 }
 
-/** `moved` is called when the test has moved the clock. */
+/** `onChange` is called when the test moves or starts the clock. */
 export function newClock(start: Date, onChange: () => void): ServerClock {
   let base: Micros = start.getTime() * 1000;
-  let runningSinceMs: number | undefined; // of the client's time, in milliseconds; undefined: it stands still
+  let runningSinceMs: number | undefined; // undefined while the clock is stopped
   const micros = (): Micros => base + (runningSinceMs === undefined ? 0 : Date.now() - runningSinceMs) * 1000;
   const setTime = (to: Micros): void => {
     base = Math.trunc(to);

@@ -135,7 +135,7 @@ async function start(
   }
 }
 
-/** What the server prints when it serves; nothing else says so without asking again and again. */
+/** Waits for the startup banner and reads the URL and API key from it. This avoids polling the server. */
 async function awaitReady(child: Child, timeoutMs: number): Promise<{ readonly url: string; readonly apiKey: string }> {
   return new Promise((resolve, reject) => {
     let output = "";
@@ -171,13 +171,12 @@ function startErrorMessage(binary: string, error: unknown, output: string): stri
 }
 
 /**
- * Has the server end with this process. Who is killed cleans nothing up, so a shell does it
- * that waits for the end of a pipe from here: that comes in every case. Returns what ends the
- * watch, which is to be called when the server has ended.
+ * Starts a shell that kills the server and deletes its directory when this process exits. The shell waits for its stdin
+ * pipe to close, which happens even after SIGKILL. Call the returned function once the server has exited.
  */
 async function startWatchdog(child: Child, dir: string): Promise<() => void> {
   if (child.pid === undefined) {
-    await once(child, "spawn"); // it never will be: this throws the reason
+    await once(child, "spawn"); // the spawn failed, so this throws its error
   }
   if (process.platform === "win32") return () => undefined;
   const script = 'trap "" INT TERM HUP; read -r _; kill -9 "$1" && rm -rf -- "$2"';
@@ -185,7 +184,7 @@ async function startWatchdog(child: Child, dir: string): Promise<() => void> {
     stdio: ["pipe", "ignore", "ignore"],
   });
   await once(watcher, "spawn");
-  // It must not keep this process alive: the server does, until it is stopped.
+  // The watchdog must not keep this process alive.
   watcher.unref();
   return () => watcher.kill("SIGKILL");
 }

@@ -1,4 +1,4 @@
-/** The server's errors: a reason from one registry, and what it means for the caller. */
+/** The in-memory server's errors, and their Connect codes. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
@@ -6,7 +6,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import type { ItemErrorSchema } from "../gen/warifu/v1/error_pb.js";
 import { ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb.js";
 
-/** Thrown inside the server for one call or one item; it never leaves as it is. */
+/** The failure of one call or batch item. The service converts it before it responds. */
 export class ServerError extends Error {
   constructor(
     readonly reason: Reason,
@@ -17,20 +17,18 @@ export class ServerError extends Error {
     super(message);
   }
 
-  /** The same with its field named inside an outer one: "items[3]". */
+  /** Returns the error with a prefix, such as "items[3]", on its field. */
   within(outer: string): ServerError {
     if (this.field === "") return this;
     const field = `${outer}.${this.field}`;
     return new ServerError(this.reason, `${field}: must be ${this.limit}`, field, this.limit);
   }
 
-  /** The error of a whole call. */
   toConnectError(requestId: string): ConnectError {
     const [code] = infoOf(this.reason);
     return new ConnectError(this.message, code, undefined, [{ desc: ErrorInfoSchema, value: this.info(requestId) }]);
   }
 
-  /** The answer to one item of a batch. */
   toItemError(requestId: string): MessageInitShape<typeof ItemErrorSchema> {
     const [, codeName] = infoOf(this.reason);
     return { code: codeName, message: this.message, info: this.info(requestId) };
@@ -44,12 +42,12 @@ export class ServerError extends Error {
   }
 }
 
-/** A field that breaks a limit or a rule. */
+/** Returns the error for a field that breaks a limit or rule. */
 export function invalid(field: string, limit: string): ServerError {
   return new ServerError(Reason.INVALID_FIELD, `${field}: must be ${limit}`, field, limit);
 }
 
-/** What anything that was thrown is for the caller. What nobody meant is a bug, and says nothing. */
+/** Reports any unexpected exception as INTERNAL. */
 export function toServerError(error: unknown): ServerError {
   if (error instanceof ServerError) return error;
   return new ServerError(Reason.INTERNAL, `internal error in the in-memory server: ${String(error)}`);

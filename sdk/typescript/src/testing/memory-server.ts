@@ -1,4 +1,4 @@
-/** An in-memory server for tests of handlers: no program, no network, and a clock that the test moves. */
+/** An in-memory server for testing handlers. It needs no executable or network, and the test controls its clock. */
 
 import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -181,7 +181,7 @@ export class MemoryServer extends Link {
     });
   }
 
-  /** The record as an operator meets it: the lease monitor has been there before. */
+  /** Reads a record. It first puts an overdue lease in doubt, as the real server's lease monitor would have done. */
   private readMonitored(consumer: string, eventId: string): Found {
     const monitored = (found: Found, now: Micros): { entry: Found } => ({
       entry: found !== undefined && overdue(found, now) ? inDoubt(found, now) : found,

@@ -1,4 +1,4 @@
-/** The way from clients to the server, on which requests and replies get lost. */
+/** A simulated network between clients and the in-memory server, with fault injection. */
 
 import type { Transport } from "@connectrpc/connect";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -41,14 +41,14 @@ export interface Fault {
   readonly hits: number;
 }
 
-/** What a start of the server is for those on their way to it. */
+/** One instance of the server, from its start until a restart or crash. */
 export interface Running {
   readonly transport: Transport;
-  /** It crashed: its answers reach nobody. */
+  /** Reports whether this instance has crashed, in which case its responses are lost. */
   readonly crashed: () => boolean;
 }
 
-/** What becomes of one request. */
+/** The combined effect of faults on one request. */
 interface FaultEffect {
   readonly unreachable: boolean;
   readonly lost: boolean;
@@ -57,7 +57,7 @@ interface FaultEffect {
 
 interface FaultSpec extends FaultEffect {
   readonly calls: readonly Call[];
-  /** 0: until it is ended. */
+  /** The number of requests to affect, or 0 for no limit. */
   readonly times: number;
 }
 
@@ -71,7 +71,7 @@ class LinkFault implements Fault {
     this.ended = true;
   }
 
-  /** Whether it befalls a call; takes note of it. */
+  /** Reports whether the fault applies to this request, and counts the hit. */
   consume(call: Call): boolean {
     const { calls, times } = this.spec;
     if (calls.length > 0 ? !calls.includes(call) : times > 0 && backgroundCalls.has(call)) return false;
@@ -97,7 +97,7 @@ export class Link {
     server: () => Running | undefined,
     private readonly outer?: Link,
   ) {
-    useConnect(connectCaller); // what happens here follows simulated clocks
+    useConnect(connectCaller); // fake timers cannot wait for a dynamic import
     this.transport = faultyTransport(server, (call) => this.effect(call));
   }
 
@@ -147,7 +147,7 @@ export class Link {
     return fault;
   }
 
-  /** The fate of the next request. Who is not heard meets no other fault. */
+  /** Counts a request and applies the faults to it. A request that cannot reach the server skips the remaining faults. */
   private effect(call: Call): FaultEffect {
     this.sent.set(call, (this.sent.get(call) ?? 0) + 1);
     let effect: FaultEffect = { unreachable: false, lost: false, delayMs: 0 };
@@ -164,7 +164,6 @@ function combine(a: FaultEffect, b: FaultEffect): FaultEffect {
   return { unreachable: a.unreachable || b.unreachable, lost: a.lost || b.lost, delayMs: a.delayMs + b.delayMs };
 }
 
-/** A transport of requests whose replies may not come. */
 function faultyTransport(server: () => Running | undefined, effectOf: (call: Call) => FaultEffect): Transport {
   return {
     unary: async (method, signal, timeoutMs, header, input, values) => {
@@ -174,7 +173,7 @@ function faultyTransport(server: () => Running | undefined, effectOf: (call: Cal
       const running = server();
       if (effect.unreachable || running === undefined) throw unreachable();
       const delayed = delay(effect.delayMs, signal, timeoutMs);
-      delayed.catch(() => undefined); // it may come to nothing while the server is still at work
+      delayed.catch(() => undefined); // it may reject before it is awaited
       try {
         const reply = await running.transport.unary(method, signal, timeoutMs, header, input, values);
         await delayed;
@@ -189,7 +188,7 @@ function faultyTransport(server: () => Running | undefined, effectOf: (call: Cal
   };
 }
 
-/** Waits for `ms`, and rejects when the caller has given up first. */
+/** Waits for `ms`. Rejects if the caller cancels or times out first. */
 async function delay(ms: number, signal: AbortSignal | undefined, timeoutMs: number | undefined): Promise<void> {
   if (ms <= 0) return;
   const timesOut = timeoutMs !== undefined && timeoutMs > 0 && timeoutMs < ms;
@@ -197,13 +196,13 @@ async function delay(ms: number, signal: AbortSignal | undefined, timeoutMs: num
   if (timesOut) throw new ConnectError("the response timed out", Code.DeadlineExceeded);
 }
 
-/** The error of a connection that could not be made, as Node reports it. */
+/** Imitates Node's error for a refused connection. */
 function unreachable(): ConnectError {
   const cause = Object.assign(new Error("connection refused"), { code: "ECONNREFUSED", syscall: "connect" });
   return new ConnectError("the server cannot be reached", Code.Unavailable, undefined, undefined, cause);
 }
 
-/** The error of a connection that broke off. */
+/** Imitates Node's error for a connection reset. */
 function lost(): ConnectError {
   const cause = Object.assign(new Error("the response was lost"), { code: "ECONNRESET", syscall: "read" });
   return new ConnectError("the response was lost", Code.Unavailable, undefined, undefined, cause);

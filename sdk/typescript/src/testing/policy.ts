@@ -1,4 +1,4 @@
-/** How claims of a consumer are decided. */
+/** The consumer policies of the in-memory server. */
 
 import type { OnUnavailable } from "../api/error.js";
 import type { History } from "./rules/event-age.js";
@@ -42,7 +42,7 @@ export interface ConsumerPolicy {
   readonly grantTooOld?: boolean;
 }
 
-/** A policy in force. */
+/** A validated policy with its defaults filled in. */
 export interface ActivePolicy {
   readonly terms: Terms;
   readonly lease: Micros;
@@ -66,8 +66,8 @@ const hour = 3600 * second;
 const day = 24 * hour;
 
 /**
- * Fills in the defaults. `before` is what was in force: a retention that is raised counts from
- * `now` on only. Throws a TypeError that names every rule that is broken.
+ * Fills in the defaults. `before` is the previous policy, because a longer retention applies only from `now` on. Throws
+ * a TypeError that lists every broken rule.
  */
 export function policyOf(p: ConsumerPolicy, declared: boolean, before: ActivePolicy | undefined, now: Micros): ActivePolicy {
   const windowMs = p.windowMs ?? day;
@@ -119,7 +119,7 @@ function micros(ms: number): Micros {
   return Math.trunc(ms * 1000);
 }
 
-/** 16 hexadecimal digits of a text (FNV-1a), which nobody attacks here. */
+/** Returns the FNV-1a hash in hexadecimal. A test server needs no cryptographic hash. */
 function versionOf(text: string): string {
   let hash = 0xcbf29ce484222325n;
   for (const character of text) {

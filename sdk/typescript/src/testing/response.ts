@@ -1,4 +1,4 @@
-/** From the rules to the wire. */
+/** Converts the results of `rules/` to the in-memory server's response messages. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type * as schema from "../gen/warifu/v1/claim_pb.js";
@@ -16,18 +16,16 @@ export const protocolVersion = 1;
 const retryAfterMax: Micros = 5_000_000;
 const doubtRetryAfter: Micros = 60_000_000;
 
-/** What names an event in a request and in its reply. */
 interface EventRef {
   readonly consumer: string;
   readonly eventId: string;
 }
 
-/** What a claim is replied to with. */
 export type ClaimAnswer = Exclude<Answer, { readonly decision: "ATTEMPT_ENDED" }> | { readonly decision: "UNPROTECTED" };
 
 /**
- * The reply to a claim. `waited` is how long the call had been here when it was decided; nothing
- * is added to what a caller is told to wait, as servers do so that not all come back at once.
+ * `waited` is the time from the claim's arrival to its decision. Unlike the real server, this adds no jitter to retry
+ * delays.
  */
 export function claimReply(
   { consumer, eventId }: EventRef,
@@ -71,7 +69,7 @@ export function extendAnswer({ consumer, eventId }: EventRef, r: Reply): Message
   return { status: Status[r.status], state: State[r.state], consumer, eventId, ...left };
 }
 
-/** A record as decisions see it: what has expired is absent, swept or not. */
+/** Reports an expired record as absent, even if it has not been swept. */
 export function recordReply(
   { consumer, eventId }: EventRef,
   found: Found,

@@ -1,4 +1,4 @@
-/** The calls, as the server answers them. */
+/** The in-memory server's implementation of the claim service. */
 
 import { toBinary } from "@bufbuild/protobuf";
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
@@ -23,19 +23,17 @@ import type { Reply } from "./rules/transitions.js";
 import { transition } from "./rules/transitions.js";
 import type { Store } from "./store.js";
 
-/** What the calls need. */
 export interface ServiceContext {
   readonly apiKey: string;
   readonly clock: ServerClock;
   readonly store: Store;
   readonly policy: (consumer: string) => ActivePolicy;
-  /** Aborted when this start of the server ends. */
+  /** Aborts when the server restarts or crashes. */
   readonly stopping: AbortSignal;
-  /** The ID of the finding that a run makes, the same for the same run. */
+  /** Returns a stable finding ID for an unprotected run. */
   readonly finding: (run: string) => string;
 }
 
-/** One call under way. */
 interface Call {
   readonly requestId: string;
   readonly startedAt: Micros;
@@ -43,7 +41,7 @@ interface Call {
 }
 
 const replyBytesMax = 1 << 20;
-/** How often who waits looks while the clock goes on by itself. */
+/** The poll interval of a waiting claim while the clock is running. */
 const pollMs = 250;
 
 export function serviceOf(server: ServiceContext): ServiceImpl<typeof ClaimService> {
@@ -87,7 +85,7 @@ export function serviceOf(server: ServiceContext): ServiceImpl<typeof ClaimServi
   };
 }
 
-/** What all calls have in common: the request ID, the credential, and the shape of errors. */
+/** Returns a wrapper that assigns the request ID, checks the API key and converts errors. */
 function middleware(
   server: ServiceContext,
 ): <I, O>(work: (m: I, call: Call) => O | Promise<O>) => (m: I, context: HandlerContext) => Promise<O> {
@@ -104,7 +102,7 @@ function middleware(
   };
 }
 
-/** One item of a batch: its answer, or an error of its own. */
+/** Handles one batch item, so that its error does not fail the others. */
 function itemOf<C extends string, V>(name: C, at: number, call: Call, work: () => V): Item<C, V> {
   try {
     return { result: { case: name, value: work() } };
@@ -133,7 +131,7 @@ async function claimOne(server: ServiceContext, m: pb.ClaimRequest, call: Call):
     }
     const waitMs = server.clock.running() ? Math.min(left, pollMs) : left;
     await server.store.changed(waitMs, [call.signal, server.stopping]);
-    if (call.signal.aborted) throw canceled; // before granting: nobody is there
+    if (call.signal.aborted) throw canceled; // do not grant to a caller that has gone
   }
 }
 
@@ -171,7 +169,10 @@ function requestOf(server: ServiceContext, m: pb.ClaimRequest, call: Call): Clai
   }
 }
 
-/** What the store answers, or the consumer's failure policy. `held` is the lease that a long poll last saw. */
+/**
+ * Decides a claim from the store, or by the failure policy during an outage. `held` is the lease that a waiting claim
+ * last saw.
+ */
 function decide(server: ServiceContext, m: pb.ClaimRequest, r: ClaimInput, held?: Entry): ClaimAnswer {
   const lastSeen = server.store.available ? undefined : held;
   if (lastSeen !== undefined && !live(lastSeen, server.store.now())) throw keySeen;

@@ -1,4 +1,4 @@
-/** What the in-memory server keeps. One change of one key at a time, in the order of the calls. */
+/** The in-memory server's records. Changes are synchronous, so they apply in call order. */
 
 import { onAbort } from "../runtime/abort.js";
 import type { ServerClock } from "./clock.js";
@@ -16,18 +16,18 @@ export class Store {
   private readonly waiters = new Set<() => void>();
   private highest: Micros = 0;
   private outages = 0;
-  /** How often it was asked while it was away. */
+  /** The number of calls that failed because of an outage. */
   failedCalls = 0;
 
   constructor(private readonly clock: ServerClock) {}
 
-  /** The store's time: a clock that runs backwards is held. */
+  /** Returns the store's time, which never goes back even if the clock does. */
   now(): Micros {
     this.highest = Math.max(this.highest, Math.floor(this.clock.micros()));
     return this.highest;
   }
 
-  /** What is kept of a key. What has been expired for long is deleted. */
+  /** Returns a key's record. It deletes a record that is due for a sweep. */
   read(key: Key): Found {
     if (this.outages > 0) {
       this.failedCalls++;
@@ -40,7 +40,7 @@ export class Store {
     return undefined;
   }
 
-  /** Makes one change, and tells who waits. */
+  /** Applies a rule to a record, and wakes waiting claims if the record changed. */
   change<T extends { readonly entry: Found }>(key: Key, rule: (found: Found, now: Micros) => T): T {
     const found = this.read(key);
     const changed = rule(found, this.now());
@@ -51,7 +51,7 @@ export class Store {
     return changed;
   }
 
-  /** Takes the store away until the function returned is called. */
+  /** Makes the store unavailable until the returned function is called. */
   startOutage(): () => void {
     this.outages++;
     return () => {
@@ -63,12 +63,12 @@ export class Store {
     return this.outages === 0;
   }
 
-  /** How many wait for a change. */
+  /** The number of claims that are waiting for a change. */
   get waiting(): number {
     return this.waiters.size;
   }
 
-  /** Has everybody who waits look again. */
+  /** Wakes all waiting claims. */
   wake(): void {
     for (const notify of [...this.waiters]) notify();
   }

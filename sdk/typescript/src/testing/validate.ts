@@ -1,4 +1,4 @@
-/** From the wire to the rules: every value of a request is checked here, once. */
+/** Validates the in-memory server's requests, and converts them to the inputs of `rules/`. */
 
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Digest, Outcome } from "../api/event.js";
@@ -23,7 +23,6 @@ export const resultBytesMax = 512 << 10;
 const batchBytesMax = 1 << 20;
 const uuid = "a non-nil UUID (36 characters or 32 hexadecimal digits)";
 
-/** Checks what names an event. */
 export function checkEvent(m: { readonly consumer: string; readonly eventId: string }): void {
   checkConsumer(m.consumer);
   const bytes = bytesOf(m.eventId);
@@ -43,7 +42,6 @@ export function checkBatch(items: readonly unknown[], bytes: number): void {
   if (bytes > batchBytesMax) throw invalid("items", `at most ${String(batchBytesMax)} bytes`);
 }
 
-/** A claim; `p` is its consumer's policy. */
 export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): ClaimInput {
   const attemptId = claimAttempt(m.attemptId, p);
   checkCaller(m);
@@ -69,7 +67,10 @@ function checkCaller(m: pb.ClaimRequest): void {
   if (!/^([\da-f]{32})?$/i.test(m.historyTraceId)) throw invalid("history_trace_id", "32 hexadecimal digits");
 }
 
-/** A claim that resends a live or completed grant, which the current policy does not reject; otherwise undefined. */
+/**
+ * Parses a claim that repeats a live or completed grant, so that a policy tightened since then does not reject it.
+ * Returns undefined for any other claim.
+ */
 export function parseResentClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros, read: () => Found): ClaimInput | undefined {
   try {
     const found = read();
@@ -90,7 +91,7 @@ export function waitOf(wait: Duration | undefined): number {
   return micros / 1000;
 }
 
-/** What complete, extend and release have in common. */
+/** Parses the attempt ID and fencing token of a completion, extension or release. */
 export function parseOwner(m: { readonly attemptId: string; readonly fence: bigint }): { attemptId: string; fence: bigint } {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) throw invalid("attempt_id", uuid);
@@ -98,7 +99,7 @@ export function parseOwner(m: { readonly attemptId: string; readonly fence: bigi
   return { attemptId, fence: m.fence };
 }
 
-/** A lease, or the consumer's default. */
+/** Returns the requested lease, or the consumer's default. */
 export function leaseOf(lease: Duration | undefined, p: ActivePolicy): Micros {
   if (lease === undefined) return p.lease;
   const micros = durationMicros(lease);
@@ -106,7 +107,6 @@ export function leaseOf(lease: Duration | undefined, p: ActivePolicy): Micros {
   return Math.trunc(micros);
 }
 
-/** The outcome of an attempt. */
 export function parseCompletion(m: pb.Completion | undefined, p: ActivePolicy, bytesMax = p.terms.resultBytesMax): StoredResult {
   const outcome = outcomes.get(m?.outcome ?? WireOutcome.UNSPECIFIED);
   if (m === undefined || outcome === undefined) throw invalid("outcome", "OUTCOME_SUCCEEDED or OUTCOME_REJECTED");
@@ -116,13 +116,13 @@ export function parseCompletion(m: pb.Completion | undefined, p: ActivePolicy, b
   return { outcome, omitted, sum, contentType: m.contentType, body: m.result, metadata: metadataOf(m.metadata) };
 }
 
-/** A run that nobody had granted. */
+/** Parses an unprotected run. */
 export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) {
     throw invalid("attempt_id", "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)");
   }
-  const digests = digestsOf(m.digests, false); // what is required now may not have been then
+  const digests = digestsOf(m.digests, false); // the run may predate a digest requirement
   const at = m.ranAt === undefined ? NaN : timestampMicros(m.ranAt);
   if (!(at > 0 && at <= now + skewMax)) {
     throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m0s in the future");
@@ -135,13 +135,13 @@ export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   const claim: ClaimInput = {
     attemptId, digests, eventTime: undefined, lease: p.lease, terms: p.terms, sliding: false,
     acceptNoCommonScheme: p.acceptNoCommonScheme,
-    insertBefore: insertBefore(p.history, at, 0), // the run's own time, which nothing has skewed
+    insertBefore: insertBefore(p.history, at, 0), // the skew allowance applies only to event times
     record: evidence === "RAN" ? markUnprotected(runResult(m.completion, p), at) : undefined,
   };
   return { claim, evidence };
 }
 
-/** What a run left, as far as its client knows. */
+/** Returns the result to store for an unprotected run. */
 function runResult(m: pb.Completion | undefined, p: ActivePolicy): StoredResult {
   const unknown = { omitted: "UNPROTECTED", sum: "" } as const;
   if (m === undefined) {
@@ -170,7 +170,7 @@ function claimAttempt(given: string, p: ActivePolicy): string {
   return attemptId;
 }
 
-/** A UUID as 8-4-4-4-12 in lower case; undefined for what is none, and for the nil one. */
+/** Normalizes a UUID to lower case with hyphens. Returns undefined for an invalid or nil UUID. */
 function attemptOf(given: string): string | undefined {
   const hyphens = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(given);
   if (!hyphens && !/^[0-9a-f]{32}$/i.test(given)) return undefined;
@@ -197,12 +197,12 @@ function eventTimeOf(time: Timestamp | undefined, p: ActivePolicy, now: Micros):
     return undefined;
   }
   const createdAt = timestampMicros(time);
-  if (!(createdAt > 0)) throw invalid("event_time", "a valid time after 1970-01-01T00:00:00Z"); // the epoch is a forgotten field
+  if (!(createdAt > 0)) throw invalid("event_time", "a valid time after 1970-01-01T00:00:00Z"); // the epoch suggests an unset field
   if (createdAt > now + p.skew) throw invalid("event_time", `at most ${formatDuration(p.skew)} in the future`);
   return createdAt;
 }
 
-/** Why there is no body, and the digest of the plain one, which is the caller's word where it is left out. */
+/** Returns the omission reason and the body's SHA-256. The client supplies the hash of an omitted body. */
 function omission(m: pb.Completion): ["NONE" | "TOO_LARGE", string] {
   if (m.resultOmitted === ResultOmitted.UNSPECIFIED) {
     if (m.resultSha256.length > 0) throw invalid("result_sha256", "empty unless result_omitted is set");
@@ -243,21 +243,21 @@ const evidences: ReadonlyMap<Evidence, Run["evidence"]> = new Map([
   [Evidence.MAY_HAVE_RUN, "MAY_HAVE_RUN"],
 ]);
 
-/** A duration in microseconds, with what is below one as a fraction; NaN where it is malformed. */
+/** Keeps fractions of a microsecond. Returns NaN if the duration is malformed. */
 function durationMicros({ seconds, nanos }: Duration): number {
   const s = Number(seconds);
   const bad = Math.abs(s) > 315_576_000_000 || Math.abs(nanos) > 999_999_999 || s * nanos < 0;
   return bad ? NaN : s * second + nanos / 1000;
 }
 
-/** An instant; NaN where it is malformed. */
+/** Returns NaN if the timestamp is malformed. */
 function timestampMicros({ seconds, nanos }: Timestamp): Micros {
   const s = Number(seconds);
   const bad = s < -62_135_596_800 || s > 253_402_300_799 || nanos < 0 || nanos > 999_999_999;
   return bad ? NaN : s * second + Math.floor(nanos / 1000);
 }
 
-/** A duration as the server writes it: "24h0m0s", "1m30s", "0s". */
+/** Formats a duration as the real server does: "24h0m0s", "1m30s", "0s". */
 function formatDuration(micros: Micros): string {
   return micros === 0 ? "0s" : durationText(micros / 1000);
 }

@@ -1,7 +1,4 @@
-/**
- * Where spans of calls and requests begin and end. The client makes none itself: it needs
- * no tracing library, and pays nothing for what is not asked for.
- */
+/** The client's tracing hooks. The client depends on no tracing library, and creates no spans unless tracing is enabled. */
 
 import type { Handler } from "../api/call.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
@@ -34,17 +31,15 @@ export type TracingOutcome =
   | { readonly failed: false; readonly value: unknown }
   | { readonly failed: true; readonly error: unknown };
 
-/** A scope whose call may have a span; null where it is nobody's. */
+/** A scope with its call's span. A null span marks background work, which starts a new trace. */
 interface TracedScope extends Scope {
   readonly span?: TracingSpan | null;
 }
 
-/** The span of a scope's call. */
 export function spanOf(scope: TracedScope): TracedScope["span"] {
   return scope.span;
 }
 
-/** The scope with the span of another's call, or with nobody's. */
 export function withSpan(span: TracedScope["span"], scope: Scope): TracedScope {
   return span === undefined ? scope : { ...scope, span };
 }
@@ -54,7 +49,7 @@ export function withTrace(attempt: Attempt, span: TracedScope["span"]): Attempt 
   return span && attempt.traceId === "" ? { ...attempt, traceId: traceIdOf(span.headers()["traceparent"]) ?? "" } : attempt;
 }
 
-/** Does the work of one call under a span of its own. */
+/** Runs one call in a new span. */
 export function traced<T>(
   tracing: Tracing | undefined,
   scope: Scope,
@@ -78,7 +73,7 @@ async function runAndEnd<T>(span: TracingSpan, work: () => Promise<Try<T>>): Pro
   return value;
 }
 
-/** Makes one request under a span, and tells the server of it. */
+/** Sends a request with the span active, and adds the span's propagation headers. */
 export function sendTraced<T>(
   span: TracedScope["span"],
   options: RPCOptions,
@@ -87,7 +82,7 @@ export function sendTraced<T>(
   return span ? span.run(() => send({ ...options, headers: span.headers() })) : send(options);
 }
 
-/** The handler, acting under the span of its call. */
+/** Wraps a handler so that it runs with its call's span active. */
 export function traceHandler(scope: Scope, handler: Handler): Handler {
   const span = spanOf(scope);
   return span ? (grant, signal) => span.run(async () => handler(grant, signal)) : handler;

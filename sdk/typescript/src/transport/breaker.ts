@@ -1,107 +1,82 @@
 /**
- * Keeps callers from waiting for somebody who answers nobody. Without it each claim of
- * an outage waits out its timeout before it learns what the failure policy of its
- * consumer says; with it the first few do.
+ * A circuit breaker for claims. Without it, every claim during an outage would wait for its timeout before the failure
+ * policy applied.
  *
- * It watches trips to the other side, not claims: a batch is one trip, whatever its
- * size, and a caller who leaves early says nothing about the other side. When for a
- * second next to no trip was answered and at least two were not, it opens: claims are
- * then refused at once, nothing of them having been sent. Now and then one claim is let
- * in as a probe, and the first trip that is answered closes it.
+ * The breaker counts round trips, so a batch counts once. Canceled requests do not count. It opens after a failure
+ * streak: at least two failures over at least a second, with almost no responses. While open, it rejects claims without
+ * sending them, except for an occasional probe. The first response closes it.
  *
- * There are two gates. `admit` is in front of any queue, so that nobody waits behind a
- * probe that hangs; `begin` is behind it, right before the trip, for what was queued
- * before the breaker opened. Whatever must ask in any case, such as a completion, begins
- * its trip with `always`, and closes the breaker too.
+ * A claim is checked twice. `admit` runs before the claim is queued, so that it does not wait behind a hung probe.
+ * `begin` runs just before the request, to reject claims that were queued before the breaker opened. Requests that must
+ * always be sent, such as completions, use `beginAlways`. Their responses also close the breaker.
  */
 
 import { leaseClock } from "../runtime/clock.js";
 
-/** How many trips in a row must be left unanswered. Two do, because `silenceMinMs` asks for more than a number. */
+/** Two failures are enough, because the streak must also last for `streakMinMs`. */
 const failuresMin = 2;
-/**
- * For how long next to nothing must have been answered. A failover that drops all
- * connections at once, and takes new ones soon, opens nothing.
- */
+/** Keeps the breaker closed during a quick failover that drops all connections at once. */
 const streakMinMs = 1000;
-/** The part of a run's trips (one in so many) that may be answered without ending the run. */
+/** A streak ends when more than one in this many of its round trips gets a response. */
 const responseOneIn = 10;
-/** Ends a run when nobody asked for so long: two failures hours apart are no outage. */
+/** A longer gap between failures starts a new streak. */
 const streakGapMaxMs = 10_000;
-/**
- * Bound the time from one probe to the next, which doubles from the one to the other;
- * half of it is jitter. Who is back is met within `probeLastMs`.
- */
+/** The probe interval doubles between these bounds. Jitter shortens it by up to half. */
 const probeIntervalMinMs = 250;
 const probeIntervalMaxMs = 1500;
 /**
- * How long a probe may take while another one is under way. That one may take as long
- * as any trip, so that who is slow is found to answer; these must be over when the next
- * is due, so that probes whose packets are lost do not keep later ones from being sent.
+ * The timeout of a probe that starts while another is in flight. The first probe has the normal timeout, so that a slow
+ * server can respond. Further ones must end quickly, or hung probes would occupy every sender.
  */
 const probeTimeoutMs = 500;
 
-/** closed: claims ask. half_open: they do not, and a probe is under way. open: they do not, and none is. */
+/** "half_open" means that the breaker is open and a probe is in flight. */
 export type BreakerState = "closed" | "half_open" | "open";
 
-/** What `admit` says of a call. */
 export type Admission =
-  /** Do not ask; asking again may help after so long, more than 0. */
+  /** Do not send the call. It may be retried after `afterMs`, which is positive. */
   | { readonly refused: true; readonly afterMs: number }
-  /** Ask. With `probe` the call shows whether the other side is back, and should do nothing but ask it. */
+  /** Send the call. If `probe` is set, it tests whether the server has recovered. */
   | { readonly refused: false; readonly probe: boolean };
 
-/** One request to the other side. Who began it, and was not refused, calls exactly one of the ends when it is over. */
+/** One request. Unless it is refused, the sender must report its outcome with exactly one of the methods. */
 export interface RoundTrip {
-  /** It must not be made; then it needs no end. */
+  /** If true, the request must not be sent. */
   readonly refused: boolean;
-  /**
-   * For how long it may take before it has to be given up as silent; 0 where the breaker
-   * does not mind. It is for a probe while another one hangs.
-   */
+  /** An additional timeout for the request, or 0 for none. See `probeTimeoutMs`. */
   readonly limitMs: number;
-  /**
-   * The other side said something by itself, also a refusal, or that it is overloaded: it
-   * is no use not to ask it.
-   */
+  /** Reports a response. A rejection or an overload error counts too, because the server is reachable. */
   responded(): void;
-  /** Nothing was heard: no connection, a reply that was lost, or a timeout. */
+  /** Reports an outage, such as a failed connection, a lost response or a timeout. */
   failed(): void;
-  /** Nobody waited long enough to know, such as when the caller's signal was aborted. */
+  /** Ends the request without counting it, for example because the caller canceled. */
   canceled(): void;
 }
 
-/** Decides whether claims ask the other side. It starts no timers. */
 export class Breaker {
-  /** How often it has opened so far. */
+  /** The number of times that the breaker has opened. */
   opened = 0;
-  /** How many claims were not asked so far. */
+  /** The number of claims that it has rejected. */
   refused = 0;
 
   #open = false;
-  /** When the other side answered last. */
   #respondedAt = 0;
   /** When the last outage ended. */
   #closedAt = -Infinity;
 
-  // The run of trips without an answer, while closed.
+  // The current failure streak, while closed.
   #failed = 0;
   #responded = 0;
-  /** The first of them began, but not before `heard`. */
+  /** When the streak's first request started, or the time of the previous response if that is later. */
   #streakStart = 0;
-  /** The last of them ended. */
   #failedAt = 0;
 
-  // Probes, while open.
-  /** Between the last one and the next. */
+  // The probe schedule, while open.
   #interval = 0;
-  /** When the last one was admitted. */
   #probeAdmittedAt = 0;
-  /** When the next one is due. */
   #nextProbeAt = 0;
-  /** One was let in, while open, and its trip has not begun. */
+  /** True from the admission of a probe until its request begins. */
   #probePending = false;
-  /** Their trips that are under way. */
   #probesInFlight = 0;
 
   readonly #clock: () => number;
@@ -116,7 +91,6 @@ export class Breaker {
     this.#random = random;
   }
 
-  /** Claims are refused, but for probes. */
   get isOpen(): boolean {
     return this.#open;
   }
@@ -126,10 +100,7 @@ export class Breaker {
     return this.#probePending || this.#probesInFlight > 0 ? "half_open" : "open";
   }
 
-  /**
-   * Decides whether a call with claims may ask. Who was admitted still has to `begin`. One
-   * that is refused is told when the next probe is due, and up to half an interval more.
-   */
+  /** Decides whether claims may be queued. A rejection includes the time until the next probe, plus jitter. */
   admit(claims = 1): Admission {
     if (!this.#open) return { refused: false, probe: false };
     const now = this.#clock();
@@ -143,11 +114,7 @@ export class Breaker {
     return { refused: false, probe: true };
   }
 
-  /**
-   * Decides about a trip of claims, and begins it where it is not refused. While the
-   * breaker is open there is one trip for each probe that was admitted: what was queued
-   * before it opened must not wait either.
-   */
+  /** Starts a request that carries claims. An open breaker allows one request for each admitted probe. */
   begin(claims: number): RoundTrip {
     if (!this.#open) return this.beginAlways();
     if (!this.#probePending) {
@@ -159,7 +126,7 @@ export class Breaker {
     return this.#roundTrip({ probe: true, limitMs: this.#probesInFlight > 1 ? probeTimeoutMs : 0 });
   }
 
-  /** Begins a trip that is made whatever the state. */
+  /** Starts a request regardless of the breaker's state. */
   beginAlways(): RoundTrip {
     return this.#roundTrip({});
   }
@@ -199,10 +166,7 @@ export class Breaker {
     if (this.#open && startedAt >= this.#probeAdmittedAt && now >= this.#nextProbeAt) this.#schedule(now, this.#interval);
   }
 
-  /**
-   * One answer is enough to close: whoever is let in wrongly loses a wait, as before it
-   * opened, and whoever is kept out wrongly runs unprotected.
-   */
+  /** One response closes the breaker. Closing too early only costs timeouts, but staying open causes unprotected runs. */
   #onResponse(): void {
     this.#respondedAt = this.#clock();
     if (this.#open) {

@@ -1,6 +1,6 @@
 /**
- * What went wrong with a call, while it may still be tried again. At the surface it
- * becomes the `WarifuError` that callers see.
+ * Classifies failed calls. Inside the client, a failure is a mutable return value. The public methods convert it to a
+ * `WarifuError`.
  */
 
 import type { ErrorKind, OnUnavailable, Op } from "../api/error.js";
@@ -15,10 +15,9 @@ import { msOf } from "../encoding/time.js";
 import { Reader } from "../encoding/protobuf.js";
 import { enumName } from "../encoding/enum.js";
 
-/** What was had, or what went wrong. */
 export type Try<T> = T | Failure;
 
-/** One call's failure. */
+/** One call's failure. `WarifuError` documents the fields that the two share. */
 export class Failure {
   code = "";
   reason = "";
@@ -32,9 +31,9 @@ export class Failure {
   notApplied = false;
   applied = false;
   cause: unknown;
-  /** It may be sent again, as it is. */
+  /** Whether the call may be resent unchanged. */
   retryable = false;
-  /** In [0,1): where in the back-off interval; one value for a whole batch. */
+  /** The fraction of the backoff to wait, in [0,1). All calls of a batch get the same value. */
   jitter = 0;
 
   constructor(
@@ -42,7 +41,6 @@ export class Failure {
     public kind: ErrorKind,
   ) {}
 
-  /** A copy, for each of those that failed together. */
   copy(): Failure {
     return Object.assign(new Failure(this.op, this.kind), this);
   }
@@ -51,14 +49,14 @@ export class Failure {
     return new WarifuError(this);
   }
 
-  /** It leaves open what became of the call: nobody could be asked, or nobody could say. */
+  /** Whether the call got no definite answer, so that a later try may succeed. */
   get indeterminate(): boolean {
     return indeterminateKinds.has(this.kind);
   }
 
   /**
-   * An outage: the server is unreachable, or reports that its store is. Only an outage fails
-   * open or opens the circuit breaker.
+   * Whether the server is unreachable, or reports that its store is. Only an outage fails open or opens the circuit
+   * breaker.
    */
   get isOutage(): boolean {
     return this.kind === "UNAVAILABLE" && outageReasons.has(this.reason);
@@ -67,17 +65,17 @@ export class Failure {
 
 const indeterminateKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"]);
 
-/** Every other reason is a refusal, including those that a newer server adds. */
+/** Every other reason counts as a rejection, including those that a newer server adds. */
 const outageReasons: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
 
-/** The failure of an answer: the server was asked and changed nothing. */
+/** Returns the failure of a call that certainly changed nothing. */
 export function notAppliedError(op: Op, kind: ErrorKind): Failure {
   const f = new Failure(op, kind);
   f.notApplied = true;
   return f;
 }
 
-/** A request that breaks a rule, found before it was sent. */
+/** Returns the failure of a request that did not pass client-side validation. */
 export function invalid(op: Op, field: string, limit: string): Failure {
   const f = notAppliedError(op, "INVALID");
   f.field = field;
@@ -85,14 +83,13 @@ export function invalid(op: Op, field: string, limit: string): Failure {
   return f;
 }
 
-/** Refuses a reply. */
 export function invalidResponse(op: Op, detail: string): Failure {
   const f = new Failure(op, "REPLY");
   f.detail = detail;
   return f;
 }
 
-/** The failure of an RPC, which may have carried many items, as that of each. */
+/** Converts the error of a whole request. */
 export function rpcError(op: Op, error: unknown): Failure {
   const parsed = parseError(error);
   const f = new Failure(op, "REPLY");
@@ -114,7 +111,7 @@ export function rpcError(op: Op, error: unknown): Failure {
   return f;
 }
 
-/** The failure of one item of a batch that was not answered as it should be. */
+/** Converts a batch item that has an error or no result. */
 export function itemError(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
   return isItemError(result) ? itemFailure(op, result.value) : invalidResponse(op, "an item has no result");
 }
@@ -141,16 +138,15 @@ function classify(f: Failure, info: ErrorInfo | undefined, code: CodeName | ""):
     if (info.retryAfter !== undefined) f.retryAfterMs = Math.ceil(msOf(info.retryAfter));
   }
   [f.retryable, f.kind] = byReason.get(f.reason) ?? byCode.get(code) ?? [false, "REPLY"];
-  // A completion comes after the effect: unless it was refused, it is worth another send
-  // where any other call would be given up.
+  // A lost completion repeats an effect, so completions are also retried after internal errors and invalid responses.
   if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.retryable = true;
 }
 
 type Classification = readonly [again: boolean, kind: ErrorKind];
 
 /**
- * The one table from the server's reasons to kinds. NOT_FOUND, ALREADY_EXISTS and CONFLICT are answers to
- * administrators. What is UNAVAILABLE and not to be sent again lasts longer than a call.
+ * Maps the server's reasons to error kinds. NOT_FOUND, ALREADY_EXISTS and CONFLICT come only from the admin API. The
+ * UNAVAILABLE reasons without "!" last too long for a retry to help.
  */
 const byReason = parseTable({
   INVALID: "INVALID_FIELD INVALID_PAGE_TOKEN NOT_FOUND ALREADY_EXISTS CONFLICT",
@@ -164,7 +160,7 @@ const byReason = parseTable({
   INTERNAL: "INTERNAL",
 });
 
-/** Errors without a reason come from what stands between us and the server. */
+/** Maps the codes of errors without a reason, which come from a proxy or the network. */
 const byCode = parseTable({
   UNAVAILABLE: "unavailable! deadline_exceeded! canceled! aborted!",
   OVERLOADED: "resource_exhausted!",
@@ -174,19 +170,18 @@ const byCode = parseTable({
   INTERNAL: "internal data_loss",
 });
 
-/** Reads a table of words by kind; "!" says that sending the same request soon can help. */
+/** Parses a table of space-separated names. A "!" suffix marks a name as retryable. */
 function parseTable(table: Readonly<Partial<Record<ErrorKind, string>>>): ReadonlyMap<string, Classification> {
   return new Map(
-    (Object.entries(table) as [ErrorKind, string][]).flatMap(([kind, text]) => // keys are kinds, by its type
+    (Object.entries(table) as [ErrorKind, string][]).flatMap(([kind, text]) => // the table's keys are kinds
       text.split(" ").map((name) => [name.replace("!", ""), [name.endsWith("!"), kind]] as const),
     ),
   );
 }
 
-/** The code of calls that nobody answered in time. */
 export const codeTimeout = "deadline_exceeded";
 
-/** Details of others, or damaged ones, say nothing. */
+/** Ignores an error detail that cannot be decoded. */
 function tryDecode<T>(decode: () => T): T | undefined {
   try {
     return decode();
@@ -195,7 +190,7 @@ function tryDecode<T>(decode: () => T): T | undefined {
   }
 }
 
-/** Of a google.rpc.RetryInfo, whose only field is `Duration retry_delay = 1`. */
+/** Decodes a google.rpc.RetryInfo, whose only field is `Duration retry_delay = 1`. */
 function retryDelayMs(value: Uint8Array): number {
   if (value[0] !== 0x0a || value[1] !== value.length - 2) return 0;
   return Math.ceil(msOf(new Reader(value.subarray(2)).span(value.length - 2)));

@@ -1,9 +1,12 @@
-/** Posting by fetch, whose connections belong to the runtime. */
+/** Sends requests with fetch. The runtime owns the connections. */
 
 import type { Pool } from "./http.js";
 import { BodyBuffer } from "./http.js";
 
-/** One default lease. A silent connection that is still pooled afterwards costs one more try. */
+/**
+ * How long to bypass the pool after a timeout: one default lease. A dead connection that outlasts this costs one more
+ * try.
+ */
 const bypassMs = 30_000;
 
 interface DenoClient {
@@ -15,7 +18,7 @@ interface DenoClient {
  * bypasses its pool for a while. Node closes idle connections after 4 s by itself.
  */
 export function fetchPost(fetch: typeof globalThis.fetch): Pool {
-  // Only Deno declares it.
+  // Only Deno declares this global.
   const { Deno } = globalThis as { Deno?: { createHttpClient?: (options: object) => DenoClient } };
   let client: DenoClient | undefined;
   let bypassUntilMs = 0;
@@ -40,13 +43,13 @@ export function fetchPost(fetch: typeof globalThis.fetch): Pool {
 }
 
 async function bodyOf(response: Response): Promise<Uint8Array | undefined> {
-  // Not all that calls itself fetch has streams.
+  // Some fetch polyfills have no body stream.
   const reader = (response.body as Response["body"] | undefined)?.getReader();
   if (reader === undefined) return new Uint8Array(await response.arrayBuffer());
   const parts = new BodyBuffer();
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
     if (parts.add(next.value)) continue;
-    reader.cancel().catch(() => undefined); // what becomes of the rest is nobody's business
+    reader.cancel().catch(() => undefined); // the rest of the body is not needed
     return undefined;
   }
   return parts.joined();

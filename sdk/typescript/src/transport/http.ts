@@ -1,6 +1,6 @@
 /**
- * The Connect protocol, as far as the service needs it: unary calls in the binary form. Over
- * `node:http` in Node, where fetch takes more than twice as long, and over fetch elsewhere.
+ * Implements the Connect protocol for unary calls with binary messages. Node uses `node:http`, because its fetch takes
+ * more than twice as long. Other platforms use fetch.
  */
 
 import { deadline } from "../runtime/clock.js";
@@ -9,10 +9,10 @@ import { NetworkError, RPCError, isCode } from "./rpc-error.js";
 import { base64Decode } from "../encoding/text.js";
 
 const contentType = "application/proto";
-/** Bounds a reply, as the Go client does; the server's are below. */
+/** The same limit as in the Go client. The server's responses are always smaller. */
 const responseBytesMax = 4 << 20;
 
-/** Makes one call of the service: the path behind its URL, headers, and a message for a message. */
+/** Sends an encoded request to a path under the server's URL, and returns the encoded response. */
 export type UnaryCall = (
   path: string,
   headers: Readonly<Record<string, string>>,
@@ -21,8 +21,8 @@ export type UnaryCall = (
 ) => Promise<Uint8Array>;
 
 /**
- * Posts a body, and follows no redirect: the API key goes where it was meant to go. It rejects
- * where the reply did not come, or not all of it.
+ * Sends a POST request, and rejects unless the whole response arrives. It follows no redirects, which could leak the
+ * API key.
  */
 export type Post = (
   url: string,
@@ -31,7 +31,7 @@ export type Post = (
   signal: AbortSignal,
 ) => Promise<HTTPResponse>;
 
-/** The connections that a client posts on. */
+/** A client's connection pool. */
 export interface Pool {
   readonly post: Post;
   /** Stops reusing the open connections. After a timeout, they may all lead to a frozen server. */
@@ -39,27 +39,26 @@ export interface Pool {
   readonly close: () => void;
 }
 
-/** A reply, whatever it says. */
 export interface HTTPResponse {
   readonly status: number;
   readonly type: string | null;
-  /** Undefined where it is too large to be one of the server's. */
+  /** Undefined if the body exceeds `responseBytesMax`. */
   readonly body: Uint8Array | undefined;
 }
 
-/** The parts of a reply as they come. */
+/** Collects the chunks of a response body. */
 export class BodyBuffer {
   readonly #parts: Uint8Array[] = [];
   #length = 0;
 
-  /** False when it is too large by now. */
+  /** Returns false once the body is too large. */
   add(part: Uint8Array): boolean {
     this.#parts.push(part);
     this.#length += part.length;
     return this.#length <= responseBytesMax;
   }
 
-  /** All of them in memory of their own, which shares nothing with what the network reads into. */
+  /** Copies the chunks into a new array, which shares no memory with the network's buffers. */
   joined(): Uint8Array {
     const whole = new Uint8Array(this.#length);
     let at = 0;
@@ -71,7 +70,6 @@ export class BodyBuffer {
   }
 }
 
-/** Calls of the server at `url`. */
 export function unaryCaller(url: string, pool: Pool): UnaryCall {
   const base = url.replace(/\/+$/, "");
   return async (path, headers, body, { timeoutMs, signal }) => {
@@ -89,10 +87,7 @@ export function unaryCaller(url: string, pool: Pool): UnaryCall {
   };
 }
 
-/**
- * Posts, and tells a network that failed, before or within the reply, from a reply that is
- * wrong: the first may be asked again.
- */
+/** Sends a request, and classifies a failure as a timeout, a cancellation or a network error. */
 async function postWithTimeout(
   pool: Pool,
   url: string,
@@ -116,7 +111,7 @@ async function postWithTimeout(
   }
 }
 
-/** What a status means by the protocol, where the body does not say. */
+/** The Connect protocol's codes for error responses that have none in their body. */
 const codeOfStatus: Readonly<Record<number, CodeName>> = {
   400: "internal",
   401: "unauthenticated",
@@ -129,9 +124,8 @@ const codeOfStatus: Readonly<Record<number, CodeName>> = {
 };
 
 /**
- * The error of a reply that is one. What is no Connect error is what its status says. It
- * goes by the body alone: a proxy that puts another content type on it, such as one with a
- * charset, must not turn what the server refused into what nobody answered.
+ * Parses an error response. It ignores the content type, which a proxy may change, for example by adding a charset.
+ * Otherwise a rejection could be mistaken for an outage.
  */
 function errorOf({ status, body }: HTTPResponse): RPCError {
   const { message, code, details } = parseJSON(body);
@@ -142,7 +136,7 @@ function errorOf({ status, body }: HTTPResponse): RPCError {
   );
 }
 
-/** A detail that is damaged says nothing. */
+/** Skips a malformed detail. */
 function detailOf(detail: Partial<Record<string, unknown>> | null): Detail[] {
   const { type, value } = detail ?? {};
   if (typeof type !== "string" || typeof value !== "string") return [];
@@ -153,10 +147,10 @@ function detailOf(detail: Partial<Record<string, unknown>> | null): Detail[] {
   }
 }
 
-/** It is whatever it is, and looked at as such. */
+/** Returns an empty object if the body is not JSON. */
 function parseJSON(body: Uint8Array | undefined): Partial<Record<string, unknown>> {
   try {
-    return (JSON.parse(new TextDecoder().decode(body)) ?? {}) as Partial<Record<string, unknown>>; // each is looked at
+    return (JSON.parse(new TextDecoder().decode(body)) ?? {}) as Partial<Record<string, unknown>>; // callers check each field
   } catch {
     return {};
   }

@@ -1,4 +1,7 @@
-/** Posting in Node by its own HTTP client, which is found at run time: other platforms load nothing for it. */
+/**
+ * Sends requests with Node's HTTP client. It is loaded at run time, so that bundles for other platforms do not import
+ * it.
+ */
 
 import type * as nodeHTTP from "node:http";
 import type * as nodeHTTPS from "node:https";
@@ -6,16 +9,19 @@ import { onAbort } from "../runtime/abort.js";
 import type { Pool, HTTPResponse } from "./http.js";
 import { BodyBuffer } from "./http.js";
 
-/** An idle connection is given up before a proxy or server does, which would lose a request. */
+/**
+ * The client closes an idle connection before a proxy or the server would, because their close could race with a
+ * request.
+ */
 const idleMs = 4000;
 
-/** Undefined anywhere but in Node, and in a Node before 20.16. */
+/** Returns undefined unless the runtime is Node 20.16 or newer. */
 export function nodePost(): Pool | undefined {
   const load = builtinLoader();
   if (load === undefined) return undefined;
-  // What Node has under this name, and the next one.
+  // `getBuiltinModule` is untyped here.
   const http = load("node:http") as typeof nodeHTTP;
-  const https = load("node:https") as typeof nodeHTTPS; // the same
+  const https = load("node:https") as typeof nodeHTTPS; // as above
   const agentOptions = { keepAlive: true, timeout: idleMs };
   let plain: nodeHTTP.Agent | undefined;
   let secure: nodeHTTPS.Agent | undefined;
@@ -51,8 +57,8 @@ function send(request: nodeHTTP.ClientRequest, body: Uint8Array, signal: AbortSi
       read(response, ended(resolve), failed);
     });
     request.on("error", failed);
-    // What is answered by another protocol ends without an error or a response. After a
-    // response it is that which says how it ended: its end may come later than this.
+    // A protocol upgrade closes the request without an error or a response. If there is a response, `read` settles the
+    // promise, possibly after this event.
     request.on("close", () => {
       if (!responded) failed(new Error("closed without a response"));
     });
@@ -86,12 +92,12 @@ interface Process {
   readonly getBuiltinModule?: (name: string) => unknown;
 }
 
-/** Finds modules of Node's; undefined where this is none, whatever it has of it. */
+/** Returns Node's module loader, or undefined in other runtimes, including those that emulate Node. */
 function builtinLoader(): ((name: string) => unknown) | undefined {
-  // Nobody declares them for every platform; what is there is looked at before it is used.
+  // Not every platform declares these globals, so each field is optional.
   const { process, navigator } = globalThis as { process?: Process; navigator?: { userAgent?: string } };
   const { release, versions } = process ?? {};
   if (release?.name !== "node" || versions?.["bun"] !== undefined || versions?.["deno"] !== undefined) return undefined;
-  if (navigator !== undefined && navigator.userAgent?.startsWith("Node.js") !== true) return undefined; // a worker's, or a page's
+  if (navigator !== undefined && navigator.userAgent?.startsWith("Node.js") !== true) return undefined; // a worker or browser
   return process?.getBuiltinModule;
 }

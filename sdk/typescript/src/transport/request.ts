@@ -1,4 +1,4 @@
-/** From the public types to the wire, checked as far as a client can. */
+/** Validates the public types and converts them to request messages. */
 
 import type { ClaimOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
@@ -9,44 +9,44 @@ import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { utf8LengthBound, isBytes, utf8, wellFormed } from "../encoding/text.js";
 import { timestampOf, durationOf } from "../encoding/time.js";
 
-/** What a message costs on the wire beyond its texts and bodies. */
+/** The estimated overhead of a message, excluding its strings and bodies. */
 const itemBytes = 128;
-/** The contract's hard cap for a result. */
+/** The protocol's limit for a result. */
 const resultBytesMax = 512 << 10;
 
-/** What belongs to one attempt. */
+/** The parameters of one attempt. */
 export interface Attempt {
   readonly attemptId: string;
-  /** Nobody else knows the attempt ID. */
+  /** True if the client generated the attempt ID, so the caller cannot reuse it. */
   readonly generatedId: boolean;
   readonly leaseMs: number | undefined;
   readonly waitMs: number | undefined;
-  /** This client is stricter than the consumer's policy, or has to be. */
+  /** Forbids an unprotected run, regardless of the consumer's policy. */
   readonly failClosed: boolean;
-  /** Empty if there is none. */
+  /** Empty if the call is not traced. */
   readonly traceId: string;
 }
 
-/** What is empty or 0 was not given: a text from a form, a number from a configuration. */
+/** Treats empty strings and zeros as unset options. */
 export function attemptOf(options: ClaimOptions | undefined): Attempt {
   return {
     attemptId: options?.attemptId || crypto.randomUUID(),
     generatedId: !options?.attemptId,
-    leaseMs: options?.leaseMs === 0 ? undefined : options?.leaseMs, // NaN is refused
+    leaseMs: options?.leaseMs === 0 ? undefined : options?.leaseMs, // NaN is kept for `checkClaim` to reject
     waitMs: options?.waitMs === 0 ? undefined : options?.waitMs,
     failClosed: false,
     traceId: options?.traceId ?? "",
   };
 }
 
-/** As it was asked for: the caller may leave, and change it, while a sender still reads. */
+/** Copies an event, because the caller may modify it while the claim is queued or being retried. */
 export function copyEvent(e: WarifuEvent): WarifuEvent {
   const { consumer, id } = e;
   const digests = (e.digests ?? []).map(({ scheme, value }) => ({ scheme, value: new Uint8Array(value) }));
   return e.time === undefined ? { consumer, id, digests } : { consumer, id, digests, time: new Date(e.time) };
 }
 
-/** A completion on its way; what is sent, and what will be stored of it. */
+/** A completion as a request message and as a stored result, with the message's estimated size. */
 export interface PreparedCompletion {
   readonly message: wire.Completion;
   readonly stored: Stored;
@@ -54,16 +54,16 @@ export interface PreparedCompletion {
 }
 
 /**
- * The completion for the wire. Bodies above every limit, and those the server found too
- * large, are left out; their digest lets a resend be recognised.
+ * Validates and encodes a completion. If `omit` is set or the body exceeds the protocol's limit, the message carries
+ * the body's SHA-256 instead. The server uses that to recognize a resend.
  */
 export async function prepareCompletion(op: Op, c: Completion, omit = false): Promise<PreparedCompletion | Failure> {
   return checkCompletion(op, c) ?? (await encodeCompletion(c, omit));
 }
 
-/** As `draftOf`, for a completion that is known to be well formed. */
+/** Like `prepareCompletion`, but without validation. */
 export async function encodeCompletion(c: Completion, omit: boolean): Promise<PreparedCompletion> {
-  // A copy: the caller may change its own while a sender still reads.
+  // Copy the body, because the caller may modify it before it is sent.
   let body: Uint8Array<ArrayBuffer> = typeof c.body === "string" ? utf8(c.body) : new Uint8Array(c.body ?? []);
   const outcome = c.outcome ?? "SUCCEEDED";
   const contentType = c.contentType ?? "";
@@ -89,7 +89,7 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
   return { message, stored, bytes };
 }
 
-/** The server's refusal of a body above the consumer's limit, which only the server knows. */
+/** Reports whether the server rejected the body for exceeding the consumer's limit. */
 export function isResultTooLarge(f: unknown, prepared: PreparedCompletion): boolean {
   if (!(f instanceof Failure) || f.kind !== "INVALID") return false;
   return prepared.stored.body.length > 0 && /(^|\.)result$/.test(f.field);
@@ -122,15 +122,15 @@ export function sizeOfClaim(e: WarifuEvent, a: Attempt, record: PreparedCompleti
   return n;
 }
 
-/** What a message with these texts takes, estimated from above. */
+/** Returns an upper bound on the size of a message with these strings. */
 export function estimateSize(...texts: readonly string[]): number {
   let n = itemBytes;
   for (const text of texts) n += utf8LengthBound(text);
   return n;
 }
 
-// Limits that are checked before sending, because one message that cannot be encoded
-// would fail all that travel with it. All others are the server's.
+// The client checks these rules because one item that cannot be encoded would fail its whole batch. The server checks
+// all other limits.
 
 export function checkClaim(e: WarifuEvent, a: Attempt): Failure | undefined {
   const failure = checkNames("claim", e.consumer, e.id, a.attemptId);
@@ -149,17 +149,17 @@ export function isTraceId(id: unknown): boolean {
   return typeof id === "string" && /^[\da-f]{32}$/i.test(id);
 }
 
-/** What every request about an attempt begins with. */
+/** Checks the fields that identify an attempt. */
 export function checkNames(op: Op, consumer: string, eventId: string, attemptId: string): Failure | undefined {
   return checkText(op, "consumer", consumer) ?? checkText(op, "event_id", eventId) ?? checkText(op, "attempt_id", attemptId);
 }
 
 export function checkText(op: Op, field: string, text: string): Failure | undefined {
-  if (typeof text !== "string") return invalid(op, field, "a string"); // said by JavaScript's callers
+  if (typeof text !== "string") return invalid(op, field, "a string"); // for untyped callers
   return wellFormed(text) ? undefined : invalid(op, field, "valid UTF-8");
 }
 
-/** Durations that a message can carry. */
+/** Checks that a duration can be encoded. */
 export function checkMs(op: Op, field: string, ms: number | undefined): Failure | undefined {
   if (ms === undefined || Math.abs(ms) <= Number.MAX_SAFE_INTEGER) return undefined;
   return invalid(op, field, "a number of milliseconds");
@@ -171,9 +171,9 @@ function checkCompletion(op: Op, c: Completion): Failure | undefined {
   const { body } = c;
   if (typeof body === "string" && !wellFormed(body)) return invalid(op, "completion.result", "valid UTF-8");
   if (body !== undefined && typeof body !== "string" && !isBytes(body)) {
-    return invalid(op, "completion.result", "a string or bytes"); // said by JavaScript's callers
+    return invalid(op, "completion.result", "a string or bytes"); // for untyped callers
   }
-  const outcome: string | undefined = c.outcome; // whatever JavaScript's callers say
+  const outcome: string | undefined = c.outcome; // untyped callers can pass any value
   if (outcome !== undefined && outcome !== "SUCCEEDED" && outcome !== "REJECTED") {
     return invalid(op, "completion.outcome", "SUCCEEDED or REJECTED");
   }

@@ -1,7 +1,6 @@
 /**
- * Replies are believed only when they name the event that was asked about, in this
- * protocol, and say everything that their kind must say. What a newer server may add is
- * never taken for a grant.
+ * Validates responses and converts them to the public types. A response must name the requested event, use this
+ * protocol version and have all required fields. An unknown decision from a newer server is never treated as a grant.
  */
 
 import { leaseClock } from "../runtime/clock.js";
@@ -14,7 +13,6 @@ import type { Span } from "../encoding/time.js";
 import { msOf } from "../encoding/time.js";
 import { enumName } from "../encoding/enum.js";
 
-/** The only one this client speaks. */
 const protocolVersion = 1;
 
 const wrongEvent = "the result is for another event";
@@ -32,20 +30,19 @@ function checkEcho(op: Op, reply: Echo, consumer: string, eventId: string): Fail
   );
 }
 
-/** Undefined where that kind of reply has none. */
+/** `version` is undefined for response types that do not carry one. */
 export function checkVersion(op: Op, version: number | undefined): Failure | undefined {
   if (version === undefined || version === protocolVersion) return undefined;
   return invalidResponse(op, `protocol version ${String(version)} instead of ${String(protocolVersion)}`);
 }
 
-/** What was asked. */
+/** The parts of a claim that its response must match. */
 export interface SentClaim {
   readonly event: WarifuEvent;
   readonly attemptId: string;
   readonly recording: boolean;
 }
 
-/** What a newer server says, or what it leaves out. */
 function unknownEnum(op: Op, field: string, n: number): Failure {
   return invalidResponse(op, `unknown ${field} ${n === 0 ? `${field.toUpperCase()}_UNSPECIFIED` : String(n)}`);
 }
@@ -102,8 +99,8 @@ function readGrant(sent: SentClaim, g: wire.Grant | undefined, sentAtMs: number)
 }
 
 /**
- * An instant before which the grant was not decided: when it was asked for, or as much
- * later as the server waited before it decided. More than has passed here is not believed.
+ * Returns the earliest time at which the server can have granted the claim: the send time plus the wait that the server
+ * reports. The wait is capped at the time that has elapsed locally.
  */
 function earliestGrantTime(g: wire.Grant, sentAtMs: number): number {
   return sentAtMs + Math.max(0, Math.min(msOf(g.waited), leaseClock() - sentAtMs));
@@ -116,11 +113,11 @@ function readStored(op: Op, r: wire.StoredResult | undefined): Try<Stored> {
   }
   return {
     outcome,
-    // A copy: the reply of a whole batch is not to live as long as one of its results.
+    // Copy the body, so that it does not keep the whole batch response in memory.
     body: new Uint8Array(r.result),
     contentType: r.contentType,
     metadata: r.metadata,
-    // A body that is missing for a reason which only a newer server knows is missing.
+    // An unknown reason from a newer server still means that the body is missing.
     omitted: r.resultOmitted === pb.ResultOmitted.UNSPECIFIED ? "NONE" : (enumName(pb.ResultOmitted, r.resultOmitted) ?? "UNREADABLE"),
     completedAt: dateOf(r.completedAt),
   };
@@ -140,7 +137,6 @@ function readStatus(op: Op, status: pb.Status, state: pb.State): Failure | undef
   return f;
 }
 
-/** What every grant is known by. */
 interface EventRef {
   readonly consumer: string;
   readonly eventId: string;
@@ -153,7 +149,7 @@ export function readComplete(g: EventRef, r: wire.CompleteResponse): Failure | u
   return readStatus("complete", r.status, r.state);
 }
 
-/** The grant with its new end. */
+/** Returns the grant with its new lease expiry. */
 export function readExtend(g: ProtectedGrant, r: wire.ExtendAnswer, sentAtMs: number): Try<ProtectedGrant> {
   const failure = checkEcho("extend", r, g.consumer, g.eventId) ?? readStatus("extend", r.status, r.state);
   if (failure !== undefined) return failure;

@@ -3,25 +3,22 @@
 import type { Transport } from "@connectrpc/connect";
 import type { methods } from "../gen/warifu/v1/claim_wire.js";
 
-/** What one request is made with. */
 export interface RPCOptions {
   readonly signal?: AbortSignal;
   readonly timeoutMs: number;
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** Completions travel in batches only. */
+/** The client sends completions only through `batchComplete`. */
 export type Methods = Omit<typeof methods, "complete">;
 export type Input<M extends keyof Methods> = Parameters<Methods[M]["write"]>[1];
 export type Output<M extends keyof Methods> = ReturnType<Methods[M]["read"]>;
 
-/** What makes one call. */
+/** Sends one request to the named method. */
 export type Caller = <M extends keyof Methods>(method: M, input: Input<M>, options: RPCOptions) => Promise<Output<M>>;
 
-/** The headers of a request. */
 export function headersOf(apiKey: string, { headers }: RPCOptions): Record<string, string> {
   return { ...headers, ...(apiKey !== "" && { authorization: `Bearer ${apiKey}` }) };
 }
 
-/** How calls are made over a transport of Connect's. */
 export type ConnectAdapter = (transport: Transport, apiKey: string) => Caller;

@@ -1,8 +1,8 @@
-/** The error of a request, whatever transport it comes from. */
+/** Normalizes the errors of the built-in transport, Connect transports and the network. */
 
 import { messageOf } from "../encoding/text.js";
 
-/** The protocol's codes as words, in the order of Connect's numbers. */
+/** The names of the Connect codes, indexed by number. */
 const codeNames = [
   "",
   "canceled",
@@ -23,21 +23,19 @@ const codeNames = [
   "unauthenticated",
 ] as const;
 
-/** The protocol's codes. */
 export type CodeName = Exclude<(typeof codeNames)[number], "">;
 
-/** The text is a code. */
 export function isCode(text: unknown): text is CodeName {
   return text !== "" && codeNames.some((name) => name === text);
 }
 
-/** What came with an error beside its text. */
+/** An encoded protobuf message attached to an error. */
 export interface Detail {
   readonly type: string;
   readonly value: Uint8Array;
 }
 
-/** What a request came to that was not answered as it should be. */
+/** An error with a Connect code, from the built-in transport. */
 export class RPCError extends Error {
   constructor(
     message: string,
@@ -48,27 +46,25 @@ export class RPCError extends Error {
   }
 }
 
-/** The network failed: nothing was received, or not all of it. */
+/** The network failed before the whole response arrived. */
 export class NetworkError extends Error {
   constructor(cause: unknown) {
     super(messageOf(cause), { cause });
   }
 }
 
-/** An error as it is read. */
 export interface ParsedError {
-  /** Empty where the error says none: it is not the transport's. */
+  /** Empty if the error has no Connect code. */
   readonly code: CodeName | "";
   readonly message: string;
   readonly details: readonly Detail[];
   readonly cause: unknown;
-  /** The network failed. */
+  /** Whether the network failed. */
   readonly network: boolean;
-  /** Nothing was sent. */
+  /** Whether it is certain that the request was not sent. */
   readonly unsent: boolean;
 }
 
-/** Reads an error of our own transport, one of Connect's, or any other. */
 export function parseError(error: unknown): ParsedError {
   const chain = causes(error);
   const network = chain.some((e) => e instanceof NetworkError || "syscall" in e);
@@ -80,12 +76,12 @@ export function parseError(error: unknown): ParsedError {
     const details = error.details.filter(isDetail);
     return { ...flags, code: codeNames[error.code] ?? "unknown", message: error.rawMessage, details, cause: error.cause };
   }
-  // "fetch failed" says nothing; the innermost cause does.
+  // The innermost cause is more useful than "fetch failed".
   const message = (network ? chain.at(-1)?.message : undefined) ?? messageOf(error);
   return { ...flags, code: "", message, details: [], cause: error };
 }
 
-/** A ConnectError, told by its shape as Connect does: a program may have more than one copy of it. */
+/** A ConnectError is recognized by its shape, because a program may load several copies of Connect. */
 interface ConnectErrorLike extends Error {
   readonly code: number;
   readonly rawMessage: string;
@@ -100,13 +96,13 @@ function isDetail(detail: unknown): detail is Detail {
   return typeof detail === "object" && detail !== null && "type" in detail && "value" in detail;
 }
 
-// Node's and Deno's way of saying so, and Bun's. Browsers do not tell.
+// Recognizes connection and DNS failures in Node, Deno and Bun. Browsers do not expose the cause.
 function isUnsent(e: Error): boolean {
   if ("code" in e && (e.code === "ECONNREFUSED" || e.code === "ConnectionRefused")) return true;
   return "syscall" in e && (e.syscall === "connect" || e.syscall === "getaddrinfo");
 }
 
-/** An error and what caused it; as deep as anybody nests them. */
+/** Returns the error and its chain of causes, up to eight in all. */
 function causes(error: unknown): Error[] {
   const found: Error[] = [];
   for (let e = error; e instanceof Error && found.length < 8; ) {
@@ -116,7 +112,7 @@ function causes(error: unknown): Error[] {
   return found;
 }
 
-/** Of a name with many addresses, all of which failed: one that may have been sent, if any was. */
+/** Picks one error when every address of a host failed. It prefers an error after which the request may have been sent. */
 function preferSent(errors: readonly unknown[]): unknown {
   return errors.find((e) => !(e instanceof Error && isUnsent(e))) ?? errors[0];
 }

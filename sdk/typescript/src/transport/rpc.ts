@@ -1,4 +1,4 @@
-/** The calls of the service: by our own codec over HTTP, or over a transport of Connect's. */
+/** Typed stubs for the claim service, over the built-in HTTP transport or a Connect transport. */
 
 import type { Transport } from "@connectrpc/connect";
 import { type Caller, headersOf, type Input, type Methods, type Output, type ConnectAdapter, type RPCOptions } from "./rpc-caller.js";
@@ -6,49 +6,44 @@ import { methods, service } from "../gen/warifu/v1/claim_wire.js";
 import type { UnaryCall } from "./http.js";
 import { Reader, Writer } from "../encoding/protobuf.js";
 
-/** The service's calls, with the credential on each. */
+/** The service's methods. Each one sends the API key. */
 export type RPC = { readonly [M in keyof Methods]: (input: Input<M>, options: RPCOptions) => Promise<Output<M>> };
 
-/** Makes the calls over HTTP. */
 export function httpRPC(exchange: UnaryCall, apiKey: string): RPC {
   let sizeHint = 64;
   return bindMethods(async (name, input, options) => {
     const method = methods[name];
     const w = new Writer(sizeHint);
     const write: (w: Writer, input: never) => void = method.write;
-    write(w, input as never); // the method's own input, by the caller's type
+    write(w, input as never); // `Caller` ties the input type to the method
     const body = w.finish();
     sizeHint = Math.max(64, Math.min(2 * body.length, 1 << 16));
     const reply = await exchange(`/${service}/${method.name}`, headersOf(apiKey, options), body, options);
-    return method.read(new Reader(reply, echoedStrings(input as BatchRequest)), reply.length) as Output<typeof name>; // the same
+    return method.read(new Reader(reply, echoedStrings(input as BatchRequest)), reply.length) as Output<typeof name>; // and the output type
   });
 }
 
-/** What the answers to these items will name. */
+/** Returns the strings that the response is likely to echo, so that `Reader` can skip decoding them. */
 function echoedStrings({ items = [] }: BatchRequest): string[] {
   const texts: string[] = [];
   for (const { consumer = "", eventId = "", attemptId = "" } of items) texts.push(consumer, eventId, attemptId);
   return texts;
 }
 
-/** Any request, as far as it may carry items. */
 interface BatchRequest {
   readonly items?: readonly { readonly consumer?: string; readonly eventId?: string; readonly attemptId?: string }[];
 }
 
 let loadedAdapter: ConnectAdapter | undefined;
 
-/**
- * Has calls made by `over` without waiting for it to be loaded: for what has Connect anyway,
- * such as a server in memory, where all that happens follows a simulated clock.
- */
+/** Preloads the Connect adapter. The in-memory server needs this, because fake timers cannot wait for a dynamic import. */
 export function useConnect(connectCaller: ConnectAdapter): void {
   loadedAdapter = connectCaller;
 }
 
 /**
- * Makes the calls over a transport of Connect's. Its messages are those of protobuf-es, with
- * descriptors: they are as large as the client, and loaded with the first call.
+ * The first call loads the Connect adapter. It is not imported statically, because protobuf-es would greatly enlarge
+ * the bundle.
  */
 export function connectRPC(transport: Transport, apiKey: string): RPC {
   return bindMethods((method, input, options) => {

@@ -1,4 +1,4 @@
-/** Which way a client's calls go. */
+/** Selects a client's transport. */
 
 import { fetchPost } from "./fetch-post.js";
 import { nodePost } from "./node-post.js";
@@ -7,15 +7,14 @@ import type { RPC } from "./rpc.js";
 import { httpRPC, connectRPC } from "./rpc.js";
 import { unaryCaller } from "./http.js";
 
-/** The calls, and what ends the connections that were made for them. */
 export interface SelectedTransport {
   readonly rpc: RPC;
   readonly close: () => void;
 }
 
-/** By the transport or the fetch that was given; otherwise by what the platform does best. */
+/** Uses the `transport` or `fetch` option if one is set. Otherwise it prefers Node's HTTP client to the global fetch. */
 export function selectTransport({ transport, fetch, url, apiKey }: Config): SelectedTransport {
-  // Of what is not ours the connections are not ours either.
+  // The caller owns the connections of a custom transport.
   const close = (): void => undefined;
   if (transport !== undefined) return { rpc: connectRPC(transport, apiKey), close };
   const pool = (fetch === undefined ? nodePost() : undefined) ?? fetchPost(fetch ?? globalThis.fetch);

@@ -1,7 +1,6 @@
 /**
- * What a claim does to what is stored of its key: pure, one place, no clock. A claim is
- * decided, makes the one write that its decision needs, and is then decided on what it wrote,
- * so that a fresh grant and the resend of one are the same case.
+ * The claim rules, as pure functions. A claim that needs a write is decided again on the written record, so a new grant
+ * and a resent claim share one code path.
  */
 
 import type { Digest, Takeover } from "../../api/event.js";
@@ -9,7 +8,7 @@ import { mergeDigests, mismatch } from "./digests.js";
 import type { Entry, Found, StoredResult, Micros, Terms } from "./record.js";
 import { atCap, completed, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
 
-/** One valid claim. */
+/** A validated claim. */
 export interface ClaimInput {
   readonly attemptId: string;
   readonly digests: readonly Digest[];
@@ -19,13 +18,13 @@ export interface ClaimInput {
   readonly lease: Micros;
   readonly terms: Terms;
   readonly acceptNoCommonScheme: boolean;
-  /** A duplicate extends what is remembered. */
+  /** Whether a duplicate extends the record's retention. */
   readonly sliding: boolean;
-  /** The outcome of a one-shot claim. */
+  /** The result to store with the grant, for a `record` call. */
   readonly record: StoredResult | undefined;
 }
 
-/** The answers; ATTEMPT_ENDED is an error on the wire. */
+/** The decision on a claim. The service returns ATTEMPT_ENDED as an error. */
 export type Answer =
   | {
       readonly decision: "GRANTED";
@@ -34,7 +33,7 @@ export type Answer =
       readonly attempt: number;
       readonly attemptId: string;
       readonly fence: bigint;
-      /** What is left of it. */
+      /** The remaining lease. */
       readonly lease: Micros;
       readonly expiresAt: Micros;
     }
@@ -51,13 +50,12 @@ export type Answer =
   | { readonly decision: "TOO_OLD" }
   | { readonly decision: "ATTEMPT_ENDED" };
 
-/** What is stored after a claim, and its answer. Where nothing was written `entry` is what was found. */
+/** A claim's decision, and the record after it. */
 export interface Decided {
   readonly entry: Found;
   readonly answer: Answer;
 }
 
-/** Answers a claim, and makes its write. */
 export function claim(found: Found, input: ClaimInput, now: Micros): Decided {
   const step = decide(found, input, now);
   const entry = step.write === undefined ? found : extendExpiry(step.write, now);
@@ -66,7 +64,7 @@ export function claim(found: Found, input: ClaimInput, now: Micros): Decided {
   return { entry, answer };
 }
 
-/** An answer, or the write that it needs first; a sliding duplicate has both. */
+/** A decision, or a write that must precede it. A duplicate under sliding retention has both. */
 type Step =
   | { readonly answer: Answer; readonly write?: Entry | undefined }
   | { readonly answer?: undefined; readonly write: Entry };
@@ -74,7 +72,7 @@ type Step =
 function decide(found: Found, input: ClaimInput, now: Micros): Step {
   const own = found?.attemptId === input.attemptId;
   if (found === undefined || found.state === "FORGOTTEN" || (expired(found, now) && !own)) {
-    if (own) return { answer: { decision: "ATTEMPT_ENDED" } }; // only a tombstone comes here with its own attempt
+    if (own) return { answer: { decision: "ATTEMPT_ENDED" } }; // the attempt's record was forgotten
     if (now >= input.insertBefore) return { answer: { decision: "TOO_OLD" } };
     return { write: firstGrant(input, now, found === undefined ? 0n : found.fence + 1n) };
   }
@@ -103,8 +101,8 @@ function inProgress(found: Entry, input: ClaimInput, own: boolean, now: Micros):
 }
 
 /**
- * A one-shot claim that meets its own record had its reply lost: it is granted again. One
- * that brings another result than it recorded is told what is stored.
+ * Decides a claim for a completed event. A `record` call that finds its own attempt and result is a resend, and is
+ * granted again. Any other claim is a duplicate.
  */
 function replayed(found: Entry, input: ClaimInput, own: boolean, now: Micros): Step {
   if (own && input.record !== undefined && sameResult(input.record, found.result)) {
@@ -121,7 +119,7 @@ function granted(entry: Entry, recorded: boolean, now: Micros): Answer {
   return { decision: "GRANTED", recorded, takeover, attempt, attemptId, fence, lease, expiresAt };
 }
 
-/** The first grant of a life. */
+/** Creates a record. `floor` is the smallest fencing token allowed. */
 function firstGrant(input: ClaimInput, now: Micros, floor: bigint): Entry {
   const entry: Entry = {
     state: "IN_PROGRESS",
@@ -140,11 +138,11 @@ function firstGrant(input: ClaimInput, now: Micros, floor: bigint): Entry {
     terms: input.terms,
     result: undefined,
   };
-  // Before its one-shot outcome, so that both are kept for as long.
+  // Set the expiry first, so that a `record` call is retained for as long as a normal grant.
   return completeIfRecording(extendExpiry(entry, now), input, now);
 }
 
-/** The next attempt of the same life: its terms, its first claim and its event time stay. */
+/** Grants the next attempt. The record keeps its terms, first claim time and event time. */
 function takenOver(found: Entry, input: ClaimInput, now: Micros): Entry {
   const entry: Entry = {
     ...found,
@@ -162,24 +160,23 @@ function takenOver(found: Entry, input: ClaimInput, now: Micros): Entry {
   return completeIfRecording(entry, input, now);
 }
 
-/** The same grant again, after its own lapsed lease. */
+/** Renews the grant of an attempt that claims again after its lease expired. */
 function renewed(found: Entry, input: ClaimInput, now: Micros): Entry {
   const holdUntil = now + Math.max(found.terms.holdMax, input.lease);
   return completeIfRecording({ ...found, leaseUntil: now + input.lease, holdUntil }, input, now);
 }
 
-/** What a one-shot claim leaves of what it was just granted. */
 function completeIfRecording(entry: Entry, input: ClaimInput, now: Micros): Entry {
   return input.record === undefined ? entry : completed(entry, input.record, now);
 }
 
-/** What the lease monitor writes, and who meets the attempt cap. */
+/** Puts a record in doubt, for the lease monitor or for a claim that reaches the attempt limit. */
 export function inDoubt(found: Entry, now: Micros): Entry {
   if (!lapsed(found, now)) throw new Error("only an expired lease can put an event in doubt");
   return { ...found, state: "IN_DOUBT", endedAt: now };
 }
 
-/** A duplicate's write: made when it is worth a sixteenth of the retention, and never of what is expired. */
+/** Extends an unexpired record's retention after a duplicate. It skips gains below about a sixteenth of the retention. */
 function slideExpiry(found: Entry, now: Micros): Entry | undefined {
   const retention = found.terms.retention;
   const step = Math.max(retention / 16, Math.min(1_000_000, retention / 2));

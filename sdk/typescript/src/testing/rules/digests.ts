@@ -4,7 +4,7 @@ import type { Digest } from "../../api/event.js";
 
 const digestsMax = 8;
 
-/** DIFFER: in any common scheme. NO_COMMON: there is none, and the consumer's policy decides. */
+/** DIFFER means that a common scheme has different values. For NO_COMMON, the consumer's policy decides. */
 export type Agreement = "AGREE" | "DIFFER" | "NO_COMMON";
 
 export function compare(stored: readonly Digest[], given: readonly Digest[]): Agreement {
@@ -14,13 +14,13 @@ export function compare(stored: readonly Digest[], given: readonly Digest[]): Ag
   return common.length > 0 ? "AGREE" : "NO_COMMON";
 }
 
-/** Whether content is taken for another's. */
+/** Reports whether the digests count as different content. */
 export function mismatch(stored: readonly Digest[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
   const agreement = compare(stored, given);
   return agreement === "DIFFER" || (agreement === "NO_COMMON" && !acceptNoCommonScheme);
 }
 
-/** What is kept after a takeover: where a common scheme agreed, the schemes of both. */
+/** Returns the digests to store after a takeover. New schemes are added only if a common scheme agrees. */
 export function mergeDigests(stored: readonly Digest[], given: readonly Digest[]): readonly Digest[] {
   if (compare(stored, given) !== "AGREE") return stored;
   const added = given.filter((b) => !stored.some((a) => a.scheme === b.scheme));

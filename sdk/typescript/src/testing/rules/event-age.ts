@@ -1,9 +1,9 @@
-/** How old an event may be to be taken for a new one. */
+/** Decides when an event is too old to be treated as new. */
 
 import type { Micros } from "./record.js";
 import { never } from "./record.js";
 
-/** How long keys are remembered, and when that was raised, and from what. */
+/** The current retention, and the time and previous value of each increase. */
 export interface History {
   readonly retention: Micros;
   readonly raises: readonly { readonly at: Micros; readonly from: Micros }[];
@@ -11,7 +11,7 @@ export interface History {
 
 const skewMax: Micros = 300_000_000;
 
-/** How far in the future event times may be: at most half of what the retention exceeds the window by. */
+/** Returns how far in the future an event time may be: half of the retention beyond the window, up to five minutes. */
 export function skewOf(window: Micros, retention: Micros): Micros {
   return Math.max(0, Math.min(skewMax, Math.floor((retention - window) / 2)));
 }

@@ -1,26 +1,26 @@
 /**
- * What an operator rules about a record. Each returns what the record becomes, and undefined
- * where it is not allowed. The same ruling once more is fine, and changes nothing.
+ * The actions that an operator can take on a record. Each returns the new record, or undefined if the record's state
+ * does not allow the action. All are idempotent.
  */
 
 import type { Entry, Found, StoredResult, Micros } from "./record.js";
 import { completed, effectiveState, extendExpiry, live, sameResult } from "./record.js";
 
-/** Completed with a result: allowed on what is in doubt. */
+/** Completes an event that is in doubt. */
 export function resolvedDone(found: Found, result: StoredResult, now: Micros): Entry | undefined {
   if (found?.state === "COMPLETED" && sameResult(found.result, result)) return found;
   if (found === undefined || effectiveState(found, now) !== "IN_DOUBT") return undefined;
   return extendExpiry(completed(found, result, now), now);
 }
 
-/** Given back: allowed on what is in progress or in doubt. */
+/** Releases an event that is in progress or in doubt. */
 export function resolvedRetry(found: Found, now: Micros): Entry | undefined {
   if (found?.state === "RELEASED") return found;
   if (found?.state !== "IN_PROGRESS" && found?.state !== "IN_DOUBT") return undefined;
   return extendExpiry({ ...found, state: "RELEASED", endedAt: now }, now);
 }
 
-/** A tombstone: fence and last attempt stay, so that its late packets resurrect nothing. */
+/** Leaves a tombstone with the last attempt and fencing token, so that the attempt's delayed requests are rejected. */
 export function forgotten(found: Found, now: Micros): Entry | undefined {
   if (found?.state === "FORGOTTEN") return found;
   if (found === undefined || live(found, now)) return undefined;

@@ -1,4 +1,4 @@
-/** What becomes of runs that nobody had granted. */
+/** The rules for reconciling unprotected runs. */
 
 import type { ClaimInput } from "./claims.js";
 import { claim } from "./claims.js";
@@ -7,7 +7,7 @@ import type { Entry, Found, StoredResult, Micros } from "./record.js";
 import { expired } from "./record.js";
 import { transition } from "./transitions.js";
 
-/** One run. `claim.record` is what it left, where it is known to have run. */
+/** One unprotected run. `claim.record` is its result if the evidence is RAN. */
 export interface Run {
   readonly claim: ClaimInput;
   readonly evidence: "RAN" | "MAY_HAVE_RUN";
@@ -28,12 +28,12 @@ export interface Settled {
   readonly settlement: Settlement;
 }
 
-/** Whether a person has to look. */
+/** Reports whether an operator must review the result. */
 export function needsFinding(settlement: Settlement): boolean {
   return settlement !== "COMPLETED" && settlement !== "UNCHANGED" && settlement !== "RECORDED";
 }
 
-/** Settles a run with what is stored of its key. The same run again is UNCHANGED. */
+/** Reconciles a run with its event's record. Repeating a recorded run returns UNCHANGED. */
 export function reconcile(found: Found, run: Run, now: Micros): Settled {
   const own = found?.attemptId === run.claim.attemptId;
   if (own && found.state === "FORGOTTEN") return { entry: found, settlement: "UNCHANGED" };
@@ -54,7 +54,7 @@ function reconcileAbsent(found: Found, run: Run, now: Micros): Settled {
   return { entry: claim(found, run.claim, now).entry, settlement: "RECORDED" };
 }
 
-/** The store did grant this attempt, though its client never heard. */
+/** Handles a run whose attempt was granted, although the client never received the grant. */
 function reconcileOwnAttempt(found: Entry, run: Run, now: Micros): Settled {
   const result = run.claim.record;
   if (run.evidence !== "RAN" || result === undefined || found.state === "COMPLETED") {
@@ -65,10 +65,9 @@ function reconcileOwnAttempt(found: Entry, run: Run, now: Micros): Settled {
   return { entry, settlement: "COMPLETED" };
 }
 
-/** The entry of metadata that says when a run without a grant was: such records do not mix unseen with others. */
+/** The metadata key for the time of an unprotected run. It distinguishes such records from normal ones. */
 const unprotectedAt = "warifu.unprotected_at";
 
-/** What is stored of such a run: what it left, marked. */
 export function markUnprotected(result: StoredResult, at: Micros): StoredResult {
   const when = `${new Date(Math.floor(at / 1000)).toISOString().slice(0, 19)}Z`;
   const others = result.metadata.filter(([name]) => name !== unprotectedAt);

@@ -1,16 +1,15 @@
-/** What a store keeps of one event, and what can be said of it at an instant. */
+/** The stored record of one event, and the rules for its state and expiry. */
 
 import type { Digest, Omission, Outcome, State, Takeover } from "../../api/event.js";
 
 /**
- * An instant or a span of the store's clock, in microseconds: what every store can keep, and
- * a whole number that doubles hold for centuries. Infinity is later than every instant.
+ * A time or duration on the store's clock, in whole microseconds as in the real stores. A double holds these exactly
+ * for centuries. Infinity means never.
  */
 export type Micros = number;
 
 export const never: Micros = Infinity;
 
-/** What a stored result is. It is never changed once made. */
 export interface StoredResult {
   readonly outcome: Outcome;
   readonly omitted: Omission;
@@ -18,11 +17,11 @@ export interface StoredResult {
   /** Sorted by name. */
   readonly metadata: readonly (readonly [name: string, value: string])[];
   readonly body: Uint8Array;
-  /** SHA-256 of the plain body in hexadecimal, kept when the body is not; empty where nobody knows it. */
+  /** The body's SHA-256 in hexadecimal, even if the body is omitted. Empty if it is unknown. */
   readonly sum: string;
 }
 
-/** Whether two results are the same: outcome, content type, metadata and digest of the plain bytes. */
+/** Compares bodies by their hashes, so that it also works for omitted ones. */
 export function sameResult(a: StoredResult | undefined, b: StoredResult | undefined): boolean {
   if (a === undefined || b === undefined) return a === b;
   return (
@@ -33,13 +32,10 @@ export function sameResult(a: StoredResult | undefined, b: StoredResult | undefi
   );
 }
 
-/**
- * What decisions need of a policy. It is kept on the record when a life begins: a change
- * later on touches new records only.
- */
+/** The policy settings that are copied to a new record. Later policy changes do not affect the record. */
 export interface Terms {
   readonly hold: boolean;
-  /** 0: no cap. */
+  /** 0 means unlimited. */
   readonly attemptsMax: number;
   readonly window: Micros;
   readonly retention: Micros;
@@ -47,13 +43,12 @@ export interface Terms {
   readonly resultBytesMax: number;
 }
 
-/** The states that something is kept in. */
 export type StoredState = Exclude<State, "UNKNOWN" | "ABSENT">;
 
 export interface Entry {
   readonly state: StoredState;
   readonly takeover: Takeover;
-  /** 1 for the first attempt of this life. */
+  /** The attempt's number, starting at 1 for each new record. */
   readonly attempt: number;
   readonly attemptId: string;
   readonly fence: bigint;
@@ -61,22 +56,22 @@ export interface Entry {
   readonly eventTime: Micros | undefined;
   readonly claimedAt: Micros;
   readonly grantedAt: Micros;
-  /** Half open: at exactly this instant the lease is over. */
+  /** The first instant at which the lease is expired. */
   readonly leaseUntil: Micros;
-  /** No extension goes beyond it. */
+  /** The limit for lease extensions. */
   readonly holdUntil: Micros;
-  /** Half open: at exactly this instant the record is expired. */
+  /** The first instant at which the record is expired. */
   readonly expiresAt: Micros;
   readonly endedAt: Micros | undefined;
   readonly terms: Terms;
-  /** With COMPLETED. */
+  /** Set if the state is COMPLETED. */
   readonly result: StoredResult | undefined;
 }
 
-/** What is stored of a key: undefined when nothing is. */
+/** The result of reading a key. */
 export type Found = Entry | undefined;
 
-/** How long expired records are kept before they go. */
+/** How long an expired record is kept before it is deleted. */
 export const sweepGrace: Micros = 3_600_000_000;
 
 export function live(entry: Entry, now: Micros): boolean {
@@ -87,13 +82,13 @@ export function lapsed(entry: Entry, now: Micros): boolean {
   return entry.state === "IN_PROGRESS" && now >= entry.leaseUntil;
 }
 
-/** The state as decisions see it: what lapsed under HOLD is in doubt before anybody has written so. */
+/** Under HOLD, an expired lease counts as IN_DOUBT even before that state is written. */
 export function effectiveState(found: Found, now: Micros): Exclude<State, "UNKNOWN"> {
   if (found === undefined) return "ABSENT";
   return lapsed(found, now) && found.terms.hold ? "IN_DOUBT" : found.state;
 }
 
-/** What is in doubt never expires, written or not, and neither does a live lease. */
+/** A record never expires while it is in doubt or has a live lease. */
 function expirable(entry: Entry, now: Micros): boolean {
   return effectiveState(entry, now) !== "IN_DOUBT" && !live(entry, now);
 }
@@ -103,7 +98,7 @@ export function expired(entry: Entry, now: Micros): boolean {
   return now >= entry.expiresAt && expirable(entry, now);
 }
 
-/** Whether the record is deleted: it expired so long ago that no late packet is about it. */
+/** Whether the record can be deleted, because no delayed request can still refer to it. */
 export function sweepable(entry: Entry, now: Micros): boolean {
   return now >= entry.expiresAt + sweepGrace && expirable(entry, now);
 }
@@ -112,18 +107,17 @@ export function atCap(entry: Entry): boolean {
   return entry.terms.attemptsMax > 0 && entry.attempt >= entry.terms.attemptsMax;
 }
 
-/** Whether the lease monitor would put the record in doubt. What is expired stays so. */
+/** Whether the lease monitor would put the record in doubt. It skips expired records. */
 export function overdue(entry: Entry, now: Micros): boolean {
   return lapsed(entry, now) && (entry.terms.hold || atCap(entry)) && !expired(entry, now);
 }
 
-/** The one expiry rule, after every write: never less than a window after now and the lease. */
+/** Applied after every write. It retains the record for at least one redelivery window after both `now` and the lease. */
 export function extendExpiry(entry: Entry, now: Micros): Entry {
   const earliest = Math.max(now, entry.leaseUntil) + entry.terms.window;
   return earliest > entry.expiresAt ? { ...entry, expiresAt: earliest } : entry;
 }
 
-/** The entry completed with a result. */
 export function completed(entry: Entry, result: StoredResult, now: Micros): Entry {
   return { ...entry, state: "COMPLETED", result, endedAt: now };
 }

@@ -1,4 +1,4 @@
-/** What the owner of a grant does with it, guarded by attempt and fence; who is not the owner changes nothing. */
+/** The rules for completing, extending and releasing a grant. The attempt ID and fencing token must match the record. */
 
 import type { State } from "../../api/event.js";
 import type { Entry, Found, StoredResult, Micros } from "./record.js";
@@ -12,14 +12,14 @@ export type Transition = { readonly attemptId: string; readonly fence: bigint } 
 
 export interface Reply {
   readonly status: "OK" | "STALE" | "RESULT_CONFLICT";
-  /** As decisions see it after the call. */
+  /** The effective state after the call. */
   readonly state: Exclude<State, "UNKNOWN">;
-  /** What is left of the lease; with an extension that is OK. */
+  /** The remaining lease after a successful extension, and otherwise 0. */
   readonly lease: Micros;
   readonly expiresAt: Micros | undefined;
 }
 
-/** What is stored afterwards, and the reply. Where nothing is written `entry` is what was found. */
+/** Returns the record after the transition, and the reply. */
 export function transition(found: Found, t: Transition, now: Micros): { readonly entry: Found; readonly reply: Reply } {
   const refused = (status: "STALE" | "RESULT_CONFLICT"): { entry: Found; reply: Reply } => ({
     entry: found,
@@ -38,7 +38,7 @@ export function transition(found: Found, t: Transition, now: Micros): { readonly
 
 function changed(found: Entry, t: Transition, now: Micros): Entry | undefined {
   switch (t.kind) {
-    case "COMPLETE": // the owner knows best: late, in doubt or released, as long as nobody else was granted
+    case "COMPLETE": // allowed until the next grant, even if the attempt is late, in doubt or released
       return found.state === "FORGOTTEN" ? undefined : completed(found, t.result, now);
     case "EXTEND": {
       if (!live(found, now)) return undefined;
