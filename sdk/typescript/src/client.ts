@@ -17,15 +17,15 @@ import type { UnprotectedStats } from "./api/settlement.js";
 import { CallGate } from "./claim/call-gate.js";
 import { ClaimLifecycle } from "./claim/lifecycle.js";
 import { type DoContext, runGranted, runUnprotected } from "./do/do.js";
-import { LeaseRenewer, Lease } from "./do/lease-renewal.js";
+import { Lease, LeaseRenewer } from "./do/lease-renewal.js";
 import { PolicyCache } from "./failure-policy/policy-cache.js";
 import { CallRunner } from "./retry/call-runner.js";
 import { RetryBudget } from "./retry/retry-budget.js";
 import { type Scope, unbounded } from "./runtime/call-scope.js";
-import { traceHandler, spanOf, withSpan } from "./tracing/tracing.js";
+import { spanOf, traceHandler, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
-import { type Try, Failure, notAppliedError, invalid } from "./transport/errors.js";
-import { attemptOf, checkClaim, checkText, prepareCompletion, copyEvent, isResultTooLarge } from "./transport/request.js";
+import { type Try, Failure, invalid, notAppliedError } from "./transport/errors.js";
+import { attemptOf, checkClaim, checkText, copyEvent, isResultTooLarge, prepareCompletion } from "./transport/request.js";
 import { type SelectedTransport, selectTransport } from "./transport/select.js";
 
 /**
@@ -118,9 +118,13 @@ export class Client implements Doer, AsyncDisposable {
       const claim = await this.#claims.claim(scope, event, attempt, undefined);
       if (claim instanceof Failure) return claim;
       const tracedHandler = traceHandler(scope, handler);
-      if (claim.decision === "GRANTED") return runGranted(this.#doContext(scope, attempt.generatedId), scope, claim.grant, options, tracedHandler);
+      if (claim.decision === "GRANTED") {
+        return runGranted(this.#doContext(scope, attempt.generatedId), scope, claim.grant, options, tracedHandler);
+      }
       if (claim.decision !== "UNPROTECTED") return claim;
-      if (claim.grant !== undefined) return runUnprotected(this.#doContext(scope, attempt.generatedId), scope, claim.grant, tracedHandler);
+      if (claim.grant !== undefined) {
+        return runUnprotected(this.#doContext(scope, attempt.generatedId), scope, claim.grant, tracedHandler);
+      }
       return notAppliedError("do", "UNAVAILABLE");
     };
     // Check before claiming. Otherwise the unused grant would block the event until its lease expires.

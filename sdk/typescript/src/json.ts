@@ -3,10 +3,10 @@
 import type { ClaimOptions, Doer } from "./api/call.js";
 import { WarifuError } from "./api/error.js";
 import type { Applied, AppliedUnprotected, Completion, Duplicate, Grant, Refusal, Stored, WarifuEvent } from "./api/event.js";
+import { findCause, findMark, reject } from "./do/handler-error.js";
+import { messageOf, textOf, utf8 } from "./encoding/text.js";
 import { invalid } from "./transport/errors.js";
 import { checkText } from "./transport/request.js";
-import { messageOf, textOf, utf8 } from "./encoding/text.js";
-import { findCause, reject, findMark } from "./do/handler-error.js";
 
 const jsonType = "application/json";
 /** The metadata key that marks a result that could not be encoded as JSON. The SDKs' own keys start with "warifu-". */
@@ -152,7 +152,9 @@ function parseBody(s: Stored): unknown {
   if (s.omitted !== "NONE") throw new Error(`the body was omitted: ${s.omitted}`);
   if (s.metadata[unencodableKey] !== undefined) throw new Error("the original value could not be encoded");
   const kind = (s.contentType.split(";")[0] ?? "").trim().toLowerCase();
-  if (kind !== jsonType) throw new Error(`the stored content type is ${JSON.stringify(s.contentType.slice(0, 64))}, not ${jsonType}`);
+  if (kind !== jsonType) {
+    throw new Error(`the stored content type is ${JSON.stringify(s.contentType.slice(0, 64))}, not ${jsonType}`);
+  }
   return JSON.parse(textOf(s));
 }
 

@@ -1,9 +1,8 @@
 /** Maps a decision or an error to an action on the broker message. */
 
-import { WarifuError } from "./error.js";
-import type { ErrorKind } from "./error.js";
-import type { Claim, Result } from "./event.js";
 import { findCause } from "../do/handler-error.js";
+import { type ErrorKind, WarifuError } from "./error.js";
+import type { Claim, Result } from "./event.js";
 
 /**
  * What to do with a broker message.

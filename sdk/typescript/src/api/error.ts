@@ -1,6 +1,6 @@
+import { durationText, messageOf } from "../encoding/text.js";
 import { brand } from "../runtime/dual-package.js";
 import type { State } from "./event.js";
-import { durationText, messageOf } from "../encoding/text.js";
 
 /**
  * The category of a `WarifuError`. A rejection by the server is never reported as an outage. UNAVAILABLE and

@@ -1,12 +1,12 @@
 /** A client's options, their defaults and their validation. */
 
 import type { Transport } from "@connectrpc/connect";
-import { timerMaxMs } from "../runtime/clock.js";
+import { utf8, wellFormed } from "../encoding/text.js";
 import type { Journal } from "../journal/journal.js";
+import { timerMaxMs } from "../runtime/clock.js";
+import type { Tracing } from "../tracing/tracing.js";
 import type { FailurePolicy } from "./policy.js";
 import type { Reconciled } from "./settlement.js";
-import { utf8, wellFormed } from "../encoding/text.js";
-import type { Tracing } from "../tracing/tracing.js";
 
 /** Options for `createClient`. Only the URL and the API key are required, and both can come from the environment. */
 export interface ClientOptions {

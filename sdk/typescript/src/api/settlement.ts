@@ -1,9 +1,9 @@
 /** The results of reconciling unprotected runs. */
 
+import { enumName } from "../encoding/enum.js";
+import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type { WarifuError } from "./error.js";
 import type { State } from "./event.js";
-import * as pb from "../gen/warifu/v1/claim_pb.js";
-import { enumName } from "../encoding/enum.js";
 
 /**
  * The result of reconciling an unprotected run with the server.

@@ -3,16 +3,14 @@
  * next batch accumulates while its request is in flight. A small number of senders keeps batches large.
  */
 
-import { onAbort } from "../runtime/abort.js";
-import type { RPCOptions } from "../transport/rpc-caller.js";
-import { leaseClock } from "../runtime/clock.js";
-import type { CallRunner } from "../retry/call-runner.js";
-import { breakerOpenError } from "../retry/call-runner.js";
 import type { Op } from "../api/error.js";
-import { Failure, notAppliedError, rpcError, type Try } from "../transport/errors.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { abortFailure } from "../runtime/call-scope.js";
+import { type CallRunner, breakerOpenError } from "../retry/call-runner.js";
+import { onAbort } from "../runtime/abort.js";
+import { type Scope, abortFailure } from "../runtime/call-scope.js";
+import { leaseClock } from "../runtime/clock.js";
 import { sendTraced, spanOf } from "../tracing/tracing.js";
+import { type Try, Failure, notAppliedError, rpcError } from "../transport/errors.js";
+import type { RPCOptions } from "../transport/rpc-caller.js";
 
 /** The maximum number of queued calls for one operation. */
 const queueMax = 1 << 16;
@@ -54,10 +52,7 @@ export class Batcher<I, R extends object, O> {
   readonly #runner: CallRunner;
   readonly #method: BatchMethod<I, R, O>;
 
-  constructor(
-    runner: CallRunner,
-    method: BatchMethod<I, R, O>,
-  ) {
+  constructor(runner: CallRunner, method: BatchMethod<I, R, O>) {
     this.#runner = runner;
     this.#method = method;
   }
@@ -72,7 +67,7 @@ export class Batcher<I, R extends object, O> {
     }
     // The first try is the hot path, so it uses a callback and allocates only one promise.
     return new Promise((resolve) => {
-      const read = (result: Try<TimedResponse<R>>): Try<O> => (result instanceof Failure ? result : this.#method.read(item, result));
+      const read = (r: Try<TimedResponse<R>>): Try<O> => (r instanceof Failure ? r : this.#method.read(item, r));
       this.#submit(scope, item, bytes, this.#runner.config.tries <= 1, (result) => {
         if (result instanceof Failure) resolve(this.#retry(scope, item, bytes, result).then(read));
         else resolve(read(result));

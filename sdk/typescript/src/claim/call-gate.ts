@@ -2,10 +2,9 @@
 
 import type { CallOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
-import { Failure, notAppliedError, type Try } from "../transport/errors.js";
+import { type Scope, promiseTry, scopeOf } from "../runtime/call-scope.js";
+import { type Try, Failure, notAppliedError } from "../transport/errors.js";
 import { checkMs } from "../transport/request.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { promiseTry, scopeOf } from "../runtime/call-scope.js";
 
 export class CallGate {
   #closed = false;

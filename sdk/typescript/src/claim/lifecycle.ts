@@ -13,7 +13,7 @@ import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
-import { Failure, type Try } from "../transport/errors.js";
+import { type Try, Failure } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, checkClaim, copyEvent } from "../transport/request.js";
 
 export class ClaimLifecycle {
@@ -38,13 +38,18 @@ export class ClaimLifecycle {
     if (failure !== undefined) return Promise.resolve(failure);
     const snapshot = copyEvent(event);
     return this.#runner.traced(scope, "claim", snapshot.consumer, (inner) => {
-      const tracedAttempt = withTrace(attempt, spanOf(inner));
-      if (!this.#abandoned.has(snapshot)) return this.#claimWithPending(inner, snapshot, tracedAttempt, record);
-      return this.#abandoned.claim(inner, snapshot, tracedAttempt, (next) => this.#claimWithPending(inner, snapshot, next, record));
+      const traced = withTrace(attempt, spanOf(inner));
+      if (!this.#abandoned.has(snapshot)) return this.#claimWithPending(inner, snapshot, traced, record);
+      return this.#abandoned.claim(inner, snapshot, traced, (next) => this.#claimWithPending(inner, snapshot, next, record));
     });
   }
 
-  #claimWithPending(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
+  #claimWithPending(
+    scope: Scope,
+    event: WarifuEvent,
+    attempt: Attempt,
+    record: PreparedCompletion | undefined,
+  ): Promise<Try<Claim>> {
     return this.pending.claim(scope, event, (failClosed) =>
       this.failures.decide(scope, event, failClosed ? { ...attempt, failClosed } : attempt, record),
     );
@@ -62,11 +67,7 @@ export class ClaimLifecycle {
     return this.#runner.traced(scope, "complete", grant.consumer, () => this.failures.complete(grant, prepared));
   }
 
-  async extend(
-    scope: Scope,
-    grant: ProtectedGrant,
-    leaseMs: number | undefined,
-  ): Promise<Try<ProtectedGrant>> {
+  async extend(scope: Scope, grant: ProtectedGrant, leaseMs: number | undefined): Promise<Try<ProtectedGrant>> {
     const extended = await this.calls.extend(scope, grant, leaseMs);
     if (!(extended instanceof Failure)) this.failures.extended(extended);
     return extended;

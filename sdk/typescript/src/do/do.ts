@@ -1,20 +1,18 @@
 /** Runs a handler under a grant, and then completes or releases the grant. */
 
-import { onAbort } from "../runtime/abort.js";
 import type { ClaimOptions, Handler } from "../api/call.js";
-import { backoff, leaseClock, sleep } from "../runtime/clock.js";
-import type { CallRunner } from "../retry/call-runner.js";
 import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "../api/event.js";
-import { Failure, type Try } from "../transport/errors.js";
-import { LeaseRenewer } from "./lease-renewal.js";
-import type { PreparedCompletion } from "../transport/request.js";
-import type { PendingCompletions } from "../failure-policy/pending-completions.js";
-import { isConclusive } from "../failure-policy/pending-completions.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { abortFailure, scopeOf } from "../runtime/call-scope.js";
-import { sanitizeCompletion } from "./sanitize-completion.js";
+import { type PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
+import type { CallRunner } from "../retry/call-runner.js";
 import type { CompleteResult } from "../retry/lifecycle-calls.js";
-import { RejectError, scopeError, findMark } from "./handler-error.js";
+import { onAbort } from "../runtime/abort.js";
+import { type Scope, abortFailure, scopeOf } from "../runtime/call-scope.js";
+import { backoff, leaseClock, sleep } from "../runtime/clock.js";
+import { type Try, Failure } from "../transport/errors.js";
+import type { PreparedCompletion } from "../transport/request.js";
+import { RejectError, findMark, scopeError } from "./handler-error.js";
+import { LeaseRenewer } from "./lease-renewal.js";
+import { sanitizeCompletion } from "./sanitize-completion.js";
 
 /** The minimum time allowed for a completion, even if its lease has expired. */
 const completeTimeoutMs = 10_000;
@@ -49,7 +47,11 @@ type HandlerOutcome =
   | { readonly effect: "nothing"; readonly error: unknown }
   | { readonly effect: "unknown"; readonly error: unknown };
 
-async function callHandler(handler: Handler, grant: ProtectedGrant | UnprotectedGrant, signal: AbortSignal): Promise<HandlerOutcome> {
+async function callHandler(
+  handler: Handler,
+  grant: ProtectedGrant | UnprotectedGrant,
+  signal: AbortSignal,
+): Promise<HandlerOutcome> {
   try {
     return { effect: "completed", completion: (await handler(grant, signal)) ?? {} };
   } catch (error) {
@@ -81,13 +83,20 @@ export async function runGranted(
   }
   const result = await callHandler(handler, grant, renewer.signal);
   await renewer.stop(); // a renewal must not race with the completion or release
-  if (result.effect === "completed") return storeCompletion(context, grant, result.completion, (prepared) => completeWithinLease(context, renewer.grant, prepared));
+  if (result.effect === "completed") {
+    return storeCompletion(context, grant, result.completion, (c) => completeWithinLease(context, renewer.grant, c));
+  }
   if (result.effect === "nothing") await context.releaseUnused(grant);
   throw scopeError(result.error, result.effect === "nothing");
 }
 
 /** Records a handler's completion with `store`. An invalid one is reported after its outcome is recorded. */
-async function storeCompletion<T>(context: DoContext, grant: Grant, completion: Completion, store: (prepared: PreparedCompletion) => Promise<T>): Promise<T> {
+async function storeCompletion<T>(
+  context: DoContext,
+  grant: Grant,
+  completion: Completion,
+  store: (prepared: PreparedCompletion) => Promise<T>,
+): Promise<T> {
   const { prepared, failure } = await sanitizeCompletion(completion);
   if (failure === undefined) return store(prepared);
   context.runner.config.logger.warn("warifu: invalid completion; its result is omitted", { consumer: grant.consumer, field: failure.field });
@@ -151,7 +160,12 @@ async function completeWithinLease(context: DoContext, grant: ProtectedGrant, pr
   }
 }
 
-async function completeInRounds(context: DoContext, scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Applied> {
+async function completeInRounds(
+  context: DoContext,
+  scope: Scope,
+  grant: ProtectedGrant,
+  prepared: PreparedCompletion,
+): Promise<Applied> {
   const untilMs = grant.leaseUntilMs;
   const round = { n: 0 };
   let unknown = false;
@@ -193,6 +207,8 @@ async function awaitRound(
     const delay = roundDelay(round.n, Math.random(), failed.retryAfterMs, untilMs - leaseClock());
     if (delay === undefined || !(await sleep(delay, scope.signal))) return false;
     round.n++;
-    if (untilMs - leaseClock() <= roundDelayMs / 2 || runner.budget.successes !== successes || runner.budget.spend(failed)) return true;
+    if (untilMs - leaseClock() <= roundDelayMs / 2 || runner.budget.successes !== successes || runner.budget.spend(failed)) {
+      return true;
+    }
   }
 }

@@ -4,10 +4,10 @@
  * handler may already have had an effect.
  */
 
-import { brand, isDirectInstance, sharedMap } from "../runtime/dual-package.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
+import { brand, isDirectInstance, sharedMap } from "../runtime/dual-package.js";
 
 /** Rejects an event permanently. See `reject`. */
 export class RejectError extends Error {
@@ -85,7 +85,7 @@ export function findMark(error: unknown): RejectError | RetryableError | undefin
   return findCause(error, (e) => e instanceof RejectError || e instanceof RetryableError);
 }
 
-/** Finds such an error in an error and its causes, as `findMark` does. */
+/** Finds a matching error in an error or its causes. It skips errors that a `do` has already thrown. */
 export function findCause<E extends Error>(error: unknown, matches: (e: Error) => e is E, depth = 0): E | undefined {
   if (!(error instanceof Error) || consumed.has(error) || depth > depthMax) return undefined;
   if (matches(error)) return error;

@@ -1,11 +1,11 @@
 /** Renews a grant's lease in the background. */
 
-import { onAbort } from "../runtime/abort.js";
-import { alarm, leaseClock, sleep } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion, ProtectedGrant } from "../api/event.js";
-import { Failure, type Try } from "../transport/errors.js";
 import type { Logger } from "../api/options.js";
+import { onAbort } from "../runtime/abort.js";
+import { alarm, leaseClock, sleep } from "../runtime/clock.js";
+import { type Try, Failure } from "../transport/errors.js";
 
 /** A renewal is sent after a third of the remaining lease, with 20% jitter. */
 const renewalDivisor = 3;
@@ -154,10 +154,7 @@ export class Lease implements AsyncDisposable {
    *
    * @internal
    */
-  constructor(
-    renewer: LeaseRenewer,
-    actions: GrantActions,
-  ) {
+  constructor(renewer: LeaseRenewer, actions: GrantActions) {
     this.#renewer = renewer;
     this.#actions = actions;
   }

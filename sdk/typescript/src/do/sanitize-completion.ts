@@ -1,10 +1,9 @@
 /** Turns whatever a handler returned into a completion that the server accepts. */
 
 import type { Completion } from "../api/event.js";
-import { Failure, invalid } from "../transport/errors.js";
-import type { PreparedCompletion } from "../transport/request.js";
-import { prepareCompletion, encodeCompletion } from "../transport/request.js";
 import { utf8 } from "../encoding/text.js";
+import { Failure, invalid } from "../transport/errors.js";
+import { type PreparedCompletion, encodeCompletion, prepareCompletion } from "../transport/request.js";
 
 /**
  * Reduces an invalid completion to its outcome, because the effect has already happened, and returns the validation

@@ -1,9 +1,9 @@
 /** Keeps the event data of this client's grants, which is needed to cache their completions. */
 
-import { leaseClock } from "../runtime/clock.js";
 import type { ProtectedGrant } from "../api/event.js";
-import type { ActiveGrant } from "./unprotected-runs.js";
 import { attemptKey } from "../encoding/map-key.js";
+import { leaseClock } from "../runtime/clock.js";
+import type { ActiveGrant } from "./unprotected-runs.js";
 
 /** Further grants are not tracked, so their completions are not cached. */
 const grantsMax = 1 << 16;

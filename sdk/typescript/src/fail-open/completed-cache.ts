@@ -5,9 +5,9 @@
  * are not read until an outage.
  */
 
-import { leaseClock } from "../runtime/clock.js";
 import type { Digest, Stored } from "../api/event.js";
 import type { Policy } from "../api/policy.js";
+import { leaseClock } from "../runtime/clock.js";
 
 /** A completion with a larger body is cached without it. */
 const bodyMax = 64 << 10;
@@ -76,10 +76,7 @@ export class CompletedCache {
   readonly #clock: () => number;
 
   /** A `bytesMax` of 0 disables the cache. */
-  constructor(
-    bytesMax: number,
-    clock: () => number = leaseClock,
-  ) {
+  constructor(bytesMax: number, clock: () => number = leaseClock) {
     this.#bytesMax = bytesMax;
     this.#clock = clock;
   }

@@ -1,14 +1,14 @@
 /** The state from which a client decides claims during an outage. */
 
-import { leaseClock } from "../runtime/clock.js";
 import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "../api/event.js";
-import { eventKey } from "../encoding/map-key.js";
-import { LeaseTable } from "./lease-table.js";
-import { ActiveGrants } from "./active-grants.js";
 import type { Policy } from "../api/policy.js";
-import { CompletedCache, digestsMatch, copyOf, packDigests, windowOf } from "./completed-cache.js";
-import type { RunLog } from "../journal/run-log.js";
+import { eventKey } from "../encoding/map-key.js";
 import { storedOf } from "../journal/entry.js";
+import type { RunLog } from "../journal/run-log.js";
+import { leaseClock } from "../runtime/clock.js";
+import { ActiveGrants } from "./active-grants.js";
+import { CompletedCache, copyOf, digestsMatch, packDigests, windowOf } from "./completed-cache.js";
+import { LeaseTable } from "./lease-table.js";
 import type { ActiveGrant } from "./unprotected-runs.js";
 
 /**

@@ -1,15 +1,14 @@
 /** Reconciles the journal in rounds. A round sends one batch of runs and handles the results. */
 
-import type { CallRunner } from "../retry/call-runner.js";
-import { Failure, invalidResponse, rpcError, itemError, type Try } from "../transport/errors.js";
+import { type Reconciled, type Settlement, settlementOf } from "../api/settlement.js";
+import { eventKey } from "../encoding/map-key.js";
 import { Evidence, ResultOmitted, Settlement as WireSettlement } from "../gen/warifu/v1/claim_pb.js";
 import type { ReconcileItem, ReconcileResult } from "../gen/warifu/v1/claim_wire.js";
-import { eventKey } from "../encoding/map-key.js";
-import { checkVersion, stateOf } from "../transport/response.js";
+import { runAt, withoutResult } from "../journal/entry.js";
 import type { Run } from "../journal/run-log.js";
-import { withoutResult, runAt } from "../journal/entry.js";
-import type { Reconciled, Settlement } from "../api/settlement.js";
-import { settlementOf } from "../api/settlement.js";
+import type { CallRunner } from "../retry/call-runner.js";
+import { type Try, Failure, invalidResponse, itemError, rpcError } from "../transport/errors.js";
+import { checkVersion, stateOf } from "../transport/response.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
 
 /** The limits of one request. A single run may exceed `bytesMax`. */
@@ -41,10 +40,7 @@ export class ReconcilePass {
   readonly #runner: CallRunner;
   readonly #unprotected: UnprotectedRuns;
 
-  constructor(
-    runner: CallRunner,
-    unprotected: UnprotectedRuns,
-  ) {
+  constructor(runner: CallRunner, unprotected: UnprotectedRuns) {
     this.#runner = runner;
     this.#unprotected = unprotected;
   }

@@ -1,8 +1,8 @@
 /** Sends journaled unprotected runs to the server after an outage. */
 
+import type { CallRunner } from "../retry/call-runner.js";
 import { onAbort } from "../runtime/abort.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
-import type { CallRunner } from "../retry/call-runner.js";
 import type { Failure } from "../transport/errors.js";
 import { ReconcilePass } from "./reconcile-round.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
@@ -28,10 +28,7 @@ export class Reconciler {
 
   readonly #runner: CallRunner;
 
-  constructor(
-    runner: CallRunner,
-    unprotected: UnprotectedRuns,
-  ) {
+  constructor(runner: CallRunner, unprotected: UnprotectedRuns) {
     this.#runner = runner;
     this.#pass = new ReconcilePass(runner, unprotected);
   }

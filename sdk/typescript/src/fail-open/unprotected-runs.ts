@@ -2,12 +2,12 @@
 
 import { WarifuError } from "../api/error.js";
 import type { Digest, UnprotectedGrant, WarifuEvent } from "../api/event.js";
-import { Evidence } from "../gen/warifu/v1/claim_pb.js";
-import { eventKey, attemptKey } from "../encoding/map-key.js";
 import type { Policy } from "../api/policy.js";
-import { windowOf } from "./completed-cache.js";
-import type { Run, RunLog } from "../journal/run-log.js";
+import { attemptKey, eventKey } from "../encoding/map-key.js";
 import { timestampOf } from "../encoding/time.js";
+import { Evidence } from "../gen/warifu/v1/claim_pb.js";
+import type { Run, RunLog } from "../journal/run-log.js";
+import { windowOf } from "./completed-cache.js";
 
 /** The maximum hold time to assume while the policy is not loaded. */
 const holdUnknownMs = 24 * 3_600_000;

@@ -3,16 +3,16 @@
  * The client generated their IDs and runs nothing more under them, so releasing them is always safe.
  */
 
-import type { ClaimCalls } from "../retry/claim-calls.js";
-import type { CallRunner } from "../retry/call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { Failure, type Try } from "../transport/errors.js";
+import { sanitizeCompletion } from "../do/sanitize-completion.js";
 import { eventKey } from "../encoding/map-key.js";
+import type { CallRunner } from "../retry/call-runner.js";
+import type { ClaimCalls } from "../retry/claim-calls.js";
+import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
+import type { Scope } from "../runtime/call-scope.js";
+import { type Try, Failure } from "../transport/errors.js";
 import type { Attempt } from "../transport/request.js";
 import { PendingCompletions } from "./pending-completions.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { sanitizeCompletion } from "../do/sanitize-completion.js";
-import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 
 const eventsMax = 10_000;
 const attemptsMax = 8;
@@ -81,7 +81,9 @@ export class AbandonedAttempts {
     if (["GRANTED", "DUPLICATE"].includes(claim.decision)) this.#remove(key, entries);
     if (!["IN_PROGRESS", "IN_DOUBT"].includes(claim.decision)) return claim;
     for (const entry of entries) {
-      const f = await (typeof entry === "string" ? this.#withdraw(scope, event, { ...attempt, attemptId: entry }, claim) : this.#release(scope, entry));
+      const f = await (typeof entry === "string"
+        ? this.#withdraw(scope, event, { ...attempt, attemptId: entry }, claim)
+        : this.#release(scope, entry));
       if (f !== undefined && f.kind !== "STALE" && f.kind !== "ATTEMPT_ENDED") {
         this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: f.error() });
         break;
@@ -97,7 +99,8 @@ export class AbandonedAttempts {
    * scope.
    */
   async #withdraw(scope: Scope, event: WarifuEvent, attempt: Attempt, held: Claim): Promise<Failure | undefined> {
-    const claim = held.decision === "IN_DOUBT" ? held : await this.#claimCalls.requestClaim(scope, event, { ...attempt, waitMs: undefined, failClosed: true }, undefined);
+    const resend: Attempt = { ...attempt, waitMs: undefined, failClosed: true };
+    const claim = held.decision === "IN_DOUBT" ? held : await this.#claimCalls.requestClaim(scope, event, resend, undefined);
     if (claim instanceof Failure) return claim;
     if (claim.decision !== "GRANTED" && claim.decision !== "IN_DOUBT") return undefined;
     const holder = claim.decision === "GRANTED" ? claim.grant : await this.#lifecycleCalls.lookup(scope, event.consumer, event.id);

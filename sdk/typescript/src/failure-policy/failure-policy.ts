@@ -3,30 +3,25 @@
  * decides from its local state, or else journals an unprotected run and lets the caller proceed.
  */
 
-import type { AbandonedAttempts } from "./abandoned-attempts.js";
-import type { ClaimCalls } from "../retry/claim-calls.js";
-import { isResultOmitted } from "../retry/claim-calls.js";
-import type { CallRunner } from "../retry/call-runner.js";
 import type { Op } from "../api/error.js";
 import type { Claim, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
-import { Failure, notAppliedError, type Try } from "../transport/errors.js";
-import { eventKey } from "../encoding/map-key.js";
-import { journalError, memoryJournal } from "../journal/journal.js";
-import type { Attempt, PreparedCompletion } from "../transport/request.js";
-import { encodeCompletion } from "../transport/request.js";
+import type { Policy } from "../api/policy.js";
+import type { UnprotectedStats } from "../api/settlement.js";
+import { attemptKey, eventKey } from "../encoding/map-key.js";
 import { LocalState } from "../fail-open/local-state.js";
+import { Reconciler } from "../fail-open/reconcile.js";
+import { type ActiveGrant, type OpenRun, UnprotectedRuns, activeGrantOf, grantOf } from "../fail-open/unprotected-runs.js";
+import { runAt, storedOf } from "../journal/entry.js";
+import { journalError, memoryJournal } from "../journal/journal.js";
+import { RunLog } from "../journal/run-log.js";
+import type { CallRunner } from "../retry/call-runner.js";
+import { type ClaimCalls, isResultOmitted } from "../retry/claim-calls.js";
+import { type Scope, abortFailure } from "../runtime/call-scope.js";
+import { type Try, Failure, notAppliedError } from "../transport/errors.js";
+import { type Attempt, type PreparedCompletion, encodeCompletion } from "../transport/request.js";
+import type { AbandonedAttempts } from "./abandoned-attempts.js";
 import type { PendingCompletions } from "./pending-completions.js";
 import type { PolicyCache } from "./policy-cache.js";
-import type { Policy } from "../api/policy.js";
-import { Reconciler } from "../fail-open/reconcile.js";
-import { RunLog } from "../journal/run-log.js";
-import { runAt, storedOf } from "../journal/entry.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { abortFailure } from "../runtime/call-scope.js";
-import type { UnprotectedStats } from "../api/settlement.js";
-import type { ActiveGrant, OpenRun } from "../fail-open/unprotected-runs.js";
-import { attemptKey } from "../encoding/map-key.js";
-import { UnprotectedRuns, grantOf, activeGrantOf } from "../fail-open/unprotected-runs.js";
 
 /** The arguments of one claim. */
 interface ClaimContext {
@@ -93,11 +88,14 @@ export class FailureHandler {
     let closed = this.#policies.clientPolicy === "FAIL_CLOSED";
     if (policy.onUnavailable === "FAIL_OPEN") {
       // If this client will not start an unprotected run, the server must not journal one either.
-      closed ||= this.#local.knows(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original) || this.#unprotected.journalFailed;
+      closed ||= this.#local.knows(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original);
+      closed ||= this.#unprotected.journalFailed;
     }
     const attempt = closed === original.failClosed ? original : { ...original, failClosed: closed };
     let claim = await this.#claimCalls.requestClaim(scope, event, attempt, record);
-    if (attempt.waitMs === undefined && isResultOmitted(claim)) claim = await this.#claimCalls.fetchOmittedResult(scope, event, attempt, record, claim);
+    if (attempt.waitMs === undefined && isResultOmitted(claim)) {
+      claim = await this.#claimCalls.fetchOmittedResult(scope, event, attempt, record, claim);
+    }
     if (claim instanceof Failure || claim.decision === "UNPROTECTED") {
       const loaded = await this.#policies.afterFirstLoad(scope, event.consumer, cached);
       const outage = claim instanceof Failure ? claim : undefined;
@@ -142,7 +140,9 @@ export class FailureHandler {
     }
     const storeOutage = new Failure("claim", "UNAVAILABLE");
     storeOutage.detail = "the store is unavailable";
-    if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) return this.#failOpen(c, policy, storeOutage);
+    if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) {
+      return this.#failOpen(c, policy, storeOutage);
+    }
     // The server ignored on_unavailable, or its policy differs from the cached one. The stricter policy wins.
     storeOutage.detail += ", and this client fails closed";
     return this.#failClosed(c, policy, storeOutage);
@@ -169,7 +169,9 @@ export class FailureHandler {
     const run = { consumer: event.consumer, eventId: event.id, attemptId: attempt.attemptId };
     const existing = this.#unprotected.find(attemptKey(run)); // the caller repeated its claim
     if (existing !== undefined) return unprotectedClaim(record === undefined ? existing : undefined);
-    if (this.#mustFailClosed(key, event, c.original)) return this.#failClosed(c, policy, markFailClosed(outage, "the event is known, so it does not fail open"));
+    if (this.#mustFailClosed(key, event, c.original)) {
+      return this.#failClosed(c, policy, markFailClosed(outage, "the event is known, so it does not fail open"));
+    }
     const active = activeGrantOf(event, attempt.attemptId, policy);
     this.#local.hold(active);
     let held: ActiveGrant;
@@ -203,7 +205,8 @@ export class FailureHandler {
   async complete(grant: UnprotectedGrant, prepared: Try<PreparedCompletion>): Promise<Try<Stored>> {
     const resultBytesMax = this.#unprotected.find(attemptKey(grant))?.resultBytesMax ?? 0;
     if (prepared instanceof Failure) return prepared;
-    const { stored, message } = resultBytesMax > 0 && prepared.stored.body.length > resultBytesMax ? await encodeCompletion(prepared.stored, true) : prepared;
+    const tooLarge = resultBytesMax > 0 && prepared.stored.body.length > resultBytesMax;
+    const { stored, message } = tooLarge ? await encodeCompletion(prepared.stored, true) : prepared;
     const f = await this.#endRun("complete", grant, async ({ run, active }) => {
       await this.#unprotected.runs.complete(run, message);
       this.#local.done(active, stored);

@@ -4,15 +4,13 @@
  * instance, with empty completions, to resend failed releases.
  */
 
-import { leaseClock, sleep } from "../runtime/clock.js";
-import type { CallRunner } from "../retry/call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { Failure, type Try } from "../transport/errors.js";
 import { eventKey } from "../encoding/map-key.js";
-import type { PreparedCompletion } from "../transport/request.js";
-import { encodeCompletion, estimateSize } from "../transport/request.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { scopeOf } from "../runtime/call-scope.js";
+import type { CallRunner } from "../retry/call-runner.js";
+import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import { leaseClock, sleep } from "../runtime/clock.js";
+import { type Try, Failure } from "../transport/errors.js";
+import { type PreparedCompletion, encodeCompletion, estimateSize } from "../transport/request.js";
 
 const ageMaxMs = 24 * 3_600_000;
 /** The memory limit. Above half of it, completions are retained without their bodies. */

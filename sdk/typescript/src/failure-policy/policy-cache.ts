@@ -3,17 +3,16 @@
  * claims, and is refreshed at the interval that the server specifies.
  */
 
-import { backoff, leaseClock, sleep } from "../runtime/clock.js";
-import type { CallRunner } from "../retry/call-runner.js";
 import type { OnUnavailable } from "../api/error.js";
-import { Failure, invalidResponse, rpcError, type Try } from "../transport/errors.js";
+import type { FailurePolicy, Policy } from "../api/policy.js";
+import { msOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type { GetPolicyResponse } from "../gen/warifu/v1/claim_wire.js";
-import type { FailurePolicy, Policy } from "../api/policy.js";
+import type { CallRunner } from "../retry/call-runner.js";
+import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
+import { backoff, leaseClock, sleep } from "../runtime/clock.js";
+import { type Try, Failure, invalidResponse, rpcError } from "../transport/errors.js";
 import { checkVersion } from "../transport/response.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
-import { msOf } from "../encoding/time.js";
 
 /** How many consumers' policies are kept and refreshed. */
 const consumersMax = 256;
@@ -152,7 +151,9 @@ export class PolicyCache {
       if (!(result instanceof Failure)) return result.policy;
       return scope.signal?.aborted === true ? abortFailure(scope, "policy", false) : result;
     }
-    if (!entry.attempted && !(await waitUnlessAborted(entry.firstLoad, scope.signal))) return abortFailure(scope, "policy", false);
+    if (!entry.attempted && !(await waitUnlessAborted(entry.firstLoad, scope.signal))) {
+      return abortFailure(scope, "policy", false);
+    }
     return entry.failure ?? { ...entry.policy }; // a copy, so that the caller cannot change the cache
   }
 
@@ -170,7 +171,9 @@ export class PolicyCache {
    * claim, and may be about to reveal that the consumer fails closed.
    */
   async afterFirstLoad(scope: Scope, consumer: string, entry: CachedPolicy | undefined): Promise<Policy> {
-    if (entry !== undefined && !entry.attempted && this.clientPolicy === "FAIL_OPEN") await waitUnlessAborted(entry.firstLoad, scope.signal);
+    if (entry !== undefined && !entry.attempted && this.clientPolicy === "FAIL_OPEN") {
+      await waitUnlessAborted(entry.firstLoad, scope.signal);
+    }
     return this.current(consumer, entry);
   }
 

@@ -1,11 +1,10 @@
 /** Encodes journal entries, and fits them into the protocol's limits. */
 
 import type { Stored } from "../api/event.js";
-import { Outcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
-import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
-import { readReconcileItem, writeReconcileItem } from "../gen/warifu/v1/claim_wire.js";
-import { utf8 } from "../encoding/text.js";
 import { Reader, Writer } from "../encoding/protobuf.js";
+import { utf8 } from "../encoding/text.js";
+import { Outcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
+import { type Completion, type ReconcileItem, readReconcileItem, writeReconcileItem } from "../gen/warifu/v1/claim_wire.js";
 
 /** Upper bounds on the values that the server accepts. `digests` is a count, and the others are bytes. */
 const limits = { consumer: 512, event: 512, attempt: 64, digests: 8, scheme: 256, value: 64 };
@@ -39,7 +38,6 @@ function completionWithinLimits(c: Completion): boolean {
     pairs.reduce((n, [k, v]) => n + utf8Length(k) + utf8Length(v), 0) <= completionLimits.metadataBytes
   );
 }
-
 
 function utf8Length(s: string): number {
   return utf8(s).length;

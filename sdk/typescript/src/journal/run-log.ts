@@ -7,12 +7,11 @@
  */
 
 import { WarifuError } from "../api/error.js";
+import { eventKey } from "../encoding/map-key.js";
 import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Completion, ReconcileItem } from "../gen/warifu/v1/claim_wire.js";
-import { eventKey } from "../encoding/map-key.js";
-import type { Journal } from "./journal.js";
-import { journalError } from "./journal.js";
-import { trimLevels, trimCompletion, encodeEntry, runAt, decodeEntry, withinLimits } from "./entry.js";
+import { decodeEntry, encodeEntry, runAt, trimCompletion, trimLevels, withinLimits } from "./entry.js";
+import { type Journal, journalError } from "./journal.js";
 import { abortable, withTimeout } from "./timeout.js";
 
 /** The overhead of one entry. */

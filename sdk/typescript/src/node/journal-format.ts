@@ -116,7 +116,9 @@ function parseHeader(b: Buffer): { nonce: Buffer; durable: number } {
 function frameAt(b: Buffer, at: number, nonce: Buffer): number | undefined {
   if (b.length - at < frameHeaderBytes || !b.subarray(at + checksumBytes, at + 16).equals(nonce)) return undefined;
   const end = at + frameHeaderBytes + b.readUInt32LE(at + 16);
-  if (end > b.length || !checksum(b.subarray(at + checksumBytes, end)).equals(b.subarray(at, at + checksumBytes))) return undefined;
+  if (end > b.length || !checksum(b.subarray(at + checksumBytes, end)).equals(b.subarray(at, at + checksumBytes))) {
+    return undefined;
+  }
   return end;
 }
 

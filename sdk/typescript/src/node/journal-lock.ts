@@ -14,8 +14,8 @@ import type { Server } from "node:net";
 import { connect, createServer } from "node:net";
 import { join, relative } from "node:path";
 import process from "node:process";
-import { sleep } from "../runtime/clock.js";
 import { journalError } from "../journal/journal.js";
+import { sleep } from "../runtime/clock.js";
 import { codeOf } from "./journal-disk.js";
 
 const suffix = ".lock";

@@ -1,14 +1,12 @@
 import { Buffer } from "node:buffer";
 import { join } from "node:path";
 import { WarifuError } from "../api/error.js";
-import type { Journal, JournalEntry, JournalOptions } from "../journal/journal.js";
-import { journalBytes, journalError } from "../journal/journal.js";
-import type { Disk, DiskFile } from "./journal-disk.js";
-import { codeOf, disk as osDisk, makeDirectory } from "./journal-disk.js";
-import type { Change, Extent } from "./journal-format.js";
-import { FormatError, frameOf, headerBytes, headerOf, newNonce, extentsOf, scan } from "./journal-format.js";
-import { lock } from "./journal-lock.js";
 import { messageOf } from "../encoding/text.js";
+import { type Journal, type JournalEntry, type JournalOptions, journalBytes, journalError } from "../journal/journal.js";
+import { type Disk, type DiskFile, codeOf, disk as osDisk, makeDirectory } from "./journal-disk.js";
+import type { Change, Extent } from "./journal-format.js";
+import { FormatError, extentsOf, frameOf, headerBytes, headerOf, newNonce, scan } from "./journal-format.js";
+import { lock } from "./journal-lock.js";
 
 const fileName = "runs.journal";
 /** A write takes no more changes once it exceeds this size. */

@@ -1,16 +1,15 @@
 /** Runs calls with retries, under the client's retry budget and circuit breaker. */
 
-import type { Breaker, RoundTrip } from "../transport/breaker.js";
-import type { RetryBudget } from "./retry-budget.js";
-import type { RPCOptions } from "../transport/rpc-caller.js";
-import { backoff, leaseClock, sleep, timerMaxMs } from "../runtime/clock.js";
 import type { Op } from "../api/error.js";
-import { Failure, notAppliedError, rpcError, type Try } from "../transport/errors.js";
 import type { Config } from "../api/options.js";
-import type { RPC } from "../transport/rpc.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
+import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
+import { backoff, leaseClock, sleep, timerMaxMs } from "../runtime/clock.js";
 import { sendTraced, spanOf, traced } from "../tracing/tracing.js";
+import type { Breaker, RoundTrip } from "../transport/breaker.js";
+import { type Try, Failure, notAppliedError, rpcError } from "../transport/errors.js";
+import type { RPCOptions } from "../transport/rpc-caller.js";
+import type { RPC } from "../transport/rpc.js";
+import type { RetryBudget } from "./retry-budget.js";
 
 /** The retry delay for claims that were already queued when the breaker opened. */
 const breakerRetryAfterMs = 1000;

@@ -1,17 +1,14 @@
 /** Sends claims with retries, and releases grants that never reach their callers. */
 
-import type { TimedResponse } from "../batch/batcher.js";
-import { Batcher } from "../batch/batcher.js";
-import { leaseClock } from "../runtime/clock.js";
-import type { CallRunner } from "./call-runner.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { Failure, itemError, type Try } from "../transport/errors.js";
+import { type TimedResponse, Batcher } from "../batch/batcher.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
-import type { Attempt, PreparedCompletion } from "../transport/request.js";
-import { claimRequest, sizeOfClaim } from "../transport/request.js";
+import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import { leaseClock } from "../runtime/clock.js";
+import { type Try, Failure, itemError } from "../transport/errors.js";
+import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
 import { readClaim } from "../transport/response.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { scopeOf } from "../runtime/call-scope.js";
+import type { CallRunner } from "./call-runner.js";
 
 /** The time limit for releasing an unused grant. */
 export const releaseTimeoutMs = 5000;
@@ -29,10 +26,7 @@ export class ClaimCalls {
   /** Releases a grant that had no effect, and logs a failure. */
   readonly releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>;
 
-  constructor(
-    runner: CallRunner,
-    releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>,
-  ) {
+  constructor(runner: CallRunner, releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>) {
     this.#runner = runner;
     this.releaseUnused = releaseUnused;
     this.#claims = new Batcher(runner, {
@@ -79,7 +73,13 @@ export class ClaimCalls {
    * Repeats a duplicate's claim unbatched, to get a body that did not fit in the batch response. Returns `partial` if
    * that fails. Returns a grant if the record has expired or was forgotten in the meantime.
    */
-  async fetchOmittedResult(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, partial: Claim): Promise<Claim> {
+  async fetchOmittedResult(
+    scope: Scope,
+    event: WarifuEvent,
+    attempt: Attempt,
+    record: PreparedCompletion | undefined,
+    partial: Claim,
+  ): Promise<Claim> {
     const closed: Attempt = { ...attempt, failClosed: true }; // a completed event must not run unprotected
     const full = await this.#claimUnbatched(scope, { event, attempt: closed, record });
     if (full instanceof Failure) this.withdrawIfUnknown(event, closed, record, full);
@@ -91,7 +91,9 @@ export class ClaimCalls {
 
   /** Withdraws a failed unbatched claim if the server may have granted it and the retry budget allows another send. */
   withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, f: Failure): void {
-    if (attempt.generatedId && record === undefined && !f.notApplied && this.#runner.budget.spend(f)) this.#withdraw(event, attempt);
+    if (attempt.generatedId && record === undefined && !f.notApplied && this.#runner.budget.spend(f)) {
+      this.#withdraw(event, attempt);
+    }
   }
 
   /**

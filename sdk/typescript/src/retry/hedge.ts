@@ -1,8 +1,8 @@
 import { onAbort } from "../runtime/abort.js";
-import type { RPCOptions } from "../transport/rpc-caller.js";
 import { sleep } from "../runtime/clock.js";
-import type { CallRunner } from "./call-runner.js";
 import { Failure } from "../transport/errors.js";
+import type { RPCOptions } from "../transport/rpc-caller.js";
+import type { CallRunner } from "./call-runner.js";
 
 /**
  * Sends a read, and sends it again if there is no response after `hedgingMs` and the retry budget allows it. The first

@@ -1,19 +1,18 @@
 /** Sends completions, extensions, releases and lookups with retries. */
 
-import { releaseTimeoutMs } from "./claim-calls.js";
-import { Batcher } from "../batch/batcher.js";
-import type { CallRunner } from "./call-runner.js";
 import type { Op } from "../api/error.js";
 import type { EventRecord, Grant, ProtectedGrant, Stored } from "../api/event.js";
-import { Failure, itemError, invalid, type Try } from "../transport/errors.js";
+import { Batcher } from "../batch/batcher.js";
+import { durationOf } from "../encoding/time.js";
 import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
-import { hedged } from "./hedge.js";
+import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import { type Try, Failure, invalid, itemError } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { checkMs, checkNames, checkText, encodeCompletion, estimateSize, isResultTooLarge } from "../transport/request.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
-import type { Scope } from "../runtime/call-scope.js";
-import { scopeOf } from "../runtime/call-scope.js";
-import { durationOf } from "../encoding/time.js";
+import type { CallRunner } from "./call-runner.js";
+import { releaseTimeoutMs } from "./claim-calls.js";
+import { hedged } from "./hedge.js";
 
 export interface CompleteResult {
   readonly stored: Stored;

@@ -3,8 +3,8 @@
  * tries are free, so an empty budget refills as soon as calls succeed.
  */
 
-import { leaseClock } from "../runtime/clock.js";
 import type { Op } from "../api/error.js";
+import { leaseClock } from "../runtime/clock.js";
 import { codeTimeout } from "../transport/errors.js";
 
 const idleTokens = 10;
@@ -45,10 +45,7 @@ class TokenBucket {
   readonly #scale: number;
   readonly #refillPerSecond: number;
 
-  constructor(
-    scale: number,
-    refillPerSecond: number,
-  ) {
+  constructor(scale: number, refillPerSecond: number) {
     this.#scale = scale;
     this.#refillPerSecond = refillPerSecond;
     this.#tokens = scale * idleTokens;
@@ -86,11 +83,7 @@ export class RetryBudget {
   readonly #random: () => number;
 
   /** A call is not retried, and spends no tokens, if the server requests a delay above `retryAfterMaxMs`. */
-  constructor(
-    retryAfterMaxMs: number,
-    clock: () => number = leaseClock,
-    random: () => number = Math.random,
-  ) {
+  constructor(retryAfterMaxMs: number, clock: () => number = leaseClock, random: () => number = Math.random) {
     this.#retryAfterMaxMs = retryAfterMaxMs;
     this.#clock = clock;
     this.#random = random;

@@ -1,10 +1,10 @@
 /** The cancellation signal and deadline of a call, like a Go context. */
 
-import { onAbort } from "./abort.js";
 import type { CallOptions } from "../api/call.js";
-import { deadline, leaseClock } from "./clock.js";
 import type { Op } from "../api/error.js";
 import { Failure } from "../transport/errors.js";
+import { onAbort } from "./abort.js";
+import { deadline, leaseClock } from "./clock.js";
 
 /** The creator of a scope must close it when the call ends. */
 export interface Scope {

@@ -102,12 +102,7 @@ export async function startDev(options: DevOptions = {}): Promise<DevServer> {
   };
 }
 
-async function start(
-  options: DevOptions,
-  dir: string,
-  listen: string,
-  log: (text: string) => void,
-): Promise<Running> {
+async function start(options: DevOptions, dir: string, listen: string, log: (text: string) => void): Promise<Running> {
   const binary = options.binary ?? process.env["WARIFU_BINARY"] ?? "warifu";
   const args = ["dev", "--listen", listen, "--data", join(dir, "data"), ...(options.args ?? [])];
   const child: Child = spawn(binary, args, { cwd: dir, env: environment(options.env), stdio: ["ignore", "pipe", "pipe"] });

@@ -3,8 +3,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { ItemErrorSchema } from "../gen/warifu/v1/error_pb.js";
-import { ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb.js";
+import { type ItemErrorSchema, ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb.js";
 
 /** The failure of one call or batch item. The service converts it before it responds. */
 export class ServerError extends Error {

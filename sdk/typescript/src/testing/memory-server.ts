@@ -3,25 +3,21 @@
 import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import type { Completion, EventRecord } from "../api/event.js";
-import { Failure } from "../transport/errors.js";
-import { ClaimService, LookupResponseSchema } from "../gen/warifu/v1/claim_pb.js";
-import { readLookup } from "../transport/response.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
-import type { ServerClock, TestClock } from "./clock.js";
-import { newClock } from "./clock.js";
-import { consumerLimit, isConsumer } from "./validate.js";
-import type { Fault, Running } from "./network-link.js";
-import { Link } from "./network-link.js";
-import type { ConsumerPolicy, ActivePolicy } from "./policy.js";
-import { policyOf } from "./policy.js";
+import { ClaimService, LookupResponseSchema } from "../gen/warifu/v1/claim_pb.js";
+import { Failure } from "../transport/errors.js";
+import { readLookup } from "../transport/response.js";
+import { type ServerClock, type TestClock, newClock } from "./clock.js";
+import { type Fault, type Running, Link } from "./network-link.js";
+import { type ActivePolicy, type ConsumerPolicy, policyOf } from "./policy.js";
 import { protocolVersion, recordReply } from "./response.js";
 import { inDoubt } from "./rules/claims.js";
-import type { Entry, Found, StoredResult, Micros } from "./rules/record.js";
-import { effectiveState, overdue } from "./rules/record.js";
 import { forgotten, resolvedDone, resolvedRetry } from "./rules/operator-actions.js";
+import { type Entry, type Found, type Micros, type StoredResult, effectiveState, overdue } from "./rules/record.js";
 import { serviceOf } from "./service.js";
 import { Store } from "./store.js";
+import { consumerLimit, isConsumer } from "./validate.js";
 
 /** Options for `createMemoryServer`. */
 export interface MemoryServerOptions {
@@ -172,7 +168,12 @@ export class MemoryServer extends Link {
     this.applyAction("forget", consumer, eventId, forgotten);
   }
 
-  private applyAction(action: string, consumer: string, eventId: string, change: (found: Found, now: Micros) => Entry | undefined): void {
+  private applyAction(
+    action: string,
+    consumer: string,
+    eventId: string,
+    change: (found: Found, now: Micros) => Entry | undefined,
+  ): void {
     this.readMonitored(consumer, eventId);
     this.store.change({ consumer, eventId }, (found, now) => {
       const entry = change(found, now);

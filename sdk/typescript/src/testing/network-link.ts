@@ -2,12 +2,11 @@
 
 import type { Transport } from "@connectrpc/connect";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Client } from "../client.js";
+import type { ClientOptions } from "../api/options.js";
+import { type Client, createClient } from "../client.js";
+import { sleep } from "../runtime/clock.js";
 import { connectCaller } from "../transport/connect.js";
 import { useConnect } from "../transport/rpc.js";
-import { createClient } from "../client.js";
-import { sleep } from "../runtime/clock.js";
-import type { ClientOptions } from "../api/options.js";
 
 /**
  * An operation that clients send. One request carries up to 500 concurrent claims, completions or extensions, and a

@@ -1,8 +1,7 @@
 /** The consumer policies of the in-memory server. */
 
 import type { OnUnavailable } from "../api/error.js";
-import type { History } from "./rules/event-age.js";
-import { skewOf } from "./rules/event-age.js";
+import { type History, skewOf } from "./rules/event-age.js";
 import type { Micros, Terms } from "./rules/record.js";
 
 /**

@@ -2,14 +2,13 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type * as schema from "../gen/warifu/v1/claim_pb.js";
+import type { ActivePolicy } from "./policy.js";
+import type { Answer } from "./rules/claims.js";
+import { type Found, type Micros, type StoredResult, effectiveState, expired } from "./rules/record.js";
+import type { Reply } from "./rules/transitions.js";
 import {
   Decision, OnLeaseLoss, OnTooOld, OnUnavailable, Outcome, ResultOmitted, State, Status, Takeover,
 } from "../gen/warifu/v1/claim_pb.js";
-import type { ActivePolicy } from "./policy.js";
-import type { Answer } from "./rules/claims.js";
-import type { Found, StoredResult, Micros } from "./rules/record.js";
-import { effectiveState, expired } from "./rules/record.js";
-import type { Reply } from "./rules/transitions.js";
 
 export const protocolVersion = 1;
 

@@ -4,24 +4,21 @@ import { toBinary } from "@bufbuild/protobuf";
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
 import type * as pb from "../gen/warifu/v1/claim_pb.js";
 import type { ClaimService } from "../gen/warifu/v1/claim_pb.js";
+import type { ServerClock } from "./clock.js";
+import { attemptEnded, canceled, invalid, keySeen, storeUnavailable, toServerError, unauthenticated } from "./errors.js";
+import type { ActivePolicy } from "./policy.js";
+import type { ClaimAnswer } from "./response.js";
+import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, recordReply } from "./response.js";
+import { type Answer, type ClaimInput, claim } from "./rules/claims.js";
+import { needsFinding, reconcile } from "./rules/reconcile.js";
+import { type Entry, type Micros, effectiveState, expired, live } from "./rules/record.js";
+import { type Reply, transition } from "./rules/transitions.js";
+import type { Store } from "./store.js";
+import { checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf } from "./validate.js";
 import {
   BatchClaimRequestSchema, BatchCompleteRequestSchema, ExtendRequestSchema, ReconcileRequestSchema,
   OnUnavailable, Settlement, State, Status,
 } from "../gen/warifu/v1/claim_pb.js";
-import type { ServerClock } from "./clock.js";
-import { parseClaim, checkBatch, checkConsumer, checkEvent, parseCompletion, leaseOf, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf } from "./validate.js";
-import type { ActivePolicy } from "./policy.js";
-import { attemptEnded, canceled, invalid, keySeen, toServerError, storeUnavailable, unauthenticated } from "./errors.js";
-import type { ClaimAnswer } from "./response.js";
-import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, recordReply } from "./response.js";
-import type { Answer, ClaimInput } from "./rules/claims.js";
-import { claim } from "./rules/claims.js";
-import type { Entry, Micros } from "./rules/record.js";
-import { effectiveState, expired, live } from "./rules/record.js";
-import { needsFinding, reconcile } from "./rules/reconcile.js";
-import type { Reply } from "./rules/transitions.js";
-import { transition } from "./rules/transitions.js";
-import type { Store } from "./store.js";
 
 export interface ServiceContext {
   readonly apiKey: string;

@@ -3,8 +3,7 @@
 import { onAbort } from "../runtime/abort.js";
 import type { ServerClock } from "./clock.js";
 import { storeUnavailable } from "./errors.js";
-import type { Found, Micros } from "./rules/record.js";
-import { sweepable } from "./rules/record.js";
+import { type Found, type Micros, sweepable } from "./rules/record.js";
 
 export interface Key {
   readonly consumer: string;

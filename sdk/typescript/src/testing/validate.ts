@@ -2,18 +2,16 @@
 
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Digest, Outcome } from "../api/event.js";
-import type * as pb from "../gen/warifu/v1/claim_pb.js";
-import { Evidence, Outcome as WireOutcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { durationText, hex, utf8 } from "../encoding/text.js";
-import type { ActivePolicy } from "./policy.js";
+import type * as pb from "../gen/warifu/v1/claim_pb.js";
+import { Evidence, Outcome as WireOutcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
 import { ServerError, invalid } from "./errors.js";
+import type { ActivePolicy } from "./policy.js";
 import type { ClaimInput } from "./rules/claims.js";
 import { insertBefore } from "./rules/event-age.js";
-import type { Found, StoredResult, Micros } from "./rules/record.js";
-import { live, never } from "./rules/record.js";
-import type { Run } from "./rules/reconcile.js";
-import { markUnprotected } from "./rules/reconcile.js";
+import { type Run, markUnprotected } from "./rules/reconcile.js";
+import { type Found, type Micros, type StoredResult, live, never } from "./rules/record.js";
 
 const second: Micros = 1_000_000;
 const day: Micros = 86_400 * second;

@@ -1,11 +1,11 @@
 /** The client's tracing hooks. The client depends on no tracing library, and creates no spans unless tracing is enabled. */
 
 import type { Handler } from "../api/call.js";
-import type { RPCOptions } from "../transport/rpc-caller.js";
 import type { Op } from "../api/error.js";
-import { Failure, type Try } from "../transport/errors.js";
-import type { Attempt } from "../transport/request.js";
 import type { Scope } from "../runtime/call-scope.js";
+import { type Try, Failure } from "../transport/errors.js";
+import type { Attempt } from "../transport/request.js";
+import type { RPCOptions } from "../transport/rpc-caller.js";
 import { traceIdOf } from "./traceparent.js";
 
 /** Creates a client's spans. `tracing` from `@warifu/client/otel` implements it. Its methods must not throw. */

@@ -83,10 +83,7 @@ export class Breaker {
   readonly #random: () => number;
 
   /** `random` draws from [0, 1) for the jitter of probes. */
-  constructor(
-    clock: () => number = leaseClock,
-    random: () => number = Math.random,
-  ) {
+  constructor(clock: () => number = leaseClock, random: () => number = Math.random) {
     this.#clock = clock;
     this.#random = random;
   }

@@ -1,8 +1,8 @@
 /** Adapts a Connect transport. This module is loaded only if the client has the `transport` option. */
 
 import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
-import { headersOf, type ConnectAdapter } from "./rpc-caller.js";
 import { ClaimService } from "../gen/warifu/v1/claim_pb.js";
+import { type ConnectAdapter, headersOf } from "./rpc-caller.js";
 
 /** Calls the transport directly. Connect's generic client also supports streams, and would enlarge the bundle. */
 export const connectCaller: ConnectAdapter =

@@ -3,17 +3,14 @@
  * `WarifuError`.
  */
 
-import type { ErrorKind, OnUnavailable, Op } from "../api/error.js";
-import { WarifuError } from "../api/error.js";
+import { type ErrorKind, type OnUnavailable, type Op, WarifuError } from "../api/error.js";
 import type { State } from "../api/event.js";
-import type { CodeName } from "./rpc-error.js";
-import { parseError, isCode } from "./rpc-error.js";
-import { Reason } from "../gen/warifu/v1/error_pb.js";
-import type { ErrorInfo, ItemError } from "../gen/warifu/v1/error_wire.js";
-import { readErrorInfo } from "../gen/warifu/v1/error_wire.js";
-import { msOf } from "../encoding/time.js";
-import { Reader } from "../encoding/protobuf.js";
 import { enumName } from "../encoding/enum.js";
+import { Reader } from "../encoding/protobuf.js";
+import { msOf } from "../encoding/time.js";
+import { Reason } from "../gen/warifu/v1/error_pb.js";
+import { type ErrorInfo, type ItemError, readErrorInfo } from "../gen/warifu/v1/error_wire.js";
+import { type CodeName, isCode, parseError } from "./rpc-error.js";
 
 export type Try<T> = T | Failure;
 

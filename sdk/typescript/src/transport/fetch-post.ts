@@ -1,7 +1,6 @@
 /** Sends requests with fetch. The runtime owns the connections. */
 
-import type { Pool } from "./http.js";
-import { BodyBuffer } from "./http.js";
+import { type Pool, BodyBuffer } from "./http.js";
 
 /**
  * How long to bypass the pool after a timeout: one default lease. A dead connection that outlasts this costs one more

@@ -3,10 +3,9 @@
  * more than twice as long. Other platforms use fetch.
  */
 
-import { deadline } from "../runtime/clock.js";
-import type { CodeName, Detail } from "./rpc-error.js";
-import { NetworkError, RPCError, isCode } from "./rpc-error.js";
 import { base64Decode } from "../encoding/text.js";
+import { deadline } from "../runtime/clock.js";
+import { type CodeName, type Detail, NetworkError, RPCError, isCode } from "./rpc-error.js";
 
 const contentType = "application/proto";
 /** The same limit as in the Go client. The server's responses are always smaller. */

@@ -6,8 +6,7 @@
 import type * as nodeHTTP from "node:http";
 import type * as nodeHTTPS from "node:https";
 import { onAbort } from "../runtime/abort.js";
-import type { Pool, HTTPResponse } from "./http.js";
-import { BodyBuffer } from "./http.js";
+import { type HTTPResponse, type Pool, BodyBuffer } from "./http.js";
 
 /**
  * The client closes an idle connection before a proxy or the server would, because their close could race with a
@@ -67,7 +66,7 @@ function send(request: nodeHTTP.ClientRequest, body: Uint8Array, signal: AbortSi
   });
 }
 
-function read(response: nodeHTTP.IncomingMessage, resolve: (reply: HTTPResponse) => void, reject: (error: unknown) => void): void {
+function read(response: nodeHTTP.IncomingMessage, resolve: (r: HTTPResponse) => void, reject: (error: unknown) => void): void {
   const parts = new BodyBuffer();
   const end = (body: Uint8Array | undefined): void => {
     resolve({ status: response.statusCode ?? 0, type: response.headers["content-type"] ?? null, body });

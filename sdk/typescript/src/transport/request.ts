@@ -3,11 +3,11 @@
 import type { ClaimOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
 import type { Completion, Omission, Stored, WarifuEvent } from "../api/event.js";
-import { Failure, invalid } from "./errors.js";
+import { isBytes, utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
+import { durationOf, timestampOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
-import { utf8LengthBound, isBytes, utf8, wellFormed } from "../encoding/text.js";
-import { timestampOf, durationOf } from "../encoding/time.js";
+import { Failure, invalid } from "./errors.js";
 
 /** The estimated overhead of a message, excluding its strings and bodies. */
 const itemBytes = 128;

@@ -3,15 +3,14 @@
  * protocol version and have all required fields. An unknown decision from a newer server is never treated as a grant.
  */
 
-import { leaseClock } from "../runtime/clock.js";
 import type { Op } from "../api/error.js";
 import type { Claim, EventRecord, ProtectedGrant, State, Stored, WarifuEvent } from "../api/event.js";
-import { Failure, notAppliedError, invalidResponse, type Try } from "./errors.js";
+import { enumName } from "../encoding/enum.js";
+import { type Span, msOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
-import type { Span } from "../encoding/time.js";
-import { msOf } from "../encoding/time.js";
-import { enumName } from "../encoding/enum.js";
+import { leaseClock } from "../runtime/clock.js";
+import { type Try, Failure, invalidResponse, notAppliedError } from "./errors.js";
 
 const protocolVersion = 1;
 

@@ -1,10 +1,11 @@
 /** Typed stubs for the claim service, over the built-in HTTP transport or a Connect transport. */
 
 import type { Transport } from "@connectrpc/connect";
-import { type Caller, headersOf, type Input, type Methods, type Output, type ConnectAdapter, type RPCOptions } from "./rpc-caller.js";
+import { Reader, Writer } from "../encoding/protobuf.js";
 import { methods, service } from "../gen/warifu/v1/claim_wire.js";
 import type { UnaryCall } from "./http.js";
-import { Reader, Writer } from "../encoding/protobuf.js";
+import type { Caller, ConnectAdapter, Input, Methods, Output, RPCOptions } from "./rpc-caller.js";
+import { headersOf } from "./rpc-caller.js";
 
 /** The service's methods. Each one sends the API key. */
 export type RPC = { readonly [M in keyof Methods]: (input: Input<M>, options: RPCOptions) => Promise<Output<M>> };
@@ -19,7 +20,8 @@ export function httpRPC(exchange: UnaryCall, apiKey: string): RPC {
     const body = w.finish();
     sizeHint = Math.max(64, Math.min(2 * body.length, 1 << 16));
     const reply = await exchange(`/${service}/${method.name}`, headersOf(apiKey, options), body, options);
-    return method.read(new Reader(reply, echoedStrings(input as BatchRequest)), reply.length) as Output<typeof name>; // and the output type
+    // `Caller` ties the output type to the method too. A request without items echoes nothing.
+    return method.read(new Reader(reply, echoedStrings(input as BatchRequest)), reply.length) as Output<typeof name>;
   });
 }
 

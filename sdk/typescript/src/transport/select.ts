@@ -1,11 +1,10 @@
 /** Selects a client's transport. */
 
-import { fetchPost } from "./fetch-post.js";
-import { nodePost } from "./node-post.js";
 import type { Config } from "../api/options.js";
-import type { RPC } from "./rpc.js";
-import { httpRPC, connectRPC } from "./rpc.js";
+import { fetchPost } from "./fetch-post.js";
 import { unaryCaller } from "./http.js";
+import { nodePost } from "./node-post.js";
+import { type RPC, connectRPC, httpRPC } from "./rpc.js";
 
 export interface SelectedTransport {
   readonly rpc: RPC;

@@ -5,7 +5,7 @@
 
 import type { Digest, Takeover } from "../../api/event.js";
 import { mergeDigests, mismatch } from "./digests.js";
-import type { Entry, Found, StoredResult, Micros, Terms } from "./record.js";
+import type { Entry, Found, Micros, StoredResult, Terms } from "./record.js";
 import { atCap, completed, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
 
 /** A validated claim. */
@@ -92,7 +92,8 @@ function decide(found: Found, input: ClaimInput, now: Micros): Step {
 function inProgress(found: Entry, input: ClaimInput, own: boolean, now: Micros): Step {
   if (live(found, now)) {
     if (!own) return { answer: { decision: "IN_PROGRESS", left: found.leaseUntil - now, expiresAt: found.expiresAt } };
-    return input.record === undefined ? { answer: granted(found, false, now) } : { write: completeIfRecording(found, input, now) };
+    if (input.record === undefined) return { answer: granted(found, false, now) };
+    return { write: completeIfRecording(found, input, now) };
   }
   if (found.terms.hold) return { answer: { decision: "IN_DOUBT" } };
   if (own) return { write: renewed(found, input, now) };

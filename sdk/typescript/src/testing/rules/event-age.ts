@@ -1,7 +1,6 @@
 /** Decides when an event is too old to be treated as new. */
 
-import type { Micros } from "./record.js";
-import { never } from "./record.js";
+import { type Micros, never } from "./record.js";
 
 /** The current retention, and the time and previous value of each increase. */
 export interface History {

@@ -3,7 +3,7 @@
  * does not allow the action. All are idempotent.
  */
 
-import type { Entry, Found, StoredResult, Micros } from "./record.js";
+import type { Entry, Found, Micros, StoredResult } from "./record.js";
 import { completed, effectiveState, extendExpiry, live, sameResult } from "./record.js";
 
 /** Completes an event that is in doubt. */

@@ -1,10 +1,8 @@
 /** The rules for reconciling unprotected runs. */
 
-import type { ClaimInput } from "./claims.js";
-import { claim } from "./claims.js";
+import { type ClaimInput, claim } from "./claims.js";
 import { mismatch } from "./digests.js";
-import type { Entry, Found, StoredResult, Micros } from "./record.js";
-import { expired } from "./record.js";
+import { type Entry, type Found, type Micros, type StoredResult, expired } from "./record.js";
 import { transition } from "./transitions.js";
 
 /** One unprotected run. `claim.record` is its result if the evidence is RAN. */

@@ -1,7 +1,7 @@
 /** The rules for completing, extending and releasing a grant. The attempt ID and fencing token must match the record. */
 
 import type { State } from "../../api/event.js";
-import type { Entry, Found, StoredResult, Micros } from "./record.js";
+import type { Entry, Found, Micros, StoredResult } from "./record.js";
 import { completed, effectiveState, extendExpiry, live, sameResult } from "./record.js";
 
 export type Transition = { readonly attemptId: string; readonly fence: bigint } & (
