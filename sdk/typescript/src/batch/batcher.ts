@@ -9,7 +9,7 @@ import { onAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { sendTraced, spanOf } from "../tracing/tracing.js";
-import { type Try, Failure, notAppliedError, rpcError } from "../transport/errors.js";
+import { type Try, Failure, notAppliedError, fromRPCError } from "../transport/errors.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
 
 /** The maximum number of queued calls for one operation. */
@@ -194,7 +194,7 @@ export class Batcher<I, R extends object, O> {
       span?.end({ failed: false, value: undefined });
       return replies.map((reply) => (reply instanceof Failure ? reply : { reply, sentAtMs }));
     } catch (error) {
-      const failure = rpcError(op, error);
+      const failure = fromRPCError(op, error);
       span?.end({ failed: true, error: failure.error() });
       return batch.map(() => failure.copy());
     }

@@ -7,7 +7,7 @@ import type { ReconcileItem, ReconcileResult } from "../gen/warifu/v1/claim_wire
 import { runAt, withoutResult } from "../journal/entry.js";
 import type { Run } from "../journal/run-log.js";
 import type { CallRunner } from "../retry/call-runner.js";
-import { type Try, Failure, invalidResponse, itemError, rpcError } from "../transport/errors.js";
+import { type Try, Failure, invalidResponse, fromItemError, fromRPCError } from "../transport/errors.js";
 import { checkVersion, stateOf } from "../transport/response.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";
 
@@ -137,7 +137,7 @@ export class ReconcilePass {
       failure = checkVersion("reconcile", reply.protocolVersion);
       if (results.length !== items.length) failure ??= invalidResponse("reconcile", "wrong number of results");
     } catch (e) {
-      failure = rpcError("reconcile", e);
+      failure = fromRPCError("reconcile", e);
     }
     this.#runner.endRoundTrip(roundTrip, failure, signal.aborted);
     return failure ?? results;
@@ -149,7 +149,7 @@ export class ReconcilePass {
     const run = { consumer, eventId, attemptId, ran: item.evidence === Evidence.RAN, at: new Date(runAt(item)) };
     const result = response?.result;
     if (result?.case === "error") {
-      const f = itemError("reconcile", result);
+      const f = fromItemError("reconcile", result);
       if (!isPermanent(f)) {
         this.#lastFailure = f;
         return false;
@@ -204,7 +204,7 @@ function limitBytes(runs: readonly Run[]): readonly Run[] {
 function withoutRejectedResult(item: ReconcileItem, response: ReconcileResult | undefined): ReconcileItem | undefined {
   const { completion } = item;
   if (response?.result.case !== "error" || completion === undefined) return undefined;
-  const f = itemError("reconcile", response.result);
+  const f = fromItemError("reconcile", response.result);
   if (completion.resultOmitted === ResultOmitted.UNPROTECTED || !isPermanent(f) || !fieldOf(f).startsWith("completion")) {
     return undefined;
   }

@@ -11,7 +11,7 @@ import type { GetPolicyResponse } from "../gen/warifu/v1/claim_wire.js";
 import type { CallRunner } from "../retry/call-runner.js";
 import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
-import { type Try, Failure, invalidResponse, rpcError } from "../transport/errors.js";
+import { type Try, Failure, invalidResponse, fromRPCError } from "../transport/errors.js";
 import { checkVersion } from "../transport/response.js";
 
 /** How many consumers' policies are kept and refreshed. */
@@ -133,7 +133,7 @@ export class PolicyCache {
       const options = { timeoutMs: this.#runner.config.tryTimeoutMs, ...(signal !== undefined && { signal }) };
       result = readPolicy(consumer, await this.#runner.rpc.getPolicy({ consumer }, options));
     } catch (error) {
-      result = rpcError("policy", error);
+      result = fromRPCError("policy", error);
     }
     if (result instanceof Failure) {
       result.notApplied = true; // a read changes nothing

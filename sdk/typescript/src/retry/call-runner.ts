@@ -6,7 +6,7 @@ import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-sco
 import { backoff, leaseClock, sleep, timerMaxMs } from "../runtime/clock.js";
 import { sendTraced, spanOf, traced } from "../tracing/tracing.js";
 import type { Breaker, RoundTrip } from "../transport/breaker.js";
-import { type Try, Failure, notAppliedError, rpcError } from "../transport/errors.js";
+import { type Try, Failure, notAppliedError, fromRPCError } from "../transport/errors.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
 import type { RPC } from "../transport/rpc.js";
 import type { RetryBudget } from "./retry-budget.js";
@@ -136,7 +136,7 @@ export class CallRunner {
         const options = scope.signal === undefined ? { timeoutMs } : { timeoutMs, signal: scope.signal };
         value = await sendTraced(spanOf(scope), options, call);
       } catch (error) {
-        return this.#unbatchedFailed(scope, op, roundTrip, rpcError(op, error), last);
+        return this.#unbatchedFailed(scope, op, roundTrip, fromRPCError(op, error), last);
       }
       // A lookup does not prove that the store is up, because a server may answer it from memory.
       if (op === "lookup") roundTrip.canceled();

@@ -5,7 +5,7 @@ import { type TimedResponse, Batcher } from "../batch/batcher.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
-import { type Try, Failure, itemError } from "../transport/errors.js";
+import { type Try, Failure, fromItemError } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
 import { readClaim } from "../transport/response.js";
 import type { CallRunner } from "./call-runner.js";
@@ -34,7 +34,7 @@ export class ClaimCalls {
       send: async (items, options) => {
         const request = { items: items.map((i) => claimRequest(i.event, i.attempt, i.record, runner.config.worker)) };
         const { results } = await runner.rpc.batchClaim(request, options);
-        return results.map(({ result: r }) => (r.case === "claim" ? r.value : itemError("claim", r)));
+        return results.map(({ result: r }) => (r.case === "claim" ? r.value : fromItemError("claim", r)));
       },
       read,
       orphan: (item, result) => {

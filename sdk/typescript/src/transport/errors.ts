@@ -87,7 +87,7 @@ export function invalidResponse(op: Op, detail: string): Failure {
 }
 
 /** Converts the error of a whole request. */
-export function rpcError(op: Op, error: unknown): Failure {
+export function fromRPCError(op: Op, error: unknown): Failure {
   const parsed = parseError(error);
   const f = new Failure(op, "REPLY");
   f.code = parsed.code;
@@ -109,7 +109,7 @@ export function rpcError(op: Op, error: unknown): Failure {
 }
 
 /** Converts a batch item that has an error or no result. */
-export function itemError(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
+export function fromItemError(op: Op, result: { readonly case?: string | undefined; readonly value?: unknown }): Failure {
   return isItemError(result) ? itemFailure(op, result.value) : invalidResponse(op, "an item has no result");
 }
 
