@@ -313,8 +313,8 @@ describe("resends", () => {
   });
 
   test("a caller that leaves while it backs off is told so, and what is known", async () => {
-    const scene = new Scene({ retry: { delayMinMs: 2000 } });
     vi.spyOn(Math, "random").mockReturnValue(0.9);
+    const scene = new Scene({ retry: { delayMinMs: 2000 } });
     scene.before = () => { throw unavailable(false); };
     const caller = new AbortController();
     const left = thrown(scene.client.claim(event("e"), { signal: caller.signal }));
