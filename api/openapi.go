@@ -1,9 +1,9 @@
-// Package api carries the description of the API.
+// Package api embeds the OpenAPI document.
 package api
 
 import _ "embed"
 
-// OpenAPI describes every call as OpenAPI 3.1: what `make gen` makes of warifu/v1.
+// OpenAPI is the OpenAPI 3.1 document, which `make gen` generates from warifu/v1.
 //
 //go:embed openapi.json
 var OpenAPI []byte

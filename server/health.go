@@ -128,8 +128,8 @@ func (s *Server) writeChecks(w http.ResponseWriter, r *http.Request, ok bool, ch
 	writeHealth(w, ok, text.String())
 }
 
-// clockLine reports a suspect clock to `warifu doctor`. The server stays ready:
-// clients that could not reach it would fail open, and operators could not repair it.
+// clockLine reports a jump of the store's clock to `warifu doctor`. A jump does not fail readiness,
+// because clients would then fail open and operators could not reach the server to repair it.
 func (s *Server) clockLine() string {
 	if s.storeTime == nil {
 		return ""

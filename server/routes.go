@@ -80,7 +80,7 @@ func (s *Server) register(cfg *Config) error {
 		maps.Copy(table, reportingMethods())
 	}
 	for _, method := range table {
-		s.stats.Metrics.UnknownFields(method.Name) // export zero, so that the first increase shows
+		s.stats.Metrics.UnknownFields(method.Name) // export the counter at zero, so that its first increase is visible
 	}
 	chain, err := s.outerInterceptors(cfg, table)
 	if err != nil {

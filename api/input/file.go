@@ -56,9 +56,8 @@ func Text(data []byte) []byte {
 	return text
 }
 
-// Secret is Text without surrounding white space. A key may also be random bytes that
-// happen to start like UTF-16. Those decode to characters that no typed secret has,
-// and stay as they are.
+// Secret is like Text, but also trims white space. A binary key can start like UTF-16 by chance.
+// Secret skips the conversion if it yields characters that are unlikely in a typed secret.
 func Secret(data []byte) string {
 	text := string(Text(data))
 	if !bytes.HasPrefix(data, []byte("\ufeff")) && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x800 }) {

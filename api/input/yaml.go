@@ -67,10 +67,11 @@ func syntaxError(text []byte, err error) error {
 	return parser
 }
 
-// strayNoBreak reports a no-break space that the parser took for part of a value.
+// strayNoBreak reports whether the parser read a no-break space as part of n's value. If isText is
+// true, only leading and trailing ones count.
 func strayNoBreak(n *yaml.Node, isText bool) bool {
 	if n.Kind == yaml.MappingNode && len(n.Content) > 0 {
-		return strayNoBreak(n.Content[0], false) // after the hyphen of a list item
+		return strayNoBreak(n.Content[0], false) // a no-break space after a list hyphen becomes part of a key
 	}
 	if n.Kind != yaml.ScalarNode || n.Style != 0 {
 		return false

@@ -26,14 +26,14 @@ const (
 	Path = "/warifu.v1.Stream"
 	// Protocol is the value of the Upgrade header.
 	Protocol = "warifu-stream/1"
-	// Connection is the value of the upgrade request's Connection header. An HTTP
-	// proxy replaces that header, so the server can tell and refuses the upgrade.
-	// The proxy then keeps routing, logging and balancing every call.
+	// Connection is the value of the upgrade request's Connection header. An HTTP proxy replaces
+	// it, and the server then rejects the upgrade, so the proxy keeps routing, logging and
+	// balancing every call.
 	Connection = "Upgrade, Warifu-Direct"
 )
 
-// Carries reports whether a procedure may be called on a stream. Calls that can
-// wait for long stay on HTTP, where the server notices that the client has gone.
+// Carries reports whether a procedure may be called on a stream. Long polls stay on HTTP, where the
+// server can detect a client disconnect.
 func Carries(procedure string) bool {
 	switch procedure {
 	case warifuv1connect.ClaimServiceBatchClaimProcedure,

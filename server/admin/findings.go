@@ -92,7 +92,7 @@ func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	return &warifuv1.UpdateFindingResponse{Finding: findingMessage(now)}, nil
 }
 
-// findingPagesMax limits the pages that readFinding searches.
+// findingPagesMax limits the pages of one registry search.
 const findingPagesMax = 200
 
 // readFinding searches the caller's scope for the finding with a hex-encoded ID.

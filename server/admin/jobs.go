@@ -31,7 +31,7 @@ type jobKind struct {
 }
 
 // Run executes tenant purges and retention jobs until ctx is done. Any number of servers may call
-// it. A lease gives each kind of job to one server at a time.
+// it. A lease gives each kind of job to one server at a time, but an overlap is harmless.
 func (a *Admin) Run(ctx context.Context) error {
 	all := []jobKind{
 		{purgeKind, purgePollInterval, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {

@@ -70,7 +70,8 @@ func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 }
 
 // AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
-// The mark keeps its time, unless a lagging clock set it. Accepting twice has no effect.
+// If the store's clock was behind when the restore was marked, the mark's time advances to the
+// present. Accepting twice has no effect.
 func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err

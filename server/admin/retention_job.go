@@ -95,7 +95,7 @@ func publicErrorText(err error) string {
 	return "the store failed"
 }
 
-// run processes records until the job finishes or the turn is over.
+// run processes records until the job finishes or retainTurn has passed.
 func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 	target := apply.Target{Tenant: r.job.Tenant, Consumer: r.params.Consumer, Window: r.params.Window, Retention: r.params.Retention}
 	for {

@@ -97,7 +97,7 @@ func (a *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, re
 	return afterCommit(a.status(ctx))
 }
 
-// RunSweep sweeps now.
+// RunSweep deletes expired records immediately, within the requested time limit.
 func (a *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest) (*warifuv1.RunSweepResponse, error) {
 	if _, err := a.sweepCaller(ctx); err != nil {
 		return nil, err

@@ -117,8 +117,8 @@ func (b *batch[Q, A]) hash(k *claim.Key) uint64 {
 	return h + uint64(k.Tenant)*0x9e3779b97f4a7c15
 }
 
-// storeRequests returns the request of each head. It avoids the copy if they are exactly one call's
-// slice.
+// storeRequests returns one request per key. If the batch is a single call without repeated keys,
+// it returns that call's slice instead of a copy.
 func (b *batch[Q, A]) storeRequests() []Q {
 	if c := b.calls[0]; len(b.calls) == 1 && len(b.heads) == len(c.reqs) {
 		return c.reqs

@@ -64,9 +64,9 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 	return ans
 }
 
-// orLastSeen replaces the failure of a waiter's repeated claim with IN_PROGRESS
-// while the lease that it last saw is live. Otherwise the failure stays, marked
-// so that it does not fail open.
+// orLastSeen handles the failure of a waiter's repeated claim. It returns IN_PROGRESS if the lease
+// that the waiter last saw is still live. Otherwise it wraps the error in storage.KeySeen, so that
+// the claim does not fail open.
 func (ws *waitTable) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
 	// ErrKeySeen means that the failed claim read the record, so the cached lease is outdated.
 	if ans.Err == nil || errors.Is(ans.Err, ErrNotSent) || errors.Is(ans.Err, storage.ErrKeySeen) {
@@ -124,7 +124,8 @@ type waiter struct {
 	expiresAt claim.Time
 }
 
-// recordLease caches the lease in a. Decisions other than IN_PROGRESS leave no lease time.
+// recordLease caches the competing attempt's lease from a decision. For any decision other than
+// IN_PROGRESS, the lease counts as already expired.
 func (w *waiter) recordLease(a *claim.Answer) {
 	w.leaseEnd, w.expiresAt = monotonic().Add(a.RetryAfter), a.ExpiresAt
 }
@@ -156,8 +157,8 @@ func (ws *waitTable) join(req *claim.Request) *waiter {
 	return w
 }
 
-// leave removes a waiter. It wakes the polling goroutine if that must exit or choose another
-// waiter.
+// leave removes a waiter. If it was the last one or had the turn, leave wakes the polling
+// goroutine.
 func (ws *waitTable) leave(w *waiter) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -68,8 +68,8 @@ func responded(found []storage.Found, err error) bool {
 	return len(found) == 0
 }
 
-// isOutage reports whether an error means that the store did not respond. The
-// first group may also match ErrUnknown or ErrUnavailable.
+// isOutage reports whether an error means that the store did not respond. The order of the cases
+// matters, because an error such as ErrBusy may also match ErrUnknown or ErrUnavailable.
 func isOutage(err error) bool {
 	is := func(sentinels ...error) bool {
 		return slices.ContainsFunc(sentinels, func(s error) bool { return errors.Is(err, s) })

@@ -19,7 +19,7 @@ const (
 // sessionCache holds recently used sessions and counts sign-ins. The zero value is ready to use.
 type sessionCache struct {
 	sync.Mutex
-	entries map[string]*cachedSession // by note name
+	entries map[string]*cachedSession // keyed by token.name
 	minute  int64                     // the Unix minute that signIns covers
 	signIns map[string]int            // by key and person
 }

@@ -41,8 +41,9 @@ var (
 	errTooManySignIns = errors.New("too many sessions in a minute")
 )
 
-// sessions stores each session as one registry note, whose name survives token rotation. Every
-// update requires the note to exist, so an ended session cannot be revived.
+// sessions stores each session as a note, which is an expiring registry entry. The note's name
+// survives token rotation. Every update requires the note to exist, so an ended session cannot be
+// revived.
 type sessions struct {
 	notes          Notes
 	secrets        secrets

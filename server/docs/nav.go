@@ -56,7 +56,7 @@ func (b pageSet) buildNavigation() (*navigation, error) {
 	return c, errors.Join(errs...)
 }
 
-// entries returns the pages that part of a README.md links to, except those already placed.
+// entries returns the unplaced pages that are linked within one Markdown node of a README.md.
 func (b pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
 	dir := path.Dir(from.file)
 	_ = ast.Walk(part, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // the walker never fails

@@ -22,8 +22,8 @@ const (
 	// delayedMax limits the delayed calls, and further ones are rejected immediately. It is under
 	// half the streams of an HTTP/2 connection, which tenants behind a proxy may share.
 	delayedMax = 100
-	// delayedPerTenantMax keeps one tenant from taking every delay slot. Another tenant could
-	// otherwise observe that, and would escape its own delay.
+	// delayedPerTenantMax keeps one tenant from taking every delay slot. Other tenants would then
+	// be rejected without a delay, which would also reveal that tenant's load to them.
 	delayedPerTenantMax = delayedMax / 2
 )
 

@@ -21,8 +21,8 @@ func isUnaryConnect(r *http.Request) bool {
 		!strings.HasPrefix(kind, "application/grpc") && !strings.HasPrefix(kind, "application/connect+")
 }
 
-// writeConnectError writes a quota error in Connect's format. It omits the optional "debug" fields,
-// which account for most of the cost of encoding and decoding the error.
+// writeConnectError writes a quota error in Connect's format. It omits the "debug" fields, which
+// clients must not rely on and which account for most of the cost of encoding and decoding.
 func writeConnectError(w http.ResponseWriter, f *fault.Fault, requestID string) {
 	b := make([]byte, 0, 512)
 	b = append(b, `{"code":"`...)

@@ -24,7 +24,7 @@ func Trace(methods Methods, provider trace.TracerProvider) (spans, annotate conn
 	spans, err = otelconnect.NewServerInterceptor(
 		otelconnect.WithTracerProvider(provider),
 		otelconnect.WithPropagator(propagation.TraceContext{}),
-		// Continue the SDK's trace. Clients are authenticated, so their context is trusted.
+		// Make the span a child of the client's span, because traces start in the SDK.
 		otelconnect.WithTrustRemote(),
 		otelconnect.WithoutMetrics(),
 		otelconnect.WithFilter(func(_ context.Context, spec connect.Spec) bool { return methods[spec.Procedure] != nil }),

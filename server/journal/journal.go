@@ -106,8 +106,8 @@ type Journal struct {
 	log *filelog.Log
 }
 
-// New locks the directory, verifies every file and truncates an incomplete last write. It returns
-// ErrLocked, ErrDamaged, a configuration error or a file system error.
+// New locks the directory, verifies every file, truncates an incomplete last write and syncs the
+// rest. It returns ErrLocked, ErrDamaged, a configuration error or a file system error.
 func New(cfg Config) (*Journal, error) {
 	log, err := cfg.logConfig()
 	if err != nil {

@@ -97,7 +97,8 @@ func (j *Journal) End() error {
 }
 
 // Remove deletes entries up to and including upTo. It unlinks only whole files, so some of those
-// entries can remain and be read again. If upTo is the last entry, all entries are deleted.
+// entries can remain and be read again. If upTo is the last entry, all entries are deleted. The
+// data is not overwritten on disk.
 //
 // Remove returns ErrInvalid if upTo has not been written, ErrBroken, or a file system error. It
 // returns ErrFull if it deleted the older files but cannot start a new one. It is safe to retry.

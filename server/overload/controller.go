@@ -131,7 +131,8 @@ func (c *Controller) Close(now time.Duration, shed int) {
 	c.samples.clear()
 }
 
-// halfUsed reports whether at least half the slots were in use. An untested limit must not grow.
+// halfUsed reports whether at least half the slots were in use. The limit grows only then, because
+// latency under light load is no evidence of spare capacity.
 func (c *Controller) halfUsed() bool { return float64(2*c.peak) >= c.limit }
 
 // updateBaselines processes the window's samples. It returns the median ratio of latency to

@@ -22,8 +22,8 @@ const (
 	Dropped
 )
 
-// Ticket tracks one call's permit and slot. Pass a zero Ticket to Limiter.Enter. It is not safe for
-// concurrent use. Redundant method calls do nothing.
+// Ticket tracks one call's permit and slot, which the package comment defines. Pass a zero Ticket
+// to Limiter.Enter. It is not safe for concurrent use. Redundant method calls do nothing.
 type Ticket struct {
 	limiter   *Limiter
 	start     time.Duration // when the slot was acquired, or untimed

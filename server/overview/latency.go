@@ -44,8 +44,8 @@ func (h *histogram) add(o *dto.Histogram) {
 	h.count += o.GetSampleCount()
 }
 
-// quantile estimates quantile q of the calls made after the snapshot before, or returns 0 if there
-// were none. It interpolates linearly within a bucket, and is capped at the last bound.
+// quantile estimates quantile q of the calls between an earlier snapshot and h, or returns 0 if
+// there were none. It interpolates linearly within a bucket, and is capped at the last bound.
 func (h *histogram) quantile(before *histogram, q float64) float64 {
 	at := func(x *histogram, i int) uint64 {
 		if i < len(x.cumulative) {

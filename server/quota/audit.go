@@ -27,16 +27,16 @@ const (
 	// turnMax is how long one tenant is audited before the progress is saved and
 	// another tenant gets a turn.
 	turnMax = 30 * time.Second
-	// commitDelay lets claims from just before the cutoff commit.
+	// commitDelay postpones counting until claims made just before audit.Cutoff have committed.
 	commitDelay = 200 * time.Millisecond
-	// auditConsumersMax limits the consumers that a turn counts separately.
+	// auditConsumersMax limits the consumers that an audit counts separately in memory.
 	auditConsumersMax = 10 * ConsumersMax
 	// Servers of earlier releases recount every IntervalDefault. After legacyQuiet without a
 	// recount, they are assumed to have stopped.
 	legacyQuiet = 3 * IntervalDefault
 )
 
-// priority says how soon a tenant is audited.
+// priority is the urgency of a tenant's next audit.
 type priority uint8
 
 const (
@@ -54,8 +54,8 @@ func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
 	return l.Recount
 }
 
-// auditor recounts records, one tenant at a time. Its lease only avoids duplicate work, because a
-// ledger accepts each range of records once.
+// auditor corrects each tenant's ledger, its stored usage counters, by recounting the records. Its
+// lease only avoids duplicate work, because a ledger accepts each range of records once.
 type auditor struct {
 	*Census
 	lease   leasejob.Lease
@@ -123,10 +123,10 @@ func (a *auditor) due() []claim.TenantID {
 	return due
 }
 
-// pass gives tenants their turns for about turnMax. It returns false if another server
-// has the lease, or the store seems to be down.
+// pass audits the due tenants in order, for about turnMax in total. It returns false if another
+// server has the lease, or the store seems to be down.
 func (a *auditor) pass(ctx context.Context, due []claim.TenantID) bool {
-	const failuresMax = 3 // in a row
+	const failuresMax = 3 // consecutive failures
 	q := a.cfg.Quotas
 	from, began, failures := a.now(), q.monotonic(), 0
 	for _, tenant := range due {
@@ -176,8 +176,8 @@ func (a *auditor) release(ctx context.Context) {
 	}
 }
 
-// auditTenant begins or continues a tenant's audit, and saves what it counted even after an
-// error. A new audit's cutoff is after from.
+// auditTenant starts or continues a tenant's audit, and saves its progress even after an error.
+// from is a lower bound on the cutoff of a new audit.
 func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from claim.Time) error {
 	var r *row
 	err := retryConflicts(func() (err error) {
@@ -240,7 +240,7 @@ func (a *auditor) count(ctx context.Context, r *row) (counted histogram, cursor 
 	}
 }
 
-// save applies a turn's result, unless the audit has moved on since the turn began.
+// save stores an audit's progress, unless another server has advanced or restarted the audit.
 func (a *auditor) save(ctx context.Context, began *row, apply func(*ledger)) error {
 	return retryConflicts(func() error {
 		r, err := a.read(ctx, began.job.Tenant)

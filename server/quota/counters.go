@@ -11,11 +11,11 @@ import (
 
 const (
 	changesMax    = 2048 // pending changes per tenant that trigger compaction
-	changesSearch = 64   // recent changes that note searches for one to extend
-	expiryShift   = 24   // a change spans at most 17 s of expiries
+	changesSearch = 64   // number of recent changes that counters.note tries to merge into
+	expiryShift   = 24   // merged changes expire within the same 2^24 µs (17 s)
 )
 
-// change is the usage that one consumer added during one time slot.
+// change is the usage that one consumer added during one second.
 type change struct {
 	consumer string
 	at       time.Duration // on the monotonic clock
@@ -29,21 +29,21 @@ type batch struct {
 	receipt receipt // zero until the batch is sealed
 }
 
-// counters are a tenant's keys and bytes: its ledger as last read, and the changes
-// that this server has not merged yet.
+// counters tracks a tenant's key and byte usage. It holds the ledger (the stored counters) as last
+// read, and this server's changes that are not merged into it yet.
 type counters struct {
 	stored     ledger
 	counts     histogram     // cached result of stored.best
-	read       time.Duration // when stored was current
+	read       time.Duration // monotonic time at which the ledger was read
 	sending    batch         // frozen by seal, and resent until the ledger lists its receipt
 	pending    batch
-	upperBound Counts // an upper bound of total, which ignores expiries since the last read
+	upperBound Counts // at least the result of total, because it ignores expiries since the last read
 
-	wanted bool          // a quota or a report needs other servers' changes
+	wanted bool          // a quota check or report has used the counts, so syncLoop should reload them
 	synced time.Duration // when syncLoop last processed the tenant
 }
 
-// note adds records that expire at expiry. It rarely allocates.
+// note adds the usage n of records with the given expiry. It rarely allocates.
 func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, expiry claim.Time, n Counts) {
 	if expiry == 0 {
 		expiry = claim.Never
@@ -99,7 +99,8 @@ func (c *counters) dirty() bool {
 	return c.sending.receipt != receipt{} || len(c.pending.changes) > 0 || c.pending.recount
 }
 
-// seal returns the batch to merge: the unconfirmed one, or else the pending changes.
+// seal freezes and returns the next batch to merge. It returns the same batch until the ledger
+// confirms it.
 func (c *counters) seal(writer uint32) (b batch, ok bool) {
 	if c.sending.receipt == (receipt{}) && c.dirty() {
 		c.sending, c.pending = c.pending, batch{}
@@ -108,8 +109,8 @@ func (c *counters) seal(writer uint32) (b batch, ok bool) {
 	return c.sending, c.dirty()
 }
 
-// adopt caches a ledger that was current at time read, unless a newer one is cached. The caller
-// must not change the ledger afterwards.
+// adopt caches a ledger with the time at which it was read, unless a newer one is cached. The
+// caller must not change the ledger afterwards.
 func (c *counters) adopt(l *ledger, read time.Duration, epoch claim.Time) {
 	if read < c.read {
 		return

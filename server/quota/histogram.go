@@ -15,7 +15,7 @@ const others = ""
 const (
 	binsMax         = 256 // per histogram
 	consumerBinsMax = 64
-	consumerBinsMin = 3 // one on each side of a grid boundary, and one for claim.Never
+	consumerBinsMin = 3 // coarsen may need two bins for finite expiries, and one for claim.Never
 )
 
 // bin counts the records that expire between from and until.

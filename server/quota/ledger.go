@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// ledgerState is a job state that no routine query asks for, so that purges, sweeps
-	// and restore marks do not load a ledger for every tenant.
+	// ledgerState is the job state of ledger rows. Purges, sweeps and restore marks do not query
+	// this state, so they do not load every tenant's ledger.
 	ledgerState    = registry.JobCancelled
 	ledgerBytesMax = registry.DocumentMax - 1<<10 // leaves room for the job's own fields
 	receiptsMax    = 64
-	// slot is the precision with which changes are dated, and so of an audit's cutoff.
+	// slot is the precision of the timestamps of changes and of audit cutoffs.
 	slot = claim.Time(time.Second / time.Microsecond)
 	// clockStepMax is how far ahead of the clock a ledger may be before it is reset.
 	clockStepMax = time.Minute
@@ -31,7 +31,7 @@ type ledger struct {
 	Counts histogram `json:"counts,omitempty"`
 	// Latest is the time of the newest change that was merged.
 	Latest claim.Time `json:"latest_us,omitempty"`
-	// Receipts name the last merge of each recent writer, which makes a resend harmless.
+	// Receipts identify each recent writer's last merged batch, which makes a resend idempotent.
 	Receipts []receipt `json:"receipts,omitempty"`
 
 	// Audited is the cutoff of the last finished audit; 0 if there was none.
@@ -117,7 +117,7 @@ func (l *ledger) beginAudit(from, now claim.Time) {
 	l.Audit = &audit{Cutoff: (max(from, l.Latest)/slot + 1) * slot, Saved: now, Counts: histogram{}}
 }
 
-// advanceAudit adds what was counted up to cursor. A nil cursor finishes the audit.
+// advanceAudit adds the records counted up to cursor. A nil cursor finishes the audit.
 func (l *ledger) advanceAudit(counted histogram, cursor []byte, now claim.Time) {
 	for name, bins := range counted {
 		l.Audit.Counts[name] = append(l.Audit.Counts[name], bins...)

@@ -18,13 +18,14 @@ const (
 	conflictsMax   = 5   // attempts at a conflicting write
 )
 
-// row is a tenant's ledger as it was read, for the caller to change and write.
+// row is a mutable copy of a tenant's ledger (its stored usage counters) and the job that holds it.
 type row struct {
 	job registry.Job
 	ledger
 }
 
-// syncLoop merges this server's changes into the ledgers and reads those of others.
+// syncLoop periodically merges this server's usage changes into the ledgers, and loads those of
+// other servers.
 func (c *Census) syncLoop(ctx context.Context) {
 	q := c.cfg.Quotas
 	checked, loaded := q.monotonic(), q.monotonic()
@@ -51,7 +52,7 @@ func (c *Census) syncLoop(ctx context.Context) {
 
 // flushAll merges all changes of all tenants.
 func (c *Census) flushAll(ctx context.Context) error {
-	for range 2 { // an unconfirmed batch, then the pending one
+	for range 2 { // the first pass resends an unconfirmed batch, and the second sends the pending changes
 		dirty := mostUrgent(c.cfg.Quotas, math.MaxInt, func(e *entry) (float64, bool) {
 			return float64(len(e.mu.counters.pending.changes)), e.mu.counters.dirty()
 		})
@@ -160,7 +161,7 @@ func (c *Census) write(ctx context.Context, rows ...*row) (err error) {
 	return nil
 }
 
-// adopt caches a private copy of a ledger that was current at time read.
+// adopt caches a private copy of a ledger with the time at which it was read.
 func (c *Census) adopt(job *registry.Job, read time.Duration) {
 	q := c.cfg.Quotas
 	l, e := decodeLedger(job.Params, c.now()), q.entry(job.Tenant)
@@ -214,11 +215,11 @@ func (c *Census) remove(ctx context.Context, reason string, rows ...registry.Wri
 	}
 }
 
-// obsoleteAfter is when an unused row is deleted: the ledger of a tenant that this
-// server does not know, or a report that servers of earlier releases no longer update.
+// obsoleteAfter is the age at which an unused row is deleted. Such a row is an unknown tenant's
+// ledger, or a report written by an earlier release.
 const obsoleteAfter = 24 * time.Hour
 
-// jobs calls each with the usage rows in one state.
+// jobs visits every usage row that is in the given job state.
 func (c *Census) jobs(ctx context.Context, scope registry.Scope, state registry.JobState, each func(*registry.Job)) error {
 	query := registry.JobQuery{Scope: scope, States: []registry.JobState{state}, Limit: registry.PageMax}
 	for range jobPagesMax {

@@ -2,8 +2,8 @@
 // a fair share of concurrent calls, and level quotas. Level quotas cap retained keys, stored bytes,
 // live leases and claims in doubt.
 //
-// Only claims and reads are rejected. Complete, extend and release are charged but always admitted,
-// because rejecting them would cause duplicates. They can overdraw a rate limit by up to DebtMax.
+// Complete, extend and release are charged but always admitted, because rejecting them would cause
+// duplicates. They can overdraw a rate limit by up to DebtMax.
 //
 // # Level quotas
 //
@@ -60,8 +60,7 @@ type Limits struct {
 	InDoubt    int64
 }
 
-// Resolve returns a tenant's effective limits, using the defaults in l where row sets none. Call it
-// when the tenant changes, not on every request.
+// Resolve returns a tenant's effective limits, using the defaults in l where row sets none.
 func (l Limits) Resolve(row registry.Limits) Limits {
 	pick := func(own, otherwise int64) int64 {
 		if own > 0 {

@@ -41,9 +41,8 @@ func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e.mu.rates.add(now, 1, 0)
 }
 
-// TakeItems admits and charges up to want items. Callers process the first admitted items and
-// reject the rest. after is the time until the rest would fit, or the bucket is full. It does not
-// allocate.
+// TakeItems admits and charges up to want items. Callers process that many items from the start of
+// the batch, and reject the rest with the returned retry delay. It does not allocate.
 func (q *Quotas) TakeItems(tenant claim.TenantID, l *Limits, want int) (admitted int, after time.Duration) {
 	if want <= 0 {
 		return 0, 0

@@ -15,7 +15,8 @@ const (
 	cohortsMax           = 64
 	unfinishedStepsMax   = 50 // store calls per count
 	unfinishedTenantsMax = 25 // counted per tick
-	// Counts of a tenant are spaced by unfinishedDelayFactor times the last count's duration.
+	// The interval between two counts of a tenant is at least unfinishedDelayFactor times the
+	// duration of the last one.
 	unfinishedDelayFactor = 20
 )
 
@@ -25,27 +26,28 @@ type cohort struct {
 	n     int64
 }
 
-// unfinished estimates a tenant's live leases and claims in doubt: the store's last
-// count, and what this server has seen since.
+// unfinished estimates a tenant's live leases and claims in doubt, from the store's last count and
+// this server's changes since then.
 type unfinished struct {
 	cohorts []cohort // open leases granted by this server, sorted by expiry
 	open    int64    // the sum of cohorts
 	doubts  int64    // claims marked in doubt by this server, minus those it resolved
-	// base corrects open and doubts for other servers' work. It is the store's last count, minus
-	// this server's figures at that time, minus the unmatched leases since then.
+	// base is the share of other servers, so the estimates are base.Live+open and
+	// base.InDoubt+doubts. Each count from the store resets it, and each unmatched lease reduces
+	// it.
 	base      Counts
 	consumers map[string]Counts // the store's last count
 
-	unmatched int64 // leases that ended on this server while cohorts was empty
+	unmatched int64 // leases that ended on this server but were in none of its cohorts
 
 	counted     bool          // the last count succeeded
 	began       time.Duration // start of the last count, even if it failed
-	minInterval time.Duration // the least time from began to the next count
-	changed     bool          // records have changed since began
-	wanted      bool          // a quota or a report has used the figures since began
+	minInterval time.Duration // minimum time between the starts of two counts
+	changed     bool          // records have changed since the last count
+	wanted      bool          // a quota check or report has used the estimate since the last count
 	tight       bool          // the live-lease quota was full
 	generation  int           // the number of counts begun
-	adopted     int           // the generation of base; counts may overlap
+	adopted     int           // the generation that base comes from; counts can finish out of order
 }
 
 func (u *unfinished) live(now time.Duration) int64 {
@@ -76,7 +78,7 @@ func (u *unfinished) grant(now, until time.Duration, n int64) {
 	}
 }
 
-// mergeClosest moves one cohort into the next, where that prolongs leases least.
+// mergeClosest merges the two adjacent cohorts for which that adds the least total lease time.
 func mergeClosest(cs []cohort) []cohort {
 	cost := func(i int) float64 { return float64(cs[i+1].until-cs[i].until) * float64(cs[i].n) }
 	best := 0

@@ -107,7 +107,7 @@ func (q *Quotas) Recount(tenant claim.TenantID) {
 	e.withLock(func() { e.mu.counters.pending.recount = true })
 }
 
-// used is a tenant's usage at now. The lock of e is held.
+// used returns a tenant's current usage. The caller must hold e.mu.
 func (q *Quotas) used(e *entry, now time.Duration) Counts {
 	c := e.mu.counters.total(q.storeTime(now))
 	c.Keys, c.Bytes = max(c.Keys, 0), max(c.Bytes, 0)

@@ -192,7 +192,8 @@ func (c *Census) jitter(d time.Duration) time.Duration {
 // now estimates the store's clock.
 func (c *Census) now() claim.Time { return c.cfg.Quotas.storeTime(c.cfg.Quotas.monotonic()) }
 
-// readClock reads the store's clock, and when a server of an earlier release was last active.
+// readClock updates the estimate of store time, and the time at which a server of an earlier
+// release was last active.
 func (c *Census) readClock(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -88,8 +88,8 @@ func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 	return &c.principal, true
 }
 
-// Secret derives a secret for the purpose use from a key's stored hash. It returns false for an
-// unknown key, and does not check revocation or expiry.
+// Secret derives a secret from a key's stored hash. Each value of use yields a different one. It
+// returns false for an unknown key, and does not check revocation or expiry.
 func (d *Directory) Secret(keyID, use string) ([]byte, bool) {
 	c, known := d.table.Load().keys[keyID]
 	if !known {

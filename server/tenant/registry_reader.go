@@ -98,7 +98,7 @@ func rowCount(c *registry.Changes) int {
 	return len(c.Tenants) + len(c.Consumers) + len(c.Keys) + len(c.Unreadable)
 }
 
-// orLatest returns the latest of w and the changes that wrote the rows in c.
+// orLatest returns the newest checkpoint among w and the rows in c.
 func (w checkpoint) orLatest(c *registry.Changes) checkpoint {
 	for i := range c.Tenants {
 		w = w.orLater(&c.Tenants[i].Head)

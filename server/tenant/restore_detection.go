@@ -44,7 +44,7 @@ type historyState struct {
 	needsReload bool
 }
 
-// markVerified records that the cache matched the registry at began.
+// markVerified records that the cache matched the registry at the given time.
 func (s *Syncer) markVerified(began time.Time) {
 	s.history = historyState{trusted: s.rows.newest(), verifiedAt: began}
 }

@@ -32,8 +32,8 @@ type RestoreMark struct {
 	Actor      string     `json:"actor"`
 	Reason     string     `json:"reason,omitempty"`
 	Marked     claim.Time `json:"marked_us"`
-	// ClockBehind: the store's clock was behind when the mark was set. At may be too
-	// early, and the store could repeat fencing tokens that the lost one issued.
+	// ClockBehind means that the store's clock was behind when the mark was set. At may then be too
+	// early, and the store could reissue fencing tokens from before the restore.
 	ClockBehind bool `json:"clock_behind,omitempty"`
 
 	AcceptedBy   string     `json:"accepted_by,omitempty"`
@@ -48,7 +48,7 @@ const (
 	restoreKind = "restore.mark"
 	// restorePagesMax limits the pages of jobs that ReadMarks searches.
 	restorePagesMax = 100
-	// restoreLagMax is the clock lag that is harmless, because a restore takes longer.
+	// restoreLagMax is the tolerated clock lag. It is harmless, because any restore takes longer.
 	restoreLagMax = 5 * time.Second
 )
 

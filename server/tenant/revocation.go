@@ -18,8 +18,8 @@ type revocations struct {
 	keys    map[string]keyEnd
 	tenants map[claim.TenantID]tenantSeen
 	deleted map[tenantIdentity]claim.Time
-	// unwritten holds keys until a Load shows their revocation, since a write-back
-	// can be lost too.
+	// unwritten holds the keys whose revocation the registry lacks. A key stays until a Load shows
+	// it as revoked, because a write-back can be lost too.
 	unwritten map[string]struct{}
 }
 
@@ -59,7 +59,8 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 	out := enforced{Changes: *c}
 	out.Tenants, out.Keys = slices.Clone(c.Tenants), slices.Clone(c.Keys)
 	for i := range out.Tenants {
-		// An incremental Load would attach cached keys of the lost history to this row.
+		// The row comes from a restored registry. Hide it until a full Load, or it would inherit
+		// the keys that were cached before the restore.
 		if row := &out.Tenants[i]; r.recordTenant(row) && !c.Full {
 			row.Deleted, out.reload = true, true
 		}

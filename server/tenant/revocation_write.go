@@ -38,8 +38,8 @@ func (s *Syncer) writeBackRevocations(ctx context.Context) {
 	}
 }
 
-// writeBack only shortens the validity of existing keys, guarded by the version
-// just read, so any number of servers and administrators may write concurrently.
+// writeBack is safe to run concurrently with other servers and administrators. It only shortens the
+// validity of existing keys, and each write checks the row's version.
 func (s *Syncer) writeBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, LoadTimeoutMax)
 	defer cancel()

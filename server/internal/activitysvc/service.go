@@ -31,7 +31,7 @@ type Config struct {
 // concurrent use.
 type Service struct {
 	cfg Config
-	// The latest results, for when the store does not respond.
+	// The latest results are cached as a fallback for a store outage.
 	stats    atomic.Pointer[storage.Stats]
 	failover atomic.Pointer[failoverSearch]
 }

@@ -17,7 +17,7 @@ const (
 	// failOpenWindow is how long fail-open activity raises an alert.
 	failOpenWindow = time.Hour
 
-	// searchReuse is how long a search of more than one page of findings is reused.
+	// searchReuse is how long findFailover caches a search that read more than one page.
 	searchReuse = 30 * time.Second
 )
 
@@ -74,7 +74,7 @@ func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 type failoverSearch struct {
 	finding *registry.Finding // nil if none was found
 	at      time.Time
-	long    bool // it read more than one page
+	long    bool // the search read more than one page
 }
 
 // findFailover returns the newest unresolved history_lost finding. After an error, it

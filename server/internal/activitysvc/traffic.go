@@ -20,7 +20,8 @@ import (
 
 const (
 	rangeDefault = time.Hour
-	// Row limits for a response. Stored steps are limited too, but each can hold different names.
+	// Row limits for a response. Each stored interval has its own limit on names, but the union
+	// over many intervals can be much larger.
 	declaredRowsMax   = 500
 	undeclaredRowsMax = 100
 	tenantRowsMax     = 500

@@ -29,9 +29,9 @@ type row struct {
 	message string
 }
 
-// rows are searched in order, because an error may match several sentinels.
-// Those that rule out an outage come first. ErrUnknown may accompany any of
-// them, so their messages do not promise that nothing was applied.
+// rows is searched in order, because an error may match several sentinels. The first five rule out
+// an outage. They can occur together with ErrUnknown, so their messages do not promise that nothing
+// was applied.
 var rows = []row{
 	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
 		"the store is low on disk space and is rejecting new claims"},

@@ -102,7 +102,7 @@ func (w *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *faul
 	return nil
 }
 
-// storedResult returns the next element of an array that is allocated at the first duplicate.
+// storedResult returns unused storage for one result. The first call allocates it for all items.
 func (w *claimBatch) storedResult() *wire.StoredReply {
 	if w.stored == nil {
 		w.stored = make([]wire.StoredReply, len(w.items))

@@ -16,7 +16,8 @@ func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 }
 
 // mayReadForClaims applies the circuit breaker and the rate limit before readGrants loads records
-// for invalid claims. Few of those claims are resends of a granted one.
+// for claims that violate the current policy. Such reads are usually wasted, because few of those
+// claims are resends of a granted one.
 func (s *Service) mayReadForClaims(cs *callState, items int) bool {
 	if s.arbiter.breaker.Away() {
 		return false

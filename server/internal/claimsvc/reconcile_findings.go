@@ -12,8 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// openFindingsMax is the number of a tenant's open findings at which Reconcile stops adding more.
-// Responses and metrics still report every outcome, and a later resend can add the finding.
+// openFindingsMax is the number of a tenant's open findings at which Reconcile stops adding more,
+// since operators could not review them. Responses and metrics still report every outcome, and a
+// later resend can add the finding.
 const openFindingsMax = registry.PageMax
 
 // findingPagesMax limits the scan for open findings.

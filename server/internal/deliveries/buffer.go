@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The limits of the buffer, in deltas of one class. A tenant can always buffer
-// bufferReserved, even if others have used up bufferMax.
+// Limits on the buffered deltas, applied separately to problems and routine redeliveries. A tenant
+// can always buffer bufferReserved deltas, even if other tenants have used up bufferMax.
 const (
 	bufferReserved  = 64
 	bufferTenantMax = 2000
@@ -23,7 +23,7 @@ const (
 	tooOldKeepMax = 30 * 24 * time.Hour
 )
 
-// buffer holds the deltas that wait for a flush.
+// buffer holds the deltas, which are per-event delivery counts, until they are flushed.
 type buffer struct {
 	mu      sync.Mutex
 	tenants map[claim.TenantID]*tenantBuffer
@@ -53,7 +53,7 @@ type batch struct {
 	tenant       claim.TenantID
 	deltas       []*delta
 	droppedUntil claim.Time
-	// revision is the head's revision in the first write with an unknown outcome, or 0.
+	// revision is the head row's revision in the first try whose outcome was unknown, or 0.
 	revision int64
 }
 
@@ -127,7 +127,7 @@ func (b *buffer) take() []*batch {
 	}
 	slices.SortFunc(ids, func(x, y claim.TenantID) int { return cmp.Compare(b.tenants[x].turn, b.tenants[y].turn) })
 	ids = ids[:min(len(ids), flushTenantsMax)]
-	// Short queues go first, so that longer ones get the rest of their share.
+	// Short queues go first, so that longer queues can use the budget that they leave.
 	slices.SortFunc(ids, func(x, y claim.TenantID) int { return cmp.Compare(b.tenants[x].queued(), b.tenants[y].queued()) })
 	batches, left := make([]*batch, len(ids)), flushDeltasMax
 	b.turns++

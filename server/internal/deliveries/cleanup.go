@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// A tenant is cleaned up when its next event is due, within these bounds. The minimum batches
-	// deletions. The maximum catches rows written by a server that has since stopped.
+	// visitMin and visitMax bound the interval between two cleanups of a tenant. The minimum
+	// batches deletions. The maximum catches rows written by a server that has since stopped.
 	visitMin = time.Minute
 	visitMax = 30 * time.Minute
 	// visitsMax bounds the tenants of one round.
@@ -83,8 +83,9 @@ func (l *Log) cleanUp(ctx context.Context) error {
 	return first
 }
 
-// visit deletes or postpones one batch of a tenant's due events, and returns the
-// time of the next visit. If nothing is due, it costs one read.
+// visit checks one batch of a tenant's events that are due for cleanup. It deletes the expired
+// ones, reschedules the others, and returns the time of the next visit. If nothing is due, it costs
+// one read.
 func (l *Log) visit(ctx context.Context, tenant claim.TenantID) (claim.Time, error) {
 	now := l.now()
 	rows, err := l.cfg.Activity.Range(ctx, activity.Range{Tenant: tenant, From: duePrefix, To: indexEnd(duePrefix), Limit: 1})

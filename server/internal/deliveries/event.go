@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// An event's record is rechecked when it should have expired, within these bounds.
-	// The upper one catches a retention that was shortened.
+	// Cleanup rereads an event's record at its expected expiry, after a delay within these bounds.
+	// The maximum detects a shortened retention.
 	recheckMin = time.Minute
 	recheckMax = 24 * time.Hour
 	// callMax exceeds the duration of any call. A claim is timestamped when its call starts, so it
@@ -56,8 +56,8 @@ type delta struct {
 	Entry
 	eventID string
 	fence   claim.Fence // set only for a takeover
-	// expires is the record's expiry if the answer reports it, and otherwise callMax after
-	// the first claim. For TooOld, which has no record, it is when the entry expires.
+	// expires is the record's expiry if the decision includes it, and otherwise callMax after the
+	// first claim. A TooOld claim has no record, so expires is then the entry's own expiry.
 	expires claim.Time
 }
 
@@ -68,14 +68,14 @@ func (d *delta) needsRecord(now claim.Time) bool {
 	return d.Decision != claim.TooOld && (now >= d.expires || !reportsExpiry(d.Decision))
 }
 
-// reportsExpiry reports whether answers with the decision carry the record's expiry.
+// reportsExpiry reports whether a claim.Answer with decision d includes the record's expiry.
 func reportsExpiry(d claim.Decision) bool { return d == claim.Granted || classOf(d) == routine }
 
 // event is the stored state of an eventKey. Its zero value has no entries.
 type event struct {
 	entries       []Entry       // at most one for each decision
 	fences        []claim.Fence // fencing tokens of the latest takeovers
-	recordExpires claim.Time    // earliest possible expiry of the record; 0 if no entry has one
+	recordExpires claim.Time    // earliest possible expiry of the claim record; 0 if no entry refers to a record
 	tooOldExpires claim.Time    // 0 without a TooOld entry
 	due           claim.Time    // when cleanup visits the event
 }
@@ -96,7 +96,7 @@ func owns(found *storage.Found, seen, expires, now claim.Time) bool {
 	return t.Entries[0].At < startedBy || (t.Truncated && r.ClaimedAt < expires)
 }
 
-// earliestExpiry returns a time before which an unexpired record does not expire.
+// earliestExpiry returns a lower bound on the expiry of an unexpired record.
 func earliestExpiry(found *storage.Found) claim.Time {
 	r := &found.Record
 	if r.Effective(found.Now) == claim.InDoubt {
@@ -163,8 +163,8 @@ func (e *event) add(d *delta, found *storage.Found, now claim.Time) {
 	}
 }
 
-// schedule sets the time of the next cleanup. An earlier one that is still ahead
-// stays, which saves rewriting the index.
+// schedule sets the time of the next cleanup. It keeps an earlier time that has not passed yet,
+// which avoids rewriting the index.
 func (e *event) schedule(now claim.Time) {
 	due := now.Add(recheckMax)
 	for _, expires := range []claim.Time{e.recordExpires, e.tooOldExpires} {

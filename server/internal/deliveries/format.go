@@ -119,7 +119,7 @@ func decodeEvent(consumer string, value []byte) (event, bool) {
 // writersMax bounds the servers whose last write the head remembers.
 const writersMax = 64
 
-// head is a tenant's guard row.
+// head is a tenant's header row. Every write updates it with a compare-and-set.
 type head struct {
 	revision     int64          // grows with every write
 	events       [classes]int64 // the number of rows in each class's index
@@ -136,8 +136,8 @@ func (h *head) wrote(id int64) {
 	h.writers = append(h.writers[max(0, len(h.writers)+1-writersMax):], writer{id, h.revision})
 }
 
-// wroteSince reports whether the server has added deltas at the revision or later.
-// That is not known once too many other servers have written.
+// wroteSince reports whether server id has added deltas at the given revision or later. known is
+// false if its entry may have been evicted from writers.
 func (h *head) wroteSince(id, revision int64) (wrote, known bool) {
 	for _, w := range h.writers {
 		if w.id == id {

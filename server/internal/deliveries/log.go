@@ -1,10 +1,10 @@
-// Package deliveries stores the claims that left no trace on a record: duplicates
-// and rejections. It also lists recent problems.
+// Package deliveries logs the claims that do not change a record: duplicates and rejections. It
+// also lists recent problems, which are MISMATCH, TOO_OLD and IN_DOUBT decisions and takeovers.
 //
-// Each server counts claims in a bounded buffer and adds the counts to the activity
-// store about once a second. One compare-and-set on the tenant's head row guards
-// each write, so counts are exact across servers and retries. Whatever a limit
-// drops is reported by Found.DroppedUntil.
+// Each server counts claims in a bounded buffer and adds these counts, called deltas, to the
+// activity store about once a second. One compare-and-set on the tenant's head row guards each
+// write, so counts are exact across servers and retries. Found.DroppedUntil shows when a size limit
+// last dropped an entry.
 package deliveries
 
 import (
@@ -32,12 +32,12 @@ const (
 	// roundTimeout bounds one flush, and one cleanup.
 	roundTimeout = 10 * time.Second
 
-	// The last flush ignores the rate limits and writes several tenants at once.
+	// The flush at shutdown repeats until the buffer is empty, and writes several tenants at once.
 	drainParallel = 4
 	drainRetries  = 3
 	drainBackoff  = 50 * time.Millisecond
 
-	// The most events that a tenant keeps, with problems and without.
+	// Per-tenant limits on stored events with and without a problem.
 	problemEventsMax = 10_000
 	routineEventsMax = 50_000
 )
@@ -77,7 +77,7 @@ func New(cfg Config) *Log {
 	}
 }
 
-// Note is called for every claim that got a decision.
+// Note buffers a decided claim if it is a repeat or the takeover of an expired lease.
 func (l *Log) Note(r *claim.Request, a *claim.Answer, now claim.Time) {
 	if IsRepeat(a) || a.Decision == claim.Granted && a.Takeover == claim.LeaseLapsed {
 		l.buffer.add(r, a, now)
@@ -95,8 +95,8 @@ func IsRepeat(a *claim.Answer) bool {
 	return false
 }
 
-// Run stores counts and deletes expired entries until ctx ends. It then stores what
-// is left in the buffer. Call it once.
+// Run stores counts and deletes expired entries until ctx is done, and then drains the buffer. Call
+// it once.
 func (l *Log) Run(ctx context.Context) error {
 	flusher.Run(ctx, flusher.Config{
 		Name: "delivery history", IntervalMin: flushInterval, IntervalMax: flushInterval + flushInterval/4,

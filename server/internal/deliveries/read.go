@@ -24,8 +24,8 @@ const (
 // Found holds the logged entries of one event ID.
 type Found struct {
 	Entries []Entry // ordered by consumer
-	// DroppedUntil is the time of the latest entry, of any event, that a limit
-	// dropped. It is 0 if none was dropped.
+	// DroppedUntil is the time of the tenant's latest entry that was dropped because of a size
+	// limit, or 0. Counts up to that time may be incomplete.
 	DroppedUntil claim.Time
 }
 

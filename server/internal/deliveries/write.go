@@ -56,7 +56,7 @@ func (l *Log) store(ctx context.Context, b *batch) error {
 	return errConflict
 }
 
-// abandon moves DroppedUntil past a batch instead of storing it.
+// abandon records a batch as dropped, instead of storing it.
 func (l *Log) abandon(ctx context.Context, tx *transaction, b *batch) error {
 	tx.dropped(b.droppedUntil)
 	for _, d := range b.deltas {
@@ -131,8 +131,8 @@ func (l *Log) evict(ctx context.Context, tx *transaction) error {
 	return nil
 }
 
-// transaction collects changes to one tenant's rows. Every writer changes the head,
-// so what was read after the head is still valid if the commit is applied.
+// transaction collects changes to one tenant's rows. It reads the head row first. Every writer
+// changes that row, so a successful commit proves that the later reads are still valid.
 type transaction struct {
 	tenant  claim.TenantID
 	now     claim.Time

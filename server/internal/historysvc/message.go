@@ -59,8 +59,9 @@ func (e *event) message(table *tenant.Table, key claim.Key) *warifuv1.EventHisto
 	return h
 }
 
-// orderedTime returns when a delivery arrived, but not before the first grant. The log has the
-// start time of the call, which can precede a concurrent grant.
+// orderedTime returns a delivery's arrival time, clamped so that it does not precede the first
+// grant. The delivery log records the start of the call, which can be earlier than a concurrent
+// grant.
 func orderedTime(d *deliveries.Entry, entries []claim.Entry) claim.Time {
 	if d.Decision != claim.TooOld && len(entries) > 0 {
 		return max(d.First, entries[0].At)

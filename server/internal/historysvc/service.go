@@ -84,15 +84,15 @@ func validate(m *warifuv1.ExplainEventRequest, p *tenant.Principal) *fault.Fault
 	return nil
 }
 
-// page is a range of consumer names, and those in it that may have records.
+// page is a range of consumer names. consumers lists the names in it that may have records.
 type page struct {
 	first, last string // an empty last means no upper bound
 	consumers   []string
 	nextToken   string
 }
 
-// page selects the consumers to search. A token is the last name of the previous
-// page. The key may see that name, so the token needs no signature.
+// page selects the consumers to search. The page token is the last consumer name of the previous
+// page. The caller has access to that consumer, so the token needs no signature.
 func (s *Service) page(ctx context.Context, actor *wire.Actor, m *warifuv1.ExplainEventRequest) (page, error) {
 	if c := m.GetConsumer(); c != "" {
 		return page{first: c, last: c, consumers: []string{c}}, nil

@@ -1,7 +1,7 @@
-// Package jsonrequest decodes JSON requests without silently dropping what the
-// caller meant. protojson either rejects every unknown field, which breaks
-// existing clients, or discards unknown fields and unknown enum values alike.
-// This package checks names against the schema first and leaves values to protojson.
+// Package jsonrequest decodes JSON requests and reports misspelled fields and enum values.
+// protojson either rejects every unknown field, which breaks existing clients, or silently discards
+// both unknown fields and unknown enum values. This package checks names against the schema first
+// and leaves values to protojson.
 package jsonrequest
 
 import (
@@ -23,10 +23,9 @@ const (
 	nameBytesMax = 64
 )
 
-// Unmarshal decodes data, which it does not modify. Enum names may be short and in
-// any letter case. An unknown enum value, a value in the wrong format or a near miss of
-// a field is a *fault.Fault.
-// It returns the paths of up to 8 other unknown fields, safe for use in a header.
+// Unmarshal decodes data without modifying it. Enum names may omit their prefix and use any letter
+// case. An unknown enum value, a malformed value or a misspelled field returns a *fault.Fault.
+// ignored lists up to 8 other unknown fields, and is safe for use in a header.
 func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 	data = bytes.TrimPrefix(data, []byte("\ufeff")) // curl sends a file's byte order mark
 	s := schemaOf(into.ProtoReflect().Descriptor())
@@ -51,7 +50,7 @@ func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 	if err = (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, into); err == nil {
 		return c.ignored, nil
 	}
-	// protojson does not say which form it expects. Only a failed request pays for this pass.
+	// protojson's error omits the expected format, so check the values in a second pass.
 	again := checker{scanner: scanner{data: data}, schema: s, present: c.present, checkValues: true}
 	if invalid := again.object(&s.root); invalid != nil && !again.malformed {
 		return nil, invalid
@@ -179,7 +178,8 @@ func (c *checker) unknown(parent *field, name string) *fault.Fault {
 	return nil
 }
 
-// discard skips a value, unless it requests a dry run of a call that would take effect.
+// discard skips the value of an unknown field. It rejects an unsupported dry-run flag, because
+// ignoring it would apply the change.
 func (c *checker) discard(name string) *fault.Fault {
 	value := c.skip()
 	if c.schema.readOnly || string(value) == "false" || string(value) == "null" || !misspells(fold(name), "dryrun") {
@@ -192,8 +192,8 @@ func nearMiss(path string, meant *field) *fault.Fault {
 	return fault.InvalidBecause(path, fmt.Sprintf("unknown field; did you mean %q?", meant.path))
 }
 
-// redacted keeps only the part of a dotted name that resembles a field. Errors are
-// logged, and the rest, like the name of an unknown object, may be an event ID.
+// redacted hides all but the last segment of a dotted name. The other segments may be event IDs,
+// and errors are logged.
 func redacted(name string) string {
 	if i := strings.LastIndexByte(name, '.'); i >= 0 {
 		return "*" + name[i:]

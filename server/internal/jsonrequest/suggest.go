@@ -72,9 +72,9 @@ func (s *schema) suggest(parent *field, name string) *field {
 	return best
 }
 
-// unwrap is suggest for a member of an unknown object, as in "options":{"dryRun":true}.
-// That object may be the caller's own data, so only the name of one of parent's
-// fields, or a name of several words, counts.
+// unwrap is like suggest, for a member of an unknown object such as "options":{"dryRun":true}. That
+// object may hold the caller's own data, so unwrap matches only direct fields of parent and fields
+// with multi-word names.
 func (s *schema) unwrap(parent *field, name string) *field {
 	name = strings.TrimSuffix(fold(name), "s")
 	for _, f := range s.all {

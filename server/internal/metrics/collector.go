@@ -27,7 +27,7 @@ type Sources struct {
 	Breaker   *breaker.Breaker
 	Limiter   *interceptor.Limiter
 	Throttle  *interceptor.Throttle
-	Streams   func() int // how many are open
+	Streams   func() int // returns the number of open streams
 	// Ready reports whether the server is running and not draining.
 	Ready func() bool
 }

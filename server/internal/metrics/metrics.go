@@ -66,9 +66,8 @@ func ClassOf(declared, hold bool) Class {
 	return class
 }
 
-// Metrics counts responses, which are not the same as effects:
-// warifu_rpc_requests_total counts requests, completions with status "ok" count
-// effects, and warifu_store_applied_items_total counts writes without resends.
+// Metrics holds the counters that handlers update. They count responses, so a resend counts again.
+// warifu_store_applied_items_total counts writes without resends.
 type Metrics struct {
 	claims      [Classes][len(decisionLabels)]prometheus.Counter
 	transitions [len(kindLabels)][len(statusLabels)]prometheus.Counter

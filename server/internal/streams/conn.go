@@ -40,8 +40,8 @@ func (c *conn) attach(socket net.Conn, in *bufio.Reader) {
 	c.mu.socket, c.in = socket, in
 }
 
-// after returns a socket deadline, which follows the process clock.
-func after(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // see above
+// after returns the socket deadline that is d from now.
+func after(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
 
 func (c *conn) drain(hurry bool) {
 	c.mu.Lock()
@@ -49,13 +49,14 @@ func (c *conn) drain(hurry bool) {
 	c.mu.draining, c.mu.hurried = true, c.mu.hurried || hurry
 	switch {
 	case c.mu.idle:
-		_ = c.mu.socket.SetReadDeadline(after(0)) // a closed socket has already woken serve
+		_ = c.mu.socket.SetReadDeadline(after(0)) // fails only on a closed socket, which also wakes serve
 	case hurry && c.mu.socket != nil:
-		_ = c.mu.socket.SetDeadline(after(closeTimeout)) // likewise
+		_ = c.mu.socket.SetDeadline(after(closeTimeout)) // fails only on a closed socket
 	}
 }
 
-// setIdle starts a wait for the next call, or a call. It returns false if the stream is draining.
+// setIdle marks the stream as idle or busy, and sets the matching read deadline. It returns false
+// if the stream is draining or closed.
 func (c *conn) setIdle(idle bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,7 +173,7 @@ func (c *conn) fail(cause error, unread int) {
 // call implements connect.ServerStream for one unary call. It reads the message only
 // on Receive, so that the interceptors can refuse a call before it takes memory.
 type call struct {
-	ctx    context.Context //nolint:containedctx // ServerStream's methods take none
+	ctx    context.Context //nolint:containedctx // ServerStream's methods have no context parameter
 	conn   *conn
 	info   *connect.CallInfo
 	unread int

@@ -89,10 +89,11 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this connection cannot be upgraded", http.StatusBadRequest)
 		return
 	}
-	defer socket.Close() //nolint:errcheck // the client resends what it has no response to
+	defer socket.Close() //nolint:errcheck // the client resends any call that got no response
 	c.attach(socket, bufio.NewReaderSize(socket, readBufferBytes))
 	if c.write([]byte(switchingProtocols)) == nil {
-		// The client enforces its own deadline, so a late response does no harm.
+		// An inline call can outlast its context. That is safe, because the client enforces its own
+		// deadline.
 		c.serve(storage.AllowInline(context.WithoutCancel(r.Context())))
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A growing backlog loses detail at these sizes, measured in cells. It never drops a count.
+// During a store outage, the backlog bounds its memory by merging counts, never by dropping them.
+// These thresholds are in cells. A cell holds one consumer's counts for one minute.
 const (
 	backlogUndeclaredMax = 50_000  // new undeclared names go to Overflow
 	backlogMinutesMax    = 100_000 // counts go to the tenant's latest minute
@@ -133,8 +134,8 @@ func (r *Recorder) collect() {
 	}
 }
 
-// next seals and returns the installation's counts and those of the n tenants that
-// have waited longest. They move to the back of the queue.
+// next returns the counts to flush: the installation's, and those of the n longest-waiting tenants.
+// It freezes them in pending.sealed and moves those tenants to the back of the queue.
 func (b *backlog) next(n int) []*pending {
 	n = min(n, len(b.queue))
 	var due []*pending

@@ -23,7 +23,7 @@ const (
 	// flushed less often.
 	flushTenantsMax = 50
 	flushWorkers    = 2
-	// writeTriesMax bounds the tries of a write that loses to other servers.
+	// writeTriesMax limits the tries of a write that conflicts with other servers.
 	writeTriesMax = 8
 
 	drainWorkers = 16
@@ -32,8 +32,8 @@ const (
 
 var errContended = errors.New("other servers kept changing the traffic rows")
 
-// Run stores the counts and deletes old rows until ctx ends. It then stores what is
-// left. It can be called once.
+// Run stores the counts and deletes old rows until ctx is done, and then drains the backlog. Call
+// it once.
 func (r *Recorder) Run(ctx context.Context) error {
 	flusher.Run(ctx, flusher.Config{
 		Name: "traffic", IntervalMin: flushInterval - flushInterval/10, IntervalMax: flushInterval,
@@ -81,7 +81,7 @@ func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 	return group.Wait()
 }
 
-// store adds the sealed counts to the tenant's rows, unless an earlier try did.
+// store adds p.sealed to the tenant's rows. It skips the write if an earlier try succeeded.
 func (r *Recorder) store(ctx context.Context, p *pending) error {
 	id, deltas := flushID{r.writer, p.flush}, downsample(p.sealed)
 	keys := slices.Sorted(maps.Keys(deltas))
@@ -123,8 +123,8 @@ func downsample(minutes map[minute]Rollup) map[string]Rollup {
 	return rows
 }
 
-// update reads the guard and the keys, and writes the batch that change builds from
-// them, if any. It starts again if another server wrote in between.
+// update is a read-modify-write of a tenant's rows. change builds the write from the guard row and
+// the values of keys, or returns false to skip it. update retries after a concurrent write.
 func (r *Recorder) update(ctx context.Context, id claim.TenantID, keys []string, change func(*guard, [][]byte) (activity.Batch, bool)) error {
 	keys = append([]string{guardKey}, keys...)
 	for range writeTriesMax {

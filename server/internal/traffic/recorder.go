@@ -1,9 +1,9 @@
 // Package traffic stores claim counts by tenant, consumer and decision.
 //
-// Add counts in memory. Every two seconds, Run moves those counts to a backlog and
-// adds part of the backlog to the store. All servers add to the same rows, one per
-// tenant, tier and step, so a report reads one row per step. The rows of
-// activity.Installation hold the same counts by tenant.
+// Recorder.Add counts in memory. Every two seconds, Recorder.Run moves those counts to a backlog
+// and adds part of the backlog to the store. All servers add to the same rows, one per tenant,
+// resolution (tier) and time interval (step), so a report reads one row per step. The pseudo-tenant
+// activity.Installation holds the same counts by tenant.
 package traffic
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The bounds on the names that Add counts between two flushes.
+// Limits on the consumer names that Add tracks between two flushes.
 const (
 	shardCount          = 16
 	shardCellsMax       = 8192 // undeclared names may fill half
@@ -52,7 +52,7 @@ type cell struct {
 	name   string
 }
 
-// minute counts from the Unix epoch.
+// minute is a time in minutes since the Unix epoch.
 type minute int64
 
 func minuteOf(t claim.Time) minute { return minute(t / claim.Time(time.Minute/time.Microsecond)) }

@@ -79,9 +79,9 @@ func (r *Recorder) Month(ctx context.Context, id claim.TenantID, at time.Time) (
 
 // FailOpen is the recent fail-open activity of all servers.
 type FailOpen struct {
-	Unprotected int64     // claims that a server answered with UNPROTECTED
+	Unprotected int64     // claims for which a server returned UNPROTECTED
 	Reconciled  int64     // runs that clients reported afterwards
-	Last        time.Time // the start of the latest step with either
+	Last        time.Time // start of the latest interval with an unprotected claim or a reported run
 }
 
 // FailOpen returns the stored fail-open activity of the last span.

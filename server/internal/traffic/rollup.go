@@ -32,8 +32,8 @@ func (c *Counts) Total() (total int64) {
 	return total
 }
 
-// Rollup holds the counts of one period by name. A tenant's rollups name its
-// consumers, and the installation's name tenant IDs.
+// Rollup holds the counts of one period. Its keys are consumer names in a tenant's rows, and tenant
+// IDs in the installation's rows.
 type Rollup map[string]*Counts
 
 // Add adds c to the counts of name.

@@ -14,8 +14,8 @@ const stepsMax = 200
 // A tier stores every count at one resolution, in one row per step.
 type tier struct {
 	prefix string
-	step   time.Duration // 0: a calendar month
-	keep   int           // how many steps pruning leaves
+	step   time.Duration // length of one row's interval; 0 means a calendar month
+	keep   int           // number of rows to retain
 }
 
 var (
@@ -25,7 +25,7 @@ var (
 		{"t/1h/", time.Hour, stepsMax + 10},
 		{"t/6h/", 6 * time.Hour, int(RangeMax/(6*time.Hour)) + 10},
 	}
-	// monthTier has only totals.
+	// monthTier stores totals only, without a breakdown by name.
 	monthTier = tier{"t/month/", 0, 25}
 	allTiers  = append([]tier{monthTier}, seriesTiers...)
 )

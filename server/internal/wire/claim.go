@@ -150,8 +150,8 @@ func (v *Validator) inFuture(t claim.Time, skew time.Duration) bool {
 	return t > v.Now.Add(skew) && (v.StoreTime == nil || t > v.StoreTime.LastTime().Latest().Add(skew))
 }
 
-// futureFault rejects a time in the future. Clients dead-letter invalid events, so
-// the error is retryable while the clock may be to blame.
+// futureFault rejects a time in the future. If the store's clock is suspect, it returns a retryable
+// error instead of a validation error, because clients dead-letter invalid events.
 func (v *Validator) futureFault(field, limit string) *fault.Fault {
 	if v.StoreTime != nil && v.StoreTime.LastTime().Suspect() {
 		return fault.New(warifuv1.Reason_REASON_CLOCK_SUSPECT, field+" seems to be in the future, but the store's clock is not trusted; retry later")

@@ -57,9 +57,9 @@ func (v *Validator) resultLimit(key claim.Key, size int) (int32, *fault.Fault) {
 	return max(limit, found.Record.Policy.ResultBytesMax), nil
 }
 
-// Claim validates a claim, writes it to r and returns how long it may wait. It
-// appends the digests to a slab shared by the batch. The current policy does not
-// reject the resend of a claim whose grant is live or completed; see WantedGrants.
+// Claim validates a claim, writes it to r and returns how long it may wait. It appends the digests
+// to a buffer shared by the batch. A resend of a live or completed grant is accepted even if it
+// violates the current policy; see WantedGrants.
 func (v *Validator) Claim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[]claim.Digest) (time.Duration, *fault.Fault) {
 	wait, rejected := v.checkClaim(m, r, digests)
 	if rejected == nil || m.GetAttemptId() == "" {

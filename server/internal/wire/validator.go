@@ -1,5 +1,5 @@
-// Package wire converts between API messages and the types of storage/claim.
-// Every request value is validated here, once.
+// Package wire validates claim requests, and converts between API messages and the types of
+// storage/claim.
 package wire
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// ProtocolVersion is sent in every response. Clients reject any other value.
+// ProtocolVersion is sent in the responses of ClaimService. Clients reject any other value.
 const ProtocolVersion = 1
 
 // Limit descriptions that the services also use in validation errors.
@@ -53,7 +53,8 @@ type Validator struct {
 	Principal *tenant.Principal
 	// Now is when the call started.
 	Now claim.Time
-	// StoreTime is consulted about times that are after Now. It may be nil.
+	// StoreTime, if set, provides a second clock for checking times that appear to be in the
+	// future.
 	StoreTime storetime.Keeper
 	// PostGrant marks a call about an earlier grant. It is accepted even for a
 	// consumer that a strict tenant no longer declares: rejecting it would only
