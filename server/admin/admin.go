@@ -82,10 +82,10 @@ type Config struct {
 // DataKeys manages the keys that encrypt stored results.
 type DataKeys interface {
 	// Rotate creates a key for new results and returns its ID.
-	Rotate(ctx context.Context, id claim.TenantID, consumer string, why registry.AuditEntry) (uint32, error)
+	Rotate(ctx context.Context, id claim.TenantID, consumer string, reason registry.AuditEntry) (uint32, error)
 	// Shred destroys all keys of a consumer, or of the tenant if consumer is empty. version is the
 	// expected version of the consumer or tenant.
-	Shred(ctx context.Context, id claim.TenantID, consumer string, version int64, why registry.AuditEntry) error
+	Shred(ctx context.Context, id claim.TenantID, consumer string, version int64, reason registry.AuditEntry) error
 }
 
 // Admin implements the administration services. Create one with New.

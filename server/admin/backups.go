@@ -29,15 +29,15 @@ func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBack
 	if err := backupFault(k.Check()); err != nil {
 		return nil, err
 	}
-	begun := &warifuv1.Backup{State: warifuv1.BackupState_BACKUP_STATE_RUNNING}
+	started := &warifuv1.Backup{State: warifuv1.BackupState_BACKUP_STATE_RUNNING}
 	if m.GetChange().GetDryRun() {
-		return &warifuv1.StartBackupResponse{Backup: begun}, nil
+		return &warifuv1.StartBackupResponse{Backup: started}, nil
 	}
 	if err := a.writeAuditEntry(ctx, w, "backup.start", "backup", m, nil); err != nil {
 		return nil, err
 	}
-	begun.Name, err = k.Start()
-	return &warifuv1.StartBackupResponse{Backup: begun}, backupFault(err)
+	started.Name, err = k.Start()
+	return &warifuv1.StartBackupResponse{Backup: started}, backupFault(err)
 }
 
 // ListBackups lists this server's backups.

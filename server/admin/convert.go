@@ -121,9 +121,9 @@ func jobMessage(j *registry.Job) *warifuv1.Job {
 }
 
 // reverseLookup returns the map key whose value is w.
-func reverseLookup[R comparable, W comparable](words map[R]W, w W) (R, bool) {
-	for r, word := range words {
-		if word == w {
+func reverseLookup[R comparable, W comparable](table map[R]W, w W) (R, bool) {
+	for r, value := range table {
+		if value == w {
 			return r, true
 		}
 	}

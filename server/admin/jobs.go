@@ -41,16 +41,16 @@ func (a *Admin) Run(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ended := make(chan error, len(all))
+	results := make(chan error, len(all))
 	for i := range all {
 		go func() {
 			defer cancel() // if one kind stops, stop the others
-			ended <- a.runKind(ctx, &all[i])
+			results <- a.runKind(ctx, &all[i])
 		}()
 	}
 	var errs []error
 	for range all {
-		errs = append(errs, <-ended)
+		errs = append(errs, <-results)
 	}
 	return errors.Join(errs...)
 }
@@ -118,8 +118,8 @@ func (a *Admin) listJobs(ctx context.Context, scope registry.Scope, kind string,
 
 // storeTime reads the registry's clock, which sets the timestamps of rows.
 func (a *Admin) storeTime(ctx context.Context) (claim.Time, error) {
-	kind, err := a.cfg.Registry.Leases(ctx)
-	return kind.Now, err
+	leases, err := a.cfg.Registry.Leases(ctx)
+	return leases.Now, err
 }
 
 // saveJob stores j and advances j.Version to match the stored row.

@@ -26,8 +26,8 @@ const (
 )
 
 var (
-	errNoJob     = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "this consumer has no retention job")
-	errJobIsOver = fault.New(warifuv1.Reason_REASON_PRECONDITION, "the job has already finished; nothing was changed")
+	errNoJob       = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "this consumer has no retention job")
+	errJobFinished = fault.New(warifuv1.Reason_REASON_PRECONDITION, "the job has already finished; nothing was changed")
 )
 
 // PreviewRetention counts how the current policy would change a page of records.
@@ -234,7 +234,7 @@ func applyJobAction(j *registry.Job, a warifuv1.RetentionJobAction) (action stri
 		return "", false, fault.Invalid("action", limitJobAction)
 	}
 	if over := state > registry.JobRunning; over && !(done && action == "cancel") {
-		return "", false, errJobIsOver
+		return "", false, errJobFinished
 	}
 	p.encodeInto(j)
 	return action, done, nil

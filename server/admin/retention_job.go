@@ -173,8 +173,8 @@ func (r *retentionRun) save(ctx context.Context) error {
 	return r.saveJob(ctx, r.job)
 }
 
-func (r *retentionRun) finish(ctx context.Context, s registry.JobState, why string) error {
-	r.job.State, r.job.Error, r.job.Cursor = s, why, nil
+func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason string) error {
+	r.job.State, r.job.Error, r.job.Cursor = s, reason, nil
 	if r.cfg.Quotas != nil && r.params.Changed > 0 {
 		r.cfg.Quotas.Recount(r.job.Tenant) // the usage counters still have the old expiries
 	}
@@ -182,7 +182,7 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, why stri
 		return err
 	}
 	r.cfg.Logger.InfoContext(ctx, "retention job finished", "tenant", int64(r.job.Tenant), "consumer", r.params.Consumer,
-		"records", r.job.Done, "changed", r.params.Changed, "why", why)
+		"records", r.job.Done, "changed", r.params.Changed, "why", reason)
 	return nil
 }
 

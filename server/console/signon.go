@@ -207,9 +207,9 @@ func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
 }
 
 // signOnFailed writes a plain-text error page.
-func (c *Console) signOnFailed(w http.ResponseWriter, status int, why string) {
+func (c *Console) signOnFailed(w http.ResponseWriter, status int, message string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = fmt.Fprintln(w, why+"\n\n"+c.base) // the client may have disconnected
+	_, _ = fmt.Fprintln(w, message+"\n\n"+c.base) // the client may have disconnected
 }

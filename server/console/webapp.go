@@ -125,14 +125,14 @@ func readFiles(build fs.FS) (map[string]*static.File, error) {
 		if err != nil {
 			return err
 		}
-		kind, keep := mime.TypeByExtension(path.Ext(name)), static.Asked
-		if kind == "" {
-			kind = "application/octet-stream"
+		contentType, cacheControl := mime.TypeByExtension(path.Ext(name)), static.Asked
+		if contentType == "" {
+			contentType = "application/octet-stream"
 		}
 		if strings.HasPrefix(name, assets) {
-			keep = static.Kept
+			cacheControl = static.Kept
 		}
-		files[name] = static.New(kind, keep, body)
+		files[name] = static.New(contentType, cacheControl, body)
 		return nil
 	})
 	if err != nil {

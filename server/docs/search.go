@@ -21,8 +21,8 @@ const (
 )
 
 type searchResults struct {
-	Query, Said string
-	Found       []searchResult
+	Query, Summary string
+	Found          []searchResult
 }
 
 type searchResult struct {
@@ -44,13 +44,13 @@ func (s *Site) search(w http.ResponseWriter, r *http.Request) {
 	results.Found = s.find(results.Query)
 	switch n := len(results.Found); n {
 	case 0:
-		results.Said = "No page contains all of these words."
+		results.Summary = "No page contains all of these words."
 	case 1:
-		results.Said = "1 page found."
+		results.Summary = "1 page found."
 	case resultsMax:
-		results.Said = fmt.Sprintf("Showing the first %d pages.", n)
+		results.Summary = fmt.Sprintf("Showing the first %d pages.", n)
 	default:
-		results.Said = fmt.Sprintf("%d pages found.", n)
+		results.Summary = fmt.Sprintf("%d pages found.", n)
 	}
 	s.serveView(w, r, http.StatusOK, view{Title: "Search", Search: &results})
 }

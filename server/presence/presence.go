@@ -96,7 +96,7 @@ func (p *Presence) Run(ctx context.Context) error {
 		err := p.heartbeat(ctx)
 		if ctx.Err() == nil && (err != nil) != failing {
 			failing = err != nil
-			p.Logger.Info("server heartbeat status changed", "told", !failing, "cause", err)
+			p.Logger.Info("server heartbeat status changed", "ok", !failing, "cause", err)
 		}
 		if p.Pause(ctx, Every) != nil {
 			break

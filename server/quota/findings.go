@@ -66,7 +66,7 @@ func (c *Census) raise(ctx context.Context, tenant claim.TenantID, level Exceede
 	_, err = callWithTimeout(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(f)}})
 	switch {
 	case err == nil:
-		c.stats.raiseFindings.Add(1)
+		c.stats.findings.Add(1)
 	case !errors.Is(err, registry.ErrConflict): // a conflict means that the finding exists or the tenant is not in the registry
 		return err
 	}

@@ -87,7 +87,7 @@ type CensusConfig struct {
 type Census struct {
 	cfg     CensusConfig
 	writer  uint32 // identifies this process in ledgers
-	stats   struct{ rounds, tenants, steps, failures, raiseFindings atomic.Int64 }
+	stats   struct{ rounds, tenants, steps, failures, findings atomic.Int64 }
 	started atomic.Bool
 	legacy  atomic.Int64 // store time at which a server of an earlier release last counted
 
@@ -141,7 +141,7 @@ func NewCensus(cfg CensusConfig) (*Census, error) {
 func (c *Census) Stats() CensusStats {
 	return CensusStats{
 		Rounds: c.stats.rounds.Load(), Tenants: c.stats.tenants.Load(), Steps: c.stats.steps.Load(),
-		Findings: c.stats.raiseFindings.Load(), Failures: c.stats.failures.Load(),
+		Findings: c.stats.findings.Load(), Failures: c.stats.failures.Load(),
 	}
 }
 

@@ -186,8 +186,8 @@ func (t *Table) withRestore(r Restored) *Table {
 		tenants: make(map[string]*Tenant, len(t.tenants)), byID: make(map[claim.TenantID]*Tenant, len(t.byID)),
 		keys: maps.Clone(t.keys), restored: r,
 	}
-	for id, of := range t.byID {
-		next := of.withConsumers(of.consumers, r)
+	for id, old := range t.byID {
+		next := old.withConsumers(old.consumers, r)
 		out.byID[id], out.tenants[next.Name] = next, next
 	}
 	for id, c := range out.keys {

@@ -35,8 +35,8 @@ const (
 	historyInterval = 30 * time.Second
 	// historyTimeout limits that check, so that changes still take effect within 5 s.
 	historyTimeout = time.Second
-	// faultLinesMax limits the invalid rows that are logged per Load.
-	faultLinesMax = 10
+	// invalidRowLogsMax limits the invalid rows that are logged per Load.
+	invalidRowLogsMax = 10
 )
 
 // Errors of a Syncer.
@@ -327,7 +327,7 @@ func (s *Syncer) recordLoadFailure(ctx, bounded context.Context, err error) {
 
 func (s *Syncer) logInvalidRows(ctx context.Context, errs []error) {
 	for i, err := range errs {
-		if i == faultLinesMax {
+		if i == invalidRowLogsMax {
 			s.cfg.Logger.ErrorContext(ctx, "more stored rows are invalid", slog.Int("rows", len(errs)-i))
 			return
 		}

@@ -360,17 +360,17 @@ func TestFaultyRowsAreLogged(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		text, _ := w.shop()
 		var c registry.Change
-		for i := range 2 * faultLinesMax {
+		for i := range 2 * invalidRowLogsMax {
 			c.Consumers = append(c.Consumers, registry.Put(registry.Consumer{Tenant: 1, Name: fmt.Sprint("c", i), Window: 1}))
 		}
 		w.apply(c)
 		w.wait(2 * time.Second)
 		shop, _ := w.dir.Tenant("shop")
-		if _, _, err := shop.Consumer("c0"); !w.in(text) || w.sync.Stats().FaultyRows != 2*faultLinesMax || !errors.Is(err, ErrFaultyConsumer) {
+		if _, _, err := shop.Consumer("c0"); !w.in(text) || w.sync.Stats().FaultyRows != 2*invalidRowLogsMax || !errors.Is(err, ErrFaultyConsumer) {
 			t.Errorf("let in %v, %+v, %v", w.in(text), w.sync.Stats(), err)
 		}
 		w.stop()
-		if n := strings.Count(w.log.String(), "invalid stored row"); n != faultLinesMax || !strings.Contains(w.log.String(), "rows=10") {
+		if n := strings.Count(w.log.String(), "invalid stored row"); n != invalidRowLogsMax || !strings.Contains(w.log.String(), "rows=10") {
 			t.Errorf("%d lines:\n%s", n, &w.log)
 		}
 	})

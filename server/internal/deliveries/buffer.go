@@ -134,7 +134,7 @@ func (b *buffer) take() []*batch {
 	for i, id := range ids {
 		t := b.tenants[id]
 		if t.batch == nil {
-			t.batch = t.cut(id, min(batchEventsMax, left/(len(ids)-i)))
+			t.batch = t.dequeue(id, min(batchEventsMax, left/(len(ids)-i)))
 			left -= len(t.batch.deltas)
 		}
 		batches[i], t.turn = t.batch, b.turns
@@ -144,8 +144,8 @@ func (b *buffer) take() []*batch {
 
 func (t *tenantBuffer) queued() int { return len(t.queues[problem]) + len(t.queues[routine]) }
 
-// cut moves up to n deltas from the queues to a batch, problems first.
-func (t *tenantBuffer) cut(id claim.TenantID, n int) *batch {
+// dequeue moves up to n deltas from the queues to a batch, problems first.
+func (t *tenantBuffer) dequeue(id claim.TenantID, n int) *batch {
 	out := &batch{tenant: id, droppedUntil: t.droppedUntil}
 	t.droppedUntil = 0
 	for c, queue := range t.queues {

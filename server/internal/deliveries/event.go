@@ -80,10 +80,10 @@ type event struct {
 	due           claim.Time    // when cleanup visits the event
 }
 
-// owns reports whether found is still the unexpired record that a logged claim saw. seen is the
+// isSameRecord reports whether found is still the unexpired record that a logged claim saw. seen is the
 // claim's time by this server's clock, and expires is the record's expiry as then known. A record
 // that was forgotten and claimed again counts as the same, because it keeps its history.
-func owns(found *storage.Found, seen, expires, now claim.Time) bool {
+func isSameRecord(found *storage.Found, seen, expires, now claim.Time) bool {
 	r := &found.Record
 	if r.State == claim.Absent || r.Expired(found.Now) {
 		return false
@@ -121,7 +121,7 @@ func (e *event) prune(found *storage.Found, now claim.Time) {
 			seen = max(seen, e.entries[i].Last)
 		}
 	}
-	if seen != 0 && owns(found, seen, e.recordExpires, now) {
+	if seen != 0 && isSameRecord(found, seen, e.recordExpires, now) {
 		e.recordExpires = earliestExpiry(found)
 		return
 	}
@@ -142,7 +142,7 @@ func (e *event) add(d *delta, found *storage.Found, now claim.Time) {
 		e.tooOldExpires = max(e.tooOldExpires, d.expires)
 	case found == nil:
 		e.recordExpires = max(e.recordExpires, d.expires)
-	case owns(found, d.Last, known, now):
+	case isSameRecord(found, d.Last, known, now):
 		e.recordExpires = earliestExpiry(found)
 	default:
 		return

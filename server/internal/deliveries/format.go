@@ -130,8 +130,8 @@ type head struct {
 // writer is the revision at which a server process last added deltas.
 type writer struct{ id, revision int64 }
 
-// wrote records that the server adds deltas with the current revision.
-func (h *head) wrote(id int64) {
+// recordWriter records that the server adds deltas with the current revision.
+func (h *head) recordWriter(id int64) {
 	h.writers = slices.DeleteFunc(h.writers, func(w writer) bool { return w.id == id })
 	h.writers = append(h.writers[max(0, len(h.writers)+1-writersMax):], writer{id, h.revision})
 }

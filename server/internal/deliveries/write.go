@@ -58,9 +58,9 @@ func (l *Log) store(ctx context.Context, b *batch) error {
 
 // abandon records a batch as dropped, instead of storing it.
 func (l *Log) abandon(ctx context.Context, tx *transaction, b *batch) error {
-	tx.dropped(b.droppedUntil)
+	tx.markDropped(b.droppedUntil)
 	for _, d := range b.deltas {
-		tx.dropped(d.Last)
+		tx.markDropped(d.Last)
 	}
 	applied, err := l.commit(ctx, tx)
 	if err == nil && !applied {
@@ -72,17 +72,17 @@ func (l *Log) abandon(ctx context.Context, tx *transaction, b *batch) error {
 // stage adds a batch to a transaction.
 func (l *Log) stage(ctx context.Context, tx *transaction, b *batch) error {
 	keys := make([]eventKey, len(b.deltas))
-	var unsure []eventKey
+	var needRecord []eventKey
 	for i, d := range b.deltas {
 		if keys[i] = d.key(); d.needsRecord(tx.now) {
-			unsure = append(unsure, d.key())
+			needRecord = append(needRecord, d.key())
 		}
 	}
 	events, err := l.load(ctx, tx, keys)
 	if err != nil {
 		return err
 	}
-	records, err := l.prune(ctx, b.tenant, events, unsure, tx.now)
+	records, err := l.prune(ctx, b.tenant, events, needRecord, tx.now)
 	if err != nil {
 		return err
 	}
@@ -90,8 +90,8 @@ func (l *Log) stage(ctx context.Context, tx *transaction, b *batch) error {
 		events[d.key()].add(d, records[d.key()], tx.now)
 	}
 	tx.update(events)
-	tx.dropped(b.droppedUntil)
-	tx.head.wrote(l.id)
+	tx.markDropped(b.droppedUntil)
+	tx.head.recordWriter(l.id)
 	return l.evict(ctx, tx)
 }
 
@@ -122,7 +122,7 @@ func (l *Log) evict(ctx context.Context, tx *transaction) error {
 		}
 		for _, e := range events {
 			for i := range e.entries {
-				tx.dropped(e.entries[i].Last)
+				tx.markDropped(e.entries[i].Last)
 			}
 			*e = event{}
 		}
@@ -134,14 +134,14 @@ func (l *Log) evict(ctx context.Context, tx *transaction) error {
 // transaction collects changes to one tenant's rows. It reads the head row first. Every writer
 // changes that row, so a successful commit proves that the later reads are still valid.
 type transaction struct {
-	tenant  claim.TenantID
-	now     claim.Time
-	was     []byte // the head as it was read
-	head    head
-	before  map[eventKey]snapshot
-	stored  int               // number of events in before that exist in the store
-	changes map[string][]byte // nil deletes the row
-	due     claim.Time        // the earliest cleanup of the updated events
+	tenant    claim.TenantID
+	now       claim.Time
+	headValue []byte // the head as it was read
+	head      head
+	before    map[eventKey]snapshot
+	stored    int               // number of events in before that exist in the store
+	changes   map[string][]byte // nil deletes the row
+	due       claim.Time        // the earliest cleanup of the updated events
 }
 
 // snapshot is an event's stored value and index keys. It is zero for an absent event.
@@ -157,7 +157,7 @@ func (l *Log) begin(ctx context.Context, tenant claim.TenantID) (*transaction, e
 	}
 	h.revision++
 	return &transaction{
-		tenant: tenant, now: l.now(), was: value, head: h, due: claim.Never,
+		tenant: tenant, now: l.now(), headValue: value, head: h, due: claim.Never,
 		before: map[eventKey]snapshot{}, changes: map[string][]byte{},
 	}, nil
 }
@@ -232,11 +232,11 @@ func (tx *transaction) changeIndex(key string, value []byte, count int64) {
 	}
 }
 
-func (tx *transaction) dropped(t claim.Time) { tx.head.droppedUntil = max(tx.head.droppedUntil, t) }
+func (tx *transaction) markDropped(t claim.Time) { tx.head.droppedUntil = max(tx.head.droppedUntil, t) }
 
 // commit returns false if another write came first.
 func (l *Log) commit(ctx context.Context, tx *transaction) (bool, error) {
-	b := activity.Batch{Tenant: tx.tenant, Guard: activity.Row{Key: headKey, Value: tx.head.encode()}, Was: tx.was}
+	b := activity.Batch{Tenant: tx.tenant, Guard: activity.Row{Key: headKey, Value: tx.head.encode()}, Was: tx.headValue}
 	for _, key := range slices.Sorted(maps.Keys(tx.changes)) {
 		if value := tx.changes[key]; value != nil {
 			b.Puts = append(b.Puts, activity.Row{Key: key, Value: value})

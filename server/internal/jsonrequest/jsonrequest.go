@@ -40,8 +40,8 @@ func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 		return nil, invalid
 	}
 	for _, w := range c.wrapped {
-		if !c.present[w.meant.index] {
-			return nil, nearMiss(w.path, w.meant)
+		if !c.present[w.intended.index] {
+			return nil, nearMiss(w.path, w.intended)
 		}
 	}
 	if c.rewritten != nil {
@@ -72,8 +72,8 @@ type checker struct {
 
 // wrappedField is a real field's name inside an unknown object.
 type wrappedField struct {
-	path  string
-	meant *field
+	path     string
+	intended *field
 }
 
 func (c *checker) object(parent *field) *fault.Fault {
@@ -156,8 +156,8 @@ func (c *checker) enum(e *enum) bool {
 func (c *checker) unknown(parent *field, name string) *fault.Fault {
 	path := parent.prefix + name
 	if !slices.Contains(c.ignored, path) { // batch items repeat their fields
-		if meant := c.schema.suggest(parent, name); meant != nil {
-			return nearMiss(redacted(name), meant)
+		if intended := c.schema.suggest(parent, name); intended != nil {
+			return nearMiss(redacted(name), intended)
 		}
 		if len(c.ignored) < ignoredMax {
 			c.ignored = append(c.ignored, path)
@@ -168,8 +168,8 @@ func (c *checker) unknown(parent *field, name string) *fault.Fault {
 	}
 	for more := c.open('{', '}'); more; more = c.next('}') {
 		inner := printable(c.key())
-		if meant := c.schema.unwrap(parent, inner); meant != nil {
-			c.wrapped = append(c.wrapped, wrappedField{parent.prefix + "*." + redacted(inner), meant})
+		if intended := c.schema.unwrap(parent, inner); intended != nil {
+			c.wrapped = append(c.wrapped, wrappedField{parent.prefix + "*." + redacted(inner), intended})
 			c.skip()
 		} else if invalid := c.discard(inner); invalid != nil {
 			return invalid.Within("*")
@@ -188,8 +188,8 @@ func (c *checker) discard(name string) *fault.Fault {
 	return fault.InvalidBecause(name, "unknown field; a dry run is not supported here")
 }
 
-func nearMiss(path string, meant *field) *fault.Fault {
-	return fault.InvalidBecause(path, fmt.Sprintf("unknown field; did you mean %q?", meant.path))
+func nearMiss(path string, intended *field) *fault.Fault {
+	return fault.InvalidBecause(path, fmt.Sprintf("unknown field; did you mean %q?", intended.path))
 }
 
 // redacted hides all but the last segment of a dotted name. The other segments may be event IDs,

@@ -30,7 +30,7 @@ type conn struct {
 		socket   net.Conn // written once, before serve
 		idle     bool
 		draining bool
-		hurried  bool
+		closing  bool
 	}
 }
 
@@ -43,14 +43,14 @@ func (c *conn) attach(socket net.Conn, in *bufio.Reader) {
 // after returns the socket deadline that is d from now.
 func after(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
 
-func (c *conn) drain(hurry bool) {
+func (c *conn) drain(closing bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.draining, c.mu.hurried = true, c.mu.hurried || hurry
+	c.mu.draining, c.mu.closing = true, c.mu.closing || closing
 	switch {
 	case c.mu.idle:
 		_ = c.mu.socket.SetReadDeadline(after(0)) // fails only on a closed socket, which also wakes serve
-	case hurry && c.mu.socket != nil:
+	case closing && c.mu.socket != nil:
 		_ = c.mu.socket.SetDeadline(after(closeTimeout)) // fails only on a closed socket
 	}
 }
@@ -71,7 +71,7 @@ func (c *conn) setIdle(idle bool) bool {
 func (c *conn) write(b []byte) error {
 	c.mu.Lock()
 	timeout := c.cfg.CallTimeout
-	if c.mu.hurried {
+	if c.mu.closing {
 		timeout = closeTimeout
 	}
 	socket := c.mu.socket

@@ -132,11 +132,11 @@ func (s *Server) Close() {
 	s.serving.Wait()
 }
 
-func (s *Server) stop(hurry bool) {
+func (s *Server) stop(closing bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.draining = true
 	for c := range s.mu.open {
-		c.drain(hurry)
+		c.drain(closing)
 	}
 }
