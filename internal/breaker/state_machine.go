@@ -9,9 +9,11 @@ const (
 	outageMin   = time.Second
 	// A streak ends when more than one in successOneIn of its round trips has succeeded.
 	successOneIn = 10
-	// A streak also ends after streakTimeout without a failure.
+	// A streak also ends after streakTimeout without a failure, because two failures that are far
+	// apart are not an outage.
 	streakTimeout = 10 * time.Second
-	// The interval between probes doubles from the minimum to the maximum. Half of it is jitter.
+	// The interval between probes doubles from the minimum to the maximum, which bounds how late a
+	// recovery is noticed. Half of the interval is jitter.
 	probeIntervalMin = 250 * time.Millisecond
 	probeIntervalMax = 1500 * time.Millisecond
 	// probeTimeout limits a probe that starts while another is in flight, so that lost packets do

@@ -23,7 +23,7 @@ const (
 	itemOverheadBytes = 128
 	// gatherYieldsMax bounds how often a sender yields before it takes a batch.
 	gatherYieldsMax = 8
-	// holdMax bounds how long a short queue waits for a request in flight while a sender is free.
+	// holdMax bounds how long a small batch is held back to let it grow. See worthSending.
 	holdMax = 20 * time.Millisecond
 )
 
@@ -75,7 +75,7 @@ type batcher[I, R any] struct {
 		active  int  // running senders; at least one while calls are queued
 		sent    int  // calls in the requests that are in flight
 		holding bool // expireHold is scheduled
-		overdue bool // the queue has been held for long enough
+		overdue bool // holdMax has passed, so the queue is sent whatever its length
 	}
 }
 
@@ -182,9 +182,10 @@ func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
 	return true
 }
 
-// worthSending reports whether the queue justifies a request beside those in flight.
-// Otherwise two senders split the callers into ever smaller batches, each of which
-// costs a commit. If it returns false, expireHold ends the wait. The caller holds mu.
+// worthSending reports whether enough calls are queued to start another request: as many as are in
+// flight, or a full batch. Without this rule, two senders split the callers into ever smaller
+// batches, each of which costs a commit. If it returns false, expireHold ends the wait. The caller
+// holds mu.
 func (b *batcher[I, R]) worthSending() bool {
 	if len(b.mu.queue) == 0 || len(b.mu.queue) >= min(b.mu.sent, b.itemsMax) || b.mu.overdue {
 		return true
@@ -196,7 +197,7 @@ func (b *batcher[I, R]) worthSending() bool {
 	return false
 }
 
-// expireHold keeps a stuck request from delaying the calls behind it.
+// expireHold sends the queue after holdMax, so that a stuck request cannot delay it further.
 func (b *batcher[I, R]) expireHold() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -74,8 +74,8 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	} else {
 		err = c.claimWithPending(ctx, e, s, record, result)
 	}
-	// Remember a claim with an unknown outcome, so that a redelivery can release it. If err is from
-	// another operation, the attempt may carry a pending completion and must stay.
+	// Remember a claim with an unknown outcome, so that a redelivery can release it. An error with
+	// another Op comes from sending a pending completion, whose attempt must not be released.
 	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
 		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
 	}
@@ -83,11 +83,12 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	return err
 }
 
-// claimWithAbandoned claims an event that has abandoned attempts. It releases them only after the
-// server has reported the event as held, so an outage sees no additional requests.
+// claimWithAbandoned claims an event that an earlier, unused attempt of this client may still hold
+// (see abandonedTable). It releases such attempts only after the server has reported the event as
+// held, which avoids extra requests during an outage.
 func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, result *Claim) *Error {
 	first := s
-	first.wait = 0 // an abandoned attempt never finishes
+	first.wait = 0 // waiting is pointless, because an abandoned attempt never finishes
 	if err := c.claimWithPending(ctx, e, first, record, result); err != nil || result.Local {
 		return err
 	}
@@ -109,7 +110,8 @@ func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettin
 	return c.claimWithPending(ctx, e, s, record, result)
 }
 
-// claimWithPending decides a claim without granting an event whose completion is pending.
+// claimWithPending decides a claim. If this client has finished the event but the server has not
+// acknowledged the completion, it resends that completion instead of returning a grant.
 func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	p := c.pending.find(e)
 	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {

@@ -20,8 +20,7 @@ const (
 // resultBytesMax is the API's limit on a result, regardless of the consumer's policy.
 const resultBytesMax = 512 << 10
 
-// invalidKey is the metadata entry that names the invalid field of a completion
-// whose result was omitted for that reason.
+// invalidKey is the metadata key that names the offending field of an invalid completion.
 const invalidKey = "warifu-invalid"
 
 // preparedCompletion is a completion that is ready to send, possibly without its body.
@@ -37,7 +36,7 @@ func (d *preparedCompletion) fill(m *warifuv1.Completion, omit bool) {
 	}
 }
 
-// dropBody keeps the digest, by which the server recognises a resend.
+// dropBody replaces the body with its digest, by which the server recognizes a resend.
 func (d *preparedCompletion) dropBody() {
 	if len(d.Body) > 0 {
 		sum := sha256.Sum256(d.Body)
@@ -45,14 +44,14 @@ func (d *preparedCompletion) dropBody() {
 	}
 }
 
-// detach stops sharing memory with the handler.
+// detach copies the body and metadata, which the handler may reuse.
 func (d *preparedCompletion) detach() {
 	d.Body, d.Metadata = bytes.Clone(d.Body), maps.Clone(d.Metadata)
 }
 
-// sanitizeCompletion returns what to record for a handler's completion. The effect has
-// happened, so an invalid completion is reduced to its outcome and reported. The
-// check is local because an unprotected run has no server to make it.
+// sanitizeCompletion returns the completion to store. The side effect has already happened, so an
+// invalid completion is reduced to its outcome and returned with an error. The client validates it
+// because no server is available during an unprotected run.
 func sanitizeCompletion(done *Completion) (preparedCompletion, *Error) {
 	field, limit := violatedLimit(done)
 	if field == "" {

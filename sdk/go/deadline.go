@@ -30,7 +30,7 @@ type detachedContext struct {
 }
 
 func (d *detachedContext) Value(key any) any {
-	// The timer comes first, so that context.Cause does not find the caller's cause.
+	// Check the timer's context first, so that context.Cause ignores the caller's cancellation.
 	if v := d.sharedTimer.Value(key); v != nil {
 		return v
 	}

@@ -47,7 +47,7 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 		c.pending.remove(p)
 	} else {
 		c.pending.enqueue(p)
-		unknown = true // it may still be applied
+		unknown = true // the resender may still deliver it
 	}
 	p.free()
 	if err != nil {

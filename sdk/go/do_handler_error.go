@@ -46,7 +46,8 @@ type retryableError struct{ error }
 func (e *retryableError) Unwrap() error { return e.error }
 
 // scopedError wraps an error that Do returns. errors.Is and errors.As see through it, but findMark
-// does not. Marks and call errors for one event are thus never applied to another.
+// does not. If an outer handler returns it, the inner event's Reject, Retryable or *Error therefore
+// does not affect the outer event.
 type scopedError struct {
 	error
 	retryable bool // the handler used Retryable

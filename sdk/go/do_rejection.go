@@ -133,8 +133,8 @@ func (r rejections) reject(err error) error {
 	return err
 }
 
-// replay decodes a stored rejection into its original error type. The result is scoped, so an outer
-// handler that returns it does not reject its own event.
+// replay decodes a stored rejection into its original error type. It returns a scopedError, so an
+// outer handler that passes the error on does not reject its own event.
 func (r rejections) replay(err error) error {
 	rejected, ok := findMark[*RejectedError](err)
 	if !ok {

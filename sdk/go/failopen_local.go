@@ -18,9 +18,9 @@ const policyRetryAfter = time.Second
 // finish long before their lease expires.
 const heldRetryAfter = 5 * time.Second
 
-// decideFromJournal decides a claim for an event with an unreconciled run, which the server
-// would grant again. The failure policy does not matter: it may have changed since
-// the run, or not be known yet.
+// decideFromJournal decides a claim locally if the event has an unreconciled run, because the
+// server would grant the event again. It ignores the failure policy, which may have changed since
+// the run or may not be known yet.
 func (c *Client) decideFromJournal(e *Event, attempt string, policy *Policy, result *Claim) bool {
 	if !c.unprotected.hasUnreconciled(keyOf(e.Consumer, e.ID)) {
 		return false
@@ -65,7 +65,8 @@ func replayRun(run *runjournal.Entry, e *Event, attempt string, policy *Policy) 
 		stored := storedOf(completionOf(run.Completion))
 		return Claim{Decision: Duplicate, Accepted: true, Local: true, Stored: stored.clone(), OwnAttempt: run.AttemptID == attempt}
 	case policy.Version == "" && eventcache.Agree(ran, given, true):
-		// Mismatch would dead-letter an event that the policy may accept.
+		// The policy is not known yet and may accept these digests, so do not dead-letter the
+		// event.
 		return Claim{Decision: InProgress, Local: true, RetryAfter: policyRetryAfter}
 	}
 	return Claim{Decision: Mismatch, Local: true}
@@ -99,7 +100,7 @@ func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Comple
 		result.Grant.active = h
 		c.leases.Add(h.key(), attempt, result.Grant.LeaseUntil)
 	case InProgress:
-		// The reply does not include the end of the lease, so assume a whole one.
+		// The response omits the lease's expiry time, so assume that a full lease remains.
 		lease := max(result.RetryAfter, cmp.Or(policy.LeaseDefault, fallbackLease))
 		c.denied.Add(keyOf(e.Consumer, e.ID), "", time.Now().Add(lease))
 	case Mismatch, InDoubt, TooOld:

@@ -17,8 +17,8 @@ type roundResult struct {
 	progressed bool // at least one run was reconciled
 }
 
-// round reconciles the next batch of runs. Failed runs stay in the journal for the next pass, and
-// resending them is idempotent. It returns the request's error or, at the end of a pass, passErr.
+// round reconciles the next batch of runs. Failed runs are resent on the next pass over the
+// journal, which is idempotent. It returns the request's error or, at the end of a pass, passErr.
 func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 	entries, mark, cause := r.client.unprotected.journal.Pending(r.cursor, r.batchSize)
 	if cause != nil {
@@ -46,7 +46,7 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 }
 
 // bisect halves the batch size if one of the n runs may have caused err. It returns true once that
-// run is isolated, so that the pass can skip it.
+// run is alone in its batch, so that the reconciler can skip it.
 func (r *reconciler) bisect(n int, err *Error) bool {
 	if !errors.Is(err, ErrInternal) && !errors.Is(err, ErrInvalid) && !errors.Is(err, ErrReply) {
 		return false

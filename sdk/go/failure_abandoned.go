@@ -69,8 +69,9 @@ func (t *abandonedTable) remove(e *Event, attempts ...*Grant) {
 	t.size.Store(int64(len(t.mu.events)))
 }
 
-// releaseAbandoned releases g if it holds the event. Repeating its claim reveals the
-// fencing token of a live lease. After that only Lookup does, which needs the read scope.
+// releaseAbandoned releases g if it holds the event. A release needs the fencing token. While the
+// lease lasts, repeating the claim returns that token. After expiry only Lookup does, which needs
+// an API key with the read scope.
 func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings, g Grant, decision Decision) *Error {
 	if g.Fence != 0 {
 		return c.release(ctx, &g)
@@ -90,7 +91,8 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 		}
 		g.Fence, g.Takeover = record.Fence, record.Takeover
 	}
-	// Releasing a takeover would hide from the next handler that an earlier one may have run.
+	// Keep a grant that took over an expired lease. After a release, the next handler would not
+	// learn that an earlier attempt may have run.
 	if g.Fence == 0 || g.Takeover == LeaseLapsed {
 		return nil
 	}

@@ -34,7 +34,8 @@ func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletio
 	return l, err
 }
 
-// tooLarge reports whether the server rejected the body for exceeding the consumer's limit.
+// tooLarge reports whether the server rejected the body for exceeding the consumer's limit, which
+// the client cannot know reliably in advance.
 func tooLarge(e *Error, done *Completion) bool {
 	return e != nil && errors.Is(e.kind, ErrInvalid) && len(done.Body) > 0 &&
 		(e.Field == "result" || strings.HasSuffix(e.Field, ".result"))

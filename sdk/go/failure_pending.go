@@ -46,7 +46,7 @@ func (p *pendingCompletion) size() int {
 	return pendingEntryBytes + sizeOfGrant(&p.grant) + sizeOfCompletion(p.done.message(false))
 }
 
-// pendingTable has at most one completion for each key: that of the latest grant.
+// pendingTable holds the unacknowledged completion of each event's latest grant.
 type pendingTable struct {
 	mu struct {
 		sync.Mutex

@@ -87,7 +87,7 @@ func (c *Client) failOpen(
 		return c.failClosed(e, *s, record, policy, claimErr)
 	}
 	active := newActiveGrant(e, s.attemptID, policy)
-	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // a full table does not track the key
+	c.leases.Add(active.key(), s.attemptID, time.Now().Add(active.holdMax)) // best effort: the table may be full
 	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {          // a concurrent delivery won the race
 		c.leases.Drop(active.key(), s.attemptID)
 		return result, nil

@@ -18,7 +18,8 @@ const (
 	// resendInterval is short because another client can take an event over as soon as
 	// the server is back. Half of it is jitter.
 	resendInterval = time.Second
-	// resendBatch bounds the completions of one round. During an outage a round has one.
+	// resendBatch bounds the completions that are resent together. During an outage, only one is
+	// sent at a time.
 	resendBatch = 256
 	// releaseBatch is smaller because releases are not batched into one request.
 	releaseBatch = 16
@@ -100,8 +101,8 @@ func (r *resender) send(ctx context.Context, p *pendingCompletion) *Error {
 	return err
 }
 
-// resend delivers retained completions until none is left or ctx ends. When
-// closing, it does not wait for an operator to correct a rejection.
+// resend delivers retained completions until none is left or ctx is done. If closing is set, it
+// gives up on errors that need an operator, such as a revoked API key.
 func (r *resender) resend(ctx context.Context, closing bool) *Error {
 	n, batch := resendBatch, resendBatch
 	if r.releasing {

@@ -197,8 +197,8 @@ func WithReconciled(f func(Reconciled)) Option {
 	return optionFunc(func(c *config) { c.onReconciled = f })
 }
 
-// WithCloseTimeout limits how long [Client.Close] spends resending pending
-// completions and, separately, reconciling the journal. The default is 5 s for each.
+// WithCloseTimeout limits how long [Client.Close] spends on each of its steps: resending pending
+// completions, resending releases and reconciling the journal. The default is 5 s for each.
 func WithCloseTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.closeTimeout = d })
 }

@@ -74,9 +74,9 @@ func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 	})
 }
 
-// withRetries calls once until it succeeds or may not be retried. If any try had an unknown
-// outcome, so does the returned error. A claim that the server rejected, and whose retry then meets
-// an outage, returns the rejection so that it does not fail open.
+// withRetries calls send until it succeeds or may not be retried. If any try had an unknown
+// outcome, so does the returned error. If the server rejects a claim and is unreachable for the
+// retry, withRetries returns the rejection, so that the claim does not fail open.
 func (c *Client) withRetries(ctx context.Context, once func(last bool) *Error) *Error {
 	unknown := false
 	var received *Error // the server's latest reply

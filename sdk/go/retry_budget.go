@@ -10,7 +10,7 @@ import (
 // The retry budget counts calls, not batched requests. First tries are free, so an empty budget
 // refills as soon as calls succeed.
 const (
-	// budgetTokens is the initial balance, to which a larger one decays.
+	// budgetTokens is the initial balance. Any surplus above it decays over time.
 	budgetTokens = 10
 	// budgetRatio is the number of tokens that one success earns.
 	budgetRatio = 0.1

@@ -70,7 +70,7 @@ func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Durati
 			e = fromRPCError(op, err)
 		}
 		if op == opLookup {
-			rt.Left() // a read proves nothing, because the server may serve it from memory
+			rt.Left() // the breaker ignores lookups, which can succeed from memory while the store is down
 		} else {
 			c.endRoundTrip(ctx, rt, e)
 		}

@@ -27,7 +27,7 @@ func (c *Client) newTransport(cfg *config) connect.Transport {
 	if cfg.transport != nil {
 		return cfg.transport
 	}
-	if cfg.http != nil { // the application's client sees every call, so there are no streams
+	if cfg.http != nil { // every call must go through the application's client, so do not upgrade connections
 		return unaryTransport(cfg.http, cfg)
 	}
 	t := newHTTPTransport()
@@ -54,8 +54,8 @@ func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
 	}
 }
 
-// setLivenessTimeouts covers the connections on which no request times out: those that are
-// idle, carry only waiting claims, or are still in their handshake.
+// setLivenessTimeouts detects dead connections that a request timeout would miss: idle ones, ones
+// that carry only waiting claims, and ones that are stuck in the TLS handshake.
 func setLivenessTimeouts(t *http.Transport) {
 	setDefault(&t.TLSHandshakeTimeout, handshakeTimeout)
 	setDefault(&t.HTTP2, &http.HTTP2Config{})

@@ -20,7 +20,7 @@ const (
 	cancelGrace = 3 * time.Second
 	// startGrace is added to HandlerTimeout while an inbox waits for its connection and locks.
 	startGrace = 10 * time.Second
-	// abandonedMax bounds leaked goroutines. Further hung handlers keep their slots.
+	// abandonedMax bounds leaked goroutines. Beyond it, hung handlers count towards Concurrency.
 	abandonedMax = 1024
 )
 
@@ -32,7 +32,7 @@ type attempt struct {
 	message        Message // a copy, because an abandoned handler may still read it
 	alone          bool
 	leave          func() // releases the isolation gate
-	declined       bool   // the handler did not run, because of job.suspicion
+	declined       bool   // the handler was not run, because the message is suspected of crashing the worker
 	outcomeUnknown bool
 	aborted        <-chan struct{} // closed when DrainTimeout has passed
 }

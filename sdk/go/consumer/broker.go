@@ -39,8 +39,8 @@ type Settings struct {
 	// WindowBasis names the settings that Window comes from.
 	WindowBasis string
 	Warnings    []Warning
-	// Topic is the Message.Topic of every source message, or "" if it can vary. It lets the
-	// loop park a message that has no room for [HeaderTopic].
+	// Topic is the Message.Topic of every source message, or "" if it can vary. It lets the loop
+	// park a message that is too large to add [HeaderTopic] to.
 	Topic string
 	// Replay means that the adapter supports Subscription.DeadLetters.
 	Replay bool
@@ -48,8 +48,9 @@ type Settings struct {
 
 // Subscription selects what a session consumes.
 type Subscription struct {
-	// Parked selects the parking destination instead of the source. Parked copies must
-	// arrive only here, and producers' messages never, because the loop trusts [HeaderIdentity] here.
+	// Parked selects the parking destination instead of the source. The loop trusts
+	// [HeaderIdentity] only on this subscription, so it must deliver all parked copies and no
+	// messages from producers.
 	Parked bool
 	// MaxInFlight is the number of messages that the loop works on at once, and so the most
 	// to prefetch. While messages wait for a retry, the loop calls Fetch for more.

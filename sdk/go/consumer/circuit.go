@@ -13,7 +13,7 @@ import (
 const (
 	// outageEvents is how many events must fail, with no success between them, to pause the loop.
 	outageEvents = 3
-	// pausePerEvent bounds a pause, in RetryDelays for each event that has failed. Many
+	// By default, a pause lasts at most pausePerEvent times RetryDelay for each failed event. Many
 	// failures are probably an outage, but a few can be poison messages on a quiet queue.
 	pausePerEvent = 60
 	// slowProbe is the probe interval, in RetryDelays, when a probe is costly or unlikely to succeed.
@@ -46,10 +46,10 @@ type circuitState struct {
 
 // history is the circuit's state for one message.
 type history struct {
-	start       int64 // the logical start time of its first failed attempt; until then, when it could first run
+	start       int64 // logical time of its first failed attempt; before any failure, when it became runnable
 	firstStreak int
 	streak      int  // the latest streak in which it failed
-	atFault     bool // a later message succeeded between its failures, so it is no sign of an outage
+	atFault     bool // a later message has succeeded, so this one's failures do not indicate an outage
 }
 
 func newCircuit(cfg *Config) *circuit {
@@ -91,7 +91,8 @@ func (c *circuit) failed(h *history, id string, err error, outcomeUnknown bool) 
 	defer c.mu.Unlock()
 	m := &c.mu
 	h.firstStreak = cmp.Or(h.firstStreak, m.streak)
-	// A handler that timed out was already failing while others succeeded.
+	// Blame the message if a later one succeeded between two of its failures, or while its handler
+	// was hanging.
 	h.atFault = h.start <= m.healthyAt && (h.firstStreak != m.streak || errors.Is(err, ErrHandlerTimeout))
 	if !h.atFault && h.streak != m.streak && !slices.Contains(m.first, id) {
 		h.streak = m.streak

@@ -28,8 +28,9 @@ const (
 	// settleTime lets the broker store acknowledgements before a likely crash.
 	settleTime    = time.Second
 	parkAtCrashes = 3
-	// Without a delivery count, an inbox treats the first messages after a start as possible
-	// redeliveries: up to this many handler runs per slot, and this many deliveries.
+	// If the broker has no delivery count, an inbox treats the first messages after startup as
+	// possible redeliveries. That ends after earlyRuns times Concurrency handler runs, or
+	// earlyDeliveries deliveries.
 	earlyRuns       = 4
 	earlyDeliveries = 10_000
 )
@@ -62,7 +63,7 @@ func suspectCount(unfinished int, quarantined, alone bool) suspicion {
 	return crashedAgain
 }
 
-// quarantined reports whether the message was moved because of crashes.
+// quarantined reports whether the message was parked or dead-lettered because of crashes.
 func (j *job) quarantined() bool {
 	return (j.Parked || j.DeadLetters) && j.Message.Header(HeaderReason) == string(ReasonCrashed)
 }

@@ -71,7 +71,7 @@ func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 	return actionPause, ""
 }
 
-// decideSuspect returns the action for a message whose handler was not admitted.
+// decideSuspect returns the action for a message that was not run because it may crash the worker.
 func decideSuspect(s suspicion) (action, Reason) {
 	switch s {
 	case crashedParked:
@@ -83,7 +83,7 @@ func decideSuspect(s suspicion) (action, Reason) {
 	return actionIsolate, ""
 }
 
-// Bounds of the backoff.
+// Backoff bounds for actionWait, actionPause and actionRetry.
 const (
 	pollDelayMin  = 20 * time.Millisecond
 	pollDelayMax  = 2 * time.Second

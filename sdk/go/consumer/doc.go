@@ -20,3 +20,7 @@
 // consumes. The loop acknowledges a parked or dead-lettered message
 // only after the broker has confirmed the copy. [Consumer.Replay] handles dead letters again.
 package consumer
+
+// Reading map for maintainers. A loop has one subscriber for the source and one for the parking
+// destination. Each fetches as many messages as its window allows and starts a job for each. A job
+// runs attempts, and decide picks the next action. A "copy" is a parked or dead-lettered message.

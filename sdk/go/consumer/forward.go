@@ -21,11 +21,11 @@ func nearLimit(count, limit int) bool { return limit > 0 && count > 1 && count >
 
 func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
 
-// deadLetter reports whether the broker has stored the copy.
+// deadLetter copies the message to the dead-letter destination and reports whether that succeeded.
 func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) bool {
 	headers := j.copyHeaders(reason, cause)
 	if errors.Is(cause, errIdentityLost) {
-		headers[HeaderIdentity] = "lost" // does not decode, so a replay cannot take the copy's ID for the original's
+		headers[HeaderIdentity] = "lost" // deliberately invalid, so that a replay does not trust the copy's ID
 	}
 	if !j.store(ctx, work, headers) {
 		return false
@@ -105,7 +105,8 @@ func shrink(full map[string]string) []map[string]string {
 	return []map[string]string{full, brief, reason, {}}
 }
 
-// canPark reports whether a parked copy with only these headers is handled as the original was.
+// canPark reports whether a parked copy with only these headers keeps the original's identity,
+// topic and crash status.
 func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	if headers[HeaderIdentity] != "" {
 		return true
@@ -139,7 +140,8 @@ func (j *job) forward(ctx, work context.Context, to Destination, variants []map[
 	return context.Canceled
 }
 
-// untilDue is capped at limit, because another machine's clock wrote retryAt.
+// untilDue returns the time until retryAt. It is capped at limit, because retryAt comes from
+// another machine's clock.
 func untilDue(retryAt string, now time.Time, limit time.Duration) time.Duration {
 	ms, err := strconv.ParseInt(retryAt, 10, 64)
 	if err != nil {

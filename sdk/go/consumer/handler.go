@@ -99,7 +99,8 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled error
 	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// Not Retryable: after a release, a redelivery would be attempt 2 and pass this check.
+			// The parked copy has lost its event ID. The error is not Retryable, because after a
+			// release a redelivery would be attempt 2 and pass this check.
 			return warifu.Completion{}, errIdentityLost
 		}
 		if !a.admitGrant(ctx, &g) {
@@ -162,7 +163,7 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 		return warifu.Policy{}, fmt.Errorf("connect to the inbox database: %w", err)
 	}
 	cfg := h.inbox.Config()
-	// Check compares Window with ParkDelay. An inbox record always lasts for the whole retention.
+	// Set Window so that Consumer.Check compares ParkDelay with the inbox's retention.
 	return warifu.Policy{Consumer: name, Window: cfg.Retention, Retention: cfg.Retention}, tx.Rollback(ctx)
 }
 
@@ -208,7 +209,8 @@ func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, 
 			return h.fn(ctx, m, tx)
 		})
 	}, nil)
-	// A failed commit counts too: a deferred constraint would otherwise retry forever.
+	// A failed commit counts as a handler failure. Otherwise a violation of a deferred constraint
+	// would be retried forever.
 	return Attempt{Result: result, Err: err, Failed: ran.Load() && !result.Accepted}
 }
 

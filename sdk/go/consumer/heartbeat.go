@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// startHeartbeat calls beat at every interval; never if the interval is 0. stop waits
-// for a running beat, which could otherwise undo a release.
+// startHeartbeat calls beat at every interval, or never if the interval is 0. stop waits for a
+// running beat, because a late keep-alive could take back a released message.
 func startHeartbeat(interval time.Duration, beat func()) (stop func()) {
 	if interval <= 0 {
 		return func() {}
 	}
-	// Most messages settle before the first beat, so they cost only a timer.
+	// Most messages finish before the first beat, so they need no goroutine.
 	stopped := make(chan struct{})
 	var beating sync.WaitGroup
 	beating.Add(1)

@@ -108,7 +108,8 @@ func withoutOrigin(m Message) *Message {
 	return &m
 }
 
-// warnIfRenamed reports a copy that has returned to the source and has another ID there.
+// warnIfRenamed warns if a parked or dead-lettered copy was moved back to the source and got a
+// different event ID there.
 func (j *job) warnIfRenamed() {
 	header := j.Message.Headers[HeaderIdentity]
 	if j.Parked || j.DeadLetters || header == "" {
@@ -119,7 +120,8 @@ func (j *job) warnIfRenamed() {
 	}
 }
 
-// dependsOnRaw reports whether source needs Message.Raw, which has the broker-assigned values, to return id.
+// dependsOnRaw reports whether source derives id from a broker-assigned value in Message.Raw, such
+// as an offset.
 func dependsOnRaw(source IDSource, m Message, id string) (depends bool) {
 	defer func() { depends = recover() != nil || depends }()
 	without, err := source(withoutOrigin(m))

@@ -17,10 +17,10 @@ type gate struct {
 	reopened chan struct{} // closed when wanted returns to 0
 }
 
-// cohort is the attempts that have entered since the last one that ran alone.
+// cohort counts the running attempts that entered after the last call to drain.
 type cohort struct {
 	size    int
-	drained chan struct{} // set once the cohort takes no more attempts
+	drained chan struct{} // created by drain; closed when size reaches 0
 }
 
 func newGate() *gate { return &gate{turn: make(chan struct{}, 1), running: &cohort{}} }
@@ -86,7 +86,8 @@ func (g *gate) want(delta int) {
 	}
 }
 
-// drain starts a new cohort, so that a hung attempt is waited for only once.
+// drain returns a channel that is closed when the running attempts have left. It starts a new
+// cohort, so that a hung attempt delays only one isolated run.
 func (g *gate) drain() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
-// stopGrace delays a configuration error, so that the loop sees its prefetched messages and
-// can park those near the delivery limit.
+// stopGrace delays the stop after a configuration error, so that the loop can still park prefetched
+// messages that are near the delivery limit.
 const stopGrace = 500 * time.Millisecond
 
 // job processes one delivery until it is acknowledged or released.

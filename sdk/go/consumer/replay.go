@@ -30,7 +30,7 @@ var errReplayEnded = errors.New("no more dead letters")
 
 type replay struct {
 	reasons []Reason
-	left    int // used by the fetching goroutine
+	left    int // how many more dead letters to handle; owned by the fetching goroutine
 	kept    atomic.Int64
 }
 
@@ -43,7 +43,8 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	own := &Consumer{cfg: c.cfg}
-	// Dead letters often fail one after another, and failing again loses nothing.
+	// Disable both guards against consecutive failures. They are normal for dead letters and lose
+	// nothing.
 	own.cfg.MaxMissingIDs, own.cfg.MaxPause = -1, -1
 	l := newLoop(own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
 	l.replay = &replay{reasons: opts.Reasons, left: cmp.Or(opts.Limit, math.MaxInt)}

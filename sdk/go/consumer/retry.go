@@ -26,7 +26,7 @@ type retries struct {
 	blamed   bool  // its claims fail although others succeed
 }
 
-// handle makes attempts until the event has an outcome or the message has moved.
+// handle runs attempts until the event has an outcome or the message is parked or dead-lettered.
 func (j *job) handle(ctx, work context.Context) bool {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
 	var r retries
@@ -99,7 +99,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	r.failures, r.waits = r.failures+1, 0
 	counts = j.circuit.failed(&j.history, j.identity.ID, a.Err, a.outcomeUnknown)
 	if counts && j.cfg.MaxAttempts == 1 && j.cfg.MaxPause >= 0 {
-		// There is no retry during which other failures could reveal an outage.
+		// The first failure is final, so wait briefly in case other failures reveal an outage.
 		j.wait(ctx, min(j.cfg.RetryDelay/2, pauseDelayMax), nil)
 		counts = j.circuit.state().resumed == nil
 	}
@@ -127,7 +127,7 @@ func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *re
 	return false
 }
 
-// poll waits for another attempt's lease.
+// poll backs off while another attempt holds the lease.
 func (j *job) poll(ctx context.Context, r *retries) {
 	if r.waits >= yieldAfterPolls {
 		j.window.yield(j)
@@ -157,7 +157,7 @@ func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	r.waits++
 }
 
-// setPaused stops fetching because of this attempt, or lifts the pause if it is nil.
+// setPaused pauses fetching because of a failed attempt. A nil cause lifts this job's pause.
 func (j *job) setPaused(cause *Attempt) {
 	switch {
 	case j.paused == (cause != nil):

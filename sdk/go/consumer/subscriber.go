@@ -28,7 +28,7 @@ func newSubscriber(l *loop, sub Subscription) *subscriber {
 	return &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), window: newWindow(sub.MaxInFlight)}
 }
 
-// run fetches until ctx ends. Handlers run under work, which outlives ctx for draining.
+// run fetches until ctx is done. Handlers use the work context, which outlives ctx for draining.
 func (s *subscriber) run(ctx, work context.Context) {
 	defer s.workers.Wait()
 	defer close(s.queue)
@@ -46,7 +46,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 				failures = 0
 			}
 		}
-		if s.DeadLetters { // another session would see the dead letters that this one put back
+		if s.DeadLetters { // do not reconnect, or the replay would read the messages that it dead-lettered again
 			s.stop(err)
 		}
 		if !s.awaitRetry(ctx, "fetch", err, failures) {
@@ -112,7 +112,8 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 	j := s.newJob(d)
 	held := s.window.add(j)
 
-	// Every held message has a goroutine. They are reused, because a claim needs a deep stack.
+	// Every held message has a goroutine. They are reused to avoid growing a new stack for each
+	// claim.
 	if held > s.workerCount {
 		s.workerCount++
 		s.workers.Go(func() {

@@ -9,7 +9,8 @@ import (
 
 const (
 	watchInterval = time.Second
-	// blockAfter is how long messages keep their slots behind a slow one with the same key.
+	// After a message has run for blockAfter, later messages with its order key stop counting
+	// towards Concurrency.
 	blockAfter = 5 * time.Second
 	// The interval between warnings about one message doubles between these bounds.
 	warnAfterMin = 30 * time.Second
@@ -41,7 +42,8 @@ func (l *loop) watch(ctx context.Context) {
 	}
 }
 
-// inspect frees the slots behind slow jobs, and returns the oldest job that is due a warning.
+// inspect frees the concurrency slots of jobs that wait behind slow ones. It returns the oldest job
+// that needs a warning.
 func (w *window) inspect(now time.Time) (overdue *job, oldest time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

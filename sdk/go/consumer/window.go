@@ -7,23 +7,24 @@ import (
 )
 
 const (
-	// The bounds on messages that wait without using a slot.
+	// Limits on the messages that wait without a concurrency slot.
 	waitingMax      = 4096
 	waitingBytesMax = 64 << 20
-	// overflowAt is the number of waiting messages above which the loop parks unordered ones
-	// whose failures do not count. It is below JetStream's default MaxAckPending.
+	// Above overflowAt waiting messages, the loop parks those that have no order key and fail
+	// because of an outage. It is below JetStream's default MaxAckPending.
 	overflowAt = 256
 )
 
-// window tracks the messages that one subscription holds. A message that waits for a retry,
-// or behind one that does, gives up its slot so that it delays only its order key.
+// window tracks the in-flight messages of one subscription. Each normally uses a concurrency slot.
+// A message that waits for a retry frees its slot, as do later messages with its order key, so that
+// other keys can proceed.
 type window struct {
 	slots   int
 	changed chan struct{} // signalled when capacity may have grown
 
 	mu           sync.Mutex
 	held         map[*job]struct{}
-	lanes        map[string][]*job // by order key; only the first job runs
+	lanes        map[string][]*job // one queue per order key; only its first job runs
 	waiting      int
 	waitingBytes int
 	paused       int       // jobs that wait for Warifu
@@ -34,7 +35,7 @@ type window struct {
 // place is a job's state in its window, guarded by window.mu.
 type place struct {
 	turn     chan struct{} // closed when the job is first in its lane; nil if it always was
-	firstAt  time.Time     // when that happened
+	firstAt  time.Time     // when the job became first in its lane
 	waiting  bool          // it uses no slot
 	blocking bool          // the jobs behind it use no slot
 	warnedAt time.Duration // its age at the watchdog's last warning
@@ -64,7 +65,7 @@ func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 	return 1, 0
 }
 
-// add returns the number of held messages.
+// add tracks j and returns the number of held messages.
 func (w *window) add(j *job) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -49,9 +49,9 @@ func behindEcho(w http.ResponseWriter) bool {
 	return false
 }
 
-// deferToEcho lets Echo write the response. An error response is not stored, and leaves
-// the key to the consumer's policy. If Echo writes nothing, the client gets an empty 200,
-// which is stored afterwards. No hook runs at that point, so a timer has to do it.
+// deferToEcho lets Echo write the response. An error response is not stored, so the lease expires
+// and the consumer's policy applies. If Echo writes nothing, the client gets an empty 200. A timer
+// stores that response afterwards, because Echo has no hook at that point.
 func (x *exchange) deferToEcho() {
 	backend, ok := x.m.cfg.Backend.(completer)
 	if !ok && !x.state.released.Load() {

@@ -18,8 +18,8 @@ const decodedBytesMax = 16 << 20
 // encodedHeaders describe the encoded bytes of a body.
 var encodedHeaders = []string{"Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-Md5", "Etag"}
 
-// restrictEncodings offers the handler only the content codings that a replay can
-// decode, in every SDK. r must be a copy, because its Header is replaced.
+// restrictEncodings limits Accept-Encoding to the codings that every SDK can decode for a replay. r
+// must be a copy, because its Header is replaced.
 func restrictEncodings(r *http.Request) {
 	offered := strings.Join(r.Header["Accept-Encoding"], ", ")
 	if offered == "" {

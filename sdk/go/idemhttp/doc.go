@@ -56,7 +56,7 @@
 //
 // A handler that responds after its lease is lost still completes the request, unless
 // another process has taken the key over. Meanwhile, retries to the same Middleware get 409.
-// Use [context.WithoutCancel] for a call that takes effect even if you hang up on it.
+// Use [context.WithoutCancel] for a call that takes effect even if it is cancelled.
 //
 // After a panic the outcome is unknown, and the consumer's policy applies when the lease
 // expires. The exception is a panic after a complete response, which is stored unless the

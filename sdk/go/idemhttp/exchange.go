@@ -197,8 +197,8 @@ func (x *exchange) callHandler(ctx context.Context) {
 	returned = true
 }
 
-// abort breaks the connection, so that the client cannot take a partial response for a
-// complete one. The deadline does so even if a recovery middleware swallows the panic.
+// abort breaks the connection, so that the client cannot mistake a partial response for a complete
+// one. failWrites ensures this even if a recovery middleware swallows the panic.
 func (x *exchange) abort() {
 	failWrites(x.w)
 	panic(http.ErrAbortHandler)

@@ -148,7 +148,7 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 	switch {
 	case errors.As(err, &tooLarge):
 		if r.ProtoMajor == 1 {
-			// Otherwise net/http reads on before it responds. MaxBytesReader prevents that
+			// Otherwise net/http drains the body before it responds. MaxBytesReader prevents that
 			// only if w is not wrapped.
 			w.Header().Set("Connection", "close")
 		}

@@ -27,7 +27,8 @@ type inFlightGuard struct {
 	}
 }
 
-// activeKey lives as long as any call for its key, so that a delayed grant still finds the run.
+// activeKey exists while any Do call for its key is in flight, so that a call whose grant arrives
+// late can still find the previous run.
 type activeKey struct {
 	calls int
 	last  *handlerRun

@@ -10,7 +10,7 @@ import (
 
 const (
 	slowClientTimeoutDefault = 150 * time.Second
-	// One chunk may take a tenth of the timeout, and at least stallMin.
+	// The time limit for one chunk is a tenth of the timeout or stallMin, whichever is longer.
 	stallDivisor = 10
 	stallMin     = 15 * time.Second
 	chunkBytes   = 32 << 10
@@ -71,7 +71,7 @@ func (s *sender) do(send func()) bool {
 		s.dropped = true
 		close(s.onDrop)
 		failWrites(s.w)
-		if _, shared := s.w.(ginWriter); shared { // the handler can use that writer directly
+		if _, shared := s.w.(ginWriter); shared { // the handler can use Gin's writer directly, which would race with the write
 			s.writing.Wait()
 		}
 	}

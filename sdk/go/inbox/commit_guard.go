@@ -14,8 +14,8 @@ import (
 // undoTimeout bounds the cleanup after a handler failure, which ignores the caller's cancellation.
 const undoTimeout = 5 * time.Second
 
-// commitGuard ensures that nothing of a failed event is stored, even if the caller commits. On
-// SQLite it uses a savepoint. On other databases that would cost two round trips per event, so
+// commitGuard ensures that none of a failed event's writes are stored, even if the caller commits.
+// On SQLite it uses a savepoint. On other databases that would cost two round trips per event, so
 // after a failure it runs the poison statement, which always fails and aborts the transaction.
 type commitGuard struct {
 	savepoint

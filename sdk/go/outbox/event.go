@@ -22,7 +22,7 @@ const (
 	topicBytesMax   = 255
 	bodyBytesMax    = 1 << 20
 	headersBytesMax = 8 << 10 // as JSON
-	slots           = 64      // fixed: a key never changes its slot
+	slots           = 64      // hash partitions that relays lease; fixed, because a key must never change its slot
 )
 
 // ErrInvalid is wrapped by every validation error for an event. Nothing was written.

@@ -23,7 +23,7 @@ func (r *Relay) monitor(ctx context.Context) {
 	}
 }
 
-// checkIndex warns once if the heads index is missing.
+// checkIndex warns once if the optional "_heads" index is missing.
 func (r *Relay) checkIndex(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()

@@ -64,7 +64,7 @@ func (b *topicBreaker) record(wave []Message, errs []error, start, now time.Time
 	return accepted, now.Sub(b.mu.lastSent)
 }
 
-// suspend requires b.mu.
+// The caller of suspend holds b.mu.
 func (b *topicBreaker) suspend(topic string, s suspension, now time.Time) {
 	if b.mu.failed == nil {
 		b.mu.failed = map[string]suspension{}
@@ -88,8 +88,8 @@ func (b *topicBreaker) suspended(now time.Time) (topics []string) {
 	return topics
 }
 
-// blockedSlots are slots that had waiting events, but none to publish. The relay skips them
-// for a while, so that they take no share of its batches.
+// blockedSlots tracks the slots (hash partitions of keys) whose waiting events were all blocked.
+// The relay skips them for a while, so that other slots can fill its batches.
 type blockedSlots struct {
 	mu struct {
 		sync.Mutex

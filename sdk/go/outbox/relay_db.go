@@ -85,7 +85,7 @@ func (r *Relay) confirmReplication(ctx context.Context, batch []Message) error {
 	})
 }
 
-// queryRows runs a statement and passes its rows to take.
+// queryRows runs a statement and calls scan for each row.
 func (r *Relay) queryRows(ctx context.Context, scan func(sqltx.Rows) error, statement string, args ...any) error {
 	return r.readCommitted(ctx, func(ctx context.Context, tx sqltx.Tx) error {
 		rows, err := tx.Query(ctx, r.withSizeClass(statement), args...)

@@ -11,8 +11,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// read takes an equal share of the batch from each slot. A slot that fails does not
-// hold back the events of the others.
+// read fills a batch evenly from the leased slots. An error in one slot does not affect the others.
 func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed error) {
 	limit := (r.cfg.Batch + len(leased) - 1) / len(leased)
 	for _, slot := range leased {
@@ -29,7 +28,8 @@ func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed
 	return batch, failed
 }
 
-// readSlot returns a slot's next events. These are the oldest, unless most of those are blocked.
+// readSlot returns a slot's oldest ready events. If most of the oldest events are blocked, it
+// searches the slot's other keys instead.
 func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message, error) {
 	s := slotReader{relay: r, slot: slot, bytes: bytes, suspended: r.listParam(r.topics.suspended(time.Now()))}
 	if r.cfg.Parking == KeyWaits {

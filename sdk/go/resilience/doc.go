@@ -4,6 +4,7 @@
 //   - lostreply_test.go: lost requests, lost responses and delayed responses
 //   - completion_test.go: completions that the server does not acknowledge
 //   - restart_test.go: server restarts and crashes under load
+//   - frozen_test.go: a frozen server whose connections stay open
 //   - pause_test.go: a process paused past its lease, and fencing tokens
 //   - skew_test.go: clock skew and clock jumps
 //   - crowd_test.go: ten thousand concurrent callers for one event

@@ -61,9 +61,10 @@ type pooledConn[T any] interface {
 	Release()
 }
 
-// pinPgx begins on an acquired connection, because only its Hijack method frees a pool slot
-// without a data race. It returns nil unless pool is a *pgxpool.Pool: a wrapper's own Begin
-// may prepare the transaction, and must not be bypassed.
+// pinPgx returns a function that begins a transaction on an explicitly acquired connection, because
+// only that connection's Hijack method frees a pool slot without a data race. It returns nil unless
+// pool is a *pgxpool.Pool: a wrapper's own Begin may prepare the transaction, and must not be
+// bypassed.
 func pinPgx[T any](pool any, wrap func(T, error) (Begun[T], error)) func(context.Context) (Begun[T], error) {
 	if t := reflect.TypeOf(pool); t == nil || t.Kind() != reflect.Pointer ||
 		t.Elem().PkgPath() != "github.com/jackc/pgx/v5/pgxpool" || t.Elem().Name() != "Pool" {

@@ -113,7 +113,7 @@ func (s *Server) storeFault(context.Context, storagetest.Call) storagetest.Fault
 	return storagetest.Fault{Before: storage.ErrUnavailable}
 }
 
-// stop shuts a process down gracefully.
+// stop shuts a process down gracefully. It drains the server first, so that no write is lost.
 func (s *Server) stop(p *process) {
 	s.t.Helper()
 	p.server.Drain()

@@ -80,7 +80,7 @@ func serve(in io.Reader, out io.Writer) (err error) {
 	return lines.Err()
 }
 
-// newSchemes returns two versions of a scheme: in the second, /sent_at does not count.
+// newSchemes returns two versions of a digest scheme. Version 2 excludes /sent_at.
 func newSchemes() (map[int]*digest.Scheme, error) {
 	older, err := digest.New(digest.Config{Schema: "order", Version: 1})
 	if err != nil {

@@ -150,7 +150,8 @@ type session struct {
 	session  *amqp.Session
 	receiver *amqp.Receiver
 	credit   int // link credit that the broker has not used yet
-	// copies is separate, so that a blocked publisher does not delay acknowledgements.
+	// copies publishes parked and dead-lettered messages. It is a separate connection, so that a
+	// blocked publisher does not delay acknowledgements.
 	copies *connection
 	replay *replay // nil unless the session reads dead letters
 }
@@ -185,7 +186,7 @@ func (s *session) delivery(m *amqp.Message) consumer.Delivery {
 	case h.FirstAcquirer:
 		d.Count = 1
 	default:
-		// RabbitMQ's limit also counts returns, which the header leaves out.
+		// RabbitMQ's delivery limit also counts requeued deliveries, which DeliveryCount omits.
 		earlier, _ := strconv.Atoi(adapter.Text(m.Annotations[countAnnotation]))
 		if earlier = max(earlier, int(h.DeliveryCount)); earlier > 0 {
 			d.Count, d.Limit = earlier+1, s.limit
@@ -246,7 +247,7 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	for _, name := range []string{"x-cc", "x-exchange", "x-routing-key", countAnnotation, timeAnnotation} {
 		delete(annotations, name)
 	}
-	// The new header has no TTL, so the copy stays.
+	// The copy has no TTL, so that it cannot expire.
 	copied := &amqp.Message{
 		Header: &amqp.MessageHeader{Durable: true, Priority: defaultPriority}, Annotations: omitEmpty(annotations), ApplicationProperties: omitEmpty(headers),
 		Data: m.Data, Value: m.Value, Sequence: m.Sequence, Footer: m.Footer,

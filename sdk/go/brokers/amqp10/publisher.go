@@ -94,7 +94,7 @@ func (c *connection) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed = true; c.mu.conn != nil {
-		_ = c.mu.conn.Close() // every send has reported its own outcome
+		_ = c.mu.conn.Close() // each send has already returned its error
 	}
 }
 
@@ -129,7 +129,8 @@ func (c *connection) send(ctx context.Context, address string, batch []*amqp.Mes
 	return errs
 }
 
-// outcome is stricter than Sender.Send, which reports a released message as sent.
+// outcome returns nil only if the broker accepted the message. Sender.Send would also treat the
+// "released" state as a success.
 func outcome(state amqp.DeliveryState, err error) error {
 	switch state := state.(type) {
 	case *amqp.StateAccepted:

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// timeAnnotation is when a dead letter was sent, in Unix nanoseconds. AMQP cannot
-	// count a queue's messages, so a replay ends at the first one that is newer than itself.
+	// timeAnnotation is when a dead letter was sent, in Unix nanoseconds. AMQP cannot count a
+	// queue's messages, so a replay ends at the first message that was sent after it started.
 	timeAnnotation = "x-opt-warifu-time"
-	// idleWait is how long a replay waits before it asks whether the queue is empty.
+	// idleWait is how long a replay waits for a message before it checks for an empty queue.
 	idleWait = 250 * time.Millisecond
 )
 
@@ -27,11 +27,13 @@ const (
 type replay struct {
 	started time.Time
 	ended   bool
-	// unmarked has the fingerprints of this session's copies that had no room for timeAnnotation.
+	// unmarked holds the fingerprints of messages that this session dead-lettered again and that
+	// were too large for timeAnnotation.
 	unmarked sync.Map
 }
 
-// fetchDeadLetter takes one at a time, so a replay uses few deliveries of the messages that it leaves.
+// fetchDeadLetter fetches one message at a time, because prefetching would raise the delivery count
+// of messages that the replay does not handle.
 func (s *session) fetchDeadLetter(ctx context.Context, deliver func(consumer.Delivery)) error {
 	if s.replay.ended {
 		return io.EOF
@@ -71,7 +73,7 @@ func (s *session) fingerprint(m *amqp.Message) [sha256.Size]byte {
 	return sha256.Sum256(append(fmt.Appendf(nil, "%q %q", message.ID, message.Headers), message.Body...))
 }
 
-// sendDeadLetter adds timeAnnotation if it fits.
+// sendDeadLetter publishes a dead letter, with timeAnnotation if the size limit allows.
 func (s *session) sendDeadLetter(ctx context.Context, m *amqp.Message) error {
 	marked := *m
 	marked.Annotations = amqp.Annotations{timeAnnotation: time.Now().UnixNano()}

@@ -40,10 +40,11 @@ const (
 	// pullWait is short, so that a pause or a shutdown leaves no pull request open for long.
 	pullWait       = time.Second
 	connectTimeout = 10 * time.Second
-	// savedPrefix renames Nats-* headers on a copy. The server would otherwise act on
-	// them: it would drop a copy with a known Nats-Msg-Id, for example.
+	// savedPrefix renames the Nats-* headers of a parked or dead-lettered copy. The server would
+	// otherwise act on them, for example by dropping a copy with a known Nats-Msg-Id.
 	savedPrefix = "Warifu-Saved-Nats-"
-	// shortPrefix replaces savedPrefix on a copy that must not grow.
+	// shortPrefix replaces savedPrefix for a message at the size limit. It is as long as
+	// natsPrefix.
 	shortPrefix = "Wrfu-"
 	natsPrefix  = "Nats-"
 

@@ -13,12 +13,13 @@ const (
 	// idleCheckInterval is how often a session that receives nothing looks for the cause.
 	idleCheckInterval = 10 * time.Second
 	pingTimeout       = 10 * time.Second
-	// limitReportInterval spaces the reports of a consumer at its MaxAckPending.
+	// limitReportInterval is the minimum time between errors about reaching MaxAckPending.
 	limitReportInterval = time.Minute
 )
 
 // checkIdle distinguishes a stall from an empty stream, since a pull ends without an error in both
-// cases. An error causes no redelivery, because receipts outlive their session.
+// cases. An error restarts the session but causes no redelivery, because fetched messages can still
+// be acknowledged.
 func (s *session) checkIdle(ctx context.Context) error {
 	if time.Since(s.idleSince) < idleCheckInterval {
 		return nil
@@ -57,7 +58,7 @@ func (b *broker) ping(ctx context.Context) error {
 			_ = conn.ForceReconnect() // fails only if it is closed
 		}
 	}
-	if conn.IsClosed() { // a flush also returns this error when a reconnect interrupts it
+	if conn.IsClosed() { // the flush's ErrConnectionClosed is not enough, because a reconnect also causes it
 		return fatalIfClosed(nats.ErrConnectionClosed)
 	}
 	return errors.New("the NATS server does not respond; the client is reconnecting")

@@ -21,8 +21,8 @@ const (
 	probeTimeout  = 3 * time.Second
 )
 
-// permitted runs requests, and stops them at a permission violation. The server reports
-// one on the connection, and never responds to the request.
+// permitted calls requests and cancels it after a permission violation. NATS reports a violation
+// only as a connection error, so the request itself would hang.
 func (b *broker) permitted(ctx context.Context, requests func(context.Context) error) error {
 	before := b.js.Conn().LastError()
 	ctx, cancel := context.WithCancel(ctx)
@@ -40,7 +40,8 @@ func (b *broker) permitted(ctx context.Context, requests func(context.Context) e
 	return cmp.Or(violation, err)
 }
 
-// violationSince ignores the subjects of other code that shares the connection.
+// violationSince returns the connection's last error if it is a new permission violation. It
+// ignores the subjects of other code that shares the connection.
 func (b *broker) violationSince(before error, subjects ...string) error {
 	conn := b.js.Conn()
 	err := conn.LastError()
@@ -57,10 +58,10 @@ func (b *broker) violationSince(before error, subjects ...string) error {
 	return fmt.Errorf("%w; give the user this permission", err)
 }
 
-// probe tests the permission to publish copies. The destination's stream rejects the
-// message, because it names the source stream.
+// probe tests the permission to publish to subject. The message is never stored, because it expects
+// the wrong stream.
 func (b *broker) probe(ctx context.Context, subject string) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	_, _ = b.js.Publish(ctx, subject, nil, natsjs.WithExpectStream(b.cfg.Stream)) // permitted reports a violation
+	_, _ = b.js.Publish(ctx, subject, nil, natsjs.WithExpectStream(b.cfg.Stream)) // the enclosing call to permitted reports a violation
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// replayIdleMax is when the server deletes the replay's consumer from a work queue,
-// where it keeps other consumers from reading the dead letters.
+// replayIdleMax is the idle time after which the server deletes the replay's consumer from a work
+// queue stream. Until then, no other consumer can read the dead letters.
 const replayIdleMax = 5 * time.Minute
 
 type replay struct {

@@ -64,8 +64,8 @@ type session struct {
 	replay    *replay   // nil unless the session reads dead letters
 }
 
-// Fetch lets the pull request end by itself. Messages sent to an abandoned one would
-// stay unacknowledged for AckWait.
+// Fetch does not cancel its pull request when ctx is done, because messages sent to an abandoned
+// request would stay unacknowledged for AckWait.
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	if s.replay != nil {
 		return s.fetchDeadLetters(ctx, limit, deliver)
@@ -108,7 +108,7 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	return d
 }
 
-// restoreHeaders undoes the renaming of Nats-* headers. It never hides another header.
+// restoreHeaders undoes Forward's renaming of Nats-* headers, unless the original name is in use.
 func restoreHeaders(received nats.Header) map[string]string {
 	headers := make(map[string]string, len(received))
 	for name := range received {

@@ -20,8 +20,9 @@ const (
 	backupInterval           = 10 * time.Minute
 )
 
-// backUpReplay copies the replay group's offsets to the parking group. Kafka drops the offsets of a group
-// that has been empty for a week, even if they are committed again. A replay would then repeat old events.
+// backUpReplay copies the dead-letter replay group's offsets to the parking group, which has
+// members while any worker runs. Kafka drops the offsets of a group that has been empty for a week,
+// even if they are committed again. A replay would then repeat old events.
 func (s *session) backUpReplay(ctx context.Context) error {
 	member, generation := s.client.GroupMetadata()
 	if generation <= 0 {

@@ -24,8 +24,8 @@ type Config struct {
 	// OrderByPartition runs a partition's records one at a time. By default only
 	// records with the same key do.
 	OrderByPartition bool
-	// TransactionalID commits offsets, copies and [Output] records atomically.
-	// Each running worker needs a different ID.
+	// TransactionalID commits offsets, parked and dead-lettered records, and [Output] records
+	// atomically. Each running worker needs a different ID.
 	TransactionalID string
 	// Logger reports [Output] records that cannot be produced. Default: slog.Default().
 	Logger *slog.Logger
@@ -52,13 +52,15 @@ type broker struct {
 	cfg    Config
 	opts   []kgo.Opt
 	topics adapter.Names
-	// prefixOnly is set once the broker has rejected a checkpoint's metadata as too large.
+	// prefixOnly is set once the broker has rejected a commit's metadata as too large. Checkpoints
+	// then stop at the first unfinished record, so they need no metadata.
 	prefixOnly atomic.Bool
 }
 
 func (b *broker) logger() *slog.Logger { return cmp.Or(b.cfg.Logger, slog.Default()) }
 
-// adminClient does not join the group. It names one, because some options are invalid otherwise.
+// adminClient returns a client that does not consume. It still sets the group, because some of the
+// user's options may be invalid without one.
 func (b *broker) adminClient() (*kgo.Client, error) {
 	client, err := kgo.NewClient(slices.Concat(b.opts, []kgo.Opt{kgo.ConsumerGroup(b.cfg.Group), kgo.DisableClientMetrics()})...)
 	if err != nil {

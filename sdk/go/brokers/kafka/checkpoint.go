@@ -13,9 +13,10 @@ const (
 	checkpointBytesMax = 3000
 )
 
-// checkpoint is a partition's progress: every record before next is finished, except the open ones.
-// Kafka stores the first unfinished offset, and the rest as that commit's metadata. Output can
-// therefore overtake a waiting record, and the partition's next owner does not repeat it.
+// checkpoint is a partition's progress: every record before next is finished, except the offsets in
+// open. The first unfinished offset is committed, and the rest goes into that commit's metadata.
+// Records after an unfinished one can thus be committed with their output, and the partition's next
+// owner skips them.
 type checkpoint struct {
 	open []int64 // ascending
 	next int64

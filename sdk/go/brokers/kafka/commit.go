@@ -23,8 +23,8 @@ const commitRetryDelay = 100 * time.Millisecond
 // errNotCommitted means that the offsets are certainly unchanged, so a later flush can try again.
 var errNotCommitted = errors.New("not committed")
 
-// requestVersions selects the protocol that this file implements: commits name their topic,
-// and a transaction adds its offsets explicitly.
+// requestVersions caps the protocol versions at those that this file implements: commits identify
+// topics by name, and transactions call AddOffsetsToTxn explicitly.
 func requestVersions(configured *kgo.Client) kgo.Opt {
 	limits := map[kmsg.Key]int16{kmsg.OffsetCommit: 9, kmsg.OffsetFetch: 9, kmsg.TxnOffsetCommit: 4, kmsg.EndTxn: 4, kmsg.Produce: 11}
 	allowed, _ := configured.OptValue(kgo.MaxVersions).(*kversion.Versions)
@@ -35,7 +35,7 @@ func requestVersions(configured *kgo.Client) kgo.Opt {
 	return kgo.MaxVersions(versions)
 }
 
-// transact commits what work produces, or aborts it if work fails.
+// transact runs work in a transaction. It commits on success and aborts on failure.
 func (s *session) transact(ctx context.Context, work func() error) error {
 	_, _, err := s.client.ProducerID(ctx) // BeginTransaction would load it without a deadline
 	if err == nil {

@@ -21,7 +21,7 @@ const (
 	flushTimeout = 30 * time.Second
 )
 
-// batch is what one commit stores.
+// batch holds the offsets and output records of one commit.
 type batch struct {
 	progress []progress
 	outputs  []*output
@@ -62,7 +62,8 @@ func (s *session) flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	err := s.admit(ctx)
-	// Each further round follows a rejection, which removes or shrinks an admitted output.
+	// The loop repeats only after Kafka rejects an output. It terminates because each rejection
+	// removes or shrinks that output.
 	for again := true; again && err == nil; {
 		again, err = s.store(ctx, s.plan())
 	}
@@ -72,7 +73,8 @@ func (s *session) flush(ctx context.Context) error {
 	return err
 }
 
-// update changes the state of outputs, and applies that before a Forward can see its result.
+// update runs change and removes the finished outputs under one lock, so that a Forward call that
+// change wakes sees the updated state.
 func (s *session) update(change func()) {
 	defer s.fetchable.notify()
 	s.mu.Lock()
@@ -119,7 +121,8 @@ func (s *session) admit(ctx context.Context) error {
 	return nil
 }
 
-// checkTopics asks before producing, because a failure there is slow and aborts the transaction.
+// checkTopics checks that the topics are writable, because a failed produce is slow and aborts the
+// transaction.
 func (s *session) checkTopics(ctx context.Context, outputs []*output) error {
 	maps.DeleteFunc(s.writable, func(_ string, t topicState) bool { return t.err != nil && time.Since(t.checkedAt) > retryRejectedAfter })
 	unknown := map[string]*output{}
@@ -158,7 +161,7 @@ func (s *session) plan() (b batch) {
 	switch {
 	case s.prefixOnly.Load():
 		overdue = time.Time{}
-	case s.replay != nil: // an interrupted replay keeps all its progress
+	case s.replay != nil: // commit past unfinished records at once, so that an interruption loses no progress
 		overdue = time.Now()
 	}
 	b.outputs = slices.DeleteFunc(slices.Clone(s.mu.copies), func(o *output) bool { return o.state != due })

@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupOptions make the session follow its assignment. ctx lasts as long as the session.
+// groupOptions returns the consumer group's options and rebalance callbacks. ctx must last as long
+// as the session.
 func (s *session) groupOptions(ctx context.Context) []kgo.Opt {
 	release := func(commit bool) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { s.release(ctx, lost[s.topic], commit) }
@@ -80,7 +81,7 @@ func (s *session) revoke(lost func(int32) bool) {
 	for id, p := range s.mu.partitions {
 		if lost(id) {
 			close(p.revoked)
-			s.setPaused(p, false) // a pause would outlast the assignment
+			s.setPaused(p, false) // otherwise the partition would still be paused if it is assigned again
 			delete(s.mu.partitions, id)
 		}
 	}

@@ -86,7 +86,7 @@ func (m topicMetadata) check(name string, operations ...kmsg.ACLOperation) error
 	err := kerr.ErrorForCode(m[name].ErrorCode)
 	allows := func(op kmsg.ACLOperation) bool { return m[name].AuthorizedOperations&(1<<op) != 0 }
 	for _, op := range operations {
-		// A broker that reports operations at all includes DESCRIBE.
+		// If DESCRIBE is missing, the broker does not report authorized operations at all.
 		if errors.Is(err, kerr.TopicAuthorizationFailed) || allows(kmsg.ACLOperationDescribe) && !allows(op) {
 			return fmt.Errorf("access to topic %q is denied; grant %s and DESCRIBE on it with kafka-acls.sh", name, op)
 		}
@@ -142,7 +142,8 @@ func expiry(values map[string]string) string {
 	return ""
 }
 
-// settings assumes a replay from the oldest record, which follows lost offsets.
+// settings derives the redelivery window from the topic's retention. In the worst case, the group
+// loses its offsets and starts again from the oldest record.
 func settings(topic string, values map[string]string) (s consumer.Settings) {
 	retention, err := strconv.ParseInt(values["retention.ms"], 10, 64)
 	if err != nil {

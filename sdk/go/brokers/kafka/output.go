@@ -63,8 +63,9 @@ func Output(m *consumer.Message, records ...*kgo.Record) (warifu.Completion, err
 	return warifu.Completion{ContentType: outputContentType, Body: body, Metadata: map[string]string{headerOrigin: origin}}, err
 }
 
-// outputs returns what the source record at origin must produce. With an unknown origin, it
-// risks repeating the records rather than losing them.
+// outputs decodes the [Output] records in result. origin is the position of the delivered record.
+// If the result came from another position, the delivery is a duplicate and produces nothing. If
+// either position is unknown, outputs risks repeating the records rather than losing them.
 func outputs(result *warifu.Stored, origin string) ([]*kgo.Record, error) {
 	if result == nil || result.ContentType != outputContentType {
 		return nil, nil

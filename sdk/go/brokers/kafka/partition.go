@@ -16,7 +16,8 @@ const (
 	outputBytesMax = 16 << 20
 	// recordOverhead approximates the memory of an empty record.
 	recordOverhead = 256
-	// overtakeAfter is how long later output waits for an unfinished record of another key.
+	// overtakeAfter is how long an unfinished record delays the output of later records with other
+	// keys.
 	overtakeAfter = 2 * time.Second
 )
 
@@ -35,12 +36,12 @@ type partition struct {
 
 	buffered      []*kgo.Record // not yet delivered
 	bufferedBytes int
-	slots         []*slot // delivered, and unsettled or with output to produce; ascending
+	slots         []*slot // delivered records that are unacknowledged or have output to produce, by offset
 	unsettled     int
 	outputBytes   int
 }
 
-// slot is a delivered record.
+// slot tracks a delivered record. It is settled once the record is acknowledged or forwarded.
 type slot struct {
 	offset      int64
 	orderKey    string
@@ -113,8 +114,9 @@ func (p *partition) compact() {
 	})
 }
 
-// plan returns the next checkpoint and the output to commit with it. It passes unfinished records
-// only if the first was delivered before overdue. Output never overtakes output of the same order key.
+// plan returns the next checkpoint and the output to commit with it. The checkpoint moves past
+// unfinished records only if the first was delivered before the time overdue. Outputs with the same
+// order key stay in order.
 func (p *partition) plan(overdue time.Time) (c checkpoint, outputs []*output) {
 	c.next = max(p.position(), p.committed.next)
 	var overtake bool

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// retryRejectedAfter is the time between attempts at a topic or dead letter that Kafka rejects.
+// retryRejectedAfter is the retry delay after Kafka rejects a topic or a dead letter.
 const retryRejectedAfter = 5 * time.Second
 
 type outputState uint8
@@ -17,10 +17,11 @@ const (
 	queued  outputState = iota
 	due                 // selected for the current flush
 	stored              // confirmed by the broker
-	refused             // a copy whose Forward has failed
+	refused             // rejected by the broker, so Forward returns an error
 )
 
-// output is what one delivery has yet to produce: a copy or its [Output] records.
+// output holds the records that one delivery must still produce: its parked or dead-lettered copy,
+// or its [Output] records.
 type output struct {
 	receipt *receipt
 	records []*outgoing
@@ -45,7 +46,7 @@ func (o *output) confirm(ctx context.Context) {
 	}
 }
 
-// reject decides what follows an error that concerns only this output or its topic.
+// reject handles Kafka's rejection of this output or its topic.
 func (o *output) reject(ctx context.Context, err error) {
 	switch {
 	case o.result != nil:

@@ -23,7 +23,8 @@ type outgoing struct {
 	err    error                  // why Kafka rejected it or its topic
 }
 
-// fallbackCodecs are for the copy of a record that may have fitted only through its producer's compression.
+// fallbackCodecs returns the codecs to try if a forwarded copy is too large. The original may have
+// met the size limit only because its producer compressed it.
 func fallbackCodecs(original *kgo.Record) []kgo.CompressionCodec {
 	codecs := []kgo.CompressionCodec{kgo.GzipCompression().WithLevel(gzip.BestCompression)}
 	switch original.Attrs.CompressionType() {
@@ -45,7 +46,8 @@ type writer struct {
 	loaded     map[string]bool // the topics whose partitions the client knows
 }
 
-// options keep the compression of configured, and leave size limits to the broker.
+// options returns the producer options. They keep the user's compression setting, and leave size
+// limits to the broker.
 func (w *writer) options(configured *kgo.Client) []kgo.Opt {
 	compressor, _ := configured.OptValue(kgo.WithCompressor).(kgo.Compressor)
 	requestBytes, _ := configured.OptValue(kgo.BrokerMaxWriteBytes).(int32)
@@ -70,7 +72,8 @@ func (w *writer) write(ctx context.Context, records []*outgoing) error {
 	first, size := 0, 0
 	denied := map[string]error{}
 	for i, r := range records {
-		// The records of a topic that is not loaded yet could end up in several batches.
+		// Send a new topic's first record at once. Until the client has loaded the topic's
+		// partitions, it could split the records into several batches.
 		if size += recordBytes(r.record); size < chunkBytesMax && w.loaded[r.record.Topic] && i < len(records)-1 {
 			continue
 		}
@@ -130,7 +133,7 @@ func (w *writer) send(ctx context.Context, records []*outgoing) error {
 		copies[i] = new(*r.record)
 	}
 	wait := startProducing(ctx, w.client, copies)
-	_ = w.client.Flush(ctx) // fails only with ctx, which wait reports
+	_ = w.client.Flush(ctx) // fails only if ctx is done, which wait also reports
 	errs := wait()
 	for i, r := range records {
 		if r.err = errs[i]; r.err != nil && !rejectsRecord(r.err) && !rejectsTopic(r.err) {

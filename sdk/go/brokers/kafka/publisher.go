@@ -61,7 +61,7 @@ func publishTopic(ctx context.Context, client *kgo.Client, messages []outbox.Mes
 	return errs
 }
 
-// exceedsBatch reports whether the client refuses the record even in a batch of its own.
+// exceedsBatch reports whether the record alone exceeds the client's batch size limit.
 func exceedsBatch(client *kgo.Client, r *kgo.Record) bool {
 	limit, ok := client.OptValue(kgo.ProducerBatchMaxBytesFn).(func(string) int32)
 	return ok && recordBytes(r)-recordOverhead > int(limit(r.Topic))
@@ -92,7 +92,7 @@ func classifyPublish(err error) error {
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID), errors.Is(err, kerr.InvalidTopicException):
 		return adapter.NoTopic(err)
 	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge), errors.Is(err, kerr.InvalidRecord):
-		return err // the broker rejects whole batches, so this is an attempt rather than poison
+		return err // not poison, because another record in the same batch may be the cause
 	}
 	return adapter.Unavailable(err)
 }

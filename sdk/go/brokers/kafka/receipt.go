@@ -19,10 +19,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
-// headerOrigin is "topic/partition/offset" of the record that a copy was made from.
+// headerOrigin is the original's "topic/partition/offset" on a parked or dead-lettered copy.
 const headerOrigin = "warifu-origin"
 
-// originKey finds a record's origin in its Context.
+// originKey is the key for the original's position in kgo.Record.Context.
 type originKey struct{}
 
 var errRevoked = errors.New("the partition was revoked")
@@ -33,8 +33,8 @@ type receipt struct {
 	slot      *slot
 	record    *kgo.Record
 	position  string
-	origin    string  // empty for a copy that had no room for it
-	pending   *output // the copy of a Forward that timed out
+	origin    string  // the original's position; empty if a copy was too large for headerOrigin
+	pending   *output // still in flight after a Forward call timed out
 }
 
 func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consumer.Delivery {
@@ -55,7 +55,7 @@ func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consume
 	return consumer.Delivery{Message: m, OrderKey: m.Key, Revoked: p.revoked, Position: position, Receipt: r}
 }
 
-// detach copies a record, because one that waits would keep its whole fetch response in memory.
+// detach copies a record, so that holding it does not keep its whole fetch response in memory.
 func detach(fetched *kgo.Record) *kgo.Record {
 	r := *fetched
 	r.Key, r.Value, r.Headers = bytes.Clone(r.Key), bytes.Clone(r.Value), slices.Clone(r.Headers)
@@ -91,8 +91,9 @@ func (r *receipt) Forward(ctx context.Context, to consumer.Destination, headers 
 	return fmt.Errorf("produce to %s: %w", r.session.topics.To(to), err)
 }
 
-// enqueue ties a transactional copy to its original's offset. If both survived a crash, each
-// would produce the event's output.
+// enqueue schedules a forwarded copy. With transactions, it is committed together with the
+// original's offset. Otherwise both could survive a crash, and each would produce the event's
+// output.
 func (r *receipt) enqueue(o *output) {
 	s := r.session
 	defer s.flushable.notify()

@@ -23,11 +23,12 @@ const (
 	latest, earliest = -1, -2
 )
 
-// replay bounds a session on the dead-letter topic.
+// replay holds the offset ranges that a dead-letter replay must read.
 type replay struct {
 	starts map[int32]checkpoint // each partition's progress at the time of Connect
 	ends   map[int32]int64      // each partition's end offset at the time of Connect
-	// passed is how far each partition is committed or deleted. It is guarded by session.mu.
+	// passed is the offset in each partition below which all records are committed or deleted. It
+	// is guarded by session.mu.
 	passed map[int32]int64
 }
 
@@ -52,7 +53,7 @@ func (b *broker) newReplay(ctx context.Context, client *kgo.Client) (*replay, er
 	return &replay{starts: starts, ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
 }
 
-// watchReplay follows the group's offsets, because another replay may own some of the partitions.
+// watchReplay polls the group's offsets, because another replay may own some of the partitions.
 func (s *session) watchReplay(ctx context.Context) error {
 	partitions := slices.Collect(maps.Keys(s.replay.ends))
 	passed, err := listOffsets(ctx, s.client, s.topic, partitions, earliest)
@@ -81,7 +82,8 @@ func (s *session) replayEnded() bool {
 	return true
 }
 
-// finishReplay waits out a rebalance, so that the result counts only dead letters that are gone.
+// finishReplay flushes until all progress is committed, even across a rebalance, so that no dead
+// letter that was counted as replayed is delivered again.
 func (s *session) finishReplay(ctx context.Context) error {
 	for more := true; more; more = len(s.plan().progress) > 0 {
 		if err := s.flushWhenDue(ctx); err != nil {

@@ -44,7 +44,7 @@ type session struct {
 	mu struct {
 		sync.Mutex
 		partitions map[int32]*partition
-		copies     []*output // forwarded copies that are not tied to an offset
+		copies     []*output // parked or dead-lettered copies that are produced independently of an offset commit
 		forwarding bool      // a Forward may be waiting for earlier records
 	}
 }
@@ -123,7 +123,7 @@ func (s *session) open(ctx, life context.Context) error {
 	return err
 }
 
-// fail ends the session. The first cause counts.
+// fail ends the session. Only the first error is kept.
 func (s *session) fail(err error) {
 	switch {
 	case errors.Is(err, consumer.ErrConfig):
@@ -218,7 +218,7 @@ func (s *session) setPaused(p *partition, paused bool) {
 	}
 }
 
-// Close commits what has settled and leaves the group.
+// Close commits the finished records and leaves the group.
 func (s *session) Close(ctx context.Context) (err error) {
 	defer context.AfterFunc(ctx, func() { s.fail(ctx.Err()) })() // interrupts a flush in the background
 	if s.replay != nil {
@@ -232,7 +232,7 @@ func (s *session) Close(ctx context.Context) (err error) {
 	s.flushing.Unlock()
 	s.background.Wait()
 	s.client.AllowRebalance()
-	_ = s.client.LeaveGroupContext(ctx) // bounds Close; the group times the member out otherwise
+	_ = s.client.LeaveGroupContext(ctx) // unlike client.Close, this honours ctx; on failure, the membership times out
 	s.client.Close()
 	return err
 }

@@ -80,7 +80,8 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 // probeTimeout lets a worker start during a resource alarm, which blocks publishing.
 const probeTimeout = 3 * time.Second
 
-// checkWrite publishes a message that no queue can receive. It reports only a denial.
+// checkWrite tests the write permission by publishing an unroutable message. It ignores publish
+// errors other than a denial.
 func checkWrite(conn *amqp.Connection) error {
 	defer time.AfterFunc(probeTimeout, func() { disconnect(conn) }).Stop()
 	ch, err := conn.Channel()
@@ -88,7 +89,7 @@ func checkWrite(conn *amqp.Connection) error {
 		return err
 	}
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	_ = ch.Publish("", "", false, false, amqp.Publishing{}) // a denial arrives on the closed channel
+	_ = ch.Publish("", "", false, false, amqp.Publishing{}) // a denial is reported through NotifyClose
 	_ = ch.Qos(1, 0, false)                                 // waits for the broker
 	_ = ch.Close()
 	if cause := <-closed; cause != nil && isDenied(cause) {

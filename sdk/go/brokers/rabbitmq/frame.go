@@ -12,8 +12,8 @@ import (
 // receivedFrameMax is RabbitMQ's default limit for a whole message.
 const receivedFrameMax = 16 << 20
 
-// acceptLargeFrames raises the client's private limit on received frames, if it still has one.
-// RabbitMQ exceeds frame_max when it adds its headers to a message near that limit. The
+// acceptLargeFrames raises the client's unexported limit on received frames, if this version has
+// that field. RabbitMQ exceeds frame_max when it adds its headers to a message near that limit. The
 // client would disconnect on every delivery of the message, which stops the whole queue.
 func acceptLargeFrames(conn *amqp.Connection) {
 	field := reflect.ValueOf(conn).Elem().FieldByName("maxFrameSize")

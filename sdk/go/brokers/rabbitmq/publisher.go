@@ -50,7 +50,7 @@ func (p *Publisher) publish(ctx context.Context, messages []outbox.Message) []er
 			MessageId: m.ID, Headers: headers, ContentType: m.ContentType, Timestamp: m.Time, DeliveryMode: amqp.Persistent, Body: m.Body,
 		}}
 	}
-	// One invalid message closes the channel for the whole batch, so find it alone.
+	// One invalid message fails the whole batch, so resend the failed messages individually.
 	errs := p.conn.publish(ctx, p.exchange, batch)
 	for i, err := range errs {
 		if errors.Is(err, outbox.ErrPoison) && len(batch) > 1 {
@@ -115,8 +115,8 @@ func checkHeaders(conn *amqp.Connection, p *amqp.Publishing) error {
 	return checkFrame(conn, p)
 }
 
-// publish returns one error for each message. Each call has a separate channel, so
-// every return belongs to its batch.
+// publish returns one error for each message. Each call has a separate channel, so every
+// basic.return (an unroutable message) belongs to this batch.
 func (c *connection) publish(ctx context.Context, exchange string, batch []outgoing) []error {
 	fail := func(err error) []error { return slices.Repeat([]error{adapter.Unavailable(err)}, len(batch)) }
 	conn, err := c.get()
@@ -156,7 +156,8 @@ func (c *connection) publish(ctx context.Context, exchange string, batch []outgo
 	if ch.IsClosed() {
 		cause = <-closed
 	}
-	// A return precedes its confirmation. It identifies no message, but routing depends on the key.
+	// A basic.return arrives before the confirmation but has no delivery tag, so match it by
+	// routing key.
 	unroutable := map[string]bool{}
 	for range len(returns) {
 		unroutable[(<-returns).RoutingKey] = true

@@ -14,8 +14,9 @@ import (
 const (
 	// countHeader is a quorum queue's number of earlier deliveries.
 	countHeader = "x-delivery-count"
-	// brokerHeadersSize is left free in a copy's frame. The broker adds countHeader and
-	// x-death without checking the frame size, and a client disconnects on such a frame.
+	// brokerHeadersSize is reserved in a forwarded message's header frame. The broker adds
+	// countHeader and x-death without checking the size, and clients disconnect on an oversized
+	// frame.
 	brokerHeadersSize = 1024
 )
 
@@ -46,7 +47,8 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	for name, value := range extra {
 		headers[name], reserve = value, brokerHeadersSize
 	}
-	// No Expiration, so the copy stays. No UserId, which must match the publishing user.
+	// Omit Expiration, so that the copy cannot expire, and UserId, which must match the publishing
+	// user.
 	copied := amqp.Publishing{
 		Headers: headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: amqp.Persistent,
 		Priority: d.Priority, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, MessageId: d.MessageId,

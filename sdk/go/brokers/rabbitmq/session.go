@@ -27,9 +27,10 @@ type session struct {
 	channel *amqp.Channel
 	closing chan struct{}
 	lost    chan struct{}
-	// copies is separate, because a resource alarm blocks every connection that publishes.
+	// copies publishes parked and dead-lettered messages. It is a separate connection, because a
+	// resource alarm blocks every connection that publishes.
 	copies *connection
-	// unread counts the dead letters that are ahead of this session's copies.
+	// unread counts the dead letters that existed at Connect and are not yet fetched.
 	unread int
 
 	// calls serializes the channel's calls, which can otherwise take each other's reply.
@@ -154,9 +155,9 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 
 func (s *session) full() bool { return s.window.unacked.Load() >= int64(s.MaxInFlight) }
 
-// renew replaces a full consumer, because RabbitMQ cannot change a consumer's prefetch.
-// Its messages stay with the channel. The new one starts first, or an auto-delete queue
-// would vanish. The old one receives nothing meanwhile, which keeps the order.
+// renew replaces a consumer that has reached its prefetch limit, which RabbitMQ cannot change. Its
+// messages can still be acknowledged on the channel. The new consumer starts first, so that an
+// auto-delete queue is not deleted. The old one receives nothing meanwhile, which keeps the order.
 func (s *session) renew(ctx context.Context) error {
 	old := s.window
 	old.acks.Lock()
@@ -170,7 +171,8 @@ func (s *session) renew(ctx context.Context) error {
 	return s.channel.Cancel(old.tag, false)
 }
 
-// fetchDeadLetter prefetches nothing, so a replay uses no delivery of the messages that it leaves.
+// fetchDeadLetter fetches one message at a time, because prefetching would raise the delivery count
+// of messages that the replay does not handle.
 func (s *session) fetchDeadLetter(deliver func(consumer.Delivery)) error {
 	if s.unread == 0 {
 		return io.EOF

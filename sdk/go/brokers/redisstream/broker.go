@@ -69,8 +69,8 @@ type broker struct {
 	access  adapter.Access
 }
 
-// Inspect uses the oldest pending entry for the window, because Redis has no setting
-// that expires pending entries.
+// Inspect estimates the redelivery window from the oldest pending entry, because Redis has no
+// setting that expires pending entries.
 func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 	if b.client == nil || b.cfg.Stream == "" || b.cfg.Group == "" || b.cfg.ClaimAfter < time.Second {
 		return s, consumer.ConfigError("redisstream: the client, Stream and Group are required, and ClaimAfter must be at least 1s")
@@ -130,7 +130,7 @@ func (s *session) Close(context.Context) error { return nil }
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	read, count := s.readNew, 1
 	if !time.Now().Before(s.nextScan) {
-		read, count = s.reclaim, 2 // XAUTOCLAIM does not return the count
+		read, count = s.reclaim, 2 // 2 marks a redelivery; XAUTOCLAIM does not return the real count
 	}
 	entries, err := read(ctx, int64(limit))
 	for _, entry := range entries {
@@ -214,7 +214,8 @@ func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 	if r.stream == r.streams.Source {
 		return r.client.XAck(ctx, r.stream, r.group, r.entry.ID).Err()
 	}
-	// A stream of copies gains an entry in every round, and belongs to this group alone.
+	// Also delete the entry. Only this group reads the parking and dead-letter streams, and they
+	// grow each time that a message is forwarded again.
 	_, err := r.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
 		tx.XAck(ctx, r.stream, r.group, r.entry.ID)
 		tx.XDel(ctx, r.stream, r.entry.ID)

@@ -37,7 +37,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	}
 	var errs []error
 	empty, scanning := true, r.nextScan.IsZero()
-	if !scanning { // one scan finds what earlier replays have left
+	if !scanning { // scan only once for entries that earlier replays left pending
 		r.nextScan = time.Now().Add(time.Hour)
 	}
 	err := r.session.Fetch(ctx, limit, func(d consumer.Delivery) {
@@ -53,7 +53,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 			deliver(d)
 		}
 	})
-	err = errors.Join(append(errs, err)...) // also wraps the io.EOF of a broken connection
+	err = errors.Join(append(errs, err)...) // wrapping keeps a broken connection's io.EOF from looking like the replay's end
 	r.ended = r.ended || err == nil && empty && !scanning
 	return err
 }

@@ -251,7 +251,8 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 		in.MessageGroupId = new(cmp.Or(r.message.Attributes["MessageGroupId"], aws.ToString(r.message.MessageId)))
 	}
 	_, err := r.session.client.SendMessage(ctx, in)
-	// SQS has no separate code for size. Fewer headers also fix an error text with forbidden characters.
+	// SQS has no error code for size alone. ErrTooLarge causes a retry with fewer headers, which
+	// also helps if the error header contains forbidden characters.
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if code := errorCode(err); code == "InvalidParameterValue" || code == "InvalidMessageContents" || ok && response.HTTPStatusCode() == http.StatusRequestEntityTooLarge {
 		return adapter.TooLarge(err)

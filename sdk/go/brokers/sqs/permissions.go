@@ -19,7 +19,8 @@ func errorCode(err error) string {
 	return ""
 }
 
-// explain marks a denial with errDenied and names what is missing. It returns other errors unchanged.
+// explain wraps an access error with errDenied and names the missing permission. It returns other
+// errors unchanged.
 func explain(action, url string, err error) error {
 	switch errorCode(err) {
 	case "AccessDenied", "AccessDeniedException", "NotAuthorized":
@@ -33,7 +34,8 @@ func explain(action, url string, err error) error {
 	return err
 }
 
-// SQS has no dry run, so a probe is an invalid request, which changes nothing.
+// SQS has no dry run, so the probes below test permissions with invalid requests, which change
+// nothing.
 
 func (b *broker) probeReceipts(ctx context.Context, url string) error {
 	r := receipt{session: &session{broker: b, url: url}, message: &types.Message{ReceiptHandle: new("warifu-permission-check")}}

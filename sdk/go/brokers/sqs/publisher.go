@@ -39,8 +39,9 @@ func NewPublisher(client *awssqs.Client, urlPrefix string) outbox.Publisher {
 	})
 }
 
-// eventAttributes never packs the application's headers to make room for the order key and the
-// time, because other consumers cannot unpack them. Those two share the last attribute, or are omitted.
+// eventAttributes converts the headers to at most attributesMax attributes. If the order key and
+// event time do not fit, they are packed into one attribute or omitted. The application's headers
+// are packed only as a last resort, because consumers without this SDK cannot unpack them.
 func eventAttributes(m *outbox.Message) attributeMap {
 	all := attributeMap{}
 	all.add(adapter.Headers(m, true))

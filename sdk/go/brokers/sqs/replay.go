@@ -56,7 +56,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	if r.ended {
 		return io.EOF
 	}
-	// A held message hides the rest of its FIFO group.
+	// While a message is in flight, SQS hides the rest of its FIFO group.
 	hidden := r.held.Load() > 0 && strings.HasSuffix(r.url, fifoSuffix)
 	messages, err := r.receive(ctx, min(limit, batchMax), min(r.wait, replayWait))
 	if err != nil {
@@ -79,7 +79,8 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	if hidden {
 		r.streak = 0
 	}
-	// The queue is never empty if newer messages return faster than they are read.
+	// Also stop after a long run of newer messages. If they reappear faster than they are read, the
+	// queue never looks empty.
 	r.ended = !hidden && (len(messages) == 0 || r.streak > 2*len(r.newer))
 	return nil
 }

@@ -64,8 +64,8 @@ func Headers(m *outbox.Message, contentType bool) map[string]string {
 	return headers
 }
 
-// headerSafe percent-encodes a key that NATS would alter or SQS would reject. If the result
-// equals another key, the two only share one order.
+// headerSafe percent-encodes an order key that NATS would alter or SQS would reject. A collision
+// with another key is harmless, because it only serializes their messages.
 func headerSafe(key string) string {
 	invalid := func(r rune) bool { return unicode.IsControl(r) || r == 0xFFFE || r == 0xFFFF }
 	if strings.TrimSpace(key) != key || strings.ContainsFunc(key, invalid) {

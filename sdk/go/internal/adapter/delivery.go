@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// OriginalHeaders returns a new map of the headers that a copy inherits.
+// OriginalHeaders returns a copy of headers without those that parking or dead-lettering added.
 func OriginalHeaders[M ~map[string]V, V any](headers M) M {
 	kept := make(M, len(headers))
 	for name, value := range headers {
@@ -24,8 +24,8 @@ const assumedDeliveryLimit = 5
 // DeliveryLimit converts the setting of an AMQP adapter to a Delivery.Limit.
 func DeliveryLimit(setting int) int { return max(cmp.Or(setting, assumedDeliveryLimit), 0) }
 
-// Access records the queues that an adapter has read. A denial before that is a
-// configuration error. A later one is retried, so a brief policy change stops no worker.
+// Access records the queues that an adapter has read. A denial before the first successful read is
+// a configuration error. A later one is retried, so a brief change of permissions stops no worker.
 type Access struct{ granted sync.Map }
 
 // Granted records a successful read.

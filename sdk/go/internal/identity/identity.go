@@ -1,5 +1,5 @@
-// Package identity encodes the header that keeps a message's event ID, digests and event
-// time on its copies. sdk/vectors/README.md defines the format.
+// Package identity encodes the header that preserves a message's event ID, digests and event time
+// when it is parked or dead-lettered. sdk/vectors/README.md defines the format.
 package identity
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// Identity is what the consumer loop has read from a message.
+// Identity holds the event fields that the consumer loop has extracted from a message.
 type Identity struct {
 	ID      string // empty if the message has no usable ID
 	Digests []warifu.Digest
@@ -23,7 +23,8 @@ type Identity struct {
 	Complete bool
 }
 
-// Encode returns the header value. It is never empty, so it always replaces a producer's.
+// Encode returns the header value. It is never empty, so it always overwrites a value that a
+// producer set.
 func (i *Identity) Encode() string {
 	fields := []string{"id=" + url.QueryEscape(i.ID)}
 	if !i.Complete {

@@ -26,8 +26,8 @@ type transport struct {
 	timedOut  atomic.Int64 // the latest timeout
 }
 
-// Watch returns a copy of h that closes silent connections. timeout is the usual
-// limit of a request. A request that is abandoned within half of it proves nothing.
+// Watch returns a copy of h that closes unresponsive connections. timeout is the usual request
+// timeout. A request that fails within half of that time does not count as a sign of one.
 func Watch(h *http.Client, timeout time.Duration) *http.Client {
 	if h.Timeout > 0 {
 		timeout = min(timeout, h.Timeout)
@@ -71,7 +71,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if now-sent-wait >= threshold {
 		t.timedOut.Store(int64(now))
-		// Other requests share an HTTP/2 connection, so it stays while they get responses.
+		// Keep the connection while other requests get responses, because HTTP/2 shares it.
 		if conn := used.Load(); conn != nil && now-time.Duration(t.responded.Load()) >= threshold {
 			abort(*conn)
 		}
@@ -79,8 +79,8 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, err
 }
 
-// stale reports whether an HTTP/1.1 connection has been idle since before a timeout.
-// It may lead to the same server, and a new connection costs less than finding out.
+// stale reports whether an HTTP/1.1 connection has been idle since before a timeout. It may lead to
+// the same frozen server, and a new connection costs less than another timeout.
 func (t *transport) stale(info httptrace.GotConnInfo) bool {
 	timedOut := time.Duration(t.timedOut.Load())
 	if timedOut == 0 || !info.WasIdle || t.now()-info.IdleTime >= timedOut {

@@ -21,7 +21,7 @@ const responseBytesMax = 64 << 20
 // errNotStarted means that the server did not start the call, so HTTP can carry it.
 var errNotStarted = errors.New("the call was not started")
 
-// conn is one stream. The goroutine that makes a call writes and reads it.
+// conn is one upgraded connection. The calling goroutine does all of its I/O.
 type conn struct {
 	socket net.Conn
 	body   io.ReadWriteCloser
@@ -30,7 +30,7 @@ type conn struct {
 	used   time.Time
 }
 
-func (c *conn) close() { _ = c.body.Close() } // no call depends on it
+func (c *conn) close() { _ = c.body.Close() } // no call is in flight, so the error does not matter
 
 // call makes one call. After an error, the stream cannot be used again.
 func (c *conn) call(ctx context.Context, codec connect.Codec, procedure string, header *connect.Header, request, response any) error {

@@ -38,7 +38,7 @@ func newDialer(baseURL string, base *http.Transport) *dialer {
 }
 
 func (d *dialer) dial(ctx context.Context) (*conn, error) {
-	var socket net.Conn // the response body has no deadlines
+	var socket net.Conn // needed for SetDeadline, which the response body lacks
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { socket = i.Conn }})
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, nil)
 	if err != nil {

@@ -86,7 +86,7 @@ func (t *Transport) NewClientStream(ctx context.Context, spec connect.Spec) (con
 	return &call{ctx: ctx, transport: t, spec: spec}, nil
 }
 
-// call implements connect.ClientStream for one unary call, which Receive makes.
+// call implements connect.ClientStream for one unary call. Receive performs the whole round trip.
 type call struct {
 	ctx       context.Context //nolint:containedctx // ClientStream's methods take none
 	transport *Transport
@@ -201,8 +201,8 @@ func (t *Transport) failed() {
 	t.mu.calls = 0
 }
 
-// offered counts a call that found no free stream, and opens one for a busy client.
-// The number of streams therefore follows the number of concurrent calls.
+// offered counts an HTTP call whose response offered an upgrade, and opens a stream if the client
+// is busy. Calls use HTTP only if no stream is free, so the pool grows with concurrency.
 func (t *Transport) offered() {
 	now := time.Now()
 	t.mu.Lock()

@@ -12,11 +12,10 @@ import (
 // Key is the Go type of a TEXT or BYTEA primary key.
 type Key interface{ string | []byte }
 
-// Sweep deletes at most limit rows older than age and returns their number.
-// scan(age, limit) lists keys, and remove(age, keys) deletes them. They are two
-// statements because no single form is planned as key lookups everywhere:
-// CockroachDB does not constrain a scan by a subquery's result, and PostgreSQL may
-// plan a join as a table scan. SQLite has no scan, and runs remove(age, limit).
+// Sweep deletes at most limit rows older than age and returns their number. The statement scan(age,
+// limit) lists keys, and remove(age, keys) deletes them. A single statement could cause a full
+// table scan: on CockroachDB if it used a subquery, and on PostgreSQL if it used a join. SQLite
+// runs only remove(age, limit).
 func Sweep[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (int64, error) {
 	_, deleted, err := SweepBatch[K](ctx, db, scan, remove, age, limit)
 	return deleted, err

@@ -20,7 +20,7 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// Timeout only ends a wait that hangs. It is far above what a busy machine needs.
+// Timeout bounds every wait. It is long enough that only a hang reaches it, even on a busy machine.
 const Timeout = 4 * time.Minute
 
 // Process is a child process that can be killed and started again.
