@@ -58,8 +58,8 @@ func (e *scopedError) Unwrap() error { return e.error }
 // scopeError wraps err in a scopedError if it contains a mark or the error of a nested call. The
 // static type E gives the origin: *Error for Do's own call, and error for a handler's error.
 func scopeError[E error](err E, retryable bool) error {
-	_, clone := any(&err).(**Error)
-	if !retryable && !IsRetryable(err) && (clone || !hasCallError(err)) {
+	_, ownCall := any(&err).(**Error)
+	if !retryable && !IsRetryable(err) && (ownCall || !hasCallError(err)) {
 		return err
 	}
 	return &scopedError{err, retryable}

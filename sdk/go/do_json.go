@@ -102,7 +102,7 @@ func (s *Stored) decode(into any) error {
 		err = json.Unmarshal(s.Body, into)
 	}
 	if err == nil && isNull(s.Body) { // Unmarshal silently ignores null for non-nullable types
-		if again, _ := encodeJSON(into); !isNull(again) {
+		if encoded, _ := encodeJSON(into); !isNull(encoded) {
 			err = errors.New("the stored value is null, but the result type is not nullable")
 		}
 	}

@@ -144,7 +144,7 @@ func (r rejections) replay(err error) error {
 		if r[i].name != rejected.Stored.Metadata[rejectionKey] || rejected.Stored.readable() != nil {
 			continue
 		}
-		if e, bad := r[i].decode(rejected.Stored.Body); bad == nil {
+		if e, decodeErr := r[i].decode(rejected.Stored.Body); decodeErr == nil {
 			return &scopedError{error: &typedRejectionError{rejected, e}}
 		}
 	}

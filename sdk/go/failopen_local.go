@@ -36,7 +36,7 @@ func (c *Client) decideFromJournal(e *Event, attempt string, policy *Policy, res
 // It returns false if none of them knows the event.
 func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim, bool) {
 	// A run is journaled and cached before its lease is dropped, so read the lease first.
-	by, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
+	holder, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
 	cached, found := c.completed.find(e, policy)
 	if finished && (run.Completion.Omitted == 0 || found != eventcache.Match) { // the cache may have a body that the journal omitted
@@ -51,7 +51,7 @@ func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim,
 		return Claim{Decision: Mismatch, Local: true}, true
 	case eventcache.Miss:
 	}
-	if !held || by == attempt {
+	if !held || holder == attempt {
 		return Claim{}, false
 	}
 	return Claim{Decision: InProgress, Local: true, RetryAfter: min(left, heldRetryAfter)}, true
@@ -77,8 +77,8 @@ func (c *Client) knownLocally(e *Event, attempt string, policy *Policy) bool {
 	if _, found := c.completed.find(e, policy); found != eventcache.Miss {
 		return true
 	}
-	by, _, ok := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
-	return ok && by != attempt
+	holder, _, ok := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
+	return ok && holder != attempt
 }
 
 // cacheDecision remembers a decision of the server for use during a later outage.

@@ -27,9 +27,9 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 	if len(entries) == 0 {
 		// A run before the cursor may have ended during this pass. The journal is known to be
 		// drained only if a read from its start finds nothing.
-		cached, resend := r.passErr, r.cursor.Any()
+		passErr, more := r.passErr, r.cursor.Any()
 		r.cursor, r.passErr = runjournal.Mark{}, nil
-		return roundResult{more: resend}, cached
+		return roundResult{more: more}, passErr
 	}
 	n := countFitting(entries)
 	settled, err := r.reconcile(ctx, entries[:n])
@@ -137,10 +137,10 @@ func (r *reconciler) send(ctx context.Context, entries []runjournal.Entry) ([]*w
 	for i := range entries {
 		request.Items[i] = reconcileItem(&entries[i])
 	}
-	try, cancel := context.WithTimeout(ctx, r.client.timeout)
+	tryCtx, cancel := context.WithTimeout(ctx, r.client.timeout)
 	defer cancel()
 	rt := r.client.breaker.Always()
-	reply, err := r.client.rpc.Reconcile(try, request)
+	reply, err := r.client.rpc.Reconcile(tryCtx, request)
 	var callErr *Error
 	switch {
 	case err != nil:
@@ -250,7 +250,7 @@ func permanentlyRejected(e *Error) bool {
 
 // fieldOf returns e.Field without its batch index: "items[3].ran_at" becomes "ran_at".
 func fieldOf(e *Error) string {
-	if _, field, placed := strings.Cut(e.Field, "]."); placed && strings.HasPrefix(e.Field, "items[") {
+	if _, field, indexed := strings.Cut(e.Field, "]."); indexed && strings.HasPrefix(e.Field, "items[") {
 		return field
 	}
 	return e.Field

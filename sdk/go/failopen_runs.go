@@ -263,12 +263,12 @@ func (e *JournaledError) Error() string {
 // Unwrap returns the error that prevented reconciliation, if known.
 func (e *JournaledError) Unwrap() error { return e.cause }
 
-// closeUnprotected ends open runs as unknown, reconciles for at most bound and closes the journal.
-func (c *Client) closeUnprotected(bound time.Duration) error {
+// closeUnprotected ends open runs as unknown, reconciles for at most timeout and closes the journal.
+func (c *Client) closeUnprotected(timeout time.Duration) error {
 	for _, g := range c.unprotected.openGrants() {
 		c.endRunUnknown(&g)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cause := c.reconciler.drain(ctx)
 	s := c.unprotected.journal.Stats()

@@ -18,20 +18,20 @@ func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletio
 		span.endCall(err)
 		return completeResult{omitted: omitted}, err
 	}
-	l, err := c.requestComplete(ctx, g, done, false)
+	result, err := c.requestComplete(ctx, g, done, false)
 	if tooLarge(err, &done.Completion) {
-		l, err = c.requestComplete(ctx, g, done, true)
+		result, err = c.requestComplete(ctx, g, done, true)
 	}
 	switch {
 	case g.active == nil:
 	case err == nil:
-		stored := done.storedOmitting(l.omitted)
+		stored := done.storedOmitting(result.omitted)
 		c.endGrant(g.active, &stored)
 	case errors.Is(err.kind, ErrStale), errors.Is(err.kind, ErrResultConflict):
 		c.endGrant(g.active, nil)
 	}
 	span.endCall(err)
-	return l, err
+	return result, err
 }
 
 // tooLarge reports whether the server rejected the body for exceeding the consumer's limit, which

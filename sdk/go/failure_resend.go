@@ -146,11 +146,11 @@ func (r *resender) round(ctx context.Context, entries []*pendingCompletion) *Err
 	return errs[0]
 }
 
-// close resends for at most bound and reports what remains.
-func (r *resender) close(bound time.Duration) error {
+// close resends for at most timeout and reports what remains.
+func (r *resender) close(timeout time.Duration) error {
 	r.stop()
 	r.loop.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cause := r.resend(ctx, true)
 	if cause == nil {

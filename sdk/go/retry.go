@@ -51,11 +51,11 @@ func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCo
 		return completeResult{}, err
 	}
 	reply := call.reply.GetComplete()
-	l := completeResult{Omission(call.item.completion.GetResultOmitted()), timeOf(reply.GetExpiresAt())} //nolint:gosec // a small enum
+	result := completeResult{Omission(call.item.completion.GetResultOmitted()), timeOf(reply.GetExpiresAt())} //nolint:gosec // a small enum
 	err := readComplete(g, reply)
 	call.item.reset()
 	c.completes.put(call)
-	return l, err
+	return result, err
 }
 
 // do submits a call to the batcher, with retries.
@@ -77,11 +77,11 @@ func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 // withRetries calls send until it succeeds or may not be retried. If any try had an unknown
 // outcome, so does the returned error. If the server rejects a claim and is unreachable for the
 // retry, withRetries returns the rejection, so that the claim does not fail open.
-func (c *Client) withRetries(ctx context.Context, once func(last bool) *Error) *Error {
+func (c *Client) withRetries(ctx context.Context, send func(last bool) *Error) *Error {
 	unknown := false
 	var received *Error // the server's latest reply
 	for try := 1; ; try++ {
-		err := once(try >= c.retry.Tries)
+		err := send(try >= c.retry.Tries)
 		if err == nil {
 			return nil
 		}

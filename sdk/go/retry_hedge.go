@@ -17,26 +17,26 @@ func hedge[R any](ctx context.Context, c *Client, delay time.Duration, read func
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan result, 2)
+	results := make(chan result, 2)
 	send := func() {
 		c.background.Go(func() {
 			reply, err := read(ctx)
-			answers <- result{reply, err}
+			results <- result{reply, err}
 		})
 	}
 	send()
-	out := 1
+	inFlight := 1
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
 	for {
 		select {
-		case a := <-answers:
-			if out--; a.err == nil || out == 0 {
+		case a := <-results:
+			if inFlight--; a.err == nil || inFlight == 0 {
 				return a.reply, a.err
 			}
 		case <-timer.C:
 			if c.budget.spend(&Error{Op: opLookup}) {
-				out++
+				inFlight++
 				send()
 			}
 		}

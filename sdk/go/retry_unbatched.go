@@ -62,9 +62,9 @@ func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Durati
 		if rt.Refused() {
 			return breakerOpenError(breakerRetryAfter)
 		}
-		try, cancel := context.WithTimeout(ctx, roundTripTimeout(c.timeout+extra, rt))
+		tryCtx, cancel := context.WithTimeout(ctx, roundTripTimeout(c.timeout+extra, rt))
 		defer cancel()
-		err := call(liveness.WithWait(try, extra))
+		err := call(liveness.WithWait(tryCtx, extra))
 		var e *Error
 		if err != nil {
 			e = fromRPCError(op, err)

@@ -105,9 +105,9 @@ func (s span) recordDo(r *Result, err error) {
 	}
 	s.SetAttributes(attribute.Bool("warifu.applied", r.Applied), attribute.Bool("warifu.replayed", r.Replayed),
 		attribute.Bool("warifu.accepted", r.Accepted), attribute.Bool("warifu.unprotected", r.Unprotected))
-	switch e, generatedID := err.(*Error); { //nolint:errorlint // an *Error wrapped by the handler concerns another event
+	switch e, ownCall := err.(*Error); { //nolint:errorlint // an *Error wrapped by the handler concerns another event
 	case err == nil || r.Accepted:
-	case generatedID:
+	case ownCall:
 		s.fail(e)
 	default:
 		s.SetStatus(codes.Error, "the handler failed")

@@ -99,16 +99,16 @@ func (t singleWriteTransport) RoundTrip(r *http.Request) (*http.Response, error)
 	}
 	body := make([]byte, r.ContentLength)
 	_, err := io.ReadFull(r.Body, body)
-	if closed := r.Body.Close(); err == nil {
-		err = closed
+	if closeErr := r.Body.Close(); err == nil {
+		err = closeErr
 	}
 	if err != nil {
 		return nil, err
 	}
-	whole := *r
-	whole.Body = io.NopCloser(bytes.NewReader(body))
-	whole.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
-	return t.Transport.RoundTrip(&whole)
+	buffered := *r
+	buffered.Body = io.NopCloser(bytes.NewReader(body))
+	buffered.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+	return t.Transport.RoundTrip(&buffered)
 }
 
 func interceptors(cfg *config) []connect.ClientInterceptor {

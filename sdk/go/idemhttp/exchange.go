@@ -286,7 +286,7 @@ func (x *exchange) writeProblem(p *problem, cause error, retryAfter time.Duratio
 func (x *exchange) addHandlerHeaders(h http.Header, status int) {
 	h.Del(x.m.cfg.ReplayedHeader) // only replays may have this header
 	x.addCommonHeaders(h)
-	if v := x.m.cfg.keyAction(status); (v == actionStore || v == actionReject) && !x.state.released.Load() && x.state.failed.Load() == nil {
+	if action := x.m.cfg.keyAction(status); (action == actionStore || action == actionReject) && !x.state.released.Load() && x.state.failed.Load() == nil {
 		setExpires(h, x.expires)
 	}
 }

@@ -92,8 +92,8 @@ func (m *Middleware) storableHeaders(h http.Header) http.Header {
 }
 
 // headerNamesIn returns the names listed in a header such as Connection.
-func headerNamesIn(h http.Header, by string) (names []string) {
-	for _, line := range h.Values(by) {
+func headerNamesIn(h http.Header, header string) (names []string) {
+	for _, line := range h.Values(header) {
 		for name := range strings.SplitSeq(line, ",") {
 			names = append(names, http.CanonicalHeaderKey(strings.TrimSpace(name)))
 		}

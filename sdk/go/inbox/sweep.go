@@ -122,10 +122,10 @@ type clockJumpDetector struct {
 }
 
 // observe records a reading of both clocks, and returns how much longer sweeping must pause.
-func (jumps *clockJumpDetector) observe(database, local time.Time) time.Duration {
-	if !jumps.local.IsZero() && database.Sub(jumps.database)-local.Sub(jumps.local) > clockJumpMax {
-		jumps.pausedUntil = local.Add(pauseAfterJump)
+func (d *clockJumpDetector) observe(database, local time.Time) time.Duration {
+	if !d.local.IsZero() && database.Sub(d.database)-local.Sub(d.local) > clockJumpMax {
+		d.pausedUntil = local.Add(pauseAfterJump)
 	}
-	jumps.database, jumps.local = database, local
-	return max(0, jumps.pausedUntil.Sub(local))
+	d.database, d.local = database, local
+	return max(0, d.pausedUntil.Sub(local))
 }

@@ -41,17 +41,17 @@ func (p retryPolicy) resultOf(m *Message, err error, sinceSent time.Duration, ra
 	if err == nil {
 		return publishResult{ID: m.ID, State: stateSent}
 	}
-	v := publishResult{ID: m.ID, State: stateWaiting, Error: sanitizeError(err.Error())}
+	result := publishResult{ID: m.ID, State: stateWaiting, Error: sanitizeError(err.Error())}
 	previousDelay := backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-2, 0)
 	// If the broker has accepted nothing since the previous attempt, the credentials may be wrong,
 	// so ErrForbidden does not park the event.
 	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > previousDelay
 	if m.Attempt >= p.attemptsMax && !allForbidden || errors.Is(err, ErrPoison) {
-		v.State = stateParked
-		return v
+		result.State = stateParked
+		return result
 	}
-	v.Delay = backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-1, random).Microseconds()
-	return v
+	result.Delay = backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-1, random).Microseconds()
+	return result
 }
 
 // sanitizeError truncates text and removes invalid UTF-8 and NUL, which a database may reject.

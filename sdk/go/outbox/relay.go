@@ -222,13 +222,13 @@ type roundPacer struct {
 	blockedRounds int // consecutive rounds with roundBlocked
 }
 
-func (r *roundPacer) next(d roundOutcome, err error, poll time.Duration, random float64) time.Duration {
+func (r *roundPacer) next(outcome roundOutcome, err error, poll time.Duration, random float64) time.Duration {
 	if err != nil {
 		r.failures++
 		return backoff.EqualJitter(poll, pauseMax, r.failures-1, random)
 	}
 	r.failures = 0
-	switch d {
+	switch outcome {
 	case roundProgressed:
 		r.blockedRounds = 0
 		return 0

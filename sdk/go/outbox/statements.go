@@ -120,9 +120,9 @@ func (s queryLoader) statements() statements {
 
 // query loads a statement. On SQLite it prefers the .sqlite.sql variant, if there is one.
 func (s queryLoader) query(name string) string {
-	if tableName := "queries/" + name + ".sqlite.sql"; s.dialect == sqltx.DialectSQLite {
-		if _, err := fs.Stat(files, tableName); err == nil {
-			return s.render(table.Read(tableName))
+	if file := "queries/" + name + ".sqlite.sql"; s.dialect == sqltx.DialectSQLite {
+		if _, err := fs.Stat(files, file); err == nil {
+			return s.render(table.Read(file))
 		}
 	}
 	return s.render(table.Read("queries/" + name + ".sql"))

@@ -90,11 +90,11 @@ func (p *publisher) watchDenials() {
 }
 
 func classify(err error) error {
-	api, answered := errors.AsType[*natsjs.APIError](err)
+	api, isAPIError := errors.AsType[*natsjs.APIError](err)
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload), errors.Is(err, nats.ErrBadSubject), errors.Is(err, nats.ErrBadHeaderMsg):
 		return adapter.Poison(err)
-	case err == nil, answered && api.Code < http.StatusInternalServerError:
+	case err == nil, isAPIError && api.Code < http.StatusInternalServerError:
 		return err
 	}
 	return adapter.Unavailable(err)

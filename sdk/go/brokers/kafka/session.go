@@ -59,9 +59,9 @@ func (s signal) notify() {
 }
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
-	life, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	sessionCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	s := &session{
-		broker: b, topic: b.topics.From(sub), cancel: cancel, failed: life.Done(), cause: func() error { return context.Cause(life) },
+		broker: b, topic: b.topics.From(sub), cancel: cancel, failed: sessionCtx.Done(), cause: func() error { return context.Cause(sessionCtx) },
 		opened: make(chan struct{}), fetchable: make(signal, 1), flushable: make(signal, 1), writable: map[string]topicState{},
 	}
 	s.mu.partitions = map[int32]*partition{}
@@ -69,7 +69,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	if s.group = b.cfg.Group + suffix; b.cfg.TransactionalID != "" {
 		s.transactionalID = b.cfg.TransactionalID + suffix
 	}
-	if err := s.open(ctx, life); err != nil {
+	if err := s.open(ctx, sessionCtx); err != nil {
 		if s.fail(err); s.client != nil {
 			_ = s.Close(ctx) // the session has nothing to commit yet
 		}
@@ -83,8 +83,8 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	}
 	for _, step := range loops {
 		s.background.Go(func() {
-			for life.Err() == nil {
-				if err := step(life); err != nil {
+			for sessionCtx.Err() == nil {
+				if err := step(sessionCtx); err != nil {
 					s.fail(err)
 				}
 			}
@@ -94,7 +94,7 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	return s, nil
 }
 
-func (s *session) open(ctx, life context.Context) error {
+func (s *session) open(ctx, sessionCtx context.Context) error {
 	admin, err := s.adminClient()
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (s *session) open(ctx, life context.Context) error {
 			return err
 		}
 	}
-	opts := slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts, s.writer.options(admin), s.groupOptions(life), []kgo.Opt{
+	opts := slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts, s.writer.options(admin), s.groupOptions(sessionCtx), []kgo.Opt{
 		// The offset must pass transaction markers, or the lag would never reach 0.
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), requestVersions(admin),
 	})

@@ -75,8 +75,8 @@ func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
-	own := int64(reflect.TypeFor[entry[T]]().Size()) //nolint:gosec // the size of a struct fits
-	m := &Cache[T]{bytesMax: bytesMax, entryBytes: own + slotBytes + roundBytes, clock: clock, start: clock()}
+	structBytes := int64(reflect.TypeFor[entry[T]]().Size()) //nolint:gosec // the size of a struct fits
+	m := &Cache[T]{bytesMax: bytesMax, entryBytes: structBytes + slotBytes + roundBytes, clock: clock, start: clock()}
 	m.mu.entries = map[Key]*entry[T]{}
 	return m, nil
 }

@@ -81,8 +81,8 @@ func (j *Journal) settle(ids []uint64) error {
 	ctx, cancel := diskContext()
 	defer cancel()
 	err := j.flushForgets(ctx)
-	if trimmed := j.trim(); err == nil { // trim even after an error, to free a full disk
-		err = trimmed
+	if trimErr := j.trim(); err == nil { // trim even after an error, to free a full disk
+		err = trimErr
 	}
 	return err
 }

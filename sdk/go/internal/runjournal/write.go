@@ -137,15 +137,15 @@ func (j *Journal) compactBatch(end filelog.Cursor) bool {
 func (j *Journal) copyOldest(end filelog.Cursor) (moved []*item, b filelog.Batch, offsets []filelog.Cursor) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	var held []*item
+	var live []*item
 	for _, it := range j.mu.list {
 		if it.state != removed && it.state != beginning && it.at <= end {
-			held = append(held, it)
+			live = append(live, it)
 		}
 	}
-	slices.SortFunc(held, func(a, b *item) int { return int(a.at) - int(b.at) }) //nolint:gosec // far from overflow
+	slices.SortFunc(live, func(a, b *item) int { return int(a.at) - int(b.at) }) //nolint:gosec // far from overflow
 	b.Oldest = filelog.Never
-	for _, it := range held {
+	for _, it := range live {
 		if len(b.Body) >= compactBytesMax || b.Count+2 > batchRecordsMax {
 			break
 		}
