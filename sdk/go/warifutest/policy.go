@@ -17,7 +17,7 @@ type Policy struct {
 	// AcceptHoldFailOpen allows Hold together with FailOpen. The combination is
 	// otherwise rejected as contradictory.
 	AcceptHoldFailOpen bool
-	// AttemptsMax is the number of lease expiries after which an event is in doubt.
+	// AttemptsMax puts an event in doubt if the lease of this attempt, or a later one, expires.
 	AttemptsMax uint32
 	// Window is how long the event source may redeliver an event. Retention is how
 	// long the server keeps records.

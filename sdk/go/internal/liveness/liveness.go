@@ -27,7 +27,7 @@ type transport struct {
 }
 
 // Watch returns a copy of h that closes unresponsive connections. timeout is the usual request
-// timeout. A request that fails within half of that time does not count as a sign of one.
+// timeout. A request that fails within half of that time does not count as a timeout.
 func Watch(h *http.Client, timeout time.Duration) *http.Client {
 	if h.Timeout > 0 {
 		timeout = min(timeout, h.Timeout)

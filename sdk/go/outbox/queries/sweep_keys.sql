@@ -1,5 +1,5 @@
--- Keys without any event. One that a writer holds right now is left alone, so
--- that a sweep is never in a deadlock with a business transaction.
+-- Deletes keys that have no events. It skips locked keys, so that a sweep
+-- cannot deadlock with a business transaction.
 WITH idle AS MATERIALIZED (
   SELECT k.order_key
   FROM warifu_outbox_keys AS k
