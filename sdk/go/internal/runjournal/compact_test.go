@@ -7,6 +7,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -194,4 +195,34 @@ func one(t *testing.T, j *Journal, n int, rng *rand.Rand) *Entry {
 		t.Error(err)
 	}
 	return &e
+}
+
+// Compaction copies runs from the index and then deletes their old records. If the index lagged
+// behind a written end record, compaction would lose an acknowledged completion.
+func TestIndexHasEveryWrittenCompletion(t *testing.T) {
+	t.Parallel()
+	j := openOn(t, disktest.New())
+	for n := range 10 {
+		h := begin(t, j, n)
+		begunAt := j.mu.last
+		var observers sync.WaitGroup
+		for range 3 {
+			observers.Go(func() {
+				for written := false; !written && !t.Failed(); {
+					j.mu.Lock()
+					if written = j.mu.last > begunAt; written && !h.item.entry.Ran {
+						t.Error("the end record is written, but the index has no completion")
+					}
+					// Long waits make a Mutex fair, so an observer runs whenever Ran unlocks it.
+					time.Sleep(time.Millisecond)
+					j.mu.Unlock()
+				}
+			})
+		}
+		if err := h.Ran(completion(n, 10)); err != nil {
+			t.Error(err)
+		}
+		observers.Wait()
+	}
+	must(t, j.Close())
 }

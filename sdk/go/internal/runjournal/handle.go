@@ -25,18 +25,19 @@ func (h *Handle) Ran(c Completion) error {
 	kept, rec := h.fitCompletion(&c)
 	ctx, cancel := diskContext()
 	defer cancel()
-	err := j.write(ctx, it, rec)
-	j.mu.Lock()
-	defer j.mu.Unlock()
 	size := filelog.Size(len(rec))
+	err := j.write(ctx, rec, func(filelog.Cursor) {
+		h.resize(max(endReserveBytes, size), size)
+		it.state = waiting
+		j.mu.finish(it, &kept)
+	})
 	if err != nil {
+		j.mu.Lock()
+		defer j.mu.Unlock()
 		h.resize(max(endReserveBytes, size), endReserveBytes)
 		it.state = open
 		return fmt.Errorf("journal of unprotected runs: record a finished run: %w", err)
 	}
-	h.resize(max(endReserveBytes, size), size)
-	it.state = waiting
-	j.mu.finish(it, &kept)
 	return nil
 }
 

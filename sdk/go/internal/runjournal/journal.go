@@ -133,13 +133,12 @@ func (j *Journal) begin(ctx context.Context, it *item) error {
 	if err != nil {
 		return err
 	}
-	err = j.write(ctx, it, rec)
-	j.mu.Lock()
-	defer j.mu.Unlock()
+	err = j.write(ctx, rec, func(at filelog.Cursor) { it.at, it.state = at, open })
 	if err == nil {
-		it.state = open
 		return nil
 	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	// Unless the disk was full, the record may still be written and needs a forget record.
 	j.drop(it, !errors.Is(err, ErrFull))
 	return err

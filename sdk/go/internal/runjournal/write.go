@@ -10,9 +10,13 @@ import (
 // compactBytesMax is the target size of one compaction batch.
 const compactBytesMax = 256 << 10
 
-// write durably appends rec, preceded by a forget record if one is queued.
-func (j *Journal) write(ctx context.Context, it *item, rec []byte) error {
+// write durably appends rec, preceded by a forget record if one is queued. On success it calls
+// apply with mu held, to update the index before compaction can copy the run's old state.
+func (j *Journal) write(ctx context.Context, rec []byte, apply func(at filelog.Cursor)) error {
 	if j.log == nil {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		apply(0)
 		return nil
 	}
 	if j.log.Stats().Bytes+filelog.Size(len(rec)) > compactThreshold(j.cfg.BytesMax) {
@@ -35,9 +39,7 @@ func (j *Journal) write(ctx context.Context, it *item, rec []byte) error {
 	}
 	at := first + filelog.Cursor(b.Count) - 1 //nolint:gosec // one or two
 	j.mu.last = max(j.mu.last, at)
-	if it.state == beginning { // compacting is still read-locked, so the position is current
-		it.at = at
-	}
+	apply(at)
 	return nil
 }
 
