@@ -29,8 +29,11 @@ type pauseParams struct {
 // expire during a pause, because decisions do not depend on sweeps.
 func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, error) {
 	active, err := s.readPauses(ctx)
-	if err != nil || active.any() {
-		return active.pausing(), err
+	if err != nil {
+		return nil, err
+	}
+	if active.any() {
+		return active.pausing(), nil
 	}
 	params, err := json.Marshal(pauseParams{Actor: by.Actor, Reason: by.Reason})
 	if err != nil {

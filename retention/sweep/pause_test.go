@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/retention/sweep"
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -77,5 +78,15 @@ func TestUnreadablePause(t *testing.T) {
 				t.Fatalf("%+v, %v", done, err)
 			}
 		})
+	}
+}
+
+func TestPauseReportsARegistryOutage(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.registry.live(0)
+	pause, err := w.sweeper(t).Pause(t.Context(), registry.AuditEntry{Actor: "me", Reason: "maintenance"})
+	if pause != nil || !errors.Is(err, storage.ErrUnavailable) {
+		t.Fatalf("got %+v, %v; want ErrUnavailable", pause, err)
 	}
 }
