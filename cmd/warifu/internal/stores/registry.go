@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -88,8 +89,8 @@ func Locked(dir string) bool {
 
 // Exists reports whether dir contains an embedded store.
 func Exists(dir string) bool {
-	found, err := filepath.Glob(filepath.Join(dir, "STORE"))
-	return err == nil && len(found) > 0
+	_, err := os.Stat(filepath.Join(dir, "STORE"))
+	return err == nil
 }
 
 // Lenient returns a function that reports whether a consumer accepts digests
