@@ -18,6 +18,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -94,8 +95,11 @@ CockroachDB, use the database's own tools.`,
 }
 
 func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
-	if _, err := os.Stat(c.data); err != nil { // Open would create an empty store
+	if _, err := os.Stat(c.data); err != nil {
 		return exit.With(exit.NotFound, fmt.Errorf("--data: %w", err))
+	}
+	if !stores.Exists(c.data) { // Open would create an empty store
+		return exit.With(exit.NotFound, fmt.Errorf("--data: there is no store in %s", c.data))
 	}
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
