@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os/exec"
 	"os/signal"
 	"strings"
@@ -234,7 +235,7 @@ func lookPath(name string) (string, error) {
 	switch {
 	case err == nil:
 		return path, nil
-	case errors.Is(err, exec.ErrNotFound):
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
 		return "", exit.With(exit.OnceNotFound, err)
 	default:
 		return "", exit.With(exit.OnceNotExecutable, err)
