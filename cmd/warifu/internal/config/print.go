@@ -89,7 +89,7 @@ func masked(value any) any {
 	case map[string]any:
 		out := make(map[string]any, len(v))
 		for name, inner := range v {
-			if out[name] = masked(inner); strings.Contains(name, "secret") && inner != "" {
+			if out[name] = masked(inner); strings.Contains(strings.ToLower(name), "secret") && inner != "" {
 				out[name] = output.MaskedSecret
 			} else if text, ok := inner.(string); ok && name == "store" {
 				out[name] = maskURL(text)
