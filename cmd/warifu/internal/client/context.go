@@ -102,6 +102,9 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("contexts: %s: %w", path, err))
 	}
+	if file.Contexts == nil { // "contexts:" without entries decodes as nil
+		file.Contexts = map[string]Context{}
+	}
 	for name, c := range file.Contexts {
 		c.Name = name
 		file.Contexts[name] = c
