@@ -1,9 +1,8 @@
-// Command warifu is the whole product in one binary: the server (dev, serve),
-// the operator's tools and a way to run a command once per event (once).
+// Command warifu is the whole product in one binary: the server (dev, serve), the operator's tools
+// and a way to run a command once per event (once).
 //
-// Its packages under internal are the only ones that read flags, the
-// environment and the clock, and that choose a storage driver. Start reading at
-// internal/cli.
+// Only its internal packages read the server's flags and environment variables, and choose its
+// storage driver. Start reading at internal/cli.
 package main
 
 import (

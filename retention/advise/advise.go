@@ -23,7 +23,8 @@ const (
 	SamplesMin = 1000
 	// WindowsMin is the shortest observation period, in windows.
 	WindowsMin = 1
-	// Headroom multiplies the 99.9th percentile of redelivery age.
+	// Headroom is the safety factor: a shorter window is at least this many times the 99.9th
+	// percentile of redelivery age.
 	Headroom = 2
 	// shortenShare is the largest ratio of new to current window that is worth a change.
 	shortenShare = 0.75

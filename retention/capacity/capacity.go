@@ -149,8 +149,8 @@ func (p *planner) sizeBasis() Basis {
 	return Measured
 }
 
-// normalLevel returns the per-claim costs at peak with all servers up. That is the costlier case,
-// because a lower rate per server means smaller batches.
+// normalLevel returns the per-claim costs at peak with all servers up. A claim costs more then than
+// with the spares down, because a lower rate per server means smaller batches.
 func (p *planner) normalLevel() (Level, Basis) {
 	each := p.d.Peak / float64(p.Replicas)
 	l := p.m.level(each)

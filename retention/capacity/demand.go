@@ -32,7 +32,7 @@ const (
 
 // Demand is the workload to plan for. Zero values select the defaults.
 type Demand struct {
-	// Peak is claims a second at the busiest moment, duplicates included. Required.
+	// Peak is the highest rate in claims per second, including duplicates. Required.
 	Peak float64 `json:"peak"`
 	// PeakFactor is peak ÷ average rate. Storage depends on the average. Default: 3.
 	PeakFactor float64 `json:"peak_factor"`
@@ -40,7 +40,7 @@ type Demand struct {
 	Duplicates *float64 `json:"duplicates,omitempty"`
 	// Retention is how long records are kept. Required.
 	Retention time.Duration `json:"retention"`
-	// SweepGrace as in size.Load.
+	// SweepGrace is the minimum time from expiry to deletion. Default: claim.SweepGrace.
 	SweepGrace time.Duration `json:"sweep_grace,omitempty"`
 	// ResultBytes is the average result size. Default: as measured.
 	ResultBytes *float64 `json:"result_bytes,omitempty"`
@@ -50,9 +50,9 @@ type Demand struct {
 	RecordBytes float64 `json:"record_bytes,omitempty"`
 	// Copies is the replication factor. Default: 3 for CockroachDB, otherwise 1.
 	Copies int `json:"copies,omitempty"`
-	// Overhead as in size.Load.
+	// Overhead multiplies disk use, to allow for uncompacted data. Default: size.OverheadDefault.
 	Overhead float64 `json:"overhead,omitempty"`
-	// FalsePositives as in size.Load.
+	// FalsePositives is the Bloom filter's error rate. Default: size.FalsePositivesDefault.
 	FalsePositives float64 `json:"false_positives,omitempty"`
 	// VCPUsPerReplica is the size of a server. Default: 4.
 	VCPUsPerReplica float64 `json:"vcpus_per_replica"`

@@ -8,8 +8,7 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// Amount formats a figure with its unit. Sizes are in powers of 1024, as in
-// the other commands.
+// Amount formats a value with its unit. Byte sizes use powers of 1024.
 func Amount(v float64, unit string) string {
 	switch unit {
 	case "B", "B/s":
@@ -22,7 +21,7 @@ func Amount(v float64, unit string) string {
 	return strings.TrimSpace(number(v) + " " + unit)
 }
 
-// number writes thousands in full, and other values to three digits.
+// number formats v as "12.3", "12,345" or "12.3 million", depending on its size.
 func number(v float64) string {
 	switch whole := math.RoundToEven(v); {
 	case whole >= 1e6:

@@ -31,13 +31,14 @@ type Measurement struct {
 	// Growth models disk use by record count, excluding the log.
 	Growth      *model.Growth `json:"growth,omitempty"`
 	RecordsMost float64       `json:"records_most,omitempty"`
-	// ClaimsPerCallMax limits claims ÷ RPCs, counting completion RPCs too. It is 100 if a call
-	// holds 200 items and every claim is completed.
+	// ClaimsPerCallMax is the highest possible ratio of claims to RPCs, including completion RPCs.
+	// For example, it is 100 if an RPC holds 200 items and every claim is completed.
 	ClaimsPerCallMax float64 `json:"claims_per_call_max,omitempty"`
 	// CallsBounded is true if ClaimsPerCallMax comes from the load generator's batch limit.
 	// Otherwise it is the measured value × GatherFactor.
 	CallsBounded bool `json:"calls_bounded"`
-	// Knee is the highest rate that a ramp sustained, or 0 without a ramp.
+	// Knee is the saturation rate: the highest rate sustained while the load test ramped up the
+	// load in steps. It is 0 if the test had no ramp.
 	Knee float64 `json:"knee,omitempty"`
 	// KneeLowerBound is set if no step of the ramp failed. Knee then does not limit a plan.
 	KneeLowerBound bool `json:"knee_lower_bound"`

@@ -43,7 +43,7 @@ func ReadMeasurement(text []byte) (*Measurement, error) {
 		From json.RawMessage `json:"from"`
 	}
 	m := &Measurement{}
-	// The outer field hides the measurement's own, to tell false from absent.
+	// LowerBound shadows Measurement.KneeLowerBound, to distinguish false from absent.
 	read := struct {
 		*Measurement
 		LowerBound *bool `json:"knee_lower_bound"`

@@ -15,7 +15,7 @@ const (
 	memoryHeadroom = 1.5
 )
 
-// process is the memory of a server without its filter.
+// process returns a server's memory use without its Bloom filter.
 func (p *planner) process() Figure {
 	const name = "process_bytes"
 	measured, embedded := math.Max(0, p.m.MemoryMost-p.m.Filter), p.d.Store == StoreEmbedded

@@ -25,7 +25,8 @@ func (p *planner) perCPU(batch float64) float64 {
 	return (p.d.VCPUsPerReplica*p.d.Utilisation - p.cost.Idle) / p.perClaim(batch)
 }
 
-// scaledKnee scales a reached knee to the planned cores and utilisation. It is 0 without one.
+// scaledKnee scales the measured knee to the planned cores and utilisation. It returns 0 if the
+// load test did not reach the knee.
 func (p *planner) scaledKnee() float64 {
 	if p.m.Cores <= 0 {
 		return 0

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The monitor raises findings for claims in doubt and for undelivered webhook messages.
+// A finding is a registry entry for an operator to review. The monitor raises them for claims in
+// doubt and for undelivered webhook messages.
 const (
 	kindInDoubt = "in_doubt"
 	kindWebhook = "webhook_failed"

@@ -39,7 +39,7 @@ func (w *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) er
 }
 
 // prepareBatch saves the next batch in the outbox and raises its findings, before the claims are
-// marked. It may reorder due. It returns a prefix of due and its outbox slot, which is nil if no
+// marked. It may reorder due. The batch is a prefix of due, and s is its outbox slot, or nil if no
 // webhook messages will be sent.
 func (w *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
 	batch = due

@@ -15,8 +15,8 @@ type Counters struct {
 	Looked   int64 // candidates examined
 	Failures int64 // failed scans, finding writes and outbox writes
 	Untold   int64 // claims whose webhook message was dropped
-	// Lag is an upper bound on how long an expired HOLD lease has gone unmarked, over all shards as
-	// this process last saw them.
+	// Lag is an upper bound on how long an expired HOLD lease has gone unmarked. It is the maximum
+	// over all shards, based on the progress that this process last read.
 	Lag    time.Duration
 	Shards int // shards that this process holds
 	// ClockSuspect is true while marking is suspended after a clock jump.
@@ -41,7 +41,7 @@ func (m *Monitor) Counters() Counters {
 	return c
 }
 
-// observeLag records how far a shard's scan trails now, which is store time.
+// observeLag records how far a shard's scan is behind the store's current time.
 func (m *Monitor) observeLag(shard int, p progress, now claim.Time) {
 	at := m.cfg.Clock()
 	m.mu.Lock()

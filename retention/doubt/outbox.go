@@ -48,9 +48,9 @@ type slot struct {
 	registry.Head
 	n       int
 	full    bool           // the stored row is in use
-	offered bool           // the courier has accepted the batch
+	offered bool           // Config.Courier has queued the batch
 	batch   []claim.Record // the claims to report, while full
-	waiting *sync.Map      // IDs of the tenants with undelivered messages; the courier removes them
+	waiting *sync.Map      // IDs of tenants with undelivered messages; delivery goroutines remove them
 }
 
 // freeSlot returns an unused slot, or nil.
@@ -63,7 +63,8 @@ func (o *outbox) freeSlot() *slot {
 	return nil
 }
 
-// slotParams is a row's content.
+// slotParams is the JSON stored in a slot's row. The row is JobRunning while the slot is in use,
+// and JobDone while it is free.
 type slotParams struct {
 	Shard  int         `json:"shard"`
 	Claims []slotClaim `json:"claims,omitempty"`
@@ -137,7 +138,7 @@ func (w *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	w.offer(s)
 }
 
-// offer passes a slot's messages to the courier. If its queue is full, a later scan retries.
+// offer queues a slot's messages for delivery. If the queue is full, a later scan retries.
 func (w *shardMonitor) offer(s *slot) {
 	b := webhook.Batch{Messages: make([]webhook.Message, len(s.batch))}
 	waiting := &sync.Map{}
@@ -169,8 +170,8 @@ type deliveryResult struct {
 	webhook.Outcome
 }
 
-// processDeliveries clears the slots of finished deliveries, and reoffers batches that did not fit
-// in the courier's queue. The next scan retries any failures.
+// processDeliveries clears the slots of finished deliveries, and retries batches that did not fit
+// in the delivery queue. The next scan retries any failures.
 func (m *Monitor) processDeliveries(ctx context.Context) {
 	m.mu.Lock()
 	done := m.mu.finished

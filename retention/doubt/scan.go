@@ -15,7 +15,7 @@ import (
 // acquireInterval is how often a server checks for unowned shards.
 const acquireInterval = leasejob.ShardRenewInterval
 
-// fullWaitMax bounds the wait after full rounds that failed.
+// fullWaitMax limits the backoff after a failed full round (see rounds.go).
 const fullWaitMax = time.Hour
 
 func leaseName(shard int) string { return fmt.Sprintf("doubt/%d", shard) }
@@ -26,7 +26,7 @@ type shardMonitor struct {
 	lease *leasejob.Lease
 	shard int
 	progress
-	saved  time.Time // by the process's clock
+	saved  time.Time // time of the last lease renewal, on the process's clock
 	outbox outbox
 	// After fullFails failures in a row, the full round waits until fullAt.
 	fullFails int
@@ -173,8 +173,7 @@ func (w *shardMonitor) runRounds(ctx context.Context) error {
 	return nil
 }
 
-// backOffFull spaces out a full round that keeps failing, so that it does not hold
-// up the other rounds.
+// backOffFull updates the full round's backoff, so that its failures do not delay the other rounds.
 func (w *shardMonitor) backOffFull(err error) {
 	if err == nil {
 		w.fullFails = 0

@@ -44,7 +44,8 @@ type Data struct {
 	TenantID string `json:"tenant_id"`
 	Consumer string `json:"consumer"`
 	EventID  string `json:"event_id,omitempty"`
-	// EventHash matches the hash in logs and in the output of 'warifu claims hash'.
+	// EventHash is a keyed hash of the event ID. If log_hash_key_file is set, it matches the
+	// request logs and the output of 'warifu claims hash'.
 	EventHash  string    `json:"event_hash"`
 	Fence      string    `json:"fence"`
 	Attempt    uint32    `json:"attempt"`

@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A job that scans the whole store takes one lease per shard, which lasts ShardTTL.
-// The job renews the lease and saves its progress every ShardRenewInterval.
+// A job that scans the whole store takes one lease per shard, which lasts ShardTTL. The job renews
+// the lease and saves its progress every ShardRenewInterval, which limits the work that is repeated
+// after a crash.
 const (
 	ShardTTL            = 30 * time.Second
 	ShardRenewInterval  = 5 * time.Second

@@ -28,7 +28,7 @@ const (
 	exampleAt = "docs/retention.md#sizing"
 )
 
-// Figures explains a Size.
+// Figures lists the estimate's inputs and results, with explanations.
 func (s *Size) Figures() []Figure {
 	l := &s.Load
 	return []Figure{

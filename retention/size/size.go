@@ -46,7 +46,7 @@ type Load struct {
 	Record Measured
 	// ResultBytes is the average size of a stored result.
 	ResultBytes float64
-	// Replication is how many copies the store keeps. 1 when 0.
+	// Replication is how many copies the store keeps. Default: 1.
 	Replication int
 	// Overhead multiplies the stored bytes and is at least 1. Default: OverheadDefault.
 	Overhead float64
@@ -65,8 +65,7 @@ type Size struct {
 	SweptPerSecond, SweepPerSecond float64
 }
 
-// SettingError is a setting that is missing or out of its range. Of and Waiting
-// return all of them at once, joined.
+// SettingError reports a setting that is missing or out of range.
 type SettingError struct {
 	// Setting is the name in the API, such as events_per_second.
 	Setting string

@@ -18,13 +18,13 @@ const (
 	// rows per second, limits how much a backlog adds to the rate.
 	catchUp, clearingMax = 2 * time.Hour, 50_000
 	// A step examines stepMin to stepMax candidates. Steps hold locks that block writers, so the
-	// size grows only after a step within stepFast, and halves after one over stepSlow.
+	// size grows only after a step faster than stepFast, and halves after one slower than stepSlow.
 	stepMin, stepMax   = 100, storage.SweepLimitMax
 	stepIncrement      = 100
 	stepFast, stepSlow = 50 * time.Millisecond, 250 * time.Millisecond
 	// waitMax limits the delay between steps, so that the sweep notices load changes.
 	waitMax = time.Second
-	// lateMax bounds the burst that makes up for lost time.
+	// lateMax limits pace.late, and thus the burst of steps after a delay.
 	lateMax = time.Second
 	// The delay after a failed step doubles from backoffMin to backoffMax. After failsMax
 	// consecutive failures, the shard is skipped until the next pass.
@@ -68,8 +68,8 @@ func (l *load) rate() float64 {
 type pace struct {
 	size  int // candidates in the next step
 	fails int // consecutive failed steps
-	// late is how far slow steps and overlong waits have put the sweep behind its
-	// rate, at most lateMax. The next waits are shorter by that much.
+	// late is how far the sweep is behind schedule, because of slow steps or oversleeping. It is
+	// subtracted from the next delays.
 	late time.Duration
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// turnMax limits how long a scheduled pass stays on one shard.
+// turnMax limits how long a scheduled pass stays on one shard, so that the others do not starve.
 const turnMax = time.Minute
 
 func leaseName(shard int) string { return fmt.Sprintf("sweep/%d", shard) }
@@ -41,7 +41,7 @@ type pass struct {
 	result          Once
 	stats           storage.Stats
 	now             claim.Time // when the pass began, by the store's clock
-	started         time.Time  // the same, by the process's clock
+	started         time.Time  // when the pass began, by the process's clock
 	expiring        float64    // keys expiring per second, summed over all shards
 	fullScanStarted bool       // a shard has started its daily scan of the whole index
 }

@@ -22,7 +22,7 @@ type progress struct {
 	Saved claim.Time `json:"saved_us,omitempty"`
 	Done  claim.Time `json:"done_us,omitempty"`
 	// Run counts the latest run's deletions. Looked (examined) and Deleted are totals over all
-	// runs, except for the last seconds before a crash.
+	// runs. A crash can lose the last few seconds of these counts.
 	Run     int64 `json:"run,omitempty"`
 	Looked  int64 `json:"looked,omitempty"`
 	Deleted int64 `json:"deleted,omitempty"`

@@ -16,7 +16,7 @@ type shardRun struct {
 	lease *leasejob.Lease
 	shard int
 	progress
-	began, saved time.Time // by the process's clock
+	began, saved time.Time // when the lease was acquired and last renewed, on the process's clock
 	// cursorReset is set once the store has rejected the cursor, so the run restarts only once.
 	cursorReset bool
 }

@@ -8,35 +8,35 @@ import (
 )
 
 const (
-	// overlap is how far a run starts before the expiry that the previous one
-	// reached. It covers the moment between a store's search and its clock reading.
+	// overlap is the range of expiry times that consecutive runs both scan. It covers the delay
+	// between the store's query and its clock reading.
 	overlap = 5 * time.Second
-	// headEvery is how often a run starts at the head of the index, and headRetry
-	// how soon it does so again if that run did not finish.
+	// headEvery is the interval between full scans, which start at the head of the expiry index.
+	// headRetry is the delay before an unfinished full scan is retried.
 	headEvery, headRetry = 24 * time.Hour, time.Hour
 )
 
-// startPoint is where a shard's runs start. Deleted records leave tombstones at the
-// head of the expiry index, so a run starts where the previous one ended.
+// startPoint tracks where in the expiry index a shard's next run starts. Deleted records leave
+// tombstones at the head of the index, so a run starts where the previous one ended.
 //
-// No write puts a record behind that point, because every write keeps a record
-// for at least one more window. Only an import or a step of the clock can, and a
-// daily run from the head finds those records. The zero value starts at the head.
-// Servers of earlier releases drop these fields, which is therefore safe.
+// Normal writes never set an expiry before that point, because each keeps the record for at least
+// one more redelivery window. An import or a clock jump can, and a daily full scan finds those
+// records. The zero value starts at the head, so it is safe that earlier releases drop these
+// fields.
 type startPoint struct {
-	// After is storage.Sweep.After of the current run.
+	// After is the expiry at which the current run started, or 0 for a full scan.
 	After claim.Time `json:"after_us,omitempty"`
-	// Reached is the expiry before which the current run leaves nothing due.
-	// It becomes From when the run ends.
+	// Reached is the expiry up to which the current run will have deleted every record. It becomes
+	// From when the run ends.
 	Reached claim.Time `json:"reached_us,omitempty"`
 	// From is where the next run starts.
 	From claim.Time `json:"from_us,omitempty"`
-	// HeadAt is when the next run from the head is due.
+	// HeadAt is when the next full scan is due.
 	HeadAt claim.Time `json:"head_us,omitempty"`
 }
 
-// headDue reports whether the daily run is due. A clock that stepped back does
-// not put it off.
+// headDue reports whether a full scan is due. It is also due if the clock has stepped back so far
+// that HeadAt is over a day away.
 func (r *startPoint) headDue(now claim.Time) bool {
 	return now >= r.HeadAt || r.HeadAt > now.Add(headEvery+overlap)
 }

@@ -164,7 +164,7 @@ type Once struct {
 	Complete bool
 }
 
-// RunOnce waits for any pass in progress and then sweeps every shard from start to end. It sleeps
-// between steps only while the server is busy. On ErrPaused, storage.ErrClockSuspect or a store
-// error, it also returns the partial result.
+// RunOnce waits for any pass in progress, and then fully sweeps every shard that no other server
+// holds. It sleeps only while the server is busy, or before a retry. On ErrPaused,
+// storage.ErrClockSuspect or a store error, it also returns the partial result.
 func (s *Sweeper) RunOnce(ctx context.Context) (Once, error) { return s.pass(ctx, true) }

@@ -63,7 +63,7 @@ type CourierConfig struct {
 	Send func(ctx context.Context, m Message) error
 	// Pause waits, or returns the context's error. Required.
 	Pause func(context.Context, time.Duration) error
-	// Rand draws from [0, 1). rand.Float64 when nil.
+	// Rand returns a random number in [0, 1). Default: rand.Float64.
 	Rand func() float64
 	// Logger, if set, records when deliveries start to fail and when they recover.
 	Logger *slog.Logger
@@ -193,7 +193,7 @@ func (c *Courier) deliver(ctx context.Context, group int64, left []Message) (don
 		if left, wait, err = c.round(ctx, left); err != nil {
 			done.Err = err
 		}
-		if wait > 0 { // Retry-After pauses the whole group, a backoff only these messages
+		if wait > 0 { // Retry-After pauses the whole group, so sleep before releasing its lock
 			stopped = c.cfg.Pause(ctx, wait)
 		}
 		turn.release()

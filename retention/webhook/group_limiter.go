@@ -32,7 +32,7 @@ type lane struct {
 	users int
 }
 
-// join returns the group's lane, which exists until its last user leaves.
+// join returns the group's lock. Locks are reference-counted, so the caller must call leave.
 func (l *lanes) join(group int64) (turn semaphore, leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

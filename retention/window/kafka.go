@@ -13,7 +13,7 @@ const (
 	ResetNone
 )
 
-// Kafka is a topic and the group that reads it.
+// Kafka describes a topic and the consumer group that reads it.
 type Kafka struct {
 	// Retention is retention.ms. It must be positive unless ReplayHorizon is set.
 	Retention time.Duration
@@ -26,7 +26,7 @@ type Kafka struct {
 	OffsetReset OffsetReset
 	// LagMax is the group's worst commit lag, including time stuck on a record. 0 means unknown.
 	LagMax time.Duration
-	// MaxPollInterval is max.poll.interval.ms. 5 min when 0, as in Kafka.
+	// MaxPollInterval is max.poll.interval.ms. Default: 5 min, as in Kafka.
 	MaxPollInterval time.Duration
 	// ReplayHorizon, if set, is the operator's guarantee that the group never reads an older
 	// record, even after lag, an offset reset or a manual rewind.

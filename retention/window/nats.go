@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// NATS is a JetStream stream and a consumer of it.
+// NATS describes a JetStream stream and its consumer.
 type NATS struct {
-	// AckWait is how long an acknowledgement may take. 30 s, as in JetStream, when
-	// 0. BackOff overrides it.
+	// AckWait is the acknowledgement timeout, unless BackOff is set. Default: 30 s, as in
+	// JetStream.
 	AckWait time.Duration
 	// MaxDeliver limits the deliveries of a message. 0 means unlimited (-1 in JetStream).
 	MaxDeliver int

@@ -9,13 +9,12 @@ import (
 type RabbitMQ struct {
 	// Classic selects a classic queue, which has no delivery limit, instead of a quorum queue.
 	Classic bool
-	// DeliveryLimit is how often a message is redelivered. 20 when 0, as in quorum
-	// queues since 4.0.
+	// DeliveryLimit is the maximum number of redeliveries. Default: 20, as in RabbitMQ 4.0.
 	DeliveryLimit int
 	// NoDeliveryLimit means x-delivery-limit=-1, or no limit set before RabbitMQ 4.0.
 	NoDeliveryLimit bool
-	// ConsumerTimeout is how long a delivery may stay unacknowledged. 30 min when
-	// 0, as in RabbitMQ.
+	// ConsumerTimeout is how long a delivery may stay unacknowledged. Default: 30 min, as in
+	// RabbitMQ.
 	ConsumerTimeout time.Duration
 	// MessageTTL is x-message-ttl, or 0 if unset.
 	MessageTTL time.Duration

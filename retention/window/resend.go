@@ -5,8 +5,8 @@ import "time"
 // nackDelayDefault equals warifu.NackDelayMax, the SDKs' longest redelivery delay.
 const nackDelayDefault = 15 * time.Minute
 
-// WithResend extends a window by the producer's late resends. A resend is a new message
-// with an old event ID, so the broker's whole window follows it.
+// WithResend extends a window to cover a producer's late resends. A resend is a new message with an
+// old event ID, so it restarts the broker's redelivery window.
 type WithResend struct {
 	Settings
 	// Resend is how long after its first send a producer can send an event again.

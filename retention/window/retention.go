@@ -14,7 +14,7 @@ const RetentionPerWindow = 2
 // Retention is a recommended or validated retention period.
 type Retention struct {
 	Value time.Duration
-	// Skew is how far ahead event times may be (claim.Skew).
+	// Skew is how far event times may be ahead of the store's clock; see claim.Skew.
 	Skew     time.Duration
 	Why      string
 	Warnings []string

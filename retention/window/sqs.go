@@ -104,8 +104,8 @@ func (s SQS) addQueueTerms(d *builder) time.Duration {
 	return s.MessageRetention
 }
 
-// addRedriveTerms adds the time up to the last redrive. Each redrive resets the message's age, and
-// starts another stay of length pass in the source queue.
+// addRedriveTerms adds the time up to the last redrive. Each redrive resets the message's age, so
+// it can spend another queueTime in the source queue.
 func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
 	if s.DLQRetention == 0 {
 		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
@@ -116,7 +116,7 @@ func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
 		d.addTerm("dead-letter queue", times(n, add(pass, s.DLQRetention)), sqsDLQAt,
 			"%d × (%s in the source queue + %s); moving a message to a FIFO dead-letter queue restarts its retention period",
 			n, Text(pass), Text(s.DLQRetention))
-		if n > 1 && pass < s.MessageRetention { // pass is based on MaxReceives and omits the wait after the last receive
+		if n > 1 && pass < s.MessageRetention { // queueTime is based on MaxReceives and omits the wait after the last receive
 			d.addTerm("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
 				"%d × %s; between two redrives, a message waits before each receive and once more after the last", n-1, Text(s.LongestWait))
 		}

@@ -28,7 +28,7 @@ type Term struct {
 	Source string
 }
 
-// Window is how long after its first delivery a message can come again.
+// Window is how long after its first delivery a message can be redelivered.
 type Window struct {
 	Upstream string
 	Terms    []Term

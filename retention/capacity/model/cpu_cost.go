@@ -31,7 +31,7 @@ type Cost struct {
 	IdleError  float64 `json:"idle_error"`
 	ClaimError float64 `json:"claim_error"`
 	BatchError float64 `json:"batch_error"`
-	// Residuals are measured cores less the model's, in the order of the points.
+	// Residuals are measured minus predicted cores, in input order.
 	Residuals []float64 `json:"residuals"`
 	Spread    float64   `json:"spread"`
 	// Freedom is the degrees of freedom. Determined is true if it is positive.

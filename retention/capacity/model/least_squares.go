@@ -87,7 +87,8 @@ func nonNegative(columns [][]float64, y []float64) (best fit, found bool) {
 	return best, found
 }
 
-// expand maps a fit of the columns with indexes at onto all columns, padding with zeros.
+// expand converts a fit of some columns into a fit of all, with zeros for the omitted ones. at[i]
+// is the position of f's column i among all columns.
 func (f fit) expand(at []int, columns int) fit {
 	coef, inverse := make([]float64, columns), square(columns)
 	for i, to := range at {

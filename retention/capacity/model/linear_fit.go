@@ -13,7 +13,7 @@ type Line struct {
 	// InterceptError and SlopeError are standard errors; 0 unless Determined.
 	InterceptError float64 `json:"intercept_error"`
 	SlopeError     float64 `json:"slope_error"`
-	// Residuals are y less the line, in the order of the points.
+	// Residuals are measured minus predicted y, in input order.
 	Residuals []float64 `json:"residuals"`
 	// Spread is the standard deviation of residuals; 0 unless Determined.
 	Spread float64 `json:"spread"`
@@ -29,12 +29,12 @@ type Line struct {
 	inverse [][]float64
 }
 
-// Linear fits the server's cores to the rate. It needs two different rates.
+// Linear fits the server's CPU use against the claim rate. It needs two different rates.
 func Linear(points []Point) (Line, error) {
 	return lineOf(points, func(p *Point) float64 { return p.ServerCPU })
 }
 
-// LinearGenerator fits the generator's cores to the rate.
+// LinearGenerator is like Linear, for the load generator's CPU use.
 func LinearGenerator(points []Point) (Line, error) {
 	return lineOf(points, func(p *Point) float64 { return p.GeneratorCPU })
 }
@@ -115,7 +115,7 @@ func joinCheck(f settingErrors, points []Point) error {
 	return f.err()
 }
 
-// At is the line at x.
+// At returns the predicted y at x.
 func (l *Line) At(x float64) float64 { return l.Intercept + l.Slope*x }
 
 // Interval returns the 95 % prediction interval at x. ok is false unless l is Determined.

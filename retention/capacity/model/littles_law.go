@@ -69,7 +69,8 @@ func (p Pool) Arithmetic() (string, error) {
 		p.TripsPerSecond, p.TripTime.Round(time.Microsecond), cmp.Or(p.Headroom, HeadroomDefault), n), nil
 }
 
-// QueueBound returns the longest queue, at least 1, that drains within wait at the given rate.
+// QueueBound returns the longest queue, at least 1, that drains within wait at the given rate. A
+// longer queue would serve requests after their callers have timed out.
 func QueueBound(perSecond float64, wait time.Duration) (int, error) {
 	n, err := InFlight(perSecond, wait)
 	return max(1, int(n)), err

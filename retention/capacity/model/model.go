@@ -108,7 +108,7 @@ func column(points []Point, of func(*Point) float64) []float64 {
 	return c
 }
 
-// distinct is how many different values there are.
+// distinct returns the number of unique values.
 func distinct(values []float64) int {
 	seen := map[float64]bool{}
 	for _, v := range values {

@@ -118,7 +118,7 @@ func Predict(points []Point, a Assumption) (Prediction, error) {
 	return p, nil
 }
 
-// spare is the cores that claims may use.
+// spare returns the cores available for claims: the usable cores minus idle use.
 func (p *Prediction) spare() float64 {
 	return p.Assumption.Cores*p.Assumption.Utilisation - p.Cost.Idle
 }
@@ -148,7 +148,7 @@ func (p *Prediction) solve() {
 	}
 }
 
-// solve is the positive root of claim·x + batch·x/(Least + Seconds·x) = spare.
+// solve returns the positive root x of claim·x + batch·x/(Least + Seconds·x) = spare.
 func (g Gather) solve(claim, batch, spare float64) float64 {
 	a, b := claim*g.Seconds, claim*g.Least+batch-spare*g.Seconds
 	root := math.Sqrt(b*b + 4*a*spare*g.Least)
@@ -159,8 +159,8 @@ func (g Gather) solve(claim, batch, spare float64) float64 {
 	return (root - b) / (2 * a)
 }
 
-// interval propagates the errors of costs to the rate: dx = −(∂cores/∂cost) /
-// (∂cores/∂x) each, with their covariance.
+// interval sets Low and High. It propagates the covariance of the fitted costs to the rate x, using
+// ∂x/∂cost = −(∂cores/∂cost) / (∂cores/∂x).
 func (p *Prediction) interval() {
 	c := &p.Cost
 	slope, perBatch := c.Claim, 0.0
@@ -210,7 +210,7 @@ func (p *Prediction) Arithmetic() string {
 		p.Assumption.Cores, p.Assumption.Utilisation, c.Idle, c.Claim*1e6, batch, p.Rate, p.Low, p.High)
 }
 
-// Figures explains a prediction.
+// Figures lists the prediction's inputs and results, with explanations.
 func (p *Prediction) Figures() []size.Figure {
 	how := "assumed, because the fit has no residuals"
 	if p.Measured {

@@ -19,8 +19,8 @@ type Sample struct {
 }
 
 // Growth is a least-squares line of stored bytes against keys. It uses only settled samples if they
-// cover two key counts, and otherwise all samples. Swing is the furthest that any sample lay above
-// the line, which disks must also hold.
+// cover two key counts, and otherwise all samples. Swing is the largest excess of a sample over the
+// line, in bytes. Disks need that much extra space between compactions.
 type Growth struct {
 	Line    Line    `json:"line"`
 	Settled bool    `json:"settled"`

@@ -46,7 +46,7 @@ type Peak struct {
 	X      float64 `json:"x"`
 }
 
-// Bounds of the search.
+// Input limits and Levenberg-Marquardt parameters.
 const (
 	loadsMin  = 3
 	loadMax   = 1e9
@@ -96,7 +96,7 @@ func checkLoads(loads []Load) error {
 	return f.err()
 }
 
-// theta is λ, σ, κ.
+// theta holds the coefficients λ, σ and κ.
 type theta [3]float64
 
 // uslEstimate is one iterate of the search. free lists the indexes in theta that may vary.
@@ -104,7 +104,7 @@ type uslEstimate struct {
 	theta     theta
 	free      []int
 	residuals []float64
-	jacobian  [][]float64 // by coefficient
+	jacobian  [][]float64 // one column per coefficient
 	squares   float64
 }
 
@@ -253,7 +253,7 @@ func (u *USL) peak(covariance [][]float64) *Peak {
 	return p
 }
 
-// At is the throughput at a load of at least 1.
+// At returns the predicted throughput at load n, which must be at least 1.
 func (u *USL) At(n float64) float64 {
 	return u.Lambda * n / (1 + u.Sigma*(n-1) + u.Kappa*n*(n-1))
 }

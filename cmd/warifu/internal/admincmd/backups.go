@@ -20,7 +20,7 @@ import (
 
 const backupPollInterval = time.Second
 
-// BackupsCommand returns `warifu backups` with the subcommands that call a server.
+// BackupsCommand returns `warifu backups`. Package storecmd provides the verify subcommand.
 func BackupsCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "backups", Short: "Manage a running server's backups of its embedded store",

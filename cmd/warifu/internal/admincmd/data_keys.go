@@ -14,8 +14,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// DataKeysCommand returns `warifu data-keys` with the subcommand that calls a
-// server.
+// DataKeysCommand returns `warifu data-keys`. Package storecmd provides the rewrap subcommand.
 func DataKeysCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "data-keys", Short: "Manage the keys that encrypt results at rest", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,

@@ -68,8 +68,8 @@ func (e *exporter) run(ctx context.Context) error {
 	return err
 }
 
-// read returns as much as the API key may see. Its lists are never nil, so that
-// applying the file with --prune also removes what was added later.
+// read fetches the tenants and consumers that the API key may see. Consumer lists are never nil, so
+// that applying the file with --prune removes consumers that were added later.
 func (e *exporter) read(ctx context.Context) (*declaration, error) {
 	d := &declaration{}
 	tenants, err := e.tenants(ctx)

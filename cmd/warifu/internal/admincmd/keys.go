@@ -21,7 +21,7 @@ type newKey struct {
 
 const envHelp = "environment label in the key's text, 1-16 characters of [a-z0-9]"
 
-// KeysCommand returns `warifu keys` without the subcommand that opens a store.
+// KeysCommand returns `warifu keys`. Package storecmd provides the bootstrap subcommand.
 func KeysCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "keys", Short: "Create, rotate and revoke API keys", GroupID: cmdline.GroupAdmin, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,

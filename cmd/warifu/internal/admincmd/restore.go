@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// RestoreCommand returns `warifu restore` with the subcommands that call a server.
+// RestoreCommand returns `warifu restore`. Package storecmd provides `restore from`.
 func RestoreCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore", Short: "Restore a backup and keep lost events from running again",

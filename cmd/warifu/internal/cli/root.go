@@ -106,7 +106,7 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		storecmd.BackupCommand(sys), storecmd.ConformanceCommand(sys), storecmd.JournalCommand(sys), storecmd.MigrateCommand(sys),
 		storecmd.StoreCommand(sys),
 
-		// These call a server, except for one subcommand that opens the store.
+		// withSubcommand adds an offline subcommand to a command that otherwise calls a server.
 		withSubcommand(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
 		withSubcommand(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
 		withSubcommand(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),

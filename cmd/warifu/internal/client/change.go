@@ -75,7 +75,7 @@ func (f *ChangeFlags) Prepare() error {
 	return nil
 }
 
-// Message returns the Change for a request that expects version.
+// Message builds a request's Change field. version is the object's expected current version.
 func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.Reason, ChangeId: f.id, DryRun: dryRun, ExpectedVersion: version}
 }
@@ -91,8 +91,8 @@ func (f *ChangeFlags) Version(current func() (int64, error)) (int64, error) {
 	return current()
 }
 
-// Apply sends a change, or only previews it under --dry-run. A dangerous change is
-// previewed first and confirmed by typing name.
+// Apply sends a change, or only previews it under --dry-run. A dangerous change is previewed first,
+// and the user must confirm it by typing the given name.
 func (f *ChangeFlags) Apply(
 	ctx context.Context, name string, dangerous bool, send func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error),
 ) error {

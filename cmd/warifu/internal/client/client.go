@@ -211,8 +211,8 @@ func (f *Flags) RoundTripper() (http.RoundTripper, error) {
 	return newTransport(config, f.Timeout), nil
 }
 
-// newTransport pings a silent HTTP/2 connection, so that it closes about when a
-// request times out and a retry can reach another server.
+// newTransport returns a transport that pings silent HTTP/2 connections. A dead connection then
+// closes at about the request timeout, so that a retry can reach another server.
 func newTransport(config *tls.Config, timeout time.Duration) *http.Transport {
 	ping := min(max(timeout/2, pingMin), pingMax)
 	return &http.Transport{

@@ -27,7 +27,7 @@ type Group struct {
 	Settings []Setting
 }
 
-// Groups holds every setting, in the order of the help.
+// Groups holds every setting, in the order that --help lists them.
 var Groups = []Group{
 	{"Server", []Setting{
 		{"listen", "address for the API, health checks and reflection", "127.0.0.1:8080", "127.0.0.1:8080"},

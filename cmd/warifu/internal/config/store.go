@@ -32,7 +32,7 @@ const (
 // memoryLimitMin covers the embedded store plus requests in flight.
 const memoryLimitMin = 128 << 20
 
-// validateStore also resolves the target.
+// validateStore checks the store settings and sets c.target.
 func (c *Config) validateStore() error {
 	p := validationErrors{c.resolveTarget()}
 	for key, n := range map[string]int32{"store_conns": c.Conns, "store_sweep_conns": c.SweepConns} {

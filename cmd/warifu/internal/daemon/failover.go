@@ -22,8 +22,8 @@ const (
 	historyLossPoll = 500 * time.Millisecond
 )
 
-// lossReporter turns commits that PostgreSQL lost into a finding, metrics and,
-// if configured, a restore mark.
+// lossReporter reports commits that PostgreSQL lost in a failover, as a finding and as metrics. If
+// configured, it also sets the restore mark, which keeps the lost events from running again.
 type lossReporter struct {
 	store   *sqlstore.Store // nil for the embedded store, which cannot fail over
 	mark    bool

@@ -21,7 +21,7 @@ import (
 	loadhtml "github.com/warifu/warifu/loadtest/report/html"
 )
 
-// ownCPU is the CPU time of this process.
+// ownCPU returns this process's CPU time in seconds.
 func ownCPU() (float64, error) { return loadprocess.CPUSeconds(os.Getpid()) }
 
 // errNotPassed means that a guarantee was violated, a threshold was missed or the run
@@ -90,7 +90,7 @@ func writeReport(name string, write func(io.Writer) error) error {
 
 const faultTimePrecision = 10 * time.Millisecond
 
-// reasonsShown limits the printed warnings that the generator lacked headroom.
+// reasonsShown limits the summary's warnings about an overloaded load generator.
 const reasonsShown = 5
 
 // printReport prints the report's terminal summary.

@@ -123,7 +123,7 @@ func (c *child) stop(sig syscall.Signal) {
 		c.mu.stopRequestedAt = time.Now()
 	}
 	if system.IsTerminal(c.sys.Stdin) && (sig == syscall.SIGINT || sig == syscall.SIGQUIT) {
-		sig = 0 // only record them as signalled: the terminal has already sent the signal
+		sig = 0 // the terminal has already signalled the processes; signal 0 only records that
 	}
 	_, err := c.mu.tree.signal(c.mu.process, sig, false)
 	c.logSignalError(sig, err)

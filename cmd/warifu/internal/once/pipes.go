@@ -22,7 +22,7 @@ type outputPipes struct {
 	expiring         sync.Once
 }
 
-// open returns a file for the command, and copies what it receives to w.
+// open creates a pipe, returns its write end, and copies from the pipe to w in the background.
 func (p *outputPipes) open(w io.Writer) (*os.File, error) {
 	reader, writer, err := os.Pipe()
 	if err != nil {

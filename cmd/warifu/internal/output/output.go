@@ -113,8 +113,7 @@ func ProtoJSON(m proto.Message) (json.RawMessage, error) {
 	return b, nil
 }
 
-// Row prints one line of a table. A write error surfaces when the table is
-// flushed.
+// Row prints cells as one tab-separated line. It ignores write errors.
 func Row(w io.Writer, cells ...string) {
 	_, _ = fmt.Fprintln(w, strings.Join(cells, "\t"))
 }

@@ -85,7 +85,8 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	defer f.onClose(cancel)()
 	r = r.WithContext(ctx)
-	// Any other upgrade, such as h2c, would open a tunnel past the routes.
+	// Allow only WebSocket upgrades without an idempotency key. Others, such as h2c, would open a
+	// tunnel that bypasses the routes.
 	if upgrade := r.Header.Get("Upgrade"); upgrade != "" && (keyed || !strings.EqualFold(upgrade, "websocket")) {
 		r.Header = r.Header.Clone()
 		r.Header.Del("Upgrade")
@@ -93,9 +94,9 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.proxy.ServeHTTP(w, r)
 }
 
-// detachWhenConnected lets a lost lease cancel a request only until it has a connection.
-// Hanging up later would not stop the service. It would only lose a response that Warifu
-// still accepts as a late completion.
+// detachWhenConnected returns a context that a lost lease cancels only until the request has a
+// connection. Cancelling later would not stop the service. It would only lose a response that
+// Warifu still accepts as a late completion.
 func detachWhenConnected(leased context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(leased))
 	if leased.Err() != nil {
@@ -155,7 +156,7 @@ var errNotSent = errors.New("the request was not sent")
 func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	var connected atomic.Bool
 	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
-		// For a keyed request, the transport gets a second connection only if it wrote nothing.
+		// For a request with an idempotency key, the transport reconnects only if it wrote nothing.
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	}))

@@ -12,7 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// bodyTimeout bounds reading a body into memory, so that slow clients free their slots.
+// bodyTimeout limits the time to read a request body, so that slow clients cannot hold the
+// MaxInFlight slots indefinitely.
 const bodyTimeout = time.Minute
 
 // Handler applies the first matching route to each request.
@@ -86,7 +87,8 @@ func (m *mount) mayClaim(r *http.Request) bool {
 		return true
 	}
 	if m.KeyPointer != "" && m.KeyHeader == "" {
-		// Clients often mislabel JSON, so only a body that cannot be JSON has no key.
+		// Clients often mislabel JSON, so look for a key in any body that is not empty or
+		// multipart.
 		return r.ContentLength != 0 && !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/")
 	}
 	return len(r.Header.Values(m.keyHeader())) > 0

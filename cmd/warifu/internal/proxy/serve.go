@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// healthPrefix keeps the probes from hiding a path of the service.
+	// healthPrefix keeps the health endpoints from shadowing the upstream service's paths.
 	healthPrefix      = "/.warifu"
 	readHeaderTimeout = 10 * time.Second
 	// keepAliveTimeout is above that of common load balancers, so that they close first.
@@ -86,7 +86,8 @@ func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
 	for end := time.Now().Add(disconnectGrace); len(h.slots) > 0 && time.Now().Before(end); {
 		_ = backoff.Sleep(context.WithoutCancel(ctx), disconnectGrace/100) // the context cannot be canceled
 	}
-	// Only keyed requests count as failures. An open event stream would outlast any timeout.
+	// Only requests with an idempotency key count as failures. Others may be event streams, which
+	// outlast any timeout.
 	if len(h.slots) > 0 {
 		return fmt.Errorf("%d requests with a key were canceled, and their outcome is unknown; "+
 			"find them with 'warifu claims list', and consider a longer --shutdown-timeout", len(h.slots))

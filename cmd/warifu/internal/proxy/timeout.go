@@ -42,8 +42,8 @@ func (b *timedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// timedWriter bounds each write, so that a client that never reads a stored response
-// frees its slot.
+// timedWriter limits the time of each write, so that a client that never reads its response cannot
+// hold a MaxInFlight slot indefinitely.
 type timedWriter struct {
 	http.ResponseWriter
 	timeout time.Duration

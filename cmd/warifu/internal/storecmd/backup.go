@@ -104,7 +104,8 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
 	}
-	// Freeze the monotonic clock, so that the store cannot accept a clock jump by waiting it out.
+	// The store accepts a clock jump after enough monotonic time has passed. Freeze that time, so
+	// that a long backup cannot cause this.
 	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }})
 	if err != nil {
 		return exit.With(exit.Precondition, err)

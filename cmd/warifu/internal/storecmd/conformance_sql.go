@@ -155,7 +155,7 @@ const undefinedTable = "42P01"
 
 type scratchTable struct{ name, all string }
 
-// claimTables splits tables: tables[:claimTables] hold claims and their results.
+// claimTables is the number of leading entries in tables that hold claims and results.
 const claimTables = 2
 
 // writable returns the tables that this run may fill and empty.

@@ -54,7 +54,7 @@ func (f *storeFlag) parse() (t config.Target, err error) {
 		return t, exit.Usagef("--%s: %w", f.name, err)
 	}
 	if !t.IsSQL() {
-		t.Dir = system.Absolute(t.Dir) // the path is recorded in the copy's other store
+		t.Dir = system.Absolute(t.Dir) // a copy records each store's location in the other store
 	}
 	return t, nil
 }

@@ -21,7 +21,7 @@ import (
 
 const (
 	progressEvery = 2 * time.Second
-	// clockBehindWarning is the difference between the clocks that is worth a warning.
+	// clockBehindWarning is how far the target's clock may trail the source's without a warning.
 	clockBehindWarning = 5 * time.Second
 )
 

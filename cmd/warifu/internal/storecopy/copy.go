@@ -1,6 +1,6 @@
 // Package storecopy moves the contents of one store to another, of any driver.
 //
-// A copy takes these steps, and the marks in both stores say which comes next:
+// A copy takes these steps. Each store saves its progress in a [Mark], so a copy can resume:
 //
 //  1. Lock the target as Receiving, then the source as Sending.
 //  2. Import each batch together with the source's cursor.
@@ -27,11 +27,11 @@ import (
 // ErrMismatch means that the target differs from the source. Both stay locked.
 var ErrMismatch = errors.New("the target differs from the source")
 
-// beginAttemptsMax bounds how often a run reads the marks again. The last transaction
-// of a killed process can commit after the next process has read them.
+// beginAttemptsMax limits retries when a store's Mark changes during begin. That can happen if a
+// killed process's last transaction commits late.
 const beginAttemptsMax = 3
 
-// Phase is what a copy is doing.
+// Phase is the current stage of a copy.
 type Phase string
 
 // The phases.
@@ -207,7 +207,8 @@ func (c *Copy) verify(ctx context.Context) error {
 	return nil
 }
 
-// retireSource hands the source's clock and fences over to the target.
+// retireSource advances the target's clock and fencing tokens to the source's, and marks the source
+// as Sent.
 func (c *Copy) retireSource(ctx context.Context) error {
 	clock, err := c.compareClocks(ctx)
 	if err != nil {

@@ -30,8 +30,8 @@ func (s *Store) wrap(action string, err error) error {
 	return s.Location.WrapError(action, err)
 }
 
-// localNote reports whether a note describes the store itself or its servers.
-// Such notes are not copied.
+// localNote reports whether a registry note (a named value) describes the store itself or its
+// servers. Such notes are not copied.
 func localNote(n registry.Note) bool {
 	return strings.HasPrefix(n.Name, "store/") || strings.HasPrefix(n.Name, "server/")
 }
@@ -66,8 +66,8 @@ func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Bat
 	return s.wrap("read", readErr)
 }
 
-// empty reports whether nothing was ever stored. Leases count, because their
-// cursors would make background work skip the copied records.
+// empty reports whether the store is unused. A background job's lease counts as use, because its
+// saved cursor would make the job skip the copied records.
 func (s *Store) empty(ctx context.Context) (bool, error) {
 	found := errors.New("found an item")
 	err := s.read(ctx, nil, func(*transfer.Batch) error { return found })

@@ -209,8 +209,8 @@ type Client struct {
 	serverName string // overrides the host name to verify
 }
 
-// ClientConfig reads a client's files. It does not reload them, because commands
-// are short-lived.
+// ClientConfig reads a client's files once. A long-running command, such as the proxy, must be
+// restarted to use new ones.
 func ClientConfig(files Client, now func() time.Time) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: files.serverName, Time: now}
 	if (files.Cert == "") != (files.Key == "") {

@@ -1,6 +1,6 @@
-// App is a program written against the release. It uses every format in which the
-// Go SDK stores data, and prints what it reads back. It must compile unchanged
-// against both the release and the working tree.
+// App is the client program of the upgrade tests. It uses every format in which the Go SDK stores
+// data, and prints what it reads back. It must compile unchanged against both the previous release
+// and the working tree.
 //
 //	app COMMAND MARKER ARGS...
 //
