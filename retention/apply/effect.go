@@ -31,22 +31,22 @@ type Shift struct{ Longer, Shorter int64 }
 func (e *Effect) count(t *Target, rec *claim.Record, now claim.Time) {
 	e.Looked++
 	next, changes := t.updated(rec, now)
-	by := next.ExpiresAt.Sub(rec.ExpiresAt)
-	class := 0
-	for class < len(Bounds) && by.Abs() > Bounds[class] {
-		class++
+	shift := next.ExpiresAt.Sub(rec.ExpiresAt)
+	bucket := 0
+	for bucket < len(Bounds) && shift.Abs() > Bounds[bucket] {
+		bucket++
 	}
 	switch {
 	case !changes:
 		e.Unchanged++
-	case by == 0 || rec.Effective(now) == claim.InDoubt:
+	case shift == 0 || rec.Effective(now) == claim.InDoubt:
 		e.SameExpiry++
-	case by > 0:
+	case shift > 0:
 		e.Longer++
-		e.Shifts[class].Longer++
+		e.Shifts[bucket].Longer++
 	default:
 		e.Shorter++
-		e.Shifts[class].Shorter++
+		e.Shifts[bucket].Shorter++
 	}
 }
 

@@ -152,12 +152,12 @@ func (p *planner) sizeBasis() Basis {
 // normalLevel returns the per-claim costs at peak with all servers up. A claim costs more then than
 // with the spares down, because a lower rate per server means smaller batches.
 func (p *planner) normalLevel() (Level, Basis) {
-	each := p.d.Peak / float64(p.Replicas)
-	l := p.m.level(each)
-	if l.Rate > each*tolerance {
+	ratePerServer := p.d.Peak / float64(p.Replicas)
+	l := p.m.level(ratePerServer)
+	if l.Rate > ratePerServer*tolerance {
 		return l, Extrapolated
 	}
-	return l, p.rateBasis(each)
+	return l, p.rateBasis(ratePerServer)
 }
 
 // worse returns a, unless b is Extrapolated.

@@ -91,9 +91,9 @@ func (p *planner) connections() error {
 	if err != nil {
 		return demandError(err)
 	}
-	each := int(math.Ceil(float64(n) / float64(p.serving)))
-	p.Connections = each * p.Replicas
+	connsPerServer := int(math.Ceil(float64(n) / float64(p.serving)))
+	p.Connections = connsPerServer * p.Replicas
 	p.add("Database", figure("connections", float64(p.Connections), size.UnitCount, basis, "Little 1961",
-		"%s, carried by %d of %s, so %d per server", text, p.serving, plural(p.Replicas, "server", "servers"), each))
+		"%s, carried by %d of %s, so %d per server", text, p.serving, plural(p.Replicas, "server", "servers"), connsPerServer))
 	return nil
 }

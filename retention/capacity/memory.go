@@ -15,8 +15,8 @@ const (
 	memoryHeadroom = 1.5
 )
 
-// process returns a server's memory use without its Bloom filter.
-func (p *planner) process() Figure {
+// processMemory returns a server's memory use without its Bloom filter.
+func (p *planner) processMemory() Figure {
 	const name = "process_bytes"
 	measured, embedded := math.Max(0, p.m.MemoryMost-p.m.Filter), p.d.Store == StoreEmbedded
 	switch {
@@ -32,7 +32,7 @@ func (p *planner) process() Figure {
 }
 
 func (p *planner) memory() error {
-	process := p.process()
+	process := p.processMemory()
 	p.MemoryPerServer = (process.Value + p.FilterBytes) * memoryHeadroom
 	p.add("Memory", process,
 		figure("memory_bytes", p.MemoryPerServer, size.UnitBytes, Extrapolated, "",

@@ -85,16 +85,16 @@ func (p *planner) servers() error {
 	if d.Store == StoreEmbedded {
 		p.grow()
 	}
-	each := p.perServer(p.batch)
-	if !(each > 0) {
+	ratePerServer := p.perServer(p.batch)
+	if !(ratePerServer > 0) {
 		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf(
 			"%v vCPU × %v utilisation is less than the %.3f vCPU that an idle server uses", d.VCPUsPerReplica, d.Utilisation, cost.Idle)}
 	}
-	serving := max(1, math.Ceil(d.Peak/each-1e-9))
+	serving := max(1, math.Ceil(d.Peak/ratePerServer-1e-9))
 	if d.Store == StoreEmbedded && serving > 1 {
 		return &size.SettingError{Setting: "peak", Why: fmt.Sprintf(
 			"one server with %d vCPU handles %.0f claims/s, and the embedded store supports only one server; "+
-				"split tenants across installations, or use a database", vCPUsMax, each)}
+				"split tenants across installations, or use a database", vCPUsMax, ratePerServer)}
 	}
 	if serving > serversMax {
 		return &size.SettingError{Setting: "vcpus_per_replica", Why: fmt.Sprintf(
@@ -102,7 +102,7 @@ func (p *planner) servers() error {
 	}
 	p.Replicas, p.serving, p.busiest = int(serving)+*d.Spare, int(serving), d.Peak/serving
 	p.VCPUsPerReplica, p.VCPUs = d.VCPUsPerReplica, float64(p.Replicas)*d.VCPUsPerReplica
-	p.serverFigures(each)
+	p.serverFigures(ratePerServer)
 	return p.knee()
 }
 
@@ -118,7 +118,7 @@ func (p *planner) grow() {
 	}
 }
 
-func (p *planner) serverFigures(each float64) {
+func (p *planner) serverFigures(ratePerServer float64) {
 	d, cost, micro := p.d, &p.cost, p.perClaim(p.batch)*1e6
 	shared, spread := "", ""
 	if p.batch > 0 {
@@ -135,7 +135,7 @@ func (p *planner) serverFigures(each float64) {
 	if p.grown {
 		grown = ", doubled until one server handles the peak"
 	}
-	perServerBasis := worse(p.rateBasis(each), p.sizeBasis())
+	perServerBasis := worse(p.rateBasis(ratePerServer), p.sizeBasis())
 	p.add("Servers",
 		figure("claim_cpu", micro, unitMicro, p.rateBasis(0), p.m.About, "server CPU per claim%s: %.2f µs%s%s",
 			withCompletion(p.m), cost.Claim*1e6, shared, spread),
@@ -144,9 +144,9 @@ func (p *planner) serverFigures(each float64) {
 			"target CPU utilisation at peak; servers down: %d", *d.Spare),
 		figure("vcpus_per_server", d.VCPUsPerReplica, unitCores, settingBasis(p.raw.VCPUsPerReplica != 0 && !p.grown), "as given, or 4",
 			"vCPUs per server%s", grown),
-		figure("claims_per_server", each, size.UnitPerSecond, perServerBasis, "", "%s", p.explainPerServer(micro)),
+		figure("claims_per_server", ratePerServer, size.UnitPerSecond, perServerBasis, "", "%s", p.explainPerServer(micro)),
 		figure("servers", float64(p.Replicas), size.UnitCount, p.rateBasis(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, plus %d spare",
-			d.Peak, each, p.serving, *d.Spare),
+			d.Peak, ratePerServer, p.serving, *d.Spare),
 		figure("vcpus", p.VCPUs, unitCores, worse(p.rateBasis(p.busiest), p.sizeBasis()), "", "%s × %.4g",
 			plural(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
 	)

@@ -8,8 +8,8 @@ import (
 	"github.com/warifu/warifu/retention/window"
 )
 
-// record returns the size of a record without its result, and the basis for that size.
-func (p *planner) record() (size.Measured, Basis) {
+// recordSize returns the size of a record without its result, and the basis for that size.
+func (p *planner) recordSize() (size.Measured, Basis) {
 	d := p.d
 	switch {
 	case d.RecordBytes > 0:
@@ -33,7 +33,7 @@ func (p *planner) record() (size.Measured, Basis) {
 
 func (p *planner) storage() error {
 	d := p.d
-	record, basis := p.record()
+	record, basis := p.recordSize()
 	s, err := size.Of(size.Load{
 		EventsPerSecond: p.newEvents, Retention: d.Retention, SweepGrace: d.SweepGrace, Record: record, ResultBytes: p.result,
 		Replication: d.Copies, Overhead: d.Overhead, FalsePositives: d.FalsePositives,

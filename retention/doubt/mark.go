@@ -90,7 +90,7 @@ func (w *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (w
 	if err != nil {
 		return nil, fmt.Errorf("mark claims as in doubt: %w", err)
 	}
-	var put []claim.Record
+	var marked []claim.Record
 	var errs []error
 	for i := range found {
 		f := &found[i]
@@ -98,12 +98,12 @@ func (w *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (w
 		case f.Err != nil:
 			errs = append(errs, f.Err)
 		case f.Applied:
-			put, written = append(put, f.Record), append(written, f.Record)
+			marked, written = append(marked, f.Record), append(written, f.Record)
 		case inDoubtWithFence(f, batch[i].Fence):
 			written = append(written, f.Record)
 		}
 	}
-	w.observeMarked(ctx, put)
+	w.observeMarked(ctx, marked)
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("mark %d of %d claims as in doubt: %w", len(errs), len(batch), errs[0])
 	}
@@ -115,18 +115,18 @@ func inDoubtWithFence(f *storage.Found, fence claim.Fence) bool {
 }
 
 // observeMarked counts and logs the claims that this server has just marked.
-func (w *shardMonitor) observeMarked(ctx context.Context, put []claim.Record) {
-	w.count(func(c *Counters) { c.Put += int64(len(put)) })
+func (w *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record) {
+	w.count(func(c *Counters) { c.Put += int64(len(marked)) })
 	tenants := map[claim.TenantID]int64{}
-	for i := range put {
-		r := &put[i]
+	for i := range marked {
+		r := &marked[i]
 		tenants[r.Key.Tenant]++
 		if i < logLinesMax {
 			w.cfg.Logger.WarnContext(ctx, "claim is in doubt: its lease expired and its outcome is unknown", "tenant", int64(r.Key.Tenant),
 				"consumer", r.Key.Consumer, "event", w.cfg.Hash(r.Key.EventID), "attempt", r.Attempt, "why", string(doubtReason(r)))
 		}
 	}
-	if more := len(put) - logLinesMax; more > 0 {
+	if more := len(marked) - logLinesMax; more > 0 {
 		w.cfg.Logger.WarnContext(ctx, "more claims are in doubt", "claims", more)
 	}
 	for tenant, n := range tenants {

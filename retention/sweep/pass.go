@@ -93,8 +93,8 @@ func (s *Sweeper) loadShards(ctx context.Context) (stats storage.Stats, leases [
 
 // isShardError reports whether err may affect only one shard, so the pass can continue.
 func isShardError(err error) bool {
-	for _, end := range []error{storage.ErrClosed, storage.ErrClockSuspect, ErrPaused, context.Canceled, context.DeadlineExceeded} {
-		if errors.Is(err, end) {
+	for _, fatal := range []error{storage.ErrClosed, storage.ErrClockSuspect, ErrPaused, context.Canceled, context.DeadlineExceeded} {
+		if errors.Is(err, fatal) {
 			return false
 		}
 	}

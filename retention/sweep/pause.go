@@ -24,10 +24,10 @@ type pauseParams struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Pause stops sweeps on all servers, within leasejob.ShardRenewInterval, until Resume. by supplies
+// Pause stops sweeps on all servers, within leasejob.ShardRenewInterval, until Resume. audit has
 // the actor, reason and request ID for the audit log. Pausing twice has no effect. Records still
 // expire during a pause, because decisions do not depend on sweeps.
-func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, error) {
+func (s *Sweeper) Pause(ctx context.Context, audit registry.AuditEntry) (*Pausing, error) {
 	active, err := s.readPauses(ctx)
 	if err != nil {
 		return nil, err
@@ -35,13 +35,13 @@ func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, 
 	if active.any() {
 		return active.pausing(), nil
 	}
-	params, err := json.Marshal(pauseParams{Actor: by.Actor, Reason: by.Reason})
+	params, err := json.Marshal(pauseParams{Actor: audit.Actor, Reason: audit.Reason})
 	if err != nil {
 		return nil, fmt.Errorf("pause sweeps: %w", err)
 	}
-	by.Action = pauseKind
+	audit.Action = pauseKind
 	job := registry.Job{ID: registry.NewID(), Kind: pauseKind, State: registry.JobRunning, Params: params}
-	change := registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(job)}, Audit: []registry.AuditEntry{by}}
+	change := registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(job)}, Audit: []registry.AuditEntry{audit}}
 	applied, err := leasejob.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
 	if err != nil {
 		return nil, fmt.Errorf("pause sweeps: %w", err)
@@ -53,19 +53,19 @@ func (s *Sweeper) Pause(ctx context.Context, by registry.AuditEntry) (*Pausing, 
 
 // Resume lets each server sweep again from its next pass. It also deletes any unreadable job that
 // was treated as a pause. It does nothing if sweeps are not paused.
-func (s *Sweeper) Resume(ctx context.Context, by registry.AuditEntry) error {
+func (s *Sweeper) Resume(ctx context.Context, audit registry.AuditEntry) error {
 	active, err := s.readPauses(ctx)
 	if err != nil || !active.any() {
 		return err
 	}
-	by.Action = resumeKind
-	change := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{by}}
+	audit.Action = resumeKind
+	change := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{audit}}
 	if change.Jobs, err = active.resumeWrites(); err != nil {
 		return err
 	}
 	_, err = leasejob.Apply(ctx, s.cfg.Registry, s.cfg.Pause, change)
 	if errors.Is(err, registry.ErrConflict) { // another operator may have resumed first
-		if active, again := s.readPauses(ctx); again == nil && !active.any() {
+		if active, readErr := s.readPauses(ctx); readErr == nil && !active.any() {
 			err = nil
 		}
 	}
@@ -107,11 +107,11 @@ func (h *pauses) resumeWrites() (writes []registry.Write[registry.Job], err erro
 	}
 	for i := range h.unreadable {
 		f := &h.unreadable[i]
-		gone := registry.Job{Head: f.Head}
-		if err := gone.ID.UnmarshalText([]byte(f.Ref.Name)); err != nil {
+		job := registry.Job{Head: f.Head}
+		if err := job.ID.UnmarshalText([]byte(f.Ref.Name)); err != nil {
 			return nil, fmt.Errorf("resume sweeps: %s: %w", f.Ref, err)
 		}
-		writes = append(writes, registry.Delete(gone))
+		writes = append(writes, registry.Delete(job))
 	}
 	return writes[:min(len(writes), registry.ChangeRowsMax)], nil
 }

@@ -67,11 +67,11 @@ func (s *Sweeper) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	held, err := s.readPauses(ctx)
+	active, err := s.readPauses(ctx)
 	if err != nil {
 		return Status{}, err
 	}
-	out := Status{Now: now, Grace: stats.SweepGrace, Paused: held.pausing()}
+	out := Status{Now: now, Grace: stats.SweepGrace, Paused: active.pausing()}
 	for i := range leases {
 		shard := shardOf(i, &leases[i], now, stats.SweepGrace)
 		switch {

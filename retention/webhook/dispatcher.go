@@ -76,7 +76,7 @@ type Courier struct {
 	queue   chan Batch
 	batches semaphore
 	sends   semaphore
-	lanes   lanes
+	limiter groupLimiter
 	down    atomic.Bool
 
 	mu struct {
@@ -112,7 +112,7 @@ func NewCourier(cfg CourierConfig) (*Courier, error) {
 	}
 	return &Courier{
 		cfg: cfg, queue: make(chan Batch, QueueMax), batches: make(semaphore, QueueMax), sends: make(semaphore, sendsMax),
-		lanes: lanes{byGroup: map[int64]*lane{}},
+		limiter: groupLimiter{byGroup: map[int64]*groupLock{}},
 	}, nil
 }
 
@@ -180,27 +180,27 @@ func (c *Courier) deliverBatch(ctx context.Context, b Batch) (total Outcome) {
 }
 
 // deliver tries one group's messages in rounds. It reports false if ctx is cancelled first.
-func (c *Courier) deliver(ctx context.Context, group int64, left []Message) (done Outcome, ok bool) {
-	turn, leave := c.lanes.join(group)
+func (c *Courier) deliver(ctx context.Context, group int64, pending []Message) (done Outcome, ok bool) {
+	lock, leave := c.limiter.join(group)
 	defer leave()
-	n := len(left)
+	n := len(pending)
 	for round := 0; ; round++ {
-		if !turn.acquire(ctx) {
+		if !lock.acquire(ctx) {
 			return done, false
 		}
 		var err, stopped error
 		var wait time.Duration
-		if left, wait, err = c.round(ctx, left); err != nil {
+		if pending, wait, err = c.round(ctx, pending); err != nil {
 			done.Err = err
 		}
 		if wait > 0 { // Retry-After pauses the whole group, so sleep before releasing its lock
 			stopped = c.cfg.Pause(ctx, wait)
 		}
-		turn.release()
+		lock.release()
 		if stopped != nil || ctx.Err() != nil {
 			return done, false
 		}
-		if len(left) == 0 || round == RoundsMax-1 {
+		if len(pending) == 0 || round == RoundsMax-1 {
 			break
 		}
 		delay := backoff.Exponential(waitMin, retryMax, round)
@@ -208,22 +208,22 @@ func (c *Courier) deliver(ctx context.Context, group int64, left []Message) (don
 			return done, false
 		}
 	}
-	done.Failed, done.Delivered = len(left), n-len(left)
+	done.Failed, done.Delivered = len(pending), n-len(pending)
 	c.count(func(n *Counters) { n.GivenUp, n.Waiting = n.GivenUp+int64(done.Failed), n.Waiting-int64(done.Failed) })
 	return done, true
 }
 
 // round tries each message once. It returns the undelivered messages and the receiver's Retry-After
 // delay. Untried messages come first, so that messages that always fail cannot starve them.
-func (c *Courier) round(ctx context.Context, messages []Message) (left []Message, wait time.Duration, last error) {
+func (c *Courier) round(ctx context.Context, messages []Message) (pending []Message, wait time.Duration, last error) {
 	fails := 0
 	for i, m := range messages {
 		if fails == failsMax {
-			return append(slices.Clone(messages[i:]), left...), wait, last
+			return append(slices.Clone(messages[i:]), pending...), wait, last
 		}
 		err := c.send(ctx, m)
 		if ctx.Err() != nil {
-			return append(left, messages[i:]...), 0, last
+			return append(pending, messages[i:]...), 0, last
 		}
 		c.recordAttempt(ctx, err)
 		if err == nil {
@@ -231,7 +231,7 @@ func (c *Courier) round(ctx context.Context, messages []Message) (left []Message
 			continue
 		}
 		fails++
-		left, last = append(left, m), err
+		pending, last = append(pending, m), err
 		if f := (*FailureError)(nil); errors.As(err, &f) {
 			wait = max(wait, min(f.RetryAfter, retryMax))
 			if f.RetryAfter == 0 && rejectsContent(f.Status) {
@@ -239,7 +239,7 @@ func (c *Courier) round(ctx context.Context, messages []Message) (left []Message
 			}
 		}
 	}
-	return left, wait, last
+	return pending, wait, last
 }
 
 func (c *Courier) send(ctx context.Context, m Message) error {

@@ -20,32 +20,32 @@ func (s semaphore) acquire(ctx context.Context) bool {
 
 func (s semaphore) release() { <-s }
 
-// lanes limits each group to one request at a time, so that a group with a
+// groupLimiter limits each group to one request at a time, so that a group with a
 // backlog cannot occupy every connection.
-type lanes struct {
+type groupLimiter struct {
 	mu      sync.Mutex
-	byGroup map[int64]*lane
+	byGroup map[int64]*groupLock
 }
 
-type lane struct {
-	turn  semaphore
+type groupLock struct {
+	lock  semaphore
 	users int
 }
 
 // join returns the group's lock. Locks are reference-counted, so the caller must call leave.
-func (l *lanes) join(group int64) (turn semaphore, leave func()) {
+func (l *groupLimiter) join(group int64) (lock semaphore, leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	own := l.byGroup[group]
-	if own == nil {
-		own = &lane{turn: make(semaphore, 1)}
-		l.byGroup[group] = own
+	entry := l.byGroup[group]
+	if entry == nil {
+		entry = &groupLock{lock: make(semaphore, 1)}
+		l.byGroup[group] = entry
 	}
-	own.users++
-	return own.turn, func() {
+	entry.users++
+	return entry.lock, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if own.users--; own.users == 0 {
+		if entry.users--; entry.users == 0 {
 			delete(l.byGroup, group)
 		}
 	}

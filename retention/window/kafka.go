@@ -84,25 +84,25 @@ func (k Kafka) check(d *builder) {
 
 // addReplayTerms adds the age of the oldest record that the group can read again.
 func (k Kafka) addReplayTerms(d *builder) {
-	life := k.lifetimeTerms(d)
+	lifetime := k.lifetimeTerms(d)
 	why := "topic retention or replay_horizon sets the bound"
 	switch {
-	case k.ReplayHorizon > 0 && (len(life) == 0 || k.ReplayHorizon < sumOf(life)):
+	case k.ReplayHorizon > 0 && (len(lifetime) == 0 || k.ReplayHorizon < sumOf(lifetime)):
 		d.addTerm("replay horizon", k.ReplayHorizon, "declared",
 			"you guarantee that the group never reads an older record; Kafka does not enforce this")
-		for _, t := range life {
+		for _, t := range lifetime {
 			d.addUncounted(t.Name, t.Value, t.Source, "replay_horizon is shorter than the time the topic keeps records")
 		}
-	case k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 && k.LagMax > 0 && k.LagMax < sumOf(life):
+	case k.OffsetReset != ResetEarliest && k.ReplayHorizon == 0 && k.LagMax > 0 && k.LagMax < sumOf(lifetime):
 		d.warn("lag_max is a bound only if the client does not reset to earliest, which franz-go and Warifu's adapters do by default")
 		d.addTerm("lag", k.LagMax, kafkaConsumerAt,
 			"a record can be redelivered until the group commits past it, at most this long after it was written")
-		for _, t := range life {
+		for _, t := range lifetime {
 			d.addUncounted(t.Name, t.Value, t.Source, "lag_max is shorter, and the group never resets to the oldest record automatically")
 		}
 		return
 	default:
-		for _, t := range life {
+		for _, t := range lifetime {
 			d.addTerm(t.Name, t.Value, t.Source, "%s", t.Why)
 		}
 		if k.OffsetReset == ResetEarliest {

@@ -48,14 +48,14 @@ func (n NATS) terms(d *builder) {
 		n.NakDelayMax = d.orDefault("nak_delay_max", n.NakDelayMax, nackDelayDefault)
 	}
 	tries, waits := n.totalAckWait(), times(n.MaxDeliver, add(n.NakDelayMax, n.LongestWait))
-	lengthened := n.extraNakDelay()
+	extraDelay := n.extraNakDelay()
 	byAge := add(n.MaxAge, processing)
-	if scheduled && (n.MaxAge == 0 || add(add(tries, waits), lengthened) < byAge) {
+	if scheduled && (n.MaxAge == 0 || add(add(tries, waits), extraDelay) < byAge) {
 		d.addTerm("deliveries", tries, natsBackOffAt, "%s, including the processing time of the last one", n.describeDeliveries())
 		d.addTerm("waiting", waits, natsConsumersAt, "%d × (at most %s of NAK delay + at most %s until a consumer pulls)",
 			n.MaxDeliver, Text(n.NakDelayMax), Text(n.LongestWait))
-		if lengthened > 0 {
-			d.addTerm("backoff on delays", lengthened, natsBackOffAt,
+		if extraDelay > 0 {
+			d.addTerm("backoff on delays", extraDelay, natsBackOffAt,
 				"NATS adds each delivery's backoff, minus the first backoff value, to the consumer's NAK delay")
 		}
 		if n.MaxAge > 0 {
@@ -74,7 +74,7 @@ func (n NATS) terms(d *builder) {
 	case n.LongestWait == 0:
 		d.addUncounted("deliveries", tries, natsBackOffAt, "%s are a bound only if the message never waits; set longest_wait to count them", n.describeDeliveries())
 	default:
-		d.addUncounted("deliveries", add(add(tries, waits), lengthened), natsBackOffAt, "the stream's max age is reached first")
+		d.addUncounted("deliveries", add(add(tries, waits), extraDelay), natsBackOffAt, "the stream's max age is reached first")
 	}
 }
 

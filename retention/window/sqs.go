@@ -49,8 +49,8 @@ func (s SQS) terms(d *builder) {
 		d.Upstream = "Amazon SQS, FIFO queue"
 	}
 	s.VisibilityTimeout = d.orDefault("visibility_timeout", s.VisibilityTimeout, sqsVisibilityDefault)
-	pass := s.addQueueTerms(d)
-	s.addRedriveTerms(d, pass)
+	queueTime := s.addQueueTerms(d)
+	s.addRedriveTerms(d, queueTime)
 	d.addTerm("processing time", s.VisibilityTimeout, sqsVisibilityAt,
 		"the consumer may claim the last delivery just before its visibility timeout expires")
 }
@@ -106,17 +106,17 @@ func (s SQS) addQueueTerms(d *builder) time.Duration {
 
 // addRedriveTerms adds the time up to the last redrive. Each redrive resets the message's age, so
 // it can spend another queueTime in the source queue.
-func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
+func (s SQS) addRedriveTerms(d *builder, queueTime time.Duration) {
 	if s.DLQRetention == 0 {
 		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
 		return
 	}
 	n := max(1, s.Redrives)
 	if s.FIFO {
-		d.addTerm("dead-letter queue", times(n, add(pass, s.DLQRetention)), sqsDLQAt,
+		d.addTerm("dead-letter queue", times(n, add(queueTime, s.DLQRetention)), sqsDLQAt,
 			"%d × (%s in the source queue + %s); moving a message to a FIFO dead-letter queue restarts its retention period",
-			n, Text(pass), Text(s.DLQRetention))
-		if n > 1 && pass < s.MessageRetention { // queueTime is based on MaxReceives and omits the wait after the last receive
+			n, Text(queueTime), Text(s.DLQRetention))
+		if n > 1 && queueTime < s.MessageRetention { // queueTime is based on MaxReceives and omits the wait after the last receive
 			d.addTerm("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
 				"%d × %s; between two redrives, a message waits before each receive and once more after the last", n-1, Text(s.LongestWait))
 		}
@@ -124,7 +124,7 @@ func (s SQS) addRedriveTerms(d *builder, pass time.Duration) {
 		d.addTerm("dead-letter queue", times(n, s.DLQRetention), sqsDLQAt,
 			"%d × %s, including the time in the source queue; a standard dead-letter queue counts from the original send time",
 			n, Text(s.DLQRetention))
-		if s.DLQRetention <= pass {
+		if s.DLQRetention <= queueTime {
 			d.warn("the dead-letter queue's retention is no longer than the time a message can spend in the source queue, " +
 				"so some messages expire on arrival")
 		}

@@ -213,8 +213,8 @@ func bindOutcomes(cmd *cobra.Command, flag string, outcomes *[]string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(outcomeNames, ", "), cobra.ShellCompDirectiveNoFileComp))
 }
 
-func parseOutcomes(flag string, words []string) ([]warifuv1.Outcome, error) {
-	return parseEnums[warifuv1.Outcome](flag, words, "OUTCOME_", warifuv1.Outcome_value, outcomeNames)
+func parseOutcomes(flag string, names []string) ([]warifuv1.Outcome, error) {
+	return parseEnums[warifuv1.Outcome](flag, names, "OUTCOME_", warifuv1.Outcome_value, outcomeNames)
 }
 
 // parseAge parses --age. It returns nil for "".

@@ -73,8 +73,8 @@ func (p *declaredPolicy) bind(cmd *cobra.Command) {
 		}
 	}
 	cmdline.ShowType(cmd.Flags(), "duration", "redelivery-window", "retention", "lease-default", "lease-max", "hold-max")
-	for flag, words := range map[string][]string{"on-lease-loss": {"REGRANT", "HOLD"}, "on-unavailable": {"FAIL_CLOSED", "FAIL_OPEN"}, "on-too-old": {"REFUSE", "GRANT"}} {
-		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
+	for flag, names := range map[string][]string{"on-lease-loss": {"REGRANT", "HOLD"}, "on-unavailable": {"FAIL_CLOSED", "FAIL_OPEN"}, "on-too-old": {"REFUSE", "GRANT"}} {
+		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp))
 	}
 }
 
@@ -96,13 +96,13 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 		DigestRequired: p.DigestRequired, AcceptNoCommonScheme: p.AcceptNoCommonScheme,
 		Sliding: p.Sliding, EventTimeRequired: p.EventTimeRequired,
 	}
-	words, err := cmdline.PolicyEnums{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
+	enums, err := cmdline.PolicyEnums{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
 	if err != nil {
 		return nil, exit.With(exit.Usage, err)
 	}
-	out.OnLeaseLoss = warifuv1.OnLeaseLoss(warifuv1.OnLeaseLoss_value["ON_LEASE_LOSS_"+words.OnLeaseLoss])
-	out.OnUnavailable = warifuv1.OnUnavailable(warifuv1.OnUnavailable_value["ON_UNAVAILABLE_"+words.OnUnavailable])
-	out.OnTooOld = warifuv1.OnTooOld(warifuv1.OnTooOld_value["ON_TOO_OLD_"+words.OnTooOld])
+	out.OnLeaseLoss = warifuv1.OnLeaseLoss(warifuv1.OnLeaseLoss_value["ON_LEASE_LOSS_"+enums.OnLeaseLoss])
+	out.OnUnavailable = warifuv1.OnUnavailable(warifuv1.OnUnavailable_value["ON_UNAVAILABLE_"+enums.OnUnavailable])
+	out.OnTooOld = warifuv1.OnTooOld(warifuv1.OnTooOld_value["ON_TOO_OLD_"+enums.OnTooOld])
 	for _, d := range []struct {
 		name, text string
 		into       **durationpb.Duration

@@ -59,15 +59,15 @@ func nodeOf(v reflect.Value) *yaml.Node {
 }
 
 var (
-	plainWord = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
-	oldBool   = regexp.MustCompile(`^(?i:y|n|yes|no|on|off)$`) // booleans in YAML 1.1
+	plainWord  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
+	yaml11Bool = regexp.MustCompile(`^(?i:y|n|yes|no|on|off)$`) // booleans in YAML 1.1
 )
 
 // stringNode quotes all but simple words. The tag makes the library also quote
 // words such as null and 007.
 func stringNode(s string) *yaml.Node {
 	node := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
-	if !plainWord.MatchString(s) || oldBool.MatchString(s) {
+	if !plainWord.MatchString(s) || yaml11Bool.MatchString(s) {
 		node.Style = yaml.DoubleQuotedStyle
 	}
 	return node

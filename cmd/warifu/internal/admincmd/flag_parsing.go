@@ -43,9 +43,9 @@ func parseTimeFlag(now time.Time, sign int, flag, text string) (*timestamppb.Tim
 
 // parseEnums parses case-insensitive enum names and drops duplicates. known is the comma-separated
 // list of accepted names.
-func parseEnums[E ~int32](flag string, words []string, prefix string, values map[string]int32, known string) ([]E, error) {
+func parseEnums[E ~int32](flag string, names []string, prefix string, values map[string]int32, known string) ([]E, error) {
 	var out []E
-	for _, text := range words {
+	for _, text := range names {
 		value := values[prefix+strings.ToUpper(text)]
 		if value == 0 || !slices.Contains(strings.Split(known, ", "), strings.ToUpper(text)) {
 			return nil, exit.Usagef("%s must be one of %s, not %q", flag, known, text)

@@ -42,7 +42,7 @@ type Config struct {
 	DrainDelay      time.Duration `yaml:"drain_delay"`
 	ShutdownTimeout time.Duration `yaml:"shutdown_timeout"`
 	Tenants         []Tenant      `yaml:"tenants"`
-	platformConfig  `yaml:",inline"`
+	servingConfig   `yaml:",inline"`
 	webhookConfig   `yaml:",inline"`
 	sweepConfig     `yaml:",inline"`
 	consoleConfig   `yaml:",inline"`
@@ -60,7 +60,7 @@ func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) stri
 		err = written.decode(c)
 	}
 	if err == nil {
-		err = errors.Join(c.validate(), c.validateStore(), c.validatePlatform(), c.validateWebhook(), c.validateSweep(), c.validateBackups(), c.validateConsole())
+		err = errors.Join(c.validate(), c.validateStore(), c.validateServing(), c.validateWebhook(), c.validateSweep(), c.validateBackups(), c.validateConsole())
 	}
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))

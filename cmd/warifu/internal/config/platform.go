@@ -25,9 +25,9 @@ import (
 // journalOff is the value of the journal setting that disables the journal.
 const journalOff = "off"
 
-// platformConfig holds the settings for TLS, the fail-open journal, encryption, default quotas and
+// servingConfig holds the settings for TLS, the fail-open journal, encryption, default quotas and
 // the tenant cache.
-type platformConfig struct {
+type servingConfig struct {
 	TLSCert      string        `yaml:"tls_cert_file"`
 	TLSKey       string        `yaml:"tls_key_file"`
 	TLSClientCA  string        `yaml:"tls_client_ca_file"`
@@ -47,7 +47,7 @@ type platformConfig struct {
 	DirectoryMaxAge time.Duration `yaml:"directory_max_age"`
 }
 
-func (c *Config) validatePlatform() error {
+func (c *Config) validateServing() error {
 	var p validationErrors
 	if (c.TLSCert == "") != (c.TLSKey == "") {
 		p.addf("tls_cert_file", "must be set together with tls_key_file")

@@ -134,9 +134,9 @@ func (p *policyConfig) build(name string) (tenant.ConsumerConfig, error) {
 		ResultBytesMax: p.ResultBytesMax, DigestRequired: p.DigestRequired,
 		AcceptNoCommonScheme: p.AcceptNoCommonScheme, Sliding: p.Sliding, EventTimeRequired: p.EventTimeRequired,
 	}
-	words, err := cmdline.PolicyEnums{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
-	out.Hold, out.GrantTooOld = words.OnLeaseLoss == "HOLD", words.OnTooOld == "GRANT"
-	if words.OnUnavailable == "FAIL_OPEN" {
+	enums, err := cmdline.PolicyEnums{OnLeaseLoss: p.OnLeaseLoss, OnUnavailable: p.OnUnavailable, OnTooOld: p.OnTooOld}.Canonical()
+	out.Hold, out.GrantTooOld = enums.OnLeaseLoss == "HOLD", enums.OnTooOld == "GRANT"
+	if enums.OnUnavailable == "FAIL_OPEN" {
 		out.OnUnavailable = tenant.FailOpen
 	}
 	return out, err

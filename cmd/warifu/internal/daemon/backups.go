@@ -19,7 +19,7 @@ import (
 const backupBytesPerSecond = 64 << 20
 
 // openBackups sets up online backups of the embedded store if backup_dir is set.
-func (d *daemon) openBackups(p *platform, store *stores.Store) (err error) {
+func (d *daemon) openBackups(p *components, store *stores.Store) (err error) {
 	if d.config.BackupDir == "" {
 		return nil
 	}

@@ -131,7 +131,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 		return err
 	}
 	defer t.close()
-	p, err := d.openPlatform(store, table)
+	p, err := d.openComponents(store, table)
 	if err != nil {
 		return err
 	}

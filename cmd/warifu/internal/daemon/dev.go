@@ -30,9 +30,9 @@ import (
 )
 
 const (
-	devTenantName   = "dev"
-	devKeyFile      = "dev.key"
-	devOperatorFile = "dev-platform.key"
+	devTenantName      = "dev"
+	devKeyFile         = "dev.key"
+	devPlatformKeyFile = "dev-platform.key"
 )
 
 // DevCommand returns `warifu dev`.
@@ -104,7 +104,7 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 			return err
 		}
 		key = text
-		_, platformKey, err := loadOrCreateDevKey(c.Data, devOperatorFile)
+		_, platformKey, err := loadOrCreateDevKey(c.Data, devPlatformKeyFile)
 		if err != nil {
 			return err
 		}
@@ -122,12 +122,12 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 		if !isLoopback(address) && c.TLSCert == "" {
 			d.log.Warn("the API is reachable from the network without TLS; only the API key protects it", "listen", address.String())
 		}
-		url, page, documents := localURL(address, c.TLSCert != ""), "", ""
+		url, consoleURL, docsURL := localURL(address, c.TLSCert != ""), "", ""
 		if c.Console {
-			page = url + c.PublicPath + console.Path
+			consoleURL = url + c.PublicPath + console.Path
 		}
 		if c.Docs {
-			documents = url + c.PublicPath + docs.Path
+			docsURL = url + c.PublicPath + docs.Path
 		}
 		var examples []demo.Example
 		if withDemo {
@@ -145,7 +145,7 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 			})
 		}
 		return printWelcome(sys.Stdout, welcome{
-			URL: url, Console: page, Docs: documents, Key: key, Data: storeLocation(c.Target()), KeyFile: system.Absolute(filepath.Join(c.Data, devKeyFile)),
+			URL: url, Console: consoleURL, Docs: docsURL, Key: key, Data: storeLocation(c.Target()), KeyFile: system.Absolute(filepath.Join(c.Data, devKeyFile)),
 			Program: system.Program(), EventID: "order-" + uuid.NewString()[:8], AttemptID: uuid.NewString(), Examples: examples,
 		})
 	}

@@ -44,7 +44,7 @@ func (d *daemon) checkEncryptionKeys(ctx context.Context, snapshot *registry.Cha
 
 // openEncryption wraps the store in the encryption layer. It does so even without keys, so that a
 // result encrypted earlier is never returned as ciphertext.
-func (d *daemon) openEncryption(p *platform, store *stores.Store) error {
+func (d *daemon) openEncryption(p *components, store *stores.Store) error {
 	keks, err := d.config.KEKs()
 	if err != nil {
 		return exit.With(exit.Usage, err)

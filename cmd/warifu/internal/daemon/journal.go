@@ -15,7 +15,7 @@ import (
 )
 
 // openReconciler creates the job that reconciles the fail-open journal with the store.
-func (d *daemon) openReconciler(p *platform, store *stores.Store) (err error) {
+func (d *daemon) openReconciler(p *components, store *stores.Store) (err error) {
 	if p.journal == nil {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (t *telemetry) registerReconciler(s *settle.Settler) error {
 	return errors.Join(errs...)
 }
 
-func (d *daemon) openJournal(p *platform) (err error) {
+func (d *daemon) openJournal(p *components) (err error) {
 	dir := d.config.JournalDir()
 	if dir == "" {
 		d.log.Info("no journal is configured, so FAIL_OPEN consumers fail closed on this server")

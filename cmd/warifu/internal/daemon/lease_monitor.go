@@ -16,7 +16,7 @@ import (
 
 // openLeaseMonitor creates the monitor that marks claims as in doubt when their leases expire, and
 // the webhook dispatcher if one is configured.
-func (d *daemon) openLeaseMonitor(p *platform, store *stores.Store, owner string) error {
+func (d *daemon) openLeaseMonitor(p *components, store *stores.Store, owner string) error {
 	hashKey, err := d.config.EventHashKey()
 	if err != nil {
 		return exit.With(exit.Usage, err)
@@ -54,7 +54,7 @@ func (d *daemon) openLeaseMonitor(p *platform, store *stores.Store, owner string
 }
 
 // registerLeaseMonitor registers the metrics of the lease monitor and of the webhook.
-func (t *telemetry) registerLeaseMonitor(p *platform) error {
+func (t *telemetry) registerLeaseMonitor(p *components) error {
 	m := p.leaseMonitor
 	errs := []error{
 		t.counter("warifu_in_doubt_put_total", "Claims that this process marked as in doubt because a lease expired under HOLD or on the last allowed attempt.", func() int64 { return m.Counters().Put }),

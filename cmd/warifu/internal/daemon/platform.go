@@ -28,9 +28,9 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// platform holds the components around the claim service: the tenant and key cache, quotas,
+// components holds the components around the claim service: the tenant and key cache, quotas,
 // encryption, the fail-open journal and the background monitors.
-type platform struct {
+type components struct {
 	directory    *tenant.Directory
 	syncer       *tenant.Syncer
 	quotas       *quotas.Quotas
@@ -46,10 +46,10 @@ type platform struct {
 	admin        *server.Platform
 }
 
-// openPlatform creates the components without starting them. Until the syncer's first load, the
+// openComponents creates the components without starting them. Until the syncer's first load, the
 // tenant cache holds only the tenants of the configuration file.
-func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*platform, error) {
-	p := &platform{directory: tenant.NewDirectory(configured), store: store.Store}
+func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (*components, error) {
+	p := &components{directory: tenant.NewDirectory(configured), store: store.Store}
 	owner := "server-" + uuid.NewString()
 	err := errors.Join(d.openEncryption(p, store), d.openSyncer(p, store, configured), d.openQuotas(p, store, owner))
 	if err != nil {
@@ -83,7 +83,7 @@ func (d *daemon) openPlatform(store *stores.Store, configured *tenant.Table) (*p
 	return p, nil
 }
 
-func (d *daemon) openSyncer(p *platform, store *stores.Store, configured *tenant.Table) (err error) {
+func (d *daemon) openSyncer(p *components, store *stores.Store, configured *tenant.Table) (err error) {
 	p.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
 		Registry: store.Registry, Directory: p.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
 		OnChange: func(c *registry.Changes) {
@@ -95,7 +95,7 @@ func (d *daemon) openSyncer(p *platform, store *stores.Store, configured *tenant
 	return err
 }
 
-func (d *daemon) openQuotas(p *platform, store *stores.Store, owner string) (err error) {
+func (d *daemon) openQuotas(p *components, store *stores.Store, owner string) (err error) {
 	start := d.sys.Now()
 	p.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.Now().Sub(start) }})
 	if err != nil {
@@ -117,7 +117,7 @@ func (d *daemon) openQuotas(p *platform, store *stores.Store, owner string) (err
 }
 
 // close closes the journal and unlocks the backup directory.
-func (p *platform) close() error {
+func (p *components) close() error {
 	var errs []error
 	if p.journal != nil {
 		if err := p.journal.Close(); err != nil {
@@ -133,7 +133,7 @@ func (p *platform) close() error {
 }
 
 // start launches the background loops.
-func (p *platform) start(loop *workers.Group) {
+func (p *components) start(loop *workers.Group) {
 	loop.Start("directory", p.syncer.Run)
 	loop.Start("lease monitor", p.leaseMonitor.Run)
 	if p.losses.store != nil {
@@ -149,7 +149,7 @@ func (p *platform) start(loop *workers.Group) {
 }
 
 // afterTenantsLoad delays a loop that needs the tenants and their policies.
-func (p *platform) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
+func (p *components) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for p.syncer.Ready() != nil {
 			if err := backoff.Sleep(ctx, tenantsPollInterval); err != nil {

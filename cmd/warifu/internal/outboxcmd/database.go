@@ -79,9 +79,9 @@ func (s *session) openPostgres(ctx context.Context, address string) (closeDB fun
 		return nil, exit.Usagef("the database URL is invalid; check its parameters, and percent-encode special characters in the password")
 	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind a transaction pooler
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := pgx.ConnectConfig(limited, cfg)
+	conn, err := pgx.ConnectConfig(callCtx, cfg)
 	if err != nil {
 		return nil, exit.With(exit.Unavailable, err)
 	}

@@ -136,8 +136,8 @@ func (s *session) change(ctx context.Context, ids []string, apply change) ([]str
 	changed := []string{}
 	var notParked []error
 	for _, id := range ids {
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		err := apply(s.box, limited, s.db, id)
+		callCtx, cancel := context.WithTimeout(ctx, timeout)
+		err := apply(s.box, callCtx, s.db, id)
 		cancel()
 		switch {
 		case err == nil:
@@ -158,8 +158,8 @@ func (s *session) change(ctx context.Context, ids []string, apply change) ([]str
 func (s *session) parked(ctx context.Context, after string) iter.Seq2[outbox.ParkedEvent, error] {
 	return func(yield func(outbox.ParkedEvent, error) bool) {
 		for more := true; more; {
-			limited, cancel := context.WithTimeout(ctx, timeout)
-			page, err := s.box.Parked(limited, s.db, after, pageSize)
+			callCtx, cancel := context.WithTimeout(ctx, timeout)
+			page, err := s.box.Parked(callCtx, s.db, after, pageSize)
 			if cancel(); err != nil {
 				yield(outbox.ParkedEvent{}, fmt.Errorf("%w; check --database and --table", err))
 				return

@@ -159,8 +159,8 @@ func closeClient(ctx context.Context, backend *warifu.Client, log *slog.Logger) 
 // policy before an outage makes it necessary.
 func (h *Handler) LoadPolicies(ctx context.Context) error {
 	seen := map[string]bool{}
-	for i := range h.mounts {
-		consumer := h.mounts[i].Consumer
+	for i := range h.routes {
+		consumer := h.routes[i].Consumer
 		if seen[consumer] {
 			continue
 		}

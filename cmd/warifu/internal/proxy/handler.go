@@ -19,14 +19,14 @@ const bodyTimeout = time.Minute
 // Handler applies the first matching route to each request.
 type Handler struct {
 	config  Config
-	mounts  []mount
+	routes  []compiledRoute
 	forward *forwarder
 	slots   chan struct{} // bounds the requests that hold a body and a response in memory
 	metrics *metrics
 }
 
-// mount is a route that is ready to serve.
-type mount struct {
+// compiledRoute is a route that is ready to serve.
+type compiledRoute struct {
 	Route
 	pattern []string
 	methods []string
@@ -54,7 +54,7 @@ func New(c Config) (*Handler, error) {
 			errs = append(errs, fmt.Errorf("route %s: %w", r.Path, err))
 			continue
 		}
-		h.mounts = append(h.mounts, mount{Route: *r, pattern: segments(r.Path), methods: config.Methods, keyed: m.Wrap(h.forward)})
+		h.routes = append(h.routes, compiledRoute{Route: *r, pattern: segments(r.Path), methods: config.Methods, keyed: m.Wrap(h.forward)})
 	}
 	return h, errors.Join(errs...)
 }
@@ -64,7 +64,7 @@ func (h *Handler) Close() { h.forward.close() }
 
 func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	target := segments(r.URL.Path)
-	m := &h.mounts[slices.IndexFunc(h.mounts, func(m mount) bool { return matches(m.pattern, target) })] // the last one matches all
+	m := &h.routes[slices.IndexFunc(h.routes, func(m compiledRoute) bool { return matches(m.pattern, target) })] // the last one matches all
 	w, r := observe(out, r)
 	defer h.metrics.record(m.Path, cmp.Or(m.ReplayedHeader, "Idempotent-Replayed"), w, time.Now())
 	switch {
@@ -79,7 +79,7 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 }
 
 // mayClaim reports whether the request needs the middleware.
-func (m *mount) mayClaim(r *http.Request) bool {
+func (m *compiledRoute) mayClaim(r *http.Request) bool {
 	if m.PassThrough || !slices.Contains(m.methods, r.Method) {
 		return false
 	}
@@ -94,7 +94,7 @@ func (m *mount) mayClaim(r *http.Request) bool {
 	return len(r.Header.Values(m.keyHeader())) > 0
 }
 
-func (h *Handler) serveKeyed(m *mount, w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveKeyed(m *compiledRoute, w http.ResponseWriter, r *http.Request) {
 	select {
 	case h.slots <- struct{}{}:
 		defer func() { <-h.slots }()

@@ -43,7 +43,7 @@ func newMetrics(inFlight func() int) *metrics {
 	return m
 }
 
-func (m *metrics) record(route, replayedHeader string, o *observed, start time.Time) {
+func (m *metrics) record(route, replayedHeader string, o *responseRecorder, start time.Time) {
 	result := o.result
 	if result == resultRejected && o.Header().Get(replayedHeader) == "true" {
 		result = resultReplayed
@@ -52,23 +52,23 @@ func (m *metrics) record(route, replayedHeader string, o *observed, start time.T
 	m.duration.WithLabelValues(route, result).Observe(time.Since(start).Seconds())
 }
 
-// observed records what happened to one request.
-type observed struct {
+// responseRecorder records what happened to one request.
+type responseRecorder struct {
 	http.ResponseWriter
 	status int // 0 after an upgrade, or if no response was sent
 	result string
 }
 
-type observedKey struct{}
+type recorderKey struct{}
 
-func observe(w http.ResponseWriter, r *http.Request) (*observed, *http.Request) {
-	o := &observed{ResponseWriter: w, result: resultRejected}
-	return o, r.WithContext(context.WithValue(r.Context(), observedKey{}, o))
+func observe(w http.ResponseWriter, r *http.Request) (*responseRecorder, *http.Request) {
+	o := &responseRecorder{ResponseWriter: w, result: resultRejected}
+	return o, r.WithContext(context.WithValue(r.Context(), recorderKey{}, o))
 }
 
-func (o *observed) Unwrap() http.ResponseWriter { return o.ResponseWriter }
+func (o *responseRecorder) Unwrap() http.ResponseWriter { return o.ResponseWriter }
 
-func (o *observed) WriteHeader(status int) {
+func (o *responseRecorder) WriteHeader(status int) {
 	if status >= http.StatusOK {
 		o.status = status
 	}
@@ -76,7 +76,7 @@ func (o *observed) WriteHeader(status int) {
 }
 
 func noteForwarded(ctx context.Context, keyed, unprotected bool) {
-	o, ok := ctx.Value(observedKey{}).(*observed)
+	o, ok := ctx.Value(recorderKey{}).(*responseRecorder)
 	switch {
 	case !ok:
 	case unprotected:

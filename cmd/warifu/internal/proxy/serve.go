@@ -35,7 +35,7 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 	ctx, stopSignals := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stopSignals()
 	var draining atomic.Bool
-	servers := group{log: log, failed: make(chan error, 2)}
+	servers := serverGroup{log: log, failed: make(chan error, 2)}
 	defer servers.close()
 
 	var adminAddress string
@@ -110,15 +110,15 @@ func healthHandler(draining *atomic.Bool) *http.ServeMux {
 	return mux
 }
 
-// group owns HTTP servers and their goroutines.
-type group struct {
+// serverGroup owns HTTP servers and their goroutines.
+type serverGroup struct {
 	log     *slog.Logger
 	failed  chan error
 	servers []*http.Server
 	running sync.WaitGroup
 }
 
-func (g *group) start(ctx context.Context, address string, h http.Handler) (*http.Server, error) {
+func (g *serverGroup) start(ctx context.Context, address string, h http.Handler) (*http.Server, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func (g *group) start(ctx context.Context, address string, h http.Handler) (*htt
 	return server, nil
 }
 
-func (g *group) close() {
+func (g *serverGroup) close() {
 	for _, server := range g.servers {
 		_ = server.Close() // the listener may be closed already
 	}
