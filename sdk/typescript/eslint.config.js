@@ -1,12 +1,12 @@
-// The rules that a compiler does not know. Every exception is made where it is, with its reason.
+// Lint rules that the compiler cannot enforce. Disable a rule only at the line that needs it, and give the reason.
 
 import { builtinModules } from "node:module";
 import tseslint from "typescript-eslint";
 
-/** What only servers have; everything else runs in browsers and workers too. */
+/** The files that may use Node's APIs. All others also run in browsers and workers. */
 const forServers = ["src/brokers/**", "src/node.ts", "src/node/**", "src/pg.ts", "src/pg/**", "src/http/node*.ts", "src/express.ts", "src/fastify.ts", "src/testing/dev.ts"];
 
-/** Peers that not everybody installs: their types may be named, but nothing is loaded. */
+/** Optional peer dependencies. They may not be installed, so the code may import only their types. */
 const optionalPeers = ["amqplib", "express", "fastify", "hono", "pg", "@connectrpc/connect-node"];
 
 const typesOnly = {
@@ -20,7 +20,7 @@ const noNode = {
 };
 const nodeGlobals = ["Buffer", "process", "global", "require", "module", "__dirname", "__filename", "setImmediate", "clearImmediate"];
 
-/** A type assertion says why it is right, on its line, the one above, or where its statement begins. */
+/** Requires a comment for each type assertion, on or just above its line or the first line of its statement. */
 const explainedAssertions = {
   meta: { type: "suggestion", messages: { why: "A type assertion needs a comment that says why it is right." }, schema: [] },
   create(context) {
@@ -48,7 +48,7 @@ export default tseslint.config(
       eqeqeq: "error",
       "max-len": ["error", { code: 130, ignoreUrls: true, ignoreStrings: true, ignoreTemplateLiterals: true, ignoreRegExpLiterals: true }],
       "no-console": "error",
-      "no-restricted-syntax": ["error", { selector: "TSEnumDeclaration", message: "Use a union of texts." }],
+      "no-restricted-syntax": ["error", { selector: "TSEnumDeclaration", message: "Use a union of string literals." }],
       "@typescript-eslint/consistent-type-imports": ["error", { fixStyle: "inline-type-imports" }],
       "@typescript-eslint/explicit-module-boundary-types": "error",
       "@typescript-eslint/no-confusing-void-expression": ["error", { ignoreArrowShorthand: true }],
@@ -74,23 +74,23 @@ export default tseslint.config(
     },
   },
   {
-    // They work with what is Node's too, and need nothing of it elsewhere.
+    // These files support Node but also load on other platforms, so they may import only its types.
     files: ["src/webhook.ts", "src/transport/node-post.ts"],
     rules: { "@typescript-eslint/no-restricted-imports": ["error", { patterns: [typesOnly, { ...noNode, allowTypeImports: true }] }] },
   },
   {
-    // The transport over HTTP/2 is this peer.
+    // The HTTP/2 transport loads @connectrpc/connect-node.
     files: ["src/node.ts", "src/node/**/*.ts"],
     rules: { "@typescript-eslint/no-restricted-imports": ["error", { patterns: [{ ...typesOnly, regex: "^(express|fastify|hono|pg)(/|$)" }] }] },
   },
   {
-    // A test says what it expects, and fails where that is not there.
+    // Tests may use non-null assertions, because a missing value fails the test.
     files: ["test/**/*.ts", "*.config.ts"],
     rules: {
       "no-console": "off",
       "no-restricted-imports": ["error", { name: "fast-check", message: "Import test/fast-check.js, which sets the seed." }],
       "@typescript-eslint/no-non-null-assertion": "off",
-      // What a server or a handler of nobody's liking does.
+      // Tests imitate misbehaving servers and handlers.
       "@typescript-eslint/no-unsafe-enum-assignment": "off",
       "@typescript-eslint/no-dynamic-delete": "off",
       "@typescript-eslint/only-throw-error": "off",

@@ -1,9 +1,9 @@
-// JavaScript, since the tool's own types need packages that are not for us.
+// This file is JavaScript, because tsdown's type declarations import packages that are not installed.
 
 import { defineConfig } from "tsdown";
 
 export default defineConfig({
-  /** Every subpath of package.json's `exports`, and where its source is. */
+  /** The source file of each subpath in package.json's `exports`. */
   entry: {
     index: "src/index.ts",
     consumer: "src/consumer.ts",
@@ -26,20 +26,20 @@ export default defineConfig({
   },
   format: ["esm", "cjs"],
   dts: true,
-  // `await using` is in no `lib` that people have already.
+  // The types for `await using` are not in a project's default `lib`.
   banner: { dts: '/// <reference lib="esnext.disposable" />' },
-  // Browsers, workers and every server read the same files.
+  // Browsers, workers and server runtimes load the same files.
   platform: "neutral",
   target: "es2022",
   outDir: "dist",
-  // `.mjs` and `.cjs` name their format, whatever package.json says around them.
+  // The extensions `.mjs` and `.cjs` fix the module format, regardless of `type` in package.json.
   fixedExtension: true,
-  // What is not ours is installed beside us, and never copied into our files.
+  // Dependencies are never bundled.
   deps: { neverBundle: [/^node:/], onlyBundle: [] },
   failOnWarn: true,
   checks: { pluginTimings: false },
-  // Left alone, the bundler's own few functions land in the file that needs them most; that
-  // may be one for servers, which the client would then load.
+  // Give the bundler's runtime helpers a separate chunk. They could otherwise land in a Node-only chunk, which the
+  // client would then load in a browser.
   outputOptions: { codeSplitting: { groups: [{ name: "runtime", test: /rolldown\/runtime/ }] } },
   logLevel: "warn",
 });

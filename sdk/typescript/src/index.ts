@@ -8,9 +8,11 @@
  * cannot know whether the effect happened. To get exactly one effect per event, do one of the following:
  *
  * - Write the effect in the transaction that records the event (`@warifu/client/pg`).
- * - Have the resource check the fencing token and reject a `fence` that is not above the last one.
  * - Make the effect idempotent.
  * - Pass the event ID to a downstream service that deduplicates.
+ *
+ * To block a paused worker's late write, have the resource reject a fencing token (`fence`) that is not above the last
+ * one. Fencing orders attempts, but does not prevent a repeat after a crash.
  *
  * @packageDocumentation
  */

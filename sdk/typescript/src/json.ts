@@ -11,7 +11,7 @@ import { checkText } from "./transport/request.js";
 const jsonType = "application/json";
 /** The metadata key that marks a result that could not be encoded as JSON. The SDKs' own keys start with "warifu-". */
 const unencodableKey = "warifu-unencodable";
-/** The metadata under which a rejection's name is stored. */
+/** The metadata key for a rejection's name. */
 const rejectionKey = "warifu-rejection";
 /** The maximum number of rejection types in one call, and the maximum length of a name in bytes. */
 const rejectionsMax = 64;

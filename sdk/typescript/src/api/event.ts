@@ -119,14 +119,14 @@ export interface Stored {
   readonly metadata: Readonly<Record<string, string>>;
   /** Why `body` was omitted, or NONE. */
   readonly omitted: Omission;
-  /** When the event was completed, by the store's clock. Undefined if this call completed it. */
+  /** When the event was completed, by the store's clock. It may be undefined if this client completed the event. */
   readonly completedAt: Date | undefined;
 }
 
 interface Answer {
   /** True if the sender can stop sending the event, so you can acknowledge the message. */
   readonly accepted: boolean;
-  /** True if the client decided from its own state, because the server was unavailable or does not have that state yet. */
+  /** True if the client decided from its local state, during an outage or before an unprotected run is reconciled. */
   readonly local: boolean;
   /**
    * When the event's record is currently due to expire, by the store's clock. Undefined if there is no record or it

@@ -10,11 +10,11 @@ import { DeniedError } from "./shared.js";
 
 export const nanosPerMs = 1e6;
 export const ackWaitDefaultNanos = 30e9;
-/** Short, so that a pause or a shutdown leaves no pull request open for long. */
+/** The expiry of a pull request. It is short, so that a pause or a shutdown does not leave one open for long. */
 const pullWaitMs = 1000;
 /** Renames Nats-* headers on a copy. The server would otherwise act on them, and drop a copy with a known Nats-Msg-Id. */
 const savedPrefix = "Warifu-Saved-Nats-";
-/** Replaces `savedPrefix` on a copy that must not grow. */
+/** Replaces `savedPrefix` on a copy that is at the size limit. It is as long as "Nats-". */
 const shortPrefix = "Wrfu-";
 const renamed = new RegExp(`^(?:${savedPrefix}|${shortPrefix})`);
 const messageTooLarge = 10054;
@@ -82,7 +82,7 @@ export class JetStreamSession implements Session {
 
   #delivery(raw: JsMsg): Delivery {
     const { ack_wait: ackWait = ackWaitDefaultNanos, max_deliver: maxDeliver = 0 } = this.info.config;
-    // A restored name never hides another header.
+    // Restore the Nats-* names of a copy, unless a header with that name already exists.
     const restore = (name: string): string => {
       const original = name.replace(renamed, "Nats-");
       return raw.headers?.has(original) === true ? name : original;
@@ -100,7 +100,10 @@ export class JetStreamSession implements Session {
     };
   }
 
-  /** A lost acknowledgement only causes a duplicate. The first ones wait for the server, to reveal a missing permission. */
+  /**
+   * Waits for the server's confirmation until one acknowledgement has succeeded, to detect a missing permission. Later
+   * ones do not wait, because losing one only causes a duplicate.
+   */
   async #ack(raw: JsMsg): Promise<void> {
     if (this.#mayAcknowledge) raw.ack();
     else await raw.ackAck().catch(explain);

@@ -26,7 +26,7 @@ export interface JetStreamOptions {
 const probeTimeoutMs = 3000;
 const consumerExists = 10148;
 const filterNotUnique = 10100;
-/** When the server deletes the replay's consumer from a work queue, where it blocks other consumers of the dead letters. */
+/** The idle time after which the server deletes a replay's consumer. On a work queue it blocks other consumers. */
 const replayIdleMaxNanos = 300e9;
 
 /** Creates the adapter for a consumer. Connect with `maxReconnectAttempts: -1`, because a closed connection stops the loop. */
@@ -80,7 +80,7 @@ async function probe(connection: NatsConnection, subject: string, body: string, 
   });
 }
 
-/** Also updates the consumer, because the source's AckWait can change. */
+/** Creates one of the adapter's consumers. It updates an existing one, because the source's AckWait can change. */
 function ownConsumer(jsm: JetStreamManager, stream: string, config: Partial<ConsumerConfig>): Promise<ConsumerInfo> {
   return jsm.consumers.add(stream, config).catch((error: unknown) => {
     if (!hasCode(error, consumerExists)) throw error;

@@ -9,13 +9,13 @@ export type Assignment = Map<string, number[]>;
 export interface Member {
   readonly id: string;
   readonly topics: readonly string[];
-  /** What a cooperative member keeps consuming during the rebalance. */
+  /** The partitions that a cooperative member keeps consuming during the rebalance. */
   readonly owned: Assignment;
 }
 
 /**
- * Deals each topic's partitions to its subscribers. In a cooperative group, a partition that another member still owns
- * stays unassigned. That member gives it up and starts a second rebalance, which deals in the same order.
+ * Assigns each topic's partitions to its subscribers round-robin. In a cooperative group, a partition that another
+ * member still owns stays unassigned. That member revokes it and starts a second rebalance, which uses the same order.
  */
 export function assign(
   members: readonly Member[],
@@ -60,7 +60,7 @@ export function decodeAssignment(library: Library, data: Buffer): Assignment {
   return readPartitions(library.Reader.from(data).skip(2));
 }
 
-/** Some clients omit the list, whatever version they state. */
+/** Reads a partition list. Some clients omit it, even if their protocol version includes it. */
 function readPartitions(reader: Reader): Assignment {
   const topic = (r: Reader) => [r.readString(false), r.readArray(() => r.readInt32(), false, false)] as const;
   return new Map(reader.remaining > 0 ? reader.readArray(topic, false, false) : []);

@@ -60,7 +60,7 @@ export function findCode(error: unknown, ...codes: string[]): ProtocolError | un
   return causes(error).find(({ apiId = "" }) => codes.includes(apiId));
 }
 
-/** Puts the root cause into the message. The client's own says only that a request failed. */
+/** Adds the root cause to an error's message, because the client's message states only that a request failed. */
 export function explain(error: unknown): unknown {
   const [outer, ...inner] = causes(error);
   const root = inner.at(-1);

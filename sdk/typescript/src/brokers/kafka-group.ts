@@ -1,6 +1,7 @@
 /**
- * The requests of one group member. The client's own membership hides which partitions other members own, so it cannot
- * lead Go workers safely. It also repeats a rejected commit after rejoining, when the partition may have a new owner.
+ * Implements consumer group membership. The implementation in @platformatic/kafka hides which partitions other members
+ * own, so it cannot safely lead a group with Go workers. It also repeats a rejected commit after rejoining, when the
+ * partition may have a new owner.
  */
 
 import type { Base, BaseOptions, Broker, GroupOptions, joinGroupV9 } from "@platformatic/kafka";
@@ -83,7 +84,7 @@ export class GroupMember {
     });
   }
 
-  /** Needs no membership. It omits the partitions that have no committed offset. */
+  /** Returns the group's committed offsets, without joining it. Partitions that have none are omitted. */
   async committed(): Promise<Commit[]> {
     const query = { groupId: this.options.group, memberEpoch: -1, topics: null };
     const { groups } = await this.#request((to) => this.#requester.send(to, "OffsetFetch", [query], false));
@@ -125,7 +126,7 @@ export class GroupMember {
     return new Map([...metadata].map(([topic, { partitions }]) => [topic, partitions.length]));
   }
 
-  /** Follows the coordinator when it moves or is still loading. */
+  /** Sends a request to the group coordinator, and retries if it has moved, is loading or is unreachable. */
   async #request<T>(send: (to: Broker) => Promise<T>, timeoutMs = this.options.connection.requestTimeout ?? 30_000): Promise<T> {
     const attempt = async (): Promise<T> => {
       this.#coordinator ??= (await this.#requester.send("any", "FindCoordinator", 0, [this.options.group])).coordinators[0];

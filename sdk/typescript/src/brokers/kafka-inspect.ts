@@ -32,7 +32,7 @@ export async function inspect(library: Library, connection: BaseOptions, names: 
 
 export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: string, operation: "READ" | "WRITE"): void {
   const { errorCode, topicAuthorizedOperations: allowed = 0 } = topics.get(name) ?? {};
-  // A broker that reports operations at all includes DESCRIBE.
+  // If DESCRIBE is missing, the broker does not report authorized operations.
   const omitted = (allowed & operationBits.DESCRIBE) !== 0 && (allowed & operationBits[operation]) === 0;
   if (errorCode === errorCodes.denied || omitted) {
     throw new ConfigError(`access to topic "${name}" is denied; grant ${operation} and DESCRIBE on it with kafka-acls.sh`);
@@ -51,7 +51,7 @@ async function describe(admin: Admin, resourceName: string): Promise<Configs> {
   return Object.fromEntries(topic?.configs.map(({ name, value }) => [name, value ?? undefined]) ?? []);
 }
 
-/** Assumes a replay from the oldest record, which follows lost offsets. */
+/** Returns the redelivery window. A group that loses its offsets restarts at the oldest retained record. */
 function windowOf(topic: string, configs: Configs): BrokerSettings {
   const { "retention.ms": retention, "segment.ms": segment = "0", "cleanup.policy": cleanup = "delete" } = configs;
   if (retention === undefined) return { warnings: [] };

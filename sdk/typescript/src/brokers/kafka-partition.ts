@@ -1,4 +1,4 @@
-/** Tracks one assignment of a partition. */
+/** Buffers a partition's records and tracks its commit offset, for as long as the partition is assigned. */
 
 import type { RecordsBatch } from "@platformatic/kafka";
 
@@ -61,7 +61,7 @@ export class Partition {
     return this.position >= this.end && this.#buffered.length === 0;
   }
 
-  /** The first unfinished offset. It passes transaction markers, or the lag would never reach 0. */
+  /** The first unfinished offset. It skips transaction markers, because otherwise the lag would never reach 0. */
   get commit(): bigint {
     const [first] = this.#unsettled;
     return first ?? this.#buffered[0]?.record.offset ?? this.position;

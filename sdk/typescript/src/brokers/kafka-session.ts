@@ -89,7 +89,7 @@ export class KafkaSession implements Session {
     await this.#changed.wait(this.options.stop);
   }
 
-  /** Commits what has settled and leaves the group. */
+  /** Commits the offsets of finished records and leaves the group. */
   async close(): Promise<void> {
     try {
       if (this.#replay) this.#ended.signal.throwIfAborted(); // a failed replay session cannot commit

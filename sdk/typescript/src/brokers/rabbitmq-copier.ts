@@ -10,7 +10,7 @@ type Extra = Readonly<Record<string, string>>;
 
 /** A quorum queue's number of earlier deliveries. */
 export const countHeader = "x-delivery-count";
-/** Left free in a copy's frame. The broker adds the count and x-death without checking the frame size. */
+/** The bytes reserved in a copy's frame. The broker adds x-delivery-count and x-death without checking the frame size. */
 const brokerHeadersSize = 1024;
 const preconditionFailed = 406;
 const closeTimeoutMs = 2000;
@@ -35,7 +35,7 @@ export class Copier {
   constructor(private readonly open: () => Promise<ChannelModel>) {}
 
   async publish(queue: string, original: Message, extra: Extra): Promise<void> {
-    // Each copy has a separate channel, so a return can only be its own.
+    // Each copy has a separate channel, so a "return" event can only refer to this copy.
     const channel = (await (await this.#connect()).createConfirmChannel()).on("error", ignore);
     try {
       await new Promise<void>((resolve, reject) => {
@@ -86,7 +86,8 @@ function send(channel: ConfirmChannel, queue: string, original: Message, extra: 
     return;
   }
   const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
-  // RabbitMQ does not count the framing, so the original may use those bytes.
+  // RabbitMQ's limit excludes the frame overhead. A copy without extra headers may use those bytes, as the original
+  // could.
   const reserve = Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead;
   output.write(addEntries(frames, entries, output.frameMax - reserve));
 }
@@ -99,8 +100,9 @@ interface Output {
 }
 
 /**
- * amqplib encodes at most 64 KiB of headers, half of what RabbitMQ accepts, and does not check the frame size.
- * This uses a channel's private output stream to do both. It returns nothing if that has changed.
+ * Returns access to a channel's private output stream, or undefined if amqplib's internals have changed. The adapter
+ * writes headers itself because amqplib encodes at most 64 KiB of them, half of what RabbitMQ accepts, and does not
+ * check the frame size.
  */
 function outputOf(channel: unknown): Output | undefined {
   if (!isTable(channel) || !isTable(channel["connection"])) return undefined;

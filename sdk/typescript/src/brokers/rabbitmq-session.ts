@@ -42,7 +42,7 @@ export class RabbitSession implements Session {
   readonly #queue: string;
   #window: Window = { tag: "", unacked: 0 };
   #windows = 0;
-  /** The dead letters that are ahead of this session's copies. */
+  /** The number of dead letters left to replay. It excludes those that this session adds to the queue. */
   #unread = 0;
   #removeListener: () => void = ignore;
 
@@ -64,7 +64,7 @@ export class RabbitSession implements Session {
     }
     await this.channel.prefetch(this.settings.maxInFlight);
     await this.#read(() => this.#consume());
-    // Cancelling means that draining receives nothing new.
+    // Cancel the consumer on stop, so that no new messages arrive during the drain.
     this.#removeListener = onAbort(this.stop, () => {
       if (!this.#lost.signal.aborted) this.channel.cancel(this.#window.tag).catch(ignore);
     });

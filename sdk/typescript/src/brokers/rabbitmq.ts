@@ -94,7 +94,7 @@ async function checkQueue(connection: ChannelModel, name: string): Promise<void>
   }
 }
 
-/** Publishes a message that no queue can receive. It reports only a denial. */
+/** Tests the write permission by publishing an unroutable message. It throws only if access is denied. */
 async function checkWrite(open: () => Promise<ChannelModel>): Promise<void> {
   const connection = await open();
   let refusal: unknown;

@@ -60,7 +60,7 @@ function onlyDenial(error: unknown): void {
   if (error instanceof DeniedError) throw error;
 }
 
-/** SQS has no dry run, so a probe is an invalid request, which changes nothing. */
+/** Tests the permissions to delete and hide messages. SQS has no dry run, so it sends invalid requests. */
 export async function probeReceipts(queue: Queue): Promise<void> {
   const handle = "warifu-permission-check";
   await Promise.all([remove(queue, handle).catch(onlyDenial), hide(queue, handle, 0).catch(onlyDenial)]);
@@ -139,7 +139,10 @@ export function delivery(queue: Queue, names: Names, raw: Message): Delivery {
   };
 }
 
-/** SQS has no separate code for size. Fewer headers also fix an error text with forbidden characters. */
+/**
+ * Maps invalid-parameter errors to TooLargeError, because SQS has no separate code for size. The loop then drops
+ * headers, which also helps if the error header has characters that SQS forbids.
+ */
 function failCopy(cause: unknown): never {
   if (!(cause instanceof Error)) throw cause;
   // Only the SDK's own errors have metadata, so each level is optional.

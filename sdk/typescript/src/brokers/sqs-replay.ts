@@ -24,7 +24,7 @@ export async function openReplay(client: SQSClient, names: Names, waitSeconds: n
 class Replay implements Session {
   /** Receipt handles by message ID. */
   readonly #newer = new Map<string | undefined, string | undefined>();
-  /** Newer messages since the last older one. */
+  /** The number of consecutive messages that were sent after the replay started. */
   #streak = 0;
   #held = 0;
   #ended = false;
@@ -51,7 +51,7 @@ class Replay implements Session {
       }
     }
     if (hidden) this.#streak = 0;
-    // The queue is never empty if newer messages return faster than they are read.
+    // Also stop after a long streak, because newer messages can reappear so quickly that the queue is never empty.
     else this.#ended = messages.length === 0 || this.#streak > 2 * this.#newer.size;
   }
 

@@ -15,7 +15,7 @@ import { unlessAborted } from "./wait.js";
 export const cancelGraceMs = 3000;
 /** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks. */
 const startGraceMs = 10_000;
-/** Bounds what abandoned handlers can leak. Further hung handlers keep their slots. */
+/** The maximum number of abandoned handlers, which may leak resources. Further hung handlers keep their slots. */
 const abandonedMax = 1024;
 
 export class AttemptRunner implements Supervisor {
@@ -68,7 +68,8 @@ export class AttemptRunner implements Supervisor {
     const { job } = this;
     if (job.ran) return grant;
     if (job.lapsed === undefined && !grant.unprotected) {
-      // From the third attempt on, a release by this loop can hide a lapsed lease.
+      // From the third attempt on, assume that a lease expired. The loop releases a suspect's grant, and the next grant
+      // then reports RELEASED instead of LEASE_LAPSED.
       job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
       job.suspicion = suspectGrant(grant, job.quarantined());
     }
@@ -161,7 +162,7 @@ export class AttemptRunner implements Supervisor {
   }
 }
 
-/** Cancels a handler after `handlerTimeoutMs`, and abandons it after a grace. */
+/** Cancels a handler after `handlerTimeoutMs`, and abandons it after a grace period. */
 class Timeout {
   readonly cancel = new AbortController();
   readonly abandon = new AbortController();

@@ -65,7 +65,10 @@ export interface BrokerSettings {
   readonly window?: { readonly ms: number; readonly basis: string };
   readonly warnings: readonly Warning[];
   readonly copyWarnings?: readonly CopyWarning[];
-  /** The topic of every source message, unless it can vary. It lets the loop park a message without room for `warifu-topic`. */
+  /**
+   * The topic of all source messages, if they share one. The loop can then park a copy without the header
+   * `warifu-topic`, if that header would exceed the size limit.
+   */
   readonly topic?: string;
   /** Whether the adapter supports `Subscription.deadLetters`. */
   readonly replay?: boolean;
@@ -96,7 +99,7 @@ export interface Subscription {
    * messages never, because the loop trusts the header `warifu-identity` here.
    */
   readonly parked: boolean;
-  /** How many messages the loop works on at once, and so the most to prefetch. While messages wait, it fetches more. */
+  /** The loop's concurrency, and the prefetch limit. The loop fetches more while messages wait for a retry. */
   readonly maxInFlight: number;
   /**
    * Selects the dead-letter destination instead of the source. The session delivers the dead letters that

@@ -8,8 +8,8 @@ import { Semaphore } from "./wait.js";
 /** How many events must fail, with no success between them, to pause the loop. */
 const outageEvents = 3;
 /**
- * Bounds a pause, in retry delays for each event that has failed. Many failures are probably an
- * outage, but a few can be poison messages on a quiet queue.
+ * The default limit of a pause is this many retry delays for each failed event. Many failures are probably an outage,
+ * but a few can be poison messages on a quiet queue.
  */
 const pausePerEvent = 60;
 /** The probe interval, in retry delays, when a probe is costly or unlikely to succeed. */
@@ -29,7 +29,7 @@ export interface History {
   /** The logical time at which its first failed attempt started. Before any failure, the time at which it became ready. */
   start: number;
   firstStreak?: number;
-  /** The last streak that it failed in. */
+  /** The last failure streak that counted this message. */
   streak: number;
   /** True if a later message succeeded between its failures, which therefore do not indicate an outage. */
   atFault: boolean;

@@ -36,7 +36,7 @@ export interface Consumer {
   stats(): ConsumerStats;
 }
 
-/** Can be small, because parked messages arrive in the order they are due. */
+/** The concurrency for parked messages. It can be low, because they arrive in the order in which they are due. */
 const parkedInFlightMax = 16;
 
 /**
@@ -79,7 +79,8 @@ export function createConsumer(options: ConsumerOptions): Consumer {
 
 async function replay(settings: Settings, options: ReplayOptions, signal: AbortSignal | undefined): Promise<ReplayResult> {
   const [state, stats] = [new Replay(options), emptyStats()];
-  // Dead letters often fail one after another, and failing again loses nothing.
+  // Disable the missing-ID guard and the pause. Dead letters often fail one after another, and a failed one is only
+  // dead-lettered again.
   const loop = new Loop({ ...settings, maxMissingIds: Infinity, maxPauseMs: 0 }, stats, state);
   const removeListener = onAbort(signal, () => loop.stop.abort(signal?.reason));
   try {

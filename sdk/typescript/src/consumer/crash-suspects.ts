@@ -6,21 +6,22 @@ const suspectsMax = 1024;
 
 interface Verdict {
   readonly suspicion: Suspicion;
-  /** When the loop saw the lapsed marker, in Unix milliseconds; 0 for an inbox. */
+  /** When the loop saw the expired crash marker, in Unix milliseconds. It is 0 for an inbox. */
   readonly lapsedAt: number;
 }
 
 interface Suspect {
   readonly suspicion: Suspicion;
   readonly quarantined: boolean;
-  /** In Unix milliseconds; 0 if it is unknown. */
+  /** When the message was parked, in Unix milliseconds, or 0 if that is unknown. */
   readonly parkedAt: number;
+  /** True for `withService`, and false for an inbox. */
   readonly leased: boolean;
 }
 
 /**
- * The events that this loop has isolated or moved because of crashes. Only the first delivery of an event
- * sees its lapsed lease, so a duplicate would crash the worker again.
+ * The events that this loop has isolated, parked or dead-lettered because of crashes. Only the first delivery of an
+ * event sees its expired lease, so without this table a duplicate would crash the worker again.
  */
 export class Suspects {
   readonly #byId = new Map<string, Verdict>();
@@ -51,6 +52,6 @@ export class Suspects {
 
 function inherited(verdict: Verdict, { suspicion, quarantined, parkedAt }: Suspect): Suspicion {
   if (!quarantined || verdict.suspicion === "crashedParked") return verdict.suspicion;
-  // A copy that was parked after the crash has one more run.
+  // A copy that was parked before the proven crash is dead-lettered. One that was parked afterwards gets one more run.
   return parkedAt > 0 && parkedAt < verdict.lapsedAt ? "crashedParked" : suspicion;
 }

@@ -1,14 +1,17 @@
-/** Finds a message that kills the process. A crash interrupts every running event, so the loop runs them one at a time. */
+/**
+ * Finds a message that kills the process. A crash interrupts every running event, so the loop reruns each one alone,
+ * while no other handler runs.
+ */
 
 import type { ProtectedGrant } from "../api/event.js";
 
 /**
  * How likely it is that a message kills the process.
  *
- * - crashedOnce: runs alone under the grant that it has.
- * - crashedAgain: claims only once it is alone, so that another's crash cannot count against it.
- * - crashedOften: is parked.
- * - crashedParked: is dead-lettered.
+ * - crashedOnce: the message keeps its grant and runs alone.
+ * - crashedAgain: it is claimed only after other handlers have stopped, so that their crashes cannot count against it.
+ * - crashedOften: it is parked.
+ * - crashedParked: it crashed again after parking, and is dead-lettered.
  */
 export type Suspicion = "unsuspected" | "crashedOnce" | "crashedAgain" | "crashedOften" | "crashedParked";
 

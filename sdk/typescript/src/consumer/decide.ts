@@ -24,7 +24,7 @@ export type Step =
   | { readonly action: "retry" | "pause" | "stop"; readonly cause: unknown }
   | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
 
-/** `last` says whether a handler failure would be the final one. */
+/** Returns the step after an attempt. `last` is true if a handler failure reaches `maxAttempts`. */
 export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Step {
   switch (attempt.outcome) {
     case "GRANTED":
@@ -52,14 +52,14 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
 function undecided(event: WarifuEvent, cause: unknown): Step {
   if (!(cause instanceof WarifuError)) return { action: "pause", cause };
   if (cause.kind === "CLOSED") return { action: "stop", cause };
-  // After the handler ran, the next claim finds the completion.
+  // Retry an INVALID error too if the handler has already run, because the next claim finds its completion.
   if (cause.kind !== "INVALID" || cause.applied || cause.reason === "RESULT_OMITTED") return { action: "pause", cause };
   // The ID was checked earlier, so only an event time can be the message's fault.
   if (event.time !== undefined && cause.field.endsWith("event_time")) return { action: "deadLetter", reason: "INVALID", cause };
   return { action: "stop", cause };
 }
 
-/** The step for a message whose handler was not admitted. */
+/** Returns the step for a message whose handler did not run because it is a crash suspect. */
 export function decideSuspect(suspicion: Suspicion): Step {
   if (suspicion === "crashedParked") return { action: "deadLetter", reason: "CRASHED", cause: crashed };
   return suspicion === "crashedOften" ? { action: "parking", reason: "CRASHED", cause: crashed } : { action: "isolate" };

@@ -31,7 +31,7 @@ export async function keep(job: Job): Promise<boolean> {
   return true;
 }
 
-/** Dead-letters a message that has no room for the headers that parking needs. */
+/** Parks a message. It dead-letters the message instead if the parking headers would make the copy too large. */
 export async function park(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
   const parked = await tryPark(job, reason, cause);
   return parked instanceof TooLargeError ? deadLetter(job, reason, `${messageOf(cause)}; ${parked.message}`) : parked;
@@ -42,7 +42,7 @@ export async function tryPark(job: Job, why: Reason, cause: unknown): Promise<bo
   const [inDoubt, again] = [why === "IN_DOUBT", job.from === "parking"];
   const reason = !inDoubt && job.quarantined() ? "CRASHED" : why;
   const retryAt = String(Math.round(Date.now() + (inDoubt ? settings.parkDelayMs : 0)));
-  // A copy that had no room for a due time waits here instead.
+  // If the retry-time header was dropped to fit the size limit, wait here before parking the copy again.
   if (inDoubt && again && job.header(copyHeaders.retryAt) === "" && !(await job.wait(settings.parkDelayMs))) return false;
   const parked = await forward(job, "parking", {
     ...headersOf(job, reason, cause),
@@ -56,7 +56,7 @@ export async function tryPark(job: Job, why: Reason, cause: unknown): Promise<bo
   return true;
 }
 
-/** Holds the message until the dead-letter destination takes it. */
+/** Publishes a dead letter, and retries until the broker accepts it. */
 async function store(job: Job, headers: Headers): Promise<boolean> {
   do {
     const stored = await forward(job, "deadLetter", headers);
@@ -67,7 +67,7 @@ async function store(job: Job, headers: Headers): Promise<boolean> {
   return false;
 }
 
-/** Publishes the first copy that fits. */
+/** Publishes a copy, dropping headers until it fits the broker's size limit. */
 async function forward(job: Job, to: Destination, full: Headers): Promise<boolean | TooLargeError> {
   let result = await publish(job, to, full);
   for (const headers of shrink(full)) {

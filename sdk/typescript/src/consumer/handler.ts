@@ -42,7 +42,7 @@ export interface HandlerCall {
   readonly needsRecord?: boolean;
 }
 
-/** The outcome of one attempt. FAILED is the user's error; UNDECIDED is any other. */
+/** The outcome of one attempt. FAILED means that the user's handler failed. UNDECIDED covers all other errors. */
 export type Attempt =
   | { readonly outcome: Result["decision"] }
   | { readonly outcome: "FAILED" | "UNDECIDED"; readonly error: unknown };
@@ -148,7 +148,10 @@ export function withService(
   };
 }
 
-/** Throws if the handler must not run: its last isolated run crashed, or the lease ended during the claim. */
+/**
+ * Claims a crash marker if the run needs one. Throws if the handler must not run, because its last isolated run crashed
+ * or its lease ended during the claim.
+ */
 async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: AbortSignal): Promise<Marker | undefined> {
   const supervisor = supervisorOf(call);
   if (!supervisor.needsMarker()) return undefined;
@@ -159,7 +162,7 @@ async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: A
   throw retryable(lease.reason ?? crashed);
 }
 
-/** Turns a rejection into its completion, so that a late one is stored too. */
+/** Turns a thrown rejection into its completion, so that an abandoned handler's rejection is stored too. */
 function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work<Completion> {
   return async (signal, started) => {
     started();

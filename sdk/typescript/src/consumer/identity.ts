@@ -35,8 +35,8 @@ export const dueField = "&due=";
 const digestsMax = 8;
 
 /**
- * A copy has a new sequence, offset and timestamp, so it takes the identity from its header.
- * Producers can write to the source, so the header counts only on copies.
+ * Returns a message's identity. A copy has a new sequence number, offset and timestamp, so its identity comes from the
+ * identity header. That header is ignored on source messages, because a producer could set it.
  */
 export async function identify(settings: Settings, message: Message, from: Origin): Promise<Identified> {
   if (from === "source") return read(settings, message, "");
@@ -109,14 +109,14 @@ function dependsOnRaw(source: IdSource, message: Message, id: string): boolean {
   }
 }
 
-/** The value is never empty, so it always replaces a producer's. */
+/** Encodes the identity header. The value is never empty, so it always replaces a header that the producer set. */
 export function encodeIdentity({ id, content }: Identity): string {
   const fields = new URLSearchParams({ id });
   for (const { scheme, value } of content?.digests ?? []) fields.append("digest", `${hex(value)}.${scheme}`);
   return fields.toString() + (content ? `&time=${content.time}` : "");
 }
 
-/** Applies the service's limits, because a claim with invalid digests would stop the loop. */
+/** Decodes the identity header. It applies the server's limits, because a claim with invalid digests stops the loop. */
 export function decodeIdentity(header: string): Identity {
   decodeURIComponent(header); // throws for the invalid escapes that URLSearchParams accepts
   const fields = new URLSearchParams(header);

@@ -1,4 +1,4 @@
-/** The state of one delivery, from fetch to settlement. */
+/** The state of one delivery, from its fetch to its acknowledgement or release. */
 
 import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
@@ -25,7 +25,7 @@ export class Job {
   readonly history: History;
   identity: Identified = { id: "" };
   suspicion: Suspicion = "unsuspected";
-  /** An attempt before this delivery may have had an effect. Unknown until the first grant. */
+  /** True if an earlier attempt's lease may have expired, so its effect is unknown. Undefined until the first grant. */
   lapsed: boolean | undefined;
   /** Whether the handler has run for this delivery. */
   ran = false;
@@ -94,7 +94,7 @@ export class Job {
     return this.loop.call(operation, run, this);
   }
 
-  /** Calls an optional function of the options. Returns `fallback` if it throws, so that the message is handled normally. */
+  /** Calls an optional user callback. Returns `fallback` if it is unset or throws, so the message is handled normally. */
   callOr<T>(setting: string, option: ((message: Message) => T) | undefined, fallback: T): T {
     try {
       return option === undefined ? fallback : option(this.message);
@@ -104,7 +104,7 @@ export class Job {
     }
   }
 
-  /** Logs a line that leads to the message and its event. The fields have the same names as in the Go SDK. */
+  /** Logs a warning with fields that identify the message and its event. The field names match the Go SDK's. */
   warn(text: string, fields?: Fields): void {
     const { id } = this.identity;
     const { position = "" } = this.delivery;

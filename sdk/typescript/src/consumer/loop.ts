@@ -28,7 +28,7 @@ export class Loop {
   readonly abandon = new AbortController();
   readonly gate = new IsolationLock();
   readonly suspects = new Suspects();
-  /** IDs of the inbox events whose running attempt is counted. */
+  /** The IDs of inbox events with a running attempt that is counted for crash detection. */
   readonly counting = new Set<string>();
   readonly handlers: Semaphore;
   readonly guard: IdGuard;
@@ -78,7 +78,7 @@ export class Loop {
     return sleep(delay(pauseDelays, n, Math.random()), this.stop.signal);
   }
 
-  /** Runs one broker operation. A failure is only logged: the broker redelivers, and deduplication absorbs that. */
+  /** Runs one broker operation, and logs and returns its error. A lost operation only causes a redelivery. */
   async call(operation: string, run: () => Promise<void> | void, log: Pick<Loop, "warn"> = this): Promise<CallResult> {
     try {
       await within(brokerTimeoutMs, run);

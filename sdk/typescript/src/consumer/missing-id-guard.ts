@@ -3,7 +3,7 @@
 import { messageOf } from "../encoding/text.js";
 import { ConfigError } from "./broker.js";
 
-/** How long the first messages without an ID wait for a usable one. */
+/** Until the loop has seen a usable ID, a message without one waits this long before it is dead-lettered. */
 export const guardGraceMs = 5000;
 /** The defaults of `maxMissingIds`. */
 const missingAtStartMax = 3;

@@ -99,7 +99,7 @@ function envelope(scheme: string, open: (message: Message) => Opened): Envelope 
 function canonicalPayload(body: Uint8Array): Uint8Array {
   try {
     const root = parse(body);
-    return utf8(root === null ? "" : canonicalText(root, true)); // serializers write an absent payload either way
+    return utf8(root === null ? "" : canonicalText(root, true)); // null and an empty body both mean no payload
   } catch {
     return body;
   }

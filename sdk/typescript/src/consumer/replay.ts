@@ -20,7 +20,7 @@ export interface ReplayResult {
   readonly replayed: number;
   /** Dead-lettered again. */
   readonly failed: number;
-  /** Parked, because the event is in doubt. */
+  /** Parked, for example because the event is in doubt. */
   readonly parked: number;
   /** Put back, because of `reasons` or the delivery limit. */
   readonly kept: number;
@@ -52,7 +52,7 @@ export class Replay {
     if (!Array.isArray(reasons)) throw new ConfigError("reasons must be an array");
   }
 
-  /** Excludes a dead letter that interrupted replays have brought near the delivery limit. */
+  /** Reports whether to handle a dead letter. It skips one that interrupted replays brought near the delivery limit. */
   selects(delivery: Delivery): boolean {
     if (nearLimit(delivery)) return false;
     return this.#reasons.size === 0 || this.#reasons.has(headerOf(delivery.message, copyHeaders.reason));

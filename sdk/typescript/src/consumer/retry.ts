@@ -30,7 +30,7 @@ interface Retries {
   blamed: boolean;
 }
 
-/** Continues until the event has an outcome or the message has moved. Returns false if the job gave up. */
+/** Retries until the event has an outcome, or the message is parked or dead-lettered. Returns false if the job gave up. */
 export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   const { settings, circuit, abort } = job.loop;
   const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
@@ -119,7 +119,7 @@ async function backOff(job: Job, cause: unknown, counts: boolean, retries: Retri
   return false;
 }
 
-/** Sleeps for `ms`, or until it is this job's turn to probe an open circuit. */
+/** Sleeps for `ms`. If the circuit is open, it waits instead for this job's turn to probe. */
 async function awaitProbe(job: Job, ms: number): Promise<void> {
   const { circuit, stats } = job.loop;
   if (circuit.pause === undefined) {

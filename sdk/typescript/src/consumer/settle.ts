@@ -13,7 +13,7 @@ import { blockAfterMs } from "./watchdog.js";
 
 const deliveryLimit = "the message is close to the broker's delivery limit";
 
-/** Never rejects. */
+/** Processes a job while keeping its message alive, and then acknowledges or releases the message. It never rejects. */
 export async function settle(job: Job): Promise<void> {
   const { delivery, loop } = job;
   const { keepAlive } = delivery;
@@ -41,7 +41,7 @@ async function advance(job: Job): Promise<boolean> {
     await awaitTurnBriefly(job);
     return keep(job);
   }
-  // Strictly true: an async function's promise must not skip every message.
+  // Compare with true, because an async `skip` would return a truthy promise for every message.
   if (job.callOr<unknown>("skip", loop.settings.skip, false) === true) {
     loop.stats.skipped++;
     return true;

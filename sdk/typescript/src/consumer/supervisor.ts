@@ -10,7 +10,7 @@ export class HandlerTimeoutError extends Error {
 }
 brand(HandlerTimeoutError, "HandlerTimeoutError");
 
-/** Calls `started` just before the user's function. */
+/** One supervised handler run. It must call `started` just before the user's handler, to start the timeout. */
 export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 
 /** Links one `MessageHandler.handle` call to the loop. */
@@ -28,7 +28,7 @@ export interface Supervisor {
   convict(): void;
   /** Whether an inbox should count this attempt, which costs extra transactions. */
   mayHaveCrashed(): boolean;
-  /** Whether an inbox handler may run. */
+  /** Reports whether an inbox handler may run, given the number of its event's unfinished attempts. */
   admitCount(unfinished: number): boolean;
   /**
    * Runs `work`. If it outlasts the timeout or the drain and ignores its signal, this rejects without it.

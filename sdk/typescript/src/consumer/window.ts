@@ -43,9 +43,9 @@ export class Window<J extends Held> {
   readonly changed = new Wakeup();
   readonly held = new Set<J>();
   waiting = 0;
-  /** Jobs that wait for Warifu. */
+  /** The number of jobs that are waiting to retry a failed claim. */
   paused = 0;
-  /** By order key. Only the first job of a lane runs. */
+  /** The lanes by order key. Only the first job of a lane runs. */
   readonly #lanes = new Map<string, J[]>();
   #waitingBytes = 0;
   /** One message may be fetched despite the paused jobs. */
@@ -102,7 +102,10 @@ export class Window<J extends Held> {
     }
   }
 
-  /** Frees the slots of the job and those behind it. Returns whether so many messages wait that it should leave the window. */
+  /**
+   * Frees the slots of the job and the rest of its lane. Returns true if so many messages wait that it should be
+   * parked.
+   */
   yield(job: J): boolean {
     this.#vacate(job);
     this.block(job);

@@ -28,8 +28,8 @@ export class LeaseTable {
   }
 
   /**
-   * Records that an attempt holds a key until `untilMs`, replacing the attempt's earlier expiry. Returns false if
-   * another attempt holds the key or the table is full.
+   * Records that an attempt holds a key until `untilMs` on the lease clock, replacing the attempt's earlier expiry.
+   * Returns false if another attempt holds the key or the table is full.
    */
   add(key: string, attemptId: string, untilMs: number): boolean {
     const now = this.#clock();

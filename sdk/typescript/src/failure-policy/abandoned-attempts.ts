@@ -76,7 +76,7 @@ export class AbandonedAttempts {
   async claim(scope: Scope, event: WarifuEvent, attempt: Attempt, decide: Decide): Promise<Try<Claim>> {
     const key = eventKey(event.consumer, event.id);
     const entries = this.#events.get(key) ?? [];
-    const claim = await decide({ ...attempt, waitMs: undefined }); // do not wait for an abandoned attempt
+    const claim = await decide({ ...attempt, waitMs: undefined }); // an abandoned attempt never finishes, so do not wait
     if (claim instanceof Failure || claim.local) return claim;
     if (["GRANTED", "DUPLICATE"].includes(claim.decision)) this.#remove(key, entries);
     if (!["IN_PROGRESS", "IN_DOUBT"].includes(claim.decision)) return claim;

@@ -94,7 +94,10 @@ export class PendingCompletions {
     this.#runner.background(sleep(delayMs, signal, true).then(() => this.#resend(scopeOf({ signal }), false)));
   }
 
-  /** Decides a claim without granting an event whose completion is pending. A `known` claim must not fail open. */
+  /**
+   * Decides a claim without granting an event whose completion is pending. It sends that completion first, and then
+   * calls `decide(true)`, which must not fail open.
+   */
   async claim(scope: Scope, event: WarifuEvent, decide: (known: boolean) => Promise<Try<Claim>>): Promise<Try<Claim>> {
     let entry = this.find(event);
     if (entry === undefined || (entry.bytes === 0 && leaseClock() < entry.grant.leaseUntilMs)) {

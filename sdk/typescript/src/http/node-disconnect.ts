@@ -18,7 +18,10 @@ export function shadow<T extends object, K extends keyof T>(target: T, name: K, 
   });
 }
 
-/** Makes the response look connected until the result is called. `requests` are the framework's request objects. */
+/**
+ * Makes the response look connected until the returned function is called. `requests` are the framework's request
+ * objects.
+ */
 export function hideDisconnect(response: ServerResponse, requests: readonly object[]): () => void {
   let hidden = true;
   const flag = (actual: boolean): boolean => actual && !hidden;
@@ -48,8 +51,8 @@ function asOpen(socket: Socket): Socket {
 }
 
 /**
- * `res.sendFile` stops when the on-finished package sees the socket close. That package adds
- * listeners to the response's queue if there is one, so this queue follows the response's events.
+ * `res.sendFile` stops when the on-finished package sees the socket close. That package reuses a response's existing
+ * listener queue, so this installs one that runs on the response's deferred events instead.
  */
 function deferOnFinished(response: ServerResponse): void {
   const queue: ((error: null, response: ServerResponse) => void)[] = [];

@@ -34,7 +34,7 @@ export interface CapturedResponse {
   readonly tooLarge: { readonly size: number; readonly sha256: string } | undefined;
   /** Whether the headers have already been sent. */
   readonly streaming: boolean;
-  /** It was stopped, because it did not end after its client had gone. */
+  /** True if the stream was stopped because it ran too long after its client disconnected. */
   readonly interrupted?: boolean;
 }
 

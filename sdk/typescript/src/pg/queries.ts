@@ -62,8 +62,8 @@ export const clock = `\
 SELECT floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS now_ms`;
 
 /**
- * The oldest expired records. Records without an outcome are kept for an operator. A separate
- * statement, because CockroachDB does not constrain a scan by a subquery's result.
+ * Selects the oldest expired records. Records without an outcome are kept for an operator. It is separate from the
+ * DELETE, because CockroachDB does not constrain a scan by a subquery's result.
  */
 export const sweepScan = `\
 SELECT encode(i.key_hash, 'hex') AS key_hex FROM warifu_inbox AS i

@@ -20,8 +20,8 @@ const omissions: readonly Omission[] = [
 export const notAccepted = { accepted: false, local: false, expiresAt: undefined } as const;
 
 /**
- * Returns the result for a duplicate. It compares the digests first, so a delivery with different content learns
- * nothing about the record. A corrupt record throws and is never treated as absent.
+ * Returns the decision for an existing record. It compares the digests first, so a delivery with different content
+ * learns nothing about the record. A corrupt record throws and is never treated as absent.
  */
 export function replay(row: unknown, event: WarifuEvent): Duplicate | Mismatch | InDoubt {
   const read = rowReader(row);

@@ -16,7 +16,7 @@ import { rowReader } from "./record.js";
 import { isRejectedCommit, isRetryable } from "./retry.js";
 import { messageOf } from "../encoding/text.js";
 
-/** Bounds of the exponential backoff between transactions, which has full jitter. */
+/** Bounds of the exponential backoff between transactions, which has full jitter. No locks are held during it. */
 const retryDelayBaseMs = 4;
 const retryDelayMaxMs = 500;
 /** Bounds a COMMIT or ROLLBACK. Both ignore the caller's signal, because an interrupted commit has an unknown outcome. */

@@ -39,7 +39,10 @@ export class CallRunner {
     void work.finally(() => this.#tasks.delete(work));
   }
 
-  /** Waits for all background work, then runs `last`, and then stops the backoff timers. `last` can still use retries. */
+  /**
+   * Waits for all background work, then runs `last`, and then stops the backoff timers. Background work may queue more
+   * for `last` to send, and `last` needs the timers for its retries.
+   */
   async drain(last?: () => Promise<void>): Promise<void> {
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
     await last?.();

@@ -21,7 +21,10 @@ const streakMinMs = 1000;
 const responseOneIn = 10;
 /** A longer gap between failures starts a new streak. */
 const streakGapMaxMs = 10_000;
-/** The probe interval doubles between these bounds. Jitter shortens it by up to half. */
+/**
+ * The probe interval doubles between these bounds, less up to half as jitter. The maximum limits how long a recovery
+ * goes unnoticed.
+ */
 const probeIntervalMinMs = 250;
 const probeIntervalMaxMs = 1500;
 /**

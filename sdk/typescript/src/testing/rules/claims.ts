@@ -50,7 +50,7 @@ export type Answer =
   | { readonly decision: "TOO_OLD" }
   | { readonly decision: "ATTEMPT_ENDED" };
 
-/** A claim's decision, and the record after it. */
+/** A claim's decision, and the record after it. If nothing was written, `entry` is the same object as before. */
 export interface Decided {
   readonly entry: Found;
   readonly answer: Answer;
