@@ -4,7 +4,7 @@ import { builtinModules } from "node:module";
 import tseslint from "typescript-eslint";
 
 /** The files that may use Node's APIs. All others also run in browsers and workers. */
-const forServers = ["src/brokers/**", "src/node.ts", "src/node/**", "src/pg.ts", "src/pg/**", "src/http/node*.ts", "src/express.ts", "src/fastify.ts", "src/testing/dev.ts"];
+const nodeOnly = ["src/brokers/**", "src/node.ts", "src/node/**", "src/pg.ts", "src/pg/**", "src/http/node*.ts", "src/express.ts", "src/fastify.ts", "src/testing/dev.ts"];
 
 /** Optional peer dependencies. They may not be installed, so the code may import only their types. */
 const optionalPeers = ["amqplib", "express", "fastify", "hono", "pg", "@connectrpc/connect-node"];
@@ -67,7 +67,7 @@ export default tseslint.config(
   },
   {
     files: ["src/**/*.ts"],
-    ignores: forServers,
+    ignores: nodeOnly,
     rules: {
       "no-restricted-globals": ["error", ...nodeGlobals],
       "@typescript-eslint/no-restricted-imports": ["error", { patterns: [typesOnly, noNode] }],

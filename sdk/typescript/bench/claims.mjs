@@ -8,9 +8,9 @@
 
 import process from "node:process";
 
-const keepMs = 48 * 3_600_000; // Warifu's default retention
+const retentionMs = 48 * 3_600_000; // Warifu's default retention
 
-const sides = {
+const backends = {
   async warifu(url, apiKey) {
     const { createClient } = await import("@warifu/client");
     const client = createClient({ url, apiKey });
@@ -30,43 +30,43 @@ const sides = {
     await redis.connect();
     return {
       async claim(id) {
-        if ((await redis.set(id, "1", "PX", keepMs, "NX")) !== "OK") throw new Error(`${id}: known already`);
+        if ((await redis.set(id, "1", "PX", retentionMs, "NX")) !== "OK") throw new Error(`${id}: already exists`);
       },
       end: () => redis.quit(),
     };
   },
 };
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 const [name, address, apiKey, callers, warmMs, windowMs] = process.argv.slice(2);
-const side = await sides[name](address, apiKey);
+const backend = await backends[name](address, apiKey);
 const prefix = crypto.randomUUID().replaceAll("-", "").slice(0, 24);
-let made = 0;
+let nextId = 0;
 let phase = "warming";
-const tookMs = [];
+const latenciesMs = [];
 
 async function call() {
   while (phase !== "over") {
-    const began = performance.now();
-    await side.claim(`${prefix}-${String(made++).padStart(8, "0")}`);
-    if (phase === "counting") tookMs.push(performance.now() - began);
+    const startedAt = performance.now();
+    await backend.claim(`${prefix}-${String(nextId++).padStart(8, "0")}`);
+    if (phase === "counting") latenciesMs.push(performance.now() - startedAt);
   }
 }
 
 const all = Promise.all(Array.from({ length: Number(callers) }, call));
-await Promise.race([all, pause(Number(warmMs))]);
+await Promise.race([all, sleep(Number(warmMs))]);
 console.log("counting");
 const before = process.cpuUsage();
-const began = performance.now();
+const startedAt = performance.now();
 phase = "counting";
-await Promise.race([all, pause(Number(windowMs))]);
+await Promise.race([all, sleep(Number(windowMs))]);
 phase = "over";
-const seconds = (performance.now() - began) / 1000;
+const seconds = (performance.now() - startedAt) / 1000;
 const { user, system } = process.cpuUsage(before);
-const ops = tookMs.length;
+const ops = latenciesMs.length;
 await all;
-await side.end();
-tookMs.sort((a, b) => a - b);
-const at = (share) => (tookMs[Math.floor(tookMs.length * share)] ?? 0) * 1000;
-console.log(JSON.stringify({ ops, seconds, p50_us: at(0.5), p99_us: at(0.99), client_cpu_s: (user + system) / 1e6 }));
+await backend.end();
+latenciesMs.sort((a, b) => a - b);
+const quantileUs = (fraction) => (latenciesMs[Math.floor(latenciesMs.length * fraction)] ?? 0) * 1000;
+console.log(JSON.stringify({ ops, seconds, p50_us: quantileUs(0.5), p99_us: quantileUs(0.99), client_cpu_s: (user + system) / 1e6 }));

@@ -26,7 +26,7 @@ import { spanOf, traceHandler, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
 import { type Try, Failure, invalid, notAppliedError } from "./transport/errors.js";
 import { attemptOf, checkClaim, checkText, copyEvent, isResultTooLarge, prepareCompletion } from "./transport/request.js";
-import { type SelectedTransport, selectTransport } from "./transport/select.js";
+import { type ClientTransport, newTransport } from "./transport/select.js";
 
 /**
  * Creates a client for one server and one tenant. Share it across the process, because it batches concurrent calls.
@@ -43,14 +43,14 @@ export class Client implements Doer, AsyncDisposable {
   readonly #runner: CallRunner;
   readonly #policies: PolicyCache;
   readonly #claims: ClaimLifecycle;
-  readonly #transport: SelectedTransport;
+  readonly #transport: ClientTransport;
   readonly #gate = new CallGate();
   #closing: Promise<void> | undefined;
 
   /** Use `createClient`. */
   constructor(options: ClientOptions) {
     const config = configOf(options);
-    this.#transport = selectTransport(config);
+    this.#transport = newTransport(config);
     this.#runner = new CallRunner(config, this.#transport.rpc, new RetryBudget(config.delayMaxMs), new Breaker());
     this.#policies = new PolicyCache(this.#runner);
     this.#claims = new ClaimLifecycle(this.#runner, this.#policies);
@@ -233,14 +233,14 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /** Returns the operations that `do` needs. They have separate scopes, but all are traced under the span of `call`. */
-  #doContext(call: Scope, ours: boolean): DoContext {
+  #doContext(call: Scope, generatedId: boolean): DoContext {
     const span = spanOf(call);
     return {
       runner: this.#runner,
       pending: this.#claims.pending,
       complete: (scope, grant, prepared) => this.#claims.complete(withSpan(span, scope), grant, prepared),
       extend: (scope, grant, leaseMs) => this.#claims.extend(withSpan(span, scope), grant, leaseMs),
-      releaseUnused: (grant) => this.#claims.releaseUnused(grant, span, ours),
+      releaseUnused: (grant) => this.#claims.releaseUnused(grant, span, generatedId),
       completeUnprotected: (grant, prepared) => this.#claims.completeUnprotected(call, grant, prepared),
       endUnknown: (grant) => {
         this.#claims.failures.endUnknown(grant);

@@ -52,22 +52,22 @@ export const idempotency: FastifyPluginCallback<IdempotencyOptions<FastifyReques
   }
   const inspected = new WeakMap<FastifyRequest, Inspected>();
   app.addHook("preParsing", (request, reply, payload, next) => {
-    inspect(settings, request, reply, payload).then((b) => {
-      if (b.found.found === "REFUSED") {
-        respond(reply, b.found.reply, next);
+    inspect(settings, request, reply, payload).then((state) => {
+      if (state.found.found === "REFUSED") {
+        respond(reply, state.found.reply, next);
         return;
       }
-      if (b.found.found === "EVENT") inspected.set(request, b);
+      if (state.found.found === "EVENT") inspected.set(request, state);
       next();
     }, next);
   });
   app.addHook("preHandler", (request, reply, next) => {
-    const b = inspected.get(request);
-    if (b === undefined) {
+    const state = inspected.get(request);
+    if (state === undefined) {
       next();
       return;
     }
-    serveNode(b.exchange, {
+    serveNode(state.exchange, {
       response: reply.raw,
       requests: [request, request.raw],
       outerHeaders: headersOf(reply),

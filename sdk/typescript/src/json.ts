@@ -40,7 +40,7 @@ export interface Codec<T> {
   /** Returns what `JSON.stringify` is given. If it throws, the event completes without a result. */
   encode(value: T): unknown;
   /** Rebuilds the value from what `JSON.parse` returned. If it throws, the duplicate gets NO_RESULT. */
-  decode(decodeResult: unknown): T;
+  decode(stored: unknown): T;
 }
 
 /** Options for `doJSON`. */
@@ -116,7 +116,7 @@ export async function doJSON<T, E extends Error = never>(
 }
 
 /** Never throws, because the effect has happened. An error from a codec or `toJSON` must not lose the completion. */
-function encodeValue(getValue: () => unknown): [completion: Completion, fault: string | undefined] {
+function encodeValue(getValue: () => unknown): [completion: Completion, problem: string | undefined] {
   try {
     const value = getValue();
     // Despite its type, JSON.stringify returns undefined for undefined and for functions.

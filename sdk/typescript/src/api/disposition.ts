@@ -29,7 +29,7 @@ const parkMs = 300_000;
 /** Caps every delay, because the holder of a long lease may complete well before it expires. */
 const delayMaxMs = 900_000;
 
-type Rule = readonly [kind: Action["kind"], leastMs: number];
+type Rule = readonly [kind: Action["kind"], minMs: number];
 
 const nack: Rule = ["NACK", nackMs];
 const awaitFix: Rule = ["NACK", operatorFixMs];

@@ -162,7 +162,7 @@ export function configOf(o: ClientOptions): Config {
 }
 
 function validate(c: Config): string[] {
-  const rules: readonly (readonly [good: boolean, fault: string])[] = [
+  const rules: readonly (readonly [valid: boolean, message: string])[] = [
     [inRange(c.tries, 1, triesMax), `retry tries must be 1-${String(triesMax)}`],
     [c.delayMinMs >= 0 && c.delayMaxMs >= c.delayMinMs, "minimum retry delay must be between 0 and the maximum delay"],
     [c.tryTimeoutMs > 0, "timeout must be positive"],

@@ -110,7 +110,7 @@ export class Batcher<I, R extends object, O> {
   /** Returns a failure if the breaker rejects the call or the queue is full. */
   #admit(): Failure | undefined {
     const { op } = this.#method;
-    const refused = op === "claim" ? this.#runner.admit() : undefined;
+    const refused = op === "claim" ? this.#runner.checkBreaker() : undefined;
     if (refused !== undefined || this.#queue.length < queueMax) return refused;
     const f = notAppliedError(op, "OVERLOADED");
     f.detail = "the client's queue is full";
@@ -159,13 +159,13 @@ export class Batcher<I, R extends object, O> {
   async #sendBatch(batch: Call<I, R>[]): Promise<void> {
     const runner = this.#runner;
     const method = this.#method;
-    const roundTrip = runner.roundTrip(method.op, batch.length);
+    const roundTrip = runner.beginRoundTrip(method.op, batch.length);
     if (roundTrip.refused) {
       for (const call of batch) this.#finish(call, breakerOpenError()); // queued before the breaker opened
       return;
     }
     const sentAtMs = leaseClock();
-    const results = await this.#send(batch, runner.timeoutFor(roundTrip), sentAtMs);
+    const results = await this.#send(batch, runner.roundTripTimeout(roundTrip), sentAtMs);
     const failed: Failure[] = [];
     results.forEach((result, i) => {
       if (!(result instanceof Failure)) return;

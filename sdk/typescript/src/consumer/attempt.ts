@@ -23,7 +23,7 @@ export class AttemptRunner implements Supervisor {
   /** True if the handler did not run because the message is suspected of crashing the worker. */
   declined = false;
   #supervised = false;
-  #leaveGate: (() => void) | undefined;
+  #unlock: (() => void) | undefined;
 
   constructor(
     private readonly job: Job,
@@ -44,10 +44,10 @@ export class AttemptRunner implements Supervisor {
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
     const { job } = this;
-    const { settings, handlers, gate, stop, abort, abandon } = job.loop;
+    const { settings, handlers, isolation, stop, abort, abandon } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
     try {
-      this.#leaveGate = await (this.alone ? gate.enterAlone(stop.signal, fullIsolationMs) : gate.enter(stop.signal));
+      this.#unlock = await (this.alone ? isolation.enterAlone(stop.signal, fullIsolationMs) : isolation.enter(stop.signal));
       if (this.alone) await job.wait(job.loop.suspects.untilSettledMs());
       if (!job.active()) return undefined;
       const { message, identity: { needsRecord = false } } = job;
@@ -59,7 +59,7 @@ export class AttemptRunner implements Supervisor {
       return (await unlessAborted(wrapped, abandon.signal)) ?? (this.#supervised ? await handling : undefined);
     } finally {
       job.inHandler = false;
-      this.#leaveGate?.();
+      this.#unlock?.();
       handlers.release();
     }
   }
@@ -76,8 +76,8 @@ export class AttemptRunner implements Supervisor {
     this.#compareWithDuplicates(true);
     if (job.suspicion === "crashedOnce") {
       const limit = deadline(2 * briefIsolationMs, lease);
-      this.#leaveGate?.();
-      this.#leaveGate = await job.loop.gate.enterAlone(limit.signal, briefIsolationMs);
+      this.#unlock?.();
+      this.#unlock = await job.loop.isolation.enterAlone(limit.signal, briefIsolationMs);
       limit.clear();
       this.declined = lease.aborted;
     } else {

@@ -26,7 +26,7 @@ export interface Marker {
  * Claims the marker for an isolated run. Without a grant, the run goes ahead unmarked. That includes a marker in doubt:
  * the loop cannot clear it, and the same policy stops the event after a crash.
  */
-export async function mark(client: MarkerClient, event: WarifuEvent, signal: AbortSignal): Promise<Marker | undefined> {
+export async function claimMarker(client: MarkerClient, event: WarifuEvent, signal: AbortSignal): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;
   const id = `warifu/crash/${sha256Hex(utf8(event.id))}`; // as in the Go SDK
   const limit = { timeoutMs: bookkeepingTimeoutMs };

@@ -4,7 +4,7 @@ import { settleTimeMs, stronger, type Suspicion } from "./crash.js";
 
 const suspectsMax = 1024;
 
-interface Verdict {
+interface SuspectRecord {
   readonly suspicion: Suspicion;
   /** When the loop saw the expired crash marker, in Unix milliseconds. It is 0 for an inbox. */
   readonly lapsedAt: number;
@@ -24,7 +24,7 @@ interface Suspect {
  * event sees its expired lease, so without this table a duplicate would crash the worker again.
  */
 export class Suspects {
-  readonly #byId = new Map<string, Verdict>();
+  readonly #byId = new Map<string, SuspectRecord>();
   #movedAt = -Infinity;
 
   /** Returns the delivery's suspicion, given what the loop knows about its duplicates. */
@@ -45,13 +45,13 @@ export class Suspects {
     return this.#movedAt + settleTimeMs - performance.now();
   }
 
-  acquit(id: string): void {
+  remove(id: string): void {
     this.#byId.delete(id);
   }
 }
 
-function inherited(verdict: Verdict, { suspicion, quarantined, parkedAt }: Suspect): Suspicion {
-  if (!quarantined || verdict.suspicion === "crashedParked") return verdict.suspicion;
+function inherited(known: SuspectRecord, { suspicion, quarantined, parkedAt }: Suspect): Suspicion {
+  if (!quarantined || known.suspicion === "crashedParked") return known.suspicion;
   // A copy that was parked before the proven crash is dead-lettered. One that was parked afterwards gets one more run.
-  return parkedAt > 0 && parkedAt < verdict.lapsedAt ? "crashedParked" : suspicion;
+  return parkedAt > 0 && parkedAt < known.lapsedAt ? "crashedParked" : suspicion;
 }

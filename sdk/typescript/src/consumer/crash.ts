@@ -34,7 +34,7 @@ const parkAtCrashes = 3;
 export const earlyRuns = 4;
 export const earlyDeliveries = 10_000;
 
-export const crashed = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
+export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 
 /** Returns a delivery's suspicion level from its first grant. `quarantined` means that it was parked because of crashes. */
 export function suspectGrant({ takeover, attempt }: ProtectedGrant, quarantined: boolean): Suspicion {

@@ -4,7 +4,7 @@ import { backoff } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { BrokerSettings, Delivery, Destination, Warning } from "./broker.js";
-import { crashed, type Suspicion } from "./crash.js";
+import { crashedMessage, type Suspicion } from "./crash.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 
 /** Why a message was parked or dead-lettered. */
@@ -61,8 +61,8 @@ function undecided(event: WarifuEvent, cause: unknown): Step {
 
 /** Returns the step for a message whose handler did not run because it is a crash suspect. */
 export function decideSuspect(suspicion: Suspicion): Step {
-  if (suspicion === "crashedParked") return { action: "deadLetter", reason: "CRASHED", cause: crashed };
-  return suspicion === "crashedOften" ? { action: "parking", reason: "CRASHED", cause: crashed } : { action: "isolate" };
+  if (suspicion === "crashedParked") return { action: "deadLetter", reason: "CRASHED", cause: crashedMessage };
+  return suspicion === "crashedOften" ? { action: "parking", reason: "CRASHED", cause: crashedMessage } : { action: "isolate" };
 }
 
 /**

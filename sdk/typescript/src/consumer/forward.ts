@@ -23,7 +23,7 @@ export async function deadLetter(job: Job, reason: Reason, cause: unknown): Prom
 }
 
 /** Moves a dead letter to the end of its queue, since not every broker can skip a message. */
-export async function keep(job: Job): Promise<boolean> {
+export async function requeueDeadLetter(job: Job): Promise<boolean> {
   const headers = Object.values(copyHeaders).map((name) => [name, job.header(name)] as const);
   if (!(await store(job, Object.fromEntries(headers.filter(([, value]) => value !== ""))))) return false;
   if (job.loop.replay) job.loop.replay.kept++;

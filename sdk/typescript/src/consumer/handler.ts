@@ -12,8 +12,8 @@ import type { Inbox } from "../pg/inbox.js";
 import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
-import { crashed } from "./crash.js";
-import { bookkeepingTimeoutMs, mark, type Marker, type MarkerClient } from "./crash-marker.js";
+import { crashedMessage } from "./crash.js";
+import { bookkeepingTimeoutMs, claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
 import { supervisorOf, type Work } from "./supervisor.js";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
@@ -121,7 +121,7 @@ export function withService(
         call.granted();
         const lost = needsRecord && !offered.unprotected && offered.attempt === 1;
         const grant = lost ? offered : await supervisor.admitGrant(offered, lease);
-        if (grant === undefined) throw retryable(crashed);
+        if (grant === undefined) throw retryable(crashedMessage);
         const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, lease);
         try {
           // Do not mark this as retryable. After a release, a redelivery would be attempt 2 and would pass the check.
@@ -155,11 +155,11 @@ export function withService(
 async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: AbortSignal): Promise<Marker | undefined> {
   const supervisor = supervisorOf(call);
   if (!supervisor.needsMarker()) return undefined;
-  const marker = await mark(client, call.event, lease);
+  const marker = await claimMarker(client, call.event, lease);
   if (marker?.crashed === true) supervisor.convict();
   else if (!lease.aborted) return marker;
   await marker?.release();
-  throw retryable(lease.reason ?? crashed);
+  throw retryable(lease.reason ?? crashedMessage);
 }
 
 /** Turns a thrown rejection into its completion, so that an abandoned handler's rejection is stored too. */
@@ -169,8 +169,8 @@ function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work
     try {
       return (await handler(signal)) ?? {};
     } catch (error) {
-      const verdict = findMark(error);
-      if (verdict instanceof RejectError) return verdict.completion;
+      const mark = findMark(error);
+      if (mark instanceof RejectError) return mark.completion;
       throw error;
     }
   };
@@ -236,7 +236,7 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   };
   const count = await add(1, call.signal);
   if (count === 0) return attempt(call);
-  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashed };
+  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
   const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
   await add(finished ? -count : -1);
   return result;

@@ -26,7 +26,7 @@ export class Loop {
   readonly abort = new AbortController();
   /** Ends the wait for handlers that ignore `abort`. */
   readonly abandon = new AbortController();
-  readonly gate = new IsolationLock();
+  readonly isolation = new IsolationLock();
   readonly suspects = new Suspects();
   /** The IDs of inbox events with a running attempt that is counted for crash detection. */
   readonly counting = new Set<string>();

@@ -87,7 +87,7 @@ function record(job: Job, attempt: Attempt, start: number): void {
   if (applied || outcome === "FAILED") {
     job.ran = true;
     loop.handlerRuns++;
-    if (job.suspicion !== "unsuspected") loop.suspects.acquit(job.identity.id);
+    if (job.suspicion !== "unsuspected") loop.suspects.remove(job.identity.id);
   }
 }
 
@@ -137,8 +137,8 @@ async function awaitProbe(job: Job, ms: number): Promise<void> {
 
 /** Waits after a failed claim. It stops fetching, unless only this event's claims fail. */
 async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
-  const askedMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
-  const persists = job.paused && retries.waits >= yieldAfterPauses && askedMs === 0;
+  const retryAfterMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
+  const persists = job.paused && retries.waits >= yieldAfterPauses && retryAfterMs === 0;
   if (!job.paused && !retries.blamed) {
     retries.accepted = job.loop.accepted();
     retries.waits = 0;
@@ -151,5 +151,5 @@ async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> 
   } else if (persists && !(cause instanceof WarifuError && cause.kind === "UNAVAILABLE")) {
     job.window.allowProbe();
   }
-  await job.wait(Math.max(askedMs, delay(pauseDelays, retries.waits++, Math.random())));
+  await job.wait(Math.max(retryAfterMs, delay(pauseDelays, retries.waits++, Math.random())));
 }

@@ -2,7 +2,7 @@
 
 import { ConfigError, TooLargeError } from "./broker.js";
 import { atLimit, nearLimit } from "./decide.js";
-import { deadLetter, keep, park, tryPark } from "./forward.js";
+import { deadLetter, requeueDeadLetter, park, tryPark } from "./forward.js";
 import { guardGraceMs } from "./missing-id-guard.js";
 import { IdentityLostError } from "./handler.js";
 import { identify, isRenamed } from "./identity.js";
@@ -22,7 +22,7 @@ export async function settle(job: Job): Promise<void> {
   const fail = (cause: unknown): false => loop.optionThrew(cause);
   let settled = await advance(job).catch(fail);
   if (!settled && atLimit(delivery)) {
-    if (job.from === "deadLetter") settled = await keep(job);
+    if (job.from === "deadLetter") settled = await requeueDeadLetter(job);
     else if (mayCopy(job)) settled = await park(job, "DELIVERY_LIMIT", deliveryLimit).catch(fail);
   }
   job.resume();
@@ -39,7 +39,7 @@ async function advance(job: Job): Promise<boolean> {
   const { loop, message, delivery } = job;
   if (loop.replay?.selects(delivery) === false) {
     await awaitTurnBriefly(job);
-    return keep(job);
+    return requeueDeadLetter(job);
   }
   // Compare with true, because an async `skip` would return a truthy promise for every message.
   if (job.callOr<unknown>("skip", loop.settings.skip, false) === true) {

@@ -24,7 +24,7 @@ const roundDelayMaxMs = 8000;
  * Returns the delay before the next round of a completion, or undefined if the lease would expire first. The backoff
  * shrinks as the remaining lease (`leftMs`) does, so that a round starts shortly before expiry. `jitter` is in [0,1).
  */
-export function roundDelay(round: number, jitter: number, retryAfterMs: number, leftMs: number): number | undefined {
+export function nextRoundDelay(round: number, jitter: number, retryAfterMs: number, leftMs: number): number | undefined {
   const bound = Math.max(Math.min(backoff(roundDelayMs, roundDelayMaxMs, round), leftMs / 2), roundDelayMs / 2);
   const delay = Math.max(retryAfterMs, (bound * (1 + jitter)) / 2);
   return delay < leftMs ? delay : undefined;
@@ -204,7 +204,7 @@ async function awaitRound(
 ): Promise<boolean> {
   const { successes } = runner.budget;
   for (;;) {
-    const delay = roundDelay(round.n, Math.random(), failed.retryAfterMs, untilMs - leaseClock());
+    const delay = nextRoundDelay(round.n, Math.random(), failed.retryAfterMs, untilMs - leaseClock());
     if (delay === undefined || !(await sleep(delay, scope.signal))) return false;
     round.n++;
     if (untilMs - leaseClock() <= roundDelayMs / 2 || runner.budget.successes !== successes || runner.budget.spend(failed)) {

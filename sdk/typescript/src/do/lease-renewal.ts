@@ -103,7 +103,7 @@ export class LeaseRenewer {
     if (this.#stopped || this.#lost) return;
     this.#lost = true;
     this.#stopTimers();
-    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", detail: detail, notApplied: true, cause });
+    const reason = new WarifuError({ op: "extend", kind: "LEASE_LOST", detail, notApplied: true, cause });
     this.#controller.abort(reason);
     this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }

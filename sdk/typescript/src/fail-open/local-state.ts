@@ -68,7 +68,7 @@ export class LocalState {
   }
 
   /** Whether the event is cached as completed, or held by another attempt. */
-  knows(key: string, attemptId: string, policy: Policy): boolean {
+  knownLocally(key: string, attemptId: string, policy: Policy): boolean {
     if (this.#completed.has(key, policy)) return true;
     const hold = this.#leases.holder(key);
     return hold !== undefined && hold.attemptId !== attemptId;

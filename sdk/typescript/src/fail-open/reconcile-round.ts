@@ -110,7 +110,7 @@ export class ReconcilePass {
     if (results instanceof Failure) return results;
     const stripped: { run: Run; item: ReconcileItem }[] = [];
     const settled = runs.filter((run, i) => {
-      const item = withoutRejectedResult(run.item, results[i]);
+      const item = stripRejectedResult(run.item, results[i]);
       if (item === undefined) return this.#handleResult(run.item, results[i]);
       stripped.push({ run, item });
       return false;
@@ -128,7 +128,7 @@ export class ReconcilePass {
   }
 
   async #send(items: ReconcileItem[], signal: AbortSignal): Promise<Try<readonly ReconcileResult[]>> {
-    const roundTrip = this.#runner.roundTrip("reconcile", items.length);
+    const roundTrip = this.#runner.beginRoundTrip("reconcile", items.length);
     let results: readonly ReconcileResult[] = [];
     let failure: Failure | undefined;
     try {
@@ -150,7 +150,7 @@ export class ReconcilePass {
     const result = response?.result;
     if (result?.case === "error") {
       const f = fromItemError("reconcile", result);
-      if (!isPermanent(f)) {
+      if (!permanentlyRejected(f)) {
         this.#lastFailure = f;
         return false;
       }
@@ -201,11 +201,11 @@ function limitBytes(runs: readonly Run[]): readonly Run[] {
 }
 
 /** Returns the item without its result if the server rejected its completion, and otherwise undefined. */
-function withoutRejectedResult(item: ReconcileItem, response: ReconcileResult | undefined): ReconcileItem | undefined {
+function stripRejectedResult(item: ReconcileItem, response: ReconcileResult | undefined): ReconcileItem | undefined {
   const { completion } = item;
   if (response?.result.case !== "error" || completion === undefined) return undefined;
   const f = fromItemError("reconcile", response.result);
-  if (completion.resultOmitted === ResultOmitted.UNPROTECTED || !isPermanent(f) || !fieldOf(f).startsWith("completion")) {
+  if (completion.resultOmitted === ResultOmitted.UNPROTECTED || !permanentlyRejected(f) || !fieldOf(f).startsWith("completion")) {
     return undefined;
   }
   return { ...item, completion: withoutResult({ ...completion, resultOmitted: ResultOmitted.UNPROTECTED }) };
@@ -215,7 +215,7 @@ function withoutRejectedResult(item: ReconcileItem, response: ReconcileResult | 
  * Reports whether a resend can never succeed. A `ran_at` in the server's future becomes valid later. An operator can
  * fix errors about the API key, tenant or consumer.
  */
-function isPermanent(f: Failure): boolean {
+function permanentlyRejected(f: Failure): boolean {
   return f.kind === "INVALID" ? fieldOf(f) !== "ran_at" : f.kind === "ATTEMPT_ENDED";
 }
 

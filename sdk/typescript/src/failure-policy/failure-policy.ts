@@ -88,7 +88,7 @@ export class FailureHandler {
     let closed = this.#policies.clientPolicy === "FAIL_CLOSED";
     if (policy.onUnavailable === "FAIL_OPEN") {
       // If this client will not start an unprotected run, the server must not journal one either.
-      closed ||= this.#local.knows(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original);
+      closed ||= this.#local.knownLocally(key, original.attemptId, policy) || this.#mustFailClosed(key, event, original);
       closed ||= this.#unprotected.journalFailed;
     }
     const attempt = closed === original.failClosed ? original : { ...original, failClosed: closed };
@@ -109,7 +109,7 @@ export class FailureHandler {
       if (!claim.grant.recorded) await this.#claimCalls.releaseUnused(claim.grant, original.generatedId);
       return meanwhile;
     }
-    if (latest.onUnavailable === "FAIL_OPEN" || this.#policies.mayFailOpen(cached)) {
+    if (latest.onUnavailable === "FAIL_OPEN" || this.#policies.awaitingPolicy(cached)) {
       this.#local.cacheDecision(activeGrantOf(event, original.attemptId, latest), record?.stored, claim, latest);
     }
     return claim;

@@ -106,7 +106,7 @@ export class PendingCompletions {
       if (entry === undefined) return claim;
       await this.retain(entry.grant, entry.prepared);
     }
-    const f = this.#runner.admit() ?? (await this.#deliver(scope, entry));
+    const f = this.#runner.checkBreaker() ?? (await this.#deliver(scope, entry));
     if (f?.kind === "UNAVAILABLE") f.onUnavailable = "FAIL_CLOSED";
     return f ?? decide(true);
   }

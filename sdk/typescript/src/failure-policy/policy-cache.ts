@@ -161,7 +161,7 @@ export class PolicyCache {
    * Reports whether the policy is not loaded yet and may still turn out to be FAIL_OPEN. A rejected load rules that
    * out.
    */
-  mayFailOpen(entry: CachedPolicy | undefined): boolean {
+  awaitingPolicy(entry: CachedPolicy | undefined): boolean {
     if (entry === undefined || this.clientPolicy === "FAIL_CLOSED") return false;
     return entry.policy.version === "" && (entry.failure?.indeterminate ?? true);
   }

@@ -82,8 +82,8 @@ function sharesDigest(first: WarifuEvent, retry: WarifuEvent): boolean {
 
 function track(outcome: Promise<Completion | undefined>, call: Pick<HandlerRun, "event" | "signal" | "returned">): HandlerRun {
   const rejection = (error: unknown): Completion | undefined => {
-    const verdict = findMark(error);
-    return verdict instanceof RejectError ? verdict.completion : undefined;
+    const mark = findMark(error);
+    return mark instanceof RejectError ? mark.completion : undefined;
   };
   const run: HandlerRun = {
     ...call,

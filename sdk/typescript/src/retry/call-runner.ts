@@ -94,29 +94,29 @@ export class CallRunner {
   }
 
   /** Returns a failure if the circuit breaker rejects a new claim. */
-  admit(): Failure | undefined {
+  checkBreaker(): Failure | undefined {
     const admission = this.breaker.admit();
     return admission.refused ? breakerOpenError(admission.afterMs) : undefined;
   }
 
   /** Registers a request with the breaker, which rejects only claims. */
-  roundTrip(op: Op, items: number): RoundTrip {
+  beginRoundTrip(op: Op, items: number): RoundTrip {
     return op === "claim" ? this.breaker.begin(items) : this.breaker.beginAlways();
   }
 
-  timeoutFor(roundTrip: RoundTrip, extraMs = 0): number {
+  roundTripTimeout(beginRoundTrip: RoundTrip, extraMs = 0): number {
     const ms = Math.min(this.config.tryTimeoutMs + extraMs, timerMaxMs);
-    return roundTrip.limitMs > 0 ? Math.min(roundTrip.limitMs, ms) : ms;
+    return beginRoundTrip.limitMs > 0 ? Math.min(beginRoundTrip.limitMs, ms) : ms;
   }
 
   /** Reports a request's outcome to the breaker. An outage error does not count if the caller canceled the request. */
-  endRoundTrip(roundTrip: RoundTrip, f: Failure | undefined, canceled = false): void {
+  endRoundTrip(beginRoundTrip: RoundTrip, f: Failure | undefined, canceled = false): void {
     if (f?.isOutage === true) {
-      if (canceled) roundTrip.canceled();
-      else roundTrip.failed();
+      if (canceled) beginRoundTrip.canceled();
+      else beginRoundTrip.failed();
       return;
     }
-    roundTrip.responded();
+    beginRoundTrip.responded();
     this.onResponse();
   }
 
@@ -129,30 +129,30 @@ export class CallRunner {
   ): Promise<Try<T>> {
     return this.withRetries(scope, async (last): Promise<Try<T>> => {
       if (scope.signal?.aborted === true) return abortFailure(scope, op, false);
-      const refused = op === "claim" ? this.admit() : undefined;
+      const refused = op === "claim" ? this.checkBreaker() : undefined;
       if (refused !== undefined) return refused;
-      const roundTrip = this.roundTrip(op, 1);
-      if (roundTrip.refused) return breakerOpenError(breakerRetryAfterMs);
+      const beginRoundTrip = this.beginRoundTrip(op, 1);
+      if (beginRoundTrip.refused) return breakerOpenError(breakerRetryAfterMs);
       let value: T;
       try {
-        const timeoutMs = this.timeoutFor(roundTrip, extraMs);
+        const timeoutMs = this.roundTripTimeout(beginRoundTrip, extraMs);
         const options = scope.signal === undefined ? { timeoutMs } : { timeoutMs, signal: scope.signal };
         value = await sendTraced(spanOf(scope), options, call);
       } catch (error) {
-        return this.#unbatchedFailed(scope, op, roundTrip, fromRPCError(op, error), last);
+        return this.#unbatchedFailed(scope, op, beginRoundTrip, fromRPCError(op, error), last);
       }
       // A lookup does not prove that the store is up, because a server may answer it from memory.
-      if (op === "lookup") roundTrip.canceled();
-      else this.endRoundTrip(roundTrip, undefined);
+      if (op === "lookup") beginRoundTrip.canceled();
+      else this.endRoundTrip(beginRoundTrip, undefined);
       this.budget.record(1, []);
       return value;
     });
   }
 
-  #unbatchedFailed(scope: Scope, op: Op, roundTrip: RoundTrip, f: Failure, last: boolean): Failure {
+  #unbatchedFailed(scope: Scope, op: Op, beginRoundTrip: RoundTrip, f: Failure, last: boolean): Failure {
     const canceled = scope.signal?.aborted === true;
-    if (op === "lookup") roundTrip.canceled();
-    else this.endRoundTrip(roundTrip, f, canceled);
+    if (op === "lookup") beginRoundTrip.canceled();
+    else this.endRoundTrip(beginRoundTrip, f, canceled);
     if (canceled) return abortFailure(scope, op, true);
     f.retryable &&= !last;
     this.budget.record(0, [f]);

@@ -8,7 +8,7 @@ import type { CallRunner } from "./call-runner.js";
  * Sends a read, and sends it again if there is no response after `hedgingMs` and the retry budget allows it. The first
  * successful response wins, and the other request is canceled.
  */
-export async function hedged<R>(runner: CallRunner, options: RPCOptions, read: (options: RPCOptions) => Promise<R>): Promise<R> {
+export async function hedge<R>(runner: CallRunner, options: RPCOptions, read: (options: RPCOptions) => Promise<R>): Promise<R> {
   const { hedgingMs } = runner.config;
   if (hedgingMs <= 0) return read(options);
   const controller = new AbortController();

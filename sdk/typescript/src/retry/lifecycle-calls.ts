@@ -12,7 +12,7 @@ import { checkMs, checkNames, checkText, encodeCompletion, estimateSize, isResul
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
 import type { CallRunner } from "./call-runner.js";
 import { releaseTimeoutMs } from "./claim-calls.js";
-import { hedged } from "./hedge.js";
+import { hedge } from "./hedge.js";
 
 export interface CompleteResult {
   readonly stored: Stored;
@@ -107,7 +107,7 @@ export class LifecycleCalls {
     if (failure !== undefined) return failure;
     return this.#runner.traced(scope, "lookup", consumer, async (inner) => {
       const reply = await this.#runner.callUnbatched(inner, "lookup", (options) =>
-        hedged(this.#runner, options, (o) => this.#runner.rpc.lookup({ consumer, eventId }, o)),
+        hedge(this.#runner, options, (o) => this.#runner.rpc.lookup({ consumer, eventId }, o)),
       );
       return reply instanceof Failure ? reply : readLookup(consumer, eventId, reply);
     });

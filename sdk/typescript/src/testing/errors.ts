@@ -70,7 +70,7 @@ export const keySeen = new ServerError(
 );
 export const canceled = new ServerError(Reason.CANCELED, "the client canceled the request; nothing was applied");
 
-type ReasonInfo = readonly [code: Code, word: string, notApplied: boolean, retryAfterMs: number];
+type ReasonInfo = readonly [code: Code, codeName: string, notApplied: boolean, retryAfterMs: number];
 
 function infoOf(reason: Reason): ReasonInfo {
   return reasons[reason] ?? [Code.Internal, "internal", false, 0];

@@ -98,7 +98,7 @@ export function policyOf(p: ConsumerPolicy, declared: boolean, before: ActivePol
 }
 
 function validate(p: Required<ConsumerPolicy>): string[] {
-  const rules: readonly (readonly [good: boolean, fault: string])[] = [
+  const rules: readonly (readonly [valid: boolean, message: string])[] = [
     [p.windowMs >= second && p.windowMs <= 400 * day, "windowMs must be between 1 s and 400 d"],
     [p.retentionMs >= p.windowMs, "retentionMs must be at least windowMs"],
     [p.leaseMaxMs >= second && p.leaseMaxMs <= day, "leaseMaxMs must be between 1 s and 24 h"],

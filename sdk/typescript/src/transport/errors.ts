@@ -139,7 +139,7 @@ function classify(f: Failure, info: ErrorInfo | undefined, code: CodeName | ""):
   if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.retryable = true;
 }
 
-type Classification = readonly [again: boolean, kind: ErrorKind];
+type Classification = readonly [retryable: boolean, kind: ErrorKind];
 
 /**
  * Maps the server's reasons to error kinds. NOT_FOUND, ALREADY_EXISTS and CONFLICT come only from the admin API. The

@@ -6,13 +6,13 @@ import { unaryCaller } from "./http.js";
 import { nodePost } from "./node-post.js";
 import { type RPC, connectRPC, httpRPC } from "./rpc.js";
 
-export interface SelectedTransport {
+export interface ClientTransport {
   readonly rpc: RPC;
   readonly close: () => void;
 }
 
 /** Uses the `transport` or `fetch` option if one is set. Otherwise it prefers Node's HTTP client to the global fetch. */
-export function selectTransport({ transport, fetch, url, apiKey }: Config): SelectedTransport {
+export function newTransport({ transport, fetch, url, apiKey }: Config): ClientTransport {
   // The caller owns the connections of a custom transport.
   const close = (): void => undefined;
   if (transport !== undefined) return { rpc: connectRPC(transport, apiKey), close };

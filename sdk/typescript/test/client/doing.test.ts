@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import type { Handler } from "../../src/index.js";
 import { disposition, dispositionOf, isRetryable, reject, retryable, RetryableError, WarifuError } from "../../src/index.js";
-import { roundDelay } from "../../src/do/do.js";
+import { nextRoundDelay } from "../../src/do/do.js";
 import type * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { ended, event, failing, leaseMs, refusal, Scene, settle, thrown, unavailable } from "./scene.js";
@@ -381,11 +381,11 @@ describe("completions", () => {
   });
 
   test("the pause before a round is at least half its bound, and never misses the end", () => {
-    expect([0, 1, 2, 3, 99].map((round) => roundDelay(round, 0, 0, 60_000))).toEqual([1000, 2000, 4000, 4000, 4000]);
-    expect(roundDelay(0, 0.999, 0, 60_000)).toBeCloseTo(2000, -1);
-    expect(roundDelay(5, 0, 0, 3000)).toBe(750);
-    expect(roundDelay(5, 0, 0, 500)).toBeUndefined();
-    expect(roundDelay(0, 0, 7000, 60_000)).toBe(7000);
-    expect(roundDelay(0, 0, 7000, 7000)).toBeUndefined();
+    expect([0, 1, 2, 3, 99].map((round) => nextRoundDelay(round, 0, 0, 60_000))).toEqual([1000, 2000, 4000, 4000, 4000]);
+    expect(nextRoundDelay(0, 0.999, 0, 60_000)).toBeCloseTo(2000, -1);
+    expect(nextRoundDelay(5, 0, 0, 3000)).toBe(750);
+    expect(nextRoundDelay(5, 0, 0, 500)).toBeUndefined();
+    expect(nextRoundDelay(0, 0, 7000, 60_000)).toBe(7000);
+    expect(nextRoundDelay(0, 0, 7000, 7000)).toBeUndefined();
   });
 });

@@ -6,12 +6,12 @@ import { Failure } from "../../src/transport/errors.js";
 import { encodeCompletion } from "../../src/transport/request.js";
 import { configOf } from "../../src/api/options.js";
 import { PendingCompletions } from "../../src/failure-policy/pending-completions.js";
-import { selectTransport } from "../../src/transport/select.js";
+import { newTransport } from "../../src/transport/select.js";
 import { Fake } from "../failopen/fake.js";
 
 test("pending completions are bounded in memory: bodies go first", async () => {
   const config = configOf({ transport: new Fake().transport });
-  const core = new CallRunner(config, selectTransport(config).rpc, new RetryBudget(0), new Breaker());
+  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0), new Breaker());
   core.closing.abort();
   const pending = new PendingCompletions(core, () => Promise.resolve(new Failure("complete", "UNAVAILABLE")));
   const large = await encodeCompletion({ body: new Uint8Array(512 << 10) }, false);
