@@ -19,14 +19,14 @@ import { ClaimLifecycle } from "./claim/lifecycle.js";
 import { type DoContext, runGranted, runUnprotected } from "./do/do.js";
 import { Lease, LeaseRenewer } from "./do/lease-renewal.js";
 import { PolicyCache } from "./failure-policy/policy-cache.js";
-import { CallRunner } from "./retry/call-runner.js";
+import { CallRunner } from "./retry/retry.js";
 import { RetryBudget } from "./retry/retry-budget.js";
 import { type Scope, unbounded } from "./runtime/call-scope.js";
 import { spanOf, traceHandler, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
 import { type Try, Failure, invalid, notAppliedError } from "./transport/errors.js";
 import { attemptOf, checkClaim, checkText, copyEvent, isResultTooLarge, prepareCompletion } from "./transport/request.js";
-import { type ClientTransport, newTransport } from "./transport/select.js";
+import { type ClientTransport, newTransport } from "./transport/transport.js";
 
 /**
  * Creates a client for one server and one tenant. Share it across the process, because it batches concurrent calls.

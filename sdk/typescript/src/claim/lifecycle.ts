@@ -8,7 +8,7 @@ import { AbandonedAttempts } from "../failure-policy/abandoned-attempts.js";
 import { FailureHandler } from "../failure-policy/failure-policy.js";
 import { PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { PolicyCache } from "../failure-policy/policy-cache.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";

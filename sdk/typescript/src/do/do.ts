@@ -3,7 +3,7 @@
 import type { ClaimOptions, Handler } from "../api/call.js";
 import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "../api/event.js";
 import { type PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import type { CompleteResult } from "../retry/lifecycle-calls.js";
 import { onAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure, scopeOf } from "../runtime/call-scope.js";
@@ -12,7 +12,7 @@ import { type Try, Failure } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { RejectError, findMark, scopeError } from "./handler-error.js";
 import { LeaseRenewer } from "./lease-renewal.js";
-import { sanitizeCompletion } from "./sanitize-completion.js";
+import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 
 /** The minimum time allowed for a completion, even if its lease has expired. */
 const completeTimeoutMs = 10_000;

@@ -6,7 +6,7 @@ import { Evidence, ResultOmitted, Settlement as WireSettlement } from "../gen/wa
 import type { ReconcileItem, ReconcileResult } from "../gen/warifu/v1/claim_wire.js";
 import { runAt, withoutResult } from "../journal/entry.js";
 import type { Run } from "../journal/run-log.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import { type Try, Failure, invalidResponse, fromItemError, fromRPCError } from "../transport/errors.js";
 import { checkVersion, stateOf } from "../transport/response.js";
 import type { UnprotectedRuns } from "./unprotected-runs.js";

@@ -1,6 +1,6 @@
 /** Sends journaled unprotected runs to the server after an outage. */
 
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import { onAbort } from "../runtime/abort.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
 import type { Failure } from "../transport/errors.js";

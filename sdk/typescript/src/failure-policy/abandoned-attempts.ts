@@ -4,9 +4,9 @@
  */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { sanitizeCompletion } from "../do/sanitize-completion.js";
+import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 import { eventKey } from "../encoding/map-key.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import type { ClaimCalls } from "../retry/claim-calls.js";
 import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";

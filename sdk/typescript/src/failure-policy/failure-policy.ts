@@ -14,7 +14,7 @@ import { type ActiveGrant, type OpenRun, UnprotectedRuns, activeGrantOf, grantOf
 import { runAt, storedOf } from "../journal/entry.js";
 import { journalError, memoryJournal } from "../journal/journal.js";
 import { RunLog } from "../journal/run-log.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import { type ClaimCalls, isResultOmitted } from "../retry/claim-calls.js";
 import { type Scope, abortFailure } from "../runtime/call-scope.js";
 import { type Try, Failure, notAppliedError } from "../transport/errors.js";

@@ -6,7 +6,7 @@
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { eventKey } from "../encoding/map-key.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock, sleep } from "../runtime/clock.js";
 import { type Try, Failure } from "../transport/errors.js";

@@ -8,7 +8,7 @@ import type { FailurePolicy, Policy } from "../api/policy.js";
 import { msOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type { GetPolicyResponse } from "../gen/warifu/v1/claim_wire.js";
-import type { CallRunner } from "../retry/call-runner.js";
+import type { CallRunner } from "../retry/retry.js";
 import { type Scope, abortFailure, waitUnlessAborted } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
 import { type Try, Failure, invalidResponse, fromRPCError } from "../transport/errors.js";

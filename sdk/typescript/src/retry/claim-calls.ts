@@ -1,14 +1,14 @@
 /** Sends claims with retries, and releases grants that never reach their callers. */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { type TimedResponse, Batcher } from "../batch/batcher.js";
+import { type TimedResponse, Batcher } from "../batch/batch.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure, fromItemError } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
 import { readClaim } from "../transport/response.js";
-import type { CallRunner } from "./call-runner.js";
+import type { CallRunner } from "./retry.js";
 
 /** The time limit for releasing an unused grant. */
 export const releaseTimeoutMs = 5000;

@@ -2,7 +2,7 @@ import { onAbort } from "../runtime/abort.js";
 import { sleep } from "../runtime/clock.js";
 import { Failure } from "../transport/errors.js";
 import type { RPCOptions } from "../transport/rpc-caller.js";
-import type { CallRunner } from "./call-runner.js";
+import type { CallRunner } from "./retry.js";
 
 /**
  * Sends a read, and sends it again if there is no response after `hedgingMs` and the retry budget allows it. The first

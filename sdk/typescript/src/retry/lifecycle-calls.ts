@@ -2,7 +2,7 @@
 
 import type { Op } from "../api/error.js";
 import type { EventRecord, Grant, ProtectedGrant, Stored } from "../api/event.js";
-import { Batcher } from "../batch/batcher.js";
+import { Batcher } from "../batch/batch.js";
 import { durationOf } from "../encoding/time.js";
 import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
@@ -10,7 +10,7 @@ import { type Try, Failure, invalid, fromItemError } from "../transport/errors.j
 import type { PreparedCompletion } from "../transport/request.js";
 import { checkMs, checkNames, checkText, encodeCompletion, estimateSize, isResultTooLarge } from "../transport/request.js";
 import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
-import type { CallRunner } from "./call-runner.js";
+import type { CallRunner } from "./retry.js";
 import { releaseTimeoutMs } from "./claim-calls.js";
 import { hedge } from "./hedge.js";
 

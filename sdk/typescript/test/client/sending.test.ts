@@ -2,11 +2,11 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { Batcher } from "../../src/batch/batcher.js";
+import { Batcher } from "../../src/batch/batch.js";
 import { Breaker } from "../../src/transport/breaker.js";
 import { RetryBudget } from "../../src/retry/retry-budget.js";
 import { leaseClock } from "../../src/runtime/clock.js";
-import { CallRunner } from "../../src/retry/call-runner.js";
+import { CallRunner } from "../../src/retry/retry.js";
 import type { ProtectedGrant } from "../../src/index.js";
 import { writeBatchClaimRequest } from "../../src/gen/warifu/v1/claim_wire.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";

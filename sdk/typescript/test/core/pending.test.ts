@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 import { Breaker } from "../../src/transport/breaker.js";
 import { RetryBudget } from "../../src/retry/retry-budget.js";
-import { CallRunner } from "../../src/retry/call-runner.js";
+import { CallRunner } from "../../src/retry/retry.js";
 import { Failure } from "../../src/transport/errors.js";
 import { encodeCompletion } from "../../src/transport/request.js";
 import { configOf } from "../../src/api/options.js";
 import { PendingCompletions } from "../../src/failure-policy/pending-completions.js";
-import { newTransport } from "../../src/transport/select.js";
+import { newTransport } from "../../src/transport/transport.js";
 import { Fake } from "../failopen/fake.js";
 
 test("pending completions are bounded in memory: bodies go first", async () => {

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { Breaker } from "../../src/transport/breaker.js";
 import { RetryBudget } from "../../src/retry/retry-budget.js";
 import type { Client } from "../../src/client.js";
-import { CallRunner } from "../../src/retry/call-runner.js";
+import { CallRunner } from "../../src/retry/retry.js";
 import type { Completion } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import type { ItemError } from "../../src/gen/warifu/v1/error_pb.js";

@@ -2,8 +2,8 @@
 
 import type { Completion } from "../api/event.js";
 import { utf8 } from "../encoding/text.js";
-import { Failure, invalid } from "../transport/errors.js";
-import { type PreparedCompletion, encodeCompletion, prepareCompletion } from "../transport/request.js";
+import { Failure, invalid } from "./errors.js";
+import { type PreparedCompletion, encodeCompletion, prepareCompletion } from "./request.js";
 
 /**
  * Reduces an invalid completion to its outcome, because the effect has already happened, and returns the validation

@@ -4,7 +4,7 @@
  */
 
 import type { Op } from "../api/error.js";
-import { type CallRunner, breakerOpenError } from "../retry/call-runner.js";
+import { type CallRunner, breakerOpenError } from "../retry/retry.js";
 import { onAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
