@@ -69,4 +69,5 @@ await all;
 await backend.end();
 latenciesMs.sort((a, b) => a - b);
 const quantileUs = (fraction) => (latenciesMs[Math.floor(latenciesMs.length * fraction)] ?? 0) * 1000;
-console.log(JSON.stringify({ ops, seconds, p50_us: quantileUs(0.5), p99_us: quantileUs(0.99), client_cpu_s: (user + system) / 1e6 }));
+const latency = { p50_us: quantileUs(0.5), p99_us: quantileUs(0.99) };
+console.log(JSON.stringify({ ops, seconds, ...latency, client_cpu_s: (user + system) / 1e6 }));

@@ -13,7 +13,7 @@ import type { ClientOptions } from "../../src/api/options.js";
 import { reject, retryable } from "../../src/do/handler-error.js";
 import type { Fake } from "./fake.js";
 import {
-  digested, event, failingOpen, fakeTime, leaseMs, pass, fromRPCError, settleAll, setup, windowMs,
+  digested, event, failingOpen, fakeTime, leaseMs, pass, rpcError, settleAll, setup, windowMs,
 } from "./fake.js";
 
 beforeEach(fakeTime);
@@ -296,7 +296,7 @@ describe("a server that says UNPROTECTED itself", () => {
   ] as const)("client %s, known %s: runs %s", async (failurePolicy, known, runs) => {
     const { client, fake } = setup({ failurePolicy });
     fake.policy = () => {
-      if (!known) throw fromRPCError(Code.Unavailable, Reason.STORE_UNAVAILABLE);
+      if (!known) throw rpcError(Code.Unavailable, Reason.STORE_UNAVAILABLE);
       return pb.OnUnavailable.FAIL_OPEN;
     };
     if (known) await client.policy("billing");
@@ -373,7 +373,7 @@ test("servers journal no run that is none", async () => {
   const { client, fake } = await failingOpen();
   await client.do(event("done"), () => undefined);
   await client.claim(event("held"));
-  fake.after = () => { throw fromRPCError(Code.Unavailable, Reason.STORE_UNAVAILABLE); };
+  fake.after = () => { throw rpcError(Code.Unavailable, Reason.STORE_UNAVAILABLE); };
   for (const [id, want] of [["done", "DUPLICATE"], ["held", "IN_PROGRESS"], ["new", "UNPROTECTED"]] as const) {
     expect((await client.claim(event(id))).decision).toBe(want);
     expect(fake.strict.has(id)).toBe(want !== "UNPROTECTED");

@@ -307,7 +307,7 @@ export function digested(id: string, content: string): WarifuEvent & { readonly 
   return { consumer: "billing", id, digests: [{ scheme: "test.v1", value: new TextEncoder().encode(content) }] };
 }
 
-export function fromRPCError(code: Code, reason: Reason, more: { notApplied?: boolean; retryAfterMs?: number } = {}): ConnectError {
+export function rpcError(code: Code, reason: Reason, more: { notApplied?: boolean; retryAfterMs?: number } = {}): ConnectError {
   const { notApplied = true, retryAfterMs } = more;
   const retryAfter = retryAfterMs === undefined ? {} : { retryAfter: durationFromMs(retryAfterMs) };
   const value = create(ErrorInfoSchema, { reason, notApplied, ...retryAfter });

@@ -20,7 +20,7 @@ import { connectRPC } from "../../src/transport/rpc.js";
 import type { Reconciled } from "../../src/api/settlement.js";
 import type { ActiveGrant } from "../../src/fail-open/unprotected-runs.js";
 import { UnprotectedRuns, grantOf, activeGrantOf } from "../../src/fail-open/unprotected-runs.js";
-import { Fake, event, failingOpen, fakeTime, itemError, pass, fromRPCError, settleAll, setup } from "./fake.js";
+import { Fake, event, failingOpen, fakeTime, itemError, pass, rpcError, settleAll, setup } from "./fake.js";
 import { MapJournal } from "./map.js";
 
 beforeEach(fakeTime);
@@ -220,7 +220,7 @@ describe("one run holds up no other, and is settled in the end", () => {
     fake.after = (rpc) => {
       if (rpc !== "Reconcile" || item !== undefined || !poisoned) return;
       poisoned = false;
-      throw fromRPCError(Code.Internal, Reason.INTERNAL);
+      throw rpcError(Code.Internal, Reason.INTERNAL);
     };
     fake.up();
     await pass(afterMs + 5000);
@@ -288,7 +288,7 @@ test("what the server asks for is heeded, within reason", async () => {
   fake.down();
   await runDown(client, 1);
   fake.before = (rpc) => {
-    if (rpc === "Reconcile") throw fromRPCError(Code.ResourceExhausted, Reason.QUOTA_EXCEEDED, { retryAfterMs: 86_400_000 });
+    if (rpc === "Reconcile") throw rpcError(Code.ResourceExhausted, Reason.QUOTA_EXCEEDED, { retryAfterMs: 86_400_000 });
   };
   await pass(10_000);
   const asked = fake.asked("Reconcile");

@@ -8,7 +8,7 @@ import { OnUnavailable, Decision } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { FailurePolicy } from "../../src/api/policy.js";
 import type { Fake } from "./fake.js";
-import { event, fakeTime, pass, refreshMs, fromRPCError, setup, windowMs } from "./fake.js";
+import { event, fakeTime, pass, refreshMs, rpcError, setup, windowMs } from "./fake.js";
 
 beforeEach(fakeTime);
 afterEach(() => vi.useRealTimers());
@@ -76,7 +76,7 @@ describe("a client that is open by itself hears of the policy first", () => {
   ])("%s", async (_, answer, runs) => {
     const { client, fake } = setup({ failurePolicy: "FAIL_OPEN" });
     policyAfter(fake, 100, answer);
-    fake.before = () => { throw fromRPCError(Code.Unavailable, Reason.STORE_UNAVAILABLE); };
+    fake.before = () => { throw rpcError(Code.Unavailable, Reason.STORE_UNAVAILABLE); };
     let ran = false;
     const work = client.do(event("e"), () => { ran = true; }).catch((e: unknown) => e);
     await pass(99);

@@ -7,7 +7,7 @@ import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { ClaimOptions, Client } from "../../src/index.js";
 import { retryable } from "../../src/index.js";
 import { loadVectors } from "../vectors.js";
-import { event, failingOpen, fakeTime, itemError, leaseMs, pass, refreshMs, fromRPCError } from "./fake.js";
+import { event, failingOpen, fakeTime, itemError, leaseMs, pass, refreshMs, rpcError } from "./fake.js";
 
 beforeEach(fakeTime);
 afterEach(() => vi.useRealTimers());
@@ -40,7 +40,7 @@ test.each(errors)("error $reason, $code", async ({ reason, code, kind, opens }) 
   for (const item of [false, true]) {
     const { client, fake } = await failingOpen();
     if (item) fake.item = () => itemError(code, named<Reason>(Reason, reason));
-    else fake.before = () => { throw fromRPCError(named<Code>(Code, code), named<Reason>(Reason, reason)); };
+    else fake.before = () => { throw rpcError(named<Code>(Code, code), named<Reason>(Reason, reason)); };
     const closed = { ran: false, end: { kind, onUnavailable: kind === "UNAVAILABLE" ? "FAIL_CLOSED" : undefined } };
     const open = { ran: true, end: { decision: "UNPROTECTED", accepted: true } };
     // Long enough to open the circuit breaker, if the error counted towards it.
@@ -60,7 +60,7 @@ test.each(retries)("retries: $name", async ({ replies, deadline_ms: timeoutMs = 
     const { client, fake } = await failingOpen({ retry: { tries: 3 } });
     fake.before = () => {
       const row = errors.find((e) => e.reason === replies[Math.min(fake.asked(rpc), replies.length) - 1])!;
-      throw fromRPCError(named<Code>(Code, row.code), named<Reason>(Reason, row.reason), { retryAfterMs: 1000 });
+      throw rpcError(named<Code>(Code, row.code), named<Reason>(Reason, row.reason), { retryAfterMs: 1000 });
     };
     const work = deliver(client, "e", { waitMs, timeoutMs });
     await pass(3000);
