@@ -49,8 +49,8 @@ type Draw struct {
 
 	duplicateFraction float64
 	lag               time.Duration
-	// firstSeen[i] is the time of the first arrival of event first+i. Events numbered below recent
-	// are too old to be redelivered.
+	// firstSeen[i] is the first arrival time of event number first+i. recent is the number of the
+	// oldest event that may still be redelivered.
 	firstSeen []time.Duration
 	first     uint64
 	recent    uint64
@@ -93,8 +93,9 @@ func (d *Draw) Next(at time.Duration) uint64 {
 // slow responses.
 const responseGrace = 2 * time.Minute
 
-// Settled returns n such that no event below n will be claimed again, provided that all arrivals
-// due before at have been sent. It returns 0 for uniform and zipf keys, which can always repeat.
+// Settled returns n such that no event below n will be claimed again. The caller must have sent all
+// arrivals that were due before the given time. It returns 0 for uniform and zipf keys, which can
+// always repeat.
 func (d *Draw) Settled(at time.Duration) (n uint64) {
 	if d.keys != scenario.KeysFresh {
 		return 0

@@ -43,7 +43,7 @@ func claimAndCompleteEvent(ctx context.Context, client *warifu.Client, e warifu.
 	return client.Complete(ctx, grant, smallResult)
 }
 
-// clientEvents is how many events are counted.
+// clientEvents is the number of events per measurement.
 const clientEvents = 40_000
 
 // Keys of Sample.Extra.
@@ -74,9 +74,9 @@ func clientAllocationsExperiment(ctx context.Context, f *fixture) (*ratio.Experi
 	return e, nil
 }
 
-// clientAllocations returns a role that counts the allocations per call of op, including the HTTP
-// transport. The server runs in another process and the events are generated in advance, so neither
-// is counted.
+// clientAllocations returns a job function that counts the allocations per call of op, including
+// the HTTP transport. The server runs in another process and the events are generated in advance,
+// so neither is counted.
 func clientAllocations(op func(context.Context, *warifu.Client, warifu.Event) error) func(context.Context, *job) (measure.Sample, error) {
 	return func(ctx context.Context, j *job) (s measure.Sample, err error) {
 		client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))

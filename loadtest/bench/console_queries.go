@@ -25,8 +25,8 @@ const (
 	trafficWaitMax = 30 * time.Second
 )
 
-// console times the two calls behind the console's search and overview on two
-// stores, one ten times the other. It adds records to the stores.
+// console times the RPCs behind the console's event search and overview on two stores, one ten
+// times as large as the other. It adds records to the stores.
 func console(kind storeKind) builder {
 	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		var readers []*consoleReader
@@ -62,8 +62,9 @@ type consoleReader struct {
 	count  int
 }
 
-// startConsoleReader sends one event for every 20 records through a server. Records
-// that the driver loaded have no known IDs and are not in the traffic counts.
+// startConsoleReader starts a server on a preloaded store and completes 5% more events through it.
+// The queries need these events, because preloaded records have unknown IDs and are missing from
+// the traffic counts.
 func (f *fixture) startConsoleReader(ctx context.Context, kind storeKind, records int) (*consoleReader, error) {
 	l, err := f.preloads.get(ctx, kind, records)
 	if err != nil {
@@ -106,7 +107,7 @@ func (r *consoleReader) side(f *fixture, rpc string, call func(*consoleReader, c
 
 // explain searches all consumers for a random event.
 func (r *consoleReader) explain(ctx context.Context) error {
-	id := r.events.id(rand.Uint64N(uint64(r.count))) //nolint:gosec // a count
+	id := r.events.id(rand.Uint64N(uint64(r.count))) //nolint:gosec // the count is positive
 	res, err := warifuv1connect.NewHistoryServiceClient(r.client).ExplainEvent(ctx, &warifuv1.ExplainEventRequest{EventId: id})
 	if found := res.GetHistories(); err == nil && (len(found) != 1 || found[0].GetRecord().GetState() != warifuv1.State_STATE_COMPLETED) {
 		return fmt.Errorf("ExplainEvent: want one completed record for %s, got %v", id, found)
@@ -114,7 +115,8 @@ func (r *consoleReader) explain(ctx context.Context) error {
 	return err
 }
 
-// traffic requests the last hour, which must include the reader's events.
+// traffic fetches the last hour's traffic counts, and fails unless they include the reader's
+// events.
 func (r *consoleReader) traffic(ctx context.Context) error {
 	res, err := warifuv1connect.NewActivityServiceClient(r.client).GetTraffic(ctx, &warifuv1.GetTrafficRequest{})
 	if err != nil {

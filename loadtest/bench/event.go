@@ -28,7 +28,7 @@ type eventGenerator struct {
 func newEventGenerator() *eventGenerator { return &eventGenerator{seed: rand.Uint64()} }
 
 // take reserves n consecutive event numbers and returns the first.
-func (e *eventGenerator) take(n int) uint64 { return e.next.Add(uint64(n)) - uint64(n) } //nolint:gosec // a count
+func (e *eventGenerator) take(n int) uint64 { return e.next.Add(uint64(n)) - uint64(n) } //nolint:gosec // n is not negative
 
 // mix is splitmix64: a bijection, so that different numbers stay different.
 func mix(x uint64) uint64 {
@@ -66,7 +66,7 @@ func (e *eventGenerator) requests(n int) []claim.Request {
 	first := e.take(n)
 	ids := make([]byte, 0, n*eventIDLen)
 	digests := make([]byte, 0, n*digestLen)
-	for i := range uint64(n) { //nolint:gosec // an index
+	for i := range uint64(n) { //nolint:gosec // n is not negative
 		ids = e.appendID(ids, first+i)
 		digests = e.appendDigest(digests, first+i)
 	}

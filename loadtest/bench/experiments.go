@@ -40,7 +40,7 @@ var experiments = []experiment{
 	{"console", console(embedded)}, {"console-sql", console(postgreSQL)},
 }
 
-// side returns a side that runs j in a new child process for each measurement.
+// side returns one side of a comparison. It runs j in a new child process for each measurement.
 func (f *fixture) side(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		return f.runJob(ctx, name, round, j)
@@ -92,7 +92,8 @@ func (f *fixture) runJob(ctx context.Context, name string, round int, j job) (me
 // builder prepares an experiment.
 type builder = func(context.Context, *fixture) (*ratio.Experiment, error)
 
-// versus is an experiment that compares the event rates of two sides.
+// versus returns an experiment that compares the event rates of two sides. budget is the minimum
+// ratio.
 func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experiment {
 	return &ratio.Experiment{
 		Name: id, Sides: []ratio.Side{ours, against},
@@ -100,7 +101,7 @@ func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experime
 	}
 }
 
-// afterEach wraps a side so that the function after can amend each sample.
+// afterEach wraps a side with a callback that can amend each sample.
 func afterEach(side ratio.Side, after func(context.Context, *measure.Sample) error) ratio.Side {
 	return ratio.Side{Name: side.Name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		s, err := side.Measure(ctx, round)

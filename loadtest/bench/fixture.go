@@ -120,7 +120,7 @@ func cleanEnv() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
 }
 
-// cli runs a warifu command to its end and returns its standard output.
+// cli runs a warifu command, waits for it to exit and returns its standard output.
 func (f *fixture) cli(ctx context.Context, env []string, args ...string) ([]byte, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, f.program, args...)
@@ -185,8 +185,8 @@ func fetchProfile(ctx context.Context, base string, seconds float64, file string
 	return os.WriteFile(file, profile, 0o600)
 }
 
-// linkTree copies a store. Table and blob files never change once written, so a copy
-// shares them with its template.
+// linkTree copies an embedded store's directory. It hard-links table and blob files, which never
+// change once written.
 func linkTree(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

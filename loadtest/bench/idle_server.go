@@ -25,7 +25,8 @@ const (
 	readyAtCount = "Bloom filter ready before the idle minutes (1 or 0)"
 )
 
-// databaseReads covers all of Warifu's tables. Dead index entries show only in the pages.
+// databaseReads selects the rows and pages read from all of Warifu's tables. Scans of dead index
+// entries increase only the page count.
 const databaseReads = `SELECT
   ((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::FLOAT8,
   (SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0)) FROM pg_statio_user_tables)::FLOAT8`
@@ -65,8 +66,8 @@ type idleServer struct {
 	ready     float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
 }
 
-// idle measures what servers without traffic read: at their start, and per minute
-// after it. These are counts and not rates, so the servers run at the same time.
+// idle measures how much data servers without traffic read, during startup and per minute
+// afterwards. CPU contention does not affect these counts, so the servers run concurrently.
 func idle(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	var idlers []*idleServer
 	for _, kind := range []storeKind{embedded, postgreSQL} {

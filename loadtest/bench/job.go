@@ -19,8 +19,8 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// job describes one measurement. Each job runs in a new child process, so that no side inherits
-// another's heap, connections or caches.
+// job describes one measurement. Each job runs in a new child process, so that it does not inherit
+// another job's heap, connections or caches.
 type job struct {
 	Role    string
 	Callers int
@@ -36,9 +36,9 @@ type job struct {
 	// Jobs with the same Seed use the same events. Keys is the number of events.
 	Seed uint64
 	Keys int
-	// NoFilter turns the store's filter off.
+	// NoFilter turns the store's Bloom filter off.
 	NoFilter bool
-	// Ordered makes whole-job IDs time-ordered UUIDs instead of random ones.
+	// Ordered makes eventID return time-ordered UUIDs instead of random ones.
 	Ordered bool
 	// Profile is the path for a CPU profile, or empty for none.
 	Profile string

@@ -21,7 +21,8 @@ const (
 	filterReady = "filter_ready"
 )
 
-// listScaling times `warifu claims list --state IN_DOUBT` on two stores, one ten times the other.
+// listScaling times `warifu claims list --state IN_DOUBT` on two stores, one ten times as large as
+// the other.
 func listScaling(kind storeKind) builder {
 	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		small, large, err := f.preloads.smallAndLarge(ctx, kind)
@@ -60,8 +61,8 @@ func listScaling(kind storeKind) builder {
 	}
 }
 
-// timeList repeats the command for the given seconds, and at least once. The
-// time includes the start of its process.
+// timeList repeats `warifu claims list` for the given seconds, and at least once. The times include
+// process startup.
 func (f *fixture) timeList(ctx context.Context, t *target, seconds float64) (s measure.Sample, err error) {
 	before, err := t.cpu()
 	if err != nil {
@@ -86,7 +87,7 @@ func (f *fixture) timeList(ctx context.Context, t *target, seconds float64) (s m
 	return s, err
 }
 
-// checkList fails unless the command printed exactly the abandoned event.
+// checkList fails unless the output lists exactly the store's one in-doubt event.
 func checkList(out []byte) error {
 	var list []struct{ EventID string }
 	if err := json.Unmarshal(out, &list); err != nil || len(list) != 1 || list[0].EventID != inDoubtID {
@@ -95,7 +96,8 @@ func checkList(out []byte) error {
 	return nil
 }
 
-// largeStoreThroughput compares the whole job's rate on the large embedded store with that on an empty one.
+// largeStoreThroughput compares the claim-and-complete rates of a large and an empty embedded
+// store.
 func largeStoreThroughput(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	large, err := f.preloads.get(ctx, embedded, f.opts.records)
 	if err != nil {

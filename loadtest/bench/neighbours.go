@@ -23,8 +23,8 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// This process generates the neighbours' traffic on the same machine, so the ratios include the
-// cost of generating it.
+// The load of the noisy-neighbour experiment. It is generated on the server's machine, so the
+// measured slowdown includes the cost of generating it.
 const (
 	callersQuiet   = 4 // measured callers; few enough to leave CPU for the neighbours
 	slowConns      = 200
@@ -70,7 +70,7 @@ const noiseTick = 10 * time.Millisecond
 
 // sendNoise sends claims at a fixed rate until ctx is done, even if the server rejects them.
 func sendNoise(ctx context.Context, url, key string, perSecond int) error {
-	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // it is one
+	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // the default is an *http.Transport
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, callersSDK
 	defer transport.CloseIdleConnections()
 	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(

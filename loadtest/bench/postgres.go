@@ -69,7 +69,8 @@ func (p *postgres) job(role, url string, callers int) job {
 	return job{Role: role, Callers: callers, Address: url, Database: p.pid}
 }
 
-// migrate has the measured binary create its schema, which may differ from this checkout's.
+// migrate creates the schema with the binary under test, whose migrations may differ from this
+// checkout's.
 func (f *fixture) migrate(ctx context.Context, url string) error {
 	_, err := f.cli(ctx, nil, "migrate", "up", "--store", url)
 	return err

@@ -31,8 +31,8 @@ type preloadedStore struct {
 	db   *postgres
 }
 
-// preloads loads each large store when an experiment first asks for it, and
-// keeps it until the run ends. No server runs on it between experiments.
+// preloads creates each large store on first use and keeps it until the run ends. No server runs on
+// a store between experiments.
 type preloads struct {
 	home     *fixture
 	db       *postgres
@@ -99,7 +99,7 @@ func (f *fixture) startOn(ctx context.Context, l *preloadedStore) (*target, erro
 	return t, err
 }
 
-// withServer runs a server on l for as long as do takes.
+// withServer starts a server on l, calls do and stops the server.
 func (f *fixture) withServer(ctx context.Context, l *preloadedStore, do func(*target) error) error {
 	nested := f.nested()
 	t, err := nested.startOn(ctx, l)
@@ -112,8 +112,9 @@ func (f *fixture) withServer(ctx context.Context, l *preloadedStore, do func(*ta
 // loadCallers keeps the SDK's batches full when a store is loaded through a server.
 const loadCallers = 2 * batchLen
 
-// load fills l and returns a description of the method. Writing through the driver is fastest. With
-// -binary it writes through the server, which may not read this checkout's format.
+// load fills l and returns a description of the method. It normally writes through the storage
+// driver, which is fastest. With the -binary flag it writes through the server, because that binary
+// may use another storage format.
 func (f *fixture) load(ctx context.Context, l *preloadedStore, records int) (how string, err error) {
 	// Random IDs would make PostgreSQL's load many times slower once the primary key outgrows the
 	// cache. The embedded store needs them to get realistic LSM levels.
@@ -159,8 +160,8 @@ func leaveInDoubt(ctx context.Context, t *target) (err error) {
 	return backoff.Sleep(ctx, claim.LeaseMin)
 }
 
-// preload claims and completes the job's number of whole-job events through the driver.
-func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the signature of every role
+// preload claims and completes j.Keys events directly through the storage driver.
+func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the roles map requires this signature
 	return measure.Sample{}, withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		tenant, err := devTenant(ctx, store.Registry())
 		if err != nil {

@@ -9,11 +9,11 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// regressionBudget allows a change to cost 5% of the whole job's rate.
+// regressionBudget allows a change to reduce throughput by 5%.
 const regressionBudget = 0.95
 
-// regression compares the whole job on two servers with separate stores. Without
-// -baseline, both run the same binary, and the ratio shows the machine's noise.
+// regression compares the claim-and-complete throughput of two servers with separate stores.
+// Without the -baseline flag, both run the same binary, and the ratio shows the machine's noise.
 func regression(kind storeKind) builder {
 	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		baseline, err := exec.LookPath(cmp.Or(f.opts.baseline, f.program))

@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// stallMax lets a slow disk or database show as latency. With their default
-// limits, the stores reject claims after one short stall, which aborts the run.
+// stallMax raises the stores' timeouts, so that a slow disk or database only increases latency.
+// With the defaults, one short stall would fail claims and abort the run.
 const stallMax = time.Minute
 
 // sqlConfig configures a SQL store that a job calls directly, without the SDK's retries.
@@ -48,7 +48,8 @@ type storeWithRegistry interface {
 	Registry() registry.Registry
 }
 
-// withDriver opens the job's embedded or SQL store, with its clock set back by ago, and calls do.
+// withDriver opens the job's embedded or SQL store and calls do. ago shifts the store's clock into
+// the past.
 func withDriver(ctx context.Context, j *job, ago time.Duration, do func(context.Context, storeWithRegistry) error) error {
 	clock := func() time.Time { return time.Now().Add(-ago) }
 	if j.Address == "" {

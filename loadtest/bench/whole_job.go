@@ -10,9 +10,8 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// withCooldown follows each measurement with a pause, so that the flushes and
-// compactions that it causes do not slow the other side. Their CPU time counts
-// as deferred work.
+// withCooldown pauses after each measurement, so that the server's pending flushes and compactions
+// do not slow the next one. Their CPU time counts as deferred work.
 func (f *fixture) withCooldown(side ratio.Side, t *target) ratio.Side {
 	return afterEach(side, func(ctx context.Context, s *measure.Sample) error {
 		before, err := t.cpu()
@@ -54,8 +53,8 @@ func againstRedis(callers int, budget float64) builder {
 	}
 }
 
-// longWarmUpSide is a side with a long warm-up round. A new embedded store allocates its log
-// during the first seconds of traffic and only reuses it afterwards.
+// longWarmUpSide is like side, but with a longer warm-up round. A new embedded store allocates its
+// write-ahead log during the first seconds of traffic, and reuses that space afterwards.
 func (f *fixture) longWarmUpSide(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		if j.Seconds = f.opts.seconds; round == 0 {
@@ -65,7 +64,8 @@ func (f *fixture) longWarmUpSide(name string, j job) ratio.Side {
 	}}
 }
 
-// startWithPlainTable starts PostgreSQL with the plain table, and a server on it.
+// startWithPlainTable starts PostgreSQL and a Warifu server that uses it. It also creates the
+// baseline, a plain deduplication table.
 func (f *fixture) startWithPlainTable(ctx context.Context) (*postgres, *target, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {

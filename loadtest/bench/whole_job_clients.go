@@ -17,7 +17,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// wholeResultLen is the size of a result in the whole-job benchmarks.
+// wholeResultLen is the result size in the whole-job (claim and complete) benchmarks.
 const wholeResultLen = 200
 
 // randomUUID returns a version 4 UUID. It avoids crypto/rand, so that making
@@ -48,8 +48,8 @@ func randomResult() []byte {
 // wholeJob calls do concurrently with new events. It stops after j.Keys events if that is set, and
 // otherwise at the end of the measurement window.
 func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err error) {
-	// A context that can be cancelled takes rueidis and pgx off their fastest
-	// paths. The parent kills a child that hangs.
+	// rueidis and pgx are slower with a cancellable context. If a call hangs, the parent kills this
+	// process.
 	plain := context.WithoutCancel(ctx)
 	var total atomic.Int64
 	one := func() error {

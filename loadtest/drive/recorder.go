@@ -32,7 +32,7 @@ type Second struct {
 // safe for concurrent use.
 type recorder struct {
 	mu       sync.Mutex
-	stageEnd time.Duration // later responses do not count toward InTime
+	stageEnd time.Duration // later responses do not count toward Tally.InTime
 	stage    report.Stream
 	interval Second
 }

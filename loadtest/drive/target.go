@@ -33,8 +33,8 @@ type TargetConfig struct {
 	Through func(http.RoundTripper) http.RoundTripper
 	// Timeout limits each RPC. The default is 10 s.
 	Timeout time.Duration
-	// Connections is the maximum number of idle connections. The default of 4,096 matches that of
-	// in_flight_max, so that reconnecting does not distort the results.
+	// Connections is the maximum number of idle connections. It defaults to 4,096, like a stream's
+	// in_flight_max setting, so that reconnecting does not distort the results.
 	Connections int
 }
 

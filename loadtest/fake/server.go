@@ -34,8 +34,9 @@ type Server struct {
 	// Gap is the service time per claim, the inverse of the capacity. Zero means unlimited
 	// capacity.
 	Gap time.Duration
-	// Twice grants events that another attempt holds. OtherBytes replays a wrong result. Stale
-	// rejects every completion as stale.
+	// These flags make the server misbehave. With Twice, it grants events that another attempt
+	// holds. With OtherBytes, it replays a wrong result. With Stale, it rejects every completion as
+	// stale.
 	Twice, OtherBytes, Stale bool
 	// OtherEvent puts a wrong event ID in claim responses.
 	OtherEvent bool

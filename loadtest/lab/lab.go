@@ -1,7 +1,7 @@
 // Package lab starts dedicated servers for a load test, and kills, pauses or slows them under load.
 //
 // The servers are child processes that listen on loopback and keep their data in a temporary
-// directory. They exit with this process, even if it is killed.
+// directory. On Linux they exit with this process, even if it is killed.
 package lab
 
 import (

@@ -55,8 +55,8 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 	return m.Measurement, nil
 }
 
-// setKnee takes the ramp's result. If the ramp did not reach the knee, other stages may
-// raise the lower bound or hint at an upper one.
+// setKnee copies the knee (the highest sustainable rate) from the report. If the server kept up
+// with the whole ramp, the knee is only a lower bound, which a faster stage can raise.
 func (m builder) setKnee(r *report.Report) {
 	if r.Knee == nil {
 		return

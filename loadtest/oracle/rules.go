@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// The rules. JSON reports store these strings, so they must not change.
+// Names of the guarantees that a response can violate. JSON reports store these strings, so they
+// must not change.
 const (
 	RuleOneWinner  = "one winner for each event"
 	RuleFence      = "fences only grow"

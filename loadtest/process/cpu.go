@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// ticksPerSecond is the unit of /proc/<pid>/stat on every Linux that runs Go.
+// ticksPerSecond is USER_HZ, the unit of CPU times in /proc/<pid>/stat. It is 100 on every Linux
+// platform that Go supports.
 const ticksPerSecond = 100
 
 // CPUSeconds is the user and system time of all threads of a process, to a

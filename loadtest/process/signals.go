@@ -17,9 +17,9 @@ func (p *Process) Kill() error {
 	return nil
 }
 
-// Pause stops the process: its connections stay open, and it answers nothing.
-// SIGSTOP is asynchronous, so on Linux Pause waits up to ReadyWait for every
-// thread to stop. Pausing a process that has exited is not an error.
+// Pause suspends the process. Its connections stay open, but it does not respond. SIGSTOP is
+// asynchronous, so on Linux Pause waits up to ReadyWait for every thread to stop. Pausing a process
+// that has exited is not an error.
 func (p *Process) Pause() error {
 	if err := p.signal(syscall.SIGSTOP); err != nil {
 		return err

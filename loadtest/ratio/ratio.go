@@ -18,8 +18,8 @@ type Side struct {
 	Measure func(ctx context.Context, round int) (measure.Sample, error)
 }
 
-// Comparison sets a target for the rate of the side named Ours, divided by that of the side named
-// Against.
+// Comparison sets a target for the ratio of two sides' rates. Ours names the numerator, and Against
+// the denominator.
 type Comparison struct {
 	ID      string
 	Unit    string // what is counted: "claims", "events"
@@ -28,8 +28,8 @@ type Comparison struct {
 	Budget  float64 // minimum ratio, or 0 for no target
 }
 
-// Floor is a report row, labelled What, for one side's Sample.Extra[Key]. Budget is the minimum
-// value, or 0 for no target.
+// Floor adds one side's Sample.Extra[Key] to the report. The What field is the row's label. Budget
+// is the minimum value, or 0 for no target.
 type Floor struct {
 	ID     string
 	What   string
@@ -62,8 +62,8 @@ type Result struct {
 	once bool // copied from Experiment.Once
 }
 
-// Run measures the sides alternately (A B A B …) for one warm-up round and then for pairs counted
-// rounds. It calls progress with one line per sample.
+// Run measures the sides alternately (A B A B …). pairs is the number of rounds that follow the
+// warm-up round. It calls progress with one line per sample.
 func (e *Experiment) Run(ctx context.Context, pairs int, progress func(string)) (*Result, error) {
 	r := &Result{Name: e.Name, Samples: map[string][]measure.Sample{}, Comparisons: e.Comparisons, Floors: e.Floors, once: e.Once}
 	for _, side := range e.Sides {
@@ -122,7 +122,7 @@ func SpreadOf(values []float64) Spread {
 	return Spread{Median: median, Min: v[0], Max: v[n-1]}
 }
 
-// Of applies number to each of a side's samples and returns the spread.
+// Of extracts a number from each of a side's samples and returns the spread.
 func (r *Result) Of(side string, number func(*measure.Sample) float64) Spread {
 	var values []float64
 	for i := range r.Samples[side] {

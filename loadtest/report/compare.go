@@ -40,7 +40,8 @@ type Change struct {
 	Quantity Quantity `json:"quantity"`
 	A        float64  `json:"a"`
 	B        float64  `json:"b"`
-	// ALowerBound and BLowerBound mark a knee that its run did not reach.
+	// ALowerBound and BLowerBound mean that the knee is only a lower bound, because the server kept
+	// up with every rate in that run.
 	ALowerBound bool `json:"a_lower_bound,omitempty"`
 	BLowerBound bool `json:"b_lower_bound,omitempty"`
 	// Ratio is B ÷ A. It is absent if either is 0, unknown or a lower bound.

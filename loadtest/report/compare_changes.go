@@ -69,8 +69,8 @@ func change(q Quantity, a, b float64, higherIsBetter bool, tolerance float64) Ch
 	return c
 }
 
-// kneeChange compares two knees. A lower bound proves a trend only if it lies above
-// a knee that the other run reached.
+// kneeChange compares two knees (highest sustainable rates). If one is only a lower bound, the
+// trend is unknown unless that bound exceeds the other run's measured knee.
 func kneeChange(a, b *Knee, tolerance float64) *Change {
 	c := change(QuantityKnee, a.Rate, b.Rate, true, tolerance)
 	if a.Reached() && b.Reached() {

@@ -35,12 +35,13 @@ const (
 	// Generator.IdleRate).
 	idleSuspect = 0.5
 	idleBound   = 0.8
-	// machineSuspect is the CPU utilization of a machine that generator and server share.
+	// machineSuspect is the CPU utilization above which results are suspect, if the generator and
+	// the server share a machine.
 	machineSuspect = 0.85
 	delayIgnored   = 2 * time.Millisecond
 	delaySuspect   = 10 * time.Millisecond
-	// These two are the p99 start delay as a fraction of the p99 intended latency, which includes
-	// it.
+	// These thresholds apply to the generator's p99 start delay, as a fraction of the p99 latency
+	// from the scheduled start.
 	delayFractionSuspect = 0.1
 	delayFractionBound   = 0.5
 )

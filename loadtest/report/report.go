@@ -36,8 +36,8 @@ type Report struct {
 	Intervals []Interval `json:"intervals"`
 	Usage     []Usage    `json:"usage,omitempty"`
 	Faults    []Fault    `json:"faults,omitempty"`
-	// Settled has a sample for each stage that sets settle, taken once the server was idle. It
-	// shows the disk usage after compaction.
+	// Settled has a sample for each stage with the settle option, taken once the server was idle.
+	// It shows the disk usage after compaction.
 	Settled []Usage `json:"settled,omitempty"`
 	// Knee is nil if the run measured no ramp.
 	Knee *Knee `json:"knee,omitempty"`
@@ -133,7 +133,8 @@ type Tally struct {
 	Errors    map[string]int64 `json:"errors,omitempty"`
 	// Completed is how many completions were accepted.
 	Completed int64 `json:"completed"`
-	// Replays counts the stored results that the server returned for duplicates.
+	// Replays counts the stored results that the server returned for duplicates. The generator
+	// checks them byte for byte.
 	Replays int64 `json:"replays"`
 	// Takeovers counts the grants that followed an expired lease.
 	Takeovers int64 `json:"takeovers"`
@@ -149,14 +150,14 @@ type Costs struct {
 	ServerCPU    float64 `json:"server_cpu_s,omitempty"`
 	DatabaseCPU  float64 `json:"database_cpu_s,omitempty"`
 	// ServerCPUAfter is the CPU seconds of deferred work, such as compactions, from the end of the
-	// stage until the server was idle. It is measured only if the stage sets settle.
+	// stage until the server was idle. It is measured only for stages with the settle option.
 	ServerCPUAfter float64 `json:"server_cpu_after_s,omitempty"`
 	// Trips counts the server's store calls, and Items the items in those calls.
 	Trips float64 `json:"store_trips,omitempty"`
 	Items float64 `json:"store_items,omitempty"`
 	// TripSeconds is the total duration of the store calls.
 	TripSeconds float64 `json:"store_trip_s,omitempty"`
-	// RPCs are calls that the server answered.
+	// RPCs counts the requests that the server handled.
 	RPCs float64 `json:"rpcs,omitempty"`
 	// Written is an upper bound on the bytes that the servers and the database wrote to disk.
 	Written float64 `json:"written_bytes,omitempty"`

@@ -108,7 +108,7 @@ func (r *Report) checkTimes(f *validator) {
 		f.elapsed("fault", x.Began, x.Ended)
 		f.failIf(x.Ended < x.Began, "fault %d ends before it starts", i+1)
 		if x.Recovered != nil {
-			// A negative value means that the server recovered before the fault ended.
+			// Negative values are accepted, although the load test does not produce them.
 			f.failIf(*x.Recovered < -runDurationMax || *x.Recovered > runDurationMax, "fault %d: recovery time is out of bounds", i+1)
 		}
 	}

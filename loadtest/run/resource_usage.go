@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// snapshot is a snapshot of the cumulative resource use of the generator and the server.
+// snapshot holds the cumulative resource use of the generator and the server.
 type snapshot struct {
 	generator float64
 	server    *scrape.Sample // nil if unknown
@@ -58,7 +58,7 @@ func (r *Run) measureIdleCPU(ctx context.Context) *float64 {
 const (
 	settlePollInterval = reportInterval
 	settleTimeout      = 2 * time.Minute
-	settleCores        = 0.05 // the server is idle if it uses less than this above its CPU use before the load
+	settleCores        = 0.05 // the server counts as idle within this many cores of its CPU use before the load
 	// settleIdlePolls is how many consecutive polls must find the server idle. The store flushes its
 	// memtable several seconds after the last write.
 	settleIdlePolls = 6

@@ -105,7 +105,7 @@ type Run struct {
 	streams []*drive.Stream
 	report  *report.Report
 
-	mu      sync.Mutex // guards the fields below
+	mu      sync.Mutex // guards the fields below, and the report's Intervals, Faults, Server and violations
 	current stageState
 	samples []report.Usage
 	// answered counts the responses in all finished intervals.

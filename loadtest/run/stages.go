@@ -53,8 +53,9 @@ func (r *Run) runStage(ctx context.Context, st *scenario.Stage) error {
 	return r.runStep(ctx, st, 0, st.Rate)
 }
 
-// runRamp raises the rate until the server fails to keep up, and then bisects to find the knee. While
-// rising, it retries a failed rate once, so that a brief stall is not mistaken for the knee.
+// runRamp raises the rate until the server fails to keep up, and then bisects to find the knee (the
+// highest sustainable rate). While rising, it retries a failed rate once, so that a brief stall is
+// not mistaken for the knee.
 func (r *Run) runRamp(ctx context.Context, st *scenario.Stage) error {
 	sustained, failed := 0.0, 0.0
 	number := 0

@@ -223,7 +223,7 @@ func (s *Scenario) SlowestPass() time.Duration {
 	for i := range s.Stages {
 		steps := 1
 		if r := s.Stages[i].Ramp; r != nil {
-			steps = r.Steps + 1 + r.Refines() // the failed step is retried once
+			steps = r.Steps + 1 + r.Refines() // allow for one retry of a failed step
 		}
 		all += s.Stages[i].For * time.Duration(steps)
 	}

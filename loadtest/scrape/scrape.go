@@ -52,7 +52,7 @@ func Get(ctx context.Context, client *http.Client, url string) (*Sample, error) 
 	if err != nil {
 		return nil, fmt.Errorf("read metrics: %w", err)
 	}
-	defer res.Body.Close() //nolint:errcheck // it is only read
+	defer res.Body.Close() //nolint:errcheck // the body is only read
 	if res.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("read metrics: %s returned %s: %w", url, res.Status, ErrNoMetrics)
 	}
