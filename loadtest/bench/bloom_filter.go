@@ -77,8 +77,8 @@ func filterUse(before, after *storage.FilterStats) map[string]float64 {
 	skipped, passed := after.Skipped-before.Skipped, after.Passed-before.Passed
 	audited := after.Audited - before.Audited // counted as skipped, but read to verify the filter
 	use := map[string]float64{"filter_keys": float64(after.Keys), "filter_bytes": float64(after.Bytes)}
-	if asked := skipped + passed; asked > 0 {
-		use[skippedPercent] = 100 * float64(skipped-audited) / float64(asked)
+	if lookups := skipped + passed; lookups > 0 {
+		use[skippedPercent] = 100 * float64(skipped-audited) / float64(lookups)
 	}
 	return use
 }

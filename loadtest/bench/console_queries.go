@@ -25,9 +25,9 @@ const (
 	trafficWaitMax = 30 * time.Second
 )
 
-// console times the RPCs behind the console's event search and overview on two stores, one ten
+// consoleQueryScaling times the RPCs behind the console's event search and overview on two stores, one ten
 // times as large as the other. It adds records to the stores.
-func console(kind storeKind) builder {
+func consoleQueryScaling(kind storeKind) builder {
 	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		var readers []*consoleReader
 		for _, records := range []int{f.opts.records / 10, f.opts.records} {
@@ -74,11 +74,11 @@ func (f *fixture) startConsoleReader(ctx context.Context, kind storeKind, record
 	if err != nil {
 		return nil, err
 	}
-	web := &http.Client{Transport: &http.Transport{}}
-	f.cleanups = append(f.cleanups, func() error { web.CloseIdleConnections(); return nil })
+	httpClient := &http.Client{Transport: &http.Transport{}}
+	f.cleanups = append(f.cleanups, func() error { httpClient.CloseIdleConnections(); return nil })
 	r := &consoleReader{
 		store: l.name, server: t, events: newEventGenerator(), count: max(records/20, 1),
-		client: connect.NewClient(connecthttp.NewTransport(web, t.url), bearer(t.key)),
+		client: connect.NewClient(connecthttp.NewTransport(httpClient, t.url), bearer(t.key)),
 	}
 	j := t.job("sdk-prepare", callersSDK)
 	j.Seed, j.Keys = r.events.seed, r.count

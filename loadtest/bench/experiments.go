@@ -35,9 +35,9 @@ var experiments = []experiment{
 	{"allocations", serverAllocationsExperiment}, {"client", clientAllocationsExperiment},
 	{"P7", embeddedSweep}, {"P7-sql", sqlSweep}, {"P10", typeScriptClient}, {"neighbours", neighbours},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
-	{"W6", listScaling(embedded)}, {"W7", largeStoreThroughput}, {"W6-sql", listScaling(postgreSQL)}, {"idle", idle},
+	{"W6", listScaling(embedded)}, {"W7", largeStoreThroughput}, {"W6-sql", listScaling(postgreSQL)}, {"idle", idleServerReads},
 	// These run last, because they add records to the preloaded stores.
-	{"console", console(embedded)}, {"console-sql", console(postgreSQL)},
+	{"console", consoleQueryScaling(embedded)}, {"console-sql", consoleQueryScaling(postgreSQL)},
 }
 
 // side returns one side of a comparison. It runs j in a new child process for each measurement.

@@ -66,22 +66,22 @@ type idleServer struct {
 	ready     float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
 }
 
-// idle measures how much data servers without traffic read, during startup and per minute
+// idleServerReads measures how much data servers without traffic read, during startup and per minute
 // afterwards. CPU contention does not affect these counts, so the servers run concurrently.
-func idle(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	var idlers []*idleServer
+func idleServerReads(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	var servers []*idleServer
 	for _, kind := range []storeKind{embedded, postgreSQL} {
 		small, large, err := f.preloads.smallAndLarge(ctx, kind)
 		if err != nil {
 			return nil, err
 		}
-		idlers = append(idlers, &idleServer{store: small}, &idleServer{store: large})
+		servers = append(servers, &idleServer{store: small}, &idleServer{store: large})
 	}
-	if err := f.sampleIdleServers(ctx, idlers); err != nil {
+	if err := f.sampleIdleServers(ctx, servers); err != nil {
 		return nil, err
 	}
 	e := &ratio.Experiment{Name: f.name, Once: true}
-	for _, i := range idlers {
+	for _, i := range servers {
 		i.report(e, f.opts.idle)
 	}
 	return e, nil
@@ -97,13 +97,13 @@ func (l *preloadedStore) vacuum(ctx context.Context) error {
 }
 
 // sampleIdleServers starts the servers and reads their counters.
-func (f *fixture) sampleIdleServers(ctx context.Context, idlers []*idleServer) (err error) {
-	for _, i := range idlers {
+func (f *fixture) sampleIdleServers(ctx context.Context, servers []*idleServer) (err error) {
+	for _, i := range servers {
 		if err := i.store.vacuum(ctx); err != nil {
 			return err
 		}
 	}
-	for _, i := range idlers {
+	for _, i := range servers {
 		if i.before, err = readCounters(ctx, i.store, nil); err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func (f *fixture) sampleIdleServers(ctx context.Context, idlers []*idleServer) (
 			return err
 		}
 	}
-	for _, i := range idlers {
+	for _, i := range servers {
 		if err := i.server.awaitFilter(ctx); err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (f *fixture) sampleIdleServers(ctx context.Context, idlers []*idleServer) (
 	if err := backoff.Sleep(ctx, f.opts.idle/8); err != nil {
 		return err
 	}
-	for _, i := range idlers {
+	for _, i := range servers {
 		if i.ready, err = i.server.filterReady(ctx); err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (f *fixture) sampleIdleServers(ctx context.Context, idlers []*idleServer) (
 	if err := backoff.Sleep(ctx, f.opts.idle); err != nil {
 		return err
 	}
-	for _, i := range idlers {
+	for _, i := range servers {
 		if i.afterIdle, err = readCounters(ctx, i.store, i.server); err != nil {
 			return err
 		}

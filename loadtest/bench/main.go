@@ -173,10 +173,10 @@ func measureAll(ctx context.Context, o *options, info *runInfo, dir string, out 
 	newFixture := func(name string) *fixture {
 		return &fixture{name: name, dir: filepath.Join(dir, name), opts: o, program: program, pprofURLs: map[int]string{}}
 	}
-	stores := &preloads{home: newFixture("preloads"), stores: map[string]*preloadedStore{}, progress: progress}
+	stores := &preloads{fixture: newFixture("preloads"), stores: map[string]*preloadedStore{}, progress: progress}
 	defer func() {
-		info.Postgres, info.Preloads = cmp.Or(info.Postgres, stores.home.postgresVersion), stores.notes
-		err = errors.Join(err, stores.home.close())
+		info.Postgres, info.Preloads = cmp.Or(info.Postgres, stores.fixture.postgresVersion), stores.notes
+		err = errors.Join(err, stores.fixture.close())
 	}()
 	for _, e := range experiments {
 		if !o.wants(e.name) {

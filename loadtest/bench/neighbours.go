@@ -80,8 +80,8 @@ func sendNoise(ctx context.Context, url, key string, perSecond int) error {
 	defer calls.Wait()
 	ticker := time.NewTicker(noiseTick)
 	defer ticker.Stop()
-	for owed := 0.0; ; owed += float64(perSecond) * noiseTick.Seconds() {
-		for ; owed >= 1; owed-- {
+	for due := 0.0; ; due += float64(perSecond) * noiseTick.Seconds() {
+		for ; due >= 1; due-- {
 			select {
 			case slots <- struct{}{}:
 				calls.Go(func() {
@@ -162,12 +162,12 @@ func gzipBomb(length int) ([]byte, error) {
 }
 
 func sendBomb(ctx context.Context, url, key string, bomb []byte) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url+warifuv1connect.ClaimServiceClaimProcedure, bytes.NewReader(bomb))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+warifuv1connect.ClaimServiceClaimProcedure, bytes.NewReader(bomb))
 	if err != nil {
 		return err
 	}
-	r.Header = http.Header{"Content-Type": {"application/proto"}, "Content-Encoding": {"gzip"}, "Authorization": {"Bearer " + key}}
-	resp, err := http.DefaultClient.Do(r)
+	req.Header = http.Header{"Content-Type": {"application/proto"}, "Content-Encoding": {"gzip"}, "Authorization": {"Bearer " + key}}
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ type preloadedStore struct {
 // preloads creates each large store on first use and keeps it until the run ends. No server runs on
 // a store between experiments.
 type preloads struct {
-	home     *fixture
+	fixture  *fixture
 	db       *postgres
 	stores   map[string]*preloadedStore
 	notes    []string // how each store was loaded, for the report
@@ -44,10 +44,10 @@ type preloads struct {
 // smallAndLarge returns two stores. The large one has the size that the -records flag sets, and the
 // small one a tenth of that.
 func (p *preloads) smallAndLarge(ctx context.Context, kind storeKind) (small, large *preloadedStore, err error) {
-	if small, err = p.get(ctx, kind, p.home.opts.records/10); err != nil {
+	if small, err = p.get(ctx, kind, p.fixture.opts.records/10); err != nil {
 		return nil, nil, err
 	}
-	large, err = p.get(ctx, kind, p.home.opts.records)
+	large, err = p.get(ctx, kind, p.fixture.opts.records)
 	return small, large, err
 }
 
@@ -57,14 +57,14 @@ func (p *preloads) get(ctx context.Context, kind storeKind, records int) (l *pre
 		return l, nil
 	}
 	p.progress("loading " + name)
-	l = &preloadedStore{name: name, dir: p.home.subdir(unsafeFileChars.ReplaceAllString(name, "-"))}
+	l = &preloadedStore{name: name, dir: p.fixture.subdir(unsafeFileChars.ReplaceAllString(name, "-"))}
 	if kind == postgreSQL {
 		if err := p.createDatabase(ctx, l); err != nil {
 			return nil, err
 		}
 	}
 	began := time.Now()
-	how, err := p.home.load(ctx, l, records)
+	how, err := p.fixture.load(ctx, l, records)
 	if err != nil {
 		return nil, fmt.Errorf("load %s: %w", name, err)
 	}
@@ -76,7 +76,7 @@ func (p *preloads) get(ctx context.Context, kind storeKind, records int) (l *pre
 
 func (p *preloads) createDatabase(ctx context.Context, l *preloadedStore) (err error) {
 	if p.db == nil {
-		if p.db, err = p.home.startPostgres(ctx); err != nil {
+		if p.db, err = p.fixture.startPostgres(ctx); err != nil {
 			return err
 		}
 	}
@@ -84,7 +84,7 @@ func (p *preloads) createDatabase(ctx context.Context, l *preloadedStore) (err e
 	if l.url, _, err = p.db.server.Database(ctx); err != nil {
 		return err
 	}
-	return p.home.migrate(ctx, l.url)
+	return p.fixture.migrate(ctx, l.url)
 }
 
 // startOn starts a server on a loaded store.

@@ -52,11 +52,11 @@ const (
 func measureServerAllocations(ctx context.Context, j *job) (s measure.Sample, err error) {
 	batches := j.Keys / allocationBatch
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) (err error) {
-		handler, key, end, err := startInProcessServer(ctx, store)
+		handler, key, stop, err := startInProcessServer(ctx, store)
 		if err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, end()) }()
+		defer func() { err = errors.Join(err, stop()) }()
 		bodies, err := encodedBatches(batches + 1)
 		if err != nil {
 			return err

@@ -78,17 +78,17 @@ func sqlSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 // during one, so higher is better.
 func sweepExperiment(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
 	without := fmt.Sprintf("%s: claims, %d callers, no sweep", store, callersSweep)
-	beside := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)
+	during := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)
 	alone := fmt.Sprintf("%s: a sweep alone, %s keys", store, formatCount(keys))
-	a, b := side(without, roleSweepWithout), side(beside, roleSweepDuring)
+	a, b := side(without, roleSweepWithout), side(during, roleSweepDuring)
 	a, b = paired(a, b, func(a, b *measure.Sample) { b.Extra[medianRatio] = a.P50 / b.P50 })
 	return &ratio.Experiment{
 		Name: id, Sides: []ratio.Side{a, b, side(alone, roleSweepAlone)},
-		Comparisons: []ratio.Comparison{{ID: id, Unit: "claims", Ours: beside, Against: without}},
+		Comparisons: []ratio.Comparison{{ID: id, Unit: "claims", Ours: during, Against: without}},
 		Floors: []ratio.Floor{
-			{ID: id, What: store + ": claim p50 without a sweep ÷ during a sweep", Side: beside, Key: medianRatio, Budget: 0.8},
-			{ID: id, What: store + ": keys swept per concurrent claim", Side: beside, Key: sweptPerClaim, Budget: 1},
-			{ID: id, What: store + ": keys swept beside the claims, of " + formatCount(keys) + " due", Side: beside, Key: sweptKeys},
+			{ID: id, What: store + ": claim p50 without a sweep ÷ during a sweep", Side: during, Key: medianRatio, Budget: 0.8},
+			{ID: id, What: store + ": keys swept per concurrent claim", Side: during, Key: sweptPerClaim, Budget: 1},
+			{ID: id, What: store + ": keys swept beside the claims, of " + formatCount(keys) + " due", Side: during, Key: sweptKeys},
 			{ID: id, What: store + ": rows/s of a sweep alone", Side: alone, Key: sweptPerSecond},
 			{ID: id, What: store + ": MiB on disk before the sweep", Side: alone, Key: diskBefore},
 			{ID: id, What: store + ": MiB on disk after the sweep", Side: alone, Key: diskAfter},

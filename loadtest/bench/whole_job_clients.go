@@ -89,19 +89,19 @@ func wholeSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
 }
 
 func wholeRedis(ctx context.Context, j *job) (measure.Sample, error) {
-	do, end, err := peers.RedisDo(j.Address)
+	do, closeClient, err := peers.RedisDo(j.Address)
 	if err != nil {
 		return measure.Sample{}, err
 	}
-	defer end()
+	defer closeClient()
 	return wholeJob(ctx, j, do)
 }
 
 func wholeTable(ctx context.Context, j *job) (measure.Sample, error) {
-	do, end, err := peers.PostgresDo(ctx, j.Address, j.Callers)
+	do, closePool, err := peers.PostgresDo(ctx, j.Address, j.Callers)
 	if err != nil {
 		return measure.Sample{}, err
 	}
-	defer end()
+	defer closePool()
 	return wholeJob(ctx, j, do)
 }

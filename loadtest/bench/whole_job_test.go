@@ -70,7 +70,7 @@ func TestWholeJob(t *testing.T) {
 		dir := t.TempDir()
 		f := &fixture{dir: filepath.Join(dir, "experiment"), opts: o, program: program}
 		home := &fixture{dir: filepath.Join(dir, "preloads"), opts: o, program: program}
-		f.preloads = &preloads{home: home, stores: map[string]*preloadedStore{}, progress: func(string) {}}
+		f.preloads = &preloads{fixture: home, stores: map[string]*preloadedStore{}, progress: func(string) {}}
 		t.Cleanup(func() {
 			for _, f := range []*fixture{f, home} {
 				if err := f.close(); err != nil {
@@ -90,7 +90,7 @@ func TestWholeJob(t *testing.T) {
 		{experiment{"W5", storageSize}, bytesRatio},
 		{experiment{"W6-sql", listScaling(postgreSQL)}, listGrowth},
 		{experiment{"W7", largeStoreThroughput}, peakMiB},
-		{experiment{"console", console(embedded)}, callGrowth},
+		{experiment{"console", consoleQueryScaling(embedded)}, callGrowth},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

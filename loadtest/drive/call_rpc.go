@@ -43,11 +43,11 @@ func (s *Stream) callUnary(ctx context.Context, batch []Arrival) {
 
 // callBatch claims all arrivals with one RPC and completes the granted ones with another.
 func (s *Stream) callBatch(ctx context.Context, batch []Arrival) {
-	answers := make([]claimResult, len(batch))
+	results := make([]claimResult, len(batch))
 	m := &warifuv1.BatchClaimRequest{Items: make([]*warifuv1.ClaimRequest, len(batch))}
 	for i, due := range batch {
 		s.oracle.Asking(due.N)
-		answers[i].Arrival, m.Items[i] = due, s.request(due.N, uuid.New())
+		results[i].Arrival, m.Items[i] = due, s.request(due.N, uuid.New())
 	}
 	sent := s.clock()
 	res, err := s.target.rpc.BatchClaim(ctx, m)
@@ -56,8 +56,8 @@ func (s *Stream) callBatch(ctx context.Context, batch []Arrival) {
 		err = fmt.Errorf("got %d results for %d claims", len(res.GetResults()), len(batch))
 	}
 	granted := make([]int, 0, len(batch))
-	for i := range answers {
-		a := &answers[i]
+	for i := range results {
+		a := &results[i]
 		a.claim.Sent, a.claim.Answered = sent, now
 		switch {
 		case err != nil:
@@ -71,17 +71,17 @@ func (s *Stream) callBatch(ctx context.Context, batch []Arrival) {
 			granted = append(granted, i)
 		}
 	}
-	s.checkAll(answers)
+	s.checkAll(results)
 	if s.complete && len(granted) > 0 {
-		s.completeBatch(ctx, answers, granted, m)
+		s.completeBatch(ctx, results, granted, m)
 	}
 }
 
-func (s *Stream) completeBatch(ctx context.Context, answers []claimResult, granted []int, claims *warifuv1.BatchClaimRequest) {
+func (s *Stream) completeBatch(ctx context.Context, results []claimResult, granted []int, claims *warifuv1.BatchClaimRequest) {
 	m := &warifuv1.BatchCompleteRequest{Items: make([]*warifuv1.CompleteRequest, len(granted))}
 	for i, at := range granted {
-		s.oracle.Completing(answers[at].N)
-		m.Items[i] = s.completion(&answers[at], claims.GetItems()[at].GetAttemptId())
+		s.oracle.Completing(results[at].N)
+		m.Items[i] = s.completion(&results[at], claims.GetItems()[at].GetAttemptId())
 	}
 	sent := s.clock()
 	res, err := s.target.rpc.BatchComplete(ctx, m)
@@ -99,8 +99,8 @@ func (s *Stream) completeBatch(ctx context.Context, answers []claimResult, grant
 		default:
 			code = completionCode(res.GetResults()[i].GetComplete())
 		}
-		s.recordCompletion(answers[at].N, &oracle.Completion{
-			Sent: sent, Answered: now, Fence: answers[at].claim.Fence, Acknowledged: code == "",
+		s.recordCompletion(results[at].N, &oracle.Completion{
+			Sent: sent, Answered: now, Fence: results[at].claim.Fence, Acknowledged: code == "",
 		}, code)
 	}
 }

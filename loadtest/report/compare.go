@@ -93,20 +93,20 @@ func Compare(a, b *Report, tolerance float64) *Comparison {
 		name string
 		step int
 	}
-	ofA := map[key]*Stage{}
+	stagesOfA := map[key]*Stage{}
 	for i := range a.Stages {
-		ofA[key{a.Stages[i].Name, a.Stages[i].Step}] = &a.Stages[i]
+		stagesOfA[key{a.Stages[i].Name, a.Stages[i].Step}] = &a.Stages[i]
 	}
 	both := map[key]bool{}
 	for i := range b.Stages {
 		s := &b.Stages[i]
 		k := key{s.Name, s.Step}
-		if ofA[k] == nil {
+		if stagesOfA[k] == nil {
 			c.OnlyB = append(c.OnlyB, s.Title())
 			continue
 		}
 		both[k] = true
-		c.Stages = append(c.Stages, stageChange(ofA[k], s, tolerance))
+		c.Stages = append(c.Stages, stageChange(stagesOfA[k], s, tolerance))
 	}
 	for i := range a.Stages {
 		if s := &a.Stages[i]; !both[key{s.Name, s.Step}] {

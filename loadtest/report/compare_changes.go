@@ -37,8 +37,8 @@ func stageChange(a, b *Stage, tolerance float64) StageChange {
 	x, y := a.summary(), b.summary()
 	lower := func(q Quantity, x, y float64) Change { return change(q, x, y, false, tolerance) }
 	achieved := change(QuantityAchieved, x.achieved, y.achieved, true, tolerance)
-	apart := a.Offered() != b.Offered() && trend(a.Offered(), b.Offered(), true, tolerance) != TrendSame
-	if x, y := a.Offered(), b.Offered(); apart {
+	ratesDiffer := a.Offered() != b.Offered() && trend(a.Offered(), b.Offered(), true, tolerance) != TrendSame
+	if x, y := a.Offered(), b.Offered(); ratesDiffer {
 		achieved.Noise = fmt.Sprintf("offered rates differ: %s/s and %s/s", Number(x), Number(y))
 	}
 	intended99 := lower(QuantityIntendedP99, x.intended99.Seconds(), y.intended99.Seconds())
@@ -47,7 +47,7 @@ func stageChange(a, b *Stage, tolerance float64) StageChange {
 		intended99.Noise = fmt.Sprintf("only %d responses", n)
 		service99.Noise = intended99.Noise
 	}
-	return StageChange{Name: b.Name, Step: b.Step, WarmUp: a.WarmUp || b.WarmUp, Apart: apart, Changes: []Change{
+	return StageChange{Name: b.Name, Step: b.Step, WarmUp: a.WarmUp || b.WarmUp, Apart: ratesDiffer, Changes: []Change{
 		achieved,
 		lower(QuantityIntendedP50, x.intended50.Seconds(), y.intended50.Seconds()),
 		intended99,

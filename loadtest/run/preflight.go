@@ -32,15 +32,15 @@ func (r *Run) Preflight(ctx context.Context) error {
 		policy warifu.Policy
 		err    error
 	}
-	answers := map[pair]answer{}
+	policies := map[pair]answer{}
 	var errs []error
 	for i := range r.config.Scenario.Streams {
 		s := &r.config.Scenario.Streams[i]
 		p := pair{s.Tenant, s.Consumer}
-		a, cached := answers[p]
+		a, cached := policies[p]
 		if !cached {
 			a.policy, a.err = r.policy(ctx, p.tenant, p.consumer)
-			answers[p] = a
+			policies[p] = a
 			if a.err != nil {
 				errs = append(errs, fmt.Errorf("stream %q: %w", s.Name, a.err))
 			}

@@ -69,11 +69,11 @@ const (
 func (r *Run) settle(ctx context.Context) (deferredCPU float64) {
 	ticker := time.NewTicker(settlePollInterval)
 	defer ticker.Stop()
-	rest := 0.0
+	idleCores := 0.0
 	if r.report.Server.Rest != nil {
-		rest = *r.report.Server.Rest
+		idleCores = *r.report.Server.Rest
 	}
-	before, quiet := r.usage(ctx), 0
+	before, idlePolls := r.usage(ctx), 0
 	first := before
 	for end := r.clock() + settleTimeout; before != nil && r.clock() < end; {
 		select {
@@ -85,11 +85,11 @@ func (r *Run) settle(ctx context.Context) (deferredCPU float64) {
 		if now == nil || now.CPU < first.CPU { // the server is down or has restarted
 			return deferredCPU
 		}
-		deferredCPU = max(0, now.CPU-first.CPU-rest*(now.At-first.At).Seconds())
-		if quiet++; (now.CPU-before.CPU)/(now.At-before.At).Seconds() >= rest+settleCores {
-			quiet = 0
+		deferredCPU = max(0, now.CPU-first.CPU-idleCores*(now.At-first.At).Seconds())
+		if idlePolls++; (now.CPU-before.CPU)/(now.At-before.At).Seconds() >= idleCores+settleCores {
+			idlePolls = 0
 		}
-		if before = now; quiet == settleIdlePolls {
+		if before = now; idlePolls == settleIdlePolls {
 			r.report.Settled = append(r.report.Settled, *now)
 			break
 		}

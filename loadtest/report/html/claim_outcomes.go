@@ -25,13 +25,13 @@ func decisionsSection(r *report.Report) section {
 		s.Missing = "The server returned no decisions."
 		return s
 	}
-	whole := 0.0
+	sum := 0.0
 	for _, n := range total {
-		whole += float64(n)
+		sum += float64(n)
 	}
 	t := &table{Caption: "Whole run", Head: []string{"decision", "responses", "percentage"}, Words: 1}
 	for _, name := range names {
-		t.add("", name, number(float64(total[name])), report.Share(float64(total[name])/whole))
+		t.add("", name, number(float64(total[name])), report.Share(float64(total[name])/sum))
 	}
 	s.Tables = []*table{t}
 	if all, _ := bucketIntervals(r.Intervals); len(all) > 0 {

@@ -53,12 +53,12 @@ func bytesChart(r *report.Report, id, title, about string, all ...series) *chart
 }
 
 // downsample keeps one in every stride samples, so that at most pointsMax remain.
-func downsample(all []report.Usage) (some []report.Usage, stride int) {
+func downsample(all []report.Usage) (kept []report.Usage, stride int) {
 	stride = (len(all) + pointsMax - 1) / pointsMax
 	for i := 0; i < len(all); i += stride {
-		some = append(some, all[i])
+		kept = append(kept, all[i])
 	}
-	return some, stride
+	return kept, stride
 }
 
 // coresInUse returns the cores in use between consecutive samples. The value is NaN for the first sample

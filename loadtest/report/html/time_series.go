@@ -29,18 +29,18 @@ func bucketIntervals(all []report.Interval) (out []bucket, stride int) {
 	stride = (len(all) + pointsMax - 1) / pointsMax
 	began := time.Duration(0)
 	for i := 0; i < len(all); i += stride {
-		some := all[i:min(i+stride, len(all))]
-		out = append(out, newBucket(some, began))
-		began = some[len(some)-1].At
+		group := all[i:min(i+stride, len(all))]
+		out = append(out, newBucket(group, began))
+		began = group[len(group)-1].At
 	}
 	return out, stride
 }
 
-func newBucket(some []report.Interval, began time.Duration) bucket {
-	last := &some[len(some)-1]
+func newBucket(group []report.Interval, began time.Duration) bucket {
+	last := &group[len(group)-1]
 	s := bucket{at: last.At.Seconds(), seconds: (last.At - began).Seconds(), offered: last.Offered, decisions: map[string]float64{}}
-	for i := range some {
-		x := &some[i]
+	for i := range group {
+		x := &group[i]
 		s.arrivals += float64(x.Arrivals) / s.seconds
 		s.answered += float64(x.Answered) / s.seconds
 		s.failed += float64(x.Failed) / s.seconds
