@@ -15,7 +15,7 @@ import { AuthContext } from "./auth-context";
 const sessionKey = ["session"] as const;
 
 export function newQueryClient(): QueryClient {
-  // Queries opt in with useAutoRefresh, so that pausing auto-refresh stops these refetches too.
+  // Off by default, so that pausing auto-refresh stops all refetching. Queries opt in with useAutoRefresh.
   const noAutoRefetch = { refetchOnWindowFocus: false, refetchOnReconnect: false };
   // Fail while offline. The default mode waits silently, which shows stale data and applies changes at an unexpected
   // time.
@@ -30,7 +30,10 @@ export function newQueryClient(): QueryClient {
 
 const client = newQueryClient();
 
-/** The server rotates the session token during these polls. They do not count as user activity. */
+/**
+ * How often the session is polled. The server rotates the session token during these polls, which do not count as user
+ * activity.
+ */
 const sessionPollMs = 600_000;
 
 /** Removes every cached query except the session. */
@@ -73,7 +76,7 @@ function AuthGate(): ReactNode {
   const queries = useQueryClient();
   const query = useQuery(sessionOptions(queries));
   const session = query.data;
-  // The first check stops a late Unauthenticated response for an earlier session from ending the current one.
+  // Does nothing if the session has changed, so that a late Unauthenticated response cannot end a newer session.
   const clearSession = useCallback(() => {
     if (queries.getQueryData(sessionKey) !== session) return;
     void queries.cancelQueries({ queryKey: sessionKey });

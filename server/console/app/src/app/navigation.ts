@@ -47,7 +47,7 @@ const navItems: readonly NavItem[] = [
   { path: "/playground", label: "Playground", scope: "claim", group: "Tools", icon: FlaskConical },
 ];
 
-/** The views that a session may open. A platform admin key needs no read scope for the platform home. */
+/** The views that a session may open. A platform admin key may open the overview without the read scope. */
 export function navItemsFor(session: Session): readonly NavItem[] {
   return navItems.filter((item) => hasScope(session, item.scope) || (item.path === "/overview" && hasScope(session, "admin:platform")));
 }

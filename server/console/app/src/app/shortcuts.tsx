@@ -33,7 +33,7 @@ export function useFocusOnSlash(field: RefObject<HTMLInputElement | null>, fallb
       }
       if (event.key === "Escape" && event.target === field.current) field.current?.blur();
     };
-    // Events reach the window after the document.
+    // Events bubble to the window after the document, so a fallback field's listener runs last.
     const target: GlobalEventHandlers = fallback ? window : document;
     target.addEventListener("keydown", onKeyDown);
     return () => target.removeEventListener("keydown", onKeyDown);

@@ -4,17 +4,17 @@ import { useQuery } from "@tanstack/react-query";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 
-/** Notes by API key ID. A key's note serves as its name. */
+/** Maps each API key ID to the key's note, which serves as its name. */
 export type KeyNames = ReadonlyMap<string, string>;
 
 const pagesMax = 10;
 const none: KeyNames = new Map();
 
-/** Loads the names of up to 5,000 keys. Other keys, and all of them after an error, are shown by ID alone. */
+/** Loads the names of up to 5,000 keys per owner. Keys whose names were not loaded are shown by ID. */
 export function useKeyNames(): KeyNames {
   const { session, tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());
-  // Platform admin keys act on tenants too, and only another platform admin key may list them.
+  // A tenant's audit log can also name platform admin keys (owner ""). Only a platform admin may list those.
   const owners = session.platform && tenant !== "" ? [tenant, ""] : [tenant];
   const { data } = useQuery({
     queryKey: ["key names", owners],

@@ -24,7 +24,7 @@ interface BulkActionsProps {
   readonly done: () => void;
 }
 
-/** Retries or forgets the selected claims. Without a selection, it counts and then acts on all that match the filter. */
+/** Retries or forgets the selected claims, or all claims that match the filter if none is selected. */
 export function BulkActions({ filter, selected, done }: BulkActionsProps): ReactNode {
   const [action, setAction] = useState<BulkActionName | null>(null);
   // Once an action has started, closing the dialog must reload the list, even if the action did not finish.

@@ -90,8 +90,8 @@ interface ActionDialogProps {
 }
 
 /**
- * Confirms an action. It sends the displayed state and fencing token, so the server rejects it if the claim has
- * changed.
+ * Confirms an action. The request includes the displayed state and fencing token, so the server rejects it if the claim
+ * has changed.
  */
 function ActionDialog({ action, record, close, done }: ActionDialogProps): ReactNode {
   const { tenant } = useAuth();

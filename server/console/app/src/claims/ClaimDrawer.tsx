@@ -93,7 +93,7 @@ function Claim({ claimId, children }: { readonly claimId: ClaimId; readonly chil
   if (record === undefined) return errorAlert === false ? <Loader aria-label="Loading" /> : errorAlert;
   const stored = record.state !== State.ABSENT;
   const history = historyQuery.data?.histories[0];
-  // An open form stays mounted when a refresh fails or the record disappears.
+  // Render ClaimActions even if a refresh failed or the record is gone, so that an open dialog keeps its input.
   return (
     <Stack>
       {errorAlert}

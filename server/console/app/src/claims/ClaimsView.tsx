@@ -117,7 +117,7 @@ export function ClaimsView({
     setCurrent({ key: "", row: -1 });
   }
   const { fetchNextPage, hasNextPage, isFetchingNextPage } = query;
-  // After an error, paging waits for a refresh: the table would request the same page again at once.
+  // After an error, stop paging until the next refresh. Otherwise the table would request the failed page in a loop.
   const failed = query.error !== null;
   const loadMore = useCallback(() => {
     if (hasNextPage && !isFetchingNextPage && !failed) void fetchNextPage({ cancelRefetch: false });

@@ -37,7 +37,7 @@ const verbs: Readonly<Partial<Record<OperatorVerb, string>>> = {
   [OperatorVerb.FORGET]: "Forgotten",
 };
 
-/** Describes entries[index]. Values that only a newer server knows get neutral labels. */
+/** Describes entries[index]. Unknown enum values from a newer server get neutral labels. */
 export function stepOf(entries: readonly HistoryEntry[], index: number): Step {
   const kind = entries[index]?.kind;
   switch (kind?.case) {

@@ -11,7 +11,7 @@ const tick = { fill: "var(--mantine-color-dimmed)", fontSize: 11 };
 const rule = "var(--mantine-color-default-border)";
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 
-/** The only module that imports the chart library, so that it loads on demand. */
+/** Draws a chart. No other module imports recharts, so that the library loads on demand. */
 export default function Plot(props: PlotProps): ReactNode {
   const { label, kind, series, timeline, format } = props;
   const { zone } = useSettings();
@@ -66,7 +66,7 @@ export default function Plot(props: PlotProps): ReactNode {
             dataKey={`values.${key}`}
             stroke={color}
             strokeWidth={1.5}
-            // Without a dot, a step between two gaps would be invisible.
+            // Without a dot, an isolated data point would be invisible.
             dot={{ r: 1, fill: color }}
             isAnimationActive={false}
           />

@@ -13,7 +13,7 @@ function format(time: number, zone: Zone, options: Intl.DateTimeFormatOptions): 
 const date = (time: number, zone: Zone): string => format(time, zone, { month: "short", day: "numeric" });
 const clock = (time: number, zone: Zone): string => format(time, zone, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
-/** Returns axis labels by step start time. Ticks fall on round wall-clock times in the zone, such as every full hour. */
+/** Returns the axis labels, keyed by time. Ticks fall on round wall-clock times in the zone, such as every full hour. */
 export function timeTicks(times: readonly number[], stepMs: number, zone: Zone): ReadonlyMap<number, string> {
   const interval = tickIntervals.find((i) => i >= stepMs && i * maxTicks >= times.length * stepMs) ?? 5 * day;
   const ticks = new Map<number, string>();
@@ -24,7 +24,7 @@ export function timeTicks(times: readonly number[], stepMs: number, zone: Zone):
   return ticks;
 }
 
-/** Names a step in a tooltip, such as "Mar 2, 14:05 – 14:10 UTC". */
+/** Formats a data point's time range for a tooltip, such as "Mar 2, 14:05 – 14:10 UTC". */
 export function stepLabel(time: number, stepMs: number, zone: Zone): string {
   const period =
     stepMs < minute ? format(time, zone, { timeStyle: "medium", hourCycle: "h23" }) : `${clock(time, zone)} – ${clock(time + stepMs, zone)}`;

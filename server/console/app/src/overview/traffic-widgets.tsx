@@ -12,7 +12,7 @@ import { Panel } from "./Panel";
 import { decisions, formatRatio, parseRange, type Range, ranges, summarize, timeline, total, type Totals } from "./traffic";
 import { type Traffic } from "./useTraffic";
 
-// The parts that a tenant's overview and the platform home share.
+// Components shared by the tenant overview and the platform overview.
 
 const route = getRouteApi("/overview");
 

@@ -9,7 +9,7 @@ interface Series {
   readonly color: string;
 }
 
-/** One step of a chart. A series without a value has a gap there. */
+/** The values of one step (time bucket) of a chart. A series without a value has a gap there. */
 export interface Point {
   readonly time: number;
   readonly values: Readonly<Record<string, number>>;

@@ -51,7 +51,7 @@ export function falsePositives(metrics: Metrics): number | undefined {
   return skipped + wrong === 0 ? undefined : wrong / (skipped + wrong);
 }
 
-/** Claim latency in milliseconds. A step without calls is a gap, not a latency of zero. */
+/** Claim latency in milliseconds. An interval without requests has no values, so the chart shows a gap instead of zero. */
 export function latencyTimeline(overview: GetOverviewResponse): Timeline {
   const stepMs = Number(overview.step?.seconds ?? 1n) * 1000;
   const start = (overview.until === undefined ? 0 : toMillis(overview.until)) - overview.p99Seconds.length * stepMs;

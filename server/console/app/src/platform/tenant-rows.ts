@@ -11,7 +11,7 @@ export interface TenantRow {
 
 /** The tenants with traffic in their given order, then the idle ones by name. */
 export function tenantRows(traffic: readonly TenantTraffic[], tenants: readonly Tenant[]): TenantRow[] {
-  // A deleted tenant's name may have been reused.
+  // Skip deleted tenants, because a new tenant may have the same name.
   const states = new Map(tenants.filter((t) => t.state !== TenantState.DELETED).map((t) => [t.name, t.state]));
   const busy = new Set(traffic.map((t) => t.tenant));
   const idle = [...states.keys()].filter((name) => !busy.has(name)).sort();
