@@ -11,7 +11,7 @@ import {
   type ClaimRecord,
 } from "../src/gen/warifu/v1/claim_pb";
 import { lookupSnippets, goQuote, jsonQuote, shellQuote } from "../src/claims/lookup-snippets";
-import { explain } from "../src/claims/explain";
+import { explain } from "../src/claims/predict-decision";
 import { emptyFilter, fromSearch, parseFilter, toSearch, formatFilter, type Filter } from "../src/claims/filter";
 
 const now = Date.UTC(2026, 2, 1, 12);

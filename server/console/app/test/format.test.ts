@@ -1,7 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import { DurationSchema, TimestampSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
-import { hexdump, formatBytes, decodeUtf8 } from "../src/format/bytes";
+import { hexdump, formatBytes, decodeUtf8 } from "../src/format/numbers-and-bytes";
 import { depthMax, parseJson, type Json } from "../src/format/json-parser";
 import { formatAge, formatDuration, formatTimestamp, formatRelative, parseSeconds, formatMillis } from "../src/format/time";
 import { splitInvisible, escapeInvisible } from "../src/format/invisible-characters";

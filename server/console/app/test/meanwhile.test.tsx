@@ -10,7 +10,7 @@ import { TenantPicker } from "../src/components/TenantPicker";
 import { ClaimActions } from "../src/claims/ClaimActions";
 import { ClaimsView, type ClaimsViewProps } from "../src/claims/ClaimsView";
 import { ClaimDrawer } from "../src/claims/ClaimDrawer";
-import { explain } from "../src/claims/explain";
+import { explain } from "../src/claims/predict-decision";
 import { emptyFilter } from "../src/claims/filter";
 import { SavedViews } from "../src/claims/SavedViews";
 import { ClaimAdminService } from "../src/gen/warifu/v1/admin_pb";

@@ -1,5 +1,5 @@
 import { PlanStore } from "../gen/warifu/v1/plan_pb";
-import { formatCount, formatBytes } from "../format/bytes";
+import { formatCount, formatBytes } from "../format/numbers-and-bytes";
 import { formatMillis } from "../format/time";
 
 /** Converts a slider position to a rate on a logarithmic scale from 1 to 1,000,000, rounded to two significant digits. */

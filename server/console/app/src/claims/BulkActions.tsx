@@ -7,7 +7,7 @@ import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { outcomeName, stateLabel } from "../format/claim";
 import { applyToFilter, type BulkActionName, emptyTally, statesFor, type Tally, applyToSelection } from "./bulk-requests";
 import { type Filter } from "./filter";

@@ -15,7 +15,7 @@ import { leaseLossLabel, stateColor, stateLabel, takeoverLabel } from "../format
 import { ClaimActions } from "./ClaimActions";
 import { ClaimAssignee } from "./assignments";
 import { CopyAs } from "./CopyAs";
-import { explain } from "./explain";
+import { explain } from "./predict-decision";
 import { ClaimResult } from "./ClaimResult";
 
 export interface ClaimId {

@@ -4,7 +4,7 @@ import { EscapedCode } from "../components/formatted-text";
 import { useSettings } from "../app/settings";
 import { useAuth } from "../app/auth-context";
 import { State, type ClaimRecord, type StoredResult } from "../gen/warifu/v1/claim_pb";
-import { hexdump, formatBytes, decodeUtf8 } from "../format/bytes";
+import { hexdump, formatBytes, decodeUtf8 } from "../format/numbers-and-bytes";
 import { omittedLabel, outcomeLabel } from "../format/claim";
 import { parseJson } from "../format/json-parser";
 import { JsonTree } from "../components/JsonTree";

@@ -13,7 +13,7 @@ import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, type State } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import {
   assignmentOf,
   filterByAssignment,

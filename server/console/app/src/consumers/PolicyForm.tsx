@@ -22,7 +22,7 @@ import { ErrorAlert } from "../components/ErrorAlert";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Consequence, type Consumer } from "../gen/warifu/v1/admin_pb";
 import { OnLeaseLoss, OnTooOld, OnUnavailable } from "../gen/warifu/v1/claim_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { EscapedCode } from "../components/formatted-text";
 import {
   type Difference,

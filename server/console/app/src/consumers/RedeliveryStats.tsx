@@ -5,7 +5,7 @@ import { ErrorAlert } from "../components/ErrorAlert";
 import { useAutoRefresh } from "../app/settings";
 import { useAuth } from "../app/auth-context";
 import { PlanService, RetentionVerdict, type Redeliveries } from "../gen/warifu/v1/plan_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { formatDuration } from "../format/time";
 
 const verdicts: Readonly<Record<RetentionVerdict, readonly [title: string, color: string]>> = {

@@ -8,7 +8,7 @@ import { ErrorAlert } from "../components/ErrorAlert";
 import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Finding } from "../gen/warifu/v1/admin_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { kindOf } from "./kinds";
 import { type FindingsFilter, findingsMax, resolveAll, type BulkResult, fetchUnresolved } from "./bulk-requests";
 

@@ -1,6 +1,6 @@
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { type Attempt, AttemptStatus, type Deliveries, type HistoryEntry, OperatorVerb } from "../gen/warifu/v1/history_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 
 /** The heading of one timeline entry. */
 interface Step {

@@ -11,7 +11,7 @@ import { useListAutoRefresh, useSettings } from "../app/settings";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
 import { formatTimestamp, toMillis, formatRelative } from "../format/time";
-import { CreateKey, RevokeKey, RotateKey } from "./forms";
+import { CreateKey, RevokeKey, RotateKey } from "./key-dialogs";
 import { keyState, type KeyState } from "./key-state";
 
 const colors: Readonly<Record<KeyState, string>> = { valid: "green", expiring: "yellow", expired: "gray", revoked: "gray" };

@@ -1,7 +1,7 @@
 import { Button, Table } from "@mantine/core";
 import { useState, type ReactNode } from "react";
 import { listRow } from "../app/shortcuts";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import classes from "./overview.module.css";
 import { PanelNote } from "./Panel";
 import { shortlist } from "./traffic";

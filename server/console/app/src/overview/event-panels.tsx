@@ -8,7 +8,7 @@ import { useAuth } from "../app/auth-context";
 import { type Problem, ProblemService } from "../gen/warifu/v1/activity_pb";
 import { Decision } from "../gen/warifu/v1/claim_pb";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { PanelTable } from "./PanelTable";
 import { Panel } from "./Panel";
 import { decisions, total } from "./traffic";

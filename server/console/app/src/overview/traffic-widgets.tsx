@@ -3,7 +3,7 @@ import { getRouteApi, Link } from "@tanstack/react-router";
 import { type ReactNode } from "react";
 import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
 import { type Standing } from "../gen/warifu/v1/overview_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { formatMillis } from "../format/time";
 import { Chart } from "./Chart";
 import { type Column } from "./PanelTable";

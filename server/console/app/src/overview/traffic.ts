@@ -1,5 +1,5 @@
 import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { toMillis } from "../format/time";
 
 /** One series of a chart. */

@@ -10,7 +10,7 @@ import { Chart } from "../overview/Chart";
 import { type Fact, Facts } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel, PanelNote } from "../overview/Panel";
-import { formatCount, formatBytes } from "../format/bytes";
+import { formatCount, formatBytes } from "../format/numbers-and-bytes";
 import { metricsOf, formatLatency, latencyTimeline, readings } from "./server-metrics";
 
 const engines: Readonly<Record<string, string>> = { pebble: "Embedded", postgres: "PostgreSQL", cockroach: "CockroachDB" };

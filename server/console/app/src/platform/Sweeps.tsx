@@ -6,7 +6,7 @@ import { TimeAgo, EscapedCode } from "../components/formatted-text";
 import { RetentionAdminService, type SweepShard, SweepState } from "../gen/warifu/v1/retention_pb";
 import { PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { formatDuration, formatTimestamp } from "../format/time";
 
 const states: Readonly<Partial<Record<SweepState, readonly [label: string, color: string]>>> = {

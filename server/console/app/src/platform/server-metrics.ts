@@ -1,6 +1,6 @@
 import { type GetOverviewResponse } from "../gen/warifu/v1/overview_pb";
 import { formatRatio, type Timeline, trimStart } from "../overview/traffic";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { toMillis, formatMillis } from "../format/time";
 
 /** A formatted server metric. It is `bad` if it needs an operator's attention. */

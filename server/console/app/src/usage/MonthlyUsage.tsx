@@ -11,7 +11,7 @@ import { ActivityService, type TenantTraffic } from "../gen/warifu/v1/activity_p
 import { type Column, PanelTable } from "../overview/PanelTable";
 import { Panel } from "../overview/Panel";
 import { summarize } from "../overview/traffic";
-import { formatCount } from "../format/bytes";
+import { formatCount } from "../format/numbers-and-bytes";
 import { readMonth, recentMonths, usageCsv } from "./monthly-report";
 
 const monthsOffered = 24;

@@ -11,7 +11,7 @@ import { TenantAdminService, type ConsumerUsage, type Usage } from "../gen/warif
 import { type Column, PanelTable } from "../overview/PanelTable";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
-import { formatCount, formatBytes } from "../format/bytes";
+import { formatCount, formatBytes } from "../format/numbers-and-bytes";
 
 const labels: Readonly<Record<string, string>> = {
   requests: "Requests per second",
