@@ -65,7 +65,7 @@ export const sliders: readonly { readonly name: SliderName; readonly max: number
 ];
 
 const at = (list: readonly number[], position: number): number => list[position] ?? list[0] ?? 0;
-/** The lowest CPU utilization that the planner accepts, in percent. */
+/** Lower slider positions are raised to this percentage, because the server rejects a CPU utilization below 5%. */
 const minUtilization = 10;
 
 export const sliderLabels: Readonly<Record<keyof Workload, (w: Workload) => string>> = {
