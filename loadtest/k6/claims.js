@@ -97,7 +97,7 @@ export default function (data) {
         completion: { outcome: "OUTCOME_SUCCEEDED", result: resultOf(eventId) },
       });
       completed.add(done.timings.duration);
-      check(done, { "completion is accepted": (r) => r.status === 200 });
+      check(done, { "completion is accepted": (r) => r.status === 200 && r.json().status === "STATUS_OK" });
       break;
     }
     case "DECISION_DUPLICATE":

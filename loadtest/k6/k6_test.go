@@ -4,8 +4,11 @@ package k6_test
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/warifu/warifu/sdk/go/warifutest"
@@ -78,5 +81,24 @@ func TestScriptNotices(t *testing.T) {
 	}
 	if _, err := runScript(t, "WARIFU_URL="+url, "WARIFU_API_KEY="); err == nil {
 		t.Error("it ran without a key")
+	}
+}
+
+func TestScriptFailsOnStaleCompletion(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs curl")
+	}
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := `{"decision":"DECISION_GRANTED","grant":{"fence":"1"}}`
+		if strings.HasSuffix(r.URL.Path, "/Complete") {
+			body = `{"status":"STATUS_STALE"}`
+		}
+		_, _ = w.Write([]byte(body))
+	}))
+	defer srv.Close()
+	s, err := runScript(t, "WARIFU_URL="+srv.URL, "WARIFU_API_KEY=any")
+	if err == nil || s.Failed["completion is accepted"] != iterations {
+		t.Errorf("error %v, failed checks %v; want every completion to fail", err, s.Failed)
 	}
 }
