@@ -62,6 +62,7 @@ test.each([
   ["é", "é"],
   ["\ufeffx", "⟨U+FEFF⟩x"],
   ["\u{e0041}", "⟨U+E0041⟩"],
+  ["a\u{e0100}\u180b", "a⟨U+E0100⟩⟨U+180B⟩"],
   ["half \ud800", "half ⟨U+D800⟩"],
   ["注文", "注文"],
 ])("%j is shown as %s", (text, want) => {

@@ -7,7 +7,7 @@ interface Segment {
 // Matches control, zero-width, bidirectional, tag and private-use characters, unusual spaces, variation selectors and
 // lone surrogates.
 const invisible =
-  /[\p{Cc}\p{Cf}\p{Co}\p{Cs}\p{Zl}\p{Zp}\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0\ufe00-\ufe0f]/u;
+  /[\p{Cc}\p{Cf}\p{Co}\p{Cs}\p{Zl}\p{Zp}\u00a0\u1680\u2000-\u200a\u202f\u205f\u3000\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0\p{Variation_Selector}]/u;
 
 /**
  * Splits text into segments, replacing invisible characters with their code points so that different event IDs look
