@@ -20,17 +20,17 @@ func keeping(t *testing.T, c *Client) *leaseRenewer {
 }
 
 // endBeat starves the heartbeats for good.
-func (k *leaseRenewer) endBeat() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.stopRenewals()
+func (r *leaseRenewer) endBeat() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stopRenewals()
 }
 
 // renewalsStarted reports whether heartbeats have begun.
-func (k *leaseRenewer) renewalsStarted() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.mu.cancelRenewals != nil
+func (r *leaseRenewer) renewalsStarted() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.cancelRenewals != nil
 }
 
 // Heartbeats begin when the first is due, with the first; until then a handler
