@@ -57,7 +57,13 @@ func (r *Run) Preflight(ctx context.Context) error {
 func (r *Run) repeatWindow(s *scenario.Stream) time.Duration {
 	switch {
 	case s.Keys != scenario.KeysFresh:
-		return r.config.Scenario.SlowestPass() + r.drainTimeout()
+		window := r.config.Scenario.SlowestPass() + r.drainTimeout()
+		for _, stage := range r.config.Scenario.Stages {
+			if stage.Ramp != nil { // SlowestPass allows for one retry, but every step can have one
+				window += stage.For * time.Duration(stage.Ramp.Steps-1)
+			}
+		}
+		return window
 	case s.Duplicates.Share > 0:
 		return s.Duplicates.Lag + r.drainTimeout()
 	}
