@@ -146,6 +146,8 @@ func TestOnceAnswersAll(t *testing.T) {
 		{[]string{"--answer-exit", "130"}, "exit 137", 137, "IN_PROGRESS"},
 		{[]string{"--answer-exit", "any"}, "kill -9 $$", 137, "IN_PROGRESS"},
 		{[]string{"--retry-exit", "137"}, "exit 137", exit.OnceLater, "RELEASED"},
+		{[]string{"--retry-exit", "075"}, "exit 75", exit.OnceLater, "RELEASED"},
+		{[]string{"--answer-exit", "+137"}, "exit 137", 137, "REJECTED"},
 	} {
 		event := strconv.Itoa(i)
 		f.once(event, c.flags, c.script).Want(t, c.code, "", "")

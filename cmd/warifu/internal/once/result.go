@@ -94,8 +94,10 @@ func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 	return done, nil
 }
 
-func (o *once) isRetryCode(code int) bool {
-	return slices.Contains(o.retryExit, exitAny) || slices.Contains(o.retryExit, strconv.Itoa(code))
+func (o *once) isRetryCode(code int) bool { return listsExit(o.retryExit, code) }
+
+func listsExit(list []string, code int) bool {
+	return slices.ContainsFunc(list, func(text string) bool { return validExit(text, code, code) })
 }
 
 // signalMax is the highest signal number.
@@ -104,8 +106,7 @@ const signalMax = 64
 // isSignalCode reports whether code is a shell's 128+n for a step killed by signal n. Storing it
 // would replay a transient failure, such as an out-of-memory kill, to every retry.
 func (o *once) isSignalCode(code int) bool {
-	return code > exit.Signalled && code <= exit.Signalled+signalMax &&
-		!slices.Contains(o.answerExit, exitAny) && !slices.Contains(o.answerExit, strconv.Itoa(code))
+	return code > exit.Signalled && code <= exit.Signalled+signalMax && !listsExit(o.answerExit, code)
 }
 
 func signalName(code int) string {
