@@ -80,3 +80,19 @@ func TestServeTellsAboutItself(t *testing.T) {
 		t.Error("a span tells the event")
 	}
 }
+
+func TestEventHashIsTheSameInAllLogsWithoutAKeyFile(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	key := f.configure()
+	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json", "--log-level", "debug")
+	p.key = key
+	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
+	request := claimOf("payments", "order-1", 1)
+	request["lease"] = "1s"
+	p.call("Claim", request)
+	log := p.until(p.stderr, `"why":`)
+	if hash := match(t, `"event":"(\w+)".*"why":`, log); strings.Count(p.stderr.String(), hash) < 2 {
+		t.Errorf("only the lease monitor logs the hash %s:\n%s", hash, p.stderr)
+	}
+}

@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -45,6 +46,8 @@ type daemon struct {
 	onReady func(address net.Addr) error
 	// metricsOnAPI serves /metrics on a loopback API address if metrics_listen is empty.
 	metricsOnAPI bool
+	// hashKey is shared by all components, so that an event has one hash in logs and webhooks.
+	hashKey []byte
 }
 
 func newDaemon(sys *system.System, c *config.Config) (*daemon, error) {
@@ -118,9 +121,11 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err := d.prepareRegistry(stop, store.Registry); err != nil {
 		return err
 	}
-	hashKey, err := d.config.EventHashKey()
-	if err != nil {
+	if d.hashKey, err = d.config.EventHashKey(); err != nil {
 		return exit.With(exit.Usage, err)
+	}
+	if len(d.hashKey) == 0 {
+		d.hashKey = []byte(rand.Text())
 	}
 	signOn, err := d.config.ReadSignOn()
 	if err != nil {
@@ -148,7 +153,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	srv, err := server.New(server.Config{
 		Store: p.store, StoreTime: store.Time, Arbiter: store.Arbiter, Directory: p.directory, Platform: p.admin, Logger: d.log,
 		Quotas: p.quotas, QuotaDefaults: d.config.Quotas(), Journal: p.journal, Synced: p.syncer,
-		Registry: t.registry, Tracer: t.tracer, Clock: d.sys.Now, Version: d.sys.Build().Version, PageTokenKey: pageTokens, EventHashKey: hashKey,
+		Registry: t.registry, Tracer: t.tracer, Clock: d.sys.Now, Version: d.sys.Build().Version, PageTokenKey: pageTokens, EventHashKey: d.hashKey,
 		Console: d.config.Console, Docs: d.config.Docs, Streams: true, PublicPath: d.config.PublicPath, SignOn: signOn,
 	})
 	if err != nil {

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"crypto/rand"
 	"errors"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -17,16 +16,9 @@ import (
 // openLeaseMonitor creates the monitor that marks claims as in doubt when their leases expire, and
 // the webhook dispatcher if one is configured.
 func (d *daemon) openLeaseMonitor(p *components, store *stores.Store, owner string) error {
-	hashKey, err := d.config.EventHashKey()
-	if err != nil {
-		return exit.With(exit.Usage, err)
-	}
-	if len(hashKey) == 0 {
-		hashKey = []byte(rand.Text())
-	}
 	c := doubt.Config{
 		Store: p.store, Registry: store.Registry, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
-		Hash:     func(eventID string) string { return interceptor.EventHash(hashKey, eventID) },
+		Hash:     func(eventID string) string { return interceptor.EventHash(d.hashKey, eventID) },
 		EventIDs: d.config.WebhookEventIDs,
 		TenantName: func(id claim.TenantID) string {
 			for t := range p.directory.Table().Tenants() {
