@@ -128,7 +128,7 @@ function BulkForm({ action, filter, claims, close, onStart }: BulkFormProps): Re
       {stage !== "counting" && (
         <Text>
           {formatCount(found.matched)} claims of{" "}
-          {filter.consumer === "" ? "several consumers" : <EscapedCode text={filter.consumer} />}
+          {filter.consumer === "" ? "any consumer" : <EscapedCode text={filter.consumer} />}
           {claims.length === 0 && <FilterSummary filter={filter} states={states} />}.
         </Text>
       )}
