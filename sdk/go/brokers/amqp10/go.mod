@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/Azure/go-amqp v1.7.0
-	github.com/warifu/warifu v0.0.0-20261229154020-686d18a988d5
+	github.com/warifu/warifu v0.0.0-20261229155304-939359affb88
 )
 
 require (
