@@ -21,7 +21,7 @@ type pendingAppend struct {
 	done  chan error // buffered, because the caller may have stopped waiting
 }
 
-func (w *pendingAppend) size() int64 { return Size(len(w.Body)) }
+func (a *pendingAppend) size() int64 { return Size(len(a.Body)) }
 
 // Append writes a batch atomically, waits until it is durable, and returns the cursor of its
 // first record. Batches that arrive during a disk write are grouped into one write and one

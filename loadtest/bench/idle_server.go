@@ -89,11 +89,11 @@ func idleServerReads(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 
 // vacuum removes the dead rows that preloading left. Autovacuum would otherwise read the whole
 // table while the server's reads are counted.
-func (l *preloadedStore) vacuum(ctx context.Context) error {
-	if l.url == "" {
+func (s *preloadedStore) vacuum(ctx context.Context) error {
+	if s.url == "" {
 		return nil
 	}
-	return execAt(ctx, l.url, "VACUUM (ANALYZE) claims")
+	return execAt(ctx, s.url, "VACUUM (ANALYZE) claims")
 }
 
 // sampleIdleServers starts the servers and reads their counters.

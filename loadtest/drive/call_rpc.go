@@ -136,10 +136,10 @@ func (s *Stream) completion(a *claimResult, attempt string) *warifuv1.CompleteRe
 const codeWrongEvent = "answer about another"
 
 // fromResponse fills in a from an RPC response, after checking that the response matches the request.
-func (a *claimResult) fromResponse(req *warifuv1.ClaimRequest, m *warifuv1.ClaimResponse) {
-	c := &a.claim
+func (r *claimResult) fromResponse(req *warifuv1.ClaimRequest, m *warifuv1.ClaimResponse) {
+	c := &r.claim
 	if m.GetEventId() != req.GetEventId() || m.GetConsumer() != req.GetConsumer() {
-		a.code = codeWrongEvent
+		r.code = codeWrongEvent
 		return
 	}
 	c.Word = decisionNames[m.GetDecision()]
@@ -148,7 +148,7 @@ func (a *claimResult) fromResponse(req *warifuv1.ClaimRequest, m *warifuv1.Claim
 		g := m.GetGrant()
 		id, err := uuid.Parse(req.GetAttemptId())
 		if err != nil || g.GetAttemptId() != "" && g.GetAttemptId() != req.GetAttemptId() {
-			a.code = codeWrongEvent
+			r.code = codeWrongEvent
 			return
 		}
 		c.Answer, c.Attempt, c.Fence = oracle.Granted, id, g.GetFence()

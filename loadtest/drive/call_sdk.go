@@ -76,22 +76,22 @@ var decisionErrors = map[error]warifu.Decision{
 }
 
 // fromDo fills in a from a call of Do that did not run the handler.
-func (a *claimResult) fromDo(res *warifu.Result, err error) {
+func (r *claimResult) fromDo(res *warifu.Result, err error) {
 	got := warifu.Claim{Decision: warifu.Duplicate, Stored: res.Stored}
 	for sentinel, decision := range decisionErrors {
 		if errors.Is(err, sentinel) {
 			got, err = warifu.Claim{Decision: decision}, nil
 		}
 	}
-	a.fromSDK(&got, err)
+	r.fromSDK(&got, err)
 }
 
-func (a *claimResult) fromSDK(got *warifu.Claim, err error) {
+func (r *claimResult) fromSDK(got *warifu.Claim, err error) {
 	if err != nil {
-		a.code = errorCode(err)
+		r.code = errorCode(err)
 		return
 	}
-	c := &a.claim
+	c := &r.claim
 	c.Word = got.Decision.String()
 	switch got.Decision {
 	case warifu.Granted:
@@ -99,7 +99,7 @@ func (a *claimResult) fromSDK(got *warifu.Claim, err error) {
 		// The oracle needs the ID to distinguish attempts.
 		id, parseErr := uuid.Parse(got.Grant.AttemptID)
 		if parseErr != nil {
-			c.Answer, a.code = oracle.Failed, "no attempt"
+			c.Answer, r.code = oracle.Failed, "no attempt"
 		}
 		c.Attempt = id
 		c.Lease = c.Answered - c.Sent + time.Until(got.Grant.LeaseUntil)

@@ -57,47 +57,47 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 
 // setKnee copies the knee (the highest sustainable rate) from the report. If the server kept up
 // with the whole ramp, the knee is only a lower bound, which a faster stage can raise.
-func (m builder) setKnee(r *report.Report) {
+func (b builder) setKnee(r *report.Report) {
 	if r.Knee == nil {
 		return
 	}
-	m.Knee, m.KneeLowerBound = r.Knee.Rate, !r.Knee.Reached()
-	if !m.KneeLowerBound {
-		if m.RateMost > r.Knee.Broke {
-			m.Doubts = append(m.Doubts, fmt.Sprintf("the ramp failed at %s/s, but another stage sustained %s/s; "+
-				"the knee may be too low and the plan too large, so repeat the load test", report.Number(r.Knee.Broke), report.Number(m.RateMost)))
+	b.Knee, b.KneeLowerBound = r.Knee.Rate, !r.Knee.Reached()
+	if !b.KneeLowerBound {
+		if b.RateMost > r.Knee.Broke {
+			b.Doubts = append(b.Doubts, fmt.Sprintf("the ramp failed at %s/s, but another stage sustained %s/s; "+
+				"the knee may be too low and the plan too large, so repeat the load test", report.Number(r.Knee.Broke), report.Number(b.RateMost)))
 		}
 		return
 	}
-	m.Knee = max(m.Knee, m.RateMost)
+	b.Knee = max(b.Knee, b.RateMost)
 	var missed *report.Stage
 	for i := range r.Stages {
 		s := &r.Stages[i]
-		if !s.WarmUp && !s.KeptUp && s.Step == 0 && s.Offered() >= m.Knee && (missed == nil || s.Offered() < missed.Offered()) {
+		if !s.WarmUp && !s.KeptUp && s.Step == 0 && s.Offered() >= b.Knee && (missed == nil || s.Offered() < missed.Offered()) {
 			missed = s
 		}
 	}
 	// One stage may fail because of a brief stall, so it adds a caveat but does not limit the plan.
 	if missed != nil {
-		m.Doubts = append(m.Doubts, fmt.Sprintf("the server did not keep up with %s/s in stage %q, so the knee may be below that rate",
+		b.Doubts = append(b.Doubts, fmt.Sprintf("the server did not keep up with %s/s in stage %q, so the knee may be below that rate",
 			report.Number(missed.Offered()), missed.Name))
 	}
 }
 
 // setWorkload describes the workload, as a weighted average of the scenario's streams. It prefers the
 // observed duplicate fraction to the configured one.
-func (m builder) setWorkload(s *scenario.Scenario, t *tally) {
+func (b builder) setWorkload(s *scenario.Scenario, t *tally) {
 	total, batchMax := 0.0, 0.0
-	m.CallsBounded = true
+	b.CallsBounded = true
 	for i := range s.Streams {
 		st := &s.Streams[i]
 		weight := cmp.Or(st.Rate, st.Share)
 		total += weight
-		m.Duplicates += weight * st.Duplicates.Share
+		b.Duplicates += weight * st.Duplicates.Share
 		if st.Work == scenario.WorkComplete {
-			m.Completes = true
+			b.Completes = true
 			if st.ResultBytes != nil {
-				m.ResultBytes += weight * float64(*st.ResultBytes)
+				b.ResultBytes += weight * float64(*st.ResultBytes)
 			}
 		}
 		switch st.Call {
@@ -106,36 +106,36 @@ func (m builder) setWorkload(s *scenario.Scenario, t *tally) {
 		case scenario.CallUnary:
 			batchMax = max(batchMax, 1)
 		case scenario.CallSDK, scenario.CallDo:
-			m.CallsBounded = false
+			b.CallsBounded = false
 		}
 	}
 	if total > 0 {
-		m.Duplicates, m.ResultBytes = m.Duplicates/total, m.ResultBytes/total
+		b.Duplicates, b.ResultBytes = b.Duplicates/total, b.ResultBytes/total
 	}
 	if t.fresh > 0 {
-		m.Duplicates = max(0, 1-t.fresh/t.answered)
+		b.Duplicates = max(0, 1-t.fresh/t.answered)
 	}
-	m.setClaimsPerCall(batchMax / (1 + t.completed/t.answered))
+	b.setClaimsPerCall(batchMax / (1 + t.completed/t.answered))
 }
 
 // setClaimsPerCall sets the maximum number of claims per call. It is never below the batch size that was
 // observed at the highest rate.
-func (m builder) setClaimsPerCall(batchMax float64) {
+func (b builder) setClaimsPerCall(batchMax float64) {
 	highest, measured := 0.0, 0.0
-	for i := range m.Points {
-		x := &m.Points[i]
+	for i := range b.Points {
+		x := &b.Points[i]
 		if x.Calls > 0 && x.Rate >= highest {
 			highest, measured = x.Rate, x.Rate/x.Calls
 		}
 	}
-	if m.CallsBounded = m.CallsBounded && batchMax > 0; !m.CallsBounded {
+	if b.CallsBounded = b.CallsBounded && batchMax > 0; !b.CallsBounded {
 		batchMax = measured * capacity.GatherFactor
 	}
-	m.ClaimsPerCallMax = max(batchMax, measured)
+	b.ClaimsPerCallMax = max(batchMax, measured)
 }
 
 // addStage adds a stage's data points and per-claim costs to the measurement.
-func (m builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
+func (b builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
 	all := s.All()
 	if all.Answered == 0 || s.Achieved() == 0 {
 		return
@@ -150,7 +150,7 @@ func (m builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
 	if len(points) == 0 || model.Check(points) != nil {
 		return
 	}
-	m.Points, m.Levels = append(m.Points, points...), append(m.Levels, levelOf(s, &all))
+	b.Points, b.Levels = append(b.Points, points...), append(b.Levels, levelOf(s, &all))
 	t.answered += float64(all.Answered)
 	t.completed += float64(all.Completed)
 	// A takeover is a second grant for the same record.
@@ -160,11 +160,11 @@ func (m builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
 const decisionGranted = "GRANTED"
 
 // setGrowth records the peak resource usage, and fits the disk usage to the number of records.
-func (m builder) setGrowth(r *report.Report) {
+func (b builder) setGrowth(r *report.Report) {
 	var samples []model.Sample
 	for _, u := range r.Usage {
-		m.MemoryMost, m.RecordsMost = max(m.MemoryMost, u.Memory), max(m.RecordsMost, u.Records)
-		m.Filter, m.LogMost = max(m.Filter, u.FilterBytes), max(m.LogMost, u.Log)
+		b.MemoryMost, b.RecordsMost = max(b.MemoryMost, u.Memory), max(b.RecordsMost, u.Records)
+		b.Filter, b.LogMost = max(b.Filter, u.FilterBytes), max(b.LogMost, u.Log)
 		if u.Records > 0 && u.Disk > u.Log {
 			samples = append(samples, model.Sample{Keys: u.Records, Bytes: u.Disk - u.Log})
 		}
@@ -175,20 +175,20 @@ func (m builder) setGrowth(r *report.Report) {
 		}
 	}
 	if g, err := model.FitGrowth(samples); err == nil { // Growth stays nil if the data cannot be fitted
-		m.Growth = &g
+		b.Growth = &g
 	}
 }
 
 // addCaveats adds the reasons why the measurement may be unreliable.
-func (m builder) addCaveats(r *report.Report) {
+func (b builder) addCaveats(r *report.Report) {
 	addIf := func(when bool, format string, args ...any) {
 		if when {
-			m.Doubts = append(m.Doubts, fmt.Sprintf(format, args...))
+			b.Doubts = append(b.Doubts, fmt.Sprintf(format, args...))
 		}
 	}
 	addIf(r.Generator.Loopback, "the server and the generator shared a machine and competed for cores and caches")
 	addIf(r.Interrupted, "the run was interrupted")
 	addIf(r.Violations > 0, "the run had %d guarantee violations; fix those first", r.Violations)
-	addIf(m.Rest == nil, "the server's idle CPU use was not measured separately")
+	addIf(b.Rest == nil, "the server's idle CPU use was not measured separately")
 	addIf(len(r.Faults) > 0, "faults were injected during the run")
 }

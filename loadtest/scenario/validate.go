@@ -34,9 +34,9 @@ var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,63}$`)
 // validator collects validation errors.
 type validator []error
 
-func (f *validator) failIf(invalid bool, format string, args ...any) {
+func (v *validator) failIf(invalid bool, format string, args ...any) {
 	if invalid {
-		*f = append(*f, fmt.Errorf(format, args...))
+		*v = append(*v, fmt.Errorf(format, args...))
 	}
 }
 

@@ -40,8 +40,8 @@ type findingKey struct {
 	consumer string
 }
 
-func (c findingKey) id() registry.ID {
-	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/doubt/finding/%s/%d/%s", c.kind, c.tenant, c.consumer))
+func (k findingKey) id() registry.ID {
+	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/doubt/finding/%s/%d/%s", k.kind, k.tenant, k.consumer))
 	return registry.ID(sum[:16])
 }
 
@@ -76,8 +76,8 @@ type cachedFinding struct {
 }
 
 // open reports whether the finding exists and is unresolved.
-func (e *cachedFinding) open() bool {
-	return e.state == registry.FindingOpen || e.state == registry.FindingAssigned
+func (cf *cachedFinding) open() bool {
+	return cf.state == registry.FindingOpen || cf.state == registry.FindingAssigned
 }
 
 // findingWriter batches updates to findings. Only Monitor.Run's goroutine uses it.
@@ -91,53 +91,53 @@ type findingWriter struct {
 
 // add adds d to a finding. It opens a new or resolved finding at once, and updates an open one at
 // most every findingUpdateInterval.
-func (l *findingWriter) add(ctx context.Context, c findingKey, d details, now time.Time) error {
-	e := l.entries[c]
+func (w *findingWriter) add(ctx context.Context, c findingKey, d details, now time.Time) error {
+	e := w.entries[c]
 	if e == nil {
-		l.evict()
+		w.evict()
 		e = &cachedFinding{}
-		l.entries[c] = e
+		w.entries[c] = e
 	}
 	e.pending = e.pending.plus(d)
-	if e.open() && now.Sub(e.writtenAt) < findingUpdateInterval || now.Before(l.retryAt) {
+	if e.open() && now.Sub(e.writtenAt) < findingUpdateInterval || now.Before(w.retryAt) {
 		return nil
 	}
-	return l.write(ctx, c, e, now)
+	return w.write(ctx, c, e, now)
 }
 
 // evict drops findings without pending counts if the cache is full. They are reread on demand.
-func (l *findingWriter) evict() {
-	if len(l.entries) < cachedFindingsMax {
+func (w *findingWriter) evict() {
+	if len(w.entries) < cachedFindingsMax {
 		return
 	}
-	for c, e := range l.entries {
+	for c, e := range w.entries {
 		if e.pending == (details{}) {
-			delete(l.entries, c)
+			delete(w.entries, c)
 		}
 	}
 }
 
 // flush writes the pending counts that are due.
-func (l *findingWriter) flush(ctx context.Context, now time.Time) error {
-	if now.Before(l.retryAt) {
+func (w *findingWriter) flush(ctx context.Context, now time.Time) error {
+	if now.Before(w.retryAt) {
 		return nil
 	}
-	return l.writeAll(ctx, now, func(e *cachedFinding) bool { return !e.open() || now.Sub(e.writtenAt) >= findingUpdateInterval })
+	return w.writeAll(ctx, now, func(e *cachedFinding) bool { return !e.open() || now.Sub(e.writtenAt) >= findingUpdateInterval })
 }
 
 // flushAll writes all pending counts.
-func (l *findingWriter) flushAll(ctx context.Context, now time.Time) error {
-	return l.writeAll(ctx, now, func(*cachedFinding) bool { return true })
+func (w *findingWriter) flushAll(ctx context.Context, now time.Time) error {
+	return w.writeAll(ctx, now, func(*cachedFinding) bool { return true })
 }
 
 // writeAll writes the findings that due selects. It stops at the first registry outage.
-func (l *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
+func (w *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
 	var errs []error
-	for c, e := range l.entries {
+	for c, e := range w.entries {
 		if e.pending == (details{}) || !due(e) {
 			continue
 		}
-		err := l.write(ctx, c, e, now)
+		err := w.write(ctx, c, e, now)
 		if errs = append(errs, err); isOutage(err) {
 			break
 		}
@@ -150,38 +150,38 @@ func isOutage(err error) bool {
 }
 
 // write calls upsert, and starts the backoff if the registry is unavailable.
-func (l *findingWriter) write(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
-	err := l.upsert(ctx, c, e, now)
+func (w *findingWriter) write(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
+	err := w.upsert(ctx, c, e, now)
 	if isOutage(err) {
-		l.retryAt = l.clock().Add(findingBackoff)
+		w.retryAt = w.clock().Add(findingBackoff)
 	}
 	return err
 }
 
 // upsert creates, reopens or updates a finding. It drops the finding of a deleted tenant.
-func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
+func (w *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
 	var err error
 	for range findingTriesMax {
 		row, next := e.row(c)
-		_, err = leasejob.Apply(ctx, l.registry, l.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
+		_, err = leasejob.Apply(ctx, w.registry, w.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
 			e.Version++
 			e.state, e.assignee, e.written, e.pending, e.writtenAt = row.State, row.Assignee, next, details{}, now
 			return nil
 		case errors.Is(err, registry.ErrInvalid): // the row is unreadable and blocks writes until deleted
-			delete(l.entries, c)
+			delete(w.entries, c)
 			return fmt.Errorf("write a finding: %w", err)
 		case !errors.Is(err, registry.ErrConflict):
 			return fmt.Errorf("write a finding: %w", err)
 		}
 		known := e.Version
-		found, err := l.find(ctx, c)
+		found, err := w.find(ctx, c)
 		if err != nil {
 			return err
 		}
 		if found == nil && known == 0 { // the tenant no longer exists
-			delete(l.entries, c)
+			delete(w.entries, c)
 			return nil
 		}
 		e.setStored(found)
@@ -190,11 +190,11 @@ func (l *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFindi
 }
 
 // row returns the finding to write, and its details including the pending counts.
-func (e *cachedFinding) row(c findingKey) (registry.Finding, details) {
-	f := registry.Finding{Head: e.Head, ID: c.id(), Tenant: c.tenant, Kind: c.kind, Consumer: c.consumer, State: registry.FindingOpen}
-	next := e.pending
-	if e.open() {
-		f.State, f.Assignee, next = e.state, e.assignee, e.written.plus(e.pending)
+func (cf *cachedFinding) row(c findingKey) (registry.Finding, details) {
+	f := registry.Finding{Head: cf.Head, ID: c.id(), Tenant: c.tenant, Kind: c.kind, Consumer: c.consumer, State: registry.FindingOpen}
+	next := cf.pending
+	if cf.open() {
+		f.State, f.Assignee, next = cf.state, cf.assignee, cf.written.plus(cf.pending)
 	}
 	doc, err := json.Marshal(next)
 	if err == nil { // these field types always marshal
@@ -204,25 +204,25 @@ func (e *cachedFinding) row(c findingKey) (registry.Finding, details) {
 }
 
 // setStored replaces the cached state with f, which is nil if the finding does not exist.
-func (e *cachedFinding) setStored(f *registry.Finding) {
+func (cf *cachedFinding) setStored(f *registry.Finding) {
 	if f == nil {
-		e.Head, e.state = registry.Head{}, 0
+		cf.Head, cf.state = registry.Head{}, 0
 		return
 	}
-	e.Head, e.state, e.assignee, e.written = f.Head, f.State, f.Assignee, details{}
-	if json.Unmarshal(f.Details, &e.written) != nil {
-		e.written = details{} // written by another release
+	cf.Head, cf.state, cf.assignee, cf.written = f.Head, f.State, f.Assignee, details{}
+	if json.Unmarshal(f.Details, &cf.written) != nil {
+		cf.written = details{} // written by another release
 	}
 }
 
 // find returns the stored finding, or nil.
-func (l *findingWriter) find(ctx context.Context, c findingKey) (*registry.Finding, error) {
+func (w *findingWriter) find(ctx context.Context, c findingKey) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax}
 	if c.tenant != 0 {
 		q.Scope = registry.Of(c.tenant)
 	}
 	for range findingPagesMax {
-		page, err := l.registry.Findings(ctx, q)
+		page, err := w.registry.Findings(ctx, q)
 		if err != nil {
 			return nil, fmt.Errorf("look up a finding: %w", err)
 		}

@@ -16,24 +16,24 @@ const logLinesMax = 20
 // markAndNotify marks records as in doubt, raises findings and queues webhook messages. It skips
 // records that have changed since they were read. It is safe to retry, because the outbox lists the
 // records that a failed call may have marked.
-func (w *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) error {
-	if w.outbox.needsRecovery {
-		if err := w.recoverOutbox(ctx); err != nil {
+func (sm *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) error {
+	if sm.outbox.needsRecovery {
+		if err := sm.recoverOutbox(ctx); err != nil {
 			return err
 		}
 	}
 	for len(due) > 0 {
-		batch, s, err := w.prepareBatch(ctx, due)
+		batch, s, err := sm.prepareBatch(ctx, due)
 		if err != nil {
 			return err
 		}
 		due = due[len(batch):]
-		written, err := w.markInDoubt(ctx, batch)
+		written, err := sm.markInDoubt(ctx, batch)
 		if err != nil {
 			return err // needsRecovery stays set for the next call
 		}
-		w.outbox.needsRecovery = false
-		w.dispatch(s, written)
+		sm.outbox.needsRecovery = false
+		sm.dispatch(s, written)
 	}
 	return nil
 }
@@ -41,29 +41,29 @@ func (w *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) er
 // prepareBatch saves the next batch in the outbox and raises its findings, before the claims are
 // marked. It may reorder due. The batch is a prefix of due, and s is its outbox slot, or nil if no
 // webhook messages will be sent.
-func (w *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
+func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
 	batch = due
-	if w.cfg.Courier != nil {
-		if admitted, denied := w.outbox.admit(due); len(denied) > 0 {
+	if sm.cfg.Courier != nil {
+		if admitted, denied := sm.outbox.admit(due); len(denied) > 0 {
 			copy(due, slices.Concat(denied, admitted))
 			batch = denied
-			w.recordUndelivered(ctx, int64(len(denied)), errOutboxFull)
+			sm.recordUndelivered(ctx, int64(len(denied)), errOutboxFull)
 		} else {
-			s = w.outbox.freeSlot()
+			s = sm.outbox.freeSlot()
 			var params []byte
-			if params, batch = encodeSlot(w.shard, due); len(batch) == 0 {
+			if params, batch = encodeSlot(sm.shard, due); len(batch) == 0 {
 				return nil, nil, errors.New("write to the webhook outbox: the event is too large")
 			}
-			w.outbox.needsRecovery = true
-			if err := w.fillSlot(ctx, s, params); err != nil {
+			sm.outbox.needsRecovery = true
+			if err := sm.fillSlot(ctx, s, params); err != nil {
 				return nil, nil, err
 			}
 		}
 	}
-	at := w.cfg.Clock()
+	at := sm.cfg.Clock()
 	for c, n := range countByFinding(batch) {
-		if err := w.findings.add(ctx, c, n, at); err != nil { // the next flush retries
-			w.logFailure(ctx, "raise a finding", err)
+		if err := sm.findings.add(ctx, c, n, at); err != nil { // the next flush retries
+			sm.logFailure(ctx, "raise a finding", err)
 		}
 	}
 	return batch, s, nil
@@ -81,12 +81,12 @@ func countByFinding(records []claim.Record) map[findingKey]details {
 
 // markInDoubt updates the store. It returns the records that are now in doubt, including any that
 // another monitor marked first.
-func (w *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (written []claim.Record, err error) {
+func (sm *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (written []claim.Record, err error) {
 	swaps := make([]claim.Swap, len(batch))
 	for i := range batch {
 		swaps[i] = claim.NewSwap(claim.PutInDoubt, &batch[i], nil)
 	}
-	found, err := w.cfg.Store.Replace(ctx, swaps)
+	found, err := sm.cfg.Store.Replace(ctx, swaps)
 	if err != nil {
 		return nil, fmt.Errorf("mark claims as in doubt: %w", err)
 	}
@@ -103,7 +103,7 @@ func (w *shardMonitor) markInDoubt(ctx context.Context, batch []claim.Record) (w
 			written = append(written, f.Record)
 		}
 	}
-	w.observeMarked(ctx, marked)
+	sm.observeMarked(ctx, marked)
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("mark %d of %d claims as in doubt: %w", len(errs), len(batch), errs[0])
 	}
@@ -115,21 +115,21 @@ func inDoubtWithFence(f *storage.Found, fence claim.Fence) bool {
 }
 
 // observeMarked counts and logs the claims that this server has just marked.
-func (w *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record) {
-	w.count(func(c *Counters) { c.Put += int64(len(marked)) })
+func (sm *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record) {
+	sm.count(func(c *Counters) { c.Put += int64(len(marked)) })
 	tenants := map[claim.TenantID]int64{}
 	for i := range marked {
 		r := &marked[i]
 		tenants[r.Key.Tenant]++
 		if i < logLinesMax {
-			w.cfg.Logger.WarnContext(ctx, "claim is in doubt: its lease expired and its outcome is unknown", "tenant", int64(r.Key.Tenant),
-				"consumer", r.Key.Consumer, "event", w.cfg.Hash(r.Key.EventID), "attempt", r.Attempt, "why", string(doubtReason(r)))
+			sm.cfg.Logger.WarnContext(ctx, "claim is in doubt: its lease expired and its outcome is unknown", "tenant", int64(r.Key.Tenant),
+				"consumer", r.Key.Consumer, "event", sm.cfg.Hash(r.Key.EventID), "attempt", r.Attempt, "why", string(doubtReason(r)))
 		}
 	}
 	if more := len(marked) - logLinesMax; more > 0 {
-		w.cfg.Logger.WarnContext(ctx, "more claims are in doubt", "claims", more)
+		sm.cfg.Logger.WarnContext(ctx, "more claims are in doubt", "claims", more)
 	}
 	for tenant, n := range tenants {
-		w.cfg.OnPut(tenant, n)
+		sm.cfg.OnPut(tenant, n)
 	}
 }

@@ -101,25 +101,25 @@ func slotID(shard, n int) registry.ID {
 	return registry.ID(sum[:16])
 }
 
-func (w *shardMonitor) fillSlot(ctx context.Context, s *slot, params []byte) error {
-	if err := w.writeSlot(ctx, s, registry.JobRunning, params); err != nil {
+func (sm *shardMonitor) fillSlot(ctx context.Context, s *slot, params []byte) error {
+	if err := sm.writeSlot(ctx, s, registry.JobRunning, params); err != nil {
 		return fmt.Errorf("write to the webhook outbox: %w", err)
 	}
 	s.full, s.offered, s.batch = true, false, nil
 	return nil
 }
 
-func (w *shardMonitor) clearSlot(ctx context.Context, s *slot) error {
-	if err := w.writeSlot(ctx, s, registry.JobDone, nil); err != nil {
+func (sm *shardMonitor) clearSlot(ctx context.Context, s *slot) error {
+	if err := sm.writeSlot(ctx, s, registry.JobDone, nil); err != nil {
 		return fmt.Errorf("remove messages from the webhook outbox: %w", err)
 	}
 	s.full, s.offered, s.batch, s.waiting = false, false, nil, nil
 	return nil
 }
 
-func (w *shardMonitor) writeSlot(ctx context.Context, s *slot, state registry.JobState, params []byte) error {
-	row := registry.Job{Head: s.Head, ID: slotID(w.shard, s.n), Kind: jobKind, State: state, Params: params}
-	_, err := leasejob.Apply(ctx, w.cfg.Registry, w.cfg.Pause, registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(row)}})
+func (sm *shardMonitor) writeSlot(ctx context.Context, s *slot, state registry.JobState, params []byte) error {
+	row := registry.Job{Head: s.Head, ID: slotID(sm.shard, s.n), Kind: jobKind, State: state, Params: params}
+	_, err := leasejob.Apply(ctx, sm.cfg.Registry, sm.cfg.Pause, registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(row)}})
 	if errors.Is(err, registry.ErrConflict) {
 		return errors.Join(errLeaseLost, err)
 	}
@@ -130,25 +130,25 @@ func (w *shardMonitor) writeSlot(ctx context.Context, s *slot, state registry.Jo
 }
 
 // dispatch queues messages for the marked claims. It does nothing if s is nil.
-func (w *shardMonitor) dispatch(s *slot, written []claim.Record) {
+func (sm *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	if s == nil {
 		return
 	}
 	s.batch = written
-	w.offer(s)
+	sm.offer(s)
 }
 
 // offer queues a slot's messages for delivery. If the queue is full, a later scan retries.
-func (w *shardMonitor) offer(s *slot) {
+func (sm *shardMonitor) offer(s *slot) {
 	b := webhook.Batch{Messages: make([]webhook.Message, len(s.batch))}
 	waiting := &sync.Map{}
 	for i := range s.batch {
-		b.Messages[i] = w.message(&s.batch[i])
+		b.Messages[i] = sm.message(&s.batch[i])
 		waiting.Store(s.batch[i].Key.Tenant, nil)
 	}
 	s.waiting = waiting
 	b.GroupDone = func(tenant int64) { waiting.Delete(claim.TenantID(tenant)) }
-	m, to := w.Monitor, deliveryResult{shard: w.shard, slot: s.n, version: s.Version}
+	m, to := sm.Monitor, deliveryResult{shard: sm.shard, slot: s.n, version: s.Version}
 	b.Done = func(o webhook.Outcome) {
 		to.Outcome = o
 		m.mu.Lock()
@@ -159,7 +159,7 @@ func (w *shardMonitor) offer(s *slot) {
 	if len(b.Messages) == 0 { // none of the claims ended up in doubt
 		b.Done(webhook.Outcome{})
 	} else {
-		s.offered = w.cfg.Courier.Offer(b)
+		s.offered = sm.cfg.Courier.Offer(b)
 	}
 }
 
@@ -245,17 +245,17 @@ func (m *Monitor) recordUndelivered(ctx context.Context, n int64, reason error) 
 
 // recoverOutbox reloads the slots after a takeover or a failed write. It finishes marking their
 // claims and resends their messages.
-func (w *shardMonitor) recoverOutbox(ctx context.Context) error {
-	if w.cfg.Courier == nil {
-		w.outbox.needsRecovery = false
+func (sm *shardMonitor) recoverOutbox(ctx context.Context) error {
+	if sm.cfg.Courier == nil {
+		sm.outbox.needsRecovery = false
 		return nil
 	}
-	rows, err := w.readSlots(ctx)
+	rows, err := sm.readSlots(ctx)
 	if err != nil {
 		return err
 	}
-	for n := range w.outbox.slots {
-		s, row := &w.outbox.slots[n], rows[slotID(w.shard, n)]
+	for n := range sm.outbox.slots {
+		s, row := &sm.outbox.slots[n], rows[slotID(sm.shard, n)]
 		if s.n = n; s.offered && row != nil && s.Version == row.Version {
 			continue // already being delivered
 		}
@@ -268,22 +268,22 @@ func (w *shardMonitor) recoverOutbox(ctx context.Context) error {
 		if row.State != registry.JobRunning {
 			continue
 		}
-		batch, err := w.replaySlot(ctx, row)
+		batch, err := sm.replaySlot(ctx, row)
 		if err != nil {
 			return err
 		}
-		w.dispatch(s, batch)
+		sm.dispatch(s, batch)
 	}
-	w.outbox.needsRecovery = false
+	sm.outbox.needsRecovery = false
 	return nil
 }
 
 // readSlots reads the outbox rows of all shards. Unreadable rows get a zero State.
-func (w *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, error) {
+func (sm *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registry.Job, error) {
 	rows := map[registry.ID]*registry.Job{}
 	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning, registry.JobDone}, Limit: registry.PageMax}
 	for range jobPagesMax {
-		page, err := w.cfg.Registry.Jobs(ctx, q)
+		page, err := sm.cfg.Registry.Jobs(ctx, q)
 		if err != nil {
 			return nil, fmt.Errorf("read the webhook outbox: %w", err)
 		}
@@ -306,7 +306,7 @@ func (w *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registry
 }
 
 // replaySlot marks the row's claims that still need it, and returns all its claims in doubt.
-func (w *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch []claim.Record, err error) {
+func (sm *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch []claim.Record, err error) {
 	var p slotParams
 	if err := json.Unmarshal(row.Params, &p); err != nil || len(p.Claims) == 0 || len(p.Claims) > claim.BatchItemsMax {
 		return nil, nil //nolint:nilerr // skip a row in another release's format
@@ -316,7 +316,7 @@ func (w *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch
 		keys[i] = claim.Key{Tenant: c.Tenant, Consumer: c.Consumer, EventID: string(c.EventID)}
 		fences[keys[i]] = c.Fence
 	}
-	found, err := w.cfg.Store.Get(ctx, keys)
+	found, err := sm.cfg.Store.Get(ctx, keys)
 	if err != nil {
 		return nil, fmt.Errorf("read the claims in the webhook outbox: %w", err)
 	}
@@ -335,7 +335,7 @@ func (w *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch
 	if len(due) == 0 {
 		return batch, nil
 	}
-	written, err := w.markInDoubt(ctx, due)
+	written, err := sm.markInDoubt(ctx, due)
 	return append(batch, written...), err
 }
 

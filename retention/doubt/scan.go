@@ -121,8 +121,8 @@ func (m *Monitor) acquireShard(ctx context.Context, shard int, now claim.Time) e
 }
 
 // renewLease renews the lease and saves the progress.
-func (w *shardMonitor) renewLease(ctx context.Context) error {
-	state, err := w.lease.Acquire(ctx)
+func (sm *shardMonitor) renewLease(ctx context.Context) error {
+	state, err := sm.lease.Acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -130,67 +130,67 @@ func (w *shardMonitor) renewLease(ctx context.Context) error {
 		return errLeaseLost
 	}
 	if state.New { // another server may have changed the progress and the outbox
-		w.progress = decode(state.Cursor, w.progress[incremental].Mark)
-		w.outbox.needsRecovery = true // stays set if the recovery below fails
-		if err := w.recoverOutbox(ctx); err != nil {
+		sm.progress = decode(state.Cursor, sm.progress[incremental].Mark)
+		sm.outbox.needsRecovery = true // stays set if the recovery below fails
+		if err := sm.recoverOutbox(ctx); err != nil {
 			return err
 		}
 	}
-	held, err := w.lease.Save(ctx, w.encode())
+	held, err := sm.lease.Save(ctx, sm.encode())
 	if err == nil && !held {
 		err = errLeaseLost
 	}
-	w.saved = w.cfg.Clock()
+	sm.saved = sm.cfg.Clock()
 	return err
 }
 
 // runRounds advances each round that is due, up to its step limit.
-func (w *shardMonitor) runRounds(ctx context.Context) error {
-	now := w.progress[incremental].Mark
+func (sm *shardMonitor) runRounds(ctx context.Context) error {
+	now := sm.progress[incremental].Mark
 	for k := range roundKinds {
-		if k != incremental && !w.progress[k].due(k, now) || k == full && w.cfg.Clock().Before(w.fullAt) {
+		if k != incremental && !sm.progress[k].due(k, now) || k == full && sm.cfg.Clock().Before(sm.fullAt) {
 			continue
 		}
 		for range schedules[k].steps {
-			step, err := w.step(ctx, k)
+			step, err := sm.step(ctx, k)
 			if k == full {
-				w.backOffFull(err)
+				sm.backOffFull(err)
 			}
 			if err != nil {
 				return err
 			}
-			if now = step; w.progress[k].Cursor == nil {
+			if now = step; sm.progress[k].Cursor == nil {
 				break
 			}
-			if w.cfg.Clock().Sub(w.saved) >= leasejob.ShardRenewInterval {
-				if err := w.renewLease(ctx); err != nil {
+			if sm.cfg.Clock().Sub(sm.saved) >= leasejob.ShardRenewInterval {
+				if err := sm.renewLease(ctx); err != nil {
 					return err
 				}
 			}
 		}
 	}
-	w.observeLag(w.shard, w.progress, now)
+	sm.observeLag(sm.shard, sm.progress, now)
 	return nil
 }
 
 // backOffFull updates the full round's backoff, so that its failures do not delay the other rounds.
-func (w *shardMonitor) backOffFull(err error) {
+func (sm *shardMonitor) backOffFull(err error) {
 	if err == nil {
-		w.fullFails = 0
+		sm.fullFails = 0
 		return
 	}
-	w.fullAt = w.cfg.Clock().Add(backoff.Exponential(w.cfg.Period, fullWaitMax, w.fullFails))
-	w.fullFails++
+	sm.fullAt = sm.cfg.Clock().Add(backoff.Exponential(sm.cfg.Period, fullWaitMax, sm.fullFails))
+	sm.fullFails++
 }
 
 // step marks one page of expired leases, and returns the store time of the read.
-func (w *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, error) {
-	r := &w.progress[k]
-	query := storage.LapseStep{Shard: w.shard, Cursor: r.Cursor, Limit: storage.LapseLimitMax, After: r.after(k)}
-	found, err := w.cfg.Store.Lapsed(ctx, query)
+func (sm *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, error) {
+	r := &sm.progress[k]
+	query := storage.LapseStep{Shard: sm.shard, Cursor: r.Cursor, Limit: storage.LapseLimitMax, After: r.after(k)}
+	found, err := sm.cfg.Store.Lapsed(ctx, query)
 	if errors.Is(err, storage.ErrCursor) && r.Cursor != nil {
 		query.Cursor, r.Cursor = nil, nil // the cursor is from another release, so restart
-		found, err = w.cfg.Store.Lapsed(ctx, query)
+		found, err = sm.cfg.Store.Lapsed(ctx, query)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("find expired leases: %w", err)
@@ -201,8 +201,8 @@ func (w *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, error
 			due = append(due, found.Records[i])
 		}
 	}
-	w.count(func(c *Counters) { c.Looked += int64(found.Looked) })
-	if err := w.markAndNotify(ctx, due); err != nil {
+	sm.count(func(c *Counters) { c.Looked += int64(found.Looked) })
+	if err := sm.markAndNotify(ctx, due); err != nil {
 		return 0, err
 	}
 	r.advance(found.Cursor, found.Now)

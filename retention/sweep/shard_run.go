@@ -23,126 +23,126 @@ type shardRun struct {
 
 // chooseStart continues the saved run or starts a new one. Only one shard per pass starts its daily
 // scan from the head of the index. If that scan fails, an ordinary run replaces it.
-func (t *shardRun) chooseStart() {
-	if t.Cursor == nil {
-		t.Began, t.Run = 0, 0
+func (r *shardRun) chooseStart() {
+	if r.Cursor == nil {
+		r.Began, r.Run = 0, 0
 	}
-	now := t.now.Add(t.cfg.Clock().Sub(t.started))
-	headFailed := t.Error != "" && t.After == 0 && t.From != 0
+	now := r.now.Add(r.cfg.Clock().Sub(r.started))
+	headFailed := r.Error != "" && r.After == 0 && r.From != 0
 	switch {
-	case t.manual, now.Add(overlap) < t.Saved: // a manual pass, or the clock stepped back
-		t.restart(now, true)
-	case t.Cursor != nil && !headFailed:
-	case t.From != 0 && !t.fullScanStarted && t.headDue(now):
-		t.fullScanStarted = true
-		t.restart(now, true)
+	case r.manual, now.Add(overlap) < r.Saved: // a manual pass, or the clock stepped back
+		r.restart(now, true)
+	case r.Cursor != nil && !headFailed:
+	case r.From != 0 && !r.fullScanStarted && r.headDue(now):
+		r.fullScanStarted = true
+		r.restart(now, true)
 	default:
-		t.restart(now, false)
+		r.restart(now, false)
 	}
 }
 
-func (t *shardRun) restart(now claim.Time, head bool) {
-	t.Cursor = nil
-	t.start(now, head)
+func (r *shardRun) restart(now claim.Time, head bool) {
+	r.Cursor = nil
+	r.start(now, head)
 }
 
 // runSteps sweeps until nothing is due, turnMax has passed, or an error occurs.
-func (t *shardRun) runSteps(ctx context.Context) error {
-	t.chooseStart()
+func (r *shardRun) runSteps(ctx context.Context) error {
+	r.chooseStart()
 	for {
-		load := t.load()
+		load := r.load()
 		rate := load.rate()
-		wait, done, err := t.step(ctx, rate, load.busy)
+		wait, done, err := r.step(ctx, rate, load.busy)
 		if err != nil || done {
 			return err
 		}
-		now := t.cfg.Clock()
-		if !t.manual && now.Sub(t.began) >= turnMax {
-			t.result.Complete = false
+		now := r.cfg.Clock()
+		if !r.manual && now.Sub(r.began) >= turnMax {
+			r.result.Complete = false
 			return nil
 		}
-		if now.Sub(t.saved) >= leasejob.ShardRenewInterval {
-			if held, err := t.renewLease(ctx); err != nil || !held {
+		if now.Sub(r.saved) >= leasejob.ShardRenewInterval {
+			if held, err := r.renewLease(ctx); err != nil || !held {
 				return err
 			}
-			t.saved = now
+			r.saved = now
 		}
-		if err := t.cfg.Pause(ctx, wait); err != nil {
+		if err := r.cfg.Pause(ctx, wait); err != nil {
 			return err
 		}
-		t.pace.late = min(t.pace.late+max(t.cfg.Clock().Sub(now)-wait, 0), lateMax)
+		r.pace.late = min(r.pace.late+max(r.cfg.Clock().Sub(now)-wait, 0), lateMax)
 	}
 }
 
-func (t *shardRun) load() load {
+func (r *shardRun) load() load {
 	return load{
-		expiring: max(t.cfg.ClaimRate(), t.expiring, 0), lag: t.lag(t.Saved, t.stats.SweepGrace),
-		stored: t.stats.RecordsEstimate, window: t.cfg.Window, busy: t.cfg.Busy(),
+		expiring: max(r.cfg.ClaimRate(), r.expiring, 0), lag: r.lag(r.Saved, r.stats.SweepGrace),
+		stored: r.stats.RecordsEstimate, window: r.cfg.Window, busy: r.cfg.Busy(),
 	}
 }
 
 // step calls the store once. It returns the delay before the next step, and whether the run is
 // finished.
-func (t *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
-	began := t.cfg.Clock()
-	limit := t.pace.limit(rate)
+func (r *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
+	began := r.cfg.Clock()
+	limit := r.pace.limit(rate)
 	if busy { // use the smallest steps that still sustain the rate
 		limit = min(limit, max(stepMin, int(rate*stepFast.Seconds())))
 	}
-	swept, err := t.cfg.Store.Sweep(ctx, storage.Sweep{Shard: t.shard, Cursor: t.Cursor, Limit: limit, After: t.After})
-	took := t.cfg.Clock().Sub(began)
+	swept, err := r.cfg.Store.Sweep(ctx, storage.Sweep{Shard: r.shard, Cursor: r.Cursor, Limit: limit, After: r.After})
+	took := r.cfg.Clock().Sub(began)
 	switch {
 	case err == nil:
-		t.recordStep(&swept)
-		if t.pace, wait = t.pace.succeeded(swept.Looked, took, rate); t.manual && !busy {
+		r.recordStep(&swept)
+		if r.pace, wait = r.pace.succeeded(swept.Looked, took, rate); r.manual && !busy {
 			wait = 0
 		}
 		return wait, swept.Cursor == nil, nil
-	case errors.Is(err, storage.ErrCursor) && t.Cursor != nil && !t.cursorReset:
+	case errors.Is(err, storage.ErrCursor) && r.Cursor != nil && !r.cursorReset:
 		// The cursor is from another release, or from before a restore.
-		t.cursorReset = true
-		t.restart(t.now, true)
+		r.cursorReset = true
+		r.restart(r.now, true)
 		return 0, false, nil
 	case errors.Is(err, storage.ErrUnavailable), errors.Is(err, storage.ErrUnknown):
-		t.observeFailure()
+		r.observeFailure()
 		var more bool
-		if t.pace, wait, more = t.pace.failed(); more && ctx.Err() == nil {
+		if r.pace, wait, more = r.pace.failed(); more && ctx.Err() == nil {
 			return wait, false, nil
 		}
 	}
 	return 0, false, err
 }
 
-func (t *shardRun) recordStep(swept *storage.Swept) {
-	t.result.Looked += int64(swept.Looked)
-	t.result.Deleted += int64(swept.Deleted)
-	t.addStep(swept)
-	t.advance(swept, t.stats.SweepGrace)
-	t.observeStep(t.shard, &t.progress, swept)
+func (r *shardRun) recordStep(swept *storage.Swept) {
+	r.result.Looked += int64(swept.Looked)
+	r.result.Deleted += int64(swept.Deleted)
+	r.addStep(swept)
+	r.advance(swept, r.stats.SweepGrace)
+	r.observeStep(r.shard, &r.progress, swept)
 }
 
 // renewLease renews the lease and saves the progress. It returns false if another server has taken
 // over.
-func (t *shardRun) renewLease(ctx context.Context) (bool, error) {
-	if err := t.checkNotPaused(ctx); err != nil {
+func (r *shardRun) renewLease(ctx context.Context) (bool, error) {
+	if err := r.checkNotPaused(ctx); err != nil {
 		return false, err
 	}
-	state, err := t.lease.Acquire(ctx)
+	state, err := r.lease.Acquire(ctx)
 	if err != nil {
 		return false, err
 	}
 	if !state.Held {
-		t.result.Complete = false
+		r.result.Complete = false
 		return false, nil
 	}
 	if state.New {
-		t.progress = decode(state.Cursor)
+		r.progress = decode(state.Cursor)
 	}
-	return t.lease.Save(ctx, t.encode())
+	return r.lease.Save(ctx, r.encode())
 }
 
 // releaseLease saves the progress, including the error that stopped the run, and frees the lease.
-func (t *shardRun) releaseLease(ctx context.Context, cause error) error {
-	t.Error = errorSummary(cause)
-	return t.lease.SaveAndRelease(ctx, t.encode())
+func (r *shardRun) releaseLease(ctx context.Context, cause error) error {
+	r.Error = errorSummary(cause)
+	return r.lease.SaveAndRelease(ctx, r.encode())
 }

@@ -37,29 +37,29 @@ type startPoint struct {
 
 // headDue reports whether a full scan is due. It is also due if the clock has stepped back so far
 // that HeadAt is over a day away.
-func (r *startPoint) headDue(now claim.Time) bool {
-	return now >= r.HeadAt || r.HeadAt > now.Add(headEvery+overlap)
+func (p *startPoint) headDue(now claim.Time) bool {
+	return now >= p.HeadAt || p.HeadAt > now.Add(headEvery+overlap)
 }
 
 // start begins a run, at the head or where the previous one ended.
-func (r *startPoint) start(now claim.Time, head bool) {
-	r.After, r.Reached = r.From, claim.Never
+func (p *startPoint) start(now claim.Time, head bool) {
+	p.After, p.Reached = p.From, claim.Never
 	if head {
-		r.After, r.HeadAt = 0, now.Add(headRetry)
+		p.After, p.HeadAt = 0, now.Add(headRetry)
 	}
 }
 
 // advance records a step. The next run revisits records that were due but not deleted, such as
 // locked rows.
-func (r *startPoint) advance(s *storage.Swept, grace time.Duration) {
-	r.Reached = min(r.Reached, max(s.Now.Add(-grace-overlap), 0))
+func (p *startPoint) advance(s *storage.Swept, grace time.Duration) {
+	p.Reached = min(p.Reached, max(s.Now.Add(-grace-overlap), 0))
 	if s.Deleted < s.Due {
-		r.Reached = min(r.Reached, s.OldestDue)
+		p.Reached = min(p.Reached, s.OldestDue)
 	}
 	if s.Cursor != nil {
 		return
 	}
-	if r.From = r.Reached; r.After == 0 {
-		r.HeadAt = s.Now.Add(headEvery)
+	if p.From = p.Reached; p.After == 0 {
+		p.HeadAt = s.Now.Add(headEvery)
 	}
 }

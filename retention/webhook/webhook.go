@@ -141,15 +141,15 @@ type transportError struct{ cause error }
 
 const errorBytesMax = 300
 
-func (u *transportError) Error() string {
-	text := u.cause.Error()
+func (e *transportError) Error() string {
+	text := e.cause.Error()
 	if len(text) > errorBytesMax {
 		text = strings.ToValidUTF8(text[:errorBytesMax], "") + " ..."
 	}
 	return "cannot reach the receiver: " + text
 }
 
-func (u *transportError) Unwrap() error { return u.cause }
+func (e *transportError) Unwrap() error { return e.cause }
 
 // Send makes one delivery attempt. Receivers should deduplicate retries by message ID. A non-2xx
 // response yields a *FailureError. Errors include neither the URL's path nor the message.

@@ -88,84 +88,84 @@ type builder struct {
 	errs []error
 }
 
-func (d *builder) reject(setting, format string, args ...any) {
-	d.errs = append(d.errs, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
+func (b *builder) reject(setting, format string, args ...any) {
+	b.errs = append(b.errs, &SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 }
 
-func (d *builder) warn(format string, args ...any) {
-	d.Warnings = append(d.Warnings, fmt.Sprintf(format, args...))
+func (b *builder) warn(format string, args ...any) {
+	b.Warnings = append(b.Warnings, fmt.Sprintf(format, args...))
 }
 
-func (d *builder) addTerm(name string, value time.Duration, source, format string, args ...any) {
-	d.Terms = append(d.Terms, Term{Name: name, Value: value, Counted: true, Why: fmt.Sprintf(format, args...), Source: source})
+func (b *builder) addTerm(name string, value time.Duration, source, format string, args ...any) {
+	b.Terms = append(b.Terms, Term{Name: name, Value: value, Counted: true, Why: fmt.Sprintf(format, args...), Source: source})
 }
 
-func (d *builder) addUncounted(name string, value time.Duration, source, format string, args ...any) {
-	d.Terms = append(d.Terms, Term{Name: name, Value: value, Why: "not counted: " + fmt.Sprintf(format, args...), Source: source})
+func (b *builder) addUncounted(name string, value time.Duration, source, format string, args ...any) {
+	b.Terms = append(b.Terms, Term{Name: name, Value: value, Why: "not counted: " + fmt.Sprintf(format, args...), Source: source})
 }
 
-func (d *builder) checkRange(setting string, value, least, most time.Duration) {
+func (b *builder) checkRange(setting string, value, least, most time.Duration) {
 	if value < least || value > most {
-		d.reject(setting, "%s is not within %s-%s", Text(value), Text(least), Text(most))
+		b.reject(setting, "%s is not within %s-%s", Text(value), Text(least), Text(most))
 	}
 }
 
 // checkOptional is like checkRange, but accepts 0 as unset.
-func (d *builder) checkOptional(setting string, value, least, most time.Duration) {
+func (b *builder) checkOptional(setting string, value, least, most time.Duration) {
 	if value != 0 {
-		d.checkRange(setting, value, least, most)
+		b.checkRange(setting, value, least, most)
 	}
 }
 
 // checkList checks a list's length and values, and reports only the first error.
-func (d *builder) checkList(setting string, values []time.Duration, least time.Duration) {
+func (b *builder) checkList(setting string, values []time.Duration, least time.Duration) {
 	if len(values) > listMax {
-		d.reject(setting, "has %d values; the limit is %d", len(values), listMax)
+		b.reject(setting, "has %d values; the limit is %d", len(values), listMax)
 		return
 	}
 	for _, v := range values {
 		if v < least || v > durationMax {
-			d.reject(setting, "%s is not within %s-%s", Text(v), Text(least), Text(durationMax))
+			b.reject(setting, "%s is not within %s-%s", Text(v), Text(least), Text(durationMax))
 			return
 		}
 	}
 }
 
-func (d *builder) checkCount(setting string, value, most int) {
+func (b *builder) checkCount(setting string, value, most int) {
 	if value < 0 || value > most {
-		d.reject(setting, "%d is not within 0-%d", value, most)
+		b.reject(setting, "%d is not within 0-%d", value, most)
 	}
 }
 
 // orDefault returns value if it is set. Otherwise it returns fallback and warns, because the real
 // setting may differ from that default.
-func (d *builder) orDefault(setting string, value, fallback time.Duration) time.Duration {
+func (b *builder) orDefault(setting string, value, fallback time.Duration) time.Duration {
 	if value != 0 {
 		return value
 	}
-	d.warn("%s is not set; assuming %s", setting, Text(fallback))
+	b.warn("%s is not set; assuming %s", setting, Text(fallback))
 	return fallback
 }
 
 // finish sums the counted terms and enforces the minimum and maximum window.
-func (d *builder) finish() {
+func (b *builder) finish() {
 	largest := Term{}
-	for _, t := range d.Terms {
+	for _, t := range b.Terms {
 		if t.Counted {
-			d.Total = add(d.Total, t.Value)
+			b.Total = add(b.Total, t.Value)
 			if t.Value > largest.Value {
 				largest = t
 			}
 		}
 	}
 	switch {
-	case d.Total > claim.WindowMax:
-		d.reject("window", "exceeds the maximum of %s; the largest term is %q at %s, so reduce that first",
+	case b.Total > claim.WindowMax:
+		b.reject("window", "exceeds the maximum of %s; the largest term is %q at %s, so reduce that first",
 			Text(claim.WindowMax), largest.Name, Text(largest.Value))
-	case d.Total < claim.WindowMin:
-		d.warn("the settings add up to %s, so the minimum window of %s applies", Text(d.Total), Text(claim.WindowMin))
-		d.addTerm("shortest window", claim.WindowMin-d.Total, "claim.WindowMin", "raises the window to the minimum of %s", Text(claim.WindowMin))
-		d.Total = claim.WindowMin
+	case b.Total < claim.WindowMin:
+		b.warn("the settings add up to %s, so the minimum window of %s applies", Text(b.Total), Text(claim.WindowMin))
+		b.addTerm("shortest window", claim.WindowMin-b.Total, "claim.WindowMin", "raises the window to the minimum of %s", Text(claim.WindowMin))
+		b.Total = claim.WindowMin
 	}
 }
 

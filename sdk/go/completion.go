@@ -29,24 +29,24 @@ type preparedCompletion struct {
 	omittedSHA256 []byte // SHA-256 of a body that was dropped; nil if it was not
 }
 
-func (d *preparedCompletion) fill(m *warifuv1.Completion, omit bool) {
-	d.Completion.fill(m, omit)
-	if d.omittedSHA256 != nil {
-		m.ResultSha256, m.ResultOmitted = d.omittedSHA256, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
+func (c *preparedCompletion) fill(m *warifuv1.Completion, omit bool) {
+	c.Completion.fill(m, omit)
+	if c.omittedSHA256 != nil {
+		m.ResultSha256, m.ResultOmitted = c.omittedSHA256, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE
 	}
 }
 
 // dropBody replaces the body with its digest, by which the server recognizes a resend.
-func (d *preparedCompletion) dropBody() {
-	if len(d.Body) > 0 {
-		sum := sha256.Sum256(d.Body)
-		d.Body, d.omittedSHA256 = nil, sum[:]
+func (c *preparedCompletion) dropBody() {
+	if len(c.Body) > 0 {
+		sum := sha256.Sum256(c.Body)
+		c.Body, c.omittedSHA256 = nil, sum[:]
 	}
 }
 
 // detach copies the body and metadata, which the handler may reuse.
-func (d *preparedCompletion) detach() {
-	d.Body, d.Metadata = bytes.Clone(d.Body), maps.Clone(d.Metadata)
+func (c *preparedCompletion) detach() {
+	c.Body, c.Metadata = bytes.Clone(c.Body), maps.Clone(c.Metadata)
 }
 
 // sanitizeCompletion returns the completion to store. The side effect has already happened, so an

@@ -63,8 +63,8 @@ func (c *Client) loadJournal() {
 }
 
 // put caches a completion for the rest of its redelivery window. An existing entry is kept.
-func (r *completedCache) put(k leases.Key, digests []eventcache.Digest, window, age time.Duration, attempt string, s *Stored) {
-	if _, found := r.keys.Get(k, digests, false); found != eventcache.Miss {
+func (c *completedCache) put(k leases.Key, digests []eventcache.Digest, window, age time.Duration, attempt string, s *Stored) {
+	if _, found := c.keys.Get(k, digests, false); found != eventcache.Miss {
 		return // avoid the copy below
 	}
 	clone := s.clone()
@@ -75,7 +75,7 @@ func (r *completedCache) put(k leases.Key, digests []eventcache.Digest, window, 
 	for name, value := range clone.Metadata {
 		size += len(name) + len(value) + metadataOverheadBytes
 	}
-	r.keys.Put(k, digests, &cachedCompletion{clone, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
+	c.keys.Put(k, digests, &cachedCompletion{clone, strings.Clone(attempt), time.Now().Add(-age)}, size, window-age)
 }
 
 // Estimated sizes of a cachedCompletion and a metadata entry, excluding their strings.
@@ -85,8 +85,8 @@ const (
 )
 
 // find looks up an event. It checks the age again, because the window may have changed since put.
-func (r *completedCache) find(e *Event, p *Policy) (*cachedCompletion, eventcache.Found) {
-	k, found := r.keys.Get(eventcache.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
+func (c *completedCache) find(e *Event, p *Policy) (*cachedCompletion, eventcache.Found) {
+	k, found := c.keys.Get(eventcache.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
 	if found != eventcache.Miss && time.Since(k.completedAt) >= windowOf(p) {
 		return nil, eventcache.Miss
 	}

@@ -130,13 +130,13 @@ func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
 	return h
 }
 
-func (h *activeGrant) key() leases.Key { return keyOf(h.consumer, h.eventID) }
+func (g *activeGrant) key() leases.Key { return keyOf(g.consumer, g.eventID) }
 
-func (h *activeGrant) runKey() runKey { return runKey{h.key(), h.attempt} }
+func (g *activeGrant) runKey() runKey { return runKey{g.key(), g.attempt} }
 
 // grant is the grant of an unprotected run.
-func (h *activeGrant) grant() Grant {
-	return Grant{Consumer: h.consumer, EventID: h.eventID, AttemptID: h.attempt, Unprotected: true, active: h}
+func (g *activeGrant) grant() Grant {
+	return Grant{Consumer: g.consumer, EventID: g.eventID, AttemptID: g.attempt, Unprotected: true, active: g}
 }
 
 // endGrant caches the completion s, if any, and then drops the local lease. In this order, a

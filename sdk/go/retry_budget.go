@@ -36,23 +36,23 @@ type tokenBucket struct {
 }
 
 // advance decays a balance above the initial one, and refills a balance below it.
-func (p *tokenBucket) advance(now time.Time) {
-	floor, passed := p.fraction*budgetTokens, max(0, now.Sub(p.updatedAt))
-	if over := p.tokens - floor; over > 0 {
-		p.tokens = floor + over*math.Exp(-float64(passed)/float64(budgetDecay))
+func (b *tokenBucket) advance(now time.Time) {
+	floor, passed := b.fraction*budgetTokens, max(0, now.Sub(b.updatedAt))
+	if over := b.tokens - floor; over > 0 {
+		b.tokens = floor + over*math.Exp(-float64(passed)/float64(budgetDecay))
 	} else {
-		p.tokens = min(floor, p.tokens+p.refillRate*passed.Seconds())
+		b.tokens = min(floor, b.tokens+b.refillRate*passed.Seconds())
 	}
-	p.updatedAt = now
+	b.updatedAt = now
 }
 
-func (p *tokenBucket) earn(successes int) { p.tokens += p.fraction * budgetRatio * float64(successes) }
+func (b *tokenBucket) earn(successes int) { b.tokens += b.fraction * budgetRatio * float64(successes) }
 
-func (p *tokenBucket) spend(cost float64) bool {
-	if p.tokens < cost {
+func (b *tokenBucket) spend(cost float64) bool {
+	if b.tokens < cost {
 		return false
 	}
-	p.tokens -= cost
+	b.tokens -= cost
 	return true
 }
 
@@ -68,24 +68,24 @@ func newBudgetState() budgetState {
 
 // record credits a request's successful calls and charges for retrying its failed ones, in order.
 // It clears Error.retryable on calls that the budget cannot pay for.
-func (t *budgetState) record(now time.Time, succeeded int, failed []*Error) {
-	t.advance(now)
-	t.shared.earn(succeeded)
-	t.reserve.earn(succeeded)
+func (s *budgetState) record(now time.Time, succeeded int, failed []*Error) {
+	s.advance(now)
+	s.shared.earn(succeeded)
+	s.reserve.earn(succeeded)
 	for _, e := range failed {
-		e.retryable = e.retryable && t.spend(now, e)
+		e.retryable = e.retryable && s.spend(now, e)
 	}
 }
 
-func (t *budgetState) advance(now time.Time) {
-	t.shared.advance(now)
-	t.reserve.advance(now)
+func (s *budgetState) advance(now time.Time) {
+	s.shared.advance(now)
+	s.reserve.advance(now)
 }
 
 // spend pays for one retry and reports whether there were enough tokens.
-func (t *budgetState) spend(now time.Time, e *Error) bool {
-	t.advance(now)
-	return t.shared.spend(retryCost(e)) || e.Op == opComplete && t.reserve.spend(retryCost(e))
+func (s *budgetState) spend(now time.Time, e *Error) bool {
+	s.advance(now)
+	return s.shared.spend(retryCost(e)) || e.Op == opComplete && s.reserve.spend(retryCost(e))
 }
 
 func retryCost(e *Error) float64 {

@@ -24,20 +24,20 @@ type claimBuffer struct {
 }
 
 // prepare clears the buffer and links its submessages, which the generated decoder then reuses.
-func (r *claimBuffer) prepare() *warifuv1.BatchClaimResult {
-	*r = claimBuffer{}
-	r.grant.LeaseRemaining, r.stored.CompletedAt = &r.lease, &r.completed
-	r.response.Grant, r.response.Result, r.response.ExpiresAt = &r.grant, &r.stored, &r.expires
-	r.claim.Claim = &r.response
-	r.result.Result = &r.claim
-	return &r.result
+func (b *claimBuffer) prepare() *warifuv1.BatchClaimResult {
+	*b = claimBuffer{}
+	b.grant.LeaseRemaining, b.stored.CompletedAt = &b.lease, &b.completed
+	b.response.Grant, b.response.Result, b.response.ExpiresAt = &b.grant, &b.stored, &b.expires
+	b.claim.Claim = &b.response
+	b.result.Result = &b.claim
+	return &b.result
 }
 
 // clearUnset unlinks timestamps that the response did not set, which would otherwise read as 1970.
 // For the other submessages, empty and absent mean the same.
-func (r *claimBuffer) clearUnset() {
-	r.response.ExpiresAt = nilIfZero(&r.expires)
-	r.stored.CompletedAt = nilIfZero(&r.completed)
+func (b *claimBuffer) clearUnset() {
+	b.response.ExpiresAt = nilIfZero(&b.expires)
+	b.stored.CompletedAt = nilIfZero(&b.completed)
 }
 
 func nilIfZero(t *timestamppb.Timestamp) *timestamppb.Timestamp {
@@ -55,15 +55,15 @@ type completeBuffer struct {
 	expires  timestamppb.Timestamp
 }
 
-func (r *completeBuffer) prepare() *warifuv1.BatchCompleteResult {
-	*r = completeBuffer{}
-	r.response.ExpiresAt = &r.expires
-	r.complete.Complete = &r.response
-	r.result.Result = &r.complete
-	return &r.result
+func (b *completeBuffer) prepare() *warifuv1.BatchCompleteResult {
+	*b = completeBuffer{}
+	b.response.ExpiresAt = &b.expires
+	b.complete.Complete = &b.response
+	b.result.Result = &b.complete
+	return &b.result
 }
 
-func (r *completeBuffer) clearUnset() { r.response.ExpiresAt = nilIfZero(&r.expires) }
+func (b *completeBuffer) clearUnset() { b.response.ExpiresAt = nilIfZero(&b.expires) }
 
 // replyBuffers decodes a batch response into the buffers of its calls.
 type replyBuffers interface {

@@ -13,8 +13,8 @@ import (
 )
 
 // ListAudit pages through the audit log.
-func (a *tenantService) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*warifuv1.ListAuditResponse, error) {
-	w, err := a.resolveCaller(ctx, m.GetTenant())
+func (s *tenantService) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*warifuv1.ListAuditResponse, error) {
+	w, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -25,16 +25,16 @@ func (a *tenantService) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequ
 	if q.Until, err = parseTimeBound("until", m.GetUntil()); err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "audit", m.GetPageSize(), m.GetPageToken(), strconv.FormatInt(int64(q.From), 10), strconv.FormatInt(int64(q.Until), 10))
+	p, err := s.parsePage(w, "audit", m.GetPageSize(), m.GetPageToken(), strconv.FormatInt(int64(q.From), 10), strconv.FormatInt(int64(q.Until), 10))
 	if err != nil {
 		return nil, err
 	}
 	q.Cursor, q.Limit = p.cursor, p.limit
-	found, err := a.cfg.Registry.Audit(ctx, q)
+	found, err := s.cfg.Registry.Audit(ctx, q)
 	if err != nil {
 		return nil, listFault(err)
 	}
-	res := &warifuv1.ListAuditResponse{NextPageToken: a.nextPageToken(&p, found.Cursor)}
+	res := &warifuv1.ListAuditResponse{NextPageToken: s.nextPageToken(&p, found.Cursor)}
 	for i := range found.Entries {
 		res.Entries = append(res.Entries, auditMessage(&found.Entries[i]))
 	}

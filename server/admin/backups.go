@@ -21,8 +21,8 @@ var (
 )
 
 // StartBackup starts a backup in the background.
-func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBackupRequest) (*warifuv1.StartBackupResponse, error) {
-	k, w, err := a.prepareBackupChange(ctx, m)
+func (s *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBackupRequest) (*warifuv1.StartBackupResponse, error) {
+	k, w, err := s.prepareBackupChange(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBack
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.StartBackupResponse{Backup: started}, nil
 	}
-	if err := a.writeAuditEntry(ctx, w, "backup.start", "backup", m, nil); err != nil {
+	if err := s.writeAuditEntry(ctx, w, "backup.start", "backup", m, nil); err != nil {
 		return nil, err
 	}
 	started.Name, err = k.Start()
@@ -41,8 +41,8 @@ func (a *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBack
 }
 
 // ListBackups lists this server's backups.
-func (a *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*warifuv1.ListBackupsResponse, error) {
-	k := a.cfg.Backups
+func (s *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*warifuv1.ListBackupsResponse, error) {
+	k := s.cfg.Backups
 	if k == nil {
 		return nil, errNoBackups
 	}
@@ -63,8 +63,8 @@ func (a *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequ
 }
 
 // DeleteBackup deletes a backup.
-func (a *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBackupRequest) (*warifuv1.DeleteBackupResponse, error) {
-	k, w, err := a.prepareBackupChange(ctx, m)
+func (s *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBackupRequest) (*warifuv1.DeleteBackupResponse, error) {
+	k, w, err := s.prepareBackupChange(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -87,29 +87,29 @@ func (a *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBa
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteBackupResponse{}, nil
 	}
-	if err := a.writeAuditEntry(ctx, w, "backup.delete", m.GetName(), m, before); err != nil {
+	if err := s.writeAuditEntry(ctx, w, "backup.delete", m.GetName(), m, before); err != nil {
 		return nil, err
 	}
 	return &warifuv1.DeleteBackupResponse{}, backupFault(k.Delete(m.GetName()))
 }
 
 // prepareBackupChange validates the request and checks that backups are enabled.
-func (a *platformService) prepareBackupChange(ctx context.Context, m changeRequest) (*backup.Keeper, *caller, error) {
+func (s *platformService) prepareBackupChange(ctx context.Context, m changeRequest) (*backup.Keeper, *caller, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, nil, err
 	}
-	if a.cfg.Backups == nil {
+	if s.cfg.Backups == nil {
 		return nil, nil, errNoBackups
 	}
-	w, err := a.resolveCaller(ctx, "")
-	return a.cfg.Backups, w, err
+	w, err := s.resolveCaller(ctx, "")
+	return s.cfg.Backups, w, err
 }
 
 // writeAuditEntry records an action outside the registry. Call it before the action, so that no
 // action goes unrecorded.
-func (a *platformService) writeAuditEntry(ctx context.Context, w *caller, action, target string, m changeRequest, before proto.Message) error {
+func (s *platformService) writeAuditEntry(ctx context.Context, w *caller, action, target string, m changeRequest, before proto.Message) error {
 	entry := w.auditEntry(action, target, m.GetChange(), before, nil)
-	if err := a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
+	if err := s.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
 		return writeFault(err)
 	}
 	return nil

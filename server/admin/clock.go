@@ -22,28 +22,28 @@ var (
 type clockService struct{ *Admin }
 
 // GetClock compares store time with the store's clock.
-func (a *clockService) GetClock(ctx context.Context, _ *warifuv1.GetClockRequest) (*warifuv1.GetClockResponse, error) {
-	at, err := a.read(ctx)
+func (s *clockService) GetClock(ctx context.Context, _ *warifuv1.GetClockRequest) (*warifuv1.GetClockResponse, error) {
+	at, err := s.read(ctx)
 	return &warifuv1.GetClockResponse{Clock: clockMessage(at)}, err
 }
 
 // ConfirmClock moves store time forward to the clock.
-func (a *clockService) ConfirmClock(ctx context.Context, m *warifuv1.ConfirmClockRequest) (*warifuv1.ConfirmClockResponse, error) {
-	before, after, err := a.setStoreTime(ctx, m, false)
+func (s *clockService) ConfirmClock(ctx context.Context, m *warifuv1.ConfirmClockRequest) (*warifuv1.ConfirmClockResponse, error) {
+	before, after, err := s.setStoreTime(ctx, m, false)
 	return &warifuv1.ConfirmClockResponse{Clock: clockMessage(after), Consequence: clockConsequence(before)}, err
 }
 
 // RepairClock moves store time back to the clock.
-func (a *clockService) RepairClock(ctx context.Context, m *warifuv1.RepairClockRequest) (*warifuv1.RepairClockResponse, error) {
-	before, after, err := a.setStoreTime(ctx, m, true)
+func (s *clockService) RepairClock(ctx context.Context, m *warifuv1.RepairClockRequest) (*warifuv1.RepairClockResponse, error) {
+	before, after, err := s.setStoreTime(ctx, m, true)
 	return &warifuv1.RepairClockResponse{Clock: clockMessage(after), Consequence: clockConsequence(before)}, err
 }
 
-func (a *clockService) read(ctx context.Context) (storetime.Reading, error) {
-	if a.cfg.StoreTime == nil {
+func (s *clockService) read(ctx context.Context) (storetime.Reading, error) {
+	if s.cfg.StoreTime == nil {
 		return storetime.Reading{}, errNoClock
 	}
-	at, err := a.cfg.StoreTime.ReadTime(ctx)
+	at, err := s.cfg.StoreTime.ReadTime(ctx)
 	if err != nil {
 		return at, readFault(err)
 	}
@@ -52,14 +52,14 @@ func (a *clockService) read(ctx context.Context) (storetime.Reading, error) {
 
 // setStoreTime sets store time to the clock. The audit entry is written first, so that
 // a failure cannot leave a change without one.
-func (a *clockService) setStoreTime(ctx context.Context, m changeRequest, back bool) (before, after storetime.Reading, err error) {
+func (s *clockService) setStoreTime(ctx context.Context, m changeRequest, back bool) (before, after storetime.Reading, err error) {
 	c := m.GetChange()
 	if err = cmp.Or(validateChange(c, false), checkVersion(c, 0)); err != nil {
 		return before, before, err
 	}
-	w, err := a.resolveCaller(ctx, "")
+	w, err := s.resolveCaller(ctx, "")
 	if err == nil {
-		before, err = a.read(ctx)
+		before, err = s.read(ctx)
 	}
 	if before.Suspect() && back != (before.Offset < 0) {
 		err = errClockDirection
@@ -67,12 +67,12 @@ func (a *clockService) setStoreTime(ctx context.Context, m changeRequest, back b
 	if err != nil || c.GetDryRun() {
 		return before, before, err
 	}
-	action, set := "clock.confirm", a.cfg.StoreTime.ConfirmTime
+	action, set := "clock.confirm", s.cfg.StoreTime.ConfirmTime
 	if back {
-		action, set = "clock.repair", a.cfg.StoreTime.RepairTime
+		action, set = "clock.repair", s.cfg.StoreTime.RepairTime
 	}
 	if before.Suspect() {
-		err = a.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.auditEntry(action, "clock", c, clockMessage(before), nil)}})
+		err = s.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.auditEntry(action, "clock", c, clockMessage(before), nil)}})
 	}
 	if err == nil {
 		err = set(ctx) // even if the clock is trusted, to finish an interrupted repair
@@ -83,7 +83,7 @@ func (a *clockService) setStoreTime(ctx context.Context, m changeRequest, back b
 	case err != nil:
 		return before, before, errUnknown.WithCause(err)
 	}
-	after, err = afterCommit(a.read(ctx))
+	after, err = afterCommit(s.read(ctx))
 	return before, after, err
 }
 

@@ -30,11 +30,11 @@ var limitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.Cons
 var errNoConsumer = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no consumer with this name is declared")
 
 // PutConsumer declares a consumer, or replaces its policy.
-func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) (*warifuv1.PutConsumerResponse, error) {
+func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumerRequest) (*warifuv1.PutConsumerResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err := w.checkCanCreate(count, consumersMax, "consumers"); err != nil {
 		return nil, err
 	}
-	row, err := a.parsePolicy(m, before)
+	row, err := s.parsePolicy(m, before)
 	if err != nil {
 		return nil, err
 	}
@@ -58,25 +58,25 @@ func (a *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err := tenant.CheckConsumer(&row); err != nil {
 		return nil, fault.InvalidBecause("policy", err.Error())
 	}
-	c := a.consequence(ctx, w.tenant, row.Name, append(policyChangeNotes(before, &row), a.windowChangeNotes(ctx, before, &row)...))
+	c := s.consequence(ctx, w.tenant, row.Name, append(policyChangeNotes(before, &row), s.windowChangeNotes(ctx, before, &row)...))
 	if m.GetChange().GetDryRun() {
 		version := int64(0)
 		if d := w.declared(w.tenantID(), m.GetName()); d != nil {
 			version = d.Version
 		}
-		return &warifuv1.PutConsumerResponse{Consumer: a.consumerMessage(&row), Consequence: c}, checkVersion(m.GetChange(), version)
+		return &warifuv1.PutConsumerResponse{Consumer: s.consumerMessage(&row), Consequence: c}, checkVersion(m.GetChange(), version)
 	}
 	if row.Version = m.GetChange().GetExpectedVersion(); row.Version == 0 && before != nil && before.Retired {
 		row.Version = before.Version // the caller cannot see a retired row's version
 	}
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.auditEntry("consumer.put", row.Name, m.GetChange(), a.consumerMessage(w.declared(row.Tenant, row.Name)), a.consumerMessage(&row))},
+		Audit: []registry.AuditEntry{w.auditEntry("consumer.put", row.Name, m.GetChange(), s.consumerMessage(w.declared(row.Tenant, row.Name)), s.consumerMessage(&row))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	stored, err := a.readConsumer(ctx, row.Tenant, row.Name)
+	stored, err := s.readConsumer(ctx, row.Tenant, row.Name)
 	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c}, err)
 }
 
@@ -225,29 +225,29 @@ func (a *Admin) readConsumer(ctx context.Context, id claim.TenantID, name string
 }
 
 // GetConsumer returns a declared consumer.
-func (a *tenantService) GetConsumer(ctx context.Context, m *warifuv1.GetConsumerRequest) (*warifuv1.GetConsumerResponse, error) {
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+func (s *tenantService) GetConsumer(ctx context.Context, m *warifuv1.GetConsumerRequest) (*warifuv1.GetConsumerResponse, error) {
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	c, err := a.readConsumer(ctx, w.tenantID(), m.GetName())
+	c, err := s.readConsumer(ctx, w.tenantID(), m.GetName())
 	return &warifuv1.GetConsumerResponse{Consumer: c}, err
 }
 
 // ListConsumers pages through declared consumers.
-func (a *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRequest) (*warifuv1.ListConsumersResponse, error) {
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+func (s *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRequest) (*warifuv1.ListConsumersResponse, error) {
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "consumers", m.GetPageSize(), m.GetPageToken(), m.GetPrefix())
+	p, err := s.parsePage(w, "consumers", m.GetPageSize(), m.GetPageToken(), m.GetPrefix())
 	if err != nil {
 		return nil, err
 	}
 	rows, cursor := firstPage(w.consumersOf(w.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
-	res := &warifuv1.ListConsumersResponse{NextPageToken: a.nextPageToken(&p, cursor)}
+	res := &warifuv1.ListConsumersResponse{NextPageToken: s.nextPageToken(&p, cursor)}
 	for _, c := range rows {
-		res.Consumers = append(res.Consumers, a.consumerMessage(c))
+		res.Consumers = append(res.Consumers, s.consumerMessage(c))
 	}
 	return res, nil
 }
@@ -255,11 +255,11 @@ func (a *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsu
 // DeleteConsumer undeclares a consumer. Its row is marked as retired and reset to the default
 // policy. The row keeps its retention history and data keys, so expired events are not mistaken for
 // new ones and shredded results stay unreadable.
-func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
+func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -271,7 +271,7 @@ func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 	if w.tenant.StrictConsumers {
 		then = "new claims are rejected"
 	}
-	c := a.consequence(ctx, w.tenant, m.GetName(), []string{then + "; existing records remain until they expire"})
+	c := s.consequence(ctx, w.tenant, m.GetName(), []string{then + "; existing records remain until they expire"})
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteConsumerResponse{Consequence: c}, checkVersion(m.GetChange(), before.Version)
 	}
@@ -279,14 +279,14 @@ func (a *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 		Head: before.Head, Tenant: before.Tenant, Name: before.Name, Retired: true, Raises: before.Raises, DataKeys: before.DataKeys,
 	}
 	if old := previousRetention(before); tenant.EffectiveRetention(&row) > old {
-		if err := a.recordRetentionRaise(&row, old); err != nil {
+		if err := s.recordRetentionRaise(&row, old); err != nil {
 			return nil, err
 		}
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.auditEntry("consumer.delete", m.GetName(), m.GetChange(), a.consumerMessage(before), nil)},
+		Audit: []registry.AuditEntry{w.auditEntry("consumer.delete", m.GetName(), m.GetChange(), s.consumerMessage(before), nil)},
 	})
 	if err != nil {
 		return nil, writeFault(err)

@@ -12,12 +12,12 @@ var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"results are not encrypted at rest on this installation, so there is no data key to rotate or destroy; enable encryption, or forget the claims to delete their results")
 
 // RotateDataKey switches to a new encryption key for future results.
-func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
-	entry, w, err := a.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
+func (s *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
+	entry, w, err := s.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
 	if err != nil || m.GetChange().GetDryRun() {
 		return &warifuv1.RotateDataKeyResponse{}, err
 	}
-	id, err := a.cfg.DataKeys.Rotate(ctx, w.tenantID(), m.GetConsumer(), entry)
+	id, err := s.cfg.DataKeys.Rotate(ctx, w.tenantID(), m.GetConsumer(), entry)
 	if err != nil {
 		return nil, writeFault(err)
 	}
@@ -25,12 +25,12 @@ func (a *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDat
 }
 
 // ShredResults destroys the keys that encrypt stored results.
-func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
-	entry, w, err := a.prepareDataKeyChange(ctx, "results.shred", m, true)
+func (s *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
+	entry, w, err := s.prepareDataKeyChange(ctx, "results.shred", m, true)
 	if err != nil {
 		return nil, err
 	}
-	c := a.consequence(ctx, w.tenant, m.GetConsumer(), []string{
+	c := s.consequence(ctx, w.tenant, m.GetConsumer(), []string{
 		"stored results become permanently unreadable; duplicates are still detected, but receive no result",
 		"results in backups also become unreadable, unless the backup contains the data keys",
 	})
@@ -41,11 +41,11 @@ func (a *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResul
 		}
 		return &warifuv1.ShredResultsResponse{Consequence: c}, checkVersion(m.GetChange(), version)
 	}
-	if err := a.cfg.DataKeys.Shred(ctx, w.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
+	if err := s.cfg.DataKeys.Shred(ctx, w.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
 		return nil, writeFault(err)
 	}
-	if err := a.cfg.Refresh(ctx); err != nil {
-		a.cfg.Logger.WarnContext(ctx, "data keys destroyed, but reloading tenants and keys failed; this server will apply the change at the next reload", "error", err)
+	if err := s.cfg.Refresh(ctx); err != nil {
+		s.cfg.Logger.WarnContext(ctx, "data keys destroyed, but reloading tenants and keys failed; this server will apply the change at the next reload", "error", err)
 	}
 	return &warifuv1.ShredResultsResponse{Consequence: c}, nil
 }
@@ -58,16 +58,16 @@ type dataKeyRequest interface {
 
 // prepareDataKeyChange validates the request and builds its audit entry. The entry has no before or
 // after state, so key material never reaches the log.
-func (a *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
+func (s *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
 	var none registry.AuditEntry
 	if err := validateChange(m.GetChange(), versionRequired); err != nil {
 		return none, nil, err
 	}
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return none, nil, err
 	}
-	if a.cfg.DataKeys == nil {
+	if s.cfg.DataKeys == nil {
 		return none, nil, errNotSealed
 	}
 	target := m.GetConsumer()

@@ -13,8 +13,8 @@ import (
 var errNoFinding = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such finding")
 
 // ListFindings pages through findings.
-func (a *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest) (*warifuv1.ListFindingsResponse, error) {
-	w, err := a.resolveCaller(ctx, m.GetTenant())
+func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest) (*warifuv1.ListFindingsResponse, error) {
+	w, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -22,7 +22,7 @@ func (a *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "findings", m.GetPageSize(), m.GetPageToken(), filter, m.GetKind(), m.GetConsumer())
+	p, err := s.parsePage(w, "findings", m.GetPageSize(), m.GetPageToken(), filter, m.GetKind(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func (a *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	res := &warifuv1.ListFindingsResponse{}
 	for range filteredPagesMax {
 		q.Limit = p.limit - len(res.Findings)
-		found, err := a.cfg.Registry.Findings(ctx, q)
+		found, err := s.cfg.Registry.Findings(ctx, q)
 		if err != nil {
 			return nil, listFault(err)
 		}
@@ -43,7 +43,7 @@ func (a *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 			break
 		}
 	}
-	res.NextPageToken = a.nextPageToken(&p, q.Cursor)
+	res.NextPageToken = s.nextPageToken(&p, q.Cursor)
 	return res, nil
 }
 
@@ -57,11 +57,11 @@ func findingMatches(m *warifuv1.ListFindingsRequest, f *registry.Finding) bool {
 }
 
 // UpdateFinding assigns, resolves or reopens a finding.
-func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingRequest) (*warifuv1.UpdateFindingResponse, error) {
+func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFindingRequest) (*warifuv1.UpdateFindingResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := a.resolveCaller(ctx, m.GetTenant())
+	w, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	if !ok {
 		return nil, fault.Invalid("state", "FINDING_STATE_OPEN, ASSIGNED or RESOLVED")
 	}
-	old, err := a.readFinding(ctx, w, m.GetId())
+	old, err := s.readFinding(ctx, w, m.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -81,11 +81,11 @@ func (a *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	row.Version = m.GetChange().GetExpectedVersion()
 	entry := w.auditEntry("finding.update", m.GetId(), m.GetChange(), findingMessage(old), findingMessage(&row))
 	entry.Tenant = row.Tenant
-	err = a.apply(ctx, registry.Change{ID: w.changeID(m), Findings: []registry.Write[registry.Finding]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}})
+	err = s.apply(ctx, registry.Change{ID: w.changeID(m), Findings: []registry.Write[registry.Finding]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	now, err := afterCommit(a.readFinding(ctx, w, m.GetId()))
+	now, err := afterCommit(s.readFinding(ctx, w, m.GetId()))
 	if err != nil {
 		return nil, err
 	}

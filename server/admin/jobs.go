@@ -132,8 +132,8 @@ func (a *Admin) saveJob(ctx context.Context, j *registry.Job) error {
 }
 
 // ListJobs pages through background jobs.
-func (a *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*warifuv1.ListJobsResponse, error) {
-	w, err := a.resolveCaller(ctx, "")
+func (s *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*warifuv1.ListJobsResponse, error) {
+	w, err := s.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -141,15 +141,15 @@ func (a *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequ
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
+	p, err := s.parsePage(w, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
 	if err != nil {
 		return nil, err
 	}
-	found, err := a.cfg.Registry.Jobs(ctx, registry.JobQuery{Scope: w.scope(), States: states, Cursor: p.cursor, Limit: p.limit})
+	found, err := s.cfg.Registry.Jobs(ctx, registry.JobQuery{Scope: w.scope(), States: states, Cursor: p.cursor, Limit: p.limit})
 	if err != nil {
 		return nil, listFault(err)
 	}
-	res := &warifuv1.ListJobsResponse{NextPageToken: a.nextPageToken(&p, found.Cursor)}
+	res := &warifuv1.ListJobsResponse{NextPageToken: s.nextPageToken(&p, found.Cursor)}
 	for i := range found.Jobs {
 		if k := found.Jobs[i].Kind; k == quota.JobKind || k == redelivery.JobKind {
 			continue // these rows store statistics and are not real jobs

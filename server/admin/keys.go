@@ -35,11 +35,11 @@ var errKeyShown = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this change_id already created a key, and its secret is returned only once; revoke that key and create another")
 
 // CreateKey creates an API key and returns its secret once.
-func (a *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
+func (s *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequest) (*warifuv1.CreateKeyResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := a.resolveCaller(ctx, m.GetTenant())
+	w, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (a *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequ
 	}
 	row := registry.Key{Tenant: w.tenantID(), Scopes: m.GetScopes(), ConsumerPrefix: m.GetConsumerPrefix(), Note: m.GetNote()}
 	if m.GetExpiresAt() != nil {
-		if m.GetExpiresAt().CheckValid() != nil || !m.GetExpiresAt().AsTime().After(a.cfg.Clock()) {
+		if m.GetExpiresAt().CheckValid() != nil || !m.GetExpiresAt().AsTime().After(s.cfg.Clock()) {
 			return nil, fault.Invalid("expires_at", limitExpiry)
 		}
 		row.Expires = claim.FromTime(m.GetExpiresAt().AsTime())
@@ -64,14 +64,14 @@ func (a *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequ
 		row.ID = ""
 		return &warifuv1.CreateKeyResponse{Key: keyMessage(&row, 0)}, nil
 	}
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)},
 		Audit: []registry.AuditEntry{w.auditEntry("key.create", row.ID, m.GetChange(), nil, keyMessage(&row, 0))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	created, err := a.readKey(ctx, w.tenantID(), row.ID)
+	created, err := s.readKey(ctx, w.tenantID(), row.ID)
 	if errors.Is(err, errNoKey) {
 		return nil, errKeyShown // this is a retry, and the original call stored a different key
 	}
@@ -116,11 +116,11 @@ func generateKey(env string, row *registry.Key) (text string, err error) {
 }
 
 // RotateKey creates a key with the same permissions and schedules the old key's expiry.
-func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*warifuv1.RotateKeyResponse, error) {
+func (s *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequest) (*warifuv1.RotateKeyResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, old, err := a.callerKey(ctx, m.GetTenant(), m.GetId())
+	w, old, err := s.callerKey(ctx, m.GetTenant(), m.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -136,14 +136,14 @@ func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequ
 	if err != nil {
 		return nil, err
 	}
-	if old.Revoked != 0 || old.Expires != 0 && old.Expires <= claim.FromTime(a.cfg.Clock()) {
+	if old.Revoked != 0 || old.Expires != 0 && old.Expires <= claim.FromTime(s.cfg.Clock()) {
 		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the key is revoked or has expired; create a new key instead")
 	}
 	if err := w.checkCanCreate(len(w.keysOf(w.tenantID(), "")), keysMax, "keys"); err != nil {
 		return nil, err
 	}
 	expiring := *old
-	if until := claim.FromTime(a.cfg.Clock().Add(overlap)); expiring.Expires == 0 || until < expiring.Expires {
+	if until := claim.FromTime(s.cfg.Clock().Add(overlap)); expiring.Expires == 0 || until < expiring.Expires {
 		expiring.Expires = until
 	}
 	if m.GetChange().GetDryRun() {
@@ -153,14 +153,14 @@ func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequ
 	if v := m.GetChange().GetExpectedVersion(); v != 0 {
 		expiring.Version = v
 	}
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row), registry.Put(expiring)},
 		Audit: []registry.AuditEntry{w.auditEntry("key.rotate", old.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	created, err := a.readKey(ctx, w.tenantID(), row.ID)
+	created, err := s.readKey(ctx, w.tenantID(), row.ID)
 	if errors.Is(err, errNoKey) {
 		return nil, errKeyShown
 	}
@@ -168,30 +168,30 @@ func (a *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequ
 }
 
 // RevokeKey permanently disables a key.
-func (a *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*warifuv1.RevokeKeyResponse, error) {
+func (s *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequest) (*warifuv1.RevokeKeyResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, old, err := a.callerKey(ctx, m.GetTenant(), m.GetId())
+	w, old, err := s.callerKey(ctx, m.GetTenant(), m.GetId())
 	if err != nil {
 		return nil, err
 	}
 	row := *old
-	row.Revoked = cmp.Or(row.Revoked, claim.FromTime(a.cfg.Clock()))
+	row.Revoked = cmp.Or(row.Revoked, claim.FromTime(s.cfg.Clock()))
 	if m.GetChange().GetDryRun() || old.Revoked != 0 {
 		return &warifuv1.RevokeKeyResponse{Key: keyMessage(&row, 0)}, nil
 	}
 	if v := m.GetChange().GetExpectedVersion(); v != 0 {
 		row.Version = v
 	}
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: w.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)},
 		Audit: []registry.AuditEntry{w.auditEntry("key.revoke", row.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	k, err := a.readKey(ctx, w.tenantID(), row.ID)
+	k, err := s.readKey(ctx, w.tenantID(), row.ID)
 	return afterCommit(&warifuv1.RevokeKeyResponse{Key: k}, err)
 }
 
@@ -220,12 +220,12 @@ func (a *Admin) readKey(ctx context.Context, tenantID claim.TenantID, id string)
 }
 
 // ListKeys pages through keys.
-func (a *tenantService) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*warifuv1.ListKeysResponse, error) {
-	w, err := a.resolveCaller(ctx, m.GetTenant())
+func (s *tenantService) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*warifuv1.ListKeysResponse, error) {
+	w, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "keys", m.GetPageSize(), m.GetPageToken())
+	p, err := s.parsePage(w, "keys", m.GetPageSize(), m.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
@@ -234,11 +234,11 @@ func (a *tenantService) ListKeys(ctx context.Context, m *warifuv1.ListKeysReques
 	for _, k := range rows {
 		ids = append(ids, k.ID)
 	}
-	used, err := a.cfg.Registry.Used(ctx, ids)
+	used, err := s.cfg.Registry.Used(ctx, ids)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	res := &warifuv1.ListKeysResponse{NextPageToken: a.nextPageToken(&p, cursor)}
+	res := &warifuv1.ListKeysResponse{NextPageToken: s.nextPageToken(&p, cursor)}
 	for _, k := range rows {
 		res.Keys = append(res.Keys, keyMessage(k, used[k.ID]))
 	}

@@ -31,8 +31,8 @@ const noteClockBehind = "the store's clock is behind this server's, so it could 
 var errClockBehind = fault.New(warifuv1.Reason_REASON_PRECONDITION, noteClockBehind+"; correct the clocks first")
 
 // GetRestore returns the current restore mark, if any.
-func (a *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
-	_, marks, err := a.readMarks(ctx)
+func (s *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestoreRequest) (*warifuv1.GetRestoreResponse, error) {
+	_, marks, err := s.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -40,11 +40,11 @@ func (a *platformService) GetRestore(ctx context.Context, _ *warifuv1.GetRestore
 }
 
 // MarkRestored records that the store was restored from a backup, replacing any earlier mark.
-func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredRequest) (*warifuv1.MarkRestoredResponse, error) {
+func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRestoredRequest) (*warifuv1.MarkRestoredResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, marks, err := a.readMarks(ctx)
+	w, marks, err := s.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 		c.Notes = markNotes(marks.Mark)
 		return &warifuv1.MarkRestoredResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
-	leases, err := a.cfg.Registry.Leases(ctx) // for the store's time
+	leases, err := s.cfg.Registry.Leases(ctx) // for the store's time
 	if err != nil {
 		return nil, readFault(err)
 	}
@@ -65,18 +65,18 @@ func (a *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 	next.Actor, next.Reason = w.call.Actor(), m.GetChange().GetReason()
 	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(w.call.Began))
 	c.Notes = markNotes(next)
-	restore, err := a.replaceMark(ctx, w, "restore.mark", m, marks, next)
+	restore, err := s.replaceMark(ctx, w, "restore.mark", m, marks, next)
 	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
 }
 
 // AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
 // If the store's clock was behind when the restore was marked, the mark's time advances to the
 // present. Accepting twice has no effect.
-func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
+func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, marks, err := a.readMarks(ctx)
+	w, marks, err := s.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 	if marks.Mark.Accepted != 0 {
 		return &warifuv1.AcceptRestoreResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
-	leases, err := a.cfg.Registry.Leases(ctx)
+	leases, err := s.cfg.Registry.Leases(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
@@ -100,16 +100,16 @@ func (a *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 		c.Notes = acceptNotes(next.At)
 	}
 	next.Accepted, next.AcceptedBy, next.AcceptReason = leases.Now, w.call.Actor(), m.GetChange().GetReason()
-	restore, err := a.replaceMark(ctx, w, "restore.accept", m, marks, &next)
+	restore, err := s.replaceMark(ctx, w, "restore.accept", m, marks, &next)
 	return &warifuv1.AcceptRestoreResponse{Restore: restore, Consequence: c}, err
 }
 
-func (a *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
-	w, err := a.resolveCaller(ctx, "")
+func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
+	w, err := s.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
-	marks, err := tenant.ReadMarks(ctx, a.cfg.Registry)
+	marks, err := tenant.ReadMarks(ctx, s.cfg.Registry)
 	if err != nil {
 		return nil, nil, readFault(err)
 	}
@@ -117,7 +117,7 @@ func (a *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks
 }
 
 // replaceMark stores next if the caller's expected version matches the current marks.
-func (a *platformService) replaceMark(ctx context.Context, w *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
+func (s *platformService) replaceMark(ctx context.Context, w *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
 	if err := checkVersion(m.GetChange(), int64(marks.Version)); err != nil {
 		return nil, err
 	}
@@ -129,11 +129,11 @@ func (a *platformService) replaceMark(ctx context.Context, w *caller, action str
 		return nil, fault.Internal(err)
 	}
 	before, after := restoreMessage(marks.Mark, marks.Version), restoreMessage(next, 0)
-	err = a.apply(ctx, registry.Change{ID: w.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{w.auditEntry(action, "restore", m.GetChange(), before, after)}})
+	err = s.apply(ctx, registry.Change{ID: w.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{w.auditEntry(action, "restore", m.GetChange(), before, after)}})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	marks, err = tenant.ReadMarks(ctx, a.cfg.Registry)
+	marks, err = tenant.ReadMarks(ctx, s.cfg.Registry)
 	if err != nil {
 		return afterCommit[*warifuv1.Restore](nil, err)
 	}

@@ -31,12 +31,12 @@ var (
 )
 
 // PreviewRetention counts how the current policy would change a page of records.
-func (a *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+func (s *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "retention", 0, m.GetPageToken(), m.GetConsumer())
+	p, err := s.parsePage(w, "retention", 0, m.GetPageToken(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
@@ -44,13 +44,13 @@ func (a *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.Pre
 	if row == nil {
 		return nil, errNoConsumer
 	}
-	effect, cursor, err := a.previewRetention(ctx, row, p.cursor)
+	effect, cursor, err := s.previewRetention(ctx, row, p.cursor)
 	if err != nil {
 		return nil, err
 	}
 	return &warifuv1.PreviewRetentionResponse{
 		Effect: effectMessage(&effect), RedeliveryWindow: durationpb.New(window(row)), Retention: durationpb.New(tenant.EffectiveRetention(row)),
-		Version: row.Version, NextPageToken: a.nextPageToken(&p, cursor),
+		Version: row.Version, NextPageToken: s.nextPageToken(&p, cursor),
 	}, nil
 }
 
@@ -72,11 +72,11 @@ func (a *Admin) previewRetention(ctx context.Context, row *registry.Consumer, cu
 // ApplyRetention starts a job that applies the current policy to existing records. It also rewrites
 // the consumer's row at the expected version. This ensures that the policy is the previewed one,
 // and that only one of two concurrent requests starts a job.
-func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
+func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -89,16 +89,16 @@ func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 	}
 	row := *declared
 	job := retainJob(w.changeID(m), &row)
-	res := &warifuv1.ApplyRetentionResponse{Job: retainMessage(&job), Consequence: a.consequence(ctx, w.tenant, row.Name, retainNotes(&row))}
+	res := &warifuv1.ApplyRetentionResponse{Job: retainMessage(&job), Consequence: s.consequence(ctx, w.tenant, row.Name, retainNotes(&row))}
 	if m.GetChange().GetDryRun() {
 		if err := checkVersion(m.GetChange(), row.Version); err != nil {
 			return nil, err
 		}
-		effect, _, err := a.previewRetention(ctx, &row, nil)
+		effect, _, err := s.previewRetention(ctx, &row, nil)
 		res.Effect = effectMessage(&effect)
 		return res, err
 	}
-	switch existing, err := a.retainJobOf(ctx, w.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
+	switch existing, err := s.retainJobOf(ctx, w.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
 	case err != nil:
 		return nil, readFault(err)
 	case existing != nil && existing.ID == job.ID: // a retry of an applied change
@@ -109,14 +109,14 @@ func (a *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 			fmt.Sprintf("job %s is already applying retention to this consumer; wait for it or cancel it first", existing.ID))
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: job.ID, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Jobs: []registry.Write[registry.Job]{registry.Put(job)},
 		Audit: []registry.AuditEntry{w.auditEntry(retainKind, row.Name, m.GetChange(), nil, retainMessage(&job))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	res.Job, err = afterCommit(a.retentionJob(ctx, w, row.Name))
+	res.Job, err = afterCommit(s.retentionJob(ctx, w, row.Name))
 	return res, err
 }
 
@@ -134,12 +134,12 @@ func retainNotes(c *registry.Consumer) []string {
 }
 
 // GetRetentionJob returns the newest job of a consumer.
-func (a *retentionService) GetRetentionJob(ctx context.Context, m *warifuv1.GetRetentionJobRequest) (*warifuv1.GetRetentionJobResponse, error) {
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+func (s *retentionService) GetRetentionJob(ctx context.Context, m *warifuv1.GetRetentionJobRequest) (*warifuv1.GetRetentionJobResponse, error) {
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	job, err := a.retentionJob(ctx, w, m.GetConsumer())
+	job, err := s.retentionJob(ctx, w, m.GetConsumer())
 	return &warifuv1.GetRetentionJobResponse{Job: job}, err
 }
 
@@ -155,16 +155,16 @@ func (a *Admin) retentionJob(ctx context.Context, w *caller, consumer string) (*
 }
 
 // UpdateRetentionJob pauses, resumes or cancels the newest job.
-func (a *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.UpdateRetentionJobResponse, error) {
+func (s *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.UpdateRetentionJobResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 	for try := 1; ; try++ {
-		job, err := a.updateRetention(ctx, w, m)
+		job, err := s.updateRetention(ctx, w, m)
 		// The job saved its progress concurrently. Retry, unless the caller expects a version.
 		if errors.Is(err, registry.ErrConflict) && m.GetChange().GetExpectedVersion() == 0 && try < updateTriesMax {
 			continue
@@ -179,8 +179,8 @@ func (a *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.U
 	}
 }
 
-func (a *retentionService) updateRetention(ctx context.Context, w *caller, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.RetentionJob, error) {
-	job, err := a.retainJobOf(ctx, w.tenantID(), m.GetConsumer())
+func (s *retentionService) updateRetention(ctx context.Context, w *caller, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.RetentionJob, error) {
+	job, err := s.retainJobOf(ctx, w.tenantID(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ func (a *retentionService) updateRetention(ctx context.Context, w *caller, m *wa
 	if expected != 0 {
 		job.Version = expected
 	}
-	err = a.apply(ctx, registry.Change{
+	err = s.apply(ctx, registry.Change{
 		ID: w.changeID(m), Jobs: []registry.Write[registry.Job]{registry.Put(*job)},
 		Audit: []registry.AuditEntry{w.auditEntry(retainKind+"."+action, m.GetConsumer(), m.GetChange(), before, after)},
 	})

@@ -49,13 +49,13 @@ func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
 	return &k, nil
 }
 
-// merged returns a copy of k with c applied.
-func (k *snapshot) merged(c *registry.Changes) snapshot {
+// merged returns a copy of s with c applied.
+func (s *snapshot) merged(c *registry.Changes) snapshot {
 	out := snapshot{lastTenant: c.LastTenant}
 	if c.Full {
 		out.tenants, out.consumers, out.keys = map[claim.TenantID]*registry.Tenant{}, map[claim.TenantID]map[string]*registry.Consumer{}, map[string]*registry.Key{}
 	} else {
-		out.tenants, out.consumers, out.keys = maps.Clone(k.tenants), maps.Clone(k.consumers), maps.Clone(k.keys)
+		out.tenants, out.consumers, out.keys = maps.Clone(s.tenants), maps.Clone(s.consumers), maps.Clone(s.keys)
 	}
 	for i := range c.Tenants {
 		put(out.tenants, c.Tenants[i].ID, &c.Tenants[i], c.Tenants[i].Deleted)
@@ -86,20 +86,20 @@ func (k *snapshot) merged(c *registry.Changes) snapshot {
 
 // dropUnreadable removes rows whose stored version is unreadable, because the cached copy is out of
 // date.
-func (k *snapshot) dropUnreadable(errs []registry.Fault) {
+func (s *snapshot) dropUnreadable(errs []registry.Fault) {
 	for _, f := range errs {
 		switch f.Ref.Kind {
 		case registry.KindTenant:
-			delete(k.tenants, f.Tenant)
+			delete(s.tenants, f.Tenant)
 		case registry.KindConsumer:
 			_, name, _ := f.Ref.Parts()
-			if rows, ok := k.consumers[f.Tenant]; ok {
+			if rows, ok := s.consumers[f.Tenant]; ok {
 				rows = maps.Clone(rows)
 				delete(rows, name)
-				k.consumers[f.Tenant] = rows
+				s.consumers[f.Tenant] = rows
 			}
 		case registry.KindKey:
-			delete(k.keys, f.Ref.Name)
+			delete(s.keys, f.Ref.Name)
 		case registry.KindFinding, registry.KindJob: // not part of a snapshot
 		}
 	}
@@ -114,9 +114,9 @@ func put[K comparable, R any](rows map[K]*R, at K, row *R, deleted bool) {
 }
 
 // consumersOf returns a tenant's consumers after a name, in order.
-func (k *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*registry.Consumer {
+func (s *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*registry.Consumer {
 	var out []*registry.Consumer
-	for _, c := range k.consumers[id] {
+	for _, c := range s.consumers[id] {
 		if !c.Retired && c.Name > after && strings.HasPrefix(c.Name, prefix) {
 			out = append(out, c)
 		}
@@ -126,17 +126,17 @@ func (k *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*regis
 }
 
 // declared returns a consumer, or nil if it is missing or retired.
-func (k *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
-	if c := k.consumers[id][name]; c != nil && !c.Retired {
+func (s *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
+	if c := s.consumers[id][name]; c != nil && !c.Retired {
 		return c
 	}
 	return nil
 }
 
 // keysOf returns a tenant's keys after an ID, in order. Tenant 0 is the platform.
-func (k *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
+func (s *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	var out []*registry.Key
-	for _, key := range k.keys {
+	for _, key := range s.keys {
 		if key.Tenant == id && key.ID > after {
 			out = append(out, key)
 		}
@@ -146,9 +146,9 @@ func (k *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 }
 
 // tenantsAfter returns tenants after an ID, in order.
-func (k *snapshot) tenantsAfter(after claim.TenantID) []*registry.Tenant {
+func (s *snapshot) tenantsAfter(after claim.TenantID) []*registry.Tenant {
 	var out []*registry.Tenant
-	for _, t := range k.tenants {
+	for _, t := range s.tenants {
 		if t.ID > after {
 			out = append(out, t)
 		}

@@ -27,25 +27,25 @@ const (
 var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")
 
 // sweepCaller resolves the caller and checks that sweeping is enabled.
-func (a *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
-	w, err := a.resolveCaller(ctx, "")
-	if err == nil && a.cfg.Sweeper == nil {
+func (ss *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
+	w, err := ss.resolveCaller(ctx, "")
+	if err == nil && ss.cfg.Sweeper == nil {
 		err = errNoSweeper
 	}
 	return w, err
 }
 
 // GetSweep returns the sweep progress of all shards.
-func (a *sweepService) GetSweep(ctx context.Context, _ *warifuv1.GetSweepRequest) (*warifuv1.GetSweepResponse, error) {
-	if _, err := a.sweepCaller(ctx); err != nil {
+func (ss *sweepService) GetSweep(ctx context.Context, _ *warifuv1.GetSweepRequest) (*warifuv1.GetSweepResponse, error) {
+	if _, err := ss.sweepCaller(ctx); err != nil {
 		return nil, err
 	}
-	s, err := a.status(ctx)
+	s, err := ss.status(ctx)
 	return &warifuv1.GetSweepResponse{Sweeps: s}, err
 }
 
-func (a *sweepService) status(ctx context.Context) (*warifuv1.Sweeps, error) {
-	st, err := a.cfg.Sweeper.Status(ctx)
+func (ss *sweepService) status(ctx context.Context) (*warifuv1.Sweeps, error) {
+	st, err := ss.cfg.Sweeper.Status(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
@@ -53,32 +53,32 @@ func (a *sweepService) status(ctx context.Context) (*warifuv1.Sweeps, error) {
 }
 
 // PauseSweep pauses sweeps on all servers.
-func (a *sweepService) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepRequest) (*warifuv1.PauseSweepResponse, error) {
-	s, err := a.pauseOrResume(ctx, m.GetChange(), false, func(e registry.AuditEntry) error {
-		_, err := a.cfg.Sweeper.Pause(ctx, e)
+func (ss *sweepService) PauseSweep(ctx context.Context, m *warifuv1.PauseSweepRequest) (*warifuv1.PauseSweepResponse, error) {
+	s, err := ss.pauseOrResume(ctx, m.GetChange(), false, func(e registry.AuditEntry) error {
+		_, err := ss.cfg.Sweeper.Pause(ctx, e)
 		return err
 	})
 	return &warifuv1.PauseSweepResponse{Sweeps: s}, err
 }
 
 // ResumeSweep resumes paused sweeps.
-func (a *sweepService) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweepRequest) (*warifuv1.ResumeSweepResponse, error) {
-	s, err := a.pauseOrResume(ctx, m.GetChange(), true, func(e registry.AuditEntry) error { return a.cfg.Sweeper.Resume(ctx, e) })
+func (ss *sweepService) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweepRequest) (*warifuv1.ResumeSweepResponse, error) {
+	s, err := ss.pauseOrResume(ctx, m.GetChange(), true, func(e registry.AuditEntry) error { return ss.cfg.Sweeper.Resume(ctx, e) })
 	return &warifuv1.ResumeSweepResponse{Sweeps: s}, err
 }
 
 // pauseOrResume validates the request and calls apply, unless sweeps are already in the requested
 // state. Resuming requires the pause's version, so that an operator cannot lift a newer pause by
 // accident.
-func (a *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
+func (ss *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
 	if err := validateChange(c, resume); err != nil {
 		return nil, err
 	}
-	w, err := a.sweepCaller(ctx)
+	w, err := ss.sweepCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	now, err := a.status(ctx)
+	now, err := ss.status(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -94,12 +94,12 @@ func (a *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, re
 	if err := apply(w.auditEntry("", "sweep", c, nil, nil)); err != nil {
 		return nil, writeFault(err)
 	}
-	return afterCommit(a.status(ctx))
+	return afterCommit(ss.status(ctx))
 }
 
 // RunSweep deletes expired records immediately, within the requested time limit.
-func (a *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest) (*warifuv1.RunSweepResponse, error) {
-	if _, err := a.sweepCaller(ctx); err != nil {
+func (ss *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest) (*warifuv1.RunSweepResponse, error) {
+	if _, err := ss.sweepCaller(ctx); err != nil {
 		return nil, err
 	}
 	bounded, cancel, err := withSweepTimeout(ctx, m.GetTimeMax())
@@ -107,7 +107,7 @@ func (a *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest
 		return nil, err
 	}
 	defer cancel()
-	done, err := a.cfg.Sweeper.RunOnce(bounded)
+	done, err := ss.cfg.Sweeper.RunOnce(bounded)
 	if err := sweepFault(ctx, bounded, err); err != nil {
 		return nil, err
 	}
@@ -117,8 +117,8 @@ func (a *sweepService) RunSweep(ctx context.Context, m *warifuv1.RunSweepRequest
 }
 
 // PreviewSweep counts the records that a sweep would delete.
-func (a *sweepService) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSweepRequest) (*warifuv1.PreviewSweepResponse, error) {
-	if _, err := a.sweepCaller(ctx); err != nil {
+func (ss *sweepService) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSweepRequest) (*warifuv1.PreviewSweepResponse, error) {
+	if _, err := ss.sweepCaller(ctx); err != nil {
 		return nil, err
 	}
 	bounded, cancel, err := withSweepTimeout(ctx, m.GetTimeMax())
@@ -126,7 +126,7 @@ func (a *sweepService) PreviewSweep(ctx context.Context, m *warifuv1.PreviewSwee
 		return nil, err
 	}
 	defer cancel()
-	p, err := a.cfg.Sweeper.Preview(bounded)
+	p, err := ss.cfg.Sweeper.Preview(bounded)
 	if err := sweepFault(ctx, bounded, err); err != nil {
 		return nil, err
 	}

@@ -23,22 +23,22 @@ var errNameTaken = fault.New(warifuv1.Reason_REASON_ALREADY_EXISTS,
 	"the tenant name is already in use; a tenant that is being deleted keeps its name until its records are purged")
 
 // CreateTenant creates a tenant with the next free ID.
-func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantRequest) (*warifuv1.CreateTenantResponse, error) {
+func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTenantRequest) (*warifuv1.CreateTenantResponse, error) {
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	if a.cfg.Configured(m.GetName()) {
+	if s.cfg.Configured(m.GetName()) {
 		return nil, errNameTaken
 	}
 	if !tenant.ValidName(m.GetName()) {
 		return nil, fault.Invalid("name", limitTenantName)
 	}
 	for range tenantIDTriesMax {
-		w, err := a.resolveCaller(ctx, "")
+		w, err := s.resolveCaller(ctx, "")
 		if err != nil {
 			return nil, err
 		}
-		number, err := a.nextFreeTenantID(ctx, max(w.lastTenant, a.cfg.Reserved)+1)
+		number, err := s.nextFreeTenantID(ctx, max(w.lastTenant, s.cfg.Reserved)+1)
 		if err != nil {
 			return nil, err
 		}
@@ -54,13 +54,13 @@ func (a *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 		}
 		entry := w.auditEntry("tenant.create", row.Name, m.GetChange(), nil, auditedTenant(&row))
 		entry.Tenant = row.ID // show the entry in the tenant's audit log
-		err = a.apply(ctx, registry.Change{
+		err = s.apply(ctx, registry.Change{
 			ID: w.changeID(m), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry},
 		})
 		var conflict *registry.ConflictError
 		switch {
 		case err == nil:
-			t, err := a.readTenant(ctx, row.Name)
+			t, err := s.readTenant(ctx, row.Name)
 			return afterCommit(&warifuv1.CreateTenantResponse{Tenant: t}, err)
 		case errors.As(err, &conflict) && conflict.Ref == registry.TenantRef(row.ID):
 			continue // a concurrent request took this ID
@@ -127,18 +127,18 @@ func (a *Admin) readTenant(ctx context.Context, name string) (*warifuv1.Tenant, 
 }
 
 // GetTenant returns a tenant.
-func (a *platformService) GetTenant(ctx context.Context, m *warifuv1.GetTenantRequest) (*warifuv1.GetTenantResponse, error) {
-	t, err := a.readTenant(ctx, m.GetName())
+func (s *platformService) GetTenant(ctx context.Context, m *warifuv1.GetTenantRequest) (*warifuv1.GetTenantResponse, error) {
+	t, err := s.readTenant(ctx, m.GetName())
 	return &warifuv1.GetTenantResponse{Tenant: t}, err
 }
 
 // ListTenants pages through tenants.
-func (a *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenantsRequest) (*warifuv1.ListTenantsResponse, error) {
-	w, err := a.resolveCaller(ctx, "")
+func (s *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenantsRequest) (*warifuv1.ListTenantsResponse, error) {
+	w, err := s.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.parsePage(w, "tenants", m.GetPageSize(), m.GetPageToken())
+	p, err := s.parsePage(w, "tenants", m.GetPageSize(), m.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +149,7 @@ func (a *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenan
 	rows, cursor := firstPage(w.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
 		return string(binary.BigEndian.AppendUint64(nil, uint64(t.ID))) //nolint:gosec // IDs are positive
 	})
-	res := &warifuv1.ListTenantsResponse{NextPageToken: a.nextPageToken(&p, cursor)}
+	res := &warifuv1.ListTenantsResponse{NextPageToken: s.nextPageToken(&p, cursor)}
 	for _, t := range rows {
 		res.Tenants = append(res.Tenants, tenantMessage(t))
 	}
@@ -157,14 +157,14 @@ func (a *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenan
 }
 
 // UpdateTenant replaces a tenant's settings.
-func (a *platformService) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantRequest) (*warifuv1.UpdateTenantResponse, error) {
+func (s *platformService) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTenantRequest) (*warifuv1.UpdateTenantResponse, error) {
 	if m.GetNewName() != "" && !tenant.ValidName(m.GetNewName()) {
 		return nil, fault.Invalid("new_name", limitTenantName)
 	}
-	if a.cfg.Configured(m.GetNewName()) {
+	if s.cfg.Configured(m.GetNewName()) {
 		return nil, errNameTaken
 	}
-	t, c, err := a.changeTenant(ctx, []string{m.GetName(), m.GetNewName()}, "tenant.update", m, func(t *registry.Tenant) []string {
+	t, c, err := s.changeTenant(ctx, []string{m.GetName(), m.GetNewName()}, "tenant.update", m, func(t *registry.Tenant) []string {
 		var notes []string
 		if m.GetNewName() != "" {
 			t.Name = m.GetNewName()
@@ -173,14 +173,14 @@ func (a *platformService) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTe
 			notes = append(notes, "claims for undeclared consumers will be rejected")
 		}
 		t.StrictConsumers, t.Limits, t.Note = m.GetStrictConsumers(), limitsFromMessage(m.GetQuotas()), m.GetNote()
-		return append(notes, a.overQuotaNotes(ctx, t)...)
+		return append(notes, s.overQuotaNotes(ctx, t)...)
 	})
 	return &warifuv1.UpdateTenantResponse{Tenant: t, Consequence: c}, err
 }
 
 // SuspendTenant makes servers reject a tenant's new claims.
-func (a *platformService) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantRequest) (*warifuv1.SuspendTenantResponse, error) {
-	t, c, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.suspend", m, func(t *registry.Tenant) []string {
+func (s *platformService) SuspendTenant(ctx context.Context, m *warifuv1.SuspendTenantRequest) (*warifuv1.SuspendTenantResponse, error) {
+	t, c, err := s.changeTenant(ctx, []string{m.GetName()}, "tenant.suspend", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantSuspended
 		return []string{"new claims are rejected within 5 s; granted attempts can still be completed, extended and released"}
 	})
@@ -188,8 +188,8 @@ func (a *platformService) SuspendTenant(ctx context.Context, m *warifuv1.Suspend
 }
 
 // ResumeTenant lifts a suspension.
-func (a *platformService) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantRequest) (*warifuv1.ResumeTenantResponse, error) {
-	t, _, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.resume", m, func(t *registry.Tenant) []string {
+func (s *platformService) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTenantRequest) (*warifuv1.ResumeTenantResponse, error) {
+	t, _, err := s.changeTenant(ctx, []string{m.GetName()}, "tenant.resume", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantActive
 		return nil
 	})
@@ -197,11 +197,11 @@ func (a *platformService) ResumeTenant(ctx context.Context, m *warifuv1.ResumeTe
 }
 
 // DeleteTenant disables a tenant and schedules its purge.
-func (a *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
+func (s *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTenantRequest) (*warifuv1.DeleteTenantResponse, error) {
 	if m.GetExpectedId() <= 0 {
 		return nil, fault.Invalid("expected_id", "the tenant ID that you last read")
 	}
-	t, c, err := a.changeTenant(ctx, []string{m.GetName()}, "tenant.delete", m, func(t *registry.Tenant) []string {
+	t, c, err := s.changeTenant(ctx, []string{m.GetName()}, "tenant.delete", m, func(t *registry.Tenant) []string {
 		t.State = registry.TenantDeleting
 		return []string{
 			"the tenant's API keys are rejected within 5 s, and attempts in progress cannot be completed",
@@ -213,16 +213,16 @@ func (a *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTe
 
 // changeTenant applies edit to the tenant names[0] at the caller's expected version. For a rename,
 // names[1] is the new name, under which a retry finds the tenant.
-func (a *platformService) changeTenant(
+func (s *platformService) changeTenant(
 	ctx context.Context, names []string, action string, req changeRequest, edit func(*registry.Tenant) []string,
 ) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
 	m := req.GetChange()
 	if err := validateChange(m, true); err != nil {
 		return nil, nil, err
 	}
-	w, err := a.tenantCaller(ctx, names[0])
+	w, err := s.tenantCaller(ctx, names[0])
 	if errors.Is(err, ErrNoTenant) && len(names) > 1 && names[1] != "" {
-		renamed, again := a.tenantCaller(ctx, names[1])
+		renamed, again := s.tenantCaller(ctx, names[1])
 		if again == nil && renamed.tenant.Change == renamed.changeID(req) {
 			w, err = renamed, nil // this request already renamed the tenant
 		}
@@ -239,7 +239,7 @@ func (a *platformService) changeTenant(
 		return nil, nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted, which cannot be undone")
 	}
 	notes := edit(&row)
-	c := a.consequence(ctx, &row, "", notes)
+	c := s.consequence(ctx, &row, "", notes)
 	if m.GetDryRun() {
 		return tenantMessage(&row), c, checkVersion(m, before.Version)
 	}
@@ -250,9 +250,9 @@ func (a *platformService) changeTenant(
 	if row.State == registry.TenantDeleting {
 		change.Jobs = []registry.Write[registry.Job]{registry.Put(purgeJob(id, row.ID))}
 	}
-	if err := a.apply(ctx, change); err != nil {
+	if err := s.apply(ctx, change); err != nil {
 		return nil, nil, writeFault(err)
 	}
-	t, err := afterCommit(a.readTenant(ctx, row.Name))
+	t, err := afterCommit(s.readTenant(ctx, row.Name))
 	return t, c, err
 }

@@ -13,13 +13,13 @@ import (
 )
 
 // GetUsage returns a tenant's usage and quotas.
-func (a *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
-	w, err := a.tenantCaller(ctx, m.GetTenant())
+func (s *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
+	w, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	a.refreshUsage(ctx, w.tenant.ID)
-	u, known := a.usage(w.tenant)
+	s.refreshUsage(ctx, w.tenant.ID)
+	u, known := s.usage(w.tenant)
 	res := &warifuv1.GetUsageResponse{TenantVersion: w.tenant.Version, Usage: []*warifuv1.Usage{
 		{What: quota.Requests.String(), Used: int64(u.RequestsPerSecond), Limit: u.Limits.Requests},
 		{What: quota.Items.String(), Used: int64(u.ItemsPerSecond), Limit: u.Limits.Items},

@@ -212,9 +212,9 @@ func (ws *waitTable) wake(key *claim.Key) {
 	}
 }
 
-func (k *watch) wake() {
+func (w *watch) wake() {
 	select {
-	case k.wakeup <- struct{}{}:
+	case w.wakeup <- struct{}{}:
 	default: // a wakeup is already pending
 	}
 }

@@ -35,55 +35,55 @@ type claimSender struct {
 //
 // An unfinished item has written nothing, because a successful write would have finished it. A
 // later store error that means "not applied" is therefore accurate for that item.
-func (w *claimSender) do(ctx context.Context, b *claimBatch) {
+func (s *claimSender) do(ctx context.Context, b *claimBatch) {
 	reqs := b.storeRequests()
-	found, err := w.a.cfg.Store.InsertOrGet(ctx, reqs)
+	found, err := s.a.cfg.Store.InsertOrGet(ctx, reqs)
 	if err = b.lane.checkResponse("insert or get", len(reqs), len(found), err); err != nil {
 		b.failChains(b.heads, err)
 		return
 	}
-	w.swaps, w.swapItems, w.read = w.swaps[:0], w.swapItems[:0], w.read[:0]
+	s.swaps, s.swapItems, s.read = s.swaps[:0], s.swapItems[:0], s.read[:0]
 	for n, head := range b.heads {
 		i, step := decide(b, head, &found[n])
 		if i != none && step.Swap.Kind != claim.NoSwap {
-			w.swaps, w.swapItems, w.read = append(w.swaps, step.Swap), append(w.swapItems, i), append(w.read, &found[n])
+			s.swaps, s.swapItems, s.read = append(s.swaps, step.Swap), append(s.swapItems, i), append(s.read, &found[n])
 		} else if i == head { // the record was deleted concurrently
 			b.lostRace(i)
 		}
 	}
-	if len(w.swaps) > 0 {
+	if len(s.swaps) > 0 {
 		b.deliver()
-		w.replace(ctx, b)
+		s.replace(ctx, b)
 	}
 }
 
 // replace writes the swaps. Sliding a record's expiry is best effort, so if that write fails, the
 // claims are decided from the record already read.
-func (w *claimSender) replace(ctx context.Context, b *claimBatch) {
-	found, err := w.a.cfg.Store.Replace(ctx, w.swaps)
-	err = b.lane.checkResponse("replace", len(w.swaps), len(found), err)
-	for n, first := range w.swapItems {
+func (s *claimSender) replace(ctx context.Context, b *claimBatch) {
+	found, err := s.a.cfg.Store.Replace(ctx, s.swaps)
+	err = b.lane.checkResponse("replace", len(s.swaps), len(found), err)
+	for n, first := range s.swapItems {
 		switch {
-		case w.swaps[n].Kind == claim.Slide && (err != nil || !found[n].Applied):
-			decideWithoutWrite(b, first, w.read[n])
+		case s.swaps[n].Kind == claim.Slide && (err != nil || !found[n].Applied):
+			decideWithoutWrite(b, first, s.read[n])
 		case err != nil:
 			b.failChain(first, storage.KeySeen(err))
 		case found[n].Err != nil:
 			b.failChain(first, storage.KeySeen(fmt.Errorf("claim: %w", b.lane.classify(found[n].Err))))
 		default:
 			if found[n].Applied {
-				w.a.waits.wake(&b.req(first).Key)
+				s.a.waits.wake(&b.req(first).Key)
 			}
 			if i, _ := decide(b, first, &found[n]); i == first {
 				b.lostRace(i)
 			}
 		}
 	}
-	clear(w.read)
+	clear(s.read)
 	if err != nil {
-		w.swaps = nil // the store may still be reading them
+		s.swaps = nil // the store may still be reading them
 	}
-	clear(w.swaps)
+	clear(s.swaps)
 }
 
 // decideWithoutWrite decides the chain from item i using a completed record.

@@ -36,10 +36,10 @@ const (
 
 // get returns the cached session, if any, and the next step. While one call reloads a session,
 // others use the cached copy. Ages are absolute values because the clock can be set back.
-func (m *sessionCache) get(t *token, now time.Time, active bool) (cached cachedSession, next cacheAction) {
-	m.Lock()
-	defer m.Unlock()
-	k := m.entries[t.name]
+func (c *sessionCache) get(t *token, now time.Time, active bool) (cached cachedSession, next cacheAction) {
+	c.Lock()
+	defer c.Unlock()
+	k := c.entries[t.name]
 	if k == nil {
 		return cached, reload
 	}
@@ -62,34 +62,34 @@ func (m *sessionCache) get(t *token, now time.Time, active bool) (cached cachedS
 }
 
 // put stores a copy of r, so that get can update the entry without racing with the caller.
-func (m *sessionCache) put(name string, r cachedSession) {
-	m.Lock()
-	defer m.Unlock()
-	if m.entries == nil {
-		m.entries = map[string]*cachedSession{}
+func (c *sessionCache) put(name string, r cachedSession) {
+	c.Lock()
+	defer c.Unlock()
+	if c.entries == nil {
+		c.entries = map[string]*cachedSession{}
 	}
-	if _, exists := m.entries[name]; !exists && len(m.entries) >= cachedSessionsMax {
-		for other := range m.entries { // evict an arbitrary entry; it can be reloaded
-			delete(m.entries, other)
+	if _, exists := c.entries[name]; !exists && len(c.entries) >= cachedSessionsMax {
+		for other := range c.entries { // evict an arbitrary entry; it can be reloaded
+			delete(c.entries, other)
 			break
 		}
 	}
-	m.entries[name] = &r
+	c.entries[name] = &r
 }
 
-func (m *sessionCache) remove(name string) {
-	m.Lock()
-	defer m.Unlock()
-	delete(m.entries, name)
+func (c *sessionCache) remove(name string) {
+	c.Lock()
+	defer c.Unlock()
+	delete(c.entries, name)
 }
 
 // allowSignIn counts a sign-in and reports whether it is within the rate limit.
-func (m *sessionCache) allowSignIn(user string, now time.Time) bool {
-	m.Lock()
-	defer m.Unlock()
-	if minute := now.Unix() / int64(time.Minute/time.Second); m.minute != minute || m.signIns == nil {
-		m.minute, m.signIns = minute, map[string]int{}
+func (c *sessionCache) allowSignIn(user string, now time.Time) bool {
+	c.Lock()
+	defer c.Unlock()
+	if minute := now.Unix() / int64(time.Minute/time.Second); c.minute != minute || c.signIns == nil {
+		c.minute, c.signIns = minute, map[string]int{}
 	}
-	m.signIns[user]++
-	return m.signIns[user] <= signInsPerMinuteMax
+	c.signIns[user]++
+	return c.signIns[user] <= signInsPerMinuteMax
 }

@@ -38,20 +38,20 @@ type sessionRecord struct {
 	PreviousUntil claim.Time `json:"over,omitempty"`
 }
 
-func (h *sessionRecord) accepts(t *token, now claim.Time) bool {
-	return bytes.Equal(h.Token, t.sum[:]) || bytes.Equal(h.Next, t.sum[:]) || bytes.Equal(h.Previous, t.sum[:]) && now < h.PreviousUntil
+func (r *sessionRecord) accepts(t *token, now claim.Time) bool {
+	return bytes.Equal(r.Token, t.sum[:]) || bytes.Equal(r.Next, t.sum[:]) || bytes.Equal(r.Previous, t.sum[:]) && now < r.PreviousUntil
 }
 
 // promoteNext makes the replacement token current.
-func (h sessionRecord) promoteNext(now claim.Time) sessionRecord {
-	h.Previous, h.PreviousUntil = h.Token, now.Add(rotateGrace)
-	h.Token, h.Issued = h.Next, h.Offered
-	h.Next, h.Offered = nil, 0
-	return h
+func (r sessionRecord) promoteNext(now claim.Time) sessionRecord {
+	r.Previous, r.PreviousUntil = r.Token, now.Add(rotateGrace)
+	r.Token, r.Issued = r.Next, r.Offered
+	r.Next, r.Offered = nil, 0
+	return r
 }
 
-func (h *sessionRecord) rotationDue(now claim.Time) bool {
-	return now.Sub(h.Issued) >= rotateEvery && (h.Next == nil || now.Sub(h.Offered) >= rotateGrace)
+func (r *sessionRecord) rotationDue(now claim.Time) bool {
+	return now.Sub(r.Issued) >= rotateEvery && (r.Next == nil || now.Sub(r.Offered) >= rotateGrace)
 }
 
 // cachedSession is this server's copy of a session. Its own fields use the local clock.
@@ -85,10 +85,10 @@ func decodeSession(n *registry.Note, clockOffset, absolute time.Duration, now ti
 }
 
 // valid reports whether the session accepts t and has not expired.
-func (r *cachedSession) valid(t *token, now time.Time) bool {
-	return r.doc != nil && r.accepts(t, r.storeTime(now)) && now.Before(r.expires)
+func (s *cachedSession) valid(t *token, now time.Time) bool {
+	return s.doc != nil && s.accepts(t, s.storeTime(now)) && now.Before(s.expires)
 }
 
-func (r *cachedSession) storeTime(now time.Time) claim.Time {
-	return claim.FromTime(now.Add(r.clockOffset))
+func (s *cachedSession) storeTime(now time.Time) claim.Time {
+	return claim.FromTime(now.Add(s.clockOffset))
 }

@@ -139,8 +139,8 @@ func (s *sessions) use(ctx context.Context, t *token, now time.Time, active bool
 }
 
 // usable reports whether the cached copy is valid for t and recent enough to use without the store.
-func (r *cachedSession) usable(t *token, now time.Time) bool {
-	return r.valid(t, now) && now.Sub(r.loadedAt).Abs() < outageMax
+func (s *cachedSession) usable(t *token, now time.Time) bool {
+	return s.valid(t, now) && now.Sub(s.loadedAt).Abs() < outageMax
 }
 
 // load reads the session from the store, and extends its idle expiry if renew is set. A server's

@@ -30,8 +30,8 @@ type entry struct {
 }
 
 // buildNavigation places each page under the first README.md that links to it.
-func (b pageSet) buildNavigation() (*navigation, error) {
-	index := b[indexPage]
+func (ps pageSet) buildNavigation() (*navigation, error) {
+	index := ps[indexPage]
 	if index == nil {
 		return nil, errors.New("README.md, which lists the pages, is missing")
 	}
@@ -42,36 +42,36 @@ func (b pageSet) buildNavigation() (*navigation, error) {
 			continue
 		}
 		if last := len(c.Sections) - 1; last >= 0 {
-			c.Sections[last].Entries = append(c.Sections[last].Entries, b.entries(index, n, placed)...)
+			c.Sections[last].Entries = append(c.Sections[last].Entries, ps.entries(index, n, placed)...)
 		}
 	}
 	c.Sections = slices.DeleteFunc(c.Sections, func(s section) bool { return len(s.Entries) == 0 })
 	var errs []error
-	for _, p := range b {
+	for _, p := range ps {
 		if !placed[p] {
 			errs = append(errs, fmt.Errorf("no README.md lists %s", p.file))
 		}
 	}
-	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
+	slices.SortFunc(errs, func(a, ps error) int { return strings.Compare(a.Error(), ps.Error()) })
 	return c, errors.Join(errs...)
 }
 
 // entries returns the unplaced pages that are linked within one Markdown node of a README.md.
-func (b pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
+func (ps pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
 	dir := path.Dir(from.file)
 	_ = ast.Walk(part, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // the walker never fails
 		link, is := n.(*ast.Link)
 		if !is || !entering {
 			return ast.WalkContinue, nil
 		}
-		p := b.linked(dir, string(link.Destination))
+		p := ps.linked(dir, string(link.Destination))
 		if p == nil || placed[p] || (from.file != indexPage && !strings.HasPrefix(p.file, dir+"/")) {
 			return ast.WalkContinue, nil
 		}
 		placed[p] = true
 		one := entry{Page: p}
 		if path.Base(p.file) == indexPage {
-			one.Below = b.entries(p, p.tree, placed)
+			one.Below = ps.entries(p, p.tree, placed)
 		}
 		all = append(all, one)
 		return ast.WalkContinue, nil
@@ -79,22 +79,22 @@ func (b pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all 
 	return all
 }
 
-func (b pageSet) linked(dir, link string) *page {
+func (ps pageSet) linked(dir, link string) *page {
 	u, err := url.Parse(link)
 	if err != nil || u.Scheme != "" || u.Path == "" { // linkResolver reports invalid links
 		return nil
 	}
 	file := path.Join(dir, u.Path)
-	if p := b[file]; p != nil {
+	if p := ps[file]; p != nil {
 		return p
 	}
-	return b[path.Join(file, indexPage)]
+	return ps[path.Join(file, indexPage)]
 }
 
 // pages returns all pages in navigation order.
-func (c *navigation) pages() []*page {
-	all := []*page{c.index}
-	for _, s := range c.Sections {
+func (n *navigation) pages() []*page {
+	all := []*page{n.index}
+	for _, s := range n.Sections {
 		for _, e := range s.Entries {
 			all = e.append(all)
 		}

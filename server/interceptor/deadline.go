@@ -52,40 +52,40 @@ type cancelableContext struct {
 }
 
 // Deadline implements context.Context.
-func (b *lazyDeadline) Deadline() (time.Time, bool) { return b.deadline, true }
+func (d *lazyDeadline) Deadline() (time.Time, bool) { return d.deadline, true }
 
 // Done implements context.Context.
-func (b *lazyDeadline) Done() <-chan struct{} { return b.ensureTimer().Done() }
+func (d *lazyDeadline) Done() <-chan struct{} { return d.ensureTimer().Done() }
 
 // Err implements context.Context.
-func (b *lazyDeadline) Err() error {
-	if b.inner.Load() == nil && b.Context.Err() == nil && !b.stopped.Load() && time.Until(b.deadline) > 0 { //nolint:forbidigo // context deadlines use the real clock
+func (d *lazyDeadline) Err() error {
+	if d.inner.Load() == nil && d.Context.Err() == nil && !d.stopped.Load() && time.Until(d.deadline) > 0 { //nolint:forbidigo // context deadlines use the real clock
 		return nil
 	}
-	return b.ensureTimer().Err() // keeps returning the first error
+	return d.ensureTimer().Err() // keeps returning the first error
 }
 
-func (b *lazyDeadline) ensureTimer() *cancelableContext {
-	if t := b.inner.Load(); t != nil {
+func (d *lazyDeadline) ensureTimer() *cancelableContext {
+	if t := d.inner.Load(); t != nil {
 		return t
 	}
-	b.initMu.Lock()
-	defer b.initMu.Unlock()
-	t := b.inner.Load()
+	d.initMu.Lock()
+	defer d.initMu.Unlock()
+	t := d.inner.Load()
 	if t == nil {
 		t = &cancelableContext{}
-		t.Context, t.cancel = context.WithDeadline(b.Context, b.deadline)
-		b.inner.Store(t)
-		if b.stopped.Load() { // a concurrent stop may have missed t
+		t.Context, t.cancel = context.WithDeadline(d.Context, d.deadline)
+		d.inner.Store(t)
+		if d.stopped.Load() { // a concurrent stop may have missed t
 			t.cancel()
 		}
 	}
 	return t
 }
 
-func (b *lazyDeadline) stop() {
-	b.stopped.Store(true)
-	if t := b.inner.Load(); t != nil {
+func (d *lazyDeadline) stop() {
+	d.stopped.Store(true)
+	if t := d.inner.Load(); t != nil {
 		t.cancel()
 	}
 }

@@ -61,44 +61,44 @@ type earlyRejecter struct {
 }
 
 // ServeHTTP implements http.Handler.
-func (g *earlyRejecter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !g.Quotas.Pressed() {
-		g.next.ServeHTTP(w, r)
+func (e *earlyRejecter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !e.Quotas.Pressed() {
+		e.next.ServeHTTP(w, r)
 		return
 	}
-	start := g.Clock()
-	tenantID, exceeded := g.checkRateLimit(r, start)
+	start := e.Clock()
+	tenantID, exceeded := e.checkRateLimit(r, start)
 	if !exceeded.Over() {
-		g.next.ServeHTTP(w, r)
+		e.next.ServeHTTP(w, r)
 		return
 	}
 	if canDelay(r.Header) {
-		g.delay(r, tenantID)
+		e.delay(r, tenantID)
 	}
-	g.reject(w, r, exceeded, start)
+	e.reject(w, r, exceeded, start)
 }
 
 // checkRateLimit returns the call's tenant and the rate limit that it exceeds, if any. It lets
 // invalid and unauthorized keys pass, so that Authenticate reports the right error.
-func (g *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.TenantID, quota.Exceeded) {
-	method := g.Meter.table[r.URL.Path]
-	if method == nil || !method.Tenant || method.Class == overload.Finish || !g.errorWriter.IsSupported(r) {
+func (e *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.TenantID, quota.Exceeded) {
+	method := e.Meter.table[r.URL.Path]
+	if method == nil || !method.Tenant || method.Class == overload.Finish || !e.errorWriter.IsSupported(r) {
 		return 0, quota.Exceeded{}
 	}
-	p, ok := resolvePrincipal(r.Context(), g.Directory, r.Header.Get("Authorization"), now)
+	p, ok := resolvePrincipal(r.Context(), e.Directory, r.Header.Get("Authorization"), now)
 	if !ok || authorize(method, p) != nil || p.Tenant == nil {
 		return 0, quota.Exceeded{}
 	}
-	limits := g.Defaults.Resolve(p.Tenant.Limits)
-	return p.Tenant.ID, g.Quotas.Peek(p.Tenant.ID, &limits, slices.Contains(g.Single, r.URL.Path))
+	limits := e.Defaults.Resolve(p.Tenant.Limits)
+	return p.Tenant.ID, e.Quotas.Peek(p.Tenant.ID, &limits, slices.Contains(e.Single, r.URL.Path))
 }
 
 // delay waits for HoldMax or until the client disconnects, unless no delay slot is free.
-func (g *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
-	if !g.delayed.acquire(tenantID) {
+func (e *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
+	if !e.delayed.acquire(tenantID) {
 		return
 	}
-	defer g.delayed.release(tenantID)
+	defer e.delayed.release(tenantID)
 	timer := time.NewTimer(HoldMax)
 	defer timer.Stop()
 	select {
@@ -122,40 +122,40 @@ func newDelaySlots() *delaySlots {
 	return p
 }
 
-func (p *delaySlots) acquire(t claim.TenantID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.mu.total >= delayedMax || p.mu.byTenant[t] >= delayedPerTenantMax {
+func (s *delaySlots) acquire(t claim.TenantID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.total >= delayedMax || s.mu.byTenant[t] >= delayedPerTenantMax {
 		return false
 	}
-	p.mu.total++
-	p.mu.byTenant[t]++
+	s.mu.total++
+	s.mu.byTenant[t]++
 	return true
 }
 
-func (p *delaySlots) release(t claim.TenantID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.mu.total--
-	if p.mu.byTenant[t]--; p.mu.byTenant[t] == 0 {
-		delete(p.mu.byTenant, t)
+func (s *delaySlots) release(t claim.TenantID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.total--
+	if s.mu.byTenant[t]--; s.mu.byTenant[t] == 0 {
+		delete(s.mu.byTenant, t)
 	}
 }
 
 // reject counts the rejection and writes it in the client's protocol.
-func (g *earlyRejecter) reject(w http.ResponseWriter, r *http.Request, exceeded quota.Exceeded, start time.Time) {
+func (e *earlyRejecter) reject(w http.ResponseWriter, r *http.Request, exceeded quota.Exceeded, start time.Time) {
 	id := r.Header.Get(RequestIDHeader)
 	if !validRequestID(id) {
-		id = g.ids.next()
+		id = e.ids.next()
 	}
 	w.Header().Set(RequestIDHeader, id)
 	f := QuotaFault(exceeded)
-	g.Meter.recordEarlyReject(g.Meter.table[r.URL.Path], f, g.Clock().Sub(start))
+	e.Meter.recordEarlyReject(e.Meter.table[r.URL.Path], f, e.Clock().Sub(start))
 	if isUnaryConnect(r) {
 		writeConnectError(w, f, id)
 		return
 	}
-	_ = g.errorWriter.Write(w, r, f.Wire(id)) // fails only if the client has disconnected
+	_ = e.errorWriter.Write(w, r, f.Wire(id)) // fails only if the client has disconnected
 }
 
 // canDelay reports whether the client's timeout, if it has one, is at least a second.

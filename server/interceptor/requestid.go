@@ -58,11 +58,11 @@ func newIDGenerator() *idGenerator {
 	return s
 }
 
-func (s *idGenerator) next() string {
+func (g *idGenerator) next() string {
 	var id [21]byte
-	copy(id[:], s.prefix[:])
-	n := s.counter.Add(1)
-	for i := len(id) - 1; i >= len(s.prefix); i-- {
+	copy(id[:], g.prefix[:])
+	n := g.counter.Add(1)
+	for i := len(id) - 1; i >= len(g.prefix); i-- {
 		id[i] = "0123456789abcdef"[n&0xf]
 		n >>= 4
 	}

@@ -74,14 +74,14 @@ type latencyRing struct {
 	at   int
 }
 
-func (t *latencyRing) push(h histogram) {
-	t.at = (t.at + 1) % len(t.ends)
-	t.ends[t.at] = h
+func (r *latencyRing) push(h histogram) {
+	r.at = (r.at + 1) % len(r.ends)
+	r.ends[r.at] = h
 }
 
-func (t *latencyRing) quantiles() (p50, p99 [Steps]float64) {
+func (r *latencyRing) quantiles() (p50, p99 [Steps]float64) {
 	for i := range p50 {
-		before, after := &t.ends[(t.at+1+i)%len(t.ends)], &t.ends[(t.at+2+i)%len(t.ends)]
+		before, after := &r.ends[(r.at+1+i)%len(r.ends)], &r.ends[(r.at+2+i)%len(r.ends)]
 		p50[i], p99[i] = after.quantile(before, 0.5), after.quantile(before, 0.99)
 	}
 	return p50, p99

@@ -41,7 +41,7 @@ func newBucketLimit(rate, minBurst int64) bucketLimit {
 func requestLimit(l *Limits) bucketLimit { return newBucketLimit(l.Requests, 1) }
 func itemLimit(l *Limits) bucketLimit    { return newBucketLimit(l.Items, claim.BatchItemsMax) }
 
-func (s bucketLimit) debtMax() int64 { return s.rate * int64(DebtMax) }
+func (l bucketLimit) debtMax() int64 { return l.rate * int64(DebtMax) }
 
 // refill adds the tokens earned up to now at the previous rate, and then switches to s.
 func (b *bucket) refill(now time.Duration, s bucketLimit) {

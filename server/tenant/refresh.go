@@ -54,10 +54,10 @@ func (s *Syncer) takeWaiters() *pendingLoad {
 	return f
 }
 
-func (f *pendingLoad) finish(err error) {
-	if f != nil {
-		f.err = err
-		close(f.done)
+func (l *pendingLoad) finish(err error) {
+	if l != nil {
+		l.err = err
+		close(l.done)
 	}
 }
 

@@ -135,60 +135,60 @@ type historyReader struct {
 	bad  bool
 }
 
-func (d *historyReader) fail() { d.rest, d.bad = nil, true }
+func (r *historyReader) fail() { r.rest, r.bad = nil, true }
 
-func (d *historyReader) bytes(n uint64) []byte {
-	if n > uint64(len(d.rest)) {
-		d.fail()
+func (r *historyReader) bytes(n uint64) []byte {
+	if n > uint64(len(r.rest)) {
+		r.fail()
 		return nil
 	}
-	b := d.rest[:n]
-	d.rest = d.rest[n:]
+	b := r.rest[:n]
+	r.rest = r.rest[n:]
 	return b
 }
 
-func (d *historyReader) varint() int64 {
-	v, n := binary.Varint(d.rest)
+func (r *historyReader) varint() int64 {
+	v, n := binary.Varint(r.rest)
 	if n <= 0 {
-		d.fail()
+		r.fail()
 		return 0
 	}
-	d.rest = d.rest[n:]
+	r.rest = r.rest[n:]
 	return v
 }
 
-func (d *historyReader) text() string {
-	size, n := binary.Uvarint(d.rest)
+func (r *historyReader) text() string {
+	size, n := binary.Uvarint(r.rest)
 	if n <= 0 {
-		d.fail()
+		r.fail()
 		return ""
 	}
-	d.rest = d.rest[n:]
-	return string(d.bytes(size))
+	r.rest = r.rest[n:]
+	return string(r.bytes(size))
 }
 
-func (d *historyReader) caller() Caller {
-	c := Caller{KeyID: d.text(), Worker: d.text()}
-	copy(c.TraceID[:], d.text())
+func (r *historyReader) caller() Caller {
+	c := Caller{KeyID: r.text(), Worker: r.text()}
+	copy(c.TraceID[:], r.text())
 	return c
 }
 
-func (d *historyReader) entry() Entry {
-	kind := d.varint()
+func (r *historyReader) entry() Entry {
+	kind := r.varint()
 	if kind < 0 || kind >= int64(len(storedVerbs)) {
-		d.fail()
+		r.fail()
 		return Entry{}
 	}
-	e := Entry{Verb: storedVerbs[kind], At: Time(d.varint()), Fence: Fence(d.varint())}
+	e := Entry{Verb: storedVerbs[kind], At: Time(r.varint()), Fence: Fence(r.varint())}
 	if e.Verb != NoSwap {
-		e.Actor, e.Reason = d.text(), d.text()
+		e.Actor, e.Reason = r.text(), r.text()
 		return e
 	}
-	e.Attempt, e.Status = uint32(d.varint()), AttemptStatus(d.varint()) //nolint:gosec // written from these types
-	e.EndedAt = Time(d.varint())
-	copy(e.AttemptID[:], d.bytes(uint64(len(e.AttemptID))))
-	if e.Caller = d.caller(); e.Status > StatusInterrupted {
-		d.fail()
+	e.Attempt, e.Status = uint32(r.varint()), AttemptStatus(r.varint()) //nolint:gosec // written from these types
+	e.EndedAt = Time(r.varint())
+	copy(e.AttemptID[:], r.bytes(uint64(len(e.AttemptID))))
+	if e.Caller = r.caller(); e.Status > StatusInterrupted {
+		r.fail()
 	}
 	return e
 }

@@ -138,10 +138,10 @@ func (s *Store) begin(ctx context.Context, op operation) activeCall {
 }
 
 // countItems counts individually failed items, and returns the number of applied ones.
-func (o *activeCall) countItems(found []storage.Found) (applied int) {
+func (c *activeCall) countItems(found []storage.Found) (applied int) {
 	for i := range found {
 		if found[i].Err != nil {
-			o.metrics.failed[outcomeOf(found[i].Err)].Inc()
+			c.metrics.failed[outcomeOf(found[i].Err)].Inc()
 		} else if found[i].Applied {
 			applied++
 		}
@@ -149,21 +149,21 @@ func (o *activeCall) countItems(found []storage.Found) (applied int) {
 	return applied
 }
 
-func (o *activeCall) end(items, applied int, err error) {
-	m, took, result := o.metrics, o.store.clock().Sub(o.start).Seconds(), outcomeOf(err)
+func (c *activeCall) end(items, applied int, err error) {
+	m, took, result := c.metrics, c.store.clock().Sub(c.start).Seconds(), outcomeOf(err)
 	m.calls[result].Inc()
 	m.items.Add(float64(items))
 	if applied > 0 && m.applied != nil {
 		m.applied.Add(float64(applied))
 	}
-	if o.span == nil {
+	if c.span == nil {
 		m.duration.Observe(took)
 		return
 	}
-	m.exemplar.ObserveWithExemplar(took, prometheus.Labels{"trace_id": o.span.SpanContext().TraceID().String()})
-	o.span.SetAttributes(attribute.Int("warifu.items", items), attribute.Int("warifu.applied", applied))
+	m.exemplar.ObserveWithExemplar(took, prometheus.Labels{"trace_id": c.span.SpanContext().TraceID().String()})
+	c.span.SetAttributes(attribute.Int("warifu.items", items), attribute.Int("warifu.applied", applied))
 	if err != nil {
-		o.span.SetStatus(codes.Error, outcomeLabels[result])
+		c.span.SetStatus(codes.Error, outcomeLabels[result])
 	}
-	o.span.End()
+	c.span.End()
 }

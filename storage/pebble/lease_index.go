@@ -230,9 +230,9 @@ var errLeasesLoading = fmt.Errorf("find expired leases: the store is still loadi
 
 const leaseCursor = 'l'
 
-// cursor returns a cursor that resumes after x.
-func (x lease) cursor() []byte {
-	return append(binary.BigEndian.AppendUint64([]byte{leaseCursor}, uint64(x.until)), x.key...)
+// cursor returns a cursor that resumes after l.
+func (l lease) cursor() []byte {
+	return append(binary.BigEndian.AppendUint64([]byte{leaseCursor}, uint64(l.until)), l.key...)
 }
 
 // parseLeaseCursor is the inverse of cursor. An empty cursor starts at the beginning.

@@ -126,8 +126,8 @@ type registryState struct {
 	lastTenant claim.TenantID
 }
 
-func (a registryState) payload() []byte {
-	return binary.AppendVarint(appliedPayload(a.last), int64(a.lastTenant))
+func (s registryState) payload() []byte {
+	return binary.AppendVarint(appliedPayload(s.last), int64(s.lastTenant))
 }
 
 func appliedPayload(a registry.Applied) []byte {

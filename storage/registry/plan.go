@@ -252,8 +252,8 @@ func (p *Prepared) planWrite(v *write, w *World) (Next, error) {
 
 // removes reports whether the write deletes its row or marks a tenant for deletion. A tenant's row
 // remains until its records are purged.
-func (v *write) removes() bool {
-	return v.delete || v.Ref.Kind == KindTenant && v.State >= int16(TenantDeleting)
+func (w *write) removes() bool {
+	return w.delete || w.Ref.Kind == KindTenant && w.State >= int16(TenantDeleting)
 }
 
 // guard checks the rules about state transitions and references between rows.

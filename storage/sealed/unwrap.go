@@ -134,13 +134,13 @@ type flight struct {
 
 // do calls run, or waits for the call in flight for key. ctx bounds only the wait, so run needs a
 // timeout.
-func (f *singleflight[K]) do(ctx context.Context, key K, run func() error) error {
-	f.mu.Lock()
-	if f.inFlight == nil {
-		f.inFlight = map[K]*flight{}
+func (s *singleflight[K]) do(ctx context.Context, key K, run func() error) error {
+	s.mu.Lock()
+	if s.inFlight == nil {
+		s.inFlight = map[K]*flight{}
 	}
-	if other, ok := f.inFlight[key]; ok {
-		f.mu.Unlock()
+	if other, ok := s.inFlight[key]; ok {
+		s.mu.Unlock()
 		select {
 		case <-other.done:
 			return other.err
@@ -149,12 +149,12 @@ func (f *singleflight[K]) do(ctx context.Context, key K, run func() error) error
 		}
 	}
 	call := &flight{done: make(chan struct{}), err: errors.New("the concurrent call for this key was aborted")}
-	f.inFlight[key] = call
-	f.mu.Unlock()
+	s.inFlight[key] = call
+	s.mu.Unlock()
 	defer func() {
-		f.mu.Lock()
-		delete(f.inFlight, key)
-		f.mu.Unlock()
+		s.mu.Lock()
+		delete(s.inFlight, key)
+		s.mu.Unlock()
 		close(call.done)
 	}()
 	call.err = run()

@@ -76,16 +76,16 @@ func newConnector(c Config, use purpose, r *route) (*connector, error) {
 
 // connect returns one connection outside any pool. Each host of the URL gets
 // the full connect timeout.
-func (k *connector) connect(ctx context.Context) (*pgx.Conn, error) {
+func (c *connector) connect(ctx context.Context) (*pgx.Conn, error) {
 	for {
-		cfg := k.config.ConnConfig.Copy()
-		pooled := k.prepare(cfg)
+		cfg := c.config.ConnConfig.Copy()
+		pooled := c.prepare(cfg)
 		conn, err := pgx.ConnectConfig(ctx, cfg)
-		if err != nil && !pooled && k.pooled.Load() {
+		if err != nil && !pooled && c.pooled.Load() {
 			continue // at most once: pooled is never reset
 		}
 		if name, rejected := rejectedParameter(err); rejected {
-			err = k.parameterError(name)
+			err = c.parameterError(name)
 		}
 		return conn, err
 	}
@@ -93,8 +93,8 @@ func (k *connector) connect(ctx context.Context) (*pgx.Conn, error) {
 
 // discover connects once to find a working host and detect a pooler, before a pool opens its
 // connections.
-func (k *connector) discover(ctx context.Context) error {
-	conn, err := k.connect(ctx)
+func (c *connector) discover(ctx context.Context) error {
+	conn, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -102,33 +102,33 @@ func (k *connector) discover(ctx context.Context) error {
 }
 
 // prepare completes the configuration of one connection attempt.
-func (k *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
-	cfg.RuntimeParams = maps.Clone(k.startup)
-	if pooled = k.pooled.Load(); pooled {
+func (c *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
+	cfg.RuntimeParams = maps.Clone(c.startup)
+	if pooled = c.pooled.Load(); pooled {
 		// A named statement would stay behind on one of the pooler's backends.
 		cfg.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	} else {
-		maps.Copy(cfg.RuntimeParams, k.pinned)
+		maps.Copy(cfg.RuntimeParams, c.pinned)
 	}
-	if host := k.host.Load(); host != nil {
+	if host := c.host.Load(); host != nil {
 		preferHost(&cfg.Config, *host)
 	}
 	dialed := trackHost(&cfg.Config)
 	cfg.AfterConnect = func(ctx context.Context, pg *pgconn.PgConn) error {
-		k.host.Store(dialed.Load())
-		if k.dialect != Postgres || serverDialect(pg) != Postgres {
+		c.host.Store(dialed.Load())
+		if c.dialect != Postgres || serverDialect(pg) != Postgres {
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, cfg.ConnectTimeout)
 		defer cancel()
-		return k.verifySession(ctx, pg, pooled)
+		return c.verifySession(ctx, pg, pooled)
 	}
 	return pooled
 }
 
 // verifySession checks that the startup parameters reached the backend, and that the connection is
 // direct. A pooler reports a process ID that differs from the backend's.
-func (k *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
+func (c *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
 	const sql = `SELECT pg_backend_pid(), current_setting('search_path'),
   (SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'client')`
 	result := pg.ExecParams(ctx, sql, nil, nil, nil, nil).Read()
@@ -136,19 +136,19 @@ func (k *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled
 		return fmt.Errorf("read the session settings: %w", result.Err)
 	}
 	pid, path, received := string(result.Rows[0][0]), string(result.Rows[0][1]), strings.Fields(string(result.Rows[0][2]))
-	if want, ok := k.startup["search_path"]; ok && schemaList(want) != schemaList(path) {
-		return k.parameterError("search_path")
+	if want, ok := c.startup["search_path"]; ok && schemaList(want) != schemaList(path) {
+		return c.parameterError("search_path")
 	}
 	if pooled {
 		pg.CustomData()[flagPooled] = true
 		return nil
 	}
 	direct := pid == strconv.FormatUint(uint64(pg.PID()), 10)
-	for name := range k.pinned {
+	for name := range c.pinned {
 		direct = direct && slices.Contains(received, name)
 	}
 	if !direct {
-		k.pooled.Store(true)
+		c.pooled.Store(true)
 		return errPoolerFound
 	}
 	return nil
@@ -168,22 +168,22 @@ func rejectedParameter(err error) (name string, rejected bool) {
 	return name, true
 }
 
-func (k *connector) parameterError(name string) error {
-	if k.dialect != Postgres {
+func (c *connector) parameterError(name string) error {
+	if c.dialect != Postgres {
 		return fmt.Errorf("%w: a connection pooler rejects the parameter %s; connect to CockroachDB without it", ErrMismatch, name)
 	}
-	setting := name + " = " + k.startup[name]
-	if name == "options" || k.startup[name] == "" {
+	setting := name + " = " + c.startup[name]
+	if name == "options" || c.startup[name] == "" {
 		setting = "NAME = VALUE"
 	}
 	return fmt.Errorf("%w: a connection pooler does not pass on the parameter %s; remove it from the URL and run: ALTER ROLE %s SET %s",
-		ErrMismatch, name, pgx.Identifier{k.config.ConnConfig.User}.Sanitize(), setting)
+		ErrMismatch, name, pgx.Identifier{c.config.ConnConfig.User}.Sanitize(), setting)
 }
 
 // checkDialect rejects a connection to another kind of database.
-func (k *connector) checkDialect(_ context.Context, conn *pgx.Conn) error {
-	if got := serverDialect(conn.PgConn()); got != k.dialect {
-		return fmt.Errorf("sqlstore: %w: the URL scheme is for %s, but the server is %s", ErrMismatch, k.dialect, got)
+func (c *connector) checkDialect(_ context.Context, conn *pgx.Conn) error {
+	if got := serverDialect(conn.PgConn()); got != c.dialect {
+		return fmt.Errorf("sqlstore: %w: the URL scheme is for %s, but the server is %s", ErrMismatch, c.dialect, got)
 	}
 	return nil
 }

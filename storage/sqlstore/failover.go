@@ -87,18 +87,18 @@ type walState struct {
 }
 
 // lostSince compares a new primary with what its predecessor acknowledged.
-func (n *walState) lostSince(old walPosition) (loss HistoryLoss, lost bool) {
-	end := n.recoveredLSN
+func (s *walState) lostSince(old walPosition) (loss HistoryLoss, lost bool) {
+	end := s.recoveredLSN
 	if end == 0 {
-		end = n.lsn
+		end = s.lsn
 	}
-	confirmed := n.missing > 0 || end <= old.lsn
-	if old.writes == 0 || !confirmed && (n.recoveredLSN != 0 || n.timeline == old.timeline) {
+	confirmed := s.missing > 0 || end <= old.lsn
+	if old.writes == 0 || !confirmed && (s.recoveredLSN != 0 || s.timeline == old.timeline) {
 		return HistoryLoss{}, false
 	}
 	return HistoryLoss{
-		ID: fmt.Sprintf("%d-%d", old.server, n.server), Confirmed: confirmed, From: n.recoveredAt, Until: max(n.now, old.at),
-		OldTimeline: old.timeline, NewTimeline: n.timeline, AcknowledgedLSN: formatLSN(old.lsn), RecoveredLSN: formatLSN(n.recoveredLSN),
+		ID: fmt.Sprintf("%d-%d", old.server, s.server), Confirmed: confirmed, From: s.recoveredAt, Until: max(s.now, old.at),
+		OldTimeline: old.timeline, NewTimeline: s.timeline, AcknowledgedLSN: formatLSN(old.lsn), RecoveredLSN: formatLSN(s.recoveredLSN),
 	}, true
 }
 
@@ -117,16 +117,16 @@ type walTracker struct {
 }
 
 // current returns the verified server, and whether a loss is unacknowledged.
-func (h *walTracker) current() (server claim.Time, lost bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.mu.server, len(h.mu.losses) > 0
+func (wt *walTracker) current() (server claim.Time, lost bool) {
+	wt.mu.Lock()
+	defer wt.mu.Unlock()
+	return wt.mu.server, len(wt.mu.losses) > 0
 }
 
 // acknowledge records a commit. It reports false for a late response from a
 // replaced server, because the verification did not cover that commit.
-func (h *walTracker) acknowledge(server claim.Time, w walWrite) bool {
-	m := &h.mu
+func (wt *walTracker) acknowledge(server claim.Time, w walWrite) bool {
+	m := &wt.mu
 	m.Lock()
 	defer m.Unlock()
 	if server == m.server && w.lsn != 0 {

@@ -25,7 +25,7 @@ type batchResults struct {
 }
 
 // set replaces an item's result and cancels the pending read of its body.
-func (f *batchResults) set(i int, with storage.Found) { f.items[i], f.outOfLine[i] = with, 0 }
+func (r *batchResults) set(i int, with storage.Found) { r.items[i], r.outOfLine[i] = with, 0 }
 
 func newBatchResults(n int) *batchResults {
 	return &batchResults{items: make([]storage.Found, n), outOfLine: make([]int64, n)}

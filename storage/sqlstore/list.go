@@ -138,9 +138,9 @@ func newListing(l storage.List) (*listing, error) {
 
 // restrict limits the range to a consumer and an event ID prefix. SQL text cannot hold a partial
 // UTF-8 character, so the page method applies that part of the prefix.
-func (p *listing) restrict(consumer, prefix string) {
-	p.from = claim.Key{Consumer: consumer, EventID: validPrefix(prefix)}
-	p.to = claim.Key{Consumer: consumer, EventID: p.from.EventID + maxText}
+func (l *listing) restrict(consumer, prefix string) {
+	l.from = claim.Key{Consumer: consumer, EventID: validPrefix(prefix)}
+	l.to = claim.Key{Consumer: consumer, EventID: l.from.EventID + maxText}
 }
 
 // validPrefix returns the longest prefix of s that is valid UTF-8.
@@ -152,64 +152,64 @@ func validPrefix(s string) string {
 }
 
 // queries returns two statements per shard: one for its records and one for the last key examined.
-func (p *listing) queries() []query {
-	p.records, p.horizon = p.records[:0], nil
+func (l *listing) queries() []query {
+	l.records, l.horizon = l.records[:0], nil
 	var queries []query
 	for shard := range int16(shards) {
-		where := []any{shard, int64(p.Tenant), p.from.Consumer, p.from.EventID, p.to.Consumer, p.to.EventID}
+		where := []any{shard, int64(l.Tenant), l.from.Consumer, l.from.EventID, l.to.Consumer, l.to.EventID}
 		queries = append(queries,
-			query{sql: sqlList, args: append(where[:len(where):len(where)], int64(p.scanLimit), timestamp(p.now), p.states), row: p.readRecord},
-			query{sql: sqlListHorizon, args: append(where[:len(where):len(where)], int64(p.scanLimit-1)), row: p.readHorizon})
+			query{sql: sqlList, args: append(where[:len(where):len(where)], int64(l.scanLimit), timestamp(l.now), l.states), row: l.readRecord},
+			query{sql: sqlListHorizon, args: append(where[:len(where):len(where)], int64(l.scanLimit-1)), row: l.readHorizon})
 	}
 	return queries
 }
 
 // readHorizon lowers the horizon to the last key that a shard examined.
-func (p *listing) readHorizon(r row) error {
-	k := claim.Key{Tenant: p.Tenant, Consumer: r.text(), EventID: r.text()}
-	if p.horizon == nil || less(&k, p.horizon) {
-		p.horizon = &k
+func (l *listing) readHorizon(r row) error {
+	k := claim.Key{Tenant: l.Tenant, Consumer: r.text(), EventID: r.text()}
+	if l.horizon == nil || less(&k, l.horizon) {
+		l.horizon = &k
 	}
 	return r.end()
 }
 
-func (p *listing) readRecord(r row) error {
+func (l *listing) readRecord(r row) error {
 	var rec claim.Record
-	key := claim.Key{Tenant: p.Tenant, Consumer: r.text(), EventID: r.text()}
+	key := claim.Key{Tenant: l.Tenant, Consumer: r.text(), EventID: r.text()}
 	r.record(&rec, false)
 	rec.Key = key
-	p.records = append(p.records, rec)
+	l.records = append(l.records, rec)
 	return r.end()
 }
 
 // page merges the shards' records after the cursor. It stops at the limit, or at the horizon,
 // beyond which a shard may have unread records.
-func (p *listing) page() storage.Page {
-	slices.SortFunc(p.records, byKey)
-	page := storage.Page{Now: p.now}
-	for i := range p.records {
-		rec := &p.records[i]
-		if p.horizon != nil && less(p.horizon, &rec.Key) {
+func (l *listing) page() storage.Page {
+	slices.SortFunc(l.records, byKey)
+	page := storage.Page{Now: l.now}
+	for i := range l.records {
+		rec := &l.records[i]
+		if l.horizon != nil && less(l.horizon, &rec.Key) {
 			break
 		}
-		if len(p.Cursor) > 0 && !less(&p.after, &rec.Key) || !strings.HasPrefix(rec.Key.EventID, p.Prefix) {
+		if len(l.Cursor) > 0 && !less(&l.after, &rec.Key) || !strings.HasPrefix(rec.Key.EventID, l.Prefix) {
 			continue
 		}
-		if len(page.Records) == p.Limit {
-			page.Cursor = p.cursor(page.Records[p.Limit-1].Key)
+		if len(page.Records) == l.Limit {
+			page.Cursor = l.cursor(page.Records[l.Limit-1].Key)
 			return page
 		}
 		page.Records = append(page.Records, *rec)
 	}
-	if p.horizon != nil {
-		page.Cursor = p.cursor(*p.horizon)
+	if l.horizon != nil {
+		page.Cursor = l.cursor(*l.horizon)
 	}
 	return page
 }
 
-func (p *listing) cursor(after claim.Key) []byte {
+func (l *listing) cursor(after claim.Key) []byte {
 	at := cursorPos{key: after}
-	if !p.indexed {
+	if !l.indexed {
 		at.expiry = primaryKeyScan
 	}
 	return at.encode(listCursor)

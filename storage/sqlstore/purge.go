@@ -63,11 +63,11 @@ func (s *Store) spanEnds(ctx context.Context, parts []span) ([]*claim.Key, error
 
 // rangeArgs returns the parameters for the range from the span's start through end. A nil end means
 // the end of the shard.
-func (p *span) rangeArgs(end *claim.Key) []any {
+func (s *span) rangeArgs(end *claim.Key) []any {
 	if end == nil {
 		end = &claim.Key{Consumer: maxText}
 	}
-	return []any{p.shard, int64(p.after.Tenant), p.after.Consumer, p.after.EventID, end.Consumer, end.EventID}
+	return []any{s.shard, int64(s.after.Tenant), s.after.Consumer, s.after.EventID, end.Consumer, end.EventID}
 }
 
 // deleteSpans atomically deletes the spans' records and bodies, and returns the number of records.

@@ -27,11 +27,11 @@ type registryCursor struct {
 var listStart = registryCursor{at: endOfTime}
 
 // encode includes the list, kind and scope, so that the cursor is invalid for any other list.
-func (p registryCursor) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
+func (c registryCursor) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
 	b := binary.AppendVarint([]byte{list, byte(kind)}, int64(scope.Mark()))
-	b = binary.AppendVarint(b, p.at.Time.UnixMicro())
-	b = binary.AppendVarint(binary.AppendVarint(b, p.revision), int64(p.n))
-	b = codec.AppendBytes(b, p.name)
+	b = binary.AppendVarint(b, c.at.Time.UnixMicro())
+	b = binary.AppendVarint(binary.AppendVarint(b, c.revision), int64(c.n))
+	b = codec.AppendBytes(b, c.name)
 	return appendChecksum(b)
 }
 

@@ -71,13 +71,13 @@ func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *stor
 	return nil
 }
 
-func (p *span) tally(found *[]sizedRecord) query {
+func (s *span) tally(found *[]sizedRecord) query {
 	return query{
 		sql:  sqlTally,
-		args: []any{p.shard, int64(p.after.Tenant), p.after.Consumer, p.after.EventID, int64(p.limit), int64(codec.RecordBytesFixed)},
+		args: []any{s.shard, int64(s.after.Tenant), s.after.Consumer, s.after.EventID, int64(s.limit), int64(codec.RecordBytesFixed)},
 		row: func(r row) error {
 			var rec sizedRecord
-			rec.Key = claim.Key{Tenant: p.after.Tenant, Consumer: r.text(), EventID: r.text()}
+			rec.Key = claim.Key{Tenant: s.after.Tenant, Consumer: r.text(), EventID: r.text()}
 			rec.State, rec.Policy.Hold = claim.State(r.int2()), r.bool()
 			rec.ClaimedAt, rec.LeaseUntil, rec.ExpiresAt, rec.bytes = r.time(), r.time(), r.time(), r.int8()
 			*found = append(*found, rec)

@@ -105,4 +105,4 @@ func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Conte
 // abortError makes transact roll back without retrying.
 type abortError struct{ error }
 
-func (r abortError) Unwrap() error { return r.error }
+func (e abortError) Unwrap() error { return e.error }

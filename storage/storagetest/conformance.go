@@ -163,13 +163,13 @@ func runStandalone(ctx context.Context, c testCase, open Opener) *standaloneT {
 }
 
 // guarded runs f on a separate goroutine, so that Fatalf or a panic ends only f.
-func (p *standaloneT) guarded(f func()) {
+func (s *standaloneT) guarded(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer func() {
 			if r := recover(); r != nil {
-				p.Errorf("panic: %v\n%s", r, debug.Stack())
+				s.Errorf("panic: %v\n%s", r, debug.Stack())
 			}
 		}()
 		f()
@@ -177,34 +177,34 @@ func (p *standaloneT) guarded(f func()) {
 	<-done
 }
 
-func (p *standaloneT) Helper()                  {}
-func (p *standaloneT) Name() string             { return p.name }
-func (p *standaloneT) Context() context.Context { return p.ctx }
-func (p *standaloneT) Failed() bool             { return p.failed }
-func (p *standaloneT) Cleanup(f func())         { p.cleanup = append(p.cleanup, f) }
+func (s *standaloneT) Helper()                  {}
+func (s *standaloneT) Name() string             { return s.name }
+func (s *standaloneT) Context() context.Context { return s.ctx }
+func (s *standaloneT) Failed() bool             { return s.failed }
+func (s *standaloneT) Cleanup(f func())         { s.cleanup = append(s.cleanup, f) }
 
-func (p *standaloneT) Logf(format string, args ...any) {
-	fmt.Fprintf(&p.log, "    "+format+"\n", args...)
+func (s *standaloneT) Logf(format string, args ...any) {
+	fmt.Fprintf(&s.log, "    "+format+"\n", args...)
 }
 
-func (p *standaloneT) Errorf(format string, args ...any) {
-	p.failed = true
-	p.Logf(format, args...)
+func (s *standaloneT) Errorf(format string, args ...any) {
+	s.failed = true
+	s.Logf(format, args...)
 }
 
-func (p *standaloneT) Fatalf(format string, args ...any) {
-	p.Errorf(format, args...)
+func (s *standaloneT) Fatalf(format string, args ...any) {
+	s.Errorf(format, args...)
 	runtime.Goexit()
 }
 
-func (p *standaloneT) TempDir() string {
+func (s *standaloneT) TempDir() string {
 	dir, err := os.MkdirTemp("", "conformance-")
 	if err != nil {
-		p.Fatalf("temporary directory: %v", err)
+		s.Fatalf("temporary directory: %v", err)
 	}
-	p.Cleanup(func() {
+	s.Cleanup(func() {
 		if err := os.RemoveAll(dir); err != nil {
-			p.Errorf("remove temporary directory: %v", err)
+			s.Errorf("remove temporary directory: %v", err)
 		}
 	})
 	return dir

@@ -51,74 +51,74 @@ func newDifferentialStore(t T, backends map[string]Backend, clock *Clock, grace 
 	return c
 }
 
-func (c *differentialStore) reopen() {
-	c.Model = c.Model.Reopen()
-	for _, v := range c.backends {
+func (d *differentialStore) reopen() {
+	d.Model = d.Model.Reopen()
+	for _, v := range d.backends {
 		if v.Reopen != nil {
-			v.store = v.Reopen(c.t, v.store, c.clock, c.grace)
+			v.store = v.Reopen(d.t, v.store, d.clock, d.grace)
 		}
 	}
 }
 
 // InsertOrGet implements storage.Store.
-func (c *differentialStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	want, err := c.Model.InsertOrGet(ctx, reqs)
-	for _, v := range c.backends {
+func (d *differentialStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+	want, err := d.Model.InsertOrGet(ctx, reqs)
+	for _, v := range d.backends {
 		got, gotErr := v.store.InsertOrGet(ctx, reqs)
-		c.wantSame(v, "InsertOrGet", want, err, got, gotErr)
+		d.wantSame(v, "InsertOrGet", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // Get implements storage.Store.
-func (c *differentialStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
-	want, err := c.Model.Get(ctx, keys)
-	for _, v := range c.backends {
+func (d *differentialStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+	want, err := d.Model.Get(ctx, keys)
+	for _, v := range d.backends {
 		got, gotErr := v.store.Get(ctx, keys)
-		c.wantSame(v, "Get", want, err, got, gotErr)
+		d.wantSame(v, "Get", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // Transition implements storage.Store.
-func (c *differentialStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	want, err := c.Model.Transition(ctx, ts)
-	for _, v := range c.backends {
+func (d *differentialStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+	want, err := d.Model.Transition(ctx, ts)
+	for _, v := range d.backends {
 		translated := slices.Clone(ts)
 		for i := range translated {
 			translated[i].Fence = v.fence(translated[i].Key, translated[i].Fence)
 		}
 		got, gotErr := v.store.Transition(ctx, translated)
-		c.wantSame(v, "Transition", want, err, got, gotErr)
+		d.wantSame(v, "Transition", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // Replace implements storage.Store.
-func (c *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	want, err := c.Model.Replace(ctx, swaps)
-	for _, v := range c.backends {
+func (d *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+	want, err := d.Model.Replace(ctx, swaps)
+	for _, v := range d.backends {
 		translated := slices.Clone(swaps)
 		for i := range translated {
 			translated[i].Fence = v.fence(translated[i].Key, translated[i].Fence)
 		}
 		got, gotErr := v.store.Replace(ctx, translated)
-		c.wantSame(v, "Replace", want, err, got, gotErr)
+		d.wantSame(v, "Replace", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 // wantSame checks that a backend's result matches the model's.
-func (c *differentialStore) wantSame(v *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
-	c.t.Helper()
+func (d *differentialStore) wantSame(v *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
+	d.t.Helper()
 	if wantErr != nil || gotErr != nil || len(want) != len(got) {
-		c.t.Fatalf("%s of %s: %d items, error %v; the model %d items, error %v", method, v.name, len(got), gotErr, len(want), wantErr)
+		d.t.Fatalf("%s of %s: %d items, error %v; the model %d items, error %v", method, v.name, len(got), gotErr, len(want), wantErr)
 	}
 	for i := range want {
 		g, w := got[i], want[i]
-		g.Record = c.normalizeFence(v, g.Record, w.Record)
+		g.Record = d.normalizeFence(v, g.Record, w.Record)
 		if g.Err != nil || g.Applied != w.Applied || g.Now != w.Now || !SameRecord(g.Record, w.Record) {
-			c.t.Fatalf("%s of %s, item %d\nthe store applied %t at %v, error %v, %s\nthe model applied %t at %v, %s",
+			d.t.Fatalf("%s of %s, item %d\nthe store applied %t at %v, error %v, %s\nthe model applied %t at %v, %s",
 				method, v.name, i, g.Applied, g.Now.Std(), g.Err, show(g.Record), w.Applied, w.Now.Std(), show(w.Record))
 		}
 	}
@@ -126,8 +126,8 @@ func (c *differentialStore) wantSame(v *openBackend, method string, want []stora
 
 // normalizeFence implements FencesFloat. It checks that got's fencing token is consistent with the
 // key's earlier ones, and replaces it with the model's.
-func (c *differentialStore) normalizeFence(v *openBackend, got, want claim.Record) claim.Record {
-	c.t.Helper()
+func (d *differentialStore) normalizeFence(v *openBackend, got, want claim.Record) claim.Record {
+	d.t.Helper()
 	if !v.FencesFloat || got.State == claim.Absent || want.State == claim.Absent {
 		return got
 	}
@@ -141,7 +141,7 @@ func (c *differentialStore) normalizeFence(v *openBackend, got, want claim.Recor
 	case !ok:
 		for _, earlier := range fences {
 			if got.Fence <= earlier {
-				c.t.Fatalf("%s: fence %d of a new grant follows %d", v.name, got.Fence, earlier)
+				d.t.Fatalf("%s: fence %d of a new grant follows %d", v.name, got.Fence, earlier)
 			}
 		}
 		fences[want.Fence] = got.Fence
@@ -156,11 +156,11 @@ func (c *differentialStore) normalizeFence(v *openBackend, got, want claim.Recor
 const noFence claim.Fence = -1
 
 // fence translates a fencing token from the model's to the backend's.
-func (v *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
-	if !v.FencesFloat {
+func (b *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
+	if !b.FencesFloat {
 		return f
 	}
-	if translated, ok := v.fences[k][f]; ok {
+	if translated, ok := b.fences[k][f]; ok {
 		return translated
 	}
 	return noFence
@@ -168,12 +168,12 @@ func (v *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
 
 // sweepAll runs a full sweep on every store and compares the numbers of deleted records. Later
 // reads reveal whether they deleted the same ones.
-func (c *differentialStore) sweepAll() int {
-	c.t.Helper()
-	want := c.sweepOne("the model", c.Model)
-	for _, v := range c.backends {
-		if got := c.sweepOne(v.name, v.store); got != want {
-			c.t.Fatalf("%s swept %d records, the model %d", v.name, got, want)
+func (d *differentialStore) sweepAll() int {
+	d.t.Helper()
+	want := d.sweepOne("the model", d.Model)
+	for _, v := range d.backends {
+		if got := d.sweepOne(v.name, v.store); got != want {
+			d.t.Fatalf("%s swept %d records, the model %d", v.name, got, want)
 		}
 	}
 	return want
@@ -182,12 +182,12 @@ func (c *differentialStore) sweepAll() int {
 // differentialSweepLimit makes sweeps of a handful of keys take several steps.
 const differentialSweepLimit = 2
 
-func (c *differentialStore) sweepOne(name string, store storage.Store) int {
-	c.t.Helper()
-	ctx := c.t.Context()
+func (d *differentialStore) sweepOne(name string, store storage.Store) int {
+	d.t.Helper()
+	ctx := d.t.Context()
 	stats, err := store.Stats(ctx)
 	if err != nil {
-		c.t.Fatalf("Stats of %s: %v", name, err)
+		d.t.Fatalf("Stats of %s: %v", name, err)
 	}
 	deleted := 0
 	for shard := range stats.Shards {
@@ -195,7 +195,7 @@ func (c *differentialStore) sweepOne(name string, store storage.Store) int {
 		for step := 0; ; step++ {
 			swept, err := store.Sweep(ctx, s)
 			if err != nil || step > sweepStepsMax {
-				c.t.Fatalf("Sweep of %s, step %d: %v", name, step, err)
+				d.t.Fatalf("Sweep of %s, step %d: %v", name, step, err)
 			}
 			deleted += swept.Deleted
 			if s.Cursor = swept.Cursor; s.Cursor == nil {
@@ -207,17 +207,17 @@ func (c *differentialStore) sweepOne(name string, store storage.Store) int {
 }
 
 // lapsedAll checks that all stores find the same overdue records, and returns the model's.
-func (c *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
-	c.t.Helper()
-	want := c.lapsedOne("the model", c.Model, step)
-	for _, v := range c.backends {
-		got := c.lapsedOne(v.name, v.store, step)
+func (d *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
+	d.t.Helper()
+	want := d.lapsedOne("the model", d.Model, step)
+	for _, v := range d.backends {
+		got := d.lapsedOne(v.name, v.store, step)
 		if len(got) != len(want) {
-			c.t.Fatalf("Lapsed of %s finds %d records, the model %d: %+v", v.name, len(got), len(want), step)
+			d.t.Fatalf("Lapsed of %s finds %d records, the model %d: %+v", v.name, len(got), len(want), step)
 		}
 		for i := range want {
-			if rec := c.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
-				c.t.Fatalf("Lapsed of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
+			if rec := d.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
+				d.t.Fatalf("Lapsed of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
 			}
 		}
 	}
@@ -226,17 +226,17 @@ func (c *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 
 // lapsedOne returns the overdue records of all shards, sorted by key because sharding differs
 // between stores.
-func (c *differentialStore) lapsedOne(name string, store storage.Store, step storage.LapseStep) (all []claim.Record) {
-	c.t.Helper()
-	stats, err := store.Stats(c.t.Context())
+func (d *differentialStore) lapsedOne(name string, store storage.Store, step storage.LapseStep) (all []claim.Record) {
+	d.t.Helper()
+	stats, err := store.Stats(d.t.Context())
 	if err != nil {
-		c.t.Fatalf("Stats of %s: %v", name, err)
+		d.t.Fatalf("Stats of %s: %v", name, err)
 	}
 	for step.Shard = range stats.Shards {
 		for n := 0; n == 0 || step.Cursor != nil; n++ {
-			lapses, err := store.Lapsed(c.t.Context(), step)
+			lapses, err := store.Lapsed(d.t.Context(), step)
 			if err != nil || n > pagesMax {
-				c.t.Fatalf("Lapsed of %s, step %d: %v", name, n, err)
+				d.t.Fatalf("Lapsed of %s, step %d: %v", name, n, err)
 			}
 			all = append(all, lapses.Records...)
 			step.Cursor = lapses.Cursor
@@ -247,77 +247,77 @@ func (c *differentialStore) lapsedOne(name string, store storage.Store, step sto
 }
 
 // listAll checks that all stores list the same records.
-func (c *differentialStore) listAll(l storage.List) {
-	c.t.Helper()
-	want := c.listOne("the model", c.Model, l)
-	for _, v := range c.backends {
-		got := c.listOne(v.name, v.store, l)
+func (d *differentialStore) listAll(l storage.List) {
+	d.t.Helper()
+	want := d.listOne("the model", d.Model, l)
+	for _, v := range d.backends {
+		got := d.listOne(v.name, v.store, l)
 		if len(got) != len(want) {
-			c.t.Fatalf("List of %s has %d records, the model %d: %+v", v.name, len(got), len(want), l)
+			d.t.Fatalf("List of %s has %d records, the model %d: %+v", v.name, len(got), len(want), l)
 		}
 		for i := range want {
-			if rec := c.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
-				c.t.Fatalf("List of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
+			if rec := d.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
+				d.t.Fatalf("List of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
 			}
 		}
 	}
 }
 
-func (c *differentialStore) listOne(name string, store storage.Store, l storage.List) []claim.Record {
-	c.t.Helper()
+func (d *differentialStore) listOne(name string, store storage.Store, l storage.List) []claim.Record {
+	d.t.Helper()
 	var all []claim.Record
 	for range pagesMax {
-		page, err := store.List(c.t.Context(), l)
+		page, err := store.List(d.t.Context(), l)
 		if err != nil {
-			c.t.Fatalf("List of %s: %v", name, err)
+			d.t.Fatalf("List of %s: %v", name, err)
 		}
 		all = append(all, page.Records...)
 		if l.Cursor = page.Cursor; l.Cursor == nil {
 			return all
 		}
 	}
-	c.t.Fatalf("List of %s does not end within %d pages", name, pagesMax)
+	d.t.Fatalf("List of %s does not end within %d pages", name, pagesMax)
 	return nil
 }
 
 // scanAll checks that all stores have the same keys.
-func (c *differentialStore) scanAll() {
-	c.t.Helper()
-	want := c.scanOne("the model", c.Model)
-	for _, v := range c.backends {
-		if got := c.scanOne(v.name, v.store); !maps.Equal(got, want) {
-			c.t.Fatalf("Scan of %s\ngot  %v\nwant %v", v.name, got, want)
+func (d *differentialStore) scanAll() {
+	d.t.Helper()
+	want := d.scanOne("the model", d.Model)
+	for _, v := range d.backends {
+		if got := d.scanOne(v.name, v.store); !maps.Equal(got, want) {
+			d.t.Fatalf("Scan of %s\ngot  %v\nwant %v", v.name, got, want)
 		}
 	}
 }
 
-func (c *differentialStore) scanOne(name string, store storage.Store) map[claim.Key]bool {
-	c.t.Helper()
+func (d *differentialStore) scanOne(name string, store storage.Store) map[claim.Key]bool {
+	d.t.Helper()
 	seen := map[claim.Key]bool{}
-	if err := store.Scan(c.t.Context(), func(k claim.Key) error { seen[k] = true; return nil }); err != nil {
-		c.t.Fatalf("Scan of %s: %v", name, err)
+	if err := store.Scan(d.t.Context(), func(k claim.Key) error { seen[k] = true; return nil }); err != nil {
+		d.t.Fatalf("Scan of %s: %v", name, err)
 	}
 	return seen
 }
 
 // tallyAll checks that all stores return the same counts.
-func (c *differentialStore) tallyAll(step storage.TenantStep) {
-	c.t.Helper()
-	want := c.tallyOne("the model", c.Model, step)
-	for _, v := range c.backends {
-		if got := c.tallyOne(v.name, v.store, step); !maps.Equal(got, want) {
-			c.t.Fatalf("Tally of %s, %+v\ngot  %+v\nwant %+v", v.name, step, got, want)
+func (d *differentialStore) tallyAll(step storage.TenantStep) {
+	d.t.Helper()
+	want := d.tallyOne("the model", d.Model, step)
+	for _, v := range d.backends {
+		if got := d.tallyOne(v.name, v.store, step); !maps.Equal(got, want) {
+			d.t.Fatalf("Tally of %s, %+v\ngot  %+v\nwant %+v", v.name, step, got, want)
 		}
 	}
 }
 
-func (c *differentialStore) tallyOne(name string, store storage.Store, step storage.TenantStep) map[string]storage.Counts {
-	c.t.Helper()
+func (d *differentialStore) tallyOne(name string, store storage.Store, step storage.TenantStep) map[string]storage.Counts {
+	d.t.Helper()
 	sum := map[string]storage.Counts{}
 	for range pagesMax {
-		tallied, err := store.Tally(c.t.Context(), step)
+		tallied, err := store.Tally(d.t.Context(), step)
 		if err != nil {
-			c.t.Fatalf("Tally of %s: %v", name, err)
+			d.t.Fatalf("Tally of %s: %v", name, err)
 		}
 		for consumer, counts := range tallied.Counts {
 			sum[consumer] = sum[consumer].Plus(counts)
@@ -326,45 +326,45 @@ func (c *differentialStore) tallyOne(name string, store storage.Store, step stor
 			return sum
 		}
 	}
-	c.t.Fatalf("Tally of %s does not end within %d steps", name, pagesMax)
+	d.t.Fatalf("Tally of %s does not end within %d steps", name, pagesMax)
 	return nil
 }
 
 // purgeAll purges a tenant from the model and every store. All must delete the
 // same number of records.
-func (c *differentialStore) purgeAll(step storage.TenantStep) int {
-	c.t.Helper()
-	want := c.purgeOne("the model", c.Model, step)
-	for _, v := range c.backends {
-		if got := c.purgeOne(v.name, v.store, step); got != want {
-			c.t.Fatalf("%s purged %d records, the model %d", v.name, got, want)
+func (d *differentialStore) purgeAll(step storage.TenantStep) int {
+	d.t.Helper()
+	want := d.purgeOne("the model", d.Model, step)
+	for _, v := range d.backends {
+		if got := d.purgeOne(v.name, v.store, step); got != want {
+			d.t.Fatalf("%s purged %d records, the model %d", v.name, got, want)
 		}
 	}
 	return want
 }
 
-func (c *differentialStore) purgeOne(name string, store storage.Store, step storage.TenantStep) (deleted int) {
-	c.t.Helper()
+func (d *differentialStore) purgeOne(name string, store storage.Store, step storage.TenantStep) (deleted int) {
+	d.t.Helper()
 	for range pagesMax {
-		purged, err := store.Purge(c.t.Context(), step)
+		purged, err := store.Purge(d.t.Context(), step)
 		if err != nil {
-			c.t.Fatalf("Purge of %s: %v", name, err)
+			d.t.Fatalf("Purge of %s: %v", name, err)
 		}
 		deleted += purged.Deleted
 		if step.Cursor = purged.Cursor; step.Cursor == nil {
 			return deleted
 		}
 	}
-	c.t.Fatalf("Purge of %s does not end within %d steps", name, pagesMax)
+	d.t.Fatalf("Purge of %s does not end within %d steps", name, pagesMax)
 	return 0
 }
 
 // peek reads records from the model alone.
-func (c *differentialStore) peek(keys ...claim.Key) []claim.Record {
-	c.t.Helper()
-	found, err := c.Model.Get(c.t.Context(), keys)
+func (d *differentialStore) peek(keys ...claim.Key) []claim.Record {
+	d.t.Helper()
+	found, err := d.Model.Get(d.t.Context(), keys)
 	if err != nil {
-		c.t.Fatalf("Get of the model: %v", err)
+		d.t.Fatalf("Get of the model: %v", err)
 	}
 	recs := make([]claim.Record, len(found))
 	for i := range found {

@@ -81,23 +81,23 @@ func (p *Point) check(f *settingErrors, at string) {
 // settingErrors collects validation errors, to report them all at once.
 type settingErrors []error
 
-func (f *settingErrors) require(ok bool, setting, format string, args ...any) {
+func (e *settingErrors) require(ok bool, setting, format string, args ...any) {
 	if !ok {
-		*f = append(*f, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
+		*e = append(*e, &size.SettingError{Setting: setting, Why: fmt.Sprintf(format, args...)})
 	}
 }
 
 // within checks an inclusive range, and rejects NaN.
-func (f *settingErrors) within(setting string, v, least, most float64) {
-	f.require(v >= least && v <= most, setting, "%v is not within %v-%v", v, least, most)
+func (e *settingErrors) within(setting string, v, least, most float64) {
+	e.require(v >= least && v <= most, setting, "%v is not within %v-%v", v, least, most)
 }
 
 // measured accepts 0, or a value that is safe to divide by.
-func (f *settingErrors) measured(setting string, v, most float64) {
-	f.require(v == 0 || v >= positiveMin && v <= most, setting, "%v is neither 0 nor within %v-%v", v, positiveMin, most)
+func (e *settingErrors) measured(setting string, v, most float64) {
+	e.require(v == 0 || v >= positiveMin && v <= most, setting, "%v is neither 0 nor within %v-%v", v, positiveMin, most)
 }
 
-func (f *settingErrors) err() error { return errors.Join(*f...) }
+func (e *settingErrors) err() error { return errors.Join(*e...) }
 
 // column extracts one value from each point.
 func column(points []Point, of func(*Point) float64) []float64 {

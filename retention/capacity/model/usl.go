@@ -151,25 +151,25 @@ func descend(loads []Load, from theta, free []int) uslEstimate {
 }
 
 // step solves (JᵀJ + damp·diag)·δ = Jᵀr and moves by δ. small is true if δ is negligible.
-func (l *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small bool) {
+func (e *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small bool) {
 	// Damping is equivalent to one extra least-squares row per coefficient.
-	rows := len(l.residuals)
-	columns := make([][]float64, len(l.free))
-	for k, i := range l.free {
-		columns[k] = append(append([]float64(nil), l.jacobian[i]...), make([]float64, len(l.free))...)
-		columns[k][rows+k] = math.Sqrt(damp * dot(l.jacobian[i], l.jacobian[i]))
+	rows := len(e.residuals)
+	columns := make([][]float64, len(e.free))
+	for k, i := range e.free {
+		columns[k] = append(append([]float64(nil), e.jacobian[i]...), make([]float64, len(e.free))...)
+		columns[k][rows+k] = math.Sqrt(damp * dot(e.jacobian[i], e.jacobian[i]))
 	}
-	f, ok := leastSquares(columns, append(append([]float64(nil), l.residuals...), make([]float64, len(l.free))...))
+	f, ok := leastSquares(columns, append(append([]float64(nil), e.residuals...), make([]float64, len(e.free))...))
 	if !ok {
 		return uslEstimate{squares: math.Inf(1)}, false
 	}
-	to := l.theta
+	to := e.theta
 	small = true
-	for k, i := range l.free {
+	for k, i := range e.free {
 		to[i] += f.coef[k]
-		small = small && math.Abs(f.coef[k]) <= 1e-12*(math.Abs(l.theta[i])+1e-12)
+		small = small && math.Abs(f.coef[k]) <= 1e-12*(math.Abs(e.theta[i])+1e-12)
 	}
-	return evaluate(loads, to, l.free), small
+	return evaluate(loads, to, e.free), small
 }
 
 // evaluate computes the residuals and Jacobian at t. If λ or a denominator is not positive, the sum
@@ -193,25 +193,25 @@ func evaluate(loads []Load, t theta, free []int) uslEstimate {
 }
 
 // result undoes the normalization and computes the derived statistics.
-func (l *uslEstimate) result(loads []Load, scale float64) USL {
-	u := USL{Lambda: l.theta[0] * scale, Sigma: l.theta[1], Kappa: l.theta[2], Freedom: len(loads) - len(l.free)}
+func (e *uslEstimate) result(loads []Load, scale float64) USL {
+	u := USL{Lambda: e.theta[0] * scale, Sigma: e.theta[1], Kappa: e.theta[2], Freedom: len(loads) - len(e.free)}
 	mean, total := 0.0, 0.0
 	for i, p := range loads {
-		u.Residuals = append(u.Residuals, l.residuals[i]*scale)
+		u.Residuals = append(u.Residuals, e.residuals[i]*scale)
 		mean += p.X / float64(len(loads))
 	}
 	for _, p := range loads {
 		total += (p.X - mean) * (p.X - mean)
 	}
 	if total > 0 {
-		u.R2 = 1 - l.squares*scale*scale/total
+		u.R2 = 1 - e.squares*scale*scale/total
 	}
 	if u.Sigma > 0 {
 		u.Limit = u.Lambda / u.Sigma
 	}
-	covariance := l.covariance(u.Freedom)
+	covariance := e.covariance(u.Freedom)
 	if u.Determined = covariance != nil; u.Determined {
-		u.Spread = scale * math.Sqrt(l.squares/float64(u.Freedom))
+		u.Spread = scale * math.Sqrt(e.squares/float64(u.Freedom))
 		u.LambdaError = scale * math.Sqrt(covariance[0][0])
 		u.SigmaError, u.KappaError = math.Sqrt(covariance[1][1]), math.Sqrt(covariance[2][2])
 	}
@@ -220,19 +220,19 @@ func (l *uslEstimate) result(loads []Load, scale float64) USL {
 }
 
 // covariance returns the covariance matrix of λ, σ and κ, or nil if it cannot be estimated.
-func (l *uslEstimate) covariance(freedom int) [][]float64 {
+func (e *uslEstimate) covariance(freedom int) [][]float64 {
 	var columns [][]float64
-	for _, i := range l.free {
-		columns = append(columns, l.jacobian[i])
+	for _, i := range e.free {
+		columns = append(columns, e.jacobian[i])
 	}
-	f, ok := leastSquares(columns, l.residuals)
+	f, ok := leastSquares(columns, e.residuals)
 	if freedom <= 0 || !ok {
 		return nil
 	}
-	f = f.expand(l.free, len(l.theta))
+	f = f.expand(e.free, len(e.theta))
 	for i := range f.inverse {
 		for j := range f.inverse[i] {
-			f.inverse[i][j] *= l.squares / float64(freedom)
+			f.inverse[i][j] *= e.squares / float64(freedom)
 		}
 	}
 	return f.inverse

@@ -24,24 +24,24 @@ type watchdog struct {
 }
 
 // start is called when streaming begins. dropped closes if the client is too slow.
-func (d *watchdog) start(dropped <-chan struct{}) {
-	d.running.Go(func() {
+func (w *watchdog) start(dropped <-chan struct{}) {
+	w.running.Go(func() {
 		select {
-		case <-d.disconnected:
+		case <-w.disconnected:
 		case <-dropped:
-		case <-d.stopped:
+		case <-w.stopped:
 			return
 		}
 		select {
-		case <-time.After(d.limit):
-			d.fired.Store(true)
-			d.cancel(errInterrupted)
-		case <-d.stopped:
+		case <-time.After(w.limit):
+			w.fired.Store(true)
+			w.cancel(errInterrupted)
+		case <-w.stopped:
 		}
 	})
 }
 
-func (d *watchdog) stop() {
-	close(d.stopped)
-	d.running.Wait()
+func (w *watchdog) stop() {
+	close(w.stopped)
+	w.running.Wait()
 }

@@ -135,12 +135,12 @@ func findRejection(err error) (warifu.Completion, bool) {
 type dbTime time.Time
 
 // Scan implements sql.Scanner.
-func (i *dbTime) Scan(src any) error {
+func (d *dbTime) Scan(src any) error {
 	switch v := src.(type) {
 	case time.Time:
-		*i = dbTime(v)
+		*d = dbTime(v)
 	case int64:
-		*i = dbTime(time.UnixMilli(v).UTC())
+		*d = dbTime(time.UnixMilli(v).UTC())
 	default:
 		return fmt.Errorf("unsupported timestamp type %T", src)
 	}

@@ -98,34 +98,34 @@ func newQueryLoader(d sqltx.Dialect, tableName, now string) queryLoader {
 	return queryLoader{dialect: d, table: tableName, replace: tableRenamer(tableName, now)}
 }
 
-func (s queryLoader) statements() statements {
+func (l queryLoader) statements() statements {
 	all := statements{
-		insert: s.query("insert"),
-		lease:  s.query("lease"), leaseSweep: s.query("lease_sweep"), batch: s.query("batch"), mark: s.query("mark"), release: s.query("release"),
-		backlog: s.query("backlog"), parked: s.query("parked"), requeue: s.query("requeue"), skip: s.query("skip"),
-		sweep: s.query("sweep"), sweepKeys: s.query("sweep_keys"),
-		batchScan: s.query("batch_scan"), readyKeys: s.query("ready_keys"), batchKeys: s.query("batch_keys"),
-		settings: s.query("settings"), createSlots: s.render(table.Read("schema/9_slots.sql")), oldest: s.query("oldest"), blocker: s.query("blocker"),
-		indexName: s.table + headsSuffix, hasIndex: s.query("has_index"), createIndex: s.render(table.ReadStatement(headsFile)),
+		insert: l.query("insert"),
+		lease:  l.query("lease"), leaseSweep: l.query("lease_sweep"), batch: l.query("batch"), mark: l.query("mark"), release: l.query("release"),
+		backlog: l.query("backlog"), parked: l.query("parked"), requeue: l.query("requeue"), skip: l.query("skip"),
+		sweep: l.query("sweep"), sweepKeys: l.query("sweep_keys"),
+		batchScan: l.query("batch_scan"), readyKeys: l.query("ready_keys"), batchKeys: l.query("batch_keys"),
+		settings: l.query("settings"), createSlots: l.render(table.Read("schema/9_slots.sql")), oldest: l.query("oldest"), blocker: l.query("blocker"),
+		indexName: l.table + headsSuffix, hasIndex: l.query("has_index"), createIndex: l.render(table.ReadStatement(headsFile)),
 	}
-	if s.dialect == sqltx.DialectSQLite {
-		all.keyNext = s.query("key_next")
+	if l.dialect == sqltx.DialectSQLite {
+		all.keyNext = l.query("key_next")
 	} else {
-		all.sweepScan, all.sweepKeysScan = s.query("sweep_scan"), s.query("sweep_keys_scan")
-		all.lock, all.size = s.query("lock.postgres"), s.query("size.postgres")
+		all.sweepScan, all.sweepKeysScan = l.query("sweep_scan"), l.query("sweep_keys_scan")
+		all.lock, all.size = l.query("lock.postgres"), l.query("size.postgres")
 		all.createIndex = strings.Replace(all.createIndex, "INDEX", "INDEX CONCURRENTLY", 1)
 	}
 	return all
 }
 
 // query loads a statement. On SQLite it prefers the .sqlite.sql variant, if there is one.
-func (s queryLoader) query(name string) string {
-	if file := "queries/" + name + ".sqlite.sql"; s.dialect == sqltx.DialectSQLite {
+func (l queryLoader) query(name string) string {
+	if file := "queries/" + name + ".sqlite.sql"; l.dialect == sqltx.DialectSQLite {
 		if _, err := fs.Stat(files, file); err == nil {
-			return s.render(table.Read(file))
+			return l.render(table.Read(file))
 		}
 	}
-	return s.render(table.Read("queries/" + name + ".sql"))
+	return l.render(table.Read("queries/" + name + ".sql"))
 }
 
 // These patterns translate PostgreSQL syntax for SQLite, which writes $1 as ?1 and has neither ::
@@ -136,11 +136,11 @@ var (
 	notInList = regexp.MustCompile(`<> ALL \((\$\d)::TEXT\[\]\)`)
 )
 
-func (s queryLoader) render(file string) string {
+func (l queryLoader) render(file string) string {
 	ready := "(" + strings.TrimPrefix(table.ReadStatement("queries/ready.sql"), "SELECT ") + ")"
 	file = strings.NewReplacer("outbox_ready(o)", ready, "outbox_ready(h)", strings.ReplaceAll(ready, "o.", "h.")).Replace(file)
-	text := s.replace.Replace(file)
-	if s.dialect == sqltx.DialectSQLite {
+	text := l.replace.Replace(file)
+	if l.dialect == sqltx.DialectSQLite {
 		text = notInList.ReplaceAllString(text, "NOT IN (SELECT value FROM json_each($1))")
 		text = cast.ReplaceAllString(parameter.ReplaceAllString(text, "?$1"), "")
 	}

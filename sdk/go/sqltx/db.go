@@ -118,11 +118,11 @@ func newTxContext(ctx context.Context) (context.Context, txContext) {
 }
 
 // wrapEnd turns tx.Commit or tx.Rollback into a function that only its context argument can cancel.
-func (h txContext) wrapEnd(do func() error) func(context.Context) error {
+func (c txContext) wrapEnd(do func() error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		h.detach()
-		defer h.cancel()
-		defer context.AfterFunc(ctx, h.cancel)()
+		c.detach()
+		defer c.cancel()
+		defer context.AfterFunc(ctx, c.cancel)()
 		return do()
 	}
 }

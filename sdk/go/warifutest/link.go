@@ -74,9 +74,9 @@ func (l *Link) nextEffects(c Call) (f effects) {
 type linkTransport struct{ link *Link }
 
 // NewClientStream implements connect.Transport.
-func (r linkTransport) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-	f := r.link.nextEffects(callKinds[spec.Procedure])
-	p := r.link.server.running.Load()
+func (l linkTransport) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
+	f := l.link.nextEffects(callKinds[spec.Procedure])
+	p := l.link.server.running.Load()
 	if f.unreachable || p == nil {
 		return nil, dialError()
 	}

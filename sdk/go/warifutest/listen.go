@@ -50,12 +50,12 @@ type crashWriter struct {
 }
 
 // Write implements http.ResponseWriter.
-func (m *crashWriter) Write(b []byte) (int, error) {
-	if m.process.crashed.Load() {
+func (w *crashWriter) Write(b []byte) (int, error) {
+	if w.process.crashed.Load() {
 		panic(http.ErrAbortHandler)
 	}
-	return m.ResponseWriter.Write(b)
+	return w.ResponseWriter.Write(b)
 }
 
 // Unwrap is for http.ResponseController.
-func (m *crashWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
+func (w *crashWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -39,9 +39,9 @@ type scratch[Q any] struct {
 	index    []int // position of each request in the batch
 }
 
-func (r *scratch[Q]) reset() {
-	clear(r.requests) // drop references to the request body
-	r.requests, r.index = r.requests[:0], r.index[:0]
+func (s *scratch[Q]) reset() {
+	clear(s.requests) // drop references to the request body
+	s.requests, s.index = s.requests[:0], s.index[:0]
 }
 
 // run serves the valid items and fails the others.

@@ -21,17 +21,17 @@ type breakerArbiter struct {
 	breaker *breaker.Breaker
 }
 
-func (g breakerArbiter) ClaimOne(ctx context.Context, r claim.Request) arbiter.Answered {
-	if p := g.breaker.Admit(1); p.Refused {
+func (a breakerArbiter) ClaimOne(ctx context.Context, r claim.Request) arbiter.Answered {
+	if p := a.breaker.Admit(1); p.Refused {
 		return arbiter.Answered{Err: apierr.BreakerOpen(p.After)}
 	}
-	return g.Arbiter.ClaimOne(ctx, r)
+	return a.Arbiter.ClaimOne(ctx, r)
 }
 
-func (g breakerArbiter) Claim(ctx context.Context, rs []claim.Request) []arbiter.Answered {
-	p := g.breaker.Admit(len(rs))
+func (a breakerArbiter) Claim(ctx context.Context, rs []claim.Request) []arbiter.Answered {
+	p := a.breaker.Admit(len(rs))
 	if !p.Refused {
-		return g.Arbiter.Claim(ctx, rs)
+		return a.Arbiter.Claim(ctx, rs)
 	}
 	answers, err := make([]arbiter.Answered, len(rs)), apierr.BreakerOpen(p.After)
 	for i := range answers {
@@ -41,15 +41,15 @@ func (g breakerArbiter) Claim(ctx context.Context, rs []claim.Request) []arbiter
 }
 
 // ClaimWait skips the wait if the claim is the breaker's probe, which must measure only the store.
-func (g breakerArbiter) ClaimWait(ctx context.Context, r claim.Request, wait time.Duration, onQuery func()) arbiter.Answered {
-	switch p := g.breaker.Admit(1); {
+func (a breakerArbiter) ClaimWait(ctx context.Context, r claim.Request, wait time.Duration, onQuery func()) arbiter.Answered {
+	switch p := a.breaker.Admit(1); {
 	case p.Refused:
 		return arbiter.Answered{Err: apierr.BreakerOpen(p.After)}
 	case p.Probe:
 		onQuery()
-		return g.Arbiter.ClaimOne(ctx, r)
+		return a.Arbiter.ClaimOne(ctx, r)
 	}
-	return g.Arbiter.ClaimWait(ctx, r, wait, onQuery)
+	return a.Arbiter.ClaimWait(ctx, r, wait, onQuery)
 }
 
 // Limit returns the concurrency limiter as an interceptor. While the circuit

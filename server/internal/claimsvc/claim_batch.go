@@ -76,46 +76,46 @@ func newClaimBatch(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRe
 	return w
 }
 
-func (w *claimBatch) validate(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fault {
+func (b *claimBatch) validate(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fault {
 	if m.GetWait() != nil {
 		return fault.Invalid("wait", limitWaitInBatch)
 	}
-	_, f := w.state.Claim(m, r, &w.digests)
+	_, f := b.state.Claim(m, r, &b.digests)
 	return f
 }
 
 // respond writes the response to item i, or returns its error.
-func (w *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
-	consumer := w.state.Policy(r.Key.Consumer)
+func (b *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *fault.Fault {
+	consumer := b.state.Policy(r.Key.Consumer)
 	if f := claimError(a); f != nil {
-		w.class = stats.ClassOf(w.state.Tenant, consumer, r)
+		b.class = stats.ClassOf(b.state.Tenant, consumer, r)
 		return f
 	}
-	w.stats.Decided(consumer, r, &a.Answer)
+	b.stats.Decided(consumer, r, &a.Answer)
 	if a.Completion != nil {
-		a.Completion = w.budget.fit(a.Completion)
+		a.Completion = b.budget.fit(a.Completion)
 	}
-	item := &w.slab[i]
-	item.reply.Fill(w.items[i], r, &a.Answer, &w.times, w.storedResult)
+	item := &b.slab[i]
+	item.reply.Fill(b.items[i], r, &a.Answer, &b.times, b.storedResult)
 	item.claim.Claim = &item.reply.Response
 	item.result.Result = &item.claim
 	return nil
 }
 
 // storedResult returns unused storage for one result. The first call allocates it for all items.
-func (w *claimBatch) storedResult() *wire.StoredReply {
-	if w.stored == nil {
-		w.stored = make([]wire.StoredReply, len(w.items))
+func (b *claimBatch) storedResult() *wire.StoredReply {
+	if b.stored == nil {
+		b.stored = make([]wire.StoredReply, len(b.items))
 	}
-	r := &w.stored[0]
-	w.stored = w.stored[1:]
+	r := &b.stored[0]
+	b.stored = b.stored[1:]
 	return r
 }
 
-func (w *claimBatch) fail(i int, f *fault.Fault) {
-	recordFailure(&w.stats, w.state, w.items[i].GetConsumer(), w.class, f)
-	w.service.cfg.Meter.Refused(f) // interceptors do not see the errors of items
-	w.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(w.call.RequestID)}
+func (b *claimBatch) fail(i int, f *fault.Fault) {
+	recordFailure(&b.stats, b.state, b.items[i].GetConsumer(), b.class, f)
+	b.service.cfg.Meter.Refused(f) // interceptors do not see the errors of items
+	b.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(b.call.RequestID)}
 }
 
 // bodyBudget limits the total size of the results in a batch response. A result that does not fit

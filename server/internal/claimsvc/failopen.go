@@ -36,8 +36,8 @@ type trackingReader struct {
 }
 
 // Lookup implements quota.Reader.
-func (p trackingReader) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
-	found, err := p.arbiter.Lookup(ctx, keys)
+func (r trackingReader) Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+	found, err := r.arbiter.Lookup(ctx, keys)
 	for i := range found {
 		if found[i].Err != nil {
 			apierr.NoteFailure(interceptor.CallFrom(ctx), found[i].Err)
@@ -45,10 +45,10 @@ func (p trackingReader) Lookup(ctx context.Context, keys []claim.Key) ([]storage
 		if found[i].Record.State == claim.Absent {
 			continue
 		}
-		if p.state.seen == nil {
-			p.state.seen = map[claim.Key]bool{}
+		if r.state.seen == nil {
+			r.state.seen = map[claim.Key]bool{}
 		}
-		p.state.seen[keys[i]] = true
+		r.state.seen[keys[i]] = true
 	}
 	return found, err
 }

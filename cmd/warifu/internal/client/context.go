@@ -113,23 +113,23 @@ func ReadContexts(sys *system.System) (*ContextFile, error) {
 }
 
 // Write replaces the file atomically.
-func (k *ContextFile) Write() error {
+func (cf *ContextFile) Write() error {
 	var text bytes.Buffer
 	enc := yaml.NewEncoder(&text)
 	enc.SetIndent(2)
-	if err := errors.Join(enc.Encode(k), enc.Close()); err != nil {
+	if err := errors.Join(enc.Encode(cf), enc.Close()); err != nil {
 		return fmt.Errorf("save the contexts: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Dir(k.Path), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(cf.Path), 0o700); err != nil {
 		return fmt.Errorf("save the contexts: %w", err)
 	}
-	f, err := os.CreateTemp(filepath.Dir(k.Path), ".new-*") // created with mode 0600
+	f, err := os.CreateTemp(filepath.Dir(cf.Path), ".new-*") // created with mode 0600
 	if err != nil {
 		return fmt.Errorf("save the contexts: %w", err)
 	}
 	_, err = f.Write(text.Bytes())
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), k.Path)
+		err = os.Rename(f.Name(), cf.Path)
 	}
 	if err != nil {
 		return fmt.Errorf("save the contexts: %w", errors.Join(err, os.Remove(f.Name())))
@@ -138,8 +138,8 @@ func (k *ContextFile) Write() error {
 }
 
 // Get returns the named context, or an error with exit.NotFound.
-func (k *ContextFile) Get(name string) (*Context, error) {
-	c, ok := k.Contexts[name]
+func (cf *ContextFile) Get(name string) (*Context, error) {
+	c, ok := cf.Contexts[name]
 	if !ok {
 		return nil, exit.With(exit.NotFound, fmt.Errorf("context %q not found; see 'warifu context list'", name))
 	}
@@ -147,7 +147,7 @@ func (k *ContextFile) Get(name string) (*Context, error) {
 }
 
 // Names returns the names of the contexts, sorted.
-func (k *ContextFile) Names() []string { return slices.Sorted(maps.Keys(k.Contexts)) }
+func (cf *ContextFile) Names() []string { return slices.Sorted(maps.Keys(cf.Contexts)) }
 
 // ChooseContext returns the context named by flag, by WARIFU_CONTEXT or as
 // current, in that order. It returns nil if there is none.

@@ -70,21 +70,21 @@ func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) stri
 
 type validationErrors []error
 
-func (p *validationErrors) addf(key, format string, args ...any) {
-	*p = append(*p, fmt.Errorf(key+": "+format, args...))
+func (e *validationErrors) addf(key, format string, args ...any) {
+	*e = append(*e, fmt.Errorf(key+": "+format, args...))
 }
 
 // choose checks that value is one of the choices, and normalizes its spelling.
-func (p *validationErrors) choose(key string, value *string, choices ...string) {
+func (e *validationErrors) choose(key string, value *string, choices ...string) {
 	var err error
 	if *value, err = input.Choice(*value, choices...); err != nil {
-		p.addf(key, "%w", err)
+		e.addf(key, "%w", err)
 	}
 }
 
-func (p *validationErrors) between(key string, d, least, most time.Duration) {
+func (e *validationErrors) between(key string, d, least, most time.Duration) {
 	if d < least || d > most {
-		p.addf(key, "must be between %s and %s, not %s", input.FormatDuration(least), input.FormatDuration(most), input.FormatDuration(d))
+		e.addf(key, "must be between %s and %s, not %s", input.FormatDuration(least), input.FormatDuration(most), input.FormatDuration(d))
 	}
 }
 

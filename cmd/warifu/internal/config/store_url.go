@@ -72,15 +72,15 @@ type maskedError struct {
 	secrets []string
 }
 
-func (h maskedError) Error() string {
-	text := h.cause.Error()
-	for _, s := range h.secrets {
+func (e maskedError) Error() string {
+	text := e.cause.Error()
+	for _, s := range e.secrets {
 		text = strings.ReplaceAll(text, s, maskedPassword)
 	}
 	return text
 }
 
-func (h maskedError) Unwrap() error { return h.cause }
+func (e maskedError) Unwrap() error { return e.cause }
 
 // maskedPassword avoids asterisks, which a shell would expand in a pasted URL.
 const maskedPassword = "xxxxx"

@@ -45,10 +45,10 @@ type backupDir struct {
 	dir   string
 }
 
-func (f *backupDir) path(name string) string { return f.fs.PathJoin(f.dir, name) }
+func (d *backupDir) path(name string) string { return d.fs.PathJoin(d.dir, name) }
 
-func (f *backupDir) Backup(ctx context.Context, name string) (backup.Made, error) {
-	m, err := f.store.Backup(ctx, f.path(name), backupBytesPerSecond)
+func (d *backupDir) Backup(ctx context.Context, name string) (backup.Made, error) {
+	m, err := d.store.Backup(ctx, d.path(name), backupBytesPerSecond)
 	if err != nil {
 		return backup.Made{}, err
 	}
@@ -61,8 +61,8 @@ func completeBackup(name string, m *pebble.Manifest) backup.Made {
 
 // List treats a backup as complete if its manifest is valid. Checking every file, as `backups
 // verify` does, would read all backups in full.
-func (f *backupDir) List() ([]backup.Made, error) {
-	names, err := f.fs.List(f.dir)
+func (d *backupDir) List() ([]backup.Made, error) {
+	names, err := d.fs.List(d.dir)
 	if err != nil {
 		return nil, fmt.Errorf("backup_dir: %w", err)
 	}
@@ -71,12 +71,12 @@ func (f *backupDir) List() ([]backup.Made, error) {
 		if !backup.IsName(name) {
 			continue
 		}
-		ended, err := pebble.Ended(f.fs, f.path(name))
+		ended, err := pebble.Ended(d.fs, d.path(name))
 		if err != nil {
 			return nil, fmt.Errorf("backup_dir: %w", err)
 		}
 		entry := backup.Made{Name: name, Unended: !ended}
-		if m, err := pebble.ReadManifest(f.fs, f.path(name)); err == nil {
+		if m, err := pebble.ReadManifest(d.fs, d.path(name)); err == nil {
 			entry = completeBackup(name, m)
 		}
 		all = append(all, entry)
@@ -84,18 +84,18 @@ func (f *backupDir) List() ([]backup.Made, error) {
 	return all, nil
 }
 
-func (f *backupDir) Delete(name string) error { return pebble.RemoveBackup(f.fs, f.path(name)) }
+func (d *backupDir) Delete(name string) error { return pebble.RemoveBackup(d.fs, d.path(name)) }
 
 // Room returns the free disk space and the space that a backup needs: the store's full size plus
 // the reserve for new claims. Hard-linked tables count too, because the backup keeps them after
 // compaction replaces them, and cannot link them across disks.
-func (f *backupDir) Room() (free, needs int64, err error) {
-	stats, err := f.store.Stats(context.Background())
+func (d *backupDir) Room() (free, needs int64, err error) {
+	stats, err := d.store.Stats(context.Background())
 	if err != nil {
 		return 0, 0, err
 	}
 	needs = stats.DiskBytes + pebble.FreeClaimsMinDefault
-	usage, err := f.fs.GetDiskUsage(f.dir)
+	usage, err := d.fs.GetDiskUsage(d.dir)
 	if errors.Is(err, vfs.ErrUnsupported) { // in-memory file system in tests
 		return needs, needs, nil
 	}

@@ -117,15 +117,15 @@ func (d *daemon) openQuotas(p *components, store *stores.Store, owner string) (e
 }
 
 // close closes the journal and unlocks the backup directory.
-func (p *components) close() error {
+func (c *components) close() error {
 	var errs []error
-	if p.journal != nil {
-		if err := p.journal.Close(); err != nil {
+	if c.journal != nil {
+		if err := c.journal.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("close the journal: %w", err))
 		}
 	}
-	if p.backupLock != nil {
-		if err := p.backupLock.Close(); err != nil {
+	if c.backupLock != nil {
+		if err := c.backupLock.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("close the backup directory: %w", err))
 		}
 	}
@@ -133,25 +133,25 @@ func (p *components) close() error {
 }
 
 // start launches the background loops.
-func (p *components) start(loop *workers.Group) {
-	loop.Start("directory", p.syncer.Run)
-	loop.Start("lease monitor", p.leaseMonitor.Run)
-	if p.losses.store != nil {
-		loop.Start("failover monitor", p.losses.run)
+func (c *components) start(loop *workers.Group) {
+	loop.Start("directory", c.syncer.Run)
+	loop.Start("lease monitor", c.leaseMonitor.Run)
+	if c.losses.store != nil {
+		loop.Start("failover monitor", c.losses.run)
 	}
-	if p.webhooks != nil {
-		loop.Start("webhook", p.webhooks.Run)
+	if c.webhooks != nil {
+		loop.Start("webhook", c.webhooks.Run)
 	}
-	loop.Start("census", p.afterTenantsLoad(p.usageScan.Run))
-	if p.reconciler != nil {
-		loop.Start("journal", p.afterTenantsLoad(p.reconciler.Run))
+	loop.Start("census", c.afterTenantsLoad(c.usageScan.Run))
+	if c.reconciler != nil {
+		loop.Start("journal", c.afterTenantsLoad(c.reconciler.Run))
 	}
 }
 
 // afterTenantsLoad delays a loop that needs the tenants and their policies.
-func (p *components) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
+func (c *components) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		for p.syncer.Ready() != nil {
+		for c.syncer.Ready() != nil {
 			if err := backoff.Sleep(ctx, tenantsPollInterval); err != nil {
 				return err
 			}

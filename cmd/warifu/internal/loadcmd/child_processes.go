@@ -185,24 +185,24 @@ type startBarrier struct {
 	at        string
 }
 
-func (a *startBarrier) schedule(ctx context.Context, now func() time.Time) {
-	for range cap(a.ready) {
+func (b *startBarrier) schedule(ctx context.Context, now func() time.Time) {
+	for range cap(b.ready) {
 		select {
-		case <-a.ready:
+		case <-b.ready:
 		case <-ctx.Done():
 			return
 		}
 	}
-	a.at = now().Add(startLead).UTC().Format(time.RFC3339Nano)
-	close(a.scheduled)
+	b.at = now().Add(startLead).UTC().Format(time.RFC3339Nano)
+	close(b.scheduled)
 }
 
 // sendStartTime ignores write errors, because the child then exits and reports the cause.
-func (a *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) {
+func (b *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) {
 	defer stdin.Close() //nolint:errcheck // the child may have exited
 	select {
-	case <-a.scheduled:
-		_, _ = io.WriteString(stdin, a.at+"\n")
+	case <-b.scheduled:
+		_, _ = io.WriteString(stdin, b.at+"\n")
 	case <-ctx.Done():
 	}
 }
@@ -210,10 +210,10 @@ func (a *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) 
 // firstWriteHook calls do on the first write, and discards all data.
 type firstWriteHook struct{ do func() }
 
-func (o *firstWriteHook) Write(p []byte) (int, error) {
-	if o.do != nil {
-		o.do()
-		o.do = nil
+func (h *firstWriteHook) Write(p []byte) (int, error) {
+	if h.do != nil {
+		h.do()
+		h.do = nil
 	}
 	return len(p), nil
 }
@@ -230,8 +230,8 @@ type tailWriter struct {
 	kept []byte
 }
 
-func (b *tailWriter) Write(p []byte) (int, error) {
-	b.kept = append(b.kept, p...)
-	b.kept = b.kept[max(0, len(b.kept)-stderrTailBytes):]
-	return b.to.Write(p)
+func (w *tailWriter) Write(p []byte) (int, error) {
+	w.kept = append(w.kept, p...)
+	w.kept = w.kept[max(0, len(w.kept)-stderrTailBytes):]
+	return w.to.Write(p)
 }

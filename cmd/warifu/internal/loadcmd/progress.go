@@ -34,20 +34,20 @@ func newProgressDisplay(sys *system.System, s *scenario.Scenario) *progressDispl
 	}
 }
 
-func (l *progressDisplay) observe(p loadrun.Progress) {
-	cores := l.cores(p.Usage)
-	seconds := (p.Interval.At - l.lastAt).Seconds()
-	l.lastAt = p.Interval.At
+func (d *progressDisplay) observe(p loadrun.Progress) {
+	cores := d.cores(p.Usage)
+	seconds := (p.Interval.At - d.lastAt).Seconds()
+	d.lastAt = p.Interval.At
 	if seconds <= 0 {
 		return
 	}
 	var text string
-	if l.inPlace {
-		text = l.redraw(l.lines(&p, seconds, cores))
+	if d.inPlace {
+		text = d.redraw(d.lines(&p, seconds, cores))
 	} else {
 		text = oneLine(&p, seconds, cores) + "\n"
 	}
-	_, _ = io.WriteString(l.to, text)
+	_, _ = io.WriteString(d.to, text)
 }
 
 // ANSI escape sequences. Wrapping is turned off, because a redraw assumes one row per line.
@@ -61,21 +61,21 @@ const (
 )
 
 // redraw returns text that overwrites the previous update with lines.
-func (l *progressDisplay) redraw(lines []string) string {
+func (d *progressDisplay) redraw(lines []string) string {
 	var b strings.Builder
 	b.WriteString(wrapOff)
-	if l.linesDrawn > 0 {
-		fmt.Fprintf(&b, lineUp, l.linesDrawn)
+	if d.linesDrawn > 0 {
+		fmt.Fprintf(&b, lineUp, d.linesDrawn)
 	}
 	for _, line := range lines {
 		b.WriteString(lineClear + line + "\r\n")
 	}
 	b.WriteString(wrapOn)
-	l.linesDrawn = len(lines)
+	d.linesDrawn = len(lines)
 	return b.String()
 }
 
-func (l *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores string) []string {
+func (d *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores string) []string {
 	i := &p.Interval
 	rate := func(n int64) string { return loadreport.Number(float64(n) / seconds) }
 	server := "server: no metrics"
@@ -87,19 +87,19 @@ func (l *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores stri
 		decided = "no decisions"
 	}
 	return []string{
-		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(l.stageFraction(p)), p.Left.Round(time.Second)),
+		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(d.stageFraction(p)), p.Left.Round(time.Second)),
 		fmt.Sprintf("offered %s/s  arrived %s/s  answered %s/s  waiting %s", loadreport.Number(i.Offered), rate(i.Arrivals), rate(i.Answered), loadreport.Number(float64(i.Waiting))),
 		fmt.Sprintf("intended p50 %s  p99 %s    service p50 %s  p99 %s", loadreport.Took(i.IntendedP50), loadreport.Took(i.IntendedP99), loadreport.Took(i.ServiceP50), loadreport.Took(i.ServiceP99)),
 		output.Plain(decided),
-		l.errorCount(i.Failed, "failed") + "  " + l.errorCount(i.Unstarted, "unstarted") + "  " + l.errorCount(p.Violations, "violations"),
+		d.errorCount(i.Failed, "failed") + "  " + d.errorCount(i.Unstarted, "unstarted") + "  " + d.errorCount(p.Violations, "violations"),
 		server,
 	}
 }
 
 // errorCount formats a count, in red if it is not 0.
-func (l *progressDisplay) errorCount(n int64, what string) string {
+func (d *progressDisplay) errorCount(n int64, what string) string {
 	text := fmt.Sprintf("%s %s", loadreport.Number(float64(n)), what)
-	if n > 0 && l.colour {
+	if n > 0 && d.colour {
 		return red + text + plainText
 	}
 	return text
@@ -125,9 +125,9 @@ func stageTitle(p *loadrun.Progress) string {
 
 // cores formats the server's CPU use since the previous update. It returns "-" if that is unknown,
 // for example after a restart.
-func (l *progressDisplay) cores(now *loadreport.Usage) string {
-	before := l.lastUsage
-	l.lastUsage = now
+func (d *progressDisplay) cores(now *loadreport.Usage) string {
+	before := d.lastUsage
+	d.lastUsage = now
 	if now == nil || before == nil || now.At <= before.At || now.CPU < before.CPU {
 		return "-"
 	}
@@ -135,9 +135,9 @@ func (l *progressDisplay) cores(now *loadreport.Usage) string {
 }
 
 // stageFraction returns the elapsed fraction of the current stage.
-func (l *progressDisplay) stageFraction(p *loadrun.Progress) float64 {
-	for i := range l.scenario.Stages {
-		if s := &l.scenario.Stages[i]; s.Name == p.Stage && s.For > 0 {
+func (d *progressDisplay) stageFraction(p *loadrun.Progress) float64 {
+	for i := range d.scenario.Stages {
+		if s := &d.scenario.Stages[i]; s.Name == p.Stage && s.For > 0 {
 			return min(max(1-p.Left.Seconds()/s.For.Seconds(), 0), 1)
 		}
 	}

@@ -32,25 +32,25 @@ const (
 type Flag struct{ Format string }
 
 // Bind adds the flag to cmd.
-func (o *Flag) Bind(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&o.Format, "output", "o", Table, "output `format`: table, json or yaml")
+func (f *Flag) Bind(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.Format, "output", "o", Table, "output `format`: table, json or yaml")
 	formats := []string{Table, JSON, YAML}
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 
 // Validate returns a usage error for an unknown format.
-func (o *Flag) Validate() error {
-	switch o.Format {
+func (f *Flag) Validate() error {
+	switch f.Format {
 	case Table, JSON, YAML:
 		return nil
 	}
-	return exit.Usagef("--output must be table, json or yaml, not %q", o.Format)
+	return exit.Usagef("--output must be table, json or yaml, not %q", f.Format)
 }
 
 // Write prints v as JSON or YAML, or calls table, which separates columns with
 // tabs.
-func (o *Flag) Write(w io.Writer, v any, table func(io.Writer)) error {
-	switch o.Format {
+func (f *Flag) Write(w io.Writer, v any, table func(io.Writer)) error {
+	switch f.Format {
 	case JSON:
 		b, err := json.MarshalIndent(v, "", "  ")
 		if err != nil {

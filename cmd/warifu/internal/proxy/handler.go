@@ -79,19 +79,19 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 }
 
 // mayClaim reports whether the request needs the middleware.
-func (m *compiledRoute) mayClaim(r *http.Request) bool {
-	if m.PassThrough || !slices.Contains(m.methods, r.Method) {
+func (c *compiledRoute) mayClaim(r *http.Request) bool {
+	if c.PassThrough || !slices.Contains(c.methods, r.Method) {
 		return false
 	}
-	if m.Webhook != "" || m.RequireKey {
+	if c.Webhook != "" || c.RequireKey {
 		return true
 	}
-	if m.KeyPointer != "" && m.KeyHeader == "" {
+	if c.KeyPointer != "" && c.KeyHeader == "" {
 		// Clients often mislabel JSON, so look for a key in any body that is not empty or
 		// multipart.
 		return r.ContentLength != 0 && !strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/")
 	}
-	return len(r.Header.Values(m.keyHeader())) > 0
+	return len(r.Header.Values(c.keyHeader())) > 0
 }
 
 func (h *Handler) serveKeyed(m *compiledRoute, w http.ResponseWriter, r *http.Request) {

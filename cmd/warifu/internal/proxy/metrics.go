@@ -66,13 +66,13 @@ func observe(w http.ResponseWriter, r *http.Request) (*responseRecorder, *http.R
 	return o, r.WithContext(context.WithValue(r.Context(), recorderKey{}, o))
 }
 
-func (o *responseRecorder) Unwrap() http.ResponseWriter { return o.ResponseWriter }
+func (r *responseRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
-func (o *responseRecorder) WriteHeader(status int) {
+func (r *responseRecorder) WriteHeader(status int) {
 	if status >= http.StatusOK {
-		o.status = status
+		r.status = status
 	}
-	o.ResponseWriter.WriteHeader(status)
+	r.ResponseWriter.WriteHeader(status)
 }
 
 func noteForwarded(ctx context.Context, keyed, unprotected bool) {

@@ -43,21 +43,21 @@ type journalCommand struct {
 	out output.Flag
 }
 
-func (w *journalCommand) bind(cmd *cobra.Command) {
+func (jc *journalCommand) bind(cmd *cobra.Command) {
 	config.BindStoreFlags(cmd)
 	config.BindSettings(cmd, "data", "journal", "journal_size")
-	w.out.Bind(cmd)
+	jc.out.Bind(cmd)
 }
 
-func (w *journalCommand) load(cmd *cobra.Command) (*config.Config, error) {
-	if err := w.out.Validate(); err != nil {
+func (jc *journalCommand) load(cmd *cobra.Command) (*config.Config, error) {
+	if err := jc.out.Validate(); err != nil {
 		return nil, err
 	}
-	return config.Load(w.sys, cmd.Flags(), config.ServeDefault)
+	return config.Load(jc.sys, cmd.Flags(), config.ServeDefault)
 }
 
 // open opens an existing journal, which truncates any partial write left by a crash.
-func (w *journalCommand) open(c *config.Config) (*journal.Journal, error) {
+func (jc *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	dir := c.JournalDir()
 	if dir == "" {
 		return nil, exit.Usagef("--journal is required: pass the journal directory")
@@ -65,7 +65,7 @@ func (w *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	if _, err := os.Stat(dir); err != nil {
 		return nil, exit.With(exit.Precondition, fmt.Errorf("there is no journal in %s: %w", dir, err))
 	}
-	j, err := journal.New(journal.Config{Dir: dir, BytesMax: c.JournalSize, Clock: w.sys.Now})
+	j, err := journal.New(journal.Config{Dir: dir, BytesMax: c.JournalSize, Clock: jc.sys.Now})
 	if errors.Is(err, journal.ErrLocked) {
 		return nil, exit.With(exit.Precondition, err)
 	}
@@ -73,12 +73,12 @@ func (w *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 }
 
 // withJournal opens the configured journal, calls work and closes the journal.
-func (w *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
-	c, err := w.load(cmd)
+func (jc *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
+	c, err := jc.load(cmd)
 	if err != nil {
 		return err
 	}
-	j, err := w.open(c)
+	j, err := jc.open(c)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ type settleReport struct {
 	Runs     map[string]int64 `json:"runs"` // keyed by reconciliation outcome
 }
 
-func (w *journalCommand) settle(ctx context.Context, c *config.Config) (err error) {
+func (jc *journalCommand) settle(ctx context.Context, c *config.Config) (err error) {
 	configured, err := config.TenantTable(c.Tenants)
 	if err != nil {
 		return err
@@ -70,27 +70,27 @@ func (w *journalCommand) settle(ctx context.Context, c *config.Config) (err erro
 	if err != nil {
 		return exit.With(exit.Usage, err)
 	}
-	store, err := stores.Open(ctx, w.sys, c, stores.Redacted(w.sys.Logger(c.LogFormat, level)))
+	store, err := stores.Open(ctx, jc.sys, c, stores.Redacted(jc.sys.Logger(c.LogFormat, level)))
 	if err != nil {
 		return err
 	}
 	engine := workers.New(make(chan error, workers.ExitedBuffer))
 	engine.Start("store", store.Run)
 	defer func() { err = errors.Join(err, engine.Stop(), store.Close()) }()
-	j, err := w.open(c)
+	j, err := jc.open(c)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	done, err := w.reconcileAll(ctx, j, store, configured)
-	return errors.Join(err, w.out.Write(w.sys.Stdout, done, done.table)) // report partial progress after an error too
+	done, err := jc.reconcileAll(ctx, j, store, configured)
+	return errors.Join(err, jc.out.Write(jc.sys.Stdout, done, done.table)) // report partial progress after an error too
 }
 
 // endOfTime is later than every journal entry, even if the server's clock was ahead.
 var endOfTime = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // reconcileAll reconciles the whole journal under the current consumer policies.
-func (w *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settleReport, error) {
+func (jc *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settleReport, error) {
 	known, err := store.Registry.Load(ctx, 0)
 	if err != nil {
 		return settleReport{}, fmt.Errorf("load the policies: %w", err)

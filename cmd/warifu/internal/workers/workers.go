@@ -36,36 +36,36 @@ func New(exited chan<- error) *Group {
 
 // Start runs f in a goroutine. If f returns before the group is stopped, that is
 // reported as an error.
-func (w *Group) Start(name string, f func(context.Context) error) {
-	w.group.Go(func() {
-		err := f(w.ctx)
+func (g *Group) Start(name string, f func(context.Context) error) {
+	g.group.Go(func() {
+		err := f(g.ctx)
 		switch {
-		case errors.Is(err, http.ErrServerClosed), w.ctx.Err() != nil && errors.Is(err, context.Canceled):
+		case errors.Is(err, http.ErrServerClosed), g.ctx.Err() != nil && errors.Is(err, context.Canceled):
 			err = nil
 		case err != nil:
 			err = fmt.Errorf("%s: %w", name, err)
-			w.mu.Lock()
-			w.mu.errs = append(w.mu.errs, err)
-			w.mu.Unlock()
+			g.mu.Lock()
+			g.mu.errs = append(g.mu.errs, err)
+			g.mu.Unlock()
 		}
-		if w.ctx.Err() != nil {
+		if g.ctx.Err() != nil {
 			return
 		}
 		if err == nil {
 			err = fmt.Errorf("%s stopped unexpectedly", name)
 		}
 		select {
-		case w.exited <- err:
+		case g.exited <- err:
 		default: // an earlier exit is already queued
 		}
 	})
 }
 
 // Stop cancels the goroutines, waits for them and returns their errors.
-func (w *Group) Stop() error {
-	w.Cancel()
-	w.group.Wait()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return errors.Join(w.mu.errs...)
+func (g *Group) Stop() error {
+	g.Cancel()
+	g.group.Wait()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return errors.Join(g.mu.errs...)
 }

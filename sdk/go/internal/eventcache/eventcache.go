@@ -83,33 +83,33 @@ func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 
 // Put caches v for ttl. It keeps an unexpired entry for k, because completions never change. It
 // copies k and digests, but not the memory that v refers to, which is size bytes.
-func (m *Cache[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration) {
-	bytes := m.entryBytes + textBytes(k, digests) + int64(len(digests))*digestBytes + int64(max(size, 0))
-	if ttl <= 0 || bytes > m.bytesMax {
+func (c *Cache[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration) {
+	bytes := c.entryBytes + textBytes(k, digests) + int64(len(digests))*digestBytes + int64(max(size, 0))
+	if ttl <= 0 || bytes > c.bytesMax {
 		return
 	}
-	now := m.now()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if e := m.mu.entries[k]; e != nil && now < e.expires {
+	now := c.now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.mu.entries[k]; e != nil && now < e.expires {
 		return
 	}
-	m.sweep(now)
-	for m.mu.bytes+bytes > m.bytesMax {
-		m.pop()
+	c.sweep(now)
+	for c.mu.bytes+bytes > c.bytesMax {
+		c.pop()
 	}
 	e := &entry[T]{value: v, expires: now + ttl, bytes: bytes}
 	e.key, e.digests = copyKey(k, digests)
-	m.push(e)
+	c.push(e)
 }
 
 // Get looks up k and compares its digests. It returns the value for Match and Mismatch.
 // acceptNoCommonScheme treats digests with no scheme in common as a match.
-func (m *Cache[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T, f Found) {
-	now := m.now()
-	m.mu.Lock()
-	e := m.mu.entries[k]
-	m.mu.Unlock()
+func (c *Cache[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T, f Found) {
+	now := c.now()
+	c.mu.Lock()
+	e := c.mu.entries[k]
+	c.mu.Unlock()
 	switch {
 	case e == nil || now >= e.expires:
 		return v, Miss
@@ -120,37 +120,37 @@ func (m *Cache[T]) Get(k Key, digests []Digest, acceptNoCommonScheme bool) (v T,
 }
 
 // sweep removes expired entries from the front of the list, up to the first unexpired one.
-func (m *Cache[T]) sweep(now time.Duration) {
+func (c *Cache[T]) sweep(now time.Duration) {
 	for range sweptMax {
-		if m.mu.first == nil || now < m.mu.first.expires {
+		if c.mu.first == nil || now < c.mu.first.expires {
 			return
 		}
-		m.pop()
+		c.pop()
 	}
 }
 
 // push appends an entry. An expired entry with the same key uses space until it is popped.
-func (m *Cache[T]) push(e *entry[T]) {
-	if m.mu.last == nil {
-		m.mu.first = e
+func (c *Cache[T]) push(e *entry[T]) {
+	if c.mu.last == nil {
+		c.mu.first = e
 	} else {
-		m.mu.last.next = e
+		c.mu.last.next = e
 	}
-	m.mu.last = e
-	m.mu.entries[e.key] = e
-	m.mu.bytes += e.bytes
+	c.mu.last = e
+	c.mu.entries[e.key] = e
+	c.mu.bytes += e.bytes
 }
 
 // pop removes the oldest entry.
-func (m *Cache[T]) pop() {
-	e := m.mu.first
-	if m.mu.first = e.next; m.mu.first == nil {
-		m.mu.last = nil
+func (c *Cache[T]) pop() {
+	e := c.mu.first
+	if c.mu.first = e.next; c.mu.first == nil {
+		c.mu.last = nil
 	}
-	m.mu.bytes -= e.bytes
-	if m.mu.entries[e.key] == e {
-		delete(m.mu.entries, e.key)
+	c.mu.bytes -= e.bytes
+	if c.mu.entries[e.key] == e {
+		delete(c.mu.entries, e.key)
 	}
 }
 
-func (m *Cache[T]) now() time.Duration { return m.clock().Sub(m.start) }
+func (c *Cache[T]) now() time.Duration { return c.clock().Sub(c.start) }

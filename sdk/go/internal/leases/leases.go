@@ -47,7 +47,7 @@ type lease struct {
 	until   time.Time
 }
 
-func (h lease) expired(now time.Time) bool { return !h.until.IsZero() && !now.Before(h.until) }
+func (l lease) expired(now time.Time) bool { return !l.until.IsZero() && !now.Before(l.until) }
 
 // New returns an empty Table that uses clock for lease expiry.
 func New(clock func() time.Time) (*Table, error) {
