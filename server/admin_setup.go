@@ -55,7 +55,7 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	})
 }
 
-// latestClaimRate returns the claims per second in the latest step of s.
+// latestClaimRate returns the claims per second in the latest interval of the time series.
 func latestClaimRate(s *overview.Series) float64 {
 	sum := int64(0)
 	for _, n := range s.Claims[overview.Steps-1] {
@@ -78,8 +78,8 @@ func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {
 	return sw, metrics.RegisterSweeps(cfg.Registry, sw)
 }
 
-// claimRateWindow is the minimum averaging period. The sweeper reads the rate before every step,
-// which is too often for a meaningful sample.
+// claimRateWindow is the shortest period over which the claim rate is averaged. The sweeper reads
+// the rate before every batch of deletions, which is too often for a meaningful sample.
 const claimRateWindow = 10 * time.Second
 
 // newClaimRate returns a function that reports recent claims per second, including duplicates, or

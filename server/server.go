@@ -52,7 +52,7 @@ type Server struct {
 	quotaDefaults quota.Limits
 	stats         stats.Sinks
 
-	// These fields are set only if Config.Platform is.
+	// These fields are set only if Config.Platform is set.
 	registry registry.Registry
 	admin    *adminapi.Admin
 	sweeper  *sweep.Sweeper
@@ -140,7 +140,8 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	background, cancel := context.WithCancel(ctx)
 	jobs := s.backgroundJobs()
-	// The flushers stop after the arbiter, so that they store the last claims too.
+	// The flushers write buffered statistics to the store. They stop after the arbiter, which
+	// processes the claims, so that the last claims are counted too.
 	flushers := []func(context.Context) error{s.stats.Traffic.Run, s.stats.Deliveries.Run}
 	results := make(chan error, len(jobs)+len(flushers))
 	for _, run := range jobs {
@@ -169,8 +170,8 @@ func (s *Server) running() bool {
 	}
 }
 
-// Drain permanently fails the readiness check. Calls are still served, but clients that use streams
-// go back to HTTP.
+// Drain makes the readiness check fail from now on. Calls are still served, but clients on upgraded
+// connections (see package streams) go back to ordinary HTTP requests.
 func (s *Server) Drain() {
 	s.draining.Store(true)
 	s.streams.Drain()

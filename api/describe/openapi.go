@@ -75,7 +75,6 @@ func (a *api) operation(s *protogen.Service, m *protogen.Method) object {
 	}
 }
 
-// idempotency returns the x-idempotency value for the method's idempotency level.
 func idempotency(m *protogen.Method) string {
 	options, _ := m.Desc.Options().(*descriptorpb.MethodOptions)
 	switch options.GetIdempotencyLevel() {
@@ -92,7 +91,6 @@ func jsonOf(name string) object { return object{"application/json": object{"sche
 
 func ref(name string) object { return object{"$ref": "#/components/schemas/" + name} }
 
-// connectError returns the schema of a Connect error.
 func connectError() object {
 	codes := []any{}
 	for c := connect.CodeCanceled; c <= connect.CodeUnauthenticated; c++ {

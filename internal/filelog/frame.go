@@ -7,13 +7,15 @@ import (
 	"hash/crc32"
 )
 
-// A file has a header and one frame per Append. Sizes are in bytes, and numbers are little-endian.
+// A log file has a header and then one frame for each appended batch of records. Sizes are in
+// bytes, and numbers are little-endian.
 //
 //	header  magic 4 | CRC-32C of the rest 4 | version 4 | 0 4 | first cursor 8 | nonce 8
 //	frame   magic 4 | CRC-32C of the rest 4 | body bytes 4 | records 4 | nonce 8 | first cursor 8 | durable 8 | body
 //
-// "durable" is how many bytes of the file were synced before the frame was written. The nonce is
-// random and never exposed, so a record cannot be crafted to look like a frame.
+// "first cursor" is the sequence number of the first record in the file or frame. "durable" is how
+// many bytes of the file were synced before the frame was written. Every frame repeats the header's
+// nonce, which is random and never exposed, so a record cannot be crafted to look like a frame.
 const (
 	headerMagic      = 0x5775_4a68
 	frameMagic       = 0x5775_4a66
@@ -60,7 +62,6 @@ type frame struct {
 	body    []byte
 }
 
-// append appends f's encoding to b.
 func (f *frame) append(b []byte) []byte {
 	at := len(b)
 	b = append(b, make([]byte, frameHeaderBytes)...)
@@ -104,7 +105,7 @@ type scanResult struct {
 	header
 	size      int64  // offset after the last complete frame
 	next      Cursor // cursor after the last record
-	finalized bool   // the last frame is empty; see writeFinalFrame
+	finalized bool   // the last frame is empty, which marks a cleanly closed file
 }
 
 // scan calls visit for each frame of the file b, up to the first invalid one.

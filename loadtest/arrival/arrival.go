@@ -19,7 +19,7 @@ type Schedule struct {
 	rng     *rand.Rand
 }
 
-// NewSchedule returns a schedule with rate arrivals per second.
+// NewSchedule returns a schedule with the given number of arrivals per second.
 func NewSchedule(rate float64, spacing scenario.Arrivals, seed uint64) *Schedule {
 	s := &Schedule{meanGap: 1 / rate, even: spacing == scenario.ArrivalsEven, rng: rand.New(rand.NewPCG(seed, 0x5c4ed))}
 	s.Take()
@@ -40,7 +40,7 @@ func (s *Schedule) Take() {
 	s.next += s.rng.ExpFloat64() * s.meanGap
 }
 
-// Draw chooses the event of each arrival.
+// Draw chooses which event each arrival claims. Events are identified by number.
 type Draw struct {
 	rng   *rand.Rand
 	keys  scenario.Keys
@@ -49,8 +49,8 @@ type Draw struct {
 
 	duplicateFraction float64
 	lag               time.Duration
-	// firstSeen[i] is the first arrival time of event number first+i. recent is the number of the
-	// oldest event that may still be redelivered.
+	// firstSeen holds each tracked event's first arrival time, starting with event number
+	// Draw.first. Draw.recent is the number of the oldest event that may still be redelivered.
 	firstSeen []time.Duration
 	first     uint64
 	recent    uint64

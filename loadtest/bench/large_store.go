@@ -38,8 +38,8 @@ func listScaling(kind storeKind) builder {
 			if err := awaitIdle(ctx, t.cpu); err != nil {
 				return nil, err
 			}
-			// The first list is reported separately, because it marks dead index entries that later
-			// scans skip.
+			// The first listing is reported separately. On PostgreSQL it is slower, because it
+			// visits dead index entries and marks them for later scans to skip.
 			first, err := f.timeList(ctx, t, 0)
 			if err != nil {
 				return nil, err
@@ -117,7 +117,7 @@ func largeStoreThroughput(ctx context.Context, f *fixture) (*ratio.Experiment, e
 	}
 	side := func(name string, t *target) ratio.Side {
 		j := t.job("whole-sdk", callersSDK)
-		j.Seconds = 10 * f.opts.seconds // shorter rounds end before their compactions begin
+		j.Seconds = 10 * f.opts.seconds // a shorter measurement would miss the compactions that it causes
 		return f.side(name, j)
 	}
 	full := afterEach(f.withCooldown(side("Do, "+large.name, t), t), t.recordState)

@@ -17,7 +17,7 @@ const commitDelayMax = 100 * time.Millisecond
 
 const queryTimeout = 10 * time.Second
 
-// database is the lab's PostgreSQL server. Its commits are synchronous.
+// database is a PostgreSQL server that is started for one load test. Its commits are synchronous.
 type database struct {
 	server *pgtest.Server
 
@@ -73,8 +73,8 @@ func (d *database) start(ctx context.Context) error {
 	return d.recordStart(ctx)
 }
 
-// setSyncDelay simulates a slow disk with commit_delay. The backend that flushes the WAL first sleeps while
-// it holds the write lock, so all other commits wait too.
+// setSyncDelay simulates a slow disk with commit_delay. PostgreSQL then sleeps before each WAL
+// flush while holding the WAL write lock, so all other commits wait too.
 func (d *database) setSyncDelay(ctx context.Context, delay time.Duration) error {
 	err := d.withConn(ctx, func(ctx context.Context, c *pgx.Conn) error {
 		// ALTER SYSTEM takes no bind parameters and cannot run in a transaction.
@@ -90,7 +90,7 @@ func (d *database) setSyncDelay(ctx context.Context, delay time.Duration) error 
 	return nil
 }
 
-// withConn calls do with a new connection and then closes it.
+// withConn opens a connection, passes it to the callback and closes it.
 func (d *database) withConn(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

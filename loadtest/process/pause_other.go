@@ -2,5 +2,6 @@
 
 package process
 
-// stopped assumes that SIGSTOP took effect: x/sys has waitid for Linux only.
+// stopped reports whether a process has stopped after SIGSTOP. It always returns true here, because
+// checking needs waitid, which golang.org/x/sys provides only on Linux.
 func stopped(int) (bool, error) { return true, nil }

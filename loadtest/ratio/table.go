@@ -38,7 +38,8 @@ func Table(results []*Result) string {
 	return b.String()
 }
 
-// Costs renders each side's latency and CPU time as a Markdown table.
+// Costs renders a Markdown table with the latency and CPU time of each side, which is one of the
+// systems that a benchmark compares.
 func Costs(results []*Result) string {
 	var b strings.Builder
 	b.WriteString("| ID | side | per s | p50 ms | p99 ms | client CPU s / 1k | server CPU s / 1k | database part | server with deferred work | cores busy |\n")

@@ -88,8 +88,9 @@ func (r *Report) StageHeadroom(s *Stage) Headroom {
 	return h
 }
 
-// checkStartDelay rates how late the generator picked up a stream's arrivals. The batching linger and the
-// scheduler's 1 ms ticks are intentional, so they do not count.
+// checkStartDelay rates how long after their scheduled time the generator started a stream's
+// claims. Waiting to fill a batch (linger) and the generator's 1 ms timer resolution are
+// intentional, so they do not count.
 func (h *Headroom) checkStartDelay(s *Stream, linger time.Duration) {
 	late, whole := s.Late.Quantile(0.99)-linger, s.Intended.Quantile(0.99)
 	if late <= delayIgnored || whole <= 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// All returns the combined results of the stage's streams.
+// All returns the combined results of all request streams in this stage of the load test.
 func (s *Stage) All() Stream {
 	all := Stream{Tally: Tally{Decisions: map[string]int64{}, Errors: map[string]int64{}}}
 	for i := range s.Streams {
@@ -72,8 +72,8 @@ func (s *Stage) Offered() float64 {
 	return offered
 }
 
-// Missed describes the first criterion of k that the stage missed. It returns "" if the server kept
-// up.
+// Missed checks the stage against k's minimum response rate and maximum latency, and describes the
+// first limit that it missed. It returns "" if the server kept up.
 func (s *Stage) Missed(k *scenario.Knee) string {
 	all := s.All()
 	if all.Arrivals == 0 {

@@ -28,8 +28,9 @@ func (r *Run) injectFault(ctx context.Context, f *scenario.Fault) error {
 	return nil
 }
 
-// recoveredIntervals is how many consecutive intervals must keep up to count as a recovery. A
-// single one may fall between two bursts of failures.
+// recoveredIntervals is the number of consecutive reporting intervals in which the server must keep
+// up with the load to count as recovered. One good interval could fall between two bursts of
+// failures.
 const recoveredIntervals = 2
 
 // findRecoveries sets each fault's recovery time. For overlapping faults, it counts from the end of
@@ -85,12 +86,13 @@ func keptUpFrom(all []report.Interval, k *scenario.Knee, after time.Duration) (f
 	return 0, false
 }
 
-// answeredFractionMin is the fraction of an interval's arrivals that must be answered within it. It is
-// lower than for a stage, because the last responses fall into the next interval.
+// answeredFractionMin is the fraction of an interval's requests that must be answered within that
+// interval. It is well below 1, because the responses to the last requests fall into the next
+// interval.
 const answeredFractionMin = 0.7
 
-// keptUp reports whether an interval had no failures, enough responses, and a latency within the
-// limit of k. The latency check excludes a server that is still clearing a backlog.
+// keptUp reports whether an interval had no failures, enough responses, and a p99 latency of at
+// most k.P99. A server that is still clearing a backlog fails the latency check.
 func keptUp(s *report.Interval, k *scenario.Knee) bool {
 	return s.Failed == 0 && s.Unstarted == 0 && float64(s.Answered) >= answeredFractionMin*float64(s.Arrivals) && s.IntendedP99 <= k.P99
 }

@@ -25,7 +25,7 @@ var (
 
 // Preflight checks that the server is reachable, the API keys are valid and the consumers suit the
 // load test. It reports all errors together. [Run.Do] calls it too. Call it before starting several
-// processes, so that they do not all report the same error.
+// load generator processes, so that they do not all report the same error.
 func (r *Run) Preflight(ctx context.Context) error {
 	type pair struct{ tenant, consumer string }
 	type answer struct {
@@ -59,7 +59,7 @@ func (r *Run) repeatWindow(s *scenario.Stream) time.Duration {
 	case s.Keys != scenario.KeysFresh:
 		window := r.config.Scenario.SlowestPass() + r.drainTimeout()
 		for _, stage := range r.config.Scenario.Stages {
-			if stage.Ramp != nil { // SlowestPass allows for one retry, but every step can have one
+			if stage.Ramp != nil { // each step of a ramp may be repeated, and SlowestPass counts only one repeat
 				window += stage.For * time.Duration(stage.Ramp.Steps-1)
 			}
 		}

@@ -21,14 +21,14 @@ import (
 // Config configures a run. Scenario, Targets, URL, RunID, Processes and Clock are required.
 type Config struct {
 	Scenario *scenario.Scenario
-	// Targets has the clients for each tenant of the scenario. Streams without a tenant use the key
-	// "".
+	// Targets maps each tenant name in the scenario to its clients. Request streams that name no
+	// tenant use Targets[""].
 	Targets map[string]*drive.Target
 	URL     string
 	// Seed determines the arrival times and the choice of events.
 	Seed uint64
-	// RunID is a unique ID of 8 characters. The load is split evenly among Processes processes, and
-	// Process is the index of this one.
+	// RunID is a unique ID of 8 characters. Processes is the number of generator processes that
+	// share the load evenly, and Process is the index of this one.
 	RunID              string
 	Process, Processes int
 	// StartAt, if set, is called after setup and returns the time at which all processes start the
@@ -93,7 +93,8 @@ const (
 	drainMax = 30 * time.Second
 	// interruptedDrainMax replaces drainMax when the run is interrupted.
 	interruptedDrainMax = 5 * time.Second
-	// rampStepTries is how often a rate must fail before a ramp stops rising.
+	// A ramp raises the load step by step. It stops rising once the server has failed to keep up
+	// with one rate rampStepTries times.
 	rampStepTries  = 2
 	reportInterval = time.Second
 )
@@ -196,7 +197,6 @@ func (r *Run) Do(ctx context.Context) (*report.Report, error) {
 	return r.report, err
 }
 
-// awaitStart sleeps until the time that Config.StartAt returns.
 func (r *Run) awaitStart(ctx context.Context) error {
 	c := &r.config
 	if c.StartAt == nil {

@@ -33,7 +33,7 @@ func (p *Plan) Markdown(w io.Writer) error {
 	return err
 }
 
-// Legend explains the Basis values.
+// Legend explains the "basis" column, which says where each figure of a plan comes from.
 const Legend = "Basis: *measured* comes from the load test, *given* from your input, " +
 	"*published* from vendor or Warifu documentation, and *rule* from a rule of thumb or a default. *extrapolated* is " +
 	"beyond the measured range, or was measured on another store."

@@ -11,7 +11,8 @@ const (
 	serverMemory = 512 << 20
 	// embeddedMemory is the memory of a server with the embedded store and full caches.
 	embeddedMemory = 1 << 30
-	// memoryHeadroom allows for bursts, and for a second filter during a rebuild.
+	// memoryHeadroom is a multiplier that allows for bursts, and for holding two Bloom filters
+	// while one is rebuilt.
 	memoryHeadroom = 1.5
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// perServer returns the claims per second that one server handles at the target utilisation, with
-// batch claims per batch. It is capped by the knee (the saturation rate) if the load test reached
-// one, because the bottleneck may not be CPU.
+// perServer returns the claims per second that one server handles at the target CPU utilisation and
+// the given batch size. If the load test found the knee (the rate at which the server saturates),
+// that also caps the result, because the bottleneck may not be CPU.
 func (p *planner) perServer(batch float64) float64 {
 	cpu := p.perCPU(batch)
 	if found := p.scaledKnee(); found > 0 {

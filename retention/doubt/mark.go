@@ -10,12 +10,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A shardMonitor finds expired leases in one shard of the store and marks their records as in
+// doubt. If a webhook is configured, it first saves each batch of records in a slot (one registry
+// row) of its webhook outbox, so that a crash after the marking does not lose the notifications.
+
 // logLinesMax limits the claims per batch that are logged individually.
 const logLinesMax = 20
 
 // markAndNotify marks records as in doubt, raises findings and queues webhook messages. It skips
-// records that have changed since they were read. It is safe to retry, because the outbox lists the
-// records that a failed call may have marked.
+// records that have changed since they were read. It is safe to retry: the outbox lists the records
+// that a failed call may have marked, so their messages are still sent.
 func (sm *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) error {
 	if sm.outbox.needsRecovery {
 		if err := sm.recoverOutbox(ctx); err != nil {
@@ -38,9 +42,9 @@ func (sm *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) e
 	return nil
 }
 
-// prepareBatch saves the next batch in the outbox and raises its findings, before the claims are
-// marked. It may reorder due. The batch is a prefix of due, and s is its outbox slot, or nil if no
-// webhook messages will be sent.
+// prepareBatch selects the next batch of records, saves it in the outbox and raises its findings.
+// It may reorder the given slice, so that the batch is a prefix of it. s is the batch's outbox
+// slot, or nil if no webhook messages will be sent.
 func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
 	batch = due
 	if sm.cfg.Courier != nil {
@@ -62,7 +66,7 @@ func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (b
 	}
 	at := sm.cfg.Clock()
 	for c, n := range countByFinding(batch) {
-		if err := sm.findings.add(ctx, c, n, at); err != nil { // the next flush retries
+		if err := sm.findings.add(ctx, c, n, at); err != nil { // the finding stays buffered and is written later
 			sm.logFailure(ctx, "raise a finding", err)
 		}
 	}

@@ -27,7 +27,8 @@ type Applier interface{ leasejob.Applier }
 // Shift is an acquired shard lease. It is not safe for concurrent use.
 type Shift struct{ lease leasejob.Lease }
 
-// Kept mirrors [leasejob.State], with Moved in place of New.
+// Kept is the result of renewing a lease. It is [leasejob.State] with the field New renamed to
+// Moved.
 type Kept struct {
 	Held, Moved bool
 	Cursor      []byte

@@ -48,7 +48,7 @@ func (s *Size) Figures() []Figure {
 	}
 }
 
-// Figures explains the results of Waiting.
+// Figures explains the message and byte counts that [Backlog.Waiting] returned.
 func (b Backlog) Figures(messages, bytes int64) []Figure {
 	return []Figure{
 		{"waiting_messages", float64(messages), UnitCount, "(in − out) per second × duration", exampleAt},

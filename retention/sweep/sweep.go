@@ -2,8 +2,9 @@
 // stopped, duplicated or crashed sweeper costs only space. The store rechecks each record before
 // deleting it; see storage.Store.Sweep.
 //
-// A step is one store call. A run is a series of steps through one shard, starting at the expiry
-// where the previous run ended. A pass visits each shard once, and starts or continues its run.
+// The store's records are divided into shards, which are swept separately. A step is one store
+// call. A run is a series of steps through one shard, starting at the expiry time where the
+// previous run ended. A pass visits each shard once, and starts or continues its run.
 //
 // # Coordination
 //
@@ -17,7 +18,7 @@
 // latency. A sweep slows down for traffic, but still clears the backlog within one redelivery
 // window; see pace.go.
 //
-// Nothing is deleted while the store's clock is suspect, or after [Sweeper.Pause].
+// Nothing is deleted while the store distrusts its clock after a jump, or after [Sweeper.Pause].
 package sweep
 
 import (
@@ -55,7 +56,8 @@ type Store interface {
 	Stats(ctx context.Context) (storage.Stats, error)
 }
 
-// Registry is the part of registry.Registry that stores leases and pauses.
+// Registry is the part of registry.Registry that stores the shard leases and whether sweeps are
+// paused.
 type Registry interface {
 	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)
@@ -71,7 +73,7 @@ type Config struct {
 	Owner string
 	// Clock measures durations and must be monotonic. Timestamps come from the store.
 	Clock func() time.Time
-	// Pause waits, or returns the context's error.
+	// Pause sleeps for the given duration, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
 	// Period is the delay before a fully swept shard is swept again. Default: PeriodDefault.
 	Period time.Duration
@@ -138,7 +140,7 @@ func New(cfg Config) (*Sweeper, error) {
 	return &Sweeper{cfg: cfg, passLock: make(chan struct{}, 1)}, nil
 }
 
-// Run sweeps until ctx is done. It returns an error if the store is closed first.
+// Run sweeps until ctx is done. If the store is closed before then, it returns an error.
 func (s *Sweeper) Run(ctx context.Context) error {
 	return leasejob.Run(ctx, s.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
 		done, err := s.pass(ctx, false)

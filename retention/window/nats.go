@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// NATS describes a JetStream stream and its consumer.
+// NATS holds the settings of a JetStream stream and its consumer that determine the redelivery
+// window.
 type NATS struct {
 	// AckWait is the acknowledgement timeout, unless BackOff is set. Default: 30 s, as in
 	// JetStream.

@@ -8,10 +8,11 @@ import (
 	"reflect"
 )
 
-// rejectionKey is the metadata key for a rejection's name. The SDKs use the prefix "warifu-".
+// rejectionKey is the key in a completion's metadata that holds the name of its RejectionKind. The
+// SDKs' own keys start with "warifu-".
 const rejectionKey = "warifu-rejection"
 
-// Limits on the number of kinds per call, and on the bytes in a kind's name.
+// Limits on the number of RejectionKinds per call, and on the bytes in the name of each.
 const (
 	rejectionsMax    = 64
 	rejectionNameMax = 64
@@ -102,7 +103,8 @@ func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	return all, nil
 }
 
-// sdkErrorTypes cannot be rejection kinds, because they may describe a call for another event.
+// sdkErrorTypes holds the SDK's own error types. They cannot be rejection kinds, because a handler
+// may return one from an SDK call for another event, and that must not reject the handler's event.
 var sdkErrorTypes = map[reflect.Type]bool{
 	reflect.TypeFor[*Error](): true, reflect.TypeFor[*RejectedError](): true, reflect.TypeFor[*ResultError](): true,
 }
@@ -133,8 +135,8 @@ func (r rejections) reject(err error) error {
 	return err
 }
 
-// replay decodes a stored rejection into its original error type. It returns a scopedError, so an
-// outer handler that passes the error on does not reject its own event.
+// replay decodes a stored rejection into its original error type. The scopedError wrapper hides it
+// from an enclosing Do call, so a handler that passes the error on does not reject its own event.
 func (r rejections) replay(err error) error {
 	rejected, ok := findMark[*RejectedError](err)
 	if !ok {

@@ -12,21 +12,28 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
+// After an outage, the reconciler reports the unprotected runs in the client's journal to the
+// server. A round sends one batch, and a pass is the series of rounds that covers the whole
+// journal. A run is settled, and leaves the journal, once the server has accepted or permanently
+// rejected it.
+
 type roundResult struct {
 	more       bool // there may be runs left
 	progressed bool // at least one run was reconciled
 }
 
-// round reconciles the next batch of runs. Failed runs are resent on the next pass over the
-// journal, which is idempotent. It returns the request's error or, at the end of a pass, passErr.
+// round reconciles the next batch of runs. A run that cannot be reconciled stays in the journal and
+// is resent on the next pass, which is safe. round returns its request's error or, at the end of a
+// pass, the last error that caused a run to be skipped (passErr).
 func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 	entries, mark, cause := r.client.unprotected.journal.Pending(r.cursor, r.batchSize)
 	if cause != nil {
 		return roundResult{}, journalError(cause)
 	}
 	if len(entries) == 0 {
-		// A run before the cursor may have ended during this pass. The journal is known to be
-		// drained only if a read from its start finds nothing.
+		// Pending skips runs whose handler is still running, and such a run may have ended behind
+		// the cursor. The journal is known to be drained only if a read from its start finds
+		// nothing.
 		passErr, more := r.passErr, r.cursor.Any()
 		r.cursor, r.passErr = runjournal.Mark{}, nil
 		return roundResult{more: more}, passErr
@@ -239,8 +246,9 @@ func (r *reconciler) notify(reconciled Reconciled) {
 	r.callback(reconciled)
 }
 
-// permanentlyRejected reports whether resending a run can never succeed. A ran_at in the server's
-// future becomes valid with time, and an operator can fix a key, tenant or consumer.
+// permanentlyRejected reports whether resending a run can never succeed. It is false for errors
+// that can go away: a run's timestamp (ran_at) that is ahead of the server's clock becomes valid
+// with time, and an operator can fix an API key, tenant or consumer.
 func permanentlyRejected(e *Error) bool {
 	if errors.Is(e.kind, ErrInvalid) {
 		return fieldOf(e) != "ran_at"

@@ -49,9 +49,9 @@ type Policy struct {
 	// OnUnavailable is the failure policy in effect, which is the stricter of the
 	// client's (see [WithFailurePolicy]) and the consumer's. It is never AsDeclared.
 	OnUnavailable FailurePolicy
-	// Hold reports that lease expiry puts an event in doubt until an operator resolves
-	// it. Otherwise the event is granted again. Such consumers require an attempt ID,
-	// which this client always sends.
+	// Hold reports that lease expiry puts an event in doubt until an operator resolves it, instead
+	// of allowing a new grant. With Hold, the server requires an attempt ID, which this client
+	// always sends.
 	Hold bool
 	// LeaseDefault is the lease for a claim without [WithLease]. LeaseMax is the longest
 	// lease a claim may request. HoldMax limits a grant's total duration with extensions.

@@ -27,7 +27,7 @@ func (c *Client) newTransport(cfg *config) connect.Transport {
 	if cfg.transport != nil {
 		return cfg.transport
 	}
-	if cfg.http != nil { // every call must go through the application's client, so do not upgrade connections
+	if cfg.http != nil { // upgraded connections (package streams) would bypass the application's client
 		return unaryTransport(cfg.http, cfg)
 	}
 	t := newHTTPTransport()
@@ -54,8 +54,9 @@ func newHTTPClient(t *http.Transport, cfg *config) *http.Client {
 	}
 }
 
-// setLivenessTimeouts detects dead connections that a request timeout would miss: idle ones, ones
-// that carry only waiting claims, and ones that are stuck in the TLS handshake.
+// setLivenessTimeouts detects dead connections that a request timeout would miss: those that are
+// idle, are stuck in the TLS handshake, or carry only claims that wait on the server for another
+// attempt to finish.
 func setLivenessTimeouts(t *http.Transport) {
 	setDefault(&t.TLSHandshakeTimeout, handshakeTimeout)
 	setDefault(&t.HTTP2, &http.HTTP2Config{})
@@ -70,7 +71,7 @@ func unaryTransport(h *http.Client, cfg *config) connect.Transport {
 }
 
 // newHTTPTransport clones http.DefaultTransport to inherit the program's settings. If the program
-// has replaced it with a wrapper, it uses net/http's default settings.
+// has replaced that transport with a wrapper, the result has net/http's default settings.
 func newHTTPTransport() *http.Transport {
 	if t, ok := http.DefaultTransport.(*http.Transport); ok {
 		return t.Clone()
@@ -85,7 +86,9 @@ func newHTTPTransport() *http.Transport {
 // bufferBytes fits a request or response of about 300 claims.
 const bufferBytes = 64 << 10
 
-// connsPerSender allows one idle connection per batcher, plus some for unbatched calls.
+// connsPerSender sizes the idle connection pool. Each kind of batched call can have
+// Batching.Senders requests in flight, so it allows one connection per kind, plus some for
+// unbatched calls.
 const connsPerSender = 8
 
 // singleWriteTransport sends a request's headers and body in one write. Unless net/http knows that
@@ -118,7 +121,6 @@ func interceptors(cfg *config) []connect.ClientInterceptor {
 	return []connect.ClientInterceptor{authorize(cfg.apiKey), propagate}
 }
 
-// authorize sets the credential on every call.
 func authorize(apiKey string) connect.ClientInterceptor {
 	bearer := "Bearer " + apiKey
 	return func(next connect.ClientFunc) connect.ClientFunc {

@@ -80,7 +80,8 @@ func (a *Admin) refreshUsage(ctx context.Context, id claim.TenantID) {
 	}
 }
 
-// usage returns a tenant's cached usage, and false before its first audit has finished.
+// usage returns a tenant's cached usage. The bool is false until the usage audit, a background job
+// that counts records, has counted this tenant once.
 func (a *Admin) usage(t *registry.Tenant) (quota.Usage, bool) {
 	limits := a.cfg.QuotaDefaults.Resolve(t.Limits)
 	if a.cfg.Quotas == nil {
@@ -90,8 +91,8 @@ func (a *Admin) usage(t *registry.Tenant) (quota.Usage, bool) {
 	return u, u.Report != nil
 }
 
-// consequence combines notes with the record counts that a change affects: the consumer's, or the
-// whole tenant's if consumer is empty.
+// consequence describes the impact of an admin change: the given notes, plus the counts of the
+// affected records. It counts the consumer's records, or the whole tenant's if consumer is empty.
 func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer string, notes []string) *warifuv1.Consequence {
 	a.refreshUsage(ctx, t.ID)
 	c := &warifuv1.Consequence{Notes: notes}

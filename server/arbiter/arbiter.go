@@ -1,6 +1,7 @@
-// Package arbiter batches requests to the store and applies the rules of storage/claim. For each
-// batch it calls the store, decides each item, performs any writes that the decisions need, and
-// decides again on the result.
+// Package arbiter batches requests to the store and applies the rules of storage/claim. A request,
+// or item, is a claim, a lookup or a transition (a completion, lease extension or release). For
+// each batch the arbiter calls the store, decides each item, performs any writes that the decisions
+// need, and decides again on the result.
 //
 // Concurrent callers share batches. A sender goroutine never waits to fill a batch. It takes
 // everything queued, and the next batch accumulates during its store call. A key that repeats in a
@@ -34,11 +35,12 @@ const (
 	QueueItemsDefault = 8192
 	// StoreTimeoutDefault bounds the store calls of one batch.
 	StoreTimeoutDefault = 5 * time.Second
-	// WaitersPerKeyDefault and WaitersDefault bound long polls.
+	// WaitersPerKeyDefault and WaitersDefault limit the number of waiters: claims that wait for
+	// another attempt at their event to end.
 	WaitersPerKeyDefault = 64
 	WaitersDefault       = 10_000
 	// PollMax is the longest interval between polls of a key that has waiters. Polling detects
-	// attempts that finish on other servers. Jitter shortens it by up to half.
+	// attempts that finish on other servers. Jitter shortens each interval by up to half.
 	PollMax = 500 * time.Millisecond
 	// contextWatchDelay is how long a caller waits before it also selects on ctx.Done. Creating
 	// that channel costs more than the rest of the wait, and most calls finish sooner.
@@ -59,11 +61,11 @@ type Config struct {
 	// QueueItemsMax limits queued items, separately for claims, transitions and lookups. The
 	// default is QueueItemsDefault, and the minimum is claim.BatchItemsMax.
 	QueueItemsMax int
-	// StoreTimeout bounds the store calls of one batch. They continue if a caller cancels, so its
-	// write may still be applied. The default is StoreTimeoutDefault.
+	// StoreTimeout bounds the store calls of one batch. Those calls continue even if a caller
+	// cancels, so a canceled write may still be applied. The default is StoreTimeoutDefault.
 	StoreTimeout time.Duration
-	// WaitersPerKeyMax and WaitersMax limit ClaimWait. Further calls return without waiting. The
-	// defaults are WaitersPerKeyDefault and WaitersDefault.
+	// WaitersPerKeyMax and WaitersMax limit how many ClaimWait calls wait at once. Further calls
+	// return without waiting. The defaults are WaitersPerKeyDefault and WaitersDefault.
 	WaitersPerKeyMax int
 	WaitersMax       int
 	// Poll is the polling interval for keys with waiters. The default and maximum is PollMax.

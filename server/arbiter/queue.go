@@ -12,9 +12,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lane is a bounded queue of calls with requests Q and results A, which sender goroutines drain in
-// batches. Claims, transitions and lookups have separate lanes, so that completions never queue
-// behind claims.
+// lane is a bounded queue of calls, which sender goroutines drain and send to the store in batches.
+// A call has one or more items, each with a request Q and a result A. Processing a batch is one
+// pass, and a call with unfinished items is queued for another. If the lane is idle, a caller may
+// send its call inline, on its own goroutine.
+//
+// Claims, transitions (such as completions) and lookups have separate lanes, so that completions
+// never queue behind claims.
 type lane[Q, A any] struct {
 	action   string // names the lane in errors and traces
 	itemsMax int
@@ -59,17 +63,17 @@ type call[Q, A any] struct {
 	reqs []Q
 	out  []A
 	done chan struct{} // signaled when every item has a result
-	// watchTimer fires after contextWatchDelay.
+	// watchTimer delays selecting on ctx.Done, which is costly and which most calls never need.
 	watchTimer *time.Timer
 	sent       bool // a sender has taken the call; guarded by lane.mu
 
 	// Only the sender that holds the call may use these fields.
 	remaining    int     // number of unfinished items
 	pending      []int32 // their indexes, set between passes
-	lostRaces    int     // number of passes in which an item lost a race
+	lostRaces    int     // passes in which a concurrent write forced an item to retry
 	lostThisPass bool
 
-	oneReq [1]Q // inline storage for doOne
+	oneReq [1]Q // backing arrays of reqs and out, so that doOne need not allocate
 	oneOut [1]A
 }
 
@@ -204,12 +208,13 @@ func (l *lane[Q, A]) abandon(c *call[Q, A]) error {
 		return nil
 	default:
 		l.count.left.Add(1)
-		// A wrapped context error would wrongly promise that nothing was applied.
+		// Callers take a context error to mean that nothing was applied, but this call was sent.
 		return fmt.Errorf("%s: %w (the caller canceled: %v)", l.action, l.fallbackErr, context.Cause(c.ctx)) //nolint:errorlint // deliberately not wrapped
 	}
 }
 
-// open starts accepting calls. work processes inline calls, and must not be shared with a sender.
+// open starts accepting calls. The callback processes inline calls. It may own buffers, so it must
+// not be shared with a sender.
 func (l *lane[Q, A]) open(work func(context.Context, *batch[Q, A])) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -233,8 +238,9 @@ func (l *lane[Q, A]) runSender(work func(context.Context, *batch[Q, A])) {
 	}
 }
 
-// pass runs work on b once and delivers the finished calls. A call stays in b if an item lost a
-// race, or repeats a key and needs a separate write.
+// pass processes b once with the callback, and wakes the callers whose calls are finished. A call
+// stays in b if one of its items conflicted with a concurrent write, or shares its key with an
+// earlier item and needs a separate write.
 func (l *lane[Q, A]) pass(ctx context.Context, b *batch[Q, A], work func(context.Context, *batch[Q, A])) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	ctx, endSpan := l.startTrace(ctx, b)
@@ -334,8 +340,8 @@ func (l *lane[Q, A]) finishBatch(b *batch[Q, A]) {
 	l.endTurn()
 }
 
-// endTurn marks a sender as inactive, and requires mu. That sender takes the next batch itself, so
-// the others need waking only to exit after close.
+// endTurn marks a sender as inactive. l.mu must be held. That sender goes on to take the next batch
+// itself, so the other senders are woken only if the lane is closed and they must exit.
 func (l *lane[Q, A]) endTurn() {
 	l.mu.sending--
 	if l.mu.state == laneClosed {

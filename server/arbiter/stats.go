@@ -2,17 +2,19 @@ package arbiter
 
 import "sync/atomic"
 
-// Stats holds the arbiter's gauges and cumulative counters.
+// Stats holds the gauges and cumulative counters of an Arbiter, which queues requests and sends
+// them to the store in batches.
 type Stats struct {
 	Claims, Transitions, Lookups LaneStats
 
-	Waiters        int64 // claims currently waiting
+	Waiters        int64 // claims that are waiting for another attempt to end
 	WatchedKeys    int64 // keys they wait for
 	WaitersRefused int64 // claims that could not wait because of a waiter limit
 	Polls          int64 // store reads of watched keys
 }
 
-// LaneStats holds the counters of one queue: claims, transitions or lookups.
+// LaneStats holds the counters of one queue: claims, transitions (completions, extensions and
+// releases) or lookups. One call to the Arbiter queues one or more requests, called items.
 type LaneStats struct {
 	Batches    int64 // batches processed
 	Items      int64 // items processed, including retries
@@ -22,7 +24,7 @@ type LaneStats struct {
 	Overloaded int64 // items rejected by a full queue
 	Dropped    int64 // items canceled before they were sent
 	Left       int64 // calls canceled after they were sent
-	Queued     int64 // items waiting for a sender now
+	Queued     int64 // items in the queue now
 }
 
 type laneCounters struct {

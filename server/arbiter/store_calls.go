@@ -8,6 +8,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// This file runs a batch of requests (items) against the store. Items with the same key are linked
+// into a chain. Only the chain's head is sent, and its items are then decided in order from the
+// record that the store returns. A claim's decision may need a swap, which is a conditional write
+// that applies only if the record has not changed since it was read.
+
 func requestKey(r *claim.Request) *claim.Key       { return &r.Key }
 func transitionKey(t *claim.Transition) *claim.Key { return &t.Key }
 func lookupKey(k *claim.Key) *claim.Key            { return k }
@@ -22,11 +27,11 @@ type (
 	lookupBatch     = batch[claim.Key, storage.Found]
 )
 
-// claimSender processes claim batches, and holds one sender's reusable buffers.
+// claimSender processes claim batches for one goroutine, and holds its reusable buffers.
 type claimSender struct {
 	a         *Arbiter
 	swaps     []claim.Swap
-	swapItems []int32          // the item of each swap
+	swapItems []int32          // index in the batch of each swap's item
 	read      []*storage.Found // the record that each swap is based on
 }
 
@@ -57,8 +62,8 @@ func (s *claimSender) do(ctx context.Context, b *claimBatch) {
 	}
 }
 
-// replace writes the swaps. Sliding a record's expiry is best effort, so if that write fails, the
-// claims are decided from the record already read.
+// replace writes the swaps. A Slide swap only postpones a completed record's expiry and is best
+// effort. If it fails, the claims are decided from the record already read.
 func (s *claimSender) replace(ctx context.Context, b *claimBatch) {
 	found, err := s.a.cfg.Store.Replace(ctx, s.swaps)
 	err = b.lane.checkResponse("replace", len(s.swaps), len(found), err)
@@ -93,8 +98,8 @@ func decideWithoutWrite(b *claimBatch, i int32, read *storage.Found) {
 	}
 }
 
-// decide decides the chain from item i using found. It stops at the first item that needs a write,
-// and returns that item and its step.
+// decide decides item i and the rest of its chain from the stored record. It stops at the first
+// item that needs a write, and returns that item and the step that describes the write.
 func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 	if found.Err != nil {
 		b.failChain(i, fmt.Errorf("claim: %w", b.lane.classify(found.Err)))
@@ -110,7 +115,8 @@ func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 	return none, claim.Step{}
 }
 
-// transitionBatch runs one pass for a batch of transitions.
+// transitionBatch sends a batch of transitions (completions, lease extensions and releases) to the
+// store. Items that need a further write stay unfinished and are requeued.
 func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 	ts := b.storeRequests()
 	found, err := a.cfg.Store.Transition(ctx, ts)
@@ -150,7 +156,6 @@ func explain(b *transitionBatch, i int32, f *storage.Found) int32 {
 	return none
 }
 
-// lookupBatch reads a batch of keys.
 func (a *Arbiter) lookupBatch(ctx context.Context, b *lookupBatch) {
 	keys := b.storeRequests()
 	found, err := a.cfg.Store.Get(ctx, keys)

@@ -25,7 +25,6 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// schedule starts a backup whenever one is due.
 func (k *Keeper) schedule(ctx context.Context) {
 	for {
 		if k.due(k.Clock()) {
@@ -46,8 +45,8 @@ func (k *Keeper) due(now time.Time) bool {
 	return k.mu.running == "" && hasElapsed(k.mu.stats.Last, k.Every, now) && hasElapsed(k.mu.lastAttempt, min(k.Every, retryAfter), now)
 }
 
-// hasElapsed reports whether d has passed since then. A time in the future also counts, because it
-// means that the clock was set back.
+// hasElapsed reports whether now is at least d after the earlier time. It also returns true if that
+// time is in the future, which means that the clock was set back.
 func hasElapsed(then time.Time, d time.Duration, now time.Time) bool {
 	return then.After(now) || now.Sub(then) >= d
 }

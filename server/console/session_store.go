@@ -16,9 +16,10 @@ import (
 )
 
 const (
-	// Above these limits, the session that expires first is evicted. Everyone who signs in with the
-	// key itself counts as one user. The limit per key is below registry.NotesMax, so one read sees
-	// all of a key's sessions.
+	// Limits on the console sessions of one API key. Above them, the session that expires first is
+	// evicted. People who sign in by entering the API key cannot be told apart, so they count as
+	// one user. The limit per key is below registry.NotesMax, the size of one registry read, so one
+	// read sees all of a key's sessions.
 	sessionsPerUserMax = 64
 	sessionsPerKeyMax  = registry.NotesMax - 100
 	// outageMax is how long a cached session stays usable while the store is unavailable, so that
@@ -41,9 +42,9 @@ var (
 	errTooManySignIns = errors.New("too many sessions in a minute")
 )
 
-// sessions stores each session as a note, which is an expiring registry entry. The note's name
-// survives token rotation. Every update requires the note to exist, so an ended session cannot be
-// revived.
+// sessions stores each session as a note, which is an expiring registry entry. The browser's cookie
+// holds a token that is replaced (rotated) periodically, but the note keeps its name. Every update
+// requires the note to exist, so an ended session cannot be revived.
 type sessions struct {
 	notes          Notes
 	secrets        secrets
@@ -93,7 +94,8 @@ func (s *sessions) create(ctx context.Context, h sessionRecord, now time.Time) (
 	return r, cookie, nil
 }
 
-// sessionsToEvict returns the sessions of a key that must end before person starts another.
+// sessionsToEvict returns the sessions of an API key that must end before the given person starts
+// another.
 func sessionsToEvict(notes []registry.Note, person string) (names []string) {
 	slices.SortFunc(notes, func(a, b registry.Note) int { return cmp.Compare(b.Until, a.Until) }) // latest expiry first
 	all, own := 1, 1
@@ -174,8 +176,9 @@ func (s *sessions) load(ctx context.Context, name string, cached *cachedSession,
 	return found, err
 }
 
-// rotate replaces an old token, which limits how long a stolen one is useful. It returns the new
-// cookie value, or "" if the token stays.
+// rotate offers a replacement for an old token, which limits how long a stolen one is useful. The
+// replacement becomes the session's token when it is first used. rotate returns the new cookie
+// value, or "" if the cookie stays.
 func (s *sessions) rotate(ctx context.Context, t *token, r *cachedSession, now time.Time) (cookie string, err error) {
 	at := r.storeTime(now)
 	switch {
@@ -196,9 +199,9 @@ func (s *sessions) rotate(ctx context.Context, t *token, r *cachedSession, now t
 	return cookie, nil
 }
 
-// confirmRotation records the first use of a replacement token. RPCs must do this, because the app
-// requests its session only at page load and can stay open for hours. It skips the write if the
-// store has not responded recently.
+// confirmRotation makes a replacement token the session's token on its first use. Every RPC calls
+// it, because rotate runs only at page load and the page can stay open for hours. It skips the
+// write if the store has not responded recently.
 func (s *sessions) confirmRotation(ctx context.Context, t *token, r *cachedSession, now time.Time) error {
 	if !bytes.Equal(r.Next, t.sum[:]) || now.Sub(r.loadedAt).Abs() >= reloadEvery {
 		return nil

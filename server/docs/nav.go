@@ -11,7 +11,8 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// navigation holds the links of the top README.md, grouped by heading.
+// navigation is the menu of the documentation site. It holds the links in docs/README.md, grouped
+// by heading.
 type navigation struct {
 	index    *page
 	Sections []section
@@ -56,7 +57,8 @@ func (ps pageSet) buildNavigation() (*navigation, error) {
 	return c, errors.Join(errs...)
 }
 
-// entries returns the unplaced pages that are linked within one Markdown node of a README.md.
+// entries returns an entry for each page that one Markdown node of a README.md links to. It skips
+// pages that are already in the menu.
 func (ps pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
 	dir := path.Dir(from.file)
 	_ = ast.Walk(part, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // the walker never fails

@@ -60,8 +60,8 @@ type Config struct {
 	// BytesMax limits the total size of the files. A journal that is already larger is full until
 	// Remove frees space. Default: BytesDefault.
 	BytesMax int64
-	// SegmentBytes is the size at which a new file starts, at most half of BytesMax. One group of
-	// appends may exceed it. Default: SegmentBytesDefault.
+	// SegmentBytes is the size at which a new file starts, at most half of BytesMax. Appends that
+	// share one write are never split, so a file may be larger. Default: SegmentBytesDefault.
 	SegmentBytes int64
 	// Clock stamps entries that carry no time.
 	Clock func() time.Time

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Outcome determines how a finished call affects the adaptive limit.
+// Outcome determines how a finished call affects the Limiter's adaptive limit on concurrent store
+// calls.
 type Outcome uint8
 
 const (
@@ -22,18 +23,23 @@ const (
 	Dropped
 )
 
-// Ticket tracks one call's permit and slot, which the package comment defines. Pass a zero Ticket
-// to Limiter.Enter. It is not safe for concurrent use. Redundant method calls do nothing.
+// Ticket tracks what one call holds from a Limiter. A call needs a permit before its request body
+// is read, which bounds memory. It then needs a slot before it uses the store, which bounds the
+// store's load.
+//
+// Pass a zero Ticket to Limiter.Enter. It is not safe for concurrent use. Redundant method calls do
+// nothing.
 type Ticket struct {
 	limiter   *Limiter
-	start     time.Duration // when the slot was acquired, or untimed
+	start     time.Duration // when the slot was acquired; untimed if latency is not sampled
 	class     Class
 	hasPermit bool
 	hasSlot   bool
 }
 
-// Enter acquires a permit without waiting, or returns ErrOverloaded. It also fails if the class's
-// queue is full, to avoid reading the body of a call that cannot get a slot.
+// Enter acquires a permit without waiting, or returns ErrOverloaded. It also fails if the slot
+// queue of the call's priority class is full, to avoid reading the body of a call that cannot get a
+// slot.
 func (l *Limiter) Enter(t *Ticket, c Class) error {
 	limit := l.cfg.Ceiling
 	if c != Finish {
@@ -117,7 +123,7 @@ func (t *Ticket) Done(o Outcome, items int) {
 	l.release(t.class, now)
 }
 
-// recordSample requires mu.
+// recordSample reports a finished call to the controller that adapts the limit. l.mu must be held.
 func (l *Limiter) recordSample(c Class, o Outcome, items int, latency time.Duration) {
 	switch o {
 	case Answered:

@@ -1,9 +1,9 @@
 package overview
 
-// Steps is the number of sampling intervals that are retained.
+// Steps is the number of sampling intervals (steps) that are retained.
 const Steps = 120
 
-// ring is a circular buffer of the cumulative counts at the end of each step.
+// ring is a circular buffer of the cumulative claim counts at the end of each step.
 type ring struct {
 	ends [Steps + 1]counts // ends[at] is the latest
 	at   int

@@ -9,10 +9,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A tenant's key and byte usage is stored in the registry, in a document that all servers share:
+// the ledger. Each server collects its changes in memory, and its syncLoop merges them into the
+// ledger. An audit occasionally corrects the ledger by recounting the records. Local times are
+// readings of the monotonic clock, and adding one to epoch gives store time.
+
 const (
 	changesMax    = 2048 // pending changes per tenant that trigger compaction
-	changesSearch = 64   // number of recent changes that counters.note tries to merge into
-	expiryShift   = 24   // merged changes expire within the same 2^24 µs (17 s)
+	changesSearch = 64   // how many recent changes are searched for one to combine with
+	expiryShift   = 24   // changes combine only if they expire within the same 2^24 µs (17 s)
 )
 
 // change is the usage that one consumer added during one second.
@@ -26,24 +31,25 @@ type change struct {
 type batch struct {
 	changes []change
 	recount bool
-	receipt receipt // zero until the batch is sealed
+	receipt receipt // identifies the batch in the ledger; zero until seal assigns it
 }
 
-// counters tracks a tenant's key and byte usage. It holds the ledger (the stored counters) as last
-// read, and this server's changes that are not merged into it yet.
+// counters holds a tenant's ledger as last read, and this server's changes that are not merged into
+// it yet.
 type counters struct {
 	stored     ledger
-	counts     histogram     // cached result of stored.best
+	counts     histogram     // the ledger's counts, cached from stored.best()
 	read       time.Duration // monotonic time at which the ledger was read
 	sending    batch         // frozen by seal, and resent until the ledger lists its receipt
 	pending    batch
-	upperBound Counts // at least the result of total, because it ignores expiries since the last read
+	upperBound Counts // cheap overestimate of total(): it ignores expiries since the last read
 
 	wanted bool          // a quota check or report has used the counts, so syncLoop should reload them
 	synced time.Duration // when syncLoop last processed the tenant
 }
 
-// note adds the usage n of records with the given expiry. It rarely allocates.
+// note records that a consumer added usage n, for records with the given expiry. If possible, it
+// combines n with a recent change from the same second, so it rarely allocates.
 func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, expiry claim.Time, n Counts) {
 	if expiry == 0 {
 		expiry = claim.Never
@@ -70,15 +76,16 @@ func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, ex
 	if len(changes) >= changesMax {
 		changes = compactChanges(changes, epoch.Add(now))
 	}
-	if epoch != 0 { // use the slot's midpoint, so that a small clock correction keeps the slot
+	if epoch != 0 { // use the middle of the second, so that a small change of epoch does not move it to another
 		now = (current*slot + slot/2).Sub(epoch)
 	}
 	changes = append(changes, change{name, now, b})
 	c.pending.changes = changes
 }
 
-// compactChanges merges changes to bound memory. It loses their timestamps, which matter only if an
-// audit began between them.
+// compactChanges combines changes to bound memory. They all get the timestamp of the last one. That
+// matters only if an audit began between them, because timestamps decide which changes the audit
+// has already counted.
 func compactChanges(changes []change, now claim.Time) []change {
 	h, at := histogram{}, changes[len(changes)-1].at
 	for i := range changes {

@@ -15,16 +15,17 @@ const others = ""
 const (
 	binsMax         = 256 // per histogram
 	consumerBinsMax = 64
-	consumerBinsMin = 3 // coarsen may need two bins for finite expiries, and one for claim.Never
+	consumerBinsMin = 3 // merging may leave two bins for records that expire, and one for those that never do
 )
 
-// bin counts the records that expire between from and until.
+// bin is a histogram bucket. It counts the records that expire in the time range [from, until].
 type bin struct {
 	from, until claim.Time
 	Counts
 }
 
-// at estimates the unexpired records at now, assuming evenly spread expiries.
+// at estimates how many of the bin's records are unexpired at the given time, assuming that their
+// expiries are evenly spread.
 func (b *bin) at(now claim.Time) Counts {
 	switch {
 	case now >= b.until:
@@ -41,7 +42,7 @@ func (b *bin) add(o *bin) {
 	b.from, b.until, b.Counts = min(b.from, o.from), max(b.until, o.until), b.plus(o.Counts)
 }
 
-// MarshalJSON writes an array, because field names would triple a ledger's size.
+// MarshalJSON writes an array, because field names would triple the size of the stored counters.
 func (b *bin) MarshalJSON() ([]byte, error) {
 	return json.Marshal([...]int64{int64(b.from), int64(b.until - b.from), b.Keys, b.Bytes, b.Completed, b.Lapsed, b.InDoubt})
 }
@@ -82,8 +83,8 @@ func sum(bins []bin, now claim.Time) (c Counts) {
 	return c
 }
 
-// compact drops expired bins, keeps the given number of largest consumers, and folds the rest into
-// others. It then merges bins to fit a budget of about five per allowed consumer.
+// compact drops expired bins and keeps only the given number of largest consumers. The rest are
+// counted together under one name. It then merges bins, to about five times that number in total.
 func (h histogram) compact(now claim.Time, consumers int) {
 	if names := largest(h.byConsumer(now)); len(names) > consumers {
 		for _, name := range names[consumers:] {
@@ -100,8 +101,9 @@ func (h histogram) compact(now claim.Time, consumers int) {
 	}
 }
 
-// coarsen merges bins on the finest grid that leaves at most limit. Grid cells are
-// aligned powers of two, so repeated merging never widens a bin beyond its cell.
+// coarsen reduces the number of bins to the limit. It divides time into cells, merges the bins that
+// start in the same cell, and doubles the cell width until few enough remain. Cells are aligned to
+// powers of two, so repeated merging never widens a bin beyond its cell.
 func coarsen(bins []bin, limit int) []bin {
 	slices.SortFunc(bins, func(a, b bin) int { return cmp.Compare(a.from, b.from) })
 	for shift := 0; ; shift++ {

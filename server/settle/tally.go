@@ -14,14 +14,18 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// This file summarizes one file of the server's journal. Each entry records a run: an attempt that
+// was allowed to proceed unprotected while the store was unavailable. The runs are compared with
+// the stored records, counted by tenant and consumer, and published as findings and audit entries.
+
 // Limits on the sample events in a finding.
 const (
 	sampleMax      = 20
 	sampleBytesMax = 16 << 10 // JSON bytes; a registry document holds at most 32 KiB
 )
 
-// consumersMax bounds the consumers per tenant and file that get separate findings, because clients
-// can invent any number of names. Further consumers share one group.
+// consumersMax limits how many of a tenant's consumers get separate findings from one file, because
+// clients can invent any number of consumer names. The remaining consumers are counted together.
 const consumersMax = 100
 
 // Actor is the actor in this package's audit entries.
@@ -41,7 +45,7 @@ type fileTally struct {
 	runs        map[claim.Key][]journal.Record // first entry of each attempt
 	keys        []claim.Key
 	groups      map[group]*counts
-	namedGroups map[claim.TenantID]int // at most consumersMax each
+	namedGroups map[claim.TenantID]int // number of groups with a consumer name, at most consumersMax
 }
 
 // counts holds one group's totals.
@@ -59,7 +63,7 @@ type sample struct {
 }
 
 type sampledRun struct {
-	Consumer string `json:"consumer,omitempty"` // set only in the shared group
+	Consumer string `json:"consumer,omitempty"` // set only if the group covers several consumers
 	EventID  string `json:"event_id"`
 	Attempt  string `json:"attempt_id"`
 	Ran      string `json:"ran_at"`
@@ -103,8 +107,8 @@ func tally(records []journal.Record) *fileTally {
 	return t
 }
 
-// groupOf returns k's group. It depends only on the order of entries, so it is the same each time
-// the file is read.
+// groupOf returns k's group. The result depends only on the order of the file's entries, so it is
+// the same each time the file is read.
 func (t *fileTally) groupOf(k claim.Key) group {
 	if grp := (group{k.Tenant, k.Consumer}); t.groups[grp] != nil || t.namedGroups[k.Tenant] < consumersMax {
 		return grp
@@ -127,7 +131,6 @@ func (t *fileTally) classify(key claim.Key, found *storage.Found, lenient bool) 
 	}
 }
 
-// sum returns the totals over all groups.
 func (t *fileTally) sum() (all [claim.Settlements]int64) {
 	for _, g := range t.groups {
 		for s, n := range g.settled {

@@ -5,15 +5,16 @@ import (
 	"fmt"
 )
 
-// pendingLoad is the next Load, shared by all Refresh calls that wait for it.
+// pendingLoad stands for the Syncer's next call of Registry.Load, which reads changes to tenants
+// and API keys. All Refresh calls that wait for that Load share it.
 type pendingLoad struct {
 	done chan struct{}
 	err  error // set before done is closed
 }
 
-// Refresh triggers a Load and waits until the Directory has its result, which includes any change
-// applied before the call. Concurrent calls share one Load, and none starts before Run is called.
-// Refresh fails with the Load's error, ErrStopped or the context's error.
+// Refresh triggers a Load and waits until the tenant cache includes every change made before the
+// call. Concurrent calls share one Load. No Load starts before Run is called. Refresh fails with
+// the Load's error, ErrStopped or the context's error.
 func (s *Syncer) Refresh(ctx context.Context) error {
 	s.mu.Lock()
 	if s.mu.stopped {

@@ -6,7 +6,7 @@ type Verb struct {
 	Kind   SwapKind // ResolveComplete, ResolveRetry or Forget
 	Key    Key
 	Fence  Fence       // expected fence
-	State  State       // expected effective state
+	State  State       // expected state, as Record.Effective reports it
 	Result *Completion // for ResolveComplete
 	// Actor and Reason are stored in the record's history.
 	Actor, Reason string
@@ -22,7 +22,8 @@ const (
 	SwapAllowed               // pass the returned swap to the store's Replace
 )
 
-// Rule checks whether v may be applied to the record. A resend of an applied verb is Done.
+// Rule checks whether v may be applied to the record. If so, it also returns the Swap, a
+// conditional write that applies v. Resending a verb that was already applied gives Done.
 func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 	if !v.isOperatorKind() || rec.State == Absent || rec.Fence != v.Fence {
 		return Refused, Swap{}

@@ -2,9 +2,10 @@ package claim
 
 import "time"
 
-// A policy change affects only new records. An administrator can apply the new window and retention
-// to existing records. The other settings never change, because the attempt that holds the record
-// relies on them.
+// A policy change affects only new records. An administrator can then apply the new redelivery
+// window and retention to existing records, with a swap (a conditional write) of kind Retain. A
+// record's other policy settings never change, because the attempt that holds the record relies on
+// them.
 
 // NewRetain returns the swap that sets rec's window and retention. retention must be at least
 // window.
@@ -14,21 +15,22 @@ func NewRetain(rec *Record, window, retention time.Duration) Swap {
 	return s
 }
 
-// retainable is the guard of a Retain. It skips records that already have the values, so the swap
-// is idempotent. It also skips expired records, which claims may already have treated as absent.
+// retainable reports whether a Retain swap applies to r. It skips records that already have the new
+// values, so the swap is idempotent. It also skips expired records, which claims may already have
+// treated as absent.
 func (r *Record) retainable(s *Swap, now Time) bool {
 	return (r.Policy.Window != s.Window || r.Policy.Retention != s.Retention) && !r.Expired(now)
 }
 
-// retain shifts the expiry by the change in retention. This preserves time added by a slide or a
-// late completion. It also keeps the record for a full retention after its first claim, which
-// History.Horizon relies on.
+// retain shifts the expiry by the change in retention. Shifting preserves any time that was added
+// after the first claim, for example by a late completion. It also keeps the record for a full
+// retention after its first claim, which the TOO_OLD check relies on (see History.Horizon).
 //
 // As after every write, the caller then extends the expiry to at least one window from now. That
 // protects messages in flight that were sent under a longer window.
 //
-// A forgotten record's expiry is never shortened, because it must outlast delayed requests from the
-// forgotten attempt.
+// If an operator has forgotten the event, its expiry is never shortened. The record must remain to
+// reject delayed requests from its last attempt.
 func (r *Record) retain(s *Swap) {
 	before := r.ExpiresAt
 	r.ExpiresAt = before.Add(s.Retention - r.Policy.Retention)

@@ -5,20 +5,21 @@ import "time"
 // SwapKind names a compare-and-set on a record that was read before.
 type SwapKind uint8
 
-// The kinds of swap. Claims, the lease monitor and operators issue them.
+// The kinds of swap. They are issued by claims, by operators, and by the background job that looks
+// for expired leases. A one-shot claim is one that carries its completion (Request.Record).
 const (
 	NoSwap          SwapKind = iota
-	BeginAnew                // start a new generation on an expired or forgotten record
+	BeginAnew                // grant an expired or forgotten event as if it were new
 	TakeOver                 // grant to another attempt after a release or lease expiry
 	Renew                    // give the same attempt a new lease after its lease expired
-	RecordOwn                // store a one-shot outcome on the attempt's own live grant
+	RecordOwn                // store a one-shot claim's completion when its attempt already has the grant
 	PutInDoubt               // the lease expired under HOLD or at the attempt cap
 	ResolveComplete          // admin: in doubt -> completed
 	ResolveRetry             // admin: in progress or in doubt -> released
-	Forget                   // admin: tombstone
-	Slide                    // a duplicate extends a completed record
-	Retain                   // admin: apply the consumer's current window and retention
-	Redate                   // shorten a lease that was granted while the clock was ahead
+	Forget                   // admin: discard the result, so that the event can run again
+	Slide                    // a duplicate postpones a completed record's expiry
+	Retain                   // admin: apply the consumer's current redelivery window and retention
+	Redate                   // shorten a lease that was granted while the clock was wrongly set to the future
 )
 
 // SetsHistory reports whether swaps of this kind replace the record's history.
@@ -26,15 +27,15 @@ func (k SwapKind) SetsHistory() bool {
 	return k == BeginAnew || k == TakeOver || k == ResolveComplete || k == ResolveRetry || k == Forget
 }
 
-// Swap changes one record if its fence and version are still the ones that
-// were read and the guard of its kind holds at the store's time.
+// Swap changes one record if its fence and version are still the ones that were read. Each kind
+// also has a guard, a condition on the record's state that must hold at the time of the write.
 type Swap struct {
 	Kind    SwapKind
 	Key     Key
 	Fence   Fence
 	Version int64
-	Request *Request    // BeginAnew, TakeOver, Renew, RecordOwn
-	Result  *Completion // ResolveComplete
+	Request *Request    // for BeginAnew, TakeOver, Renew and RecordOwn
+	Result  *Completion // for ResolveComplete
 	// Window and Retention are the new values for Retain.
 	Window, Retention time.Duration
 
@@ -72,8 +73,8 @@ func beginAnew(rec *Record, req *Request, now Time) Swap {
 	return s
 }
 
-// digestsAfter returns the record's digests after the swap. A takeover merges sets that agree, so
-// that clients can migrate to a new scheme.
+// digestsAfter returns the record's digests after the swap. If a takeover's digests agree with the
+// stored ones, the record keeps both sets, so that clients can migrate to a new digest scheme.
 func digestsAfter(kind SwapKind, rec *Record, req *Request) []Digest {
 	switch {
 	case kind == Forget:
@@ -90,8 +91,8 @@ func swapStep(kind SwapKind, rec *Record, r *Request) Step {
 	return Step{Swap: NewSwap(kind, rec, r)}
 }
 
-// Fresh returns the record of a first grant at now. Its fence is at least floor, which stores raise
-// after a restore or the loss of recent writes.
+// Fresh returns the record of a first grant at the given time. floor is the lowest fence to issue.
+// Stores raise it after a restore or the loss of recent writes, so that no fence is issued twice.
 func Fresh(r *Request, now Time, floor Fence) Record {
 	rec := Record{
 		Key: r.Key, Version: 1, State: InProgress, Attempt: 1, AttemptID: r.Attempt,
@@ -105,7 +106,7 @@ func Fresh(r *Request, now Time, floor Fence) Record {
 	return rec
 }
 
-// completeOneShot completes a just granted record with its one-shot outcome.
+// completeOneShot completes a newly granted record if the claim carries a completion.
 func (r *Record) completeOneShot(req *Request, now Time) {
 	if req.Record != nil {
 		r.complete(req.Record, now)
@@ -122,7 +123,9 @@ func (s *Swap) Apply(cur *Record, now Time, floor Fence) (Record, bool) {
 	return s.ApplyDated(cur, now, now, floor)
 }
 
-// ApplyDated is Apply for a write that is dated at or after now.
+// ApplyDated is like Apply, but takes two times. It checks the guard at store time (now), and
+// computes the record's new timestamps from the second time (dated). That time is later only while
+// the store's clock has jumped ahead of store time.
 func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bool) {
 	if cur.State == Absent || cur.Fence != s.Fence || cur.Version != s.Version || !s.guard(cur, now) {
 		return Record{}, false

@@ -45,7 +45,6 @@ func errChanged(name string) error {
 	return fmt.Errorf("%w: %s does not match the size or checksum in the manifest", ErrBackup, name)
 }
 
-// checkNoExtraFiles returns an error if dir has a file that the manifest does not list.
 func (m *Manifest) checkNoExtraFiles(fs vfs.FS, dir string) error {
 	names, err := fs.List(dir)
 	if err != nil {

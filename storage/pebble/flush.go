@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
+// The store keeps its own write-ahead log and memtables in front of Pebble (the engine). Writes go
+// to the active memtable. A full memtable is frozen: it becomes read-only and waits in a queue
+// until a background goroutine flushes it to the engine as one table file.
+
 const (
 	// frozenMax bounds the flush queue. Writers block if the active memtable is also full.
 	frozenMax = 3
@@ -23,12 +27,12 @@ const (
 	// sublevelsMax is the number of L0 sublevels at which flushes wait for compactions. Each
 	// sublevel slows down every read.
 	sublevelsMax = 24
-	// compactionWait bounds that wait, because it takes a flush to restart failed compactions.
+	// compactionWait bounds how long a flush waits for compactions. Failed compactions restart only
+	// after a flush, so an unbounded wait could deadlock.
 	compactionWait = 2 * time.Second
-	// flushRetry is how long to wait after a flush that failed.
-	flushRetry = time.Second
+	flushRetry     = time.Second
 	// An idle store flushes its memtable, so that it restarts quickly and its disk usage reflects
-	// its records. Even an idle server renews its job leases, so idle means writing at most
+	// its records. Background jobs always write a little, so idle means writing at most
 	// MemTableBytes/idleGrowthDivisor per idleInterval. A memtable smaller than
 	// MemTableBytes/idleSizeDivisor is not worth flushing.
 	idleInterval      = 2 * time.Second
@@ -91,7 +95,7 @@ func (s *Store) runFlusher() {
 	idleTicker := time.NewTicker(idleInterval)
 	defer idleTicker.Stop()
 	var previous memtableSize
-	notify(s.flusher.wake) // the unfinished index may need a rebuild
+	notify(s.flusher.wake) // the index of unfinished claims may need a rebuild
 	for {
 		select {
 		case <-s.flusher.quit:
@@ -109,8 +113,8 @@ func (s *Store) runFlusher() {
 	}
 }
 
-// continueBackfill runs one step of a pending rebuild of the unfinished index. After a failure, the
-// flusher's next wake-up retries it.
+// continueBackfill runs one step of rebuilding the index of unfinished claims, if a rebuild is
+// pending. After a failure, the flusher's next wake-up retries the step.
 func (s *Store) continueBackfill() {
 	if s.unfinished.ready.Load() || s.cfg.hooks.noBackfill || s.corruption.Load() != nil || !s.waitForCompactions() {
 		return
@@ -149,7 +153,8 @@ func (s *Store) oldestFrozen() *memtable {
 }
 
 // flushFrozen flushes m, retrying until it succeeds. It returns false if the flusher is stopped. It
-// need not wait for m's commits to be logged, because replay skips flushed commits.
+// need not wait for m's commits to reach the log, because recovery from the log skips flushed
+// commits.
 func (s *Store) flushFrozen(m *memtable) bool {
 	if !s.waitForCompactions() {
 		return false
@@ -204,8 +209,8 @@ func (s *Store) waitForCompactions() bool {
 	}
 }
 
-// flushDue flushes until no memtable has an unindexed record in expiry bucket due or earlier.
-// Sweeps need this because the expiry index covers only the engine.
+// flushDue flushes memtables until the expiry index has every record that expires in the given time
+// bucket or earlier. Sweeps find records through that index, and only a flush adds to it.
 func (s *Store) flushDue(ctx context.Context, due int64) error {
 	for {
 		s.mu.Lock()
@@ -228,7 +233,7 @@ func (s *Store) flushDue(ctx context.Context, due int64) error {
 }
 
 // flush writes m to the engine as one table. The table also records m's last commit and the log
-// segment at which replay must start.
+// segment at which recovery must start after a restart.
 func (s *Store) flush(m *memtable, segment uint64) error {
 	if err := s.ingest(func(w *sstable.Writer) error { return s.writeTable(w, m, segment) }); err != nil {
 		return err

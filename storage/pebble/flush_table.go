@@ -10,7 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// writeTable writes m in key order: registry, bodies, engineMeta, unfinished index, records and
+// writeTable writes a memtable as one Pebble table. Keys must be written in order, which is:
+// registry rows, result bodies, store metadata, the index of unfinished claims, records, and the
 // expiry index.
 func (s *Store) writeTable(w *sstable.Writer, m *memtable, segment uint64) error {
 	var bodies []sortItem
@@ -81,7 +82,9 @@ func writeRanges(w *sstable.Writer, ranges []op) error {
 	return nil
 }
 
-// expiryIndex builds one table's entries of the expiry index. Keys must be added in order.
+// expiryIndex builds one table's part of the expiry index, which sweeps use to find expired
+// records. Expiry times are grouped into buckets, and each index entry lists record keys of one
+// bucket. Keys must be added in order.
 type expiryIndex struct {
 	seq     uint64
 	buckets map[int64]*bucketEntries

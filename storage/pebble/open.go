@@ -13,10 +13,12 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// formatVersion pins the engine's on-disk format, so that a library upgrade does not change it.
+// formatVersion pins the on-disk format of the engine (Pebble), so that a library upgrade does not
+// change it.
 const formatVersion = pebble.FormatValueSeparation
 
-// engineMemTableBytes is small, because all writes bypass the engine's own memtable.
+// engineMemTableBytes is small, because the engine's memtable is unused. The store has its own
+// memtables and write-ahead log, and gives the engine only finished table files.
 const engineMemTableBytes = 1 << 20
 
 // Open opens or creates the store in cfg.Dir. It returns storage.ErrDamaged if an acknowledged
@@ -64,9 +66,9 @@ func (s *Store) corruptOnOpen(reason string) error {
 	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, reason)
 }
 
-// create initializes a directory that has no identity file. That file is durable before the first
-// commit, so the remains of an interrupted creation can be overwritten. A directory with commits is
-// rejected as corrupt.
+// create initializes a directory that has no identity file, the file that marks it as a store. That
+// file is durable before the first commit. A directory without it thus holds at most the remains of
+// an interrupted creation, which are overwritten. If it has commits, it is rejected as corrupt.
 func (s *Store) create() error {
 	if err := s.openDB(false); err != nil {
 		return err
@@ -108,7 +110,8 @@ func (s *Store) hasCommits() (bool, error) {
 	return hasCommits, err
 }
 
-// openExisting opens the engine, replays the log, and starts the syncer and the flusher.
+// openExisting opens the engine, recovers the commits in the log, and starts the goroutines that
+// sync the log and flush memtables.
 func (s *Store) openExisting() error {
 	if err := s.openDB(true); err != nil {
 		return err
@@ -176,12 +179,12 @@ func (s *Store) openDB(mustExist bool) error {
 	return nil
 }
 
-// shapeLevels keeps compactions cheap. Event IDs are often random, so every flush
-// overlaps the whole store, and each rewrite of a record costs about as much CPU
-// time as its claim.
+// shapeLevels tunes the engine's LSM levels so that compactions rewrite records less often. Event
+// IDs are often random, so every flushed table overlaps the whole key range. Each rewrite of a
+// record costs about as much CPU time as its claim.
 func shapeLevels(opts *pebble.Options) {
 	opts.L0CompactionThreshold = 2 * compactSublevels // Pebble compacts at half this many sublevels
-	opts.L0StopWritesThreshold = 2 * sublevelsMax     // waitForCompactions throttles earlier
+	opts.L0StopWritesThreshold = 2 * sublevelsMax     // high, because the store delays its own flushes at sublevelsMax
 	opts.LBaseMaxBytes = 512 << 20
 	opts.Experimental.LevelMultiplier = 5
 	opts.TargetFileSizes[0] = 4 << 20
@@ -189,12 +192,12 @@ func shapeLevels(opts *pebble.Options) {
 		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		opts.Levels[i].BlockSize = 16 << 10 // fewer blocks make compactions cheaper
 	}
-	opts.Levels[len(opts.Levels)-1].BlockSize = 4 << 10 // a read decompresses a whole block
+	opts.Levels[len(opts.Levels)-1].BlockSize = 4 << 10 // small, because each read of this level decompresses a whole block
 }
 
 // engineLogger discards the engine's info messages and passes fatal errors to Config.Fatal. The
-// process must then exit, because the commit pipeline is broken and the operating system may report
-// a lost write only once.
+// process must then exit, because the engine can no longer commit. Retrying is unsafe: the
+// operating system may report a failed write only once, so a later sync could falsely succeed.
 type engineLogger struct {
 	log interface {
 		Error(msg string, args ...any)

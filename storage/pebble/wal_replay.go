@@ -9,10 +9,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// This file reads the write-ahead log when the store opens. The log is a series of numbered files
+// (segments). A segment has a header and then frames, which hold the commits. The header and every
+// frame are written twice. A frame is valid only if it carries the nonce from its segment's header.
+// A segment is sealed by a final frame which says that the log continues in the next segment.
+
 var errCorruptLog = errors.New("the write-ahead log is corrupt")
 
-// replay reads the log from the given segment, and calls each for every commit after seq, in order.
-// It returns errCorruptLog if an acknowledged commit may be missing.
+// replay reads the log, starting at the segment with the given number, and passes every commit
+// after sequence number seq to the callback, in order. It returns errCorruptLog if an acknowledged
+// commit may be missing.
 func replay(fs vfs.FS, dir string, number, seq uint64, each func(segment uint64, m meta, ops []byte) error) error {
 	r := replayer{seq: seq, each: each}
 	for {
@@ -31,7 +37,7 @@ func replay(fs vfs.FS, dir string, number, seq uint64, each func(segment uint64,
 	}
 }
 
-// readSegment returns a segment's blocks, headers included, and its nonce.
+// readSegment returns a segment's whole file and its nonce.
 func readSegment(fs vfs.FS, dir string, number uint64) ([]byte, uint64, error) {
 	name := segmentName(number)
 	data, err := readFile(fs, fs.PathJoin(dir, name))
@@ -101,7 +107,7 @@ func (r *replayer) checkUnused(fs vfs.FS, dir string, number uint64) error {
 	}
 	h, ok := readHeader(data)
 	if !ok || h.number != number {
-		return nil // its preparation was interrupted
+		return nil // a crash interrupted the file's preallocation
 	}
 	for off := firstFrameOffset; off < len(data); off += blockBytes {
 		if f, ok := parseFrame(data[off:]); ok && f.nonce == h.nonce {
@@ -111,8 +117,9 @@ func (r *replayer) checkUnused(fs vfs.FS, dir string, number uint64) error {
 	return nil
 }
 
-// find returns the frame at off, using its second copy if the first is corrupt. It returns false at
-// the end of the log. A valid frame further on is an error, because it proves data loss.
+// find returns the frame at offset off, using its second copy if the first is corrupt. If neither
+// copy is valid, the log ends there and find returns false. But if a valid frame exists at a higher
+// offset, commits were lost from the middle of the log, and find returns an error.
 func (r *replayer) find(nonce uint64, data []byte, off int) (frame, bool, error) {
 	for at := off; at < len(data); at += blockBytes {
 		f, ok := parseFrame(data[at:])

@@ -30,7 +30,8 @@ func CheckLabels(labels []string) error {
 	return errors.Join(errs...)
 }
 
-// SortedLabels returns a sorted copy of labels, as rows store them, or nil if there are none.
+// SortedLabels returns a sorted copy of labels, or nil if there are none. The registry stores
+// labels in this form.
 func SortedLabels(labels []string) []string {
 	if len(labels) == 0 {
 		return nil

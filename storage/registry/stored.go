@@ -58,7 +58,7 @@ func (r Ref) Parts() (tenant claim.TenantID, consumer string, ok bool) {
 // Stored is a row as drivers store it: the fields that they index or check, and a JSON document.
 type Stored struct {
 	Ref    Ref
-	Head   // without Unknown, which is in the document
+	Head   // Head.Unknown is unset, because unknown fields stay in Doc
 	Tenant claim.TenantID
 	State  int16
 	// Label, unless empty, is unique among the rows of a kind. It holds a tenant's name.
@@ -66,7 +66,7 @@ type Stored struct {
 	Doc   []byte // JSON; empty in a tombstone
 }
 
-// ErrDocument means that a stored document cannot be decoded. See Fault.
+// ErrDocument means that a stored document cannot be decoded.
 var ErrDocument = errors.New("a stored document cannot be decoded")
 
 // row is implemented by Tenant, Consumer, Key, Finding and Job.

@@ -15,12 +15,13 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// An envelope has this layout, with sizes in bytes:
+// An envelope is the stored form of an encrypted result. It has this layout, with sizes in bytes:
 //
 //	version 1 | flags 1 | data key ID 4, big endian | nonce 12 | AES-256-GCM ciphertext and tag
 //
-// Each record has a separate AES key: the HMAC-SHA-256 of its identity under the data key. Random
-// nonces therefore need to be unique only within a record, and a data key can encrypt any number of
+// The consumer's data key is not used directly. Each record has a separate AES key, which is an
+// HMAC-SHA-256 under the data key of its tenant, consumer, event ID and attempt ID. Random nonces
+// therefore need to be unique only within a record, and a data key can encrypt any number of
 // results.
 const (
 	envelopeVersion = 1
@@ -33,11 +34,12 @@ const (
 
 const (
 	flagZstd    = 1 << iota // the plain bytes are compressed
-	flagByFence             // bound to the fence, not the attempt
+	flagByFence             // the AES key is derived from the fence instead of the attempt ID
 	flagsKnown  = flagZstd | flagByFence
 )
 
-// The payload types. The type is authenticated, so a digest cannot be substituted for a body.
+// An envelope holds either a result's body or the body's SHA-256. The type is authenticated, so one
+// cannot be substituted for the other.
 const (
 	payloadBody = 'b'
 	payloadSum  = 's'
@@ -76,7 +78,8 @@ type binding struct {
 	byFence bool // bind to the fence instead of the attempt ID
 }
 
-// isOperator reports whether an operator, rather than a worker, writes the result.
+// isOperator reports whether an operator, rather than a worker, writes the result. Only an
+// operator's results are bound to the fence.
 func (b binding) isOperator() bool { return b.byFence }
 
 func (b binding) flag() byte {
@@ -128,8 +131,8 @@ func newRecordCipher(dk DataKey, key *claim.Key, b binding, c *claim.Completion,
 	return &recordCipher{gcm: gcm, id: dk.ID, attrs: attrs}, nil
 }
 
-// aad returns the additional authenticated data. sum is the plaintext digest for a body, and nil
-// otherwise.
+// aad returns the additional authenticated data. If the payload is a body, sum is the SHA-256 of
+// its plaintext. Otherwise sum is nil.
 func (r *recordCipher) aad(head []byte, payloadType byte, sum []byte) []byte {
 	aad := make([]byte, 0, len(head)+1+len(sum)+len(r.attrs))
 	aad = append(append(aad, head...), payloadType)

@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// ErrShredded means that a data key was destroyed, so its results are permanently unreadable.
+// ErrShredded means that a [DataKey] was destroyed, so the results that it encrypted are
+// permanently unreadable.
 var ErrShredded = errors.New("the data key was shredded")
 
 // KeyRing provides data keys. Implementations are safe for concurrent use. Any error other than
@@ -36,7 +37,7 @@ func (k DataKey) String() string { return fmt.Sprintf("data key %d", k.ID) }
 // GoString omits the key material from %#v.
 func (k DataKey) GoString() string { return k.String() }
 
-// noKeys is the ring of an installation without key-encryption keys.
+// noKeys is the KeyRing of an installation in which encryption is not configured.
 type noKeys struct{}
 
 func (noKeys) DataKey(context.Context, claim.TenantID, string) (DataKey, error) {

@@ -10,9 +10,14 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
+// A large result body is stored out of line: in a separate table from its record. This file loads
+// such bodies after a batch's records have been read. batchResults.outOfLine holds the size of each
+// body that is still pending.
+
 // fillRecords sets each record's key and loads its out-of-line body. It skips the read if the
-// request supplied the same body. If a read fails, only the affected items fail, with sentinel.
-// After a committed write, sentinel must not imply that nothing was applied.
+// request supplied the same body. If a read fails, only the affected items fail, and their error
+// wraps the sentinel argument. A caller that has committed a write must not pass ErrUnavailable,
+// which means that nothing was applied.
 func (s *Store) fillRecords(ctx context.Context, k *keyArrays, f *batchResults, key func(int) *claim.Key, supplied func(int) *claim.Completion, sentinel error) {
 	for i := range f.items {
 		rec := &f.items[i].Record
@@ -24,7 +29,7 @@ func (s *Store) fillRecords(ctx context.Context, k *keyArrays, f *batchResults, 
 		}
 	}
 	if err := s.fillBodies(ctx, k, f, key); err != nil {
-		sentinel = fmt.Errorf("%w: read a result: %v", sentinel, err) //nolint:errorlint // err may match a contradictory sentinel
+		sentinel = fmt.Errorf("%w: read a result: %v", sentinel, err) //nolint:errorlint // err may wrap ErrUnavailable, which must not leak
 	}
 	for i, size := range f.outOfLine {
 		if size > 0 {
@@ -61,7 +66,8 @@ func (s *Store) fillBodies(ctx context.Context, k *keyArrays, f *batchResults, k
 	return nil
 }
 
-// omitExcessBodies omits the bodies beyond callBytesMax.
+// omitExcessBodies limits the bodies that one call reads to callBytesMax in total. The remaining
+// records are returned without their bodies.
 func (s *Store) omitExcessBodies(k *keyArrays, f *batchResults) {
 	total := int64(0)
 	for _, i := range k.order {

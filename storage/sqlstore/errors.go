@@ -11,28 +11,29 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// errorClass determines whether and when a call is retried. No class proves that a transaction that
-// was sent did not commit. CockroachDB has even returned 40001 for committed transactions
-// (cockroachdb/cockroach issues 107658 and 152010).
+// errorClass determines whether and when a call is retried. Whatever the class, a transaction that
+// reached the database may have committed. CockroachDB has even reported a serialization failure
+// (40001) for committed transactions (cockroachdb/cockroach issues 107658 and 152010).
 type errorClass int
 
 const (
 	// classPermanent: the statement or the database's configuration is wrong. Do not retry.
 	classPermanent errorClass = iota
 	// classRolledBack: the database reports a rollback due to contention. Retry after a backoff.
-	// The report is trusted only to leave txn.ambiguous unset, which is safe on the supported
-	// CockroachDB releases.
+	// The retry assumes that this try did not commit, which holds on the supported CockroachDB
+	// releases. A write that runs out of retries still reports an unknown outcome.
 	classRolledBack
 	// classAmbiguous: the transaction may have committed. Retry after a backoff.
 	classAmbiguous
 	// classDisconnected: the connection or its node is gone. Retry on another connection, the first
 	// time without a backoff.
 	classDisconnected
-	// classStale: a prepared statement predates the schema, or the server changed. Retry at once.
+	// classStale: a prepared statement predates a schema change, or the database server changed, as
+	// in a failover. Retry at once.
 	classStale
 	// classOverloaded: retry after a longer backoff.
 	classOverloaded
-	// classBusy: no connection became free in time. Waiting longer would only grow the queue.
+	// classBusy: no pooled connection became free in time. Retry only if an earlier try was sent.
 	classBusy
 	// classCorrupt: stored data cannot be read.
 	classCorrupt
@@ -55,7 +56,7 @@ var classBySQLState = map[string]errorClass{
 	"40003": classAmbiguous,    // statement completion unknown: CockroachDB's ambiguous result
 	"40P01": classRolledBack,   // deadlock of PostgreSQL
 	"55P03": classRolledBack,   // lock not available
-	"57014": classDisconnected, // cancelled by a timeout; a batch does not recover from it on CockroachDB
+	"57014": classDisconnected, // timed out; on CockroachDB, a batch of statements cannot continue after that
 	"57P01": classDisconnected, // the node is being drained or shut down
 	"57P02": classDisconnected, // crash of another backend
 	"57P03": classDisconnected, // cannot connect now
@@ -104,8 +105,9 @@ func classify(err error) (c errorClass, sent bool) {
 	return classDisconnected, sent
 }
 
-// final reports whether this class ends the retries. A call that was already sent keeps waiting for
-// a busy pool, because it must find out whether it committed.
+// final reports whether an error of this class ends the retries. Waiting for a busy pool would only
+// grow its queue. But if an earlier try was sent, the call keeps trying, because it must find out
+// whether that try committed.
 func (c errorClass) final(sent bool) bool {
 	return c == classPermanent || c == classCorrupt || c == classBusy && !sent
 }
@@ -129,8 +131,8 @@ func sqlState(err error) string {
 	return ""
 }
 
-// afterCommitError is a failure that followed a successful commit. It hides its
-// cause, which may claim that nothing was applied.
+// afterCommitError is a failure that followed a successful commit. It has no Unwrap method, because
+// its cause could wrongly tell callers that nothing was applied.
 type afterCommitError struct{ error }
 
 var errClockChanged = afterCommitError{errors.New("this server's store time differs from that of other servers")}

@@ -37,19 +37,19 @@ type query struct {
 type txKind uint8
 
 const (
-	readsUnconfirmed txKind = iota // may see unreplicated commits, so no acknowledgement may depend on it
+	readsUnconfirmed txKind = iota // may see commits that a failover could lose, so no acknowledgement may depend on it
 	reads
 	writes
-	readsClaimBatch // reads a batch of claims: also checks the clock and reports locked keys
+	readsClaimBatch // also checks the database clock for jumps, and reports locked keys
 	writesClaimBatch
 )
 
 func (kind txKind) isWrite() bool      { return kind == writes || kind == writesClaimBatch }
 func (kind txKind) isClaimBatch() bool { return kind == readsClaimBatch || kind == writesClaimBatch }
 
-// exec runs the statements that build returns as one transaction in one round trip,
-// and retries it within the pool's call timeout. build is called before each try, and
-// must reset the results of the previous one. Results are valid only if exec returns nil.
+// exec runs a list of statements as one transaction in one round trip, and retries it within the
+// pool's call timeout. The build callback supplies the statements before each try, and must reset
+// the results of the previous try. Results are valid only if exec returns nil.
 func (s *Store) exec(ctx context.Context, p *pool, kind txKind, build func(*txn) []query) error {
 	return s.retry(ctx, p, kind, func(ctx context.Context, t *txn) error {
 		t.bounds = s.bounds()
@@ -71,8 +71,8 @@ type sender interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
-// send pipelines queries within a try, and passes the rows to their callbacks. Rows arrive before
-// the commit, so they are valid only if send returns nil.
+// send sends the queries in one round trip, without retrying, and passes the rows to their
+// callbacks. Rows arrive before the commit, so they are valid only if send returns nil.
 func (s *Store) send(ctx context.Context, to sender, queries []query) error {
 	registerArrayCodecs(to.Conn().TypeMap())
 	b := &pgx.Batch{}
@@ -103,11 +103,12 @@ func readRows(rows pgx.Rows, q query) error {
 	return rows.Err()
 }
 
-// retry calls fn on a connection of p until it succeeds, fails permanently, or runs out
-// of retries or time. Cancelling ctx takes effect only between tries: see Config.CallTimeout.
+// retry calls fn on a connection of p until it succeeds, fails permanently, or runs out of retries
+// or time. Canceling ctx takes effect only between tries. A running try is bounded by
+// Config.CallTimeout.
 //
-// It is the loop under exec and transact. Only the startup checks and the clock
-// protocol, on which exec itself depends, call it directly.
+// Most code should use exec or transact instead. Only the startup checks and the code that
+// maintains store time call retry directly, because exec depends on them.
 func (s *Store) retry(ctx context.Context, p *pool, kind txKind, fn func(context.Context, *txn) error) error {
 	call, cancel := p.detach(ctx)
 	defer cancel()

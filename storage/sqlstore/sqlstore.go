@@ -1,7 +1,7 @@
 // Package sqlstore stores claims in PostgreSQL 15 or newer, or in CockroachDB. Any number of
 // servers can share one database.
 //
-// The primary key and the guards in the statements enforce the rules of storage/claim, using the
+// The primary key and the WHERE clauses of statements enforce the rules of storage/claim, using the
 // database's clock. Results count only after the commit. An error never proves that a transaction
 // did not commit, so the store retries and recognizes its own write by the attempt ID. If it cannot
 // determine the outcome, it returns storage.ErrUnknown.
@@ -60,14 +60,15 @@ type Config struct {
 	// SweepGrace is how long expired records are kept. The default is claim.SweepGrace.
 	SweepGrace time.Duration
 	// Conns bounds the connections for claims. SweepConns bounds those for sweeps, lists and other
-	// background work. Ready uses one more, and Activity and Consumers share another two. Across
-	// all servers, aim for at most four active connections per database vCPU.
+	// background work. The store opens up to three more: one for Store.Ready, and two for
+	// Store.Activity and Store.Consumers. Across all servers, aim for at most four active
+	// connections per database vCPU.
 	Conns, SweepConns int32
 	// AcquireTimeout is how long a call waits for a connection when all are in
 	// use, before it fails with storage.ErrBusy.
 	AcquireTimeout time.Duration
-	// LockTimeout is how long a statement waits for a lock. A key that is still
-	// locked then fails with storage.ErrBusy, and the rest of its batch goes on.
+	// LockTimeout is how long a statement waits for a lock. If a key is still locked after that,
+	// its request fails with storage.ErrBusy, and the rest of its batch goes on.
 	LockTimeout time.Duration
 	// ConnectTimeout bounds a connection attempt to one host.
 	ConnectTimeout time.Duration
@@ -75,22 +76,22 @@ type Config struct {
 	// Cancelling the context does not interrupt a statement, because that would close the
 	// connection and the write might still commit.
 	CallTimeout time.Duration
-	// SweepTimeout is the same for sweeps, lists and scans.
+	// SweepTimeout replaces CallTimeout for sweeps, lists and scans.
 	SweepTimeout time.Duration
 	// Retries is the maximum number of retries within the timeout.
 	Retries int
-	// ConnLifetime is when a connection is replaced, so that traffic finds the
-	// nodes that were added behind a load balancer.
+	// ConnLifetime is the age at which a connection is replaced, so that database nodes added
+	// behind a load balancer get traffic.
 	ConnLifetime time.Duration
-	// PauseOnLoss makes writes to claims fail with storage.ErrBusy from the
-	// moment a HistoryLoss is detected until AcknowledgeLoss clears it.
+	// PauseOnLoss stops writes to claims once the store detects that the database has lost commits,
+	// for example in a failover. They fail with storage.ErrBusy until AcknowledgeLoss is called.
 	PauseOnLoss bool
 
 	// Monotonic returns the time elapsed since any fixed point. The store uses it to detect jumps
 	// of the database's clock. Nil disables detection.
 	Monotonic func() time.Duration
-	// WallClock is the host's time. With it and Monotonic, Open notices a jump
-	// that no running store has reported. Nil turns that off.
+	// WallClock returns the host's time. If it and Monotonic are set, Open compares it with the
+	// database's clock, to detect a jump that no running server has reported.
 	WallClock func() time.Time
 	// Clock overrides the database's clock. It is for tests only.
 	Clock func() time.Time
@@ -177,7 +178,8 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// checkDatabase retries other errors, but its timeout is too short for unresponsive hosts.
+	// Fail now on a timeout or an unsuitable database. Other errors are left to checkDatabase
+	// below, which retries them but whose timeout is too short to wait for unresponsive hosts.
 	if err := k.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}

@@ -12,8 +12,9 @@ import (
 // number of stores may share one through Config.Coverage. The zero value is ready.
 type Coverage struct{ ran sync.Map }
 
-// otherStatements have no file in queries/. Connection setup is not listed, because it differs
-// behind a pooler, and nothing else runs unless it succeeds.
+// otherStatements lists, by name, the statements to check that have no file in queries/. It omits
+// the statements that set up a connection: they differ behind a connection pooler, and nothing else
+// runs unless they succeed.
 var otherStatements = map[string]sqlText{
 	"guard": sqlGuard, "wal_state": sqlWALState, "locked": sqlLocked,
 	"transaction_savepoint": {cockroach: "SAVEPOINT cockroach_restart"},
@@ -43,8 +44,9 @@ func (c *Coverage) Missing(d Dialect) (names []string, total int) {
 	return names, total
 }
 
-// CheckRestart runs a transaction that requests one restart and changes nothing.
-// Conflicts cannot be provoked reliably, so conformance runs use this instead.
+// CheckRestart runs a transaction that changes nothing and restarts once, as if after a conflict.
+// The conformance tests use it to cover the restart statements, because they cannot provoke a real
+// conflict reliably.
 func (s *Store) CheckRestart(ctx context.Context) error {
 	if err := s.enter(ctx); err != nil {
 		return err

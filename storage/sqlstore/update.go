@@ -11,22 +11,24 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// updateGroup is the part of a batch that one UPDATE statement handles.
+// updateGroup is the part of a batch that one UPDATE statement handles. The statement applies an
+// item only if its record meets the conditions in the WHERE clause (the guard).
 type updateGroup struct {
 	sql       sqlText
 	positions []int
-	// args are the statement's parameters after the clock bounds and the keys.
+	// args are the parameters specific to this statement. They follow those that every update has:
+	// the bounds on store time and the record keys.
 	args []any
 	cs   completionArrays
-	// dropsBodies is set if the update may orphan out-of-line bodies.
+	// dropsBodies is set if the update may discard results. Large result bodies are in a separate
+	// table, and must then be deleted too.
 	dropsBodies bool
 	// completion returns an item's completion. It is set only for sqlComplete.
 	completion func(item int) *claim.Completion
 }
 
 // updateAll runs the groups concurrently, each in a separate transaction. A single transaction
-// would lock keys out of order and could deadlock. outcomeKnown reports whether the record of an
-// item that was not applied shows what an earlier try did.
+// would lock keys out of order and could deadlock. It passes outcomeKnown on to update.
 func (s *Store) updateAll(ctx context.Context, k *keyArrays, f *batchResults, groups []updateGroup, outcomeKnown func(int) bool) error {
 	groups = k.nonEmptyGroups(groups)
 	if len(groups) == 1 {
@@ -50,8 +52,9 @@ func (s *Store) updateAll(ctx context.Context, k *keyArrays, f *batchResults, gr
 // update runs one group and reads its records back in the same round trip. Completions return their
 // records directly, and need a second round trip only if a guard failed.
 //
-// After an ambiguous commit, a guard may fail because the earlier try was applied. Such an item
-// fails with ErrUnknown, unless outcomeKnown accepts it.
+// The transaction is retried even if it is unknown whether it committed. A guard may then fail only
+// because the earlier try was applied. Such an item fails with ErrUnknown, unless the outcomeKnown
+// callback can tell from the item's record what happened.
 func (s *Store) update(ctx context.Context, k *keyArrays, f *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
 	groupKeys := k.subset(g.positions)
 	var ambiguous bool

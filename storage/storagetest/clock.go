@@ -18,7 +18,7 @@ type Clock struct {
 	}
 }
 
-// NewClock returns a clock set to start.
+// NewClock returns a clock set to the given time.
 func NewClock(start time.Time) *Clock {
 	c := &Clock{}
 	c.Set(start)

@@ -40,7 +40,7 @@ func reconcileRun(e *env, run *claim.Run) (claim.Settlement, storage.Found) {
 // reconcileStates reconciles runs against records in every state, and compares the store's results
 // with the rules in package claim.
 func reconcileStates(e *env, age time.Duration) {
-	const runs = 4 // same or other attempt, each with Ran and MayHaveRun
+	const runs = 4 // by the record's attempt or another one, with evidence Ran or MayHaveRun
 	all := statesOf(e, runs)
 	e.clock.Advance(age)
 	for i := range all {
@@ -79,7 +79,8 @@ func reconcileOne(e *env, rec claim.Record, run *claim.Run) {
 	e.wantStored(stored)
 }
 
-// reconcileAbsent checks that a run without a record is stored, unless InsertBefore has passed.
+// reconcileAbsent checks that reconciling a run creates the event's record if there is none, unless
+// the run's InsertBefore deadline has passed.
 func reconcileAbsent(e *env) {
 	run := unprotected(request("a", 1).Key, 1, e.now())
 	run.Claim.InsertBefore = e.now()

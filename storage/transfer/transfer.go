@@ -1,9 +1,11 @@
-// Package transfer is the contract through which 'warifu store copy' reads one
-// driver's contents and writes them to another. It bypasses the claim rules and
-// the decorators, so encrypted results travel as ciphertext.
+// Package transfer defines the interface through which 'warifu store copy' reads one store's
+// contents and writes them to another. It works directly on the storage drivers, below the claim
+// rules and encryption, so encrypted results are copied as ciphertext.
 //
-// Leases of background work are not transferred. Their holders have stopped, and
-// their cursors mean nothing to another driver.
+// The command records its progress in each store as an opaque document, called the mark.
+//
+// Leases of background jobs are not transferred. Their holders have stopped, and their saved scan
+// positions mean nothing to another driver.
 package transfer
 
 import (
@@ -19,7 +21,7 @@ import (
 var ErrMarkChanged = errors.New("another 'warifu store' command has changed this store")
 
 const (
-	// MarkNote is the registry note that holds the mark, which records a copy's progress.
+	// MarkNote is the name of the note (an expiring registry entry) that holds the mark.
 	MarkNote = "store/copy"
 	// NoteTTL makes a note effectively permanent.
 	NoteTTL = 200 * 365 * 24 * time.Hour
@@ -29,23 +31,23 @@ const (
 	BatchBytes = 4 << 20
 )
 
-// Store is the source or target of a copy. No server may be using it, and none can start while it
-// is locked. Its mark is an opaque document that records the copy's progress. Writes are durable on
-// return.
+// Store is the source or target of a copy. No server may be using it, and none can start while
+// SetMark has locked it. Writes are durable on return.
 type Store interface {
 	// Export passes all data after the cursor to the callback, which may retain the batches. A nil
 	// cursor starts at the beginning.
-	Export(ctx context.Context, cursor []byte, each func(*Batch) error) error
-	// Import atomically adds the items, which must be new, and changes the mark from was to next.
-	Import(ctx context.Context, b *Batch, was, next []byte) error
+	Export(ctx context.Context, cursor []byte, visit func(*Batch) error) error
+	// Import atomically adds the batch's items, which must be new, and replaces oldMark with
+	// newMark.
+	Import(ctx context.Context, b *Batch, oldMark, newMark []byte) error
 
 	// Mark returns the mark, which is empty if none was ever set.
 	Mark(ctx context.Context) (mark []byte, locked bool, err error)
-	// SetMark changes the mark from was to next, and locks or unlocks the store. A crash may leave
-	// the store locked with either mark, but never unlocked early.
-	SetMark(ctx context.Context, was, next []byte, locked bool) error
+	// SetMark replaces oldMark with newMark, and locks or unlocks the store. After a crash the
+	// store may be locked with either mark, but it is unlocked only once newMark is stored.
+	SetMark(ctx context.Context, oldMark, newMark []byte, locked bool) error
 
-	// Clock returns the store's time and fence position.
+	// Clock returns how far the store's time and fencing tokens have advanced.
 	Clock(ctx context.Context) (Clock, error)
 	// Advance ensures that servers started later issue fences above c.Fence. A driver that controls
 	// its clock also raises store time to at least c.Now.
@@ -87,7 +89,8 @@ func (b *Batch) Len() int {
 	return n
 }
 
-// AuditEntry is an entry as stored, so that unknown fields survive.
+// AuditEntry is an audit log entry. Doc stays encoded, so that fields unknown to this version are
+// copied too.
 type AuditEntry struct {
 	Change   registry.ID
 	N        int
@@ -97,7 +100,7 @@ type AuditEntry struct {
 	Doc      []byte
 }
 
-// ActivityRow is a row of package activity.
+// ActivityRow is a row of the activity store, which holds traffic statistics and delivery history.
 type ActivityRow struct {
 	Tenant claim.TenantID
 	Key    string

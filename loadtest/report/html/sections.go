@@ -172,7 +172,6 @@ func reproduceSection(r *report.Report) section {
 	return s
 }
 
-// shellQuoted quotes text as one shell argument.
 func shellQuoted(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// pointsMax limits the points of a chart and the rows of its table. A run of several days has
-// hundreds of thousands of intervals.
+// pointsMax limits the points of a chart and the rows of its table. A load test of several days has
+// hundreds of thousands of reporting intervals.
 const pointsMax = 240
 
 // bucket aggregates consecutive intervals into one chart point.

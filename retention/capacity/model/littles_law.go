@@ -31,7 +31,8 @@ func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
 	return inFlight / latency.Seconds(), nil
 }
 
-// HeadroomDefault is a rule of thumb that allows for bursts and slow store calls.
+// HeadroomDefault is the default for Pool.Headroom. It is a rule of thumb that allows for bursts
+// and slow store calls.
 const HeadroomDefault = 1.5
 
 // Pool describes the load on a connection pool. Each connection serves one round trip at a time.
@@ -69,8 +70,8 @@ func (p Pool) Arithmetic() (string, error) {
 		p.TripsPerSecond, p.TripTime.Round(time.Microsecond), cmp.Or(p.Headroom, HeadroomDefault), n), nil
 }
 
-// QueueBound returns the longest queue, at least 1, that drains within wait at the given rate. A
-// longer queue would serve requests after their callers have timed out.
+// QueueBound returns the length of the longest queue, at least 1, that drains within the given wait
+// time at the given rate. A longer queue would serve requests after their callers have timed out.
 func QueueBound(perSecond float64, wait time.Duration) (int, error) {
 	n, err := InFlight(perSecond, wait)
 	return max(1, int(n)), err

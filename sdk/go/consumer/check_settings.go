@@ -20,11 +20,11 @@ type Warning struct {
 // Warning codes.
 const (
 	WarnRetentionTooShort = "RETENTION_TOO_SHORT" // the broker can redeliver an event that Warifu no longer retains
-	WarnParkingTooLong    = "PARKING_TOO_LONG"    // a resolved event can expire before its parked message is due
+	WarnParkingTooLong    = "PARKING_TOO_LONG"    // a resolved event can expire before its parked message is retried
 	WarnUnboundedWindow   = "UNBOUNDED_WINDOW"    // the broker can redeliver without a time limit
 	WarnDeliveryLimit     = "DELIVERY_LIMIT"      // the broker abandons a message after some deliveries
 	WarnDeadLettersExpire = "DEAD_LETTERS_EXPIRE" // the broker deletes dead letters after some time
-	WarnFewerReplicas     = "FEWER_REPLICAS"      // copies are stored less safely than the source's messages
+	WarnFewerReplicas     = "FEWER_REPLICAS"      // parked or dead-lettered messages have fewer replicas than the originals
 )
 
 const checkTimeout = 30 * time.Second
@@ -63,7 +63,8 @@ func compare(s *Settings, p *warifu.Policy, parkDelay time.Duration) (warnings [
 			"the broker can redeliver for %s (%s), but events are retained for %s; raise the redelivery window of %s to %[1]s",
 			s.Window, s.WindowBasis, p.Retention, p.Consumer)})
 	}
-	// Resolving an event retains it for at least one more redelivery window.
+	// After an operator resolves an event, its record is only guaranteed to last one more
+	// redelivery window. The parked message must be retried within that time.
 	if p.Window < 2*parkDelay {
 		warnings = append(warnings, Warning{WarnParkingTooLong, fmt.Sprintf(
 			"a resolved event is retained for %s, but its message is parked for %s; raise the redelivery window of %s to %s, or lower ParkDelay",

@@ -46,8 +46,9 @@ func (e Envelope) ID(m *Message) (string, error) {
 	return o.id, nil
 }
 
-// InnerID applies source to the unwrapped message. Prefer it to ID for SNS and EventBridge,
-// which assign a new ID each time that a producer publishes the same event.
+// InnerID returns an IDSource that unwraps a message and reads the ID from its payload with the
+// given source. Prefer it to ID for SNS and EventBridge, which assign a new envelope ID each time
+// that a producer publishes the same event.
 func (e Envelope) InnerID(source IDSource) IDSource {
 	return func(m *Message) (string, error) {
 		inner, err := e.Unwrap(m)
@@ -67,7 +68,8 @@ func (e Envelope) Unwrap(m *Message) (*Message, error) {
 	return &o.inner, nil
 }
 
-// wholeDocument is used only for its canonical form. Its configuration is constant and valid.
+// wholeDocument is a digest scheme that is used only to canonicalize JSON payloads. Its
+// configuration is constant, so New cannot fail.
 var wholeDocument, _ = digest.New(digest.Config{Schema: "payload", Version: 1})
 
 // Digests returns a digest that ignores delivery metadata. It also ignores the member order
@@ -88,9 +90,10 @@ func (e Envelope) Digests(m *Message) ([]warifu.Digest, error) {
 	return []warifu.Digest{{Scheme: e.scheme, Value: sum.Value}}, nil
 }
 
-// MigrationDigests returns both the envelope's digest and the loop's default one. If a consumer
-// has records with the default digest, use it for one retention period before you switch to
-// Digests. Otherwise the duplicates of those records are dead-lettered as MISMATCH.
+// MigrationDigests returns both the envelope's digest and the default digest, a hash of the raw
+// body. If a consumer has records with the default digest, use MigrationDigests for one retention
+// period before you switch to Digests. Otherwise the duplicates of those records are dead-lettered
+// as MISMATCH.
 func (e Envelope) MigrationDigests(m *Message) ([]warifu.Digest, error) {
 	digests, err := e.Digests(m)
 	if err != nil {

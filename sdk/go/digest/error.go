@@ -26,9 +26,9 @@ const (
 	Range Kind = "RANGE"
 	// Depth means that the document is nested deeper than [DepthMax].
 	Depth Kind = "DEPTH"
-	// Missing means that the document lacks a value that the scheme includes.
+	// Missing means that the document lacks a field that the [Scheme] is configured to include.
 	Missing Kind = "MISSING"
-	// IntoArray means that one of the scheme's pointers leads into an array.
+	// IntoArray means that a JSON pointer in the Scheme's configuration leads into an array.
 	IntoArray Kind = "INTO_ARRAY"
 	// Unencodable means that a Go value, such as NaN or an infinity, cannot be encoded as JSON.
 	Unencodable Kind = "UNENCODABLE"

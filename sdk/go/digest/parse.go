@@ -11,9 +11,9 @@ const DepthMax = 128
 type kind uint8
 
 const (
-	literal kind = iota // text is true, false or null
-	number              // text is the number as written
-	str                 // text is the unescaped string
+	literal kind = iota // node.text is true, false or null
+	number              // node.text is the number as written
+	str                 // node.text is the unescaped string
 	array
 	object
 )

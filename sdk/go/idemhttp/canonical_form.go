@@ -10,9 +10,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-// The canonical form is a stored format, and the TypeScript SDK must produce the same
-// bytes. It therefore avoids mime/multipart, whose tolerance is not specified.
-// sdk/vectors/README.md defines it.
+// This file normalizes form bodies, so that a retry matches even if the client encodes the form
+// again. Digests of the result are stored, and the TypeScript SDK must produce the same bytes. The
+// code therefore avoids mime/multipart, whose handling of malformed input is not specified.
+// sdk/vectors/README.md defines the format.
 
 // formFieldsMax bounds the memory that a form of tiny fields can take.
 const formFieldsMax = 10_000
@@ -22,11 +23,12 @@ var (
 	nameParam     = regexp.MustCompile(`;[ \t]*name="?([^";\r\n]*)`)
 )
 
-// formField is one field: content identifies it, and name decides its position.
+// formField is one field of a form. Its content goes into the digest, and its name is the sort key.
 type formField struct{ name, content string }
 
-// canonicalForm returns the query and a form body without the multipart boundary and
-// the order of fields. It returns false if the body is not a well-formed form.
+// canonicalForm encodes a request's query and form body in a way that does not depend on the
+// multipart boundary or the order of form fields. It returns false if the body is not a well-formed
+// form.
 func canonicalForm(r *http.Request, body []byte) ([]byte, bool) {
 	contentType := r.Header.Get("Content-Type")
 	mediaType, _, _ := strings.Cut(contentType, ";")
@@ -53,8 +55,9 @@ func canonicalForm(r *http.Request, body []byte) ([]byte, bool) {
 	return []byte(digest.Key(parts...)), true
 }
 
-// sortFields keeps the order of fields that form one list: those with the same name,
-// and those with the same prefix before "[]", which Rails and PHP read by position.
+// sortFields sorts fields by name. It keeps the relative order of fields that form one list: those
+// with the same name, and those with the same prefix before "[]", which Rails and PHP read by
+// position.
 func sortFields(fields []formField) {
 	for i := range fields {
 		fields[i].name, _, _ = strings.Cut(fields[i].name, "[]")
@@ -63,7 +66,8 @@ func sortFields(fields []formField) {
 }
 
 func urlencodedFields(body string) []formField {
-	// curl labels JSON and XML as a form by default, and some parsers split at ";".
+	// Do not reorder a body that the handler may parse differently. It may be JSON or XML, which
+	// curl labels as a form by default, or contain ";", which some parsers treat as a separator.
 	if strings.ContainsAny(body, `{"<;`) || strings.Count(body, "&") >= formFieldsMax {
 		return nil
 	}

@@ -18,7 +18,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// exchange is one request and its response.
+// exchange is the middleware's state for one HTTP request. It claims the request's idempotency key
+// from a backend: a Warifu client, or an inbox that runs the handler in a database transaction.
 type exchange struct {
 	m    *Middleware
 	w    http.ResponseWriter
@@ -27,7 +28,7 @@ type exchange struct {
 
 	body  []byte // nil when it was not read
 	event warifu.Event
-	begin func() bool // see detachContext
+	begin func() bool // called as the handler starts; false if the client has disconnected
 
 	state   *runState
 	expires time.Time
@@ -37,11 +38,13 @@ type exchange struct {
 	response capturedResponse
 	action   keyAction
 	panicked any // a panic after a complete response; raised again once the response is sent
-	// awaitsEcho means that the handler wrote nothing, and Echo's error handler may still respond.
+	// awaitsEcho means that the handler wrote nothing and runs in the Echo web framework, whose
+	// error handler may still respond.
 	awaitsEcho bool
 }
 
-// serve claims the key, and sends the handler's response, a replay or a problem response.
+// serve claims the key, and sends the handler's response, the stored response or an error (an RFC
+// 9457 problem).
 func (x *exchange) serve() {
 	ctx, begin, end := detachContext(x.r)
 	defer end()
@@ -77,9 +80,9 @@ func (x *exchange) serve() {
 
 func (x *exchange) awaitWrites() (dropped bool) { return x.capture != nil && x.capture.awaitWrites() }
 
-// claimOptions adds the ID in the request's traceparent header, unless the server
-// already traces the request. The header is not put in the context, where a client
-// could use it to force sampling.
+// claimOptions returns the options for the claim. They include the trace ID from the request's
+// traceparent header, unless the HTTP server already traces the request. The header is not put in
+// the context, where a client could use it to force sampling.
 func (x *exchange) claimOptions() []warifu.ClaimOption {
 	if len(x.r.Header["Traceparent"]) == 0 || trace.SpanContextFromContext(x.r.Context()).IsValid() {
 		return x.m.opts
@@ -172,14 +175,15 @@ func (x *exchange) callHandler(ctx context.Context) {
 		if returned {
 			return
 		}
-		if x.capture.watch.fired.Load() { // a panic is a usual reaction to a failed write
+		if x.capture.watch.fired.Load() { // the middleware stopped this stream, and handlers often panic when a write fails
 			panicked := recover()
 			if err, _ := panicked.(error); !errors.Is(err, http.ErrAbortHandler) {
 				panic(panicked)
 			}
 			return
 		}
-		// A transaction may be incomplete even if the response is not.
+		// A complete response is stored despite the panic, except in a transaction, where the
+		// handler's database writes may be incomplete.
 		if x.capture.isComplete() && ctx.Value(txKey{}) == nil {
 			if x.panicked = recover(); x.panicked == http.ErrAbortHandler { //nolint:errorlint // net/http compares it this way
 				panic(http.ErrAbortHandler)
@@ -212,16 +216,16 @@ func (x *exchange) keyAction(ctx context.Context) keyAction {
 		return actionRelease
 	case x.state.failed.Load() != nil, !x.response.written && ctx.Err() != nil, x.awaitsEcho:
 		return actionLeave
-	case x.capture.watch.fired.Load() && ctx.Value(txKey{}) != nil: // half of the work must not commit
+	case x.capture.watch.fired.Load() && ctx.Value(txKey{}) != nil: // a stopped handler's partial transaction must not commit
 		return actionLeave
 	}
 	return x.m.cfg.keyAction(x.response.status)
 }
 
-// respond sends the handler's response if it was stored, if it released the key, or if it is an
-// error that is not meant to be stored. Otherwise it reports an unknown outcome. A rejection counts
-// as stored only if accepted is true, because a backend that rolled back may still return the
-// handler's error.
+// respond sends the handler's response in three cases: it was stored, it released the key, or it is
+// an error that is not meant to be stored. Otherwise the client is told that the outcome is
+// unknown. A rejection counts as stored only if the backend accepted the event, because a backend
+// that rolled back may still return the rejection error.
 func (x *exchange) respond(accepted bool, err error) {
 	var rejection *warifu.RejectedError
 	isStored := x.action == actionStore && err == nil || x.action == actionReject && accepted && errors.As(err, &rejection)
@@ -249,7 +253,7 @@ func (x *exchange) replay(s *warifu.Stored) {
 		x.logFailure(&internal, err)
 	}
 	if p.status == 0 || err != nil { // the event is completed, but has no usable HTTP response
-		// A webhook sender may disable an endpoint that answers 410.
+		// Webhooks get 200 instead of 410 Gone, which could make their sender disable the endpoint.
 		if (s.Outcome != warifu.Succeeded || err != nil) && x.m.cfg.Webhook == nil {
 			x.w.Header().Set(x.m.cfg.ReplayedHeader, "true")
 			x.writeProblem(&responseGone, nil, 0)

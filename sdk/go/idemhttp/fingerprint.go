@@ -13,7 +13,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
-// Scheme names are stored. Change a name's version when the content it covers changes.
+// Names of the built-in schemes for hashing a request. They are stored with each digest, so change
+// a name's version whenever the hashed content changes.
 const (
 	schemeRaw    = "http-raw-sha256/v1"
 	schemeForm   = "http-form-sha256/v1"
@@ -45,10 +46,10 @@ func IDOnly() Fingerprint {
 	return Fingerprint{Scheme: schemeIDOnly, Content: func(*http.Request, []byte) ([]byte, error) { return nil, nil }}
 }
 
-// JSONContent compares the query and the canonical form of a JSON body, so member order
-// and whitespace do not matter. It compares only the fields that scheme selects. Invalid or
-// ambiguous JSON is rejected, and an empty body matches only an empty body. Integers of any
-// size are compared exactly, and a leading byte order mark is ignored.
+// JSONContent compares the query and the canonical form of a JSON body, so member order and
+// whitespace do not matter. It compares only the fields selected by the given scheme. Invalid or
+// ambiguous JSON is rejected, and an empty body matches only an empty body. Integers of any size
+// are compared exactly, and a leading byte order mark is ignored.
 func JSONContent(scheme *digest.Scheme) Fingerprint {
 	if scheme == nil {
 		return Fingerprint{}
@@ -65,18 +66,17 @@ func JSONContent(scheme *digest.Scheme) Fingerprint {
 	}}
 }
 
-// EventID returns the event ID under which a request is stored. Use it to look up or forget
-// the event for a key that a client reports. The ID is a hash, so neither keys nor
-// principals are stored.
+// EventID returns the event ID under which a request is stored. Use it to look up or forget the
+// event for an idempotency key that a client reports. The ID is a hash, so neither the key nor the
+// principal (the caller's account) is stored.
 //
-// Pass an empty method and path in [Config.Stripe] mode and for a [Receiver]. Give those two
-// separate consumers, because their IDs can collide.
+// Pass an empty method and path in [Config.Stripe] mode and for a webhook [Receiver]. Their event
+// IDs can collide, so do not use one consumer for both.
 func EventID(principal, method, path, key string) string {
 	sum := sha256.Sum256([]byte(digest.Key(principal, method, path, key)))
 	return "http/v1/" + hex.EncodeToString(sum[:])
 }
 
-// requestDigest is the fingerprint of one request.
 func requestDigest(scheme, method, path string, content []byte) warifu.Digest {
 	h := sha256.New()
 	h.Write([]byte(digest.Key(method, path)))
@@ -84,10 +84,12 @@ func requestDigest(scheme, method, path string, content []byte) warifu.Digest {
 	return warifu.Digest{Scheme: scheme, Value: h.Sum(nil)}
 }
 
-// doRelaxed calls Backend.Do for an event with a byte-exact digest and, optionally, a relaxed one
-// that ignores insignificant differences. Records keep the exact digest because earlier releases
-// know no other. A difference in any shared scheme is a mismatch, so after a mismatch doRelaxed
-// sets *relaxed and claims again with only the relaxed digest.
+// doRelaxed calls Backend.Do for an event with up to two digests. The first is byte-exact, and is
+// always sent first because older versions of this package compare only that one. The second is
+// relaxed: it ignores differences such as the order of form fields.
+//
+// The backend reports a mismatch if either digest differs. After a mismatch, doRelaxed therefore
+// claims again with only the relaxed digest, and sets *relaxed to true.
 func doRelaxed(ctx context.Context, b Backend, e warifu.Event, relaxed *bool, handler warifu.Handler, opts []warifu.ClaimOption) (warifu.Result, error) {
 	ran := false
 	result, err := b.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {

@@ -14,10 +14,13 @@ import (
 // sqliteRollbackCodes are NOMEM, INTERRUPT, IOERR and FULL, after which SQLite may roll back by itself.
 var sqliteRollbackCodes = []int{7, 9, 10, 13}
 
-// markInDoubtIfTxEnded puts the event in doubt if its handler ended the transaction, and returns
-// nil otherwise. A ROLLBACK removes the record and the handler's later statements autocommit, so
-// every delivery would repeat them. The inbox cannot intercept the ROLLBACK, because the handler
-// uses the driver's transaction directly.
+// markInDoubtIfTxEnded checks whether the handler ended the inbox's transaction. If so, it puts the
+// event in doubt by inserting a record without an outcome, and returns ErrUnfinished. Otherwise it
+// returns nil.
+//
+// A ROLLBACK in the handler removes the event's record, and the handler's later statements
+// autocommit. Without a new record, every delivery would repeat those statements. The inbox cannot
+// intercept the ROLLBACK, because the handler uses the driver's transaction directly.
 func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, digests string, began time.Time, cause error) error {
 	if a.tx.Dialect() == sqltx.DialectSQLite && rolledBackBySQLite(ctx, cause) {
 		return nil
@@ -31,7 +34,8 @@ func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, digests string, be
 		return nil
 	}
 	_, _ = a.tx.Exec(ctx, "ROLLBACK") // fails unless the handler began another transaction
-	// The causes are not wrapped, because they must not make the transaction retryable.
+	// err and cause are formatted with %v. If they were wrapped, a retryable database error in them
+	// would make the caller run the handler again.
 	if _, err := a.insert(ctx, digests); err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return fmt.Errorf("the handler ended the transaction, and a redelivery may repeat its effect; "+
 			"check its writes before the event is redelivered, and use a savepoint instead of COMMIT or ROLLBACK (%v): %w", err, ErrUnfinished)

@@ -37,8 +37,8 @@ var (
 	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran; "+
 		"check the effect, then delete the inbox row to run the event again, or set its outcome to 1 to accept it: %w", warifu.ErrInDoubt)
 	errNoHandler = validate.FieldError("handler", "a function")
-	// errRecordDeleted means that on every try, the record blocked the insert but was deleted
-	// before the read.
+	// errRecordDeleted means that on every try, inserting the event's record conflicted with an
+	// existing one, which was deleted before it could be read.
 	errRecordDeleted = errors.New("the record was deleted concurrently; retry the transaction")
 )
 
@@ -62,7 +62,7 @@ var (
 // has returned, so a concurrent delivery or a crash can still repeat those writes.
 type Handler func(ctx context.Context) (warifu.Completion, error)
 
-// insertTries bounds the tries when a record is deleted between the insert and the read.
+// insertTries limits how often Apply tries to insert a record before it returns errRecordDeleted.
 const insertTries = 3
 
 // Config returns the inbox's configuration, with the defaults filled in.

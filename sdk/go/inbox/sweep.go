@@ -16,11 +16,12 @@ const (
 	// sweepGrace is the minimum time for which an expired record is kept. It covers clock skew, and
 	// long transactions that read the clock at their start.
 	sweepGrace = time.Hour
-	// If the database's clock gains more than clockJumpMax on the local clock between two batches,
-	// sweeping stops for pauseAfterJump.
+	// If the database's clock jumps forward by more than clockJumpMax between two batches, as
+	// measured by the local clock, sweeping stops for pauseAfterJump.
 	clockJumpMax   = time.Hour
 	pauseAfterJump = 10 * time.Minute
-	// A batch that is faster than batchTarget may grow. batchPause lets other writers run.
+	// The batch size grows while batches take less than batchTarget. batchPause is the wait between
+	// batches, which lets other writers run.
 	batchTarget  = 200 * time.Millisecond
 	batchPause   = 20 * time.Millisecond
 	batchTimeout = 30 * time.Second
@@ -45,8 +46,9 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	return deleted, err
 }
 
-// sweep deletes one batch of records that have expired by both clocks. more is false if the backlog
-// is empty, or if a concurrent sweeper deleted the whole batch first.
+// sweep deletes one batch of records that have expired by both clocks. It also reports whether to
+// continue with another batch, which is false if no expired records remain or a concurrent sweeper
+// deleted this whole batch first.
 func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
 	age := sweepGrace + max(0, now.ahead())
 	if age < sweepGrace { // overflow: the clocks are centuries apart

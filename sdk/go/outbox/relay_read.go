@@ -11,6 +11,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
+// The outbox is partitioned by key into slots, and a relay reads only the slots that it has leased.
+// An event is ready if it can be published now, and is not, for example, waiting for a retry.
+// Events with the same key are published in order, so one that is not ready blocks the later ones.
+
 // read fills a batch evenly from the leased slots. An error in one slot does not affect the others.
 func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed error) {
 	limit := (r.cfg.Batch + len(leased) - 1) / len(leased)
@@ -28,8 +32,8 @@ func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed
 	return batch, failed
 }
 
-// readSlot returns a slot's oldest ready events. If most of the oldest events are blocked, it
-// searches the slot's other keys instead.
+// readSlot returns a slot's oldest ready events. If most of its oldest events are blocked, it
+// searches the rest of the slot for keys that are not.
 func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message, error) {
 	s := slotReader{relay: r, slot: slot, bytes: bytes, suspended: r.listParam(r.topics.suspended(time.Now()))}
 	if r.cfg.Parking == KeyWaits {

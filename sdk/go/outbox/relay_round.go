@@ -15,9 +15,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// round leases slots, publishes a batch of their events, records the results and releases the
-// slots. If the relay crashes at any step, the lease expires and the unrecorded events are
-// published again.
+// round publishes one batch of events. The outbox is partitioned by key into slots, and only the
+// relay that leases a slot publishes its events. A round leases some slots, publishes, records the
+// results and releases the slots. If the relay crashes at any step, the lease expires and the
+// unrecorded events are published again.
 func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
 	id, err := uuid.NewRandom()
 	if err != nil {

@@ -17,7 +17,9 @@ const endTimeout = 10 * time.Second
 // *sql.Conn for SQLite. A DB is safe for concurrent use if it wraps a pool.
 type DB[T any] struct {
 	begin func(ctx context.Context) (Begun[T], error)
-	// beginPinned, if set, reserves the connection so that it can be revoked.
+	// beginPinned, if set, is like begin but also takes the connection out of the pool. The
+	// transaction can then be revoked: ended by closing its connection while a handler still uses
+	// it.
 	beginPinned func(ctx context.Context) (Begun[T], error)
 }
 
@@ -68,7 +70,7 @@ func PostgresDB[T pgxTx[R, Q, C], R Row, Q Rows, C interface{ RowsAffected() int
 			return Begun[T]{}, err
 		}
 		return Begun[T]{Native: tx, Tx: Postgres(tx), commit: tx.Commit, rollback: tx.Rollback, revoke: func(ctx context.Context) {
-			if kind, _ := kindOf(db); kind != kindTransaction { // the caller owns an enclosing transaction
+			if kind, _ := kindOf(db); kind != kindTransaction { // if db is the caller's own transaction, its connection must stay open
 				disconnect(ctx, pgConn(tx))
 			}
 		}}, nil
@@ -163,7 +165,7 @@ func (t *sqliteTx) commit(ctx context.Context) error {
 		return err
 	}
 	t.done = true
-	if err := t.conn.Close(); err != nil { // not returned, because the commit succeeded
+	if err := t.conn.Close(); err != nil { // the error is dropped, because the commit succeeded
 		discard(t.conn)
 	}
 	return nil

@@ -25,8 +25,9 @@ const (
 // background reports whether clients send this kind of call automatically.
 func (c Call) background() bool { return c == CallPolicy || c == CallReconcile }
 
-// Fault is an injected failure. It lasts until it has affected its number of requests,
-// End is called, or the test ends. Faults end before clients are closed.
+// Fault is a failure injected into a [Link], the simulated connection between clients and the test
+// server. It lasts until it has affected the requested number of requests, End is called, or the
+// test ends. Test cleanup ends faults before it closes clients.
 type Fault struct {
 	calls       []Call // nil matches every kind
 	bounded     bool
@@ -80,11 +81,11 @@ func (f *Fault) hit(c Call) bool {
 	return true
 }
 
-// LoseReplies drops the responses to the next n requests after the server has applied
-// them. If n is 0, the fault lasts until [Fault.End].
+// LoseReplies drops the responses to the next n requests after the server has applied them. If n is
+// 0, the fault lasts until [Fault.End].
 //
-// calls limits the fault to those kinds. Without calls, it affects every kind, except
-// that it skips CallPolicy and CallReconcile if n is positive.
+// If kinds of calls are given, the fault affects only those. Otherwise it affects every kind, but
+// if n is positive it skips the background calls CallPolicy and CallReconcile.
 func (l *Link) LoseReplies(n int, calls ...Call) *Fault {
 	return l.add(&Fault{lost: true}, n, calls)
 }
@@ -119,7 +120,7 @@ func (f *Fault) finished() bool {
 	return f.mu.ended || f.bounded && f.mu.remaining == 0
 }
 
-// endFaults ends all faults on this link and its outer link.
+// endFaults ends all faults on this link and on the link that it was derived from, if any.
 func (l *Link) endFaults() {
 	if l == nil {
 		return

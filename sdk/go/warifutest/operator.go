@@ -10,7 +10,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// operator reads and resolves events over a separate link, which has no faults.
+// operator reads and resolves events. It has a separate Link (a simulated connection) to the test
+// server, so injected faults do not affect it.
 type operator struct {
 	apiKey string
 	client *warifu.Client
@@ -40,8 +41,8 @@ func (s *Server) Lookup(consumer, id string) warifu.Record {
 	return record
 }
 
-// ResolveDone resolves an in-doubt event as completed, as an operator would.
-// Duplicates then get done as the stored result.
+// ResolveDone resolves an in-doubt event as completed, as an operator would. Duplicates then get
+// the given completion as the stored result.
 func (s *Server) ResolveDone(consumer, id string, done warifu.Completion) {
 	s.t.Helper()
 	outcome := done.Outcome

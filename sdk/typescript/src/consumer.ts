@@ -2,9 +2,9 @@
  * A deduplicating consumer loop for message brokers. The adapters are in
  * `@warifu/client/rabbitmq`, `/kafka`, `/jetstream` and `/sqs`.
  *
- * The loop holds a message until its event has an outcome. It retries in place and keeps
- * the message alive, so waiting uses none of the broker's delivery attempts.
- * A message that waits delays only those with its order key.
+ * The loop holds a message until its event has an outcome. It retries in this process and tells
+ * the broker that the message is still in progress, so waiting uses none of the broker's delivery attempts.
+ * A message that waits delays only those with the same ordering key, such as a Kafka record key.
  *
  * | Situation | What the loop does |
  * |---|---|

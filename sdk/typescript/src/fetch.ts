@@ -1,5 +1,5 @@
 /**
- * `@warifu/client/fetch`: idempotency keys for fetch handlers in workers, Deno, Bun and Node.
+ * `@warifu/client/fetch`: idempotency keys for fetch handlers in edge runtimes, Deno, Bun and Node.
  *
  * ```ts
  * const createOrder = idempotent({ backend: client, consumer: "orders-api", principal }, handler);
@@ -10,8 +10,8 @@
  * wrapper stores a response before it finishes sending it. If the response exceeds `responseBytesMax` or is a
  * stream, it is sent as it is written and only its end is held back.
  *
- * The wrapper stores all response headers except those that are never replayed. Add an outer framework's headers
- * outside the wrapper.
+ * The wrapper stores all response headers except cookies, credentials and connection-specific ones. If a header must
+ * be fresh on every response, add it outside the wrapper.
  *
  * @module
  */
@@ -25,7 +25,7 @@ export * from "./http/public-api.js";
 
 /**
  * Wraps a handler with idempotency keys. The handler receives the request with a buffered body and a signal that
- * aborts when the lease is lost. Further arguments, such as a worker's environment, are passed through.
+ * aborts when the lease is lost. Further arguments, such as a Cloudflare `env`, are passed through.
  *
  * @throws TypeError that lists every invalid option.
  */

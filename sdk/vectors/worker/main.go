@@ -22,7 +22,8 @@ import (
 type command struct {
 	Op string `json:"op"` // claim, record, complete, release, do, do_json or lookup
 
-	// The event ID is built from Parts. Content is digested once per version; see newSchemes.
+	// The event ID is built from Parts. Content gets one digest for each scheme version in
+	// Versions; see newSchemes.
 	Consumer string   `json:"consumer"`
 	Parts    []string `json:"parts"`
 	Content  string   `json:"content"`
@@ -32,12 +33,13 @@ type command struct {
 	// Grant is a name under which claim saves its grant for a later complete or release.
 	Grant string `json:"grant"`
 
-	// The completion.
+	// The completion that record, complete and do store.
 	Outcome     string            `json:"outcome"`
 	Body        []byte            `json:"body"`
 	ContentType string            `json:"content_type"`
 	Metadata    map[string]string `json:"metadata"`
-	// Value is what a handler of do_json returns, unless it rejects with SoldOut.
+	// Value is what the handler of do_json returns. If SoldOut names an item, the handler returns a
+	// SoldOutError instead.
 	Value   map[string]any `json:"value"`
 	SoldOut string         `json:"sold_out"`
 }

@@ -14,10 +14,11 @@ import (
 const (
 	// statusTimeout bounds the wait for a store that does not respond.
 	statusTimeout = 2 * time.Second
-	// failOpenWindow is how long fail-open activity raises an alert.
+	// failOpenWindow is how long an alert stays up after a claim has failed open.
 	failOpenWindow = time.Hour
 
-	// searchReuse is how long findFailover caches a search that read more than one page.
+	// searchReuse is how long findFailover caches its result if it had to read more than one page
+	// of findings.
 	searchReuse = 30 * time.Second
 )
 
@@ -56,8 +57,8 @@ func estimate(n int64) *int64 {
 	return &n
 }
 
-// storeStats returns the store's statistics. After an error, it returns only the last known engine
-// and clock state.
+// storeStats returns the store's statistics. After an error, only the storage engine's name and the
+// clock flags are set, to their last known values.
 func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 	stats, err := s.cfg.Store.Stats(ctx)
 	if err == nil {
@@ -70,7 +71,8 @@ func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 	return storage.Stats{Engine: stats.Engine, ClockSuspect: stats.ClockSuspect, ClockBehind: stats.ClockBehind, RecordsEstimate: -1, DiskBytes: -1, FreeBytes: -1}, err
 }
 
-// failoverSearch is the result of a search for a history_lost finding.
+// failoverSearch is the result of a search for a history_lost finding, which reports that the
+// database has lost commits, typically in a failover.
 type failoverSearch struct {
 	finding *registry.Finding // nil if none was found
 	at      time.Time

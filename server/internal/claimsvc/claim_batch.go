@@ -54,7 +54,7 @@ type claimBatch struct {
 	stored  []wire.StoredReply
 	times   wire.Times
 	budget  bodyBudget
-	class   metrics.Class // labels for the next call of fail; ClassUnknown during validation
+	class   metrics.Class // metric labels for the item that is failing; ClassUnknown during validation
 	stats   stats.Recorder
 }
 
@@ -114,7 +114,7 @@ func (b *claimBatch) storedResult() *wire.StoredReply {
 
 func (b *claimBatch) fail(i int, f *fault.Fault) {
 	recordFailure(&b.stats, b.state, b.items[i].GetConsumer(), b.class, f)
-	b.service.cfg.Meter.Refused(f) // interceptors do not see the errors of items
+	b.service.cfg.Meter.Refused(f) // the interceptors count only errors of a whole call
 	b.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(b.call.RequestID)}
 }
 

@@ -4,8 +4,9 @@ import (
 	"context"
 )
 
-// readGrants loads the records needed to validate requests against an earlier grant instead of the
-// current policy. If it returns true, the caller must validate again.
+// readGrants loads the records of requests that violate the consumer's current policy. Such a
+// request may still be valid if it belongs to a grant made before the policy changed. If readGrants
+// returns true, the caller must validate the requests again.
 func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 	keys := cs.WantedGrants()
 	if len(keys) == 0 || !cs.PostGrant && !s.mayReadForClaims(cs, len(keys)) {

@@ -12,9 +12,9 @@ const unknownFieldsHeader = "Warifu-Unknown-Fields"
 
 type unknownFieldsKey struct{}
 
-// ReportUnknownFields names the fields that the JSON codec ignored in a response
-// header, and calls count once per such request. Codecs get the HTTP request's
-// context, so an interceptor cannot do this.
+// ReportUnknownFields is middleware that adds a response header listing the request fields that the
+// JSON codec ignored. It invokes the callback once for each such request. It cannot be an
+// interceptor, because codecs see only the HTTP request's context.
 func ReportUnknownFields(next http.Handler, count func(method string)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && !strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "json") {
@@ -23,7 +23,8 @@ func ReportUnknownFields(next http.Handler, count func(method string)) http.Hand
 		}
 		report := func(fields []string) {
 			w.Header().Set(unknownFieldsHeader, strings.Join(fields, ", "))
-			// The label is bounded: only requests for registered methods are decoded.
+			// The method name is safe as a metric label, because only requests for registered
+			// methods are decoded.
 			count(path.Base(r.URL.Path))
 		}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), unknownFieldsKey{}, report)))

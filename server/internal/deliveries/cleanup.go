@@ -11,12 +11,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// This file deletes expired events from the delivery log, which records the deliveries of each
+// event. Cleaning up one tenant is called a visit.
+
 const (
-	// visitMin and visitMax bound the interval between two cleanups of a tenant. The minimum
-	// batches deletions. The maximum catches rows written by a server that has since stopped.
+	// visitMin and visitMax bound the interval between two visits to a tenant. The minimum lets
+	// deletions accumulate into batches. The maximum ensures that this server also cleans up rows
+	// that it does not know about, written by a server that has since stopped.
 	visitMin = time.Minute
 	visitMax = 30 * time.Minute
-	// visitsMax bounds the tenants of one round.
+	// visitsMax limits how many tenants one call of cleanUp visits.
 	visitsMax = 4
 )
 
@@ -52,7 +56,7 @@ func (s *schedule) due(cfg *Config, now claim.Time) []claim.TenantID {
 	listed := 0
 	for id := range cfg.Tenants {
 		listed++
-		// A time beyond visitMax means that the clock was set back.
+		// A visit more than visitMax in the future means that the clock was set back.
 		if next := s.next[id]; (next <= now || next > now.Add(visitMax)) && cfg.Writable(id) {
 			due = append(due, id)
 		}

@@ -16,7 +16,8 @@ const drainTimeout = 5 * time.Second
 // Config describes one buffer. All fields are required.
 type Config struct {
 	Name string // identifies the buffer in log messages
-	// The interval is random, so that servers do not compete for the same rows in every round.
+	// The time between flushes is chosen at random from this range, so that servers do not keep
+	// updating the same rows at the same moment.
 	IntervalMin, IntervalMax time.Duration
 	// Flush stores a bounded part of the buffer. After an error, it keeps the unstored data.
 	Flush func(context.Context) error

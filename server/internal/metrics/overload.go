@@ -7,8 +7,8 @@ import (
 	"github.com/warifu/warifu/server/overload"
 )
 
-// overloadGauges returns the metrics of the concurrency limiter, circuit breaker, streams and
-// throttle.
+// overloadGauges returns the metrics of the concurrency limiter, the circuit breaker, upgraded
+// connections and the rate limit on invalid API keys.
 func overloadGauges() []scrapedMetric {
 	out := []scrapedMetric{
 		newGauge("warifu_rpc_in_flight", "Requests in flight, including those waiting for a concurrency slot.", func(s *snapshot) float64 { return float64(s.src.Limiter.InFlight()) }),

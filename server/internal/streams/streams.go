@@ -1,6 +1,6 @@
-// Package streams serves calls on upgraded connections; see package api/stream.
-// Every call passes the same interceptors as one that arrives over HTTP, so a stream
-// itself has no identity and no privileges.
+// Package streams serves API calls on streams: HTTP connections that were upgraded to the lighter
+// framed protocol of package api/stream. Every call passes the same interceptors as one that
+// arrives over HTTP, so a stream itself has no identity and no privileges.
 package streams
 
 import (
@@ -19,7 +19,8 @@ import (
 const (
 	// streamsMax bounds open streams. Further clients stay on HTTP.
 	streamsMax = 2048
-	// idleTimeout exceeds the SDK's, so that the client normally closes first.
+	// idleTimeout is longer than the SDK's idle timeout, so that the client normally closes an idle
+	// stream before the server does.
 	idleTimeout = 5 * time.Second
 	// closeTimeout is how long Close lets a slow client send or read one message.
 	closeTimeout    = time.Second
@@ -55,8 +56,8 @@ func New(cfg Config) *Server {
 
 var offer = []string{stream.Protocol}
 
-// Handler serves upgrade requests, passes all others to next, and offers streams in
-// the responses to calls that a stream can carry.
+// Handler serves upgrade requests and passes all others to the next handler. If a call could have
+// used a stream, its response gets a header that invites the client to upgrade.
 func (s *Server) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == stream.Path {
@@ -92,8 +93,8 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	defer socket.Close() //nolint:errcheck // the client resends any call that got no response
 	c.attach(socket, bufio.NewReaderSize(socket, readBufferBytes))
 	if c.write([]byte(switchingProtocols)) == nil {
-		// An inline call can outlast its context. That is safe, because the client enforces its own
-		// deadline.
+		// AllowInline lets store calls run on this goroutine, where they may outlast their
+		// deadline. That is safe, because the client enforces the deadline itself.
 		c.serve(storage.AllowInline(context.WithoutCancel(r.Context())))
 	}
 }

@@ -2,16 +2,16 @@ package traffic
 
 import "time"
 
-// The ranges that Report accepts.
+// The shortest and longest time ranges that a traffic report can cover.
 const (
 	RangeMin = time.Minute
 	RangeMax = 30 * 24 * time.Hour
 )
 
-// stepsMax bounds the complete steps of a report.
+// stepsMax limits the number of complete time intervals (steps) in a report.
 const stepsMax = 200
 
-// A tier stores every count at one resolution, in one row per step.
+// A tier stores the traffic counts at one time resolution, in one row per step.
 type tier struct {
 	prefix string
 	step   time.Duration // length of one row's interval; 0 means a calendar month
@@ -25,7 +25,7 @@ var (
 		{"t/1h/", time.Hour, stepsMax + 10},
 		{"t/6h/", 6 * time.Hour, int(RangeMax/(6*time.Hour)) + 10},
 	}
-	// monthTier stores totals only, without a breakdown by name.
+	// monthTier stores totals only, without a breakdown by consumer.
 	monthTier = tier{"t/month/", 0, 25}
 	allTiers  = append([]tier{monthTier}, seriesTiers...)
 )
@@ -40,7 +40,7 @@ func tierFor(span time.Duration) tier {
 	return seriesTiers[len(seriesTiers)-1]
 }
 
-// key returns the key of the step that contains at. Keys sort by time.
+// key returns the row key of the step that contains the given time. Keys sort by time.
 func (t tier) key(at time.Time) string {
 	if t.step == 0 {
 		return t.prefix + at.UTC().Format("200601")

@@ -23,8 +23,8 @@ const (
 	limitMetadataName = "valid UTF-8 with non-empty names"
 )
 
-// Completion validates an outcome against the policy that Key selected. field
-// is the outcome's path in the request.
+// Completion validates and converts a completion. Call v.Key first, to select the consumer whose
+// policy applies. The field argument is the completion's path in the request, for error messages.
 func (v *Validator) Completion(m *warifuv1.Completion, field string) (*claim.Completion, *fault.Fault) {
 	return completionWithin(v.consumer.Policy.ResultBytesMax, m, field)
 }

@@ -16,8 +16,9 @@ import (
 //go:embed queries/repair_index.postgres.sql
 var repairIndex string
 
-// setLockTimeout does nothing behind a pooler, where the setting would leak to other clients. A
-// pooler reports a process ID that differs from the backend's.
+// setLockTimeout sets the session's lock timeout, except behind a connection pooler, where the
+// setting would leak to other clients. $2 is the process ID that the connection reported, which
+// behind a pooler differs from pg_backend_pid().
 const setLockTimeout = "SELECT set_config('lock_timeout', $1::TEXT, false) WHERE pg_backend_pid() = $2::INT8"
 
 var concurrentIndex = regexp.MustCompile(`^CREATE INDEX CONCURRENTLY IF NOT EXISTS ([a-z0-9_]+)\s`)
@@ -58,9 +59,10 @@ func (m *Migrator) buildIndex(ctx context.Context, index, create string) error {
 	})
 }
 
-// withLongLockTimeout runs do on a connection that waits up to WaitMax for a lock.
-// A concurrent build waits for every older transaction, and no write queues behind
-// it, so a short timeout would only throw the build away.
+// withLongLockTimeout runs the callback on a connection that waits up to WaitMax for a lock. Other
+// migration steps use a short lock timeout, because writes queue behind them. A concurrent index
+// build blocks no writes but waits for every older transaction, so a short timeout would only abort
+// it needlessly.
 func (m *Migrator) withLongLockTimeout(ctx context.Context, do func(DB) error) error {
 	pool, ok := m.cfg.DB.(interface {
 		Acquire(context.Context) (*pgxpool.Conn, error)

@@ -20,11 +20,12 @@ import (
 const (
 	triesMax   = 6
 	backoffMin = 50 * time.Millisecond
-	callMax    = 10 * time.Second // timeout of one bookkeeping statement; migration steps have none
+	callMax    = 10 * time.Second // timeout of a statement that tracks progress; migration steps have none
 )
 
-// retry calls try until it succeeds or fails permanently. Retrying is safe even after a commit,
-// because steps are idempotent and the bookkeeping uses compare-and-set.
+// retry calls the function until it succeeds, fails permanently or has run triesMax times. Retrying
+// is safe even if a failed call did commit, because migration steps are idempotent and progress is
+// recorded with compare-and-set.
 func retry(ctx context.Context, action string, try func() error) error {
 	var err error
 	for n := range triesMax {

@@ -1,6 +1,5 @@
-// Package testdb gives a test its PostgreSQL. Every function that returns a
-// database skips the test under -short, which is the tier without PostgreSQL.
-// Otherwise a missing server fails the test.
+// Package testdb provides PostgreSQL databases for tests. Under -short, every function that returns
+// a database skips the test. Otherwise a missing PostgreSQL server fails the test.
 package testdb
 
 import (

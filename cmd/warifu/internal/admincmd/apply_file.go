@@ -110,7 +110,7 @@ func (d *declaration) check() error {
 	return errors.Join(append(errs, d.validate("")...)...)
 }
 
-// checkName requires a name that is not in seen yet, and adds it.
+// checkName rejects an empty or repeated name, and records the name in the given set.
 func checkName(name string, seen map[string]bool) error {
 	switch {
 	case name == "":

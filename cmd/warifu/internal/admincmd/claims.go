@@ -70,7 +70,8 @@ when a tenant is selected, as it must be with a platform admin key. The exit cod
 	return cmd
 }
 
-// getClaim fetches one record. Lookup cannot select a tenant, so --tenant uses ListClaims.
+// getClaim fetches one record. The Lookup RPC cannot select a tenant, so with --tenant it uses the
+// ListClaims RPC.
 func getClaim(ctx context.Context, remote *client.Flags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
 	if remote.Tenant() != "" {
 		api, err := remote.ClaimAdmin()

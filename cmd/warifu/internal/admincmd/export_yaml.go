@@ -10,9 +10,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// yaml returns the declaration as a file. It builds the nodes itself, because the
-// library's omitempty drops empty lists, which differ from omitted ones here, and its
-// plain and block styles do not preserve every string.
+// yaml returns the declaration as a YAML file for `warifu apply`. It builds the YAML nodes itself
+// for two reasons. The library's omitempty drops empty lists, but in this file an empty list and an
+// omitted one mean different things. And the library's unquoted styles do not preserve every
+// string.
 func (d *declaration) yaml() ([]byte, error) {
 	var text bytes.Buffer
 	enc := yaml.NewEncoder(&text)
@@ -63,7 +64,7 @@ var (
 	yaml11Bool = regexp.MustCompile(`^(?i:y|n|yes|no|on|off)$`) // booleans in YAML 1.1
 )
 
-// stringNode quotes all but simple words. The tag makes the library also quote
+// stringNode quotes every string except simple words. The !!str tag makes the library also quote
 // words such as null and 007.
 func stringNode(s string) *yaml.Node {
 	node := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}

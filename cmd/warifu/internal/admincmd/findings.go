@@ -65,7 +65,6 @@ func newFindingsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// findingPages returns a function that fetches one page of findings that match filter.
 func (c *tenantAdminCommand) findingPages(ctx context.Context, filter *warifuv1.ListFindingsRequest) func(uint32, string) (*warifuv1.ListFindingsResponse, error) {
 	return func(size uint32, token string) (*warifuv1.ListFindingsResponse, error) {
 		return client.Call(ctx, &c.client, c.api.ListFindings, &warifuv1.ListFindingsRequest{

@@ -36,7 +36,8 @@ type Context struct {
 
 func (c *Context) hasKey() bool { return c.APIKey != "" || c.APIKeyFile != "" }
 
-// keyFor returns the context's API key. It fails if server is not the context's URL.
+// keyFor returns the context's API key. It fails unless the given URL is the context's, so that the
+// key is never sent to another server.
 func (c *Context) keyFor(server string) (string, error) {
 	if server != c.URL {
 		return "", exit.With(exit.Denied, fmt.Errorf(
@@ -149,8 +150,8 @@ func (cf *ContextFile) Get(name string) (*Context, error) {
 // Names returns the names of the contexts, sorted.
 func (cf *ContextFile) Names() []string { return slices.Sorted(maps.Keys(cf.Contexts)) }
 
-// ChooseContext returns the context named by flag, by WARIFU_CONTEXT or as
-// current, in that order. It returns nil if there is none.
+// ChooseContext returns the context named by the --context flag, or else by WARIFU_CONTEXT, or else
+// the file's current context. It returns nil if there is none.
 func ChooseContext(sys *system.System, flag string) (*Context, error) {
 	name := flag
 	if name == "" {

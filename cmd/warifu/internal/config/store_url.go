@@ -85,11 +85,10 @@ func (e maskedError) Unwrap() error { return e.cause }
 // maskedPassword avoids asterisks, which a shell would expand in a pasted URL.
 const maskedPassword = "xxxxx"
 
-// maskedLengthMin is the length of the shortest password that is masked in error messages. Masking
-// every "a" would make them unreadable.
+// maskedLengthMin is the length of the shortest password that is masked in error messages. For a
+// password such as "a", masking every occurrence would make the message unreadable.
 const maskedLengthMin = 4
 
-// maskURL masks the passwords in a database URL.
 func maskURL(raw string) string {
 	for _, s := range passwordsIn(raw) {
 		raw = raw[:s.from] + maskedPassword + raw[s.to:]

@@ -152,7 +152,8 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	return d.run(cmd.Context())
 }
 
-// checkDevTenantNotDeleting avoids printing an API key that would not work.
+// checkDevTenantNotDeleting fails if the "dev" tenant is being deleted. The startup message would
+// otherwise print an API key that does not work.
 func checkDevTenantNotDeleting(ctx context.Context, reg registry.Registry, c *config.Config) error {
 	snapshot, err := reg.Load(ctx, 0)
 	if err != nil {

@@ -21,7 +21,6 @@ func (t *telemetry) registerMetrics(store *stores.Store, p *components) error {
 	return errors.Join(errs...)
 }
 
-// registerProcess registers the standard Go runtime and process metrics.
 func (t *telemetry) registerProcess() error {
 	return errors.Join(t.registry.Register(collectors.NewGoCollector()), t.registry.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})))
 }

@@ -35,7 +35,8 @@ func (d *Demo) setUp(ctx context.Context) (err error) {
 		name, note string
 		policy     *warifuv1.ConsumerPolicy
 	}{
-		// The default policy, because the startup message's own examples use this consumer.
+		// inventory keeps the default policy, because the examples that `warifu dev` prints also
+		// use it.
 		{&d.inventory, "inventory", "Reserves stock for an order", &warifuv1.ConsumerPolicy{}},
 		{&d.payments, "payments", "Charges the customer's card", &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}},
 		{&d.shipping, "shipping", "Books a courier", &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(4 * time.Hour), AttemptsMax: 5}},
@@ -54,7 +55,7 @@ func (d *Demo) setUp(ctx context.Context) (err error) {
 		return err
 	}
 	typo, err := warifuv1connect.NewClaimServiceClient(admin).GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: typoConsumer})
-	if err == nil && !typo.GetDeclared() { // a tenant with strict_consumers returns an error
+	if err == nil && !typo.GetDeclared() { // the call fails if the tenant accepts only declared consumers
 		d.typo = &service{name: "inventory-canary", consumer: typoConsumer, api: d.inventory.api}
 	}
 	d.firstOrder, err = d.unusedOrders(ctx, admin)
@@ -123,8 +124,9 @@ func (d *Demo) key(ctx context.Context, admin *connect.Client, name string, scop
 	return d.connect(created.GetSecret()), nil
 }
 
-// unusedOrders returns the first of a run of order numbers that have no records, so
-// that the scenarios touch neither the user's claims nor those of an earlier run.
+// unusedOrders finds consecutive order numbers that have no records, one for each of the demo's
+// scripted scenarios, and returns the first. The scenarios then touch neither the user's claims nor
+// those of an earlier demo.
 func (d *Demo) unusedOrders(ctx context.Context, admin *connect.Client) (int, error) {
 	api := warifuv1connect.NewClaimServiceClient(admin)
 	first := firstOrderDefault

@@ -14,7 +14,7 @@ import (
 
 const (
 	ordersMax    = 32 // limit on orders in flight; further ones are dropped
-	typoInterval = 20 // one order in this many goes to the misspelled consumer
+	typoInterval = 20 // one order in this many is sent with a deliberately misspelled consumer name
 )
 
 // ordersPerSecond varies between 0.5 and 3.5. The waves last several minutes so
@@ -48,9 +48,9 @@ func (d *Demo) sendOrders(ctx context.Context) {
 	}
 }
 
-// sendOrder sends the nth order of the run. Its ID is random, so it cannot be one
-// of the user's. Only the scenarios at startup leave claims in doubt, because
-// those never expire.
+// sendOrder sends the demo's nth order. Its ID is random, so it cannot collide with an event that
+// the user sends. These orders never end in doubt, because such records do not expire and would
+// pile up.
 func (d *Demo) sendOrder(ctx context.Context, n int) error {
 	o := newOrder(fmt.Sprintf("order-%012x", rand.Int64N(1<<48)))
 	switch {
@@ -66,7 +66,7 @@ func (d *Demo) sendOrder(ctx context.Context, n int) error {
 	return d.fulfil(ctx, o, rand.IntN(workers))
 }
 
-// fulfil passes an order through all three services.
+// fulfil passes an order through the inventory, payments and shipping consumers.
 func (d *Demo) fulfil(ctx context.Context, o order, worker int) error {
 	if err := d.inventory.succeed(ctx, o, worker); err != nil {
 		return err

@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// killDelay is the grace period before SIGKILL. It applies to the command after a lost lease,
-	// and to its descendants after any stop signal.
+	// killDelay is the grace period before SIGKILL. It applies to the user's command after its
+	// lease is lost, and to the command's descendants after any stop signal (SIGHUP, SIGINT,
+	// SIGQUIT or SIGTERM).
 	killDelay = 10 * time.Second
 	// killWait is how long to wait for processes to exit after SIGKILL.
 	killWait         = 5 * time.Second
@@ -69,7 +70,8 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) 
 		fmt.Sprintf("WARIFU_FENCE=%d", g.Fence))
 	cmd.Cancel = func() error { pipes.expire(); c.stop(syscall.SIGTERM); return nil }
 	cmd.WaitDelay = killDelay
-	// The kernel sends Pdeathsig when the thread that started the child exits, so pin it.
+	// On Linux, the kernel signals the child (Pdeathsig) when the thread that started it exits.
+	// Locking the thread keeps the Go runtime from ending it early.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	if err := c.start(cmd); err != nil {
@@ -123,7 +125,7 @@ func (c *child) stop(sig syscall.Signal) {
 		c.mu.stopRequestedAt = time.Now()
 	}
 	if system.IsTerminal(c.sys.Stdin) && (sig == syscall.SIGINT || sig == syscall.SIGQUIT) {
-		sig = 0 // the terminal has already signalled the processes; signal 0 only records that
+		sig = 0 // the terminal has sent sig already; 0 only marks the processes as signaled
 	}
 	_, err := c.mu.tree.signal(c.mu.process, sig, false)
 	c.logSignalError(sig, err)
@@ -153,8 +155,9 @@ func (c *child) stopDescendants() {
 	}
 }
 
-// signalDescendants signals new descendants, or kills all of them after killDelay. It returns their
-// number and the time since killDelay expired.
+// signalDescendants sends the stop signal to the descendants that have not had it yet, or kills all
+// descendants after killDelay. It returns how many were running, and the time since killDelay
+// expired.
 func (c *child) signalDescendants() (others int, overdue time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

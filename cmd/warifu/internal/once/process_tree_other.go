@@ -32,9 +32,11 @@ func (t *tree) started(cmd *exec.Cmd) {
 // reap does nothing, because init adopts the orphans.
 func (t *tree) reap() (stop func()) { return func() {} }
 
-// signal sends sig to the process group, or to the command if it has no separate group. New members
-// cannot be singled out, so onlyNew only checks that the group exists. It returns 1 if the group
-// still has members, and otherwise 0.
+// signal sends sig to the process group, or to the command if it has no separate group. It returns
+// 1 if the group still has members, and otherwise 0.
+//
+// onlyNew asks to skip processes that were signaled before. A group signal cannot do that, so with
+// onlyNew nothing is sent and the call only checks that the group exists.
 func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (others int, err error) {
 	if onlyNew {
 		sig = 0

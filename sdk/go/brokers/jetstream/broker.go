@@ -22,8 +22,8 @@ import (
 type Config struct {
 	Stream, Consumer string
 	// DeadLetter and Parking default to "warifu.dead.STREAM.CONSUMER" and
-	// "warifu.parked.STREAM.CONSUMER". A stream other than Stream must store them. The
-	// adapter creates its own durable consumers for them.
+	// "warifu.parked.STREAM.CONSUMER". These subjects must belong to a stream other than
+	// Config.Stream. The adapter creates its own durable consumers for them.
 	DeadLetter, Parking string
 }
 
@@ -43,8 +43,8 @@ const (
 	// savedPrefix renames the Nats-* headers of a parked or dead-lettered copy. The server would
 	// otherwise act on them, for example by dropping a copy with a known Nats-Msg-Id.
 	savedPrefix = "Warifu-Saved-Nats-"
-	// shortPrefix replaces savedPrefix for a message at the size limit. It is as long as
-	// natsPrefix.
+	// shortPrefix replaces savedPrefix for a message at the size limit. It has the same length as
+	// natsPrefix, so renaming the headers does not enlarge the message.
 	shortPrefix = "Wrfu-"
 	natsPrefix  = "Nats-"
 
@@ -74,7 +74,8 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 	} else if err != nil {
 		return s, err
 	}
-	// A worker can run without the permission to read these settings.
+	// Errors are ignored. These settings only produce warnings, and a worker may lack the
+	// permission to read them.
 	_ = b.permitted(ctx, func(ctx context.Context) error {
 		source, err := b.js.Stream(ctx, b.cfg.Stream)
 		if err != nil {
@@ -113,7 +114,7 @@ func (b *broker) inspect(ctx context.Context) (s consumer.Settings, err error) {
 	return s, errors.Join(errs...)
 }
 
-// streamOf names the stream that stores a destination's subject.
+// streamOf returns the name of the stream that stores the dead-letter or parking subject.
 func (b *broker) streamOf(ctx context.Context, subject string) (string, error) {
 	name, err := b.js.StreamNameBySubject(ctx, subject)
 	if errors.Is(err, natsjs.ErrStreamNotFound) || name == b.cfg.Stream {

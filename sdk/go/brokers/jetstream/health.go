@@ -17,9 +17,10 @@ const (
 	limitReportInterval = time.Minute
 )
 
-// checkIdle distinguishes a stall from an empty stream, since a pull ends without an error in both
-// cases. An error restarts the session but causes no redelivery, because fetched messages can still
-// be acknowledged.
+// checkIdle finds out why a session has received no messages. A pull ends without an error whether
+// the stream is empty, the connection is dead or the consumer has reached MaxAckPending. In the
+// last two cases, checkIdle returns an error. That restarts the session but causes no redelivery,
+// because fetched messages can still be acknowledged.
 func (s *session) checkIdle(ctx context.Context) error {
 	if time.Since(s.idleSince) < idleCheckInterval {
 		return nil
@@ -58,7 +59,7 @@ func (b *broker) ping(ctx context.Context) error {
 			_ = conn.ForceReconnect() // fails only if it is closed
 		}
 	}
-	if conn.IsClosed() { // the flush's ErrConnectionClosed is not enough, because a reconnect also causes it
+	if conn.IsClosed() { // FlushWithContext also returns ErrConnectionClosed during a reconnect, so ask the connection
 		return fatalIfClosed(nats.ErrConnectionClosed)
 	}
 	return errors.New("the NATS server does not respond; the client is reconnecting")

@@ -20,8 +20,9 @@ const (
 	refused             // rejected by the broker, so Forward returns an error
 )
 
-// output holds the records that one delivery must still produce: its parked or dead-lettered copy,
-// or its [Output] records.
+// output holds the Kafka records that must still be produced for one consumed message. They are
+// either a copy of the message, which Forward sends to the parking or dead-letter topic, or the
+// records that its handler returned with [Output].
 type output struct {
 	receipt *receipt
 	records []*outgoing
@@ -30,7 +31,7 @@ type output struct {
 	retryAt time.Time
 	result  chan error // set only if a Forward call waits for this output
 
-	// These fields build the dead letter that replaces records that cannot be produced.
+	// If the records cannot be produced, the message is dead-lettered with these details instead.
 	identity string
 	reason   consumer.Reason
 	cause    error

@@ -9,6 +9,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// Fetched records are buffered, delivered to handlers, and may finish out of order. A record can
+// have output: records that must be produced before its offset is committed. Progress is committed
+// as a checkpoint, which says that all records before an offset are finished, with a list of
+// exceptions.
+
 const (
 	// bufferBytesMax is the size of undelivered records at which a partition's fetching pauses.
 	bufferBytesMax = 2 << 20
@@ -21,11 +26,12 @@ const (
 	overtakeAfter = 2 * time.Second
 )
 
-// partition tracks one assignment of a partition.
+// partition is the state of one Kafka partition, from its assignment to this worker until it is
+// revoked.
 type partition struct {
 	id      int32
 	member  string // the group member that it was assigned to
-	end     int64  // a replay stops before this offset
+	end     int64  // a dead-letter replay stops before this offset
 	revoked chan struct{}
 	leaving bool
 	paused  bool
@@ -41,7 +47,8 @@ type partition struct {
 	outputBytes   int
 }
 
-// slot tracks a delivered record. It is settled once the record is acknowledged or forwarded.
+// slot tracks a delivered record. It is settled once the record is acknowledged, parked or
+// dead-lettered.
 type slot struct {
 	offset      int64
 	orderKey    string
@@ -50,7 +57,7 @@ type slot struct {
 	output      *output // committed together with the record's offset
 }
 
-// add buffers the records that are not finished yet.
+// add buffers fetched records, except those that the committed checkpoint shows as finished.
 func (p *partition) add(records []*kgo.Record) error {
 	for _, r := range records {
 		if r.Offset < p.fetched {
@@ -114,9 +121,10 @@ func (p *partition) compact() {
 	})
 }
 
-// plan returns the next checkpoint and the output to commit with it. The checkpoint moves past
-// unfinished records only if the first was delivered before the time overdue. Outputs with the same
-// order key stay in order.
+// plan returns the next checkpoint and the output to commit with it. Normally the checkpoint stops
+// at the first unfinished record. If that record was delivered before the given time, the
+// checkpoint moves on and lists the unfinished offsets as exceptions. Outputs with the same order
+// key stay in order.
 func (p *partition) plan(overdue time.Time) (c checkpoint, outputs []*output) {
 	c.next = max(p.position(), p.committed.next)
 	var overtake bool

@@ -25,8 +25,8 @@ const (
 
 // replay holds the offset ranges that a dead-letter replay must read.
 type replay struct {
-	starts map[int32]checkpoint // each partition's progress at the time of Connect
-	ends   map[int32]int64      // each partition's end offset at the time of Connect
+	starts map[int32]checkpoint // each partition's committed progress when the replay began
+	ends   map[int32]int64      // each partition's end offset when the replay began
 	// passed is the offset in each partition below which all records are committed or deleted. It
 	// is guarded by session.mu.
 	passed map[int32]int64
@@ -53,7 +53,9 @@ func (b *broker) newReplay(ctx context.Context, client *kgo.Client) (*replay, er
 	return &replay{starts: starts, ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
 }
 
-// watchReplay polls the group's offsets, because another replay may own some of the partitions.
+// watchReplay updates replay.passed from the consumer group's committed offsets, and then sleeps
+// until the next poll. Local progress is not enough, because a concurrent replay may own some of
+// the partitions.
 func (s *session) watchReplay(ctx context.Context) error {
 	partitions := slices.Collect(maps.Keys(s.replay.ends))
 	passed, err := listOffsets(ctx, s.client, s.topic, partitions, earliest)

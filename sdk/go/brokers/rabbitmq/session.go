@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
 
-// callTimeout bounds the calls that Fetch makes.
+// callTimeout bounds each synchronous AMQP call on a session's channel.
 const callTimeout = 15 * time.Second
 
 type session struct {
@@ -27,18 +27,20 @@ type session struct {
 	channel *amqp.Channel
 	closing chan struct{}
 	lost    chan struct{}
-	// copies publishes parked and dead-lettered messages. It is a separate connection, because a
-	// resource alarm blocks every connection that publishes.
+	// copies is the connection that publishes parked and dead-lettered messages. It is separate,
+	// because RabbitMQ blocks every connection that publishes while it is low on memory or disk.
 	copies *connection
 	// unread counts the dead letters that existed at Connect and are not yet fetched.
 	unread int
 
-	// calls serializes the channel's calls, which can otherwise take each other's reply.
+	// calls serializes synchronous calls on the channel, which could otherwise receive each other's
+	// replies.
 	calls  sync.Mutex
 	window *window // only Fetch replaces it, with the calls lock held
 }
 
-// window is one AMQP consumer, with its own prefetch allowance.
+// window is one AMQP consumer. It is full when its unacknowledged messages reach the prefetch
+// limit, and RabbitMQ then sends it no more.
 type window struct {
 	tag        string
 	deliveries <-chan amqp.Delivery
@@ -155,9 +157,10 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 
 func (s *session) full() bool { return s.window.unacked.Load() >= int64(s.MaxInFlight) }
 
-// renew replaces a consumer that has reached its prefetch limit, which RabbitMQ cannot change. Its
-// messages can still be acknowledged on the channel. The new consumer starts first, so that an
-// auto-delete queue is not deleted. The old one receives nothing meanwhile, which keeps the order.
+// renew replaces a full window with a new AMQP consumer, because RabbitMQ cannot raise an existing
+// consumer's prefetch limit. The old consumer's messages can still be acknowledged on the channel.
+// The new consumer starts before the old one is canceled, so that an auto-delete queue is not
+// deleted. The old one stays full meanwhile and receives nothing, which keeps messages in order.
 func (s *session) renew(ctx context.Context) error {
 	old := s.window
 	old.acks.Lock()
@@ -171,8 +174,8 @@ func (s *session) renew(ctx context.Context) error {
 	return s.channel.Cancel(old.tag, false)
 }
 
-// fetchDeadLetter fetches one message at a time, because prefetching would raise the delivery count
-// of messages that the replay does not handle.
+// fetchDeadLetter fetches one message for a dead-letter replay. It does not prefetch, because that
+// would raise the delivery count of messages that the replay never handles.
 func (s *session) fetchDeadLetter(deliver func(consumer.Delivery)) error {
 	if s.unread == 0 {
 		return io.EOF
@@ -197,7 +200,7 @@ func (s *session) delivery(raw *amqp.Delivery) consumer.Delivery {
 		Message: consumer.Message{Topic: raw.RoutingKey, ID: raw.MessageId, Headers: adapter.TextHeaders(raw.Headers), Body: raw.Body, Raw: raw},
 		Receipt: receipt{s, s.window, raw}, Revoked: s.lost, Count: 1, Position: raw.MessageId,
 	}
-	if raw.Redelivered { // a first delivery can carry the count of another queue
+	if raw.Redelivered { // on a first delivery, the count header may be left over from another queue
 		d.Count = 2
 		if earlier, err := strconv.Atoi(d.Message.Headers[countHeader]); err == nil {
 			d.Count, d.Limit = max(earlier+1, 2), s.limit

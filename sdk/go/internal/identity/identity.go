@@ -40,8 +40,8 @@ func (i *Identity) Encode() string {
 	return strings.Join(append(fields, "time="+at), "&")
 }
 
-// Decode parses a header value. It applies the service's limits, because a claim with
-// invalid digests would stop the loop.
+// Decode parses a header value and checks it against the server's limits. Otherwise the server
+// would reject the claim as invalid, which stops the consumer loop.
 func Decode(header string) (Identity, error) {
 	fields, err := url.ParseQuery(header)
 	if err != nil || !fields.Has("id") {
@@ -71,7 +71,8 @@ func Decode(header string) (Identity, error) {
 
 type contextKey struct{}
 
-// NewContext passes i to an adapter that creates a dead letter during an acknowledgement.
+// NewContext returns a context that carries i. A broker adapter reads it if it has to dead-letter
+// the message while acknowledging it.
 func NewContext(ctx context.Context, i *Identity) context.Context {
 	return context.WithValue(ctx, contextKey{}, i)
 }

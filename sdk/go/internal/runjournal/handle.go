@@ -6,17 +6,20 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Handle is a run in flight. End it once, with Ran, Void or Unknown. It is safe for concurrent use.
+// Handle is an unprotected run in flight. The journal already holds the run's begin record, and has
+// reserved space for a small end record. End the run once, with Ran, Void or Unknown. A Handle is
+// safe for concurrent use.
 type Handle struct {
 	journal *Journal
 	item    *item
 }
 
-// Ran records that the run finished, waiting at most 10 s for the disk. A body that does not fit is
-// replaced by its SHA-256.
+// Ran records that the run finished, waiting at most 10 s for the disk. A result body that does not
+// fit in the journal is replaced by its SHA-256.
 //
-// It can return ErrEnded, ErrBroken, or ErrFull if the disk is full. After the last two, the run is
-// still open and may be ended again. A restart may find it either finished or unknown.
+// It can return ErrEnded, ErrBroken, or ErrFull if the disk is full. After ErrBroken or ErrFull,
+// the run is still open and may be ended again. The failed write may have reached the disk, so a
+// restart may find the run either finished or with an unknown outcome.
 func (h *Handle) Ran(c Completion) error {
 	j, it := h.journal, h.item
 	if err := h.markEnding(); err != nil {
@@ -57,7 +60,7 @@ func (h *Handle) fitCompletion(c *Completion) (kept Completion, rec []byte) {
 		}
 		j.mu.Unlock()
 		if ok {
-			break // the last level always fits
+			break // always reached, because the most truncated form fits the reserved space
 		}
 	}
 	return kept, rec
@@ -93,7 +96,7 @@ func (h *Handle) Void() error {
 	}
 	ctx, cancel := diskContext()
 	defer cancel()
-	_ = h.journal.flushForgets(ctx) // on failure, the next write includes the record
+	_ = h.journal.flushForgets(ctx) // on failure, the run's removal is recorded with the next write
 	return nil
 }
 

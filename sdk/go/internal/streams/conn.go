@@ -18,10 +18,12 @@ import (
 // responseBytesMax is several times the largest response to a batch.
 const responseBytesMax = 64 << 20
 
-// errNotStarted means that the server did not start the call, so HTTP can carry it.
+// errNotStarted means that the server did not start the call, so it is safe to resend as an
+// ordinary HTTP request.
 var errNotStarted = errors.New("the call was not started")
 
-// conn is one upgraded connection. The calling goroutine does all of its I/O.
+// conn is an HTTP connection that was upgraded to the framed protocol of package stream. The
+// calling goroutine does all of its I/O.
 type conn struct {
 	socket net.Conn
 	body   io.ReadWriteCloser
@@ -32,7 +34,8 @@ type conn struct {
 
 func (c *conn) close() { _ = c.body.Close() } // no call is in flight, so the error does not matter
 
-// call makes one call. After an error, the stream cannot be used again.
+// call sends one request and reads its response. After an error, the connection cannot be used
+// again.
 func (c *conn) call(ctx context.Context, codec connect.Codec, procedure string, header *connect.Header, request, response any) error {
 	deadline, _ := ctx.Deadline()
 	c.out.Reset()

@@ -39,7 +39,8 @@ func openShop(ctx context.Context, file string, progress *steps) (*shop, error) 
 	return &shop{db: db, box: box, progress: progress}, nil
 }
 
-// sellUpTo places orders until there are that many, including those of earlier runs.
+// sellUpTo places orders until the database holds the given number, counting those from earlier
+// runs of the program.
 func (s *shop) sellUpTo(ctx context.Context, orders int, wake func()) error {
 	var sold int
 	if err := s.db.QueryRowContext(ctx, "SELECT count(*) FROM orders").Scan(&sold); err != nil {
@@ -118,7 +119,7 @@ func (p *poster) post(ctx context.Context, m *outbox.Message) error {
 		return err
 	}
 	response, err := http.DefaultClient.Do(request)
-	if err != nil { // a transport error must not count as an attempt
+	if err != nil { // ErrUnavailable keeps an outage from using up the message's attempts
 		return fmt.Errorf("%w: %w", outbox.ErrUnavailable, err)
 	}
 	defer func() { _ = response.Body.Close() }()

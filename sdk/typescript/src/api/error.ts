@@ -124,9 +124,9 @@ export class WarifuError extends Error {
   /** The event's state, if the response included it (STALE and RESULT_CONFLICT). */
   readonly state: State;
   /**
-   * The consumer's effective failure policy, set when a claim is UNAVAILABLE. It is FAIL_CLOSED if the claim could
-   * not fail open because the journal is full, the server rejected it, or the client knows the event. `policy` also
-   * sets it when the server is unreachable.
+   * The consumer's effective failure policy, set when a claim or `client.policy` fails with UNAVAILABLE. It is also
+   * FAIL_CLOSED if this claim could not fail open: the journal is full, the server refused to let it fail open, or this
+   * client has already seen the event.
    */
   readonly onUnavailable: OnUnavailable | undefined;
   /** True if it is certain that no try of this call changed anything. See `outcomeUnknown`. */

@@ -78,12 +78,12 @@ export interface ProtectedGrant {
   readonly attempt: number;
   readonly takeover: Takeover;
   /**
-   * When to treat the lease as expired, in `leaseClock()` milliseconds. It counts from when the request was sent,
-   * plus the wait that the server reports, so the lease never expires earlier on the server. It is 0 if `recorded`
-   * is set.
+   * When to treat the lease as expired, in `leaseClock()` milliseconds. The lease is counted from when the request was
+   * sent, plus any time that the claim waited on the server, so it never expires earlier on the server than here. It is
+   * 0 if `recorded` is set.
    */
   readonly leaseUntilMs: number;
-  /** True if the completion passed to `record` is stored. */
+  /** True if the grant came from `client.record`, which claims and completes in one call, and the completion is stored. */
   readonly recorded: boolean;
 }
 

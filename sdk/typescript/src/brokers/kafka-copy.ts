@@ -1,11 +1,14 @@
-/** Publishes parked and dead-lettered copies. */
+/** Parks or dead-letters a Kafka record by publishing a copy of it to another topic. */
 
 import type { Producer } from "@platformatic/kafka";
 import { type Destination, isCopyHeader, type Names, TooLargeError } from "../consumer/broker.js";
 import { explain, findCode } from "./kafka-client.js";
 import type { KafkaRecord } from "./kafka-partition.js";
 
-/** The position of the record that a copy was made from. The Go adapter needs it to replay output. */
+/**
+ * The header with the original record's topic, partition and offset. A Go worker that consumes the copy needs it to
+ * recognize the output records that a handler stored for the original.
+ */
 const originHeader = "warifu-origin";
 /** The compression codecs, indexed by their number in a record batch. */
 const codecs = ["none", "gzip", "snappy", "lz4", "zstd"] as const;
@@ -29,7 +32,7 @@ export async function sendCopy(producer: CopyProducer, names: Names, copy: Copy)
   const headers = headersOf(copy, record.topic === names.source);
   const message = { topic: names[to], key: record.key, value: record.value, headers };
   let cause: unknown;
-  // The original may have fitted only through its producer's compression.
+  // If the copy is too large, retry with compression. The original may have fitted only because it was compressed.
   for (const compression of new Set(["none", "gzip", codecs[codec] ?? "none"] as const)) {
     try {
       await producer.send({ messages: [message], compression });

@@ -1,6 +1,9 @@
 /**
- * One group membership. It sends its own fetch requests: the client's message stream cannot pause one partition, and
- * its `fetch` throws an uncatchable error on the marker of an empty aborted transaction.
+ * A session consumes one topic as a member of a Kafka consumer group. A session on the dead-letter topic is a replay:
+ * it ends once it has read the records that existed when it began.
+ *
+ * A session sends its own fetch requests. The Kafka library's message stream cannot pause one partition, and its
+ * `fetch` throws an uncatchable error on the control record of an empty aborted transaction.
  */
 
 import type { ClusterMetadata, Consumer } from "@platformatic/kafka";
@@ -15,7 +18,7 @@ import { type Delivered, Partition } from "./kafka-partition.js";
 
 interface SessionOptions extends MemberOptions {
   readonly names: Names;
-  /** The groups that read the destinations. */
+  /** The IDs of the consumer groups that read the parking topic and the dead-letter topic. */
   readonly groups: Readonly<Record<Destination, string>>;
   readonly ordered: boolean;
   readonly stop: AbortSignal;
@@ -26,7 +29,7 @@ const lastCommitTimeoutMs = 5000;
 const backupIntervalMs = 600_000;
 const idleMs = 50;
 const fetchMaxWaitMs = 500;
-/** Enough for a leader election. */
+/** How many consecutive failed fetches are retried. It is enough to outlast a leader election. */
 const fetchRetries = 20;
 const fetchMaxBytes = 10 << 20;
 const partitionMaxBytes = 1 << 20;
@@ -46,7 +49,10 @@ export class KafkaSession implements Session {
   #partitions: Partition[] = [];
   #fetchFailures = 0;
   #background: Promise<unknown> | undefined;
-  /** For each partition, where a replay ends, and whether the group's offset has reached that. */
+  /**
+   * Set only in a replay. For each partition, the offset at which to stop, and whether the group has committed up to
+   * it.
+   */
   #replay: { readonly end: bigint; passed: boolean }[] | undefined;
 
   static async open(options: SessionOptions): Promise<Session> {
@@ -130,7 +136,10 @@ export class KafkaSession implements Session {
     return revoked;
   }
 
-  /** Runs from one rebalance to the next. This member gives up all its partitions in each. */
+  /**
+   * Joins the group and consumes until the next rebalance. It then gives up all its partitions and commits their
+   * offsets.
+   */
   async #runGeneration(): Promise<void> {
     const unlessRebalancing = (error: unknown): void => {
       if (!needsRejoin(error)) throw error;
@@ -155,7 +164,7 @@ export class KafkaSession implements Session {
     }
   }
 
-  /** Follows the group's offsets while another replay owns some of the partitions. */
+  /** Polls the group's committed offsets to learn when a concurrent replay has finished the partitions that it owns. */
   async #watchReplay(): Promise<void> {
     if (this.#replay === undefined || this.#partitions.length === this.#replay.length) return;
     const starts = await this.#starts([...this.#replay.keys()]);
@@ -164,8 +173,9 @@ export class KafkaSession implements Session {
   }
 
   /**
-   * Copies the replay group's offsets to the parking group. Kafka drops the offsets of a group that has been empty
-   * for a week, even if they are committed again. A replay would then repeat old events.
+   * Copies the offsets of the dead-letter group to the parking group, which stays active. The dead-letter group has no
+   * members between replays. After a week of that, Kafka drops its offsets, even if they are committed again. The next
+   * replay would then repeat old events.
    */
   async #backUpReplay(): Promise<void> {
     let joining = this.#partitions.length === 0;
@@ -173,12 +183,15 @@ export class KafkaSession implements Session {
       const offsets = joining ? [] : [...(await this.#replayed()).values()];
       if (offsets.length > 0) await this.#member.commit(offsets, this.options.names.deadLetter);
     } catch (error) {
-      joining = needsRejoin(error); // other errors are ignored: access to the replay group is optional
+      joining = needsRejoin(error); // other errors are ignored: access to the dead-letter group is optional
     }
     await sleep(joining ? 1000 : backupIntervalMs, this.#ended.signal);
   }
 
-  /** Returns the progress in the dead-letter topic: the replay group's, or else its backup. */
+  /**
+   * Returns the committed offsets in the dead-letter topic: the dead-letter group's, or else their copy in the parking
+   * group.
+   */
   async #replayed(): Promise<Map<number, Commit>> {
     const { groups, names } = this.options;
     const read = async (group: string): Promise<Commit[]> => {
@@ -188,7 +201,7 @@ export class KafkaSession implements Session {
     return byIndex([...(await read(groups.parking)), ...(await read(groups.deadLetter))]);
   }
 
-  /** Returns each partition's committed offset, or its first if that is out of range. */
+  /** Returns each partition's committed offset. If that is missing or out of range, returns its earliest offset. */
   async #starts(partitions: number[]): Promise<Map<number, bigint>> {
     if (partitions.length === 0) return new Map();
     const committed = this.#replay ? await this.#replayed() : byIndex(await this.#member.committed());

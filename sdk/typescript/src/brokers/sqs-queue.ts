@@ -20,7 +20,7 @@ import { pack, textAttributes, unpack } from "./sqs-attributes.js";
 
 const batchMax = 10;
 const callTimeoutMs = 15_000;
-/** Leaves time for a keep-alive. A queue's own timeout can be 0. */
+/** The shortest visibility timeout that the adapter uses. A queue's own can be 0, which leaves no time to extend it. */
 const visibilityMinSeconds = 2;
 
 export interface Queue {
@@ -85,7 +85,7 @@ export async function describe(client: SQSClient, url: string): Promise<Queue> {
   let nowMs = Date.now();
   command.middlewareStack.add((next) => async (args) => {
     const result = await next(args);
-    // The SDK types its HTTP response as unknown.
+    // The AWS SDK types its HTTP response as unknown.
     nowMs = Date.parse((result.response as { headers?: { date?: string } }).headers?.date ?? "") || nowMs;
     return result;
   });
@@ -125,7 +125,7 @@ export function delivery(queue: Queue, names: Names, raw: Message): Delivery {
     ack: () => remove(queue, raw.ReceiptHandle),
     forward: async (to, extra) => {
       const inherited = originalHeaders(attributes);
-      // Packing the same attributes again could take more space.
+      // `pack` re-encodes attributes to fit SQS's limits, which can enlarge them. Skip it if nothing has changed.
       const unchanged = Object.keys(extra).length === 0 && Object.keys(inherited).length === Object.keys(attributes).length;
       const command = new SendMessageCommand({
         QueueUrl: names[to],
@@ -140,12 +140,13 @@ export function delivery(queue: Queue, names: Names, raw: Message): Delivery {
 }
 
 /**
- * Maps invalid-parameter errors to TooLargeError, because SQS has no separate code for size. The loop then drops
- * headers, which also helps if the error header has characters that SQS forbids.
+ * Rethrows a failure to park or dead-letter a message. Invalid-parameter errors become TooLargeError, because SQS has
+ * no separate code for size. The consumer loop then retries with fewer headers, which also helps if the header with the
+ * handler's error has characters that SQS forbids.
  */
 function failCopy(cause: unknown): never {
   if (!(cause instanceof Error)) throw cause;
-  // Only the SDK's own errors have metadata, so each level is optional.
+  // Only the AWS SDK's own errors have metadata, so every property in the cast is optional.
   const status = (cause as { $metadata?: { httpStatusCode?: number } }).$metadata?.httpStatusCode;
   throw status === 413 || /^Invalid(?:ParameterValue|MessageContents)/.test(cause.name) ? new TooLargeError(cause.message, { cause }) : cause;
 }

@@ -11,7 +11,10 @@ export class CallGate {
   #calls = 0;
   #onIdle: (() => void) | undefined;
 
-  /** Runs `work` in a new scope, counts it as in flight, and turns its `Failure` into a thrown `WarifuError`. */
+  /**
+   * Runs `work` and counts it as in flight. Its `Scope` carries the call's timeout and abort signal. A returned
+   * `Failure` is thrown as a `WarifuError`.
+   */
   call<T>(op: Op, options: CallOptions | undefined, work: (scope: Scope) => Promise<Try<T>>): Promise<T> {
     if (this.#closed) return Promise.reject(notAppliedError(op, "CLOSED").error());
     const failure = checkMs(op, "timeout", options?.timeoutMs);

@@ -21,22 +21,25 @@ export interface Consumer {
    */
   run(signal: AbortSignal): Promise<void>;
   /**
-   * Handles the dead letters that exist now, as `run` handles messages, and then resolves. It publishes nothing to
-   * the source, so other consumer groups see nothing. It can run beside `run`.
+   * Handles the dead letters that exist now, as `run` handles messages, and then resolves. It does not republish them
+   * to the original queue or topic, so other consumer groups are unaffected. It can run beside `run`.
    *
-   * @throws ConfigError, or ReplayInterruptedError if `signal` aborts or the broker connection fails. The other
-   *   dead letters stay, so it is safe to call again.
+   * @throws ConfigError, or ReplayInterruptedError if `signal` aborts or the broker connection fails. Unprocessed dead
+   * letters stay, so it is safe to call again.
    */
   replay(options?: ReplayOptions, signal?: AbortSignal): Promise<ReplayResult>;
   /** Compares the broker's settings with the consumer's policy. `run` does the same at start and logs the warnings. */
   check(): Promise<readonly Warning[]>;
-  /** Checks how safely the broker stores parked and dead-lettered copies. `run` logs these warnings too. */
+  /** Checks how safely the broker stores parked and dead-lettered messages. `run` logs these warnings too. */
   checkCopies(): Promise<readonly CopyWarning[]>;
   /** Returns the current metrics. */
   stats(): ConsumerStats;
 }
 
-/** The concurrency for parked messages. It can be low, because they arrive in the order in which they are due. */
+/**
+ * How many parked messages are held at once while they wait for their next try. It can be low, because they arrive in
+ * the order in which they are due.
+ */
 const parkedInFlightMax = 16;
 
 /**
@@ -79,8 +82,8 @@ export function createConsumer(options: ConsumerOptions): Consumer {
 
 async function replay(settings: Settings, options: ReplayOptions, signal: AbortSignal | undefined): Promise<ReplayResult> {
   const [state, stats] = [new Replay(options), emptyStats()];
-  // Disable the missing-ID guard and the pause. Dead letters often fail one after another, and a failed one is only
-  // dead-lettered again.
+  // Do not stop for messages without an event ID, or pause after consecutive failures. Dead letters often fail one
+  // after another, and a failed one is only dead-lettered again.
   const loop = new Loop({ ...settings, maxMissingIds: Infinity, maxPauseMs: 0 }, stats, state);
   const removeListener = onAbort(signal, () => loop.stop.abort(signal?.reason));
   try {
@@ -100,7 +103,7 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
   throw cause instanceof ConfigError ? cause : new ReplayInterruptedError(result, cause);
 }
 
-/** Repeats the checks until they pass, so that a restart during an outage fetches nothing. */
+/** Retries `check` until it succeeds, so that a consumer that starts during an outage fetches no messages. */
 async function start(loop: Loop): Promise<boolean> {
   for (let n = 0; ; n++) {
     try {

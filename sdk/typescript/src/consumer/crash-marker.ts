@@ -1,6 +1,7 @@
 /**
- * A crash marker is an extra claim that is held while an isolated handler runs. An expired marker proves a crash. The
- * event's own lease cannot prove one, because it also expires after a handler error.
+ * A message that is suspected of crashing the worker gets an isolated run: its handler runs while no other handler
+ * does. A crash marker is an extra claim that is held during that run, so an expired marker proves a crash. The event's
+ * own lease cannot prove one, because it also expires after a handler error.
  */
 
 import type { Client } from "../client.js";
@@ -8,7 +9,7 @@ import type { WarifuEvent } from "../api/event.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
 
-/** The time limit for a late completion, a marker call or an update of an attempt count. */
+/** The time limit for claiming or releasing a marker, and for the consumer's other bookkeeping calls. */
 export const bookkeepingTimeoutMs = 5000;
 /** The marker's lease is short, so that it expires no later than the event's lease. */
 const leaseMs = 1000;
@@ -23,8 +24,9 @@ export interface Marker {
 }
 
 /**
- * Claims the marker for an isolated run. Without a grant, the run goes ahead unmarked. That includes a marker in doubt:
- * the loop cannot clear it, and the same policy stops the event after a crash.
+ * Claims the marker for an isolated run. Returns undefined if the claim is not granted, and the run then goes ahead
+ * without a marker. That includes a marker in doubt, which only an operator can clear. No marker is needed in that
+ * case, because the HOLD policy also puts the event itself in doubt after a crash.
  */
 export async function claimMarker(client: MarkerClient, event: WarifuEvent, signal: AbortSignal): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;
@@ -35,7 +37,7 @@ export async function claimMarker(client: MarkerClient, event: WarifuEvent, sign
   if (grant === undefined) return undefined;
   return {
     crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED",
-    // If the release fails, the message is at worst parked or dead-lettered one crash too early.
+    // A failed release looks like a crash later. At worst, the message is parked or dead-lettered one crash too early.
     release: async () => client.release?.(grant, limit).catch(() => undefined),
   };
 }

@@ -1,4 +1,7 @@
-/** Deduplicates messages with the service or with the transactional inbox. */
+/**
+ * The handlers that the consumer loop calls for each broker message. They deduplicate with the Warifu server or with
+ * the transactional inbox.
+ */
 
 import { brand } from "../runtime/dual-package.js";
 import type { ClaimOptions, Handler } from "../api/call.js";
@@ -19,8 +22,8 @@ import { supervisorOf, type Work } from "./supervisor.js";
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
 export interface MessageHandler {
   /**
-   * Returns how long events are retained, in total and after a resolution, or undefined if that is unknown. The loop
-   * does not connect to the broker while this throws.
+   * Returns the consumer's retention and redelivery window, or undefined if they are unknown. The window is also how
+   * long an event is kept after an operator resolves it. The loop does not connect to the broker while this throws.
    */
   retention(consumer: string, signal: AbortSignal): Promise<{ retentionMs: number; windowMs: number } | undefined>;
   /** Makes one attempt. */
@@ -31,13 +34,13 @@ export interface MessageHandler {
 export interface HandlerCall {
   readonly event: WarifuEvent;
   readonly message: Message;
-  /** Aborts when the drain times out. */
+  /** Aborts when a shutdown stops waiting for running handlers. */
   readonly signal: AbortSignal;
-  /** Lets the loop resume fetching before a long handler has returned. */
+  /** Call this once the event is granted. The loop can then resume fetching before a slow handler has returned. */
   readonly granted: () => void;
   /**
-   * Marks a parked copy whose ID may differ from the original's. A parked event always has a record. A first-attempt
-   * grant therefore proves that the ID differs, and the effect must not run.
+   * True if the message comes from the parking queue and may have lost its original event ID. A parked event always has
+   * a record, so a grant for attempt 1 proves that the ID has changed. The effect must not run in that case.
    */
   readonly needsRecord?: boolean;
 }
@@ -90,7 +93,10 @@ export function isUnavailable(error: unknown): boolean {
   return hasMark(error, UnavailableError);
 }
 
-/** Starts at the causes, because `findCause` skips an error that `do` has thrown. */
+/**
+ * Whether any cause of `error` is an instance of `type`. The search starts at the causes, because `findCause` would
+ * stop at `error` itself once `client.do` has thrown it.
+ */
 function hasMark(error: unknown, type: new () => Error): boolean {
   if (!(error instanceof Error)) return false;
   const others: unknown[] = error instanceof AggregateError ? error.errors : [];
@@ -124,7 +130,8 @@ export function withService(
         if (grant === undefined) throw retryable(crashedMessage);
         const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, lease);
         try {
-          // Do not mark this as retryable. After a release, a redelivery would be attempt 2 and would pass the check.
+          // A retryable error would release the grant. The redelivery would then be attempt 2, and its effect would
+          // run.
           if (lost) throw new IdentityLostError();
           const work = completing((active) => handler(message, grant, active));
           return await supervisor.supervise(lease, work, (completion) => completeLate(client, grant, completion));
@@ -139,7 +146,7 @@ export function withService(
       try {
         return { outcome: (await client.do(event, run, { ...options, signal })).decision };
       } catch (error) {
-        // After a lost lease, an outage interrupted the handler; the message is not at fault.
+        // A lost lease means that an outage interrupted the handler, so the failure does not count against the message.
         if (state.leaseLost !== undefined) return { outcome: "UNDECIDED", error: state.leaseLost };
         supervisor.outcomeUnknown = !isRetryable(error);
         return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
@@ -149,8 +156,9 @@ export function withService(
 }
 
 /**
- * Claims a crash marker if the run needs one. Throws if the handler must not run, because its last isolated run crashed
- * or its lease ended during the claim.
+ * Claims a crash marker if the message is suspected of crashing the process and therefore runs alone. The marker is an
+ * extra claim whose expiry proves a crash. Throws if the handler must not run, because the previous marker expired or
+ * the event's lease ended in the meantime.
  */
 async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: AbortSignal): Promise<Marker | undefined> {
   const supervisor = supervisorOf(call);
@@ -162,7 +170,7 @@ async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: A
   throw retryable(lease.reason ?? crashedMessage);
 }
 
-/** Turns a thrown rejection into its completion, so that an abandoned handler's rejection is stored too. */
+/** Turns a thrown `RejectError` into its completion, so that it is stored even if the handler ends after its timeout. */
 function completing(handler: (signal: AbortSignal) => ReturnType<Handler>): Work<Completion> {
   return async (signal, started) => {
     started();
@@ -205,7 +213,8 @@ export function withInbox<P extends ConnectionPool>(
     try {
       return await supervisorOf(call).supervise(call.signal, work);
     } catch (error) {
-      // A failed commit counts too: a deferred constraint would otherwise retry forever.
+      // A failed commit is also FAILED. Otherwise a message that violates a deferred constraint would be retried
+      // forever.
       return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
     }
   };
@@ -226,7 +235,11 @@ export function withInbox<P extends ConnectionPool>(
   };
 }
 
-/** Counts an inbox attempt while it runs. A crash rolls back the event's record, so the count has its own transaction. */
+/**
+ * Detects crashes with the inbox: raises the event's attempt count in the database before the attempt and lowers it
+ * afterward, so that only a crash leaves it raised. The count has its own transaction, because a crash rolls back the
+ * handler's.
+ */
 async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
   const supervisor = supervisorOf(call);
   // Errors are ignored. The attempt itself reports a database failure, and a leftover count expires.

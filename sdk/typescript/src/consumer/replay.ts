@@ -8,7 +8,10 @@ import { headerOf } from "./id.js";
 
 /** Selects the dead letters for `Consumer.replay`. */
 export interface ReplayOptions {
-  /** Default: all. The empty reason selects dead letters without the header `warifu-reason`. */
+  /**
+   * Replays only messages dead-lettered for these reasons. "" selects those without a `warifu-reason` header. Default:
+   * all.
+   */
   readonly reasons?: readonly (Reason | "")[];
   /** The most dead letters to handle. Default: no limit. */
   readonly limit?: number;
@@ -22,7 +25,7 @@ export interface ReplayResult {
   readonly failed: number;
   /** Parked, for example because the event is in doubt. */
   readonly parked: number;
-  /** Put back, because of `reasons` or the delivery limit. */
+  /** Put back without being handled, because `reasons` excluded them or they were near the broker's delivery limit. */
   readonly kept: number;
 }
 
@@ -52,7 +55,10 @@ export class Replay {
     if (!Array.isArray(reasons)) throw new ConfigError("reasons must be an array");
   }
 
-  /** Reports whether to handle a dead letter. It skips one that interrupted replays brought near the delivery limit. */
+  /**
+   * Reports whether to handle a dead letter. Each interrupted replay uses up one of its deliveries, so it may be near
+   * the broker's delivery limit. It is then skipped, because one more interruption could lose it.
+   */
   selects(delivery: Delivery): boolean {
     if (nearLimit(delivery)) return false;
     return this.#reasons.size === 0 || this.#reasons.has(headerOf(delivery.message, copyHeaders.reason));

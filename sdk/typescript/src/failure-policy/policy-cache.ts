@@ -30,7 +30,7 @@ const refreshMaxMs = 3_600_000;
 export interface CachedPolicy {
   /** Whether the entry was used since the last refresh. */
   used: boolean;
-  /** The latest loaded policy, or the fallback. `failure` is the error that caused the fallback. */
+  /** The latest loaded policy, or a fallback if none could be loaded. `failure` then holds the load's error. */
   policy: Policy;
   failure: Failure | undefined;
   /** Resolves when the first load has succeeded or failed. `attempted` is then true. */
@@ -39,7 +39,10 @@ export interface CachedPolicy {
   failures: number;
 }
 
-/** Combines two failure policies. AS_DECLARED states no preference, and stands for a consumer policy that is not loaded. */
+/**
+ * Combines the client's and the consumer's failure policies. The result is FAIL_OPEN only if one of them is FAIL_OPEN
+ * and neither is FAIL_CLOSED. For a consumer whose policy is not loaded, pass AS_DECLARED, which means no preference.
+ */
 export function stricterPolicy(client: FailurePolicy, consumer: FailurePolicy): OnUnavailable {
   if (client === "FAIL_CLOSED" || consumer === "FAIL_CLOSED") return "FAIL_CLOSED";
   return client === "FAIL_OPEN" || consumer === "FAIL_OPEN" ? "FAIL_OPEN" : "FAIL_CLOSED";
@@ -56,7 +59,10 @@ export class PolicyCache {
     this.clientPolicy = runner.config.failurePolicy;
   }
 
-  /** Returns the consumer's entry without waiting, and starts loading a new one. Returns undefined if the cache is full. */
+  /**
+   * Returns the consumer's entry without waiting. If there is none, adds one and starts loading its policy, or returns
+   * undefined if the cache is full.
+   */
   use(consumer: string): CachedPolicy | undefined {
     const entry = this.#entries.get(consumer);
     if (entry === undefined) return this.#add(consumer);
@@ -143,7 +149,7 @@ export class PolicyCache {
     return { policy: { ...policy, onUnavailable: stricterPolicy(this.clientPolicy, policy.onUnavailable) }, refreshMs };
   }
 
-  /** Returns a policy, waiting for its first load if necessary. A cached policy is returned even if the scope has ended. */
+  /** Returns a policy, waiting for its first load if necessary. A cached policy is returned even to an aborted call. */
   async get(scope: Scope, consumer: string): Promise<Try<Policy>> {
     const entry = this.use(consumer);
     if (entry === undefined) {

@@ -1,4 +1,4 @@
-/** The contract between an exchange and a framework adapter. */
+/** The contract between `Exchange`, which deduplicates one HTTP request, and the adapter for a web framework. */
 
 import type { RunState } from "./key-action.js";
 import type { Reply } from "./problem.js";
@@ -13,7 +13,7 @@ export type Identified =
 
 /** The result of `Exchange.serve`. */
 export type SendAction =
-  /** Send this replay or problem response, and discard the handler's. */
+  /** Send `reply`, which is a stored response or an error, and discard any response from the handler. */
   | { readonly send: "REPLY"; readonly reply: Reply }
   /** Send the handler's response. */
   | { readonly send: "CAPTURED" }

@@ -1,4 +1,8 @@
-/** The framework-independent handling of one request: identify it, claim its key, then run the handler or replay. */
+/**
+ * The framework-independent handling of one HTTP request. It finds the idempotency key and the principal (the caller's
+ * account), claims the key, and then runs the handler or replays the stored response. Claims go to a backend: a Warifu
+ * client, or an inbox that runs the handler in a database transaction.
+ */
 
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { reject, retryable, findMark } from "../do/handler-error.js";
@@ -59,7 +63,7 @@ export class Exchange<R> {
     const body = await readBody(requestBytesMax);
     if (body.read === "READ_BEFORE" && key !== undefined) {
       this.event = await this.#eventOf(principal, key.key);
-      if (this.alreadyClaimed(requests)) return { found: "PASS" }; // the outer middleware has compared the body
+      if (this.alreadyClaimed(requests)) return { found: "PASS" }; // an outer copy of this middleware checked the body
     }
     if (body.read !== "BODY") return this.#withoutBody(body.read);
     this.body = body.body;
@@ -173,7 +177,7 @@ export class Exchange<R> {
       throw outcomeUnknownError(error);
     }
     last.response = response;
-    // A transaction, which has no attempt ID, must not commit half of the handler's work.
+    // An inbox grant has no attempt ID. Fail its interrupted run, so that half of the handler's work is not committed.
     if (response.interrupted === true && grant.attemptId === "" && !grant.unprotected) run.failed ??= { error: undefined };
     last.action = run.keyAction(response.status, this.settings);
     if (last.action === "RELEASED") throw retryable(new Error("warifu: the key was released"));
@@ -286,8 +290,9 @@ export class Exchange<R> {
 }
 
 /**
- * Makes the backend neither store nor release the key. A cause marked by `reject` or `retryable` is dropped, because
- * that mark is about another event.
+ * Returns an error that makes the backend neither complete nor release the claim. A cause created by `reject` or
+ * `retryable` is dropped: it belongs to another event that the handler processed, but the backend would apply it to
+ * this one.
  */
 function outcomeUnknownError(cause: unknown): Error {
   const options = cause === undefined || findMark(cause) !== undefined ? {} : { cause };

@@ -1,4 +1,7 @@
-/** Hides a client's disconnect from code that would stop producing the response. */
+/**
+ * Hides a client's disconnect from the handler and its framework, so that they finish the response and it can be stored
+ * for the client's retry.
+ */
 
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
@@ -40,7 +43,7 @@ export function hideDisconnect(response: ServerResponse, requests: readonly obje
 }
 
 function asOpen(socket: Socket): Socket {
-  // Node writes only to a socket whose `_httpMessage` is the response.
+  // Node writes only to a socket whose `_httpMessage` is the response, so null prevents writes to the closed socket.
   const open = new Map<PropertyKey, unknown>([["writable", true], ["destroyed", false], ["_httpMessage", null]]);
   return new Proxy(socket, {
     get: (_, name): unknown => {
@@ -51,8 +54,9 @@ function asOpen(socket: Socket): Socket {
 }
 
 /**
- * `res.sendFile` stops when the on-finished package sees the socket close. That package reuses a response's existing
- * listener queue, so this installs one that runs on the response's deferred events instead.
+ * Express's `res.sendFile` stops when the on-finished package sees the socket close. That package does not watch the
+ * socket if the response already has a listener queue, `__onFinished`. This installs a queue that runs on the
+ * response's own "finish" or "close" event, which the middleware delays after a disconnect.
  */
 function deferOnFinished(response: ServerResponse): void {
   const queue: ((error: null, response: ServerResponse) => void)[] = [];

@@ -12,24 +12,32 @@ export class NodeSender {
   /** Write callbacks, which Node may never call after a disconnect. */
   private readonly pending = new Set<() => void>();
   private readonly timer: SlowClientTimer;
-  /** Outer compression moves "drain" listeners to its own stream, which its `on` returns. */
+  /**
+   * The emitter of "drain" events. It is the response, unless compression middleware is mounted before this one. That
+   * middleware redirects "drain" listeners to its zlib stream, and returns that stream from `on`.
+   */
   private readonly drains: EventEmitter;
 
-  /** Create it after the headers are sent. */
+  /**
+   * Create the sender after the headers are sent. `original` holds the response's methods from before they were
+   * intercepted.
+   */
   constructor(
     private readonly response: ServerResponse,
     private readonly original: Methods,
     timeoutMs: number,
   ) {
     this.timer = new SlowClientTimer(timeoutMs, () => {
-      this.dropped = this.full || response.writableLength > 0; // compression never calls a write's callback
+      this.dropped = this.full || response.writableLength > 0; // with compression, even a fast client's callbacks stay pending
       if (this.dropped) original.destroy();
     });
     const drained = (): void => {
       this.full = false;
       this.stop();
     };
-    // `drained` must run before any listener that writes again. Inner compression may have replaced `response.on`.
+    // Prepend `drained`, so that it runs before any listener that writes again. The `on` and `off` calls only find the
+    // emitter. They use `original`, because compression middleware mounted after this one may have replaced
+    // `response.on`.
     this.drains = original.on("drain", drained).off("drain", drained).prependListener("drain", drained);
   }
 

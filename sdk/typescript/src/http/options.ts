@@ -1,4 +1,4 @@
-/** The middleware's options, their defaults and their validation. */
+/** The idempotency middleware's options, their defaults and their validation. */
 
 import type { ClaimOptions, Doer } from "../api/call.js";
 import type { Logger } from "../api/options.js";
@@ -11,15 +11,15 @@ import { headerKey, type KeySource } from "./key.js";
 import { problemPage } from "./problem.js";
 import { type Fingerprint, validateFingerprint, rawContent } from "./fingerprint.js";
 
-/** The largest result limit that a consumer can have. */
+/** The highest limit on the size of a stored result that a consumer's policy can set. */
 export const responseBytesMax = 512 << 10;
 
-/** Gives the reason why a replay has no body. */
+/** The header that says why a replayed response has no body. */
 export const headerOmitted = "Idempotent-Body-Omitted";
 
 /**
- * These are specific to one connection, credential or response. The middleware's headers, and any header listed in
- * Connection or Trailer, are not stored either.
+ * Response headers that are never stored for replay, because they are specific to one connection, credential or
+ * response. The middleware's own headers, and any header listed in Connection or Trailer, are not stored either.
  */
 export const neverStoredHeaders: readonly string[] = [
   "Set-Cookie", "Set-Cookie2", "Authorization", "Www-Authenticate", "Authentication-Info",
@@ -94,9 +94,10 @@ export interface IdempotencyOptions<R> {
    */
   readonly responseBytesMax?: number;
   /**
-   * The total time that a handler waits for the client to read a streamed response. One wait may take 15 s or a
-   * tenth of this, whichever is longer. A slower client is disconnected, and the handler finishes without it.
-   * A stream that outlasts its client by twice this time is stopped, and stored without its body. Default: 150 s.
+   * The total time that a handler waits for the client to read a streamed response. One wait may take 15 s or a tenth
+   * of this, whichever is longer. A slower client is disconnected, and the handler finishes without it. If the handler
+   * keeps streaming for twice this time after the client has gone, the stream is stopped and the response is stored
+   * without its body. Default: 150 s.
    */
   readonly slowClientTimeoutMs?: number;
   /** What happens to the key when the handler responds with 5xx. Default: LEAVE, or REPLAY in Stripe mode. */
@@ -111,7 +112,10 @@ export interface IdempotencyOptions<R> {
   readonly denyHeaders?: readonly string[];
   /** The header that is set to "true" on replayed responses only. Default: Idempotent-Replayed. */
   readonly replayedHeader?: string;
-  /** The URI prefix of problem types. Default: the URL of PROBLEMS.md in Warifu's repository. */
+  /**
+   * The URI prefix of the "type" member in error responses (RFC 9457 problems). Default: the URL of Warifu's
+   * PROBLEMS.md.
+   */
   readonly problemBase?: string;
   /**
    * Responds as Stripe's API does. A key is scoped to the account only, and reusing it for
@@ -129,7 +133,7 @@ export interface IdempotencyOptions<R> {
 /** The framework-independent options, with their defaults applied. */
 export interface Settings extends StatusRules {
   readonly backend: Backend;
-  /** `backend`, wrapped by `guardInFlight`. */
+  /** `backend`, wrapped so that a retry cannot repeat a handler that has outlived its lease in this process. */
   readonly guarded: Doer;
   readonly consumer: string;
   readonly methods: readonly string[];

@@ -1,4 +1,4 @@
-/** Limits how long a run waits for a journal write. */
+/** Limits how long an unprotected run waits for its journal write. */
 
 import { onAbort } from "../runtime/abort.js";
 import { sleep } from "../runtime/clock.js";
@@ -6,7 +6,7 @@ import { journalError } from "./journal.js";
 
 const writeTimeoutMs = 10_000;
 
-/** Rejects with the reason of `signal` when it is aborted first. */
+/** Settles like `work`, unless `signal` aborts before `work` has settled. It then rejects with the signal's reason. */
 export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return work;
   return new Promise<T>((resolve, reject) => {

@@ -7,9 +7,11 @@ import { ageOf, isTooOld } from "./validate.js";
 export const clockToleranceMs = 60_000;
 
 /**
- * Like `isTooOld`, but throws UNAVAILABLE if only one clock rejects the event, so that the message is redelivered
- * instead of dead-lettered. An event that is in the future only by the local clock cannot have lost its record, so it
- * runs.
+ * Reports whether an event is older than the retention. If the clocks differ by more than the tolerance and only one of
+ * them rejects the event's time, it throws UNAVAILABLE, so that the message is redelivered instead of dead-lettered.
+ *
+ * The exception is an event that the database's clock accepts and the local clock places in the future. Its record
+ * cannot have expired by either clock, so it is accepted.
  */
 export function isTooOldByBoth(eventTime: Date | undefined, database: Date, local: Date, retentionMs: number): boolean {
   const localAge = ageOf(eventTime, local.getTime(), retentionMs);

@@ -42,16 +42,17 @@ export function isRetryable(error: unknown): boolean {
 const handlerErrors = sharedMap<boolean>("inboxHandlerErrors");
 
 /**
- * Records `isRetryable` for a handler's error, which may come from another connection. `probe` runs a statement on the
- * inbox's connection, to check whether that one has failed.
+ * Decides whether a handler's error allows retrying the transaction, and remembers the answer for `isRetryable`. A
+ * connection error counts only if the inbox's connection failed, and not another one that the handler used. `probe`
+ * runs a statement on the inbox's connection to find out.
  */
 export async function classifyHandlerError(error: unknown, probe: () => Promise<unknown>): Promise<void> {
   if (!(error instanceof Object)) return;
   const all = causes(error);
-  // A nested call has used its own retries.
+  // A WarifuError comes from an SDK call inside the handler, which has already been retried.
   let retry = isTransient(all) && !all.some((e) => e instanceof WarifuError);
-  // Always retry a conflict. One inside a savepoint leaves the transaction usable, so the probe cannot show which
-  // connection it came from.
+  // Serialization and lock conflicts are retried without a probe. A conflict inside a savepoint leaves the transaction
+  // usable, so the probe could not show which connection it came from.
   if (retry && !all.some((e) => /^(40|55|CR)/.test(sqlState(e) ?? ""))) {
     retry = await probe().then(() => false, (failure: unknown) => sqlState(failure) !== "25P02");
   }
@@ -97,7 +98,7 @@ const lostCodes: ReadonlySet<string> = new Set([
   "ETIMEDOUT",
 ]);
 
-/** These node-postgres errors have no code. */
+/** Matches node-postgres's errors for a lost connection, which have a message but no code. */
 const lostMessage =
   /^(Connection terminated( unexpectedly)?|Client has encountered a connection error and is not queryable|Client was closed and is not queryable)$/;
 

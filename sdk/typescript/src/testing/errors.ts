@@ -5,7 +5,7 @@ import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type ItemErrorSchema, ErrorInfoSchema, Reason } from "../gen/warifu/v1/error_pb.js";
 
-/** The failure of one call or batch item. The service converts it before it responds. */
+/** The failure of one call or batch item. It is sent to the client as a ConnectError or an ItemError. */
 export class ServerError extends Error {
   constructor(
     readonly reason: Reason,

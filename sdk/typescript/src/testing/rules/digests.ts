@@ -1,4 +1,7 @@
-/** Fingerprints of content, compared scheme by scheme. */
+/**
+ * Compares an event's digests. Each digest names the scheme that computed it, and only digests of one scheme are
+ * comparable.
+ */
 
 import type { Digest } from "../../api/event.js";
 

@@ -107,12 +107,12 @@ export function atCap(entry: Entry): boolean {
   return entry.terms.attemptsMax > 0 && entry.attempt >= entry.terms.attemptsMax;
 }
 
-/** Whether the lease monitor would put the record in doubt. It skips expired records. */
+/** Whether the server's background check for expired leases would put the record in doubt. It skips expired records. */
 export function overdue(entry: Entry, now: Micros): boolean {
   return lapsed(entry, now) && (entry.terms.hold || atCap(entry)) && !expired(entry, now);
 }
 
-/** Applied after every write. It retains the record for at least one redelivery window after both `now` and the lease. */
+/** Applied after every write. Keeps the record for at least one redelivery window after `now` and after its lease ends. */
 export function extendExpiry(entry: Entry, now: Micros): Entry {
   const earliest = Math.max(now, entry.leaseUntil) + entry.terms.window;
   return earliest > entry.expiresAt ? { ...entry, expiresAt: earliest } : entry;

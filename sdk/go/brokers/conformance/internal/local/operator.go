@@ -11,14 +11,16 @@ import (
 	"time"
 )
 
-// lateHandlerGrace is how long the operator lets a handler that outlived its lease finish.
+// lateHandlerGrace is how long an Operator leaves an event in doubt, so that a handler that
+// outlived its lease can finish.
 const lateHandlerGrace = 2 * time.Second
 
 // Operator resolves in-doubt events by looking up whether their effect happened.
 type Operator struct {
 	Warifu           *Warifu
 	Consumer, Prefix string
-	// Open is the number of events in doubt at the last call; Resolved is the total resolved.
+	// Open is the number of in-doubt events that the last call of Resolve found. Resolved is the
+	// number resolved by all calls.
 	Open, Resolved int
 
 	firstSeen map[inDoubt]time.Time
@@ -26,7 +28,8 @@ type Operator struct {
 
 type inDoubt struct{ EventID, Fence string }
 
-// Resolve makes one pass. effects returns the IDs of the events that have had their effect.
+// Resolve resolves the events that it has seen in doubt for at least lateHandlerGrace. Call it
+// repeatedly. The callback returns the IDs of the events whose effect has happened.
 func (o *Operator) Resolve(ctx context.Context, effects func() []string) error {
 	var list struct{ Claims []inDoubt }
 	query := map[string]any{"consumer": o.Consumer, "eventIdPrefix": o.Prefix, "states": []string{"STATE_IN_DOUBT"}}
@@ -58,7 +61,8 @@ func (o *Operator) Resolve(ctx context.Context, effects func() []string) error {
 	return nil
 }
 
-// call ignores the errors that the next pass corrects: a claim that has changed, or a busy server.
+// call sends one admin API request. It ignores errors caused by a changed claim or a busy server,
+// because the next call of Resolve tries again.
 func (o *Operator) call(ctx context.Context, method string, request, response any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
