@@ -91,12 +91,12 @@ func (d *database) setSyncDelay(ctx context.Context, delay time.Duration) error 
 }
 
 // withConn opens a connection, passes it to the callback and closes it.
-func (d *database) withConn(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
+func (d *database) withConn(ctx context.Context, fn func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, d.server.URL())
 	if err != nil {
 		return err
 	}
-	return errors.Join(do(ctx, conn), conn.Close(ctx))
+	return errors.Join(fn(ctx, conn), conn.Close(ctx))
 }

@@ -92,16 +92,16 @@ func (r *Report) StageHeadroom(s *Stage) Headroom {
 // claims. Waiting to fill a batch (linger) and the generator's 1 ms timer resolution are
 // intentional, so they do not count.
 func (h *Headroom) checkStartDelay(s *Stream, linger time.Duration) {
-	late, whole := s.Late.Quantile(0.99)-linger, s.Intended.Quantile(0.99)
-	if late <= delayIgnored || whole <= 0 {
+	late, latencyP99 := s.Late.Quantile(0.99)-linger, s.Intended.Quantile(0.99)
+	if late <= delayIgnored || latencyP99 <= 0 {
 		return
 	}
-	part := float64(late) / float64(whole)
+	part := float64(late) / float64(latencyP99)
 	switch {
 	case late > delaySuspect && part > delayFractionBound:
-		h.addReason(HeadroomBound, "arrivals of stream %s started %s late (p99), which is most of the intended p99 of %s", s.Name, Took(late), Took(whole))
+		h.addReason(HeadroomBound, "arrivals of stream %s started %s late (p99), which is most of the intended p99 of %s", s.Name, Took(late), Took(latencyP99))
 	case late > delaySuspect || part > delayFractionSuspect:
-		h.addReason(HeadroomSuspect, "arrivals of stream %s started %s late (p99); the intended p99 is %s", s.Name, Took(late), Took(whole))
+		h.addReason(HeadroomSuspect, "arrivals of stream %s started %s late (p99); the intended p99 is %s", s.Name, Took(late), Took(latencyP99))
 	}
 }
 

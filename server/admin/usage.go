@@ -14,13 +14,13 @@ import (
 
 // GetUsage returns a tenant's usage and quotas.
 func (s *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	caller, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	s.refreshUsage(ctx, w.tenant.ID)
-	u, known := s.usage(w.tenant)
-	res := &warifuv1.GetUsageResponse{TenantVersion: w.tenant.Version, Usage: []*warifuv1.Usage{
+	s.refreshUsage(ctx, caller.tenant.ID)
+	u, known := s.usage(caller.tenant)
+	res := &warifuv1.GetUsageResponse{TenantVersion: caller.tenant.Version, Usage: []*warifuv1.Usage{
 		{What: quota.Requests.String(), Used: int64(u.RequestsPerSecond), Limit: u.Limits.Requests},
 		{What: quota.Items.String(), Used: int64(u.ItemsPerSecond), Limit: u.Limits.Items},
 		{What: quota.LiveLeases.String(), Used: u.Live, Limit: u.Limits.LiveLeases},
@@ -103,8 +103,8 @@ func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer st
 	}
 	counts := u.Counts
 	if consumer != "" {
-		of := func(line quota.Consumer) bool { return line.Name == consumer }
-		i := slices.IndexFunc(u.Report.Consumers, of)
+		isConsumer := func(line quota.Consumer) bool { return line.Name == consumer }
+		i := slices.IndexFunc(u.Report.Consumers, isConsumer)
 		if counts = u.Report.Rest; i >= 0 {
 			counts = u.Report.Consumers[i].Counts
 		} else {

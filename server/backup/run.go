@@ -47,8 +47,8 @@ func (k *Keeper) due(now time.Time) bool {
 
 // hasElapsed reports whether now is at least d after the earlier time. It also returns true if that
 // time is in the future, which means that the clock was set back.
-func hasElapsed(then time.Time, d time.Duration, now time.Time) bool {
-	return then.After(now) || now.Sub(then) >= d
+func hasElapsed(earlier time.Time, d time.Duration, now time.Time) bool {
+	return earlier.After(now) || now.Sub(earlier) >= d
 }
 
 // create writes a backup and then prunes old ones.

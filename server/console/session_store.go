@@ -57,27 +57,27 @@ func newSessions(notes Notes, secrets secrets, idle, absolute time.Duration) *se
 }
 
 // create stores a new session and returns its cookie value. Only the value's hash is stored.
-func (s *sessions) create(ctx context.Context, h sessionRecord, now time.Time) (r cachedSession, cookie string, err error) {
-	if !s.cache.allowSignIn(h.KeyID+"/"+h.Person, now) {
+func (s *sessions) create(ctx context.Context, record sessionRecord, now time.Time) (r cachedSession, cookie string, err error) {
+	if !s.cache.allowSignIn(record.KeyID+"/"+record.Person, now) {
 		return r, "", errTooManySignIns
 	}
-	all, err := s.notes.Notes(ctx, notePrefix+h.KeyID+"/")
+	all, err := s.notes.Notes(ctx, notePrefix+record.KeyID+"/")
 	if err != nil {
 		return r, "", fmt.Errorf("count the key's sessions: %w", err)
 	}
-	for _, name := range sessionsToEvict(all.Notes, h.Person) {
+	for _, name := range sessionsToEvict(all.Notes, record.Person) {
 		if err := s.notes.DropNote(ctx, name); err != nil {
 			return r, "", fmt.Errorf("evict an old session: %w", err)
 		}
 	}
 	id := make([]byte, sessionIDBytes)
 	_, _ = rand.Read(id) // never returns an error
-	t, cookie, ok := s.secrets.newToken(h.KeyID, id)
+	t, cookie, ok := s.secrets.newToken(record.KeyID, id)
 	if !ok { // the key has just been deleted
 		return r, "", errSessionEnded
 	}
-	h.Created, h.Issued, h.Token = all.Now, all.Now, t.sum[:]
-	doc, err := json.Marshal(h)
+	record.Created, record.Issued, record.Token = all.Now, all.Now, t.sum[:]
+	doc, err := json.Marshal(record)
 	if err != nil {
 		return r, "", fmt.Errorf("encode session: %w", err)
 	}
@@ -100,8 +100,8 @@ func sessionsToEvict(notes []registry.Note, person string) (names []string) {
 	slices.SortFunc(notes, func(a, b registry.Note) int { return cmp.Compare(b.Until, a.Until) }) // latest expiry first
 	all, own := 1, 1
 	for i := range notes {
-		var h sessionRecord
-		if json.Unmarshal(notes[i].Doc, &h) == nil && h.Person == person {
+		var record sessionRecord
+		if json.Unmarshal(notes[i].Doc, &record) == nil && record.Person == person {
 			if own++; own > sessionsPerUserMax {
 				names = append(names, notes[i].Name)
 				continue
@@ -191,9 +191,9 @@ func (s *sessions) rotate(ctx context.Context, t *token, r *cachedSession, now t
 	if !ok {
 		return "", errSessionEnded
 	}
-	h := r.sessionRecord
-	h.Next, h.Offered = next.sum[:], at
-	if err := s.swap(ctx, t.name, r, h); err != nil {
+	record := r.sessionRecord
+	record.Next, record.Offered = next.sum[:], at
+	if err := s.swap(ctx, t.name, r, record); err != nil {
 		return "", err
 	}
 	return cookie, nil
@@ -216,9 +216,9 @@ func (s *sessions) confirmRotation(ctx context.Context, t *token, r *cachedSessi
 
 var errConflict = errors.New("the session was changed concurrently")
 
-// swap stores h if the session is unchanged since r was read.
-func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, h sessionRecord) error {
-	doc, err := json.Marshal(h)
+// swap stores the record if the session is unchanged since r was read.
+func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, record sessionRecord) error {
+	doc, err := json.Marshal(record)
 	if err != nil {
 		return fmt.Errorf("encode session: %w", err)
 	}
@@ -231,7 +231,7 @@ func (s *sessions) swap(ctx context.Context, name string, r *cachedSession, h se
 		return errConflict
 	}
 	changed := *r
-	changed.sessionRecord, changed.doc = h, doc
+	changed.sessionRecord, changed.doc = record, doc
 	s.cache.put(name, changed)
 	return nil
 }

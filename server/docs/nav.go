@@ -38,7 +38,7 @@ func (ps pageSet) buildNavigation() (*navigation, error) {
 	}
 	c, placed := &navigation{index: index}, map[*page]bool{index: true}
 	for n := index.tree.FirstChild(); n != nil; n = n.NextSibling() {
-		if h, is := n.(*ast.Heading); is && h.Level > 1 {
+		if h, ok := n.(*ast.Heading); ok && h.Level > 1 {
 			c.Sections = append(c.Sections, section{Title: plainText(h, index.source)})
 			continue
 		}
@@ -53,7 +53,7 @@ func (ps pageSet) buildNavigation() (*navigation, error) {
 			errs = append(errs, fmt.Errorf("no README.md lists %s", p.file))
 		}
 	}
-	slices.SortFunc(errs, func(a, ps error) int { return strings.Compare(a.Error(), ps.Error()) })
+	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return c, errors.Join(errs...)
 }
 
@@ -62,8 +62,8 @@ func (ps pageSet) buildNavigation() (*navigation, error) {
 func (ps pageSet) entries(from *page, part ast.Node, placed map[*page]bool) (all []entry) {
 	dir := path.Dir(from.file)
 	_ = ast.Walk(part, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // the walker never fails
-		link, is := n.(*ast.Link)
-		if !is || !entering {
+		link, ok := n.(*ast.Link)
+		if !ok || !entering {
 			return ast.WalkContinue, nil
 		}
 		p := ps.linked(dir, string(link.Destination))

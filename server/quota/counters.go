@@ -144,9 +144,9 @@ func (c *counters) total(now claim.Time) Counts {
 }
 
 func (c *counters) byConsumer(now claim.Time) map[string]Counts {
-	lines := c.counts.byConsumer(now)
+	totals := c.counts.byConsumer(now)
 	for _, ch := range slices.Concat(c.sending.changes, c.pending.changes) {
-		lines[ch.consumer] = lines[ch.consumer].plus(ch.bin.at(now))
+		totals[ch.consumer] = totals[ch.consumer].plus(ch.bin.at(now))
 	}
-	return lines
+	return totals
 }

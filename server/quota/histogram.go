@@ -62,11 +62,11 @@ func (h histogram) add(consumer string, b bin) { h[consumer] = append(h[consumer
 
 // byConsumer returns each consumer's unexpired records.
 func (h histogram) byConsumer(now claim.Time) map[string]Counts {
-	lines := make(map[string]Counts, len(h))
+	totals := make(map[string]Counts, len(h))
 	for name, bins := range h {
-		lines[name] = sum(bins, now)
+		totals[name] = sum(bins, now)
 	}
-	return lines
+	return totals
 }
 
 func (h histogram) total(now claim.Time) (c Counts) {

@@ -19,8 +19,8 @@ var errCorruptLog = errors.New("the write-ahead log is corrupt")
 // replay reads the log, starting at the segment with the given number, and passes every commit
 // after sequence number seq to the callback, in order. It returns errCorruptLog if an acknowledged
 // commit may be missing.
-func replay(fs vfs.FS, dir string, number, seq uint64, each func(segment uint64, m meta, ops []byte) error) error {
-	r := replayer{seq: seq, each: each}
+func replay(fs vfs.FS, dir string, number, seq uint64, visit func(segment uint64, m meta, ops []byte) error) error {
+	r := replayer{seq: seq, each: visit}
 	for {
 		data, nonce, err := readSegment(fs, dir, number)
 		if err != nil {

@@ -63,12 +63,12 @@ func (m *Migrator) buildIndex(ctx context.Context, index, create string) error {
 // migration steps use a short lock timeout, because writes queue behind them. A concurrent index
 // build blocks no writes but waits for every older transaction, so a short timeout would only abort
 // it needlessly.
-func (m *Migrator) withLongLockTimeout(ctx context.Context, do func(DB) error) error {
+func (m *Migrator) withLongLockTimeout(ctx context.Context, fn func(DB) error) error {
 	pool, ok := m.cfg.DB.(interface {
 		Acquire(context.Context) (*pgxpool.Conn, error)
 	})
 	if !ok {
-		return do(m.cfg.DB)
+		return fn(m.cfg.DB)
 	}
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
@@ -84,5 +84,5 @@ func (m *Migrator) withLongLockTimeout(ctx context.Context, do func(DB) error) e
 	if _, err := conn.Exec(ctx, setLockTimeout, millis, int64(conn.Conn().PgConn().PID())); err != nil {
 		return fmt.Errorf("set the lock timeout: %w", err)
 	}
-	return do(conn)
+	return fn(conn)
 }
