@@ -76,8 +76,9 @@ func (a *api) page(s *protogen.Service) string {
 	return b.String()
 }
 
-// retryLabel is the idempotency level for readers. It is separate from idempotency,
-// whose values programs read from x-idempotency and which must not change.
+// retryLabel describes a method's idempotency level in words for the Markdown pages. The OpenAPI
+// document uses separate values in x-idempotency, because programs read those and they must not
+// change.
 func retryLabel(m *protogen.Method) string {
 	options, _ := m.Desc.Options().(*descriptorpb.MethodOptions)
 	switch options.GetIdempotencyLevel() {

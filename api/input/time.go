@@ -51,7 +51,8 @@ func Duration(text string) (time.Duration, error) {
 	}
 }
 
-// scale multiplies without floating point, so that 0.1d is exactly 2h24m.
+// scale multiplies a unit by a decimal number without floating point, so that 0.1d is exactly
+// 2h24m.
 func scale(number string, unit time.Duration) (time.Duration, bool) {
 	base := min(unit, time.Hour)
 	symbol := strings.TrimPrefix(FormatDuration(base), "1") // "1h" gives "h"

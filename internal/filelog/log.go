@@ -9,11 +9,11 @@
 //
 //   - If Append returns nil, its records are on disk and survive a crash. If it returns an
 //     error, either all of its records or none of them were written.
-//   - [New] truncates a write that a crash left incomplete. Each frame in a file stores how
-//     much of the file was durable before it, so the log can distinguish an incomplete
-//     write from corruption of acknowledged data, which it reports as [ErrDamaged].
-//     Corruption in the last write before a crash looks like an incomplete write. Close
-//     adds a final frame, so a clean shutdown leaves no such gap.
+//   - [New] truncates a write that a crash left incomplete. Records are written in frames,
+//     and each frame stores how much of the file was already durable. If a later frame shows
+//     that unreadable data was durable, the log reports [ErrDamaged] instead of truncating.
+//     The last write before a crash has no later frame, so corruption there looks like an
+//     incomplete write. Close adds a final frame to avoid this after a clean shutdown.
 //   - The log never skips or deletes data that it reports as corrupt. An operator must
 //     move the directory aside and inspect it. The new log starts empty.
 //   - Only one process can use a directory. The operating system releases the lock when
@@ -79,8 +79,8 @@ type Config struct {
 	// until Remove frees enough space.
 	BytesMax int64
 	// SegmentBytes is the file size at which the log starts a new file. It must be between
-	// [SegmentBytesMin] and half of BytesMax. One group of appends can exceed it. Remove
-	// deletes only whole files.
+	// [SegmentBytesMin] and half of BytesMax. A single write, which combines concurrent appends,
+	// can exceed it. Remove deletes only whole files.
 	SegmentBytes int64
 	// BatchRecordsMax and BatchBytesMax limit the size of a batch. Never lower them for an
 	// existing log, because a larger stored batch would be read as incomplete or corrupt.
@@ -89,11 +89,11 @@ type Config struct {
 	// QueueBytesMax limits the bytes that wait in memory during a disk write. A single batch
 	// may exceed it. Default: [QueueBytesDefault].
 	QueueBytesMax int64
-	// Oldest is called for each stored batch when the log is opened. It returns the batch's
-	// Oldest value, or [ErrDamaged] if body does not contain count records.
+	// Oldest is called for each stored batch when the log is opened. It returns the batch's Oldest
+	// value, or [ErrDamaged] if the body does not contain the given number of records.
 	Oldest func(body []byte, count int) (int64, error)
-	// Name identifies the log in log messages. Meanwhile describes, in those messages, what
-	// happens while the log cannot be written.
+	// Name identifies this log in the Logger's messages. The Meanwhile field is a phrase for those
+	// messages that describes what happens while the log cannot be written.
 	Name, Meanwhile string
 	// Logger receives a message when the log fails, becomes full or truncates an incomplete
 	// write. By default nothing is logged.
@@ -150,7 +150,7 @@ type Log struct {
 		active disk.File
 		buf    []byte
 		full   bool // the "log is full" warning has been logged
-		// finalized means that the active file needs no final frame; see writeFinalFrame.
+		// finalized means that Close need not write its final frame to the active file.
 		finalized bool
 	}
 	// mu is never held during disk I/O.

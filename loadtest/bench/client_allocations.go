@@ -17,7 +17,8 @@ const (
 	roleClientDo       = "client-do"
 )
 
-// smallResult is the result of every event in the component benchmarks.
+// smallResult is the result of every event in the benchmarks that measure a single component, such
+// as the SDK.
 var smallResult = warifu.Completion{Body: make([]byte, resultLen), ContentType: "application/json"}
 
 func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { return smallResult, nil }
@@ -52,8 +53,8 @@ const (
 	clientBytes  = "client_alloc_bytes_per_event"
 )
 
-// clientAllocationsExperiment reports the Go SDK's allocations per event. It has no target. The figures
-// depend on the number of callers, because concurrent calls share requests.
+// clientAllocationsExperiment reports the Go SDK's allocations per event, without a pass or fail
+// threshold. The figures depend on the number of callers, because concurrent calls share requests.
 func clientAllocationsExperiment(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {

@@ -36,11 +36,13 @@ var experiments = []experiment{
 	{"P7", embeddedSweep}, {"P7-sql", sqlSweep}, {"P10", typeScriptClient}, {"neighbours", neighbours},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
 	{"W6", listScaling(embedded)}, {"W7", largeStoreThroughput}, {"W6-sql", listScaling(postgreSQL)}, {"idle", idleServerReads},
-	// These run last, because they add records to the preloaded stores.
+	// These run last, because they add records to the preloaded stores that earlier experiments
+	// also use.
 	{"console", consoleQueryScaling(embedded)}, {"console-sql", consoleQueryScaling(postgreSQL)},
 }
 
-// side returns one side of a comparison. It runs j in a new child process for each measurement.
+// side returns a ratio.Side, which is one of the setups that an experiment compares. Each of its
+// measurements runs j in a new child process.
 func (f *fixture) side(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		return f.runJob(ctx, name, round, j)
@@ -55,7 +57,7 @@ func (f *fixture) freshStoreSide(name, template string, j job) ratio.Side {
 		if err != nil {
 			return measure.Sample{}, err
 		}
-		defer os.RemoveAll(dir) //nolint:errcheck // close removes the parent directory
+		defer os.RemoveAll(dir) //nolint:errcheck // fixture.close removes the parent directory
 		j := j
 		j.Dir = filepath.Join(dir, "data")
 		if template != "" {
@@ -92,8 +94,8 @@ func (f *fixture) runJob(ctx context.Context, name string, round int, j job) (me
 // builder prepares an experiment.
 type builder = func(context.Context, *fixture) (*ratio.Experiment, error)
 
-// versus returns an experiment that compares the event rates of two sides. budget is the minimum
-// ratio.
+// versus returns an experiment that compares the event rates of two sides. The budget is the lowest
+// acceptable ratio of the first side's rate to the second's.
 func versus(id string, ours, against ratio.Side, budget float64) *ratio.Experiment {
 	return &ratio.Experiment{
 		Name: id, Sides: []ratio.Side{ours, against},
@@ -112,7 +114,8 @@ func afterEach(side ratio.Side, after func(context.Context, *measure.Sample) err
 	}}
 }
 
-// paired calls compare with each round's samples of a and b. The experiment must list a before b.
+// paired wraps two sides so that the callback receives both of their samples in each round of
+// measurements. The experiment must list the sides in the order given here.
 func paired(a, b ratio.Side, compare func(a, b *measure.Sample)) (ratio.Side, ratio.Side) {
 	var first measure.Sample
 	return afterEach(a, func(_ context.Context, s *measure.Sample) error { first = *s; return nil }),

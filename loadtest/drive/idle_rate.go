@@ -10,8 +10,8 @@ import (
 
 const idleRateArrivals = 40_000
 
-// IdleRate measures how many arrivals per second one core can generate, check and record without
-// sending them. It is an upper bound on the generator's rate per core.
+// IdleRate measures how many scheduled claims (arrivals) per second one core can generate, check
+// and record without sending them. It is an upper bound on the load generator's rate per core.
 func IdleRate(stream *scenario.Stream) float64 {
 	began := time.Now()
 	clock := func() time.Duration { return time.Since(began) }

@@ -13,7 +13,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// Stream generates and checks the traffic of one scenario stream, for all stages of a run.
+// Stream generates one of a scenario's streams of claims, and checks the responses. It lasts for
+// all stages of a load test. An arrival is one claim that is scheduled for a certain time.
 type Stream struct {
 	scenario.Stream
 	complete bool
@@ -24,7 +25,7 @@ type Stream struct {
 	oracle *oracle.Oracle
 	record recorder
 	seed   uint64
-	// clock is the time since the run began.
+	// clock returns the time since the load test began.
 	clock       func() time.Duration
 	onViolation func(report.Violation)
 
@@ -61,9 +62,9 @@ func NewStream(c *StreamConfig) *Stream {
 // because a timer per arrival would cost more than the claim.
 const tick = time.Millisecond
 
-// Run runs one stage: it sends rate arrivals per second for the given duration, waits for the calls
-// in flight and returns the results. Canceling ctx stops new arrivals. Canceling drain aborts the
-// calls in flight.
+// Run runs one stage: it sends arrivals at the given rate per second for the given duration, waits
+// for the calls in flight and returns the results. Canceling ctx stops new arrivals. Canceling the
+// drain context aborts the calls in flight.
 func (s *Stream) Run(ctx, drain context.Context, rate float64, duration time.Duration) report.Stream {
 	from := s.clock()
 	s.record.begin(s.Name, rate, from+duration)

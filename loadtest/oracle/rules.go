@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Names of the guarantees that a response can violate. JSON reports store these strings, so they
-// must not change.
+// The guarantees that the oracle, the load test's response checker, can report as violated. JSON
+// reports store these strings, so they must not change.
 const (
 	RuleOneWinner  = "one winner for each event"
 	RuleFence      = "fences only grow"
@@ -49,15 +49,15 @@ func (e *event) checkDuplicate(n uint64, c *Claim, result func(uint64, int64) []
 	case c.Omitted:
 		return "", ""
 	case !bytes.Equal(c.Result, result(n, e.fence)):
-		// Only the latest grant can complete, and the oracle sees each grant before its completion
-		// is sent.
+		// The result must be that of the grant with e.fence: only the latest grant can complete,
+		// and the oracle sees each grant before its completion is sent.
 		return RuleReplay, fmt.Sprintf("a replay of %d bytes differs from what the attempt with fence %d stored", len(c.Result), e.fence)
 	}
 	return "", ""
 }
 
-// mayBeInDoubt reports whether a lease may have expired. It may belong to the latest known grant,
-// to a failed claim or to a claim still in flight.
+// mayBeInDoubt reports whether one of the event's leases may have expired. Besides the latest known
+// grant, a claim that failed or is still in flight may also have received a lease.
 func (e *event) mayBeInDoubt(c *Claim) bool {
 	return e.claimFailed || e.inFlight > 1 || e.fence != 0 && c.Answered >= e.leaseEnd
 }

@@ -37,8 +37,8 @@ func FamilyWrittenBytes(pid int) (int64, error) {
 			total += n
 		}
 	}
-	// Read the parent last. A child that exits during the scan may then count twice, but is never
-	// missed.
+	// Linux adds an exited child's count to its parent's, so read the parent last. A child that
+	// exits during the scan may then count twice, but is never missed.
 	n, err := writtenBytes(strconv.Itoa(pid))
 	return total + n, err
 }

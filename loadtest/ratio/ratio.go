@@ -28,8 +28,9 @@ type Comparison struct {
 	Budget  float64 // minimum ratio, or 0 for no target
 }
 
-// Floor adds one side's Sample.Extra[Key] to the report. The What field is the row's label. Budget
-// is the minimum value, or 0 for no target.
+// Floor adds a report row for an extra figure that one side measures, such as allocations. Key
+// selects the figure in Sample.Extra, and the What field is the row's label. Budget is the lowest
+// acceptable value, or 0 for no target.
 type Floor struct {
 	ID     string
 	What   string
@@ -62,8 +63,8 @@ type Result struct {
 	once bool // copied from Experiment.Once
 }
 
-// Run measures the sides alternately (A B A B …). pairs is the number of rounds that follow the
-// warm-up round. It calls progress with one line per sample.
+// Run measures the sides alternately (A B A B …), for one warm-up round and then the given number
+// of rounds. It passes one line of progress per sample to the callback.
 func (e *Experiment) Run(ctx context.Context, pairs int, progress func(string)) (*Result, error) {
 	r := &Result{Name: e.Name, Samples: map[string][]measure.Sample{}, Comparisons: e.Comparisons, Floors: e.Floors, once: e.Once}
 	for _, side := range e.Sides {
@@ -141,8 +142,9 @@ func (r *Result) Ratio(c *Comparison) Spread {
 	return SpreadOf(values)
 }
 
-// CPURatio returns the spread of the baseline's CPU time per operation divided by ours, per round.
-// It covers client and server. On a busy machine it is steadier than [Result.Ratio].
+// CPURatio divides the CPU time per operation of c.Against by that of c.Ours in each round, and
+// returns the spread. It covers client and server. On a busy machine it is steadier than
+// [Result.Ratio].
 func (r *Result) CPURatio(c *Comparison) Spread {
 	ours, theirs := r.Samples[c.Ours], r.Samples[c.Against]
 	var values []float64
@@ -152,7 +154,8 @@ func (r *Result) CPURatio(c *Comparison) Spread {
 	return SpreadOf(values)
 }
 
-// Verdict returns the Markdown table cell for a value whose minimum is budget.
+// Verdict returns a Markdown table cell that says whether a value reaches its budget, the lowest
+// acceptable value.
 func Verdict(value, budget float64) string {
 	switch {
 	case budget == 0:

@@ -2,15 +2,15 @@ package capacity
 
 import "time"
 
-// Level holds the per-claim costs measured at one rate. Costs fall as the rate rises, because more
-// claims share each RPC and store call.
+// Level holds the per-claim costs that a load test measured at one claim rate. Costs fall as the
+// rate rises, because more claims share each RPC and store call.
 type Level struct {
-	// Rate is the claims per second that got a timely response.
+	// Rate is the number of claims per second that were answered in time.
 	Rate float64 `json:"rate"`
 	// P50 is the median latency, measured from each claim's scheduled start.
 	P50 time.Duration `json:"intended_p50"`
-	// Trips is store calls per claim, including its completion. TripTime is the latency of one
-	// call.
+	// Trips is the number of store calls needed to claim and complete one event. TripTime is the
+	// latency of one call.
 	Trips    float64       `json:"trips_per_claim,omitempty"`
 	TripTime time.Duration `json:"trip_time,omitempty"`
 	// These are per claim. DatabaseCPU is in seconds, and the others are in bytes.

@@ -23,8 +23,8 @@ const (
 // ErrMeasurement means that the input is not a valid measurement.
 var ErrMeasurement = errors.New("not a valid measurement; use the output of `warifu plan capacity --from report.json -o json`")
 
-// Reference returns the built-in measurement of the "calibrate" scenario on the embedded store. It
-// is only an example, so measure your own hardware for a real plan.
+// Reference returns a built-in measurement from the "calibrate" load test on the embedded store. It
+// is only an example, so measure your own hardware for a real capacity plan.
 func Reference() *Measurement {
 	m, err := ReadMeasurement(referenceFile)
 	if err != nil {

@@ -8,14 +8,15 @@ import (
 	"github.com/warifu/warifu/retention/window"
 )
 
-// recordSize returns the size of a record without its result, and the basis for that size.
+// recordSize returns the size of a record without its result, and where that figure comes from.
 func (p *planner) recordSize() (size.Measured, Basis) {
 	d := p.d
 	switch {
 	case d.RecordBytes > 0:
 		return size.Given(d.RecordBytes), Given
 	case p.m.Growth != nil && p.m.Store == d.Store && p.m.Growth.Line.Slope > p.m.ResultBytes:
-		// Subtract the load test's results, because the plan adds its own result size.
+		// The records that the load test measured include result bodies. Subtract those, because
+		// the plan adds its own result size.
 		of := p.m.Growth.Record(d.Store)
 		of.Bytes -= p.m.ResultBytes
 		if published := size.Embedded(); p.m.cold() && !p.m.Growth.Settled && of.Bytes < published.Bytes {
@@ -68,8 +69,8 @@ func (p *planner) storage() error {
 // embeddedFilterBits is the most bits per key that the embedded store's Bloom filter uses.
 const embeddedFilterBits = 16
 
-// sqlFilterBits is the bits per key of the filter for a SQL store, which has two generations with a
-// false positive rate of 0.05 % each.
+// sqlFilterBits is the bits per key that a server needs to filter lookups in a SQL store. It keeps
+// two Bloom filters, an older and a newer one, with a false positive rate of 0.05 % each.
 const sqlFilterBits = 32
 
 func (p *planner) filter(f size.Filter, keys int64) {

@@ -8,15 +8,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A round searches a shard for leases that expired between some start time and now. roundKind
-// determines that start time and how often the round runs.
+// The monitor marks events as in doubt after their leases expire. It divides the records into
+// shards and scans each shard periodically. A round is one search of a shard for leases that
+// expired between some start time and now. It proceeds in steps of one store call each, and can
+// span several scans.
+
+// roundKind determines a round's start time and how often it runs.
 type roundKind int
 
 const (
 	// incremental runs on every scan and covers the time since the previous round began.
 	incremental roundKind = iota
-	// lookback rereads the last few minutes. It finds leases that were still within CapGrace, and
-	// records written late or while the clock stepped back.
+	// lookback rereads the last few minutes. It finds leases that an earlier round skipped because
+	// their grace period (CapGrace) had not passed, and records written late or while the clock
+	// stepped back.
 	lookback
 	// full covers all time, including periods without a monitor. It runs rarely, because it must
 	// skip the tombstone that each finished lease leaves in a database's index.
@@ -26,8 +31,8 @@ const (
 
 var schedules = [roundKinds]struct {
 	every   time.Duration // interval between round starts
-	overlap time.Duration // how far before Mark the round starts
-	all     bool          // ignore Mark and start at time 0
+	overlap time.Duration // how far before round.Mark the searched period starts
+	all     bool          // ignore round.Mark and search from time 0
 	steps   int           // limit on store calls per shard and scan
 }{
 	incremental: {steps: 100},
@@ -58,7 +63,8 @@ func (r *round) after(k roundKind) claim.Time {
 	return max(r.Mark.Add(-schedules[k].overlap), 0)
 }
 
-// advance records a step whose claims have all been marked.
+// advance moves the round past a step, once the step's overdue events have all been marked as in
+// doubt.
 func (r *round) advance(cursor []byte, now claim.Time) {
 	if r.Cursor == nil {
 		r.Began = now
@@ -68,7 +74,8 @@ func (r *round) advance(cursor []byte, now claim.Time) {
 	}
 }
 
-// progress is a shard's scan state, stored as JSON with its lease.
+// progress is a shard's scan state. It is stored as JSON in the registry lease that assigns the
+// shard to a server.
 type progress [roundKinds]round
 
 // initialProgress is for a shard that was never scanned. It leaves past expiries to the full round,

@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// EventType is the type of the webhook's messages.
+// EventType is the type of the webhook message that is sent when a claim is marked as in doubt.
 const EventType = "claim.in_doubt"
 
 // Why is the reason that a claim is in doubt.

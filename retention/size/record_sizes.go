@@ -3,7 +3,7 @@ package size
 // Measured is the size of one record in a store.
 type Measured struct {
 	Store string
-	// Bytes of a completed record without a result, indexes included.
+	// Bytes is the size of a completed record without a result, including its index entries.
 	Bytes float64
 	// Source describes where the figure comes from.
 	Source string

@@ -28,8 +28,8 @@ type Kafka struct {
 	LagMax time.Duration
 	// MaxPollInterval is max.poll.interval.ms. Default: 5 min, as in Kafka.
 	MaxPollInterval time.Duration
-	// ReplayHorizon, if set, is the operator's guarantee that the group never reads an older
-	// record, even after lag, an offset reset or a manual rewind.
+	// ReplayHorizon, if set, is the operator's guarantee that the group never reads a record older
+	// than this, even after lag, an offset reset or a manual rewind.
 	ReplayHorizon time.Duration
 }
 
@@ -82,7 +82,8 @@ func (k Kafka) check(d *builder) {
 	}
 }
 
-// addReplayTerms adds the age of the oldest record that the group can read again.
+// addReplayTerms extends the redelivery window, which is a sum of terms, by the age of the oldest
+// Kafka record that the group can read again.
 func (k Kafka) addReplayTerms(d *builder) {
 	lifetime := k.lifetimeTerms(d)
 	why := "topic retention or replay_horizon sets the bound"

@@ -7,8 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// RetentionPerWindow is the default retention, in redelivery windows. The second window is a margin
-// for clock skew and for unannounced changes to the upstream's settings.
+// RetentionPerWindow is the default retention, as a multiple of the redelivery window. The extra
+// time is a margin for clock skew and for unannounced changes to the broker's settings.
 const RetentionPerWindow = 2
 
 // Retention is a recommended or validated retention period.
@@ -20,8 +20,8 @@ type Retention struct {
 	Warnings []string
 }
 
-// Retain validates the retention wanted, or recommends one if wanted is 0. It returns a
-// *SettingError if records would expire within the redelivery window.
+// Retain validates the given retention, or recommends one if it is 0. It returns a *SettingError if
+// records would expire within the redelivery window.
 func Retain(window, wanted time.Duration) (Retention, error) {
 	r := Retention{Value: wanted, Why: "as given"}
 	if wanted == 0 {

@@ -57,14 +57,15 @@ func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...C
 	return result, err.orNil()
 }
 
-// claim is the common path of Do, Claim and Record. It fills result, which stays empty after an
+// claim is the common path of Do, Claim and Record. It fills in *result, which stays empty after an
 // error. Returning a Claim by value through every layer would cost copies and cache misses.
 func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	if err := checkClaim(e, &s, record); err != nil {
 		return err
 	}
 	ctx, span := c.startSpan(ctx, opClaim, e.Consumer)
-	// The trace ID travels in the claim, because a batch has one traceparent header.
+	// Each claim carries its own trace ID, because all claims in a batch share one traceparent
+	// header.
 	if s.worker = c.worker; s.traceID == "" {
 		s.traceID = traceText(trace.SpanContextFromContext(ctx).TraceID())
 	}
@@ -74,8 +75,9 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	} else {
 		err = c.claimWithPending(ctx, e, s, record, result)
 	}
-	// Remember a claim with an unknown outcome, so that a redelivery can release it. An error with
-	// another Op comes from sending a pending completion, whose attempt must not be released.
+	// A claim that failed with an unknown outcome may have been granted. Remember its attempt as
+	// abandoned, so that the event's next claim can release it. Other values of err.Op come from
+	// resending the completion of finished work, whose attempt must not be released.
 	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
 		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
 	}
@@ -83,9 +85,9 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 	return err
 }
 
-// claimWithAbandoned claims an event that an earlier, unused attempt of this client may still hold
-// (see abandonedTable). It releases such attempts only after the server has reported the event as
-// held, which avoids extra requests during an outage.
+// claimWithAbandoned claims an event whose lease may still belong to an attempt that this client
+// abandoned without doing the work. It releases such attempts only after the server has reported
+// the event as in progress or in doubt, which avoids extra requests during an outage.
 func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, abandoned []*Grant, result *Claim) *Error {
 	first := s
 	first.wait = 0 // waiting is pointless, because an abandoned attempt never finishes
@@ -122,8 +124,8 @@ func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings
 		if p = c.pending.find(e); p == nil || result.Grant.Takeover == NoTakeover && result.Grant.Fence != p.grant.Fence {
 			return nil
 		}
-		// The lease expired while the claim was in flight. Only the new grant can
-		// record the finished work now.
+		// The finished attempt's lease expired while this claim was in flight. Only the new grant
+		// can store the pending completion now.
 		p.grant, *result = result.Grant, Claim{}
 		c.pending.enqueue(p)
 	}

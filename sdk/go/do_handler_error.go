@@ -33,8 +33,8 @@ func IsRetryable(err error) bool {
 	return ok && s.retryable
 }
 
-// rejection marks an error from Reject. A bare RejectedError cannot serve as the mark, because
-// nested Do calls also return it.
+// rejection marks an error from Reject. A bare RejectedError cannot serve as the mark, because a
+// handler may also get one from a nested Do call for another event, and return it.
 type rejection struct{ rejected *RejectedError }
 
 func (e *rejection) Error() string { return e.rejected.Error() }
@@ -45,9 +45,10 @@ type retryableError struct{ error }
 
 func (e *retryableError) Unwrap() error { return e.error }
 
-// scopedError wraps an error that Do returns. errors.Is and errors.As see through it, but findMark
-// does not. If an outer handler returns it, the inner event's Reject, Retryable or *Error therefore
-// does not affect the outer event.
+// scopedError wraps an error that Do returns, to confine its meaning to that call's event. If the
+// handler of an enclosing Do passes the error on, the outer event must not be rejected or released
+// because of it. errors.Is and errors.As see through the wrapper, but findMark, which the SDK uses,
+// does not.
 type scopedError struct {
 	error
 	retryable bool // the handler used Retryable
@@ -55,8 +56,9 @@ type scopedError struct {
 
 func (e *scopedError) Unwrap() error { return e.error }
 
-// scopeError wraps err in a scopedError if it contains a mark or the error of a nested call. The
-// static type E gives the origin: *Error for Do's own call, and error for a handler's error.
+// scopeError wraps an error in a scopedError if it was marked by Reject or Retryable, or comes from
+// a client call that the handler made. The type argument tells where the error arose: it is *Error
+// if Do's own request failed, and the error interface if the handler returned it.
 func scopeError[E error](err E, retryable bool) error {
 	_, ownCall := any(&err).(**Error)
 	if !retryable && !IsRetryable(err) && (ownCall || !hasCallError(err)) {

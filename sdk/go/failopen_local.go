@@ -11,7 +11,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
-// policyRetryAfter is when to retry a claim whose decision needs the consumer's policy.
+// While it fails open, the client still deduplicates the events that it knows about. It uses its
+// journal of unprotected runs, a cache of completed events, and a table of the leases that its own
+// handlers hold.
+
+// policyRetryAfter is the retry delay for a claim that cannot be decided until the client has
+// fetched the consumer's policy.
 const policyRetryAfter = time.Second
 
 // heldRetryAfter caps RetryAfter for an event that this client is processing, because most handlers
@@ -32,10 +37,11 @@ func (c *Client) decideFromJournal(e *Event, attempt string, policy *Policy, res
 	return ok
 }
 
-// decideLocally decides a claim from the journal, the completed cache and the client's own leases.
-// It returns false if none of them knows the event.
+// decideLocally decides a claim from the journal, the cache and the client's own leases. It returns
+// false if none of them knows the event.
 func (c *Client) decideLocally(e *Event, attempt string, policy *Policy) (Claim, bool) {
-	// A run is journaled and cached before its lease is dropped, so read the lease first.
+	// A finishing run is journaled and cached before its lease is dropped. Read the lease first, so
+	// that a run that finishes concurrently is seen in at least one place.
 	holder, left, held := c.leases.Held(keyOf(e.Consumer, e.ID), time.Now())
 	run, finished := c.unprotected.journal.Finished(e.Consumer, e.ID)
 	cached, found := c.completed.find(e, policy)
@@ -134,7 +140,7 @@ func (g *activeGrant) key() leases.Key { return keyOf(g.consumer, g.eventID) }
 
 func (g *activeGrant) runKey() runKey { return runKey{g.key(), g.attempt} }
 
-// grant is the grant of an unprotected run.
+// grant returns the Grant that the caller receives for an unprotected run.
 func (g *activeGrant) grant() Grant {
 	return Grant{Consumer: g.consumer, EventID: g.eventID, AttemptID: g.attempt, Unprotected: true, active: g}
 }

@@ -13,12 +13,13 @@ import (
 const (
 	abandonedEventsMax   = 10_000
 	abandonedAttemptsMax = 8    // per event
-	abandonedKeyBytesMax = 1024 // the server rejects longer keys
+	abandonedKeyBytesMax = 1024 // consumer plus event ID; the server rejects longer ones
 )
 
-// abandonedTable remembers attempts that had no effect but may hold a lease: claims
-// with an unknown outcome, whose Fence is 0, and grants whose release failed. The client
-// generated their IDs and runs nothing more under them, so releasing them is always safe.
+// abandonedTable remembers attempts that had no effect but may hold a lease, so that the client can
+// release them later. They are claims with an unknown outcome, stored as a Grant with Fence 0, and
+// grants whose release failed. The client generated their attempt IDs and will run no handler under
+// them, so releasing them is always safe.
 type abandonedTable struct {
 	size atomic.Int64 // lets claims skip the lock while the table is empty
 	mu   struct {
@@ -27,7 +28,8 @@ type abandonedTable struct {
 	}
 }
 
-// add keeps an event's earliest attempts and its latest. A full table evicts an arbitrary event.
+// add remembers an attempt. If its event already has abandonedAttemptsMax attempts, it replaces the
+// newest one. A full table evicts an arbitrary event.
 func (t *abandonedTable) add(g *Grant) {
 	if len(g.Consumer)+len(g.EventID) > abandonedKeyBytesMax {
 		return
@@ -91,8 +93,8 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 		}
 		g.Fence, g.Takeover = record.Fence, record.Takeover
 	}
-	// Keep a grant that took over an expired lease. After a release, the next handler would not
-	// learn that an earlier attempt may have run.
+	// Do not release a grant that took over an expired lease. The next grant would then report only
+	// the release, and its handler would not learn that an earlier attempt may have run.
 	if g.Fence == 0 || g.Takeover == LeaseLapsed {
 		return nil
 	}
@@ -100,7 +102,7 @@ func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings
 }
 
 // releaseOrphan releases a grant that arrived after its caller stopped waiting. No caller knows its
-// attempt ID, so it would block the event for a whole lease or put it in doubt.
+// attempt ID, so the grant would otherwise block the event for a whole lease or put it in doubt.
 func (c *Client) releaseOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]) {
 	if call.err != nil || !call.item.generatedID {
 		return
@@ -111,8 +113,9 @@ func (c *Client) releaseOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]
 	}
 }
 
-// withdrawIfUnknown withdraws a failed unbatched claim that the server may have granted. This
-// counts as a retry. If the retry budget is empty, the lease is left to expire.
+// withdrawIfUnknown undoes an unbatched claim that failed but may have been granted. The extra
+// request counts against the client's retry budget. If that budget is empty, any lease is left to
+// expire.
 func (c *Client) withdrawIfUnknown(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
 	if s.generatedID && record == nil && !err.NotApplied && c.budget.spend(err) {
 		c.withdraw(e, s)
@@ -120,10 +123,10 @@ func (c *Client) withdrawIfUnknown(e *Event, s claimSettings, record *warifuv1.C
 }
 
 // withdraw repeats a claim in the background and releases any resulting grant. A Lookup would not
-// be enough, because it could overtake the original request. After the release, the server rejects
-// the original request if it still arrives.
+// be enough, because it could reach the server before the original request and find nothing. After
+// the release, the server rejects the original request if it still arrives.
 func (c *Client) withdraw(e *Event, s claimSettings) {
-	s.wait, s.failClosed = 0, true // no handler will run, so the server must not journal a run
+	s.wait, s.failClosed = 0, true // no handler will run, so the server must not journal an unprotected run
 	call := c.claims.get()
 	call.item.fill(e, &s, nil)
 	call.bytes = sizeOfClaim(e, &s, nil)

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// hedge calls read, and calls it again concurrently if it takes longer than delay and the retry
-// budget allows. The first success wins and cancels the other call. Close waits for both.
+// hedge runs a read request. If there is no response within the delay, it sends the request a
+// second time, provided that the client's retry budget allows. The first success wins and cancels
+// the other request. Client.Close waits for both.
 func hedge[R any](ctx context.Context, c *Client, delay time.Duration, read func(context.Context) (R, error)) (R, error) {
 	if delay <= 0 {
 		return read(ctx)

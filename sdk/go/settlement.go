@@ -12,8 +12,8 @@ const (
 	NotSettled Settlement = iota
 	// RunCompleted means that the run's attempt had been granted and is now completed.
 	RunCompleted
-	// RunUnchanged means that the server already knew about the run, or that an
-	// operator forgot the event.
+	// RunUnchanged means that the server already knew about the run, or that an operator discarded
+	// the event's record with `warifu claims forget`.
 	RunUnchanged
 	// RunRecorded means that the event had no record and is now completed.
 	RunRecorded

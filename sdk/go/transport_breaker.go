@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/internal/breaker"
 )
 
-// breakerRetryAfter is the retry delay for claims that were queued when the breaker opened.
+// breakerRetryAfter is the retry delay for claims that were queued when the circuit breaker opened.
 const breakerRetryAfter = time.Second
 
 const (
@@ -15,7 +15,8 @@ const (
 	messageNotRetried = "the claim failed and was not retried because the circuit breaker is open"
 )
 
-// checkBreaker rejects a claim while the circuit breaker is open, unless it is due as a probe.
+// checkBreaker rejects a claim while the circuit breaker is open. It lets an occasional claim
+// through as a probe, to test whether the server has recovered.
 func (c *Client) checkBreaker() *Error {
 	if pass := c.breaker.Admit(1); pass.Refused {
 		return breakerOpenError(pass.After)
@@ -38,7 +39,7 @@ func (c *Client) beginRoundTrip(op string, items int) breaker.RoundTrip {
 	return c.breaker.Always()
 }
 
-// roundTripTimeout shortens timeout to the breaker's limit for a probe, if there is one.
+// roundTripTimeout returns a request's timeout. The breaker may set a shorter one for a probe.
 func roundTripTimeout(timeout time.Duration, rt breaker.RoundTrip) time.Duration {
 	if limit := rt.Limit(); limit > 0 {
 		return min(limit, timeout)

@@ -105,8 +105,8 @@ func (s *platformService) prepareBackupChange(ctx context.Context, m changeReque
 	return s.cfg.Backups, w, err
 }
 
-// writeAuditEntry records an action outside the registry. Call it before the action, so that no
-// action goes unrecorded.
+// writeAuditEntry audits an action that is not a registry change, and so cannot commit together
+// with its entry. Call it before the action, so that no action goes unrecorded.
 func (s *platformService) writeAuditEntry(ctx context.Context, w *caller, action, target string, m changeRequest, before proto.Message) error {
 	entry := w.auditEntry(action, target, m.GetChange(), before, nil)
 	if err := s.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {

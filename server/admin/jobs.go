@@ -18,12 +18,13 @@ import (
 const (
 	// jobPagesMax limits the pages that one listing or purge loop reads.
 	jobPagesMax = 1000
-	// jobLeaseTTL is how long other servers wait after the lease holder crashes.
+	// jobLeaseTTL is the duration of the lease that a server holds while it runs a job. If that
+	// server crashes, the others wait up to this long to take over.
 	jobLeaseTTL = 2 * time.Minute
 )
 
-// jobKind is a type of background job. Its name is also the name of its lease. run advances one job
-// and reports whether to call it again without delay.
+// jobKind is a type of background job. Its name is also the name of its lease. Its run function
+// advances one job and reports whether it should be called again without delay.
 type jobKind struct {
 	name         string
 	pollInterval time.Duration
@@ -68,7 +69,7 @@ func (a *Admin) runKind(ctx context.Context, kind *jobKind) error {
 	})
 }
 
-// runPending gives each unfinished job of a kind one turn.
+// runPending advances each unfinished job of the given kind once.
 func (a *Admin) runPending(ctx context.Context, kind *jobKind) (more bool, err error) {
 	jobs, err := a.listJobs(ctx, registry.Platform(), kind.name, registry.JobPending, registry.JobRunning)
 	if err != nil {

@@ -10,8 +10,12 @@ import (
 
 var inlineContext = storage.AllowInline(context.Background())
 
-// beginInline reports whether the caller may send c on its own goroutine, and if so counts it as an
-// active sender. That saves two goroutine handoffs, but the call can outlast its context.
+// A lane is a queue of calls, which sender goroutines pass to the store in batches. When the lane
+// is idle, a caller can instead send its call "inline", on its own goroutine. That saves two
+// goroutine handoffs, but the call may not return promptly when its context is canceled.
+
+// beginInline reports whether c may be sent inline. If so, it counts the caller as an active
+// sender.
 func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	if !storage.InlineAllowed(c.ctx) {
 		return false
@@ -25,11 +29,13 @@ func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	return true
 }
 
-// sendInline runs one pass for c, and queues any unfinished items for the senders.
+// sendInline processes c as a batch of its own. It queues any items that need another try for the
+// sender goroutines.
 func (l *lane[Q, A]) sendInline(c *call[Q, A]) {
 	defer func() {
-		// A panic may leave the store inconsistent, so it must crash the process as it would on a
-		// sender. Raise it on a new goroutine, where interceptors cannot recover it.
+		// A panic may leave the store inconsistent, so it must crash the process, as it would on a
+		// sender goroutine. Raise it on a new goroutine, where the RPC interceptors cannot recover
+		// it.
 		if p := recover(); p != nil {
 			go panic(fmt.Sprintf("%v\n\n%s", p, debug.Stack()))
 			select {}

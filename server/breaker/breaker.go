@@ -1,17 +1,20 @@
 // Package breaker applies the circuit breaker of internal/breaker to a store, so that claims fail
-// fast while the store is not responding.
+// fast while the store is not responding. Occasional claims are let through as probes, to detect
+// that the store has recovered.
 //
-// Completions, extensions and releases always reach the store, and can close the breaker. Reads do
-// not count, because a database without a write quorum may still serve them.
+// Completions, extensions and releases always reach the store, and their success can close the
+// breaker. Reads do not affect the breaker, because a database without a write quorum may still
+// serve them.
 //
 // Claims are checked twice. Breaker.Admit runs before they are queued, so that they do not wait
 // behind a hanging probe. [Breaker.Watch] rejects claims that were already queued.
 //
-// An open breaker makes claims fail open, so only an outage may open it. A store that is full,
-// busy, waiting for replication or unsure of its clock has responded.
+// While the breaker is open, fail-open consumers run without deduplication, so only a real outage
+// may open it. An error that says the store is full, busy, waiting for replication or unsure of its
+// clock is still a response, and does not count as an outage.
 //
-// The readiness check ignores the breaker. An unready server would receive no claims, and the
-// breaker needs them as probes.
+// The server's readiness check ignores the breaker. An unready server would receive no claims, and
+// the breaker needs them as probes.
 package breaker
 
 import (

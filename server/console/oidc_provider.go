@@ -15,15 +15,17 @@ import (
 )
 
 const (
-	// providerTimeout bounds each request to the provider, including key fetches.
+	// providerTimeout limits each request to the OpenID Connect provider, including those for its
+	// signing keys.
 	providerTimeout = 10 * time.Second
 	// discoveryBackoff is the delay after a failed discovery request.
 	discoveryBackoff = 5 * time.Second
-	// exchangesMax bounds concurrent code exchanges.
+	// exchangesMax limits how many authorization codes are exchanged for tokens at once.
 	exchangesMax     = 16
 	responseBytesMax = 1 << 20
-	// personMax bounds a person's name, in bytes. A subject has at most 255 (OpenID Connect
-	// Core 1.0, section 2), and an address 254 (RFC 5321, section 4.5.3.1.3).
+	// personMax limits a user's name, in bytes. The name is the ID token's subject, at most 255
+	// bytes (OpenID Connect Core 1.0, section 2), or an email address, at most 254 (RFC 5321,
+	// section 4.5.3.1.3).
 	personMax = 255
 )
 

@@ -47,7 +47,8 @@ type heading struct {
 // File exposes the page's file path to templates.
 func (p *page) File() string { return p.file }
 
-// urlPath returns the page's URL relative to Path. A README.md has its directory's URL.
+// urlPath returns the page's URL relative to the root of the documentation site. A README.md has
+// its directory's URL.
 func (p *page) urlPath() string {
 	if path.Base(p.file) == indexPage {
 		return strings.TrimSuffix(p.file, indexPage)
@@ -148,7 +149,6 @@ func (p *page) dropComments(html []ast.Node) error {
 	return nil
 }
 
-// plainText returns a node's text without markup.
 func plainText(n ast.Node, source []byte) string {
 	var out strings.Builder
 	for child := n.FirstChild(); child != nil; child = child.NextSibling() {

@@ -24,7 +24,8 @@ type Method struct {
 	OrPlatform bool
 	// Tenant requires a tenant's API key, and rejects platform admin keys.
 	Tenant bool
-	// Waits marks a long-polling method. Calls that Park have a separate latency histogram.
+	// Waits marks a long-polling method. Its calls that do wait (see Call.Park) have a separate
+	// latency histogram.
 	Waits bool
 	// Class is the priority under overload. The zero value is shed first. Suspended tenants cannot
 	// call methods of class overload.Claim.
@@ -50,7 +51,7 @@ type Call struct {
 	parked            bool // Park was called
 	slot              slotStream
 	tenantSlot        quota.Slot
-	deadlineCtx       lazyDeadline // stored inline to save Deadline an allocation
+	deadlineCtx       lazyDeadline // stored by value, to save the Deadline interceptor an allocation
 }
 
 type callKey struct{}
@@ -70,7 +71,8 @@ func CallFrom(ctx context.Context) *Call {
 }
 
 // About records the call's event for the log, which shows only a keyed hash of the ID. It also
-// marks the call as using the store, so that the limiter samples its latency.
+// marks the call as using the store. The server's concurrency limiter adapts its limit to the
+// latency of such calls.
 func (c *Call) About(consumer, eventID string) {
 	c.consumer, c.eventID = consumer, eventID
 	c.slot.usedStore = true

@@ -14,11 +14,12 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// Trace returns two interceptors. spans must precede RequestID. It starts a span for each call,
-// under the client's W3C trace context if there is one. annotate must follow RequestID, and sets
-// the span's attributes. Unknown methods get no span, so clients cannot choose span names.
+// Trace returns two interceptors, one to install before the RequestID interceptor and one after it.
+// The first starts a span for each call, under the client's W3C trace context if there is one. The
+// second sets the span's attributes. Unknown methods get no span, so clients cannot choose span
+// names.
 //
-// Spans contain the tenant, consumer, key ID, request ID and the error sent to the client. They
+// Spans contain the tenant, consumer, API key ID, request ID and the error sent to the client. They
 // never contain event IDs, event data or client addresses.
 func Trace(methods Methods, provider trace.TracerProvider) (spans, annotate connect.ServerInterceptor, err error) {
 	spans, err = otelconnect.NewServerInterceptor(
@@ -64,8 +65,10 @@ func annotateSpan(next connect.ServerFunc) connect.ServerFunc {
 
 const batchLinksMax = 64
 
-// BatchTrace returns a hook for arbiter.Config.Trace. It starts a span for each batch that contains
-// a sampled call. The span is a child of the first such call, and links to the others.
+// BatchTrace returns a hook for arbiter.Config.Trace. The arbiter combines concurrent calls into
+// batches for the store, and the hook starts a span for each batch that contains a sampled call.
+// That span is a child of the first sampled call's span, and links to the spans of the other
+// sampled calls.
 func BatchTrace(provider trace.TracerProvider) func(context.Context, string, iter.Seq[context.Context], int) (context.Context, func()) {
 	tracer := provider.Tracer(tracerName)
 	return func(ctx context.Context, action string, calls iter.Seq[context.Context], items int) (context.Context, func()) {

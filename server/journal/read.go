@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Record is an entry and its position.
+// Record is a journal entry and its position in the journal.
 type Record struct {
 	Entry
 	Cursor Cursor
@@ -41,7 +41,7 @@ func (j *Journal) All(after Cursor) iter.Seq2[Record, error] {
 	}
 }
 
-// Front is the oldest file that holds entries.
+// Front is the oldest of the journal's files that holds entries.
 type Front struct {
 	// ID is stable and unique across all journals, so it can serve as an idempotency key.
 	ID [16]byte
@@ -84,8 +84,8 @@ func decode(found *filelog.Found) ([]Record, error) {
 	return records, err
 }
 
-// End starts a new file if the current one holds entries, so that the next Front is Ended. It
-// returns the same errors as Append.
+// End starts a new file if the current one holds entries, so that Front next returns a file that no
+// longer grows. It returns the same errors as Append.
 func (j *Journal) End() error {
 	if j == nil {
 		return fmt.Errorf("journal: rotate file: %w", errNotConfigured)

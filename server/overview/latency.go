@@ -68,7 +68,8 @@ func (h *histogram) quantile(before *histogram, q float64) float64 {
 	return low
 }
 
-// latencyRing is a circular buffer of the histogram at the end of each step.
+// latencyRing is a circular buffer of histogram snapshots, taken at regular intervals. Each pair of
+// consecutive snapshots gives one point of the console's latency chart.
 type latencyRing struct {
 	ends [Steps + 1]histogram
 	at   int

@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// FindingPercent is the usage of a key, byte or in-doubt quota that raises a finding. The finding
-// stays open until an operator resolves it.
+// FindingPercent is the percentage of a tenant's quota of keys, bytes or in-doubt events at which a
+// finding is raised. The finding stays open until an operator resolves it.
 const FindingPercent = 80
 
 type findingDetails struct {
@@ -52,7 +52,8 @@ func nearLimit(used, limit int64) bool {
 	return limit > 0 && float64(used) >= float64(limit)*FindingPercent/100
 }
 
-// raise creates this month's finding, unless it exists.
+// raise creates a finding for a nearly full quota, at most once per tenant, quota and calendar
+// month.
 func (c *Census) raise(ctx context.Context, tenant claim.TenantID, level Exceeded, now claim.Time) error {
 	id := FindingID(tenant, level.What, now)
 	if c.raised[id] {

@@ -6,7 +6,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TakeRequest admits and charges one call, or reports the exceeded rate limit without charging. It
+// A tenant has two rate limits, each a token bucket: one for requests, and one for the items in
+// them, such as the claims of a batch.
+
+// TakeRequest takes the token for one request. If there is none, it reports the exceeded limit. It
 // does not allocate.
 func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 	e, now := q.entry(tenant), q.monotonic()
@@ -26,7 +29,7 @@ func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 	return Exceeded{}
 }
 
-// ChargeRequest charges a tenant for a call that must not be rejected.
+// ChargeRequest counts a request that must not be rejected against the tenant's rate limit.
 func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -41,8 +44,9 @@ func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e.mu.rates.add(now, 1, 0)
 }
 
-// TakeItems admits and charges up to want items. Callers process that many items from the start of
-// the batch, and reject the rest with the returned retry delay. It does not allocate.
+// TakeItems admits as many of a batch's items as the rate limit allows. Callers process that many
+// items from the start of the batch, and reject the rest with the returned retry delay. It does not
+// allocate.
 func (q *Quotas) TakeItems(tenant claim.TenantID, l *Limits, want int) (admitted int, after time.Duration) {
 	if want <= 0 {
 		return 0, 0
@@ -53,7 +57,8 @@ func (q *Quotas) TakeItems(tenant claim.TenantID, l *Limits, want int) (admitted
 	return q.takeItems(e, now, l, int64(want))
 }
 
-// TakeClaims combines TakeItems and Standing under one lock. It does not allocate.
+// TakeClaims is like TakeItems, but under the same lock it also returns how the tenant stands
+// against its storage quotas. It does not allocate.
 func (q *Quotas) TakeClaims(tenant claim.TenantID, l *Limits, want int) (admitted int, after time.Duration, at Standing) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -84,7 +89,7 @@ func ItemsExceeded(l *Limits, after time.Duration) Exceeded {
 	return Exceeded{What: Items, Limit: l.Items, RetryAfter: after}
 }
 
-// ChargeItems charges a tenant for n items that must not be rejected.
+// ChargeItems counts n items that must not be rejected against the tenant's rate limit.
 func (q *Quotas) ChargeItems(tenant claim.TenantID, l *Limits, n int) {
 	if n <= 0 {
 		return
@@ -106,7 +111,7 @@ const (
 	// RateWindow is the period over which reported rates are averaged.
 	RateWindow = time.Minute
 	rateSlot   = 10 * time.Second
-	rateSlots  = int64(RateWindow/rateSlot) + 1 // plus the current, partial slot
+	rateSlots  = int64(RateWindow/rateSlot) + 1 // the extra one is the current, partial time slot
 )
 
 // rates counts admitted requests and items in a ring of time slots.
@@ -119,7 +124,7 @@ type rates struct {
 func (r *rates) rotate(now time.Duration) {
 	slot := int64(now / rateSlot)
 	if slot <= r.slot {
-		return // callers read the clock before locking, so now may be slightly old
+		return // callers read the clock before locking, so the given time may be slightly old
 	}
 	for i := max(r.slot+1, slot-rateSlots+1); i <= slot; i++ {
 		r.slots[i%rateSlots] = struct{ requests, items int64 }{}

@@ -6,8 +6,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// pressureWindow is how long after a rate-limit rejection Peek may reject a tenant's calls early.
-// The next call then takes the normal path, so about one rejection per tenant and window is logged.
+// After a tenant hits a rate limit, the server uses Peek to reject its further calls cheaply,
+// before the normal request handling and without logging them.
+//
+// pressureWindow is how long that lasts. The next call is then handled normally, so about one
+// rejection is logged per tenant in each window.
 const pressureWindow = time.Second
 
 func (q *Quotas) recordRejection(e *entry, now time.Duration) {
@@ -26,10 +29,10 @@ func (q *Quotas) isRecent(at int64, now time.Duration) bool {
 	return at != 0 && now-time.Duration(at) < pressureWindow
 }
 
-// Peek reports whether a call would exceed a rate limit, without charging for it. If one is true,
-// the call has exactly one item, and Peek checks the item rate too. It checks only tenants that hit
-// a limit within the last second, so a zero result does not guarantee admission. It does not
-// allocate.
+// Peek reports whether a call would exceed a rate limit, without counting the call. With
+// singleItem, the call is known to carry exactly one item, such as a claim, and Peek also checks
+// the limit on items per second. It checks only tenants that hit a limit within the last second, so
+// a zero result does not guarantee admission. It does not allocate.
 func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, one bool) Exceeded {
 	e, now := q.entry(tenant), q.monotonic()
 	if !q.isRecent(e.rejectedAt.Load(), now) {

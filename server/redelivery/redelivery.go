@@ -5,13 +5,13 @@
 // It does not count resends by the same attempt, which are client retries. Nor does it count
 // IN_PROGRESS, which one delivery can get many times, or MISMATCH, which is a different event.
 //
-// Each declared consumer has a histogram. A tenant's undeclared consumers share one, because
-// clients can invent any number of names. A histogram is reset when the window or retention
-// changes, since that changes which events are late.
+// Each consumer that a tenant has declared has its own histograms, called a series. A tenant's
+// undeclared consumers share one series, because clients can invent any number of names. A series
+// is reset when the window or retention changes, since that changes which events are late.
 //
-// Each server counts in memory, and merges its counts into registry rows by compare-and-set. It
-// loses unflushed counts in a crash, and drops a flush with an unknown outcome rather than count it
-// twice. Neither loss affects deduplication.
+// Each server counts in memory, and periodically flushes its counts by merging them into registry
+// rows with a compare-and-set. It loses unflushed counts in a crash, and drops a flush with an
+// unknown outcome rather than count it twice. Neither loss affects deduplication.
 package redelivery
 
 import (
@@ -72,7 +72,8 @@ type Meter struct {
 	cfg Config
 	// table is copy-on-write, so readers need no lock.
 	table atomic.Pointer[table]
-	// byPolicy caches table by policy pointer, to avoid a lookup by name. Every flush clears it.
+	// byPolicy caches each series under its policy's pointer, to avoid a lookup by name. Every
+	// flush clears it.
 	byPolicy atomic.Pointer[map[*claim.Policy]*series]
 	writeMu  sync.Mutex
 	once     sync.Once
@@ -110,7 +111,7 @@ type Stats struct {
 	Additions  int64 // successful tenant flushes
 	Failures   int64 // failed tenant flushes, which may have lost counts
 	Findings   int64 // findings created or updated
-	Evicted    int64 // consumers evicted from a full row
+	Evicted    int64 // consumers whose statistics were dropped because their registry row was full
 }
 
 // New validates cfg and returns a Meter, which counts in memory even without Run.
@@ -156,13 +157,13 @@ type Of struct {
 	Policy *claim.Policy
 }
 
-// matches reports whether s exists and has the same window and retention.
+// matches reports whether s is not nil and has the window and retention of the source's policy.
 func (source *Of) matches(s *series) bool {
 	return s != nil && s.window == source.Policy.Window && s.retention == source.Policy.Retention
 }
 
-// Duplicate records a duplicate that arrived age after the record's first claim. It does not
-// allocate for a known consumer.
+// Duplicate records a duplicate with the given age, which is the time since the event's first
+// claim. It does not allocate for a known consumer.
 func (m *Meter) Duplicate(source *Of, age time.Duration) {
 	s := m.series(source)
 	if s == nil {
@@ -175,8 +176,9 @@ func (m *Meter) Duplicate(source *Of, age time.Duration) {
 	}
 }
 
-// TooOld records a TOO_OLD claim. beyond is how far the event is past the current retention. It is
-// negative if a restore or a previously shorter retention caused the rejection.
+// TooOld records a TOO_OLD claim. The duration is the event's age minus the current retention. It
+// is negative if the claim was rejected because the store was restored from a backup, or because
+// the retention used to be shorter.
 func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	m.stats.tooOld.Add(1)
 	s := m.series(source)
@@ -189,8 +191,8 @@ func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	}
 }
 
-// series returns the series for source, or nil at SeriesMax. It checks the tenant of a cache hit,
-// because tenants can share a policy.
+// series returns the source's series, or nil if creating it would exceed SeriesMax. It checks the
+// tenant of a cache hit, because tenants can share a policy.
 func (m *Meter) series(source *Of) *series {
 	if s := (*m.byPolicy.Load())[source.Policy]; s != nil && s.tenant == source.Tenant {
 		return s

@@ -13,14 +13,15 @@ type seriesKey struct {
 	consumer string // empty for undeclared consumers
 }
 
-// series holds this process's counts for one consumer under one policy.
+// series holds this process's redelivery statistics for one consumer under one policy. They are
+// periodically flushed to the registry.
 type series struct {
 	tenant            claim.TenantID
 	window, retention time.Duration
 	since             claim.Time
 
-	ages, tooOld histogram
-	late, gaps   atomic.Uint64
+	ages, tooOld histogram     // ages of duplicates, and how far TOO_OLD events exceeded the retention
+	late, gaps   atomic.Uint64 // duplicates after the window, and TOO_OLD events within the retention
 
 	flushed atomic.Pointer[counts] // totals at the latest flush; nil before the first
 }
@@ -32,7 +33,7 @@ func (s *series) flushedCounts() *counts {
 	return &counts{}
 }
 
-// histogram is a version of advise.Ages that is safe for concurrent use.
+// histogram counts durations in buckets. It is like advise.Ages, but safe for concurrent use.
 type histogram struct {
 	buckets [advise.Buckets]atomic.Uint64
 	max     atomic.Int64
@@ -49,8 +50,8 @@ func (h *histogram) observe(age time.Duration) {
 }
 
 func (h *histogram) read() (a advise.Ages) {
-	// Read max first, so that the buckets include its sample. A later maximum appears in the next
-	// read.
+	// observe updates a bucket before the maximum. Read them in the opposite order, so that the
+	// snapshot's buckets always include the sample that set its maximum.
 	a.Max = time.Duration(h.max.Load())
 	for i := range h.buckets {
 		a.Counts[i] = h.buckets[i].Load()
@@ -65,7 +66,7 @@ type counts struct {
 }
 
 func (s *series) read() counts {
-	late, gaps := s.late.Load(), s.gaps.Load() // read first, so that the histogram includes every late sample
+	late, gaps := s.late.Load(), s.gaps.Load() // read before s.ages, so that every duplicate counted as late is also in that histogram
 	return counts{Ages: s.ages.read(), TooOld: s.tooOld.read(), Late: late, Gaps: gaps}
 }
 

@@ -19,8 +19,8 @@ import (
 const JobKind = "redelivery"
 
 const (
-	// Sheets is the number of rows that a tenant's consumers are sharded over. All of them fit in
-	// one registry change.
+	// Sheets is the number of registry rows (shards) over which the statistics of a tenant's
+	// consumers are spread. All of these rows fit in one write to the registry.
 	Sheets = 32
 	// SheetConsumersMax limits the consumers per row, so that a row fits registry.DocumentMax. A
 	// full row evicts its least recently updated consumer.
@@ -76,11 +76,11 @@ func (e *entry) set(c *counts) {
 	e.Ages, e.TooOld, e.Late, e.Gaps = encodeAges(&c.Ages), encodeAges(&c.TooOld), c.Late, c.Gaps
 }
 
-// delta holds this process's unflushed counts for one consumer.
+// delta holds the counts for one consumer that this process has not yet flushed to the registry.
 type delta struct {
 	key    seriesKey
 	series *series
-	total  counts // snapshot of the series
+	total  counts // this process's totals, including flushed counts
 	counts        // increase since the latest flush
 }
 
@@ -100,7 +100,8 @@ func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 		at = len(s.Consumers) - 1
 	}
 	if e = &s.Consumers[at]; e.Window != d.series.window || e.Retention != d.series.retention {
-		// The series that started later has the newer policy.
+		// The policies differ. Whichever of the two measurements started later has the newer
+		// policy.
 		if d.series.since < e.Since {
 			return nil, evicted, false
 		}

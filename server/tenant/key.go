@@ -31,8 +31,8 @@ type Key struct {
 const (
 	keyPrefix   = "wf_"
 	envCharsMax = 16
-	idBytes     = 10 // 16 characters
-	secretBytes = 32 // 52 characters
+	idBytes     = 10 // 16 characters in base32
+	secretBytes = 32 // 52 characters in base32
 	secretChars = 52
 	crcChars    = 8
 )
@@ -106,7 +106,7 @@ func crc(s string) uint32 {
 	return ^sum
 }
 
-// checksumIs compares without allocating.
+// checksumIs reports whether checksum(body) == sum, without allocating.
 func checksumIs(body, sum string) bool {
 	if len(sum) != crcChars {
 		return false

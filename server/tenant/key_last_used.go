@@ -32,8 +32,8 @@ func (s *Syncer) flushLastUsedLoop(ctx context.Context) {
 	}
 }
 
-// flushLastUsed writes pending in batches, and removes the entries written. It stops at the first
-// error.
+// flushLastUsed writes the pending last-use times in batches, and deletes the written ones from the
+// map. It stops at the first error.
 func (s *Syncer) flushLastUsed(ctx context.Context, pending map[string]claim.Time) {
 	for len(pending) > 0 && ctx.Err() == nil {
 		part := make(map[string]claim.Time, min(len(pending), registry.SeenMax))

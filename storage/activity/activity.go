@@ -34,8 +34,9 @@ type Store interface {
 	Get(ctx context.Context, tenant claim.TenantID, keys []string) ([][]byte, error)
 	// Range returns the rows in a key range.
 	Range(ctx context.Context, r Range) ([]Row, error)
-	// Write applies the batch atomically and durably if its guard holds. After
-	// storage.ErrUnknown, read the guard row to find out whether it was applied.
+	// Write applies the batch atomically and durably, provided that the row at b.Guard.Key has the
+	// value b.Was. After storage.ErrUnknown, read that row to find out whether the batch was
+	// applied.
 	Write(ctx context.Context, b Batch) (applied bool, err error)
 	// Purge deletes up to RowsMax of a tenant's rows. Repeat it until it returns 0.
 	Purge(ctx context.Context, tenant claim.TenantID) (deleted int, err error)
@@ -55,12 +56,13 @@ type Range struct {
 	Reverse  bool // largest key first
 }
 
-// Batch is a compare-and-set on one guard row, with changes to other rows.
-// Batches that share a guard key are serialized. Those that do not must change
+// Batch is a compare-and-set on one row, called the guard, together with changes to other rows.
+// Batches with the same guard key are serialized. Batches with different guard keys must change
 // different rows.
 type Batch struct {
 	Tenant claim.TenantID
-	// Guard is written with the batch. Its value must differ from every earlier one.
+	// Guard is the guard row's key and new value. The value must differ from every value that the
+	// row has had.
 	Guard Row
 	// Was is the value that the guard row must have, or nil if it must be absent.
 	Was []byte

@@ -6,12 +6,14 @@ import (
 	"strings"
 )
 
-// Record.History has this stored format. Any change requires a new version.
+// Record.History stores an event's timeline, with an entry for each earlier attempt and each
+// operator action. The record itself describes the latest attempt, so the history stores only that
+// attempt's caller. Any change to this format requires a new version:
 //
 //	version, flags, checksum of the latest attempt ID (4 bytes), its caller, entries...
 //
-// Older servers grant claims without updating the history. A checksum mismatch reveals this, and
-// means that the stored caller belongs to an earlier attempt.
+// Servers of older releases grant claims without updating the history. A checksum mismatch reveals
+// this, and means that the stored caller belongs to an earlier attempt.
 const historyVersion = 1
 
 const (
@@ -19,15 +21,16 @@ const (
 	flagPartial
 )
 
-// With these limits, the first attempt and the latest one with its two possible
-// actions always fit in HistoryBytesMax.
+// With these limits, HistoryBytesMax always has room for the first attempt, the latest attempt and
+// the two operator actions that can follow it.
 const (
 	actorBytesMax  = 256
 	reasonBytesMax = 1024
 	keyIDBytesMax  = 128
 )
 
-// storedVerbs maps the stored number of an entry's kind to its verb.
+// storedVerbs maps the number stored with an entry to its operator action (verb). NoSwap means that
+// the entry is an attempt.
 var storedVerbs = [...]SwapKind{NoSwap, ResolveComplete, ResolveRetry, Forget}
 
 // AppendHistory appends the history of the record that the request would insert.
@@ -41,7 +44,8 @@ func (r *Request) AppendHistory(dst []byte) []byte {
 	return appendHead(dst, 0, r.Attempt, &r.Caller)
 }
 
-// encodeHistory drops the oldest entries beyond the limits, except the first attempt.
+// encodeHistory encodes a timeline. If it is too long, the oldest entries after the first attempt
+// are dropped.
 func encodeHistory(t Timeline, latest AttemptID, caller *Caller) []byte {
 	for {
 		var flags byte
@@ -105,8 +109,9 @@ func clip(s string, n int) string {
 	return strings.ToValidUTF8(s[:n], "")
 }
 
-// decodeHistory returns the stored entries and the latest attempt's caller. A missing
-// or unreadable history is partial and never an error, so it cannot fail a claim.
+// decodeHistory returns the stored entries and the latest attempt's caller. For a missing or
+// unreadable history it returns an empty timeline marked Partial, so that a bad history cannot fail
+// a claim.
 func decodeHistory(r *Record) (Timeline, Caller) {
 	d := historyReader{rest: r.History}
 	head := d.bytes(6)
@@ -122,7 +127,8 @@ func decodeHistory(r *Record) (Timeline, Caller) {
 		return Timeline{Partial: true}, Caller{}
 	}
 	if binary.BigEndian.Uint32(head[2:]) != r.AttemptID.checksum() {
-		// The record may also have expired and been claimed again since.
+		// An older server has granted the event. If the record had expired by then, the entries
+		// from before that new first claim no longer belong to it.
 		t.Entries = slices.DeleteFunc(t.Entries, func(e Entry) bool { return e.At < r.ClaimedAt })
 		t.Partial, caller = true, Caller{}
 	}

@@ -130,7 +130,7 @@ func (r *Reader) Digests() []claim.Digest {
 
 // Metadata reads a completion's metadata, and returns nil if it is empty.
 func (r *Reader) Metadata() []claim.Pair {
-	n := r.count(claim.MetadataMax + 1) // reconciliation adds claim.UnprotectedSince
+	n := r.count(claim.MetadataMax + 1) // the server adds one entry to the result of an unprotected run
 	if n == 0 {
 		return nil
 	}

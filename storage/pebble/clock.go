@@ -14,13 +14,14 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// clock is the store's time, read from the wall clock of the machine.
+// clock derives store time from the machine's wall clock. After the wall clock jumps, it is
+// "suspect": store time does not follow the jump until the store or an operator accepts it.
 type clock struct {
 	wall func() time.Time
 	*storetime.Clock
-	// stopped is the previous run's last store time, if this run started long after it. It is zero
-	// otherwise, and once an operator confirms the clock. started is the monotonic time at which
-	// this run started.
+	// After a long downtime, the stopped field holds the last store time before the restart, and
+	// the started field holds the monotonic time of the restart. The stopped field is zero if there
+	// was no such downtime, or once an operator confirms the clock.
 	stopped atomic.Int64
 	started time.Duration
 	marker  jumpMarker
@@ -47,8 +48,9 @@ func (s *Store) resumeClock(last claim.Time) {
 	}
 }
 
-// sweepTime returns the time that sweeps compare expiries with. Deletions cannot be undone, so
-// after a long downtime sweeps keep using the old time for longer than claims do.
+// sweepTime returns the time that sweeps compare expiries with. What looks like a long downtime may
+// be a wrong clock, and deletions cannot be undone. Sweeps therefore keep using the time from
+// before the downtime for storetime.SteadyMin, even once claims use the new time.
 func (s *Store) sweepTime() (claim.Time, error) {
 	now, suspect := s.clock.now()
 	if suspect {
@@ -138,7 +140,8 @@ func (s *Store) loadJumpMarker() bool {
 	return s.clock.marker.exists
 }
 
-// saveJumpMarker creates or removes the file. The next heartbeat retries a failure.
+// saveJumpMarker creates or removes the marker file to match the clock's state. It runs
+// periodically, so a failure is retried.
 func (s *Store) saveJumpMarker() {
 	m := &s.clock.marker
 	m.Lock()

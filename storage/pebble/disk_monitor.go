@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// heartbeatInterval is how often the monitor writes a heartbeat and measures free space.
+// heartbeatInterval is how often the disk monitor measures free space and writes a heartbeat, a
+// small commit that tests whether the disk responds.
 const heartbeatInterval = 500 * time.Millisecond
 
 // diskStatus holds the disk monitor's latest results.
@@ -84,7 +85,7 @@ func (s *Store) measureSpace() {
 
 func (s *Store) freeBytes() uint64 {
 	usage, err := s.cfg.FS.GetDiskUsage(s.cfg.Dir)
-	if err != nil { // unknown free space disables the limits
+	if err != nil { // if the free space is unknown, assume that there is enough
 		return math.MaxUint64
 	}
 	return usage.AvailBytes

@@ -7,18 +7,20 @@ import (
 	"slices"
 )
 
-// sortItem is an operation and the part of its key that is compared first.
+// sortItem refers to one write in a memtable. Its prefix field holds 8 bytes of that write's key.
 type sortItem struct {
 	prefix uint64
 	r      ref
 }
 
-// plainSortMax is the largest group that is sorted by comparing whole keys.
+// plainSortMax is the largest number of items with equal prefix fields that are sorted by comparing
+// their whole keys.
 const plainSortMax = 16
 
-// sort sorts memtable operations by key. Keys have long common prefixes and are scattered in
-// memory, so it compares an 8-byte excerpt stored in each item, and re-sorts ties by later bytes.
-// The caller sets each item's prefix to the 8 key bytes at offset shared.
+// sort sorts a memtable's writes by key. Keys have long common beginnings and are scattered in
+// memory, so it compares only the items' prefix fields, and then re-sorts ties by later bytes. The
+// keys must be equal up to the given offset, and each prefix field must hold the 8 bytes from
+// there.
 func (m *memtable) sort(items []sortItem, shared int) {
 	slices.SortFunc(items, func(a, b sortItem) int { return cmp.Compare(a.prefix, b.prefix) })
 	for from, i := 0, 1; i <= len(items); i++ {
@@ -32,13 +34,13 @@ func (m *memtable) sort(items []sortItem, shared int) {
 	}
 }
 
-// sortEqual sorts items whose prefix fields, taken at key offset shared, are equal.
+// sortEqual sorts items whose prefix fields, taken at the given key offset, are equal.
 func (m *memtable) sortEqual(items []sortItem, shared int) {
 	common := shared
 	if len(items) > plainSortMax {
 		common = m.sharedPrefix(items)
 	}
-	if common == shared { // a small group, or a key that ends at offset shared
+	if common == shared { // there are few items, or one key ends at the offset
 		slices.SortFunc(items, func(a, b sortItem) int { return bytes.Compare(m.at(a.r).key, m.at(b.r).key) })
 		return
 	}

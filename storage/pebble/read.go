@@ -14,13 +14,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// readAll reads a call's records and bodies, without holding Store.mu for the engine reads. It
-// checks the memtables first, so a concurrent flush cannot hide a record.
+// Recent writes are in the store's memtables, which Store.mu guards. A flush moves them to the
+// Pebble database, called the engine. A large result body is stored under a separate key from its
+// record.
+
+// readAll reads the records and result bodies for the keys, without holding Store.mu for the engine
+// reads. It checks the memtables before the engine, so a concurrent flush cannot hide a record.
 func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found []storage.Found) error {
 	s.mu.Lock()
 	s.lookUp(ks)
 	s.mu.Unlock()
-	failure := s.readEngine(ctx, ks) // decode even after a failure, for failedAfterReads
+	failure := s.readEngine(ctx, ks) // decode even after a failure: failedAfterReads uses the records that were read
 	for i := range found {
 		separateBody, err := s.decodeLoaded(ks, i, keys[i], &found[i].Record)
 		if err == nil && separateBody && failure == nil {
@@ -36,7 +40,7 @@ func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found
 // iteratorReadsMin is the batch size from which one iterator is cheaper than point reads.
 const iteratorReadsMin = 8
 
-// readEngine fills ks.values for the items in ks.engine.
+// readEngine reads the keys whose indexes are listed in ks.engine from the engine into ks.values.
 func (s *Store) readEngine(ctx context.Context, ks *keyset) (err error) {
 	if len(ks.engine) >= iteratorReadsMin {
 		return s.wrapError("read", s.readWithIterator(ctx, ks))
@@ -49,7 +53,7 @@ func (s *Store) readEngine(ctx context.Context, ks *keyset) (err error) {
 	return nil
 }
 
-// readWithIterator reads in key order, so that each table is opened once.
+// readWithIterator reads in key order, so that each of the engine's table files is opened once.
 func (s *Store) readWithIterator(ctx context.Context, ks *keyset) (err error) {
 	slices.SortFunc(ks.engine, func(a, b int) int { return bytes.Compare(ks.key(a), ks.key(b)) })
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: recordLower, UpperBound: recordUpper})
@@ -83,11 +87,13 @@ func (s *Store) readWithIterator(ctx context.Context, ks *keyset) (err error) {
 	return nil
 }
 
-// deleted is the value of a key that is known to be absent. A nil value means unknown.
+// deleted stands for the value of a key that is known to be absent. In contrast, nil means that the
+// engine has yet to be read.
 var deleted = []byte{}
 
-// memtableValue returns key's newest value in the memtables, deleted for a tombstone, or nil if
-// they have neither. Store.mu is held. The value remains valid after unlocking.
+// memtableValue returns the key's newest value in the memtables. It returns the empty slice
+// `deleted` if they record a deletion, and nil if they have no entry. The caller holds Store.mu.
+// The value remains valid after unlocking.
 func (s *Store) memtableValue(hash uint64, key []byte) []byte {
 	o, ok := s.mu.memtables.get(hash, key)
 	switch {
@@ -104,8 +110,8 @@ func (s *Store) readLocked(hash uint64, encoded []byte, key claim.Key, rec *clai
 	return s.decode(s.memtableValue(hash, encoded), encoded, key, rec)
 }
 
-// decode decodes value, a result of memtableValue, or reads the engine if value is nil. It reports
-// whether the body is stored separately.
+// decode decodes a value from memtableValue into rec. If the value is nil, it reads the record from
+// the engine. It reports whether the body is stored separately.
 func (s *Store) decode(value, encoded []byte, key claim.Key, rec *claim.Record) (separateBody bool, err error) {
 	if value == nil {
 		engine, closer, err := s.db.Get(encoded)

@@ -9,10 +9,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
+// The store appends each commit to its own write-ahead log, which consists of numbered segment
+// files, and to a memtable. It later flushes the memtable into the Pebble database, called the
+// engine. On startup, it applies the logged commits that were never flushed.
+
 // firstSegment is the number of a new store's first log segment.
 const firstSegment = 1
 
-// engineMeta records the last flushed commit and the log segment at which replay starts.
+// engineMeta records the last flushed commit and the first log segment that recovery must read.
 type engineMeta struct {
 	meta
 	segment uint64
@@ -33,7 +37,8 @@ func (s *Store) readMeta() (engineMeta, error) {
 	return engineMeta{m, binary.BigEndian.Uint64(v[metaLen:])}, errors.Join(err, closer.Close())
 }
 
-// recover replays unflushed commits into the engine, starts a new log and returns the last commit.
+// recover applies the log's unflushed commits to the engine, starts a new log and returns the last
+// commit.
 func (s *Store) recover() (meta, error) {
 	m, err := s.readMeta()
 	if err != nil {
@@ -67,9 +72,9 @@ func (s *Store) recover() (meta, error) {
 	return last, s.beginLog(mem, segment)
 }
 
-// beginLog starts a new segment, flushes mem and deletes the old segments. The deletion must be
-// durable before the next commit. The last old segment is unsealed, so a later replay could mistake
-// its end for the end of the log.
+// beginLog starts a new segment, flushes the memtable and deletes the old segments. The deletion
+// must be durable before the next commit: the last old segment lacks the marker that says that
+// another segment follows, so a later recovery could stop there and miss the new commits.
 func (s *Store) beginLog(mem *memtable, segment uint64) error {
 	old, err := segments(s.cfg.FS, s.cfg.Dir)
 	if err != nil {

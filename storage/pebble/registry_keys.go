@@ -11,23 +11,26 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A registry key starts with registryPrefix, which sorts before all other prefixes, and one of
-// these tags. The comments show the rest of the key → the value. Times and revisions in keys are
-// inverted, so that lists return the newest first.
+// A registry key starts with registryPrefix, which sorts before the store's other key prefixes, and
+// one of these tags. The comments show the rest of the key → the value.
+//
+// A row is one registry object, such as a tenant or a job, identified by its kind and name. A label
+// is a second, unique name for a row. Each change to the registry gets the next revision number.
+// Times and revisions in keys have their bits inverted, so that lists return the newest first.
 const (
-	tagState       = 'm' // → last revision and its time, last tenant
+	tagState       = 'm' // (nothing) → last revision and its time, highest tenant ID
 	tagRow         = 'r' // kind, name → row
 	tagLabel       = 'n' // kind, label → name
-	tagByOwner     = 'o' // kind, tenant, created, name → nothing: findings and jobs
-	tagByTime      = 't' // kind, created, name → nothing
-	tagAudit       = 'u' // tenant, at, revision, n → audit entry
-	tagAuditByTime = 'v' // at, revision, n → its tenant
+	tagByOwner     = 'o' // kind, tenant, creation time, name → nothing; indexes findings and jobs
+	tagByTime      = 't' // kind, creation time, name → nothing; the same index across tenants
+	tagAudit       = 'u' // tenant, time, revision, position in the change → audit entry
+	tagAuditByTime = 'v' // time, revision, position in the change → the audit entry's tenant
 	tagProof       = 'p' // change ID → revision and time of an audited change, to recognize retries
 	tagLease       = 'l' // name → lease
-	tagKeyUsed     = 's' // key ID → when it was last used
-	tagNote        = 'x' // name → note
+	tagKeyUsed     = 's' // API key ID → when it was last used
+	tagNote        = 'x' // name → note, a small document with an expiry
 
-	tagActivity = 'y' // tenant, key → value; must sort last, see memtables.snapshot
+	tagActivity = 'y' // tenant, key → traffic statistics; memtables.snapshot assumes that this tag sorts last
 )
 
 // registryFormat is the first byte of every value.
@@ -199,8 +202,8 @@ func readNote(key, payload []byte) (registry.Note, error) {
 	return n, nil
 }
 
-// afterCursor returns the lower bound for the page after cursor, which is the last key scanned. A
-// cursor must have at least length bytes after prefix.
+// afterCursor returns the lower key bound of a list's next page. The cursor is the last key
+// scanned. It must consist of the prefix and at least the given number of further bytes.
 func afterCursor(prefix, cursor []byte, length int) (lower []byte, err error) {
 	if len(cursor) == 0 {
 		return prefix, nil

@@ -53,7 +53,8 @@ func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fen
 	return err
 }
 
-// changeLease calls change on the named lease, and durably stores the result if it returns true.
+// changeLease passes the named lease to the callback. If the callback returns true, it durably
+// stores the modified lease.
 func (s registryStore) changeLease(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (registry.Lease, error) {
 	l, wait, err := s.commitLease(ctx, name, change)
 	if err == nil {

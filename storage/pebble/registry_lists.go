@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Audit implements registry.Registry. The cursor is the last key.
+// Audit implements registry.Registry. A page's cursor is the key of its last entry.
 func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page registry.AuditPage, err error) {
 	if err := q.Check(); err != nil {
 		return page, err
@@ -57,8 +57,8 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	return page, nil
 }
 
-// auditEntry decodes an audit entry. With all, key and payload come from the cross-tenant index,
-// and it reads the entry that they point to.
+// auditEntry decodes an audit entry. When all tenants are listed, the key and payload come from the
+// cross-tenant index, so it first reads the entry that they point to.
 func (s registryStore) auditEntry(key, payload []byte, all bool) (e registry.AuditEntry, err error) {
 	position := key[len(key)-auditPositionLen:]
 	number := func(at int) int64 { return int64(^binary.BigEndian.Uint64(position[at:])) }
@@ -76,7 +76,7 @@ func (s registryStore) auditEntry(key, payload []byte, all bool) (e registry.Aud
 	if len(payload) < len(e.Change) {
 		return e, badRegistryValue(key)
 	}
-	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // see auditKey
+	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // the key has the tenant ID before the position
 	copy(e.Change[:], payload)
 	registry.DecodeAudit(payload[len(e.Change):], &e)
 	return e, nil
@@ -110,7 +110,7 @@ func (s registryStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.
 	return page, nil
 }
 
-// list calls take with each row of one page. The cursor is the last key scanned.
+// list passes each row of one page to the callback. The cursor is the last key scanned.
 func (s registryStore) list(ctx context.Context, l *registry.List, take func(*registry.Stored)) (cursor []byte, err error) {
 	tenant, all := l.Scope.Tenant()
 	prefix := ownerPrefix(l.Kind, tenant)

@@ -2,9 +2,10 @@
 // CockroachDB's storage engine (called "the engine" here). Only one process can open a store, and a
 // corrupt store does not open.
 //
-// The driver has its own write-ahead log (wal.go) and memtables (memtable.go). A write is
-// acknowledged once two copies are durable in the log. Full memtables are flushed to the engine as
-// tables (flush.go). Open replays unflushed commits (recover.go).
+// The driver has its own write-ahead log (wal.go) and memtables (memtable.go). It logs each write
+// twice, in case one copy gets corrupted, and acknowledges it once both are durable. Full memtables
+// are flushed to the engine as table files (flush.go). Open recovers unflushed commits from the log
+// (recover.go).
 package pebble
 
 import (
@@ -37,7 +38,7 @@ const (
 	LogSegmentBytesDefault = 64 << 20
 )
 
-// memTableBytesMax keeps a memtable addressable by 32-bit refs.
+// memTableBytesMax keeps a memtable small enough for 32-bit offsets.
 const memTableBytesMax = 1 << 30
 
 // Config configures a store. Zero values select the defaults.
@@ -63,10 +64,11 @@ type Config struct {
 	// LogSegmentBytes is the size to which log segments grow. The log holds two copies of every
 	// unflushed write, plus a few spare segments.
 	LogSegmentBytes int64
-	// NoFilter turns the negative-lookup filter off: every claim reads first.
+	// NoFilter turns off the Bloom filter of stored keys, which lets most claims of new events skip
+	// reading the engine.
 	NoFilter bool
-	// FilterKeysMin is the filter's minimum capacity in keys, at 1.25 bytes each. The filter grows
-	// up to FilterBytesMax. Beyond that, more keys only cause more reads.
+	// FilterKeysMin is the Bloom filter's minimum capacity in keys, at 1.25 bytes each. The filter
+	// grows up to FilterBytesMax. Beyond that, more keys only cause more reads.
 	FilterKeysMin  int64
 	FilterBytesMax int64
 	// StallMax is how long a sync may take before new calls fail with storage.ErrUnavailable.
@@ -81,19 +83,19 @@ type Config struct {
 
 	hooks hooks
 
-	restoring bool // ignore the marker of an unfinished restore
-	copying   bool // ignore the lock of a store copy
+	restoring bool // open the store even though a restore into it is unfinished
+	copying   bool // open the store even though `warifu store copy` has locked it
 	readOnly  bool // open the engine read-only
 }
 
 // hooks let tests pause a call where a race can occur.
 type hooks struct {
-	inline       bool   // every caller allows inline syncs
-	sweepFound   func() // between finding candidates and deleting them
-	lapsedFound  func() // between finding leases and reading their records
+	inline       bool   // act as if every caller used storage.AllowInline
+	sweepFound   func() // in a sweep, between finding expired records and deleting them
+	lapsedFound  func() // between finding expired leases and reading their records
 	registryRead func() // between reading the registry's revision and its rows
-	fetched      func() // between a write's unlocked reads and its lock
-	noBackfill   bool   // the test drives the rebuild of the unfinished index
+	fetched      func() // after a write has read the engine, before it locks Store.mu
+	noBackfill   bool   // leave it to the test to rebuild the index of unfinished records
 }
 
 func (c Config) withDefaults() Config {
@@ -151,7 +153,7 @@ type Store struct {
 	seed  maphash.Seed // random, so that clients cannot craft hash collisions
 	clock clock
 
-	oldFormat atomic.Bool // see upgradeFormat
+	oldFormat atomic.Bool // the directory still has an older format version; see upgradeFormat
 	upgrading sync.Mutex
 
 	// mu serializes read-modify-write operations. Their engine reads happen outside it; see
@@ -175,7 +177,8 @@ type Store struct {
 	disk         diskStatus
 	registryLock chan struct{} // cancelable mutex for the registry
 	activityLock chan struct{} // cancelable mutex for activity rows
-	// noteSweepCursor is the key at which expiredNotes resumes. registryLock guards it.
+	// noteSweepCursor is the key at which the search for expired notes resumes. Notes are small
+	// registry documents, such as console sessions. registryLock guards the cursor.
 	noteSweepCursor []byte
 	corruption      atomic.Pointer[error]
 	closeMu         sync.RWMutex // held for reading by every call; Close takes it
@@ -185,8 +188,8 @@ type Store struct {
 
 var _ storage.Store = (*Store)(nil)
 
-// Run loads the lease index, maintains the Bloom filter and monitors the disk. It returns nil when
-// ctx is done, or an error if the store must no longer be used.
+// Run loads the in-memory index of leases, maintains the Bloom filter and monitors the disk. It
+// returns nil when ctx is done, or an error if the store must no longer be used.
 func (s *Store) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

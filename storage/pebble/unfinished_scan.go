@@ -13,13 +13,19 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// unfinishedFunc receives an encoded record key and the record's summary (see
-// appendSummary). Both are reused after it returns.
+// A record is unfinished if it is not COMPLETED. An on-disk index lists the unfinished records,
+// each with a summary: the fields that determine its state. Recent writes are only in the
+// memtables, so a scan merges those with the index. While the index is being rebuilt, a scan reads
+// all records.
+
+// unfinishedFunc receives an encoded record key and the record's summary. Both are reused after it
+// returns.
 type unfinishedFunc func(key []byte, summary *claim.Record) (stop bool, err error)
 
-// walkUnfinished calls each, in key order, for the records in [lower, upper) that are not
-// COMPLETED. It scans at most limit keys and returns the last one, or nil at the end of the range.
-// The caller must have called enter.
+// walkUnfinished passes the unfinished records in [lower, upper) to the callback, in key order. If
+// it stops early, because the callback says so or the limit on scanned keys is reached, it returns
+// the last key scanned. Otherwise it returns nil. The caller must have called s.enter, which keeps
+// the store open.
 func (s *Store) walkUnfinished(ctx context.Context, lower, upper []byte, limit int, each unfinishedFunc) (cursor []byte, err error) {
 	const action = "read unfinished claims"
 	var it summaries
@@ -67,11 +73,11 @@ func (v *view) summary(rec *claim.Record) ([]byte, error) { return v.key, summar
 type indexView struct {
 	s         *Store
 	memtables memtables // captured before the iterator was created
-	memory    [][]byte  // sorted keys
+	memory    [][]byte  // sorted keys of the memtables' unfinished records
 	it        *pebble.Iterator
 	valid     bool
 	key       []byte
-	entry     []byte // the value of key in the index, if it came from there
+	entry     []byte // the current key's summary from the index, if the key is indexed
 }
 
 // indexView returns a view that is complete for the first limit+1 keys of the range.
@@ -90,8 +96,8 @@ func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (
 	return &indexView{s: s, memtables: tables, memory: memory, it: it, valid: it.First()}, nil
 }
 
-// firstUnfinished returns the sorted keys of the tables' unfinished records in a
-// range. It may omit those after the first limit+1, which saves sorting them.
+// firstUnfinished returns the sorted keys of the memtables' unfinished records in a range. It may
+// omit those after the first limit+1, which saves sorting them.
 func firstUnfinished(tables []*memtable, lower, upper []byte, limit int) (keys [][]byte) {
 	trim := func() {
 		slices.SortFunc(keys, bytes.Compare)

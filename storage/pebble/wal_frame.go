@@ -5,13 +5,15 @@ import (
 	"hash/crc32"
 )
 
-// The on-disk format of the write-ahead log. wal.go explains the design.
+// The on-disk format of the write-ahead log. The log is a series of files, called segments. Each
+// has a header and then one frame for every disk sync. Headers and frames are written twice, in
+// separate blocks, so that one corrupt copy loses nothing.
 const (
 	blockBytes       = 4096
 	frameMagic       = 0x57617266 // "Warf"
 	segmentMagic     = 0x57617273 // "Wars"
 	frameHeader      = 32
-	frameSeals       = 1              // flag: the log continues in the next segment
+	frameSeals       = 1              // flag: this frame ends (seals) its segment, and the log continues in the next
 	firstFrameOffset = 2 * blockBytes // after the two copies of the segment header
 )
 
@@ -19,7 +21,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // frame holds the commits of one sync.
 type frame struct {
-	nonce uint64 // must match the segment's nonce
+	nonce uint64 // must match segmentHeader.nonce
 	first uint64 // sequence number of the first commit; in a sealing frame, of the next commit
 	seals bool
 	body  []byte
@@ -68,8 +70,9 @@ func parseFrame(b []byte) (frame, bool) {
 	}, true
 }
 
-// segmentHeader starts a segment. Every frame repeats its random nonce, which clients never see.
-// Replay therefore ignores old frames in a recycled file, and fake frames inside a result body.
+// segmentHeader starts a segment. Every frame of the segment repeats the header's random nonce,
+// which clients never see. Recovery can therefore ignore old frames in a reused file, and bytes in
+// a client's result that imitate a frame.
 type segmentHeader struct {
 	number uint64
 	size   int64

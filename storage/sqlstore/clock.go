@@ -14,26 +14,28 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
+// Store time follows the database's clock, except after a large jump. The clock is then "suspect",
+// and store time ignores the jump. All servers must agree on this, or one would grant leases that
+// another sees as expired. They therefore share one decision, called the verdict, in the database.
+
 const (
-	// clockNote is the registry note that holds the clockVerdict. It must outlive
-	// any jump of the clock.
+	// clockNote names the note (a registry document with an expiry) that holds the verdict. Its TTL
+	// is so long that no jump of the clock can expire it.
 	clockNote    = "store/clock"
 	clockNoteTTL = 200 * 365 * 24 * time.Hour
-	// verdictRefresh is the age at which background work renews a verdict, and
-	// verdictAgeMax the age at which claims do. Both are below storetime.JumpMax,
-	// so no server can mistake the age of a verdict in use for a jump.
+	// Background work renews a verdict that is older than verdictRefresh, and claims renew one that
+	// is older than verdictAgeMax. Both are below storetime.JumpMax, so the time that has passed
+	// since a verdict in use is never mistaken for a jump.
 	verdictRefresh = time.Minute
 	verdictAgeMax  = 30 * time.Minute
-	// nodeSkewMax tolerates the clocks of different database nodes.
+	// nodeSkewMax is the tolerated difference between the clocks of database nodes.
 	nodeSkewMax = time.Minute
 )
 
-// clockVerdict is the servers' shared decision about the database's clock. A
-// server that held time back while another followed a jump would grant leases
-// that the other sees as expired.
+// clockVerdict is the stored form of a verdict.
 type clockVerdict struct {
 	Reading claim.Time    `json:"reading_us"`         // the database's clock at the decision
-	Ahead   time.Duration `json:"ahead_ns,omitempty"` // the size of a suspect jump, negative if back; 0: trusted
+	Ahead   time.Duration `json:"ahead_ns,omitempty"` // size of the jump, negative if backward; 0 if the clock is trusted
 	Host    claim.Time    `json:"host_us,omitempty"`  // the deciding server's wall clock
 }
 
@@ -44,8 +46,9 @@ func (v clockVerdict) covers(reading claim.Time, ageMax time.Duration) bool {
 }
 
 // next returns the verdict to adopt, given the stored one (v) and this server's measurement (own).
-// A starting server has no earlier monotonic reading, so it detects a jump by comparing the hosts'
-// wall clocks.
+// A running server detects a jump with its monotonic clock. A starting server cannot, so it
+// compares how far the database's clock and the servers' wall clocks have moved since the stored
+// verdict.
 func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
 	age := own.Reading.Sub(v.Reading)
 	sinceStoreTime := age + v.Ahead
@@ -85,9 +88,10 @@ func (c *sharedClock) verdict() clockVerdict {
 
 func (s *Store) sharesClock() bool { return s.cfg.Monotonic != nil && s.cfg.Clock == nil }
 
-// checkClock verifies the clock bounds b that a finished transaction used. It returns
-// errClockChanged if they disagree with the shared verdict. It needs a round trip only if the clock
-// is suspect or the verdict is older than ageMax.
+// checkClock returns errClockChanged if a finished transaction used a store time that disagrees
+// with the verdict. b holds the bounds with which that transaction converted the database's clock
+// to store time. It queries the database only if the clock is suspect or the verdict is older than
+// ageMax.
 func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Duration) error {
 	s := t.s
 	if !s.sharesClock() {
@@ -104,8 +108,9 @@ func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Du
 	return nil
 }
 
-// syncClock reads the shared verdict, replaces it if it is outdated, and adopts it. The operator
-// actions confirmClock and repairClock also mark the clock as trusted.
+// syncClock reads the stored verdict, replaces it if it is outdated, and adopts it. Two operator
+// actions also mark the clock as trusted: confirmClock accepts a forward jump, and repairClock
+// accepts a backward one.
 func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 	s := t.s
 	var (
@@ -118,7 +123,8 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		return r.end()
 	}}
 	var fences []byte
-	// Read the offset after the verdict, so that a repair is never seen without its offset.
+	// Fencing tokens derive from the clock, so repairClock raises a stored offset that keeps them
+	// increasing. Read that offset after the verdict, so that a repair is never seen without it.
 	readFences := noteQuery(fenceNote, &fences, new(claim.Time))
 	if err := t.run(ctx, readsUnconfirmed, read, readFences); err != nil {
 		return err
@@ -135,7 +141,8 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		if err != nil {
 			return err
 		}
-		// The margin covers small steps of the clock since the jump was measured.
+		// Add the size of the jump, plus JumpMax in case the clock has moved a little since it was
+		// measured.
 		offset += (storetime.JumpMax - next.Ahead).Microseconds()
 		repairs = append(repairs, putPermanentNote(fenceNote, strconv.AppendInt(nil, offset, 10)))
 	}
@@ -154,7 +161,7 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		if err := t.run(ctx, writes, append(repairs, write, read, readFences)...); err != nil {
 			return err
 		}
-		next = parseVerdict(stored) // another server may have won
+		next = parseVerdict(stored) // another server may have stored its verdict first
 	}
 	s.shared.mu.Lock()
 	defer s.shared.mu.Unlock()
@@ -219,16 +226,16 @@ func (t *txn) now(ctx context.Context, b storetime.Bounds) (at storetime.Reading
 	return at, err
 }
 
-// bounds returns the limits that a statement applies to the database's time. There is no lower
-// limit, so a small step back is followed. Clamping to this process's high-water mark would put it
-// ahead of servers that started after the step, and it would take over their leases early.
-// Following the step only makes leases last longer.
+// bounds returns the limits with which a statement converts the database's clock to store time.
+// There is no lower limit, so store time follows a small step back, which only makes leases last
+// longer. If this server instead stayed at the latest time that it had seen, it would be ahead of
+// servers that started after the step, and would treat their leases as expired too early.
 func (s *Store) bounds() storetime.Bounds {
 	if s.cfg.Clock == nil {
 		return storetime.Bounds{Expected: s.time.Bounds().Expected}
 	}
 	now, _ := s.time.Read(claim.FromTime(s.cfg.Clock()))
-	return storetime.Bounds{Low: now, Expected: 1} // every reading counts as a jump, so statements use Low
+	return storetime.Bounds{Low: now, Expected: 1} // no real reading is near Expected, so statements ignore the database's clock and use Low
 }
 
 // observeClock records a reading of the database's clock.

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// bodyBytesMax bounds the body bytes that one statement reads. The largest body always fits.
+	// bodyBytesMax limits the total size of the result bodies that one statement reads. The largest
+	// allowed body fits.
 	bodyBytesMax = 4 << 20
 	// callBytesMax bounds the body bytes that one call returns. Further records are returned
 	// without their bodies. Responses to clients have a separate, smaller limit.
@@ -18,10 +19,10 @@ const (
 	rereadsMax = 3
 )
 
-// batchResults collects the results of one call, by item.
+// batchResults collects the results of one store call, with one element for each item of its batch.
 type batchResults struct {
 	items     []storage.Found
-	outOfLine []int64 // sizes of the out-of-line bodies that have not been read yet
+	outOfLine []int64 // size of each large body that must still be read from its separate table, or 0
 }
 
 // set replaces an item's result and cancels the pending read of its body.
@@ -31,7 +32,8 @@ func newBatchResults(n int) *batchResults {
 	return &batchResults{items: make([]storage.Found, n), outOfLine: make([]int64, n)}
 }
 
-// getQuery reads the current records of k into f. Most claim transactions end with it.
+// getQuery returns a query that reads the keys' current records into the batch's results. Most
+// claim transactions end with it.
 func (s *Store) getQuery(k *keyArrays, b storetime.Bounds, f *batchResults) query {
 	read := s.newRecordReader(k, b, f)
 	return query{sql: sqlGet, args: k.args(), row: read.row}
@@ -42,18 +44,18 @@ type recordReader struct {
 	s      *Store
 	k      *keyArrays
 	f      *batchResults
-	bounds storetime.Bounds  // the statement's clock bounds
+	bounds storetime.Bounds  // converts the database's clock to store time, as the statement does
 	sentAt claim.Time        // store time when the statement was sent
 	clock  claim.Time        // the latest database clock reading in a row
-	now    claim.Time        // clock, converted to store time
-	at     storetime.Reading // the times that the statement computed from clock
+	now    claim.Time        // that reading, converted to store time
+	at     storetime.Reading // the store time and clock offset that the statement derived from that reading
 }
 
 func (s *Store) newRecordReader(k *keyArrays, b storetime.Bounds, f *batchResults) *recordReader {
 	return &recordReader{s: s, k: k, f: f, bounds: b, sentAt: s.time.Bounds().Low}
 }
 
-// row decodes the key's position, the database's time and the record.
+// row decodes one row: the key's index in the sorted batch, the database's time and the record.
 func (rd *recordReader) row(r row) error {
 	i, err := rd.k.item(r.int2())
 	if err != nil {
@@ -70,9 +72,10 @@ func (rd *recordReader) row(r row) error {
 	return r.end()
 }
 
-// timeOf returns the time at which to evaluate a record. Call asOf first. The transaction may have
-// waited and then read a later write, so the result is raised to that write's time. A much later
-// write came from a clock that was ahead, and is ignored.
+// timeOf returns the time at which to evaluate a record's lease and expiry. Call asOf first. A
+// transaction that waited may read a record that was written after it started, so the result is
+// raised to the time of that write. A write time more than claim.SkewMax ahead came from a wrong
+// clock, and is ignored.
 func (rd *recordReader) timeOf(rec *claim.Record) claim.Time {
 	now := max(rd.now, rd.at.For(rec))
 	if written := max(rec.GrantedAt, rec.EndedAt); written <= now.Add(claim.SkewMax) {
@@ -83,7 +86,7 @@ func (rd *recordReader) timeOf(rec *claim.Record) claim.Time {
 
 // asOf converts a row's clock reading to store time. The reading is the transaction's start time,
 // and the transaction may have waited since. The result is therefore raised to the latest time that
-// other calls have observed, unless the clock has stepped back or is suspect.
+// other calls have observed, unless the clock has stepped back or is distrusted after a jump.
 func (rd *recordReader) asOf(clock claim.Time) claim.Time {
 	if clock == rd.clock && clock != 0 {
 		return rd.now

@@ -13,9 +13,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A batch runs the items of many tenants in one transaction. If another transaction holds a lock on
+// one of its rows for too long, the whole batch times out. This file retries such a batch without
+// the locked keys, so that only their items fail.
+
 const (
-	// lockRoundsMax bounds the calls that separate locked keys from one batch.
-	// Bisecting the largest batch for one key takes 19.
+	// lockRoundsMax limits the retries for one batch. Finding one locked key in the largest batch
+	// by bisection takes 19.
 	lockRoundsMax = 32
 	// lockedKeysMax bounds the keys that are remembered as locked.
 	lockedKeysMax = 4096
@@ -68,8 +72,7 @@ func (l *lockedKeys) set(k claim.Key, locked bool) {
 	l.mu.keys[k] = true
 }
 
-// batch is one store call on distinct keys. A batch mixes tenants in one
-// transaction, so a locked row must fail its own item and no other.
+// batch is one store call on distinct keys.
 type batch[T any] struct {
 	s     *Store
 	pool  *pool
@@ -183,7 +186,7 @@ func (b *batch[T]) retry(ctx context.Context, indexes []int) (blocked []int) {
 		if errors.Is(result.Err, errLocked) {
 			blocked = append(blocked, i)
 		}
-		if result.Err == nil || !errors.Is(b.out[i].Err, storage.ErrUnknown) { // an unknown outcome stays unknown
+		if result.Err == nil || !errors.Is(b.out[i].Err, storage.ErrUnknown) { // a failed retry does not show that the earlier try was not applied
 			b.out[i] = result
 		}
 	}

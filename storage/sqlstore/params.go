@@ -12,11 +12,12 @@ import (
 )
 
 const (
-	// shards spreads sequential event IDs over several index ranges. The shard is part of the
-	// primary key, so this number must never change.
+	// shards is the number of index ranges over which keys are spread, so that sequential event IDs
+	// do not all land in one. A key's shard is part of the primary key, so this number must never
+	// change.
 	shards = 16
-	// inlineMax is the largest body that is stored in its record's row. Larger ones are stored out
-	// of line, in claim_results.
+	// inlineMax is the size of the largest result body that is stored in its record's row. Larger
+	// ones are stored out of line, in the claim_results table.
 	inlineMax = 4 << 10
 )
 
@@ -100,8 +101,8 @@ func (k *keyArrays) args() []any { return []any{k.position, k.shard, k.tenant, k
 // columns returns the key columns without the positions.
 func (k *keyArrays) columns() []any { return []any{k.shard, k.tenant, k.consumer, k.event} }
 
-// scalars replaces the arrays of a batch of one item by their elements, for the
-// statements named *_one.
+// scalars replaces each one-element array with its element. It is for batches of one item, whose
+// SQL statements (named *_one) take scalars.
 func scalars(args []any) []any {
 	for i, arg := range args {
 		switch a := arg.(type) {
@@ -124,8 +125,8 @@ func scalars(args []any) []any {
 	return args
 }
 
-// clockArgs prepends the clock bounds to args. They are $1 and $2 of every statement that uses
-// store time.
+// clockArgs prepends the two bounds with which a statement converts the database's clock to store
+// time. They are $1 and $2 of every statement that uses store time.
 func clockArgs(b storetime.Bounds, args ...any) []any {
 	return append([]any{nullableTimestamp(b.Low), nullableTimestamp(b.Expected)}, args...)
 }
@@ -190,7 +191,7 @@ func (cs *completionArrays) putBodies(k *keyArrays, b storetime.Bounds) []query 
 	return []query{{sql: sqlBodyPut, args: append(clockArgs(b, k.subset(cs.positions).args()...), cs.sums, cs.bodies)}}
 }
 
-// requestArrays holds first claims as array parameters.
+// requestArrays holds claim requests as array parameters.
 type requestArrays struct {
 	attempt                           uuids
 	digests                           byteas

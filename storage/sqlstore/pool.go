@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	// probeConns serves readiness checks.
+	// probeConns is the size of the pool for readiness checks.
 	probeConns = 1
-	// activityConns serve activity rows and consumer lists, which must neither delay
-	// claims nor wait for scans. They are opened on first use.
+	// activityConns is the size of the pool for traffic statistics and consumer lists, which must
+	// neither delay claims nor wait behind background scans. Its connections are opened on first
+	// use.
 	activityConns = 2
 	// maintenanceConns allows one connection for a migration and one to renew its lease.
 	maintenanceConns = 2
@@ -30,7 +31,8 @@ type pool struct {
 	acquireTimeout time.Duration
 	connectTimeout time.Duration
 	callTimeout    time.Duration
-	// begin and setLocal start each transaction behind a pooler.
+	// These two statements start each transaction if the database is behind a pooler such as
+	// PgBouncer.
 	begin, setLocal query
 	calls           atomic.Int32 // number of calls that hold a connection
 	// unresponsive is set while the latest call lost its connection or timed out.
@@ -93,11 +95,13 @@ func checkIsolation(ctx context.Context, conn *pgx.Conn, want Isolation) error {
 	return nil
 }
 
-// NewMaintenancePool returns a pool for package migrate and other
-// administration. Statements have no timeout, and on PostgreSQL they wait only
-// briefly for locks; behind a pooler the role's settings apply instead. Of
-// several hosts it uses the primary. It connects on first use, and rejects the
-// other dialect then with ErrMismatch. The caller closes it.
+// NewMaintenancePool returns a pool for package migrate and other administration. The caller closes
+// it.
+//
+// Statements have no timeout, and on PostgreSQL they wait only briefly for locks. Behind a pooler,
+// the database role's settings apply instead. If the URL lists several hosts, the pool uses the
+// primary. It connects on first use, and then fails with ErrMismatch if the URL says PostgreSQL but
+// the database is CockroachDB, or vice versa.
 func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -113,7 +117,7 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	// taken.
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	if !multiHost(&cfg.ConnConfig.Config) {
-		cfg.ConnConfig.ValidateConnect = nil // the schema of a standby may be inspected
+		cfg.ConnConfig.ValidateConnect = nil // accept a standby, so that its schema can be inspected
 	}
 	var discovered atomic.Bool
 	cfg.BeforeConnect = func(ctx context.Context, conn *pgx.ConnConfig) error {
@@ -133,8 +137,8 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	return p, nil
 }
 
-// acquireConn acquires a connection. It waits for one in use no longer than the acquire
-// timeout, and for a new one no longer than the connect timeout.
+// acquireConn acquires a connection. It waits up to the acquire timeout for a busy connection to
+// become free, or up to the connect timeout for a new one.
 func (p *pool) acquireConn(ctx context.Context) (*pgxpool.Conn, error) {
 	timeout := p.acquireTimeout
 	if st := p.Stat(); st.TotalConns()-st.ConstructingConns() < st.MaxConns() {

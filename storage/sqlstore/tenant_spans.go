@@ -5,7 +5,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// span is the part of one shard that a Tally or Purge step covers.
+// Tally counts a tenant's records and Purge deletes them. Both work in steps, each of which handles
+// a limited number of records and returns a cursor. The records are spread over shards, which the
+// steps go through in order.
+
+// span is the part of one shard that a step covers.
 type span struct {
 	shard int16
 	after claim.Key // the zero key sorts before all others
@@ -13,15 +17,15 @@ type span struct {
 }
 
 // spans divides a step among shards. A step that resumes inside a shard covers only that shard. A
-// step that starts a shard splits its limit among all remaining shards, so a small tenant needs one
-// step. For a large tenant, the shards after the first unfinished one are read again, which wastes
-// less than one step per shard.
+// step that starts a shard splits its limit among all remaining shards, so a small tenant needs
+// only one step. If a shard has more records than its share, the cursor stops there and the later
+// shards must be read again. That wastes less than one step per shard.
 func spans(kind byte, step storage.TenantStep) ([]span, error) {
 	at, err := decodeCursor(kind, step.Cursor)
 	if err != nil {
 		return nil, err
 	}
-	first := int16(at.expiry) // these cursors store the shard in the expiry field
+	first := int16(at.expiry) // the cursor format has no shard field, so its expiry field holds the shard
 	if len(step.Cursor) > 0 && at.key.Tenant != step.Tenant || first < 0 || first >= shards {
 		return nil, storage.ErrCursor
 	}

@@ -9,14 +9,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// claimRoundsMax bounds the rounds of one claim. Without contention, two are enough.
+// claimRoundsMax limits how often Claim goes to the store for one request. Without contention,
+// twice is enough.
 const claimRoundsMax = 8
 
 var errUndecided = errors.New("claim: undecided; others keep changing the record")
 
-// Claim is a minimal version of server/arbiter's claim loop, for store tests. It calls InsertOrGet
-// and decides. If the decision needs a swap, it calls Replace and decides again, except that a
-// failed Slide keeps the earlier decision. The keys of reqs must be distinct.
+// Claim decides claims against a store, as a minimal stand-in for the server in store tests. It
+// calls InsertOrGet and decides from the returned record. If the decision needs a conditional
+// update of the record (a swap), it calls Replace and decides again. A Slide swap only extends the
+// expiry, so if it fails, the earlier decision stands. The keys of reqs must be distinct.
 func Claim(ctx context.Context, store storage.Store, reqs []claim.Request) ([]claim.Answer, error) {
 	answers := make([]claim.Answer, len(reqs))
 	insert, swaps := make([]int, 0, len(reqs)), map[int]claim.Swap{}
@@ -87,7 +89,8 @@ func round(ctx context.Context, store storage.Store, reqs []claim.Request, inser
 	return out, nil
 }
 
-// Move applies transitions and converts the results to replies. The keys must be distinct.
+// Move applies transitions (completions, extensions and releases) and converts the results to
+// replies. The keys must be distinct.
 func Move(ctx context.Context, store storage.Store, ts []claim.Transition) ([]claim.Reply, error) {
 	found, err := store.Transition(ctx, ts)
 	if err != nil {

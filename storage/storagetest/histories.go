@@ -10,16 +10,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// historyGrace is short, so that sweeps delete records in the middle of a history.
+// A history is a random sequence of store operations. historyGrace is how long sweeps spare an
+// expired record. It is short, so that records get deleted in the middle of a history.
 const historyGrace = 20 * time.Second
 
 // historyRounds multiplies -rapid.steps, whose default is too small to reach most record states.
 const historyRounds = 4
 
-// Histories runs random sequences of claims, transitions, operator actions, swaps, clock moves,
-// sweeps, reads and restarts on the model and on every backend. All results must be equal, and the
-// invariants must hold. A failure prints a minimized sequence and its seed. Use -rapid.checks and
-// -rapid.steps for longer runs.
+// Histories runs random sequences of claims, other writes, clock changes, sweeps, reads and
+// restarts on every backend and on an in-memory reference model. All of them must return the same
+// results, and CheckInvariants must pass. A failure prints a minimized sequence and its seed. Use
+// -rapid.checks and -rapid.steps for longer runs.
 func Histories(t *testing.T, backends map[string]Backend) {
 	t.Helper()
 	forwardOnly := false
@@ -110,7 +111,8 @@ func keysOf(reqs []claim.Request) []claim.Key {
 	return keys
 }
 
-// transition sends transitions, sometimes with the wrong attempt ID or fencing token.
+// transition completes, extends or releases grants, sometimes with the wrong attempt ID or fencing
+// token.
 func (h *script) transition(t *rapid.T) {
 	var ts []claim.Transition
 	keys := []claim.Key{h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress })}
@@ -164,7 +166,7 @@ func (h *script) operatorAction(t *rapid.T) {
 	}
 }
 
-// monitor tries to put a record in doubt, as the lease monitor does.
+// monitor tries to put a record in doubt, as the server does when it finds an expired lease.
 func (h *script) monitor(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Lapsed(h.now()) && (rec.Policy.Hold || rec.AtCap()) })
 	s := swapOf(claim.PutInDoubt, h.stores.peek(k)[0], nil)
@@ -172,8 +174,9 @@ func (h *script) monitor(t *rapid.T) {
 	h.replace(t, &s, true)
 }
 
-// swap sends a swap that claim.Decide did not request, to test the store's guard. If the swap
-// applies, it is recorded as a granted claim, so that the invariant checker knows the new grant.
+// swap sends a conditional update (a claim.Swap) that would grant an event, without first asking
+// claim.Decide whether that is allowed. This tests the store's own check of the conditions. If the
+// update applies, it is recorded as a granted claim, so that CheckInvariants knows the new grant.
 func (h *script) swap(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool {
 		return rec.State == claim.Released || rec.Lapsed(h.now()) || rec.Expired(h.now())
@@ -268,7 +271,8 @@ func (h *script) rewindClock(t *rapid.T) {
 
 func (h *script) sweep(t *rapid.T) { t.Logf("swept %d", h.stores.sweepAll()) }
 
-// lapsed compares the overdue records, and sometimes puts one in doubt.
+// lapsed checks that all stores report the same expired leases, and sometimes puts one of those
+// events in doubt.
 func (h *script) lapsed(t *rapid.T) {
 	step := storage.LapseStep{Limit: rapid.SampledFrom([]int{1, 2, 40}).Draw(t, "limit")}
 	if rapid.IntRange(0, 3).Draw(t, "goes on") == 0 {
@@ -321,7 +325,7 @@ func (h *script) reopen(t *rapid.T) {
 	h.readAll()
 }
 
-// readAll compares everything that can be read.
+// readAll reads everything from all stores and checks that they agree.
 func (h *script) readAll() {
 	if _, err := h.stores.Get(h.Context(), historyKeys()); err != nil {
 		h.Fatalf("get: %v", err)

@@ -19,7 +19,7 @@ type Event struct {
 	Transition *claim.Transition
 	Reply      claim.Reply
 
-	Swap *claim.Swap // from the lease monitor or an operator; applied if Before and After differ
+	Swap *claim.Swap // an update by a background job or an operator; it was applied if Before and After differ
 }
 
 func (ev *Event) key() claim.Key {
@@ -33,8 +33,9 @@ func (ev *Event) key() claim.Key {
 }
 
 // CheckInvariants checks a history against the ownership, durability and resend invariants (I1 to
-// I5 in docs/guarantees.md). It uses only observed results, so it can also find bugs in the model.
-// Sweeps have no events, because they must not affect any decision.
+// I5 in docs/guarantees.md). It uses only observed results, so it can also find bugs in the
+// in-memory model that stores are compared with. A history omits sweeps, because they must not
+// affect any decision.
 func CheckInvariants(history []Event) error {
 	keys := map[claim.Key]*keyHistory{}
 	for i := range history {
@@ -59,7 +60,7 @@ type keyHistory struct {
 	until   claim.Time      // the last grant's lease expiry; 0 if the grant has ended
 
 	done    *claim.Completion // the acknowledged result
-	expires claim.Time        // done must be replayed until this time
+	expires claim.Time        // duplicates must get that result until this time
 }
 
 func (k *keyHistory) check(ev *Event) error {
@@ -109,7 +110,7 @@ func (k *keyHistory) checkReplay(r *claim.Request, a *claim.Answer) error {
 	case a.Decision == claim.Mismatch:
 		return nil
 	case a.Decision == claim.Granted && a.Recorded && r.Attempt == k.attempt && r.Record.Same(k.done):
-		return nil // a resend of the one-shot claim that stored the result
+		return nil // a resend of the request that both claimed the event and stored the result
 	case a.Decision != claim.Duplicate:
 		return fmt.Errorf("I3: completed, but a claim is answered %s", a.Decision)
 	case a.Completion == nil || !a.Completion.Same(k.done) || !bytes.Equal(a.Completion.Body, k.done.Body):
@@ -118,7 +119,8 @@ func (k *keyHistory) checkReplay(r *claim.Request, a *claim.Answer) error {
 	return nil
 }
 
-// checkSlide checks that sliding retention only extended a completed record's expiry.
+// checkSlide checks a write under sliding retention, where a duplicate keeps a completed record for
+// longer. The write may only extend the expiry.
 func (k *keyHistory) checkSlide(ev *Event, allowed bool) error {
 	before, same := ev.Before, ev.After
 	same.Version, same.ExpiresAt = before.Version, before.ExpiresAt

@@ -177,7 +177,8 @@ func listStates(e *env) {
 	}
 }
 
-// listTenants checks that List never returns another tenant's records, even with its cursor.
+// listTenants checks that List never returns another tenant's records, even when given a cursor
+// from that tenant's listing.
 func listTenants(e *env) {
 	tenants := []claim.TenantID{1, 2, 256}
 	want := map[claim.TenantID][]claim.Key{}

@@ -122,8 +122,9 @@ var swapKinds = []claim.SwapKind{
 	claim.Retain,
 }
 
-// replaceMatrix tests each swap kind with a current, lower and higher fencing token and version,
-// and with each of its requestVariants.
+// replaceMatrix tests each kind of swap, the conditional update that Store.Replace applies. It
+// sends each with the record's fencing token and version, with lower and higher ones, and with the
+// kind's requestVariants.
 func replaceMatrix(e *env) {
 	var ops []build[claim.Swap]
 	for _, kind := range swapKinds {

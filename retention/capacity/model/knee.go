@@ -14,21 +14,23 @@ const (
 	P99Default      = time.Second
 )
 
-// Rule defines when a load test stage passes. Zero values select the defaults.
+// Rule defines when a stage of a load test passes. Each stage offers claims at one rate, and its
+// result is a Point. Zero values select the defaults.
 type Rule struct {
 	// Achieved is the minimum fraction of offered claims that get a response. The default,
-	// AchievedDefault, leaves 5 % for noise and stage boundaries.
+	// AchievedDefault, allows 5 % for noise and for claims still in flight when the stage ends.
 	Achieved float64 `json:"achieved"`
-	// P99 limits Point.P99. Default: P99Default.
+	// P99 is the highest acceptable 99th-percentile latency. Default: P99Default.
 	P99 time.Duration `json:"p99"`
-	// P50Times, if set, limits Point.P50 to a multiple of the lowest stage's. It detects queueing
-	// on machines whose p99 is too noisy.
+	// P50Times, if set, limits a stage's median latency to this multiple of the median at the
+	// lowest rate. It detects queueing on machines whose p99 is too noisy.
 	P50Times float64 `json:"p50_times,omitempty"`
 }
 
-// Knee is the saturation point of the latency-throughput curve. It lies between the highest stage
-// that passed the Rule and the next stage. The estimate assumes that throughput follows the offered
-// rate up to Capacity, and that latency grows exponentially between the two stages.
+// Knee is the rate at which the server saturates. It lies between the highest-rate stage that
+// passed the Rule and the next stage. The estimate assumes that throughput follows the offered rate
+// up to a maximum (the Capacity field), and that latency grows exponentially between the two
+// stages.
 type Knee struct {
 	Rule Rule `json:"rule"`
 	// Last is the highest stage that passed, or nil.
@@ -37,7 +39,8 @@ type Knee struct {
 	Miss *Point `json:"miss,omitempty"`
 	// Why lists the limits that Miss violated.
 	Why []string `json:"why,omitempty"`
-	// Blips are failed stages below Last. They count as noise, because a higher rate passed.
+	// Blips are the failed stages with a lower rate than Last. They count as noise, because a
+	// higher rate passed.
 	Blips []Point `json:"blips,omitempty"`
 	// Reached is true if Miss is set.
 	Reached bool `json:"reached"`
@@ -109,8 +112,8 @@ func (r Rule) misses(p, lowest *Point) (why []string) {
 	return why
 }
 
-// interpolate estimates the throughput, between k.Last and k.Miss, at which the first limit is
-// violated.
+// interpolate estimates the lowest throughput between k.Last and k.Miss that violates one of the
+// rule's limits.
 func (r Rule) interpolate(k *Knee, lowest time.Duration) float64 {
 	offered := k.High
 	if k.Miss.Rate < r.Achieved*k.Miss.Offered {
@@ -124,8 +127,8 @@ func (r Rule) interpolate(k *Knee, lowest time.Duration) float64 {
 	return min(max(offered, k.Low)*k.Last.Rate/k.Last.Offered, k.Capacity)
 }
 
-// crossing returns the offered rate at which latency reaches limit, assuming exponential growth
-// from last to miss.
+// crossing returns the offered rate at which latency reaches the limit. It assumes exponential
+// growth between the two given latencies, which were measured at k.Low and k.High.
 func (k *Knee) crossing(last, miss, limit time.Duration) float64 {
 	if miss <= limit || last <= 0 || last >= miss {
 		return k.High

@@ -11,7 +11,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// Config configures a [Consumer]. Name, Broker, ID and Handler are required.
+// Config configures a [Consumer], a loop that fetches messages from a broker and runs a handler for
+// each. Name, Broker, ID and Handler are required.
 type Config struct {
 	// Name is the Warifu consumer whose policy applies.
 	Name   string
@@ -41,13 +42,13 @@ type Config struct {
 	// RetryDelay is the backoff after the first failure. It doubles up to one minute.
 	// Default: 1 s.
 	RetryDelay time.Duration
-	// MaxPause is how long the loop pauses when every event fails, before failures count
-	// towards MaxAttempts again. A negative value pauses only for [Unavailable] errors.
-	// Default: 60 times RetryDelay for each event that has failed.
+	// MaxPause limits the pause that starts when every event fails. The loop then assumes an
+	// outage, and does not count the failures towards MaxAttempts. With a negative value, it pauses
+	// only for [Unavailable] errors. Default: 60 times RetryDelay for each event that has failed.
 	MaxPause time.Duration
-	// HandlerTimeout limits one run of a [Service] or [Inbox] handler, and counts as a failure.
-	// The loop cancels the handler's context, and abandons a handler that ignores it.
-	// Default: no limit.
+	// HandlerTimeout limits one run of a [Service] or [Inbox] handler. Exceeding it counts as a
+	// failure. The loop cancels the handler's context, and abandons a handler that ignores the
+	// cancellation. Default: no limit.
 	HandlerTimeout time.Duration
 	// ParkDelay is the interval between checks of an in-doubt event, at most 15
 	// minutes. Default: 1 minute.

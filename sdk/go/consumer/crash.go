@@ -8,29 +8,31 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// suspicion is how likely it is that a message kills the process. A crash interrupts every
-// running event, so the loop runs them one at a time to find the cause.
+// suspicion is how likely it is that handling a message kills the process. A crash interrupts every
+// running handler, so it does not show which event caused it. When those events are redelivered,
+// the consumer isolates each one, which means that it runs no other handler at the same time.
 type suspicion uint8
 
 const (
 	unsuspected   suspicion = iota
-	crashedOnce             // the message runs in isolation under its current grant
-	crashedAgain            // it is isolated before it claims, so that it is not blamed for another event's crash
+	crashedOnce             // the message is claimed as usual, and then its handler runs in isolation
+	crashedAgain            // isolation starts before the claim, so that another event's crash cannot make this one's lease expire
 	crashedOften            // it is parked
 	crashedParked           // it also crashed after parking, and is dead-lettered
 )
 
 const (
-	// A single crash usually has another cause, so the first isolation blocks other messages only
-	// briefly.
+	// How long an isolated handler may block other messages. A single crash is usually not the
+	// message's fault, so the first isolation is brief.
 	briefIsolation = 5 * time.Second
 	fullIsolation  = 30 * time.Second
-	// settleTime lets the broker store acknowledgements before a likely crash.
+	// settleTime is a wait before a handler that is likely to crash, so that the broker can store
+	// earlier acknowledgements.
 	settleTime    = time.Second
 	parkAtCrashes = 3
-	// If the broker has no delivery count, an inbox treats the first messages after startup as
-	// possible redeliveries. That ends after earlyRuns times Concurrency handler runs, or
-	// earlyDeliveries deliveries.
+	// If the broker has no delivery count, a consumer that uses an inbox treats the first messages
+	// after startup as possible redeliveries. That ends once earlyRuns × Config.Concurrency
+	// handlers have run, or the number of deliveries reaches earlyDeliveries.
 	earlyRuns       = 4
 	earlyDeliveries = 10_000
 )
@@ -49,8 +51,9 @@ func suspectGrant(g *warifu.Grant, quarantined bool) suspicion {
 	return unsuspected
 }
 
-// suspectCount derives an inbox event's suspicion from its number of unfinished attempts. That
-// number can include duplicates that are running on other workers.
+// suspectCount derives the suspicion for a consumer that uses an inbox. An inbox has no leases, and
+// instead counts an event's attempts that started but have not finished. That count can include
+// duplicates that are still running on other workers.
 func suspectCount(unfinished int, quarantined, alone bool) suspicion {
 	switch {
 	case unfinished == 0:
@@ -71,12 +74,12 @@ func (j *job) quarantined() bool {
 func (j *job) prepareIsolation(ctx context.Context) {
 	j.log().WarnContext(ctx, "warifu: message runs alone, because earlier attempts ended without an outcome")
 	if j.quarantined() {
-		j.wait(ctx, settleTime, nil) // a crash before the original's ack is stored would park it twice
+		j.wait(ctx, settleTime, nil) // parking acks the original message; a crash before the broker stores that ack would park it twice
 	}
 }
 
 // mayHaveCrashed reports whether an earlier delivery may have crashed a worker. Only then does an
-// inbox handler count the attempt, which costs two extra transactions.
+// inbox count the attempt, because counting costs two extra transactions.
 func (a *attempt) mayHaveCrashed() bool {
 	j := a.job
 	if j == nil || j.ran {
@@ -94,8 +97,8 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	}
 	if !j.granted {
 		j.granted = true
-		// Takeover describes only the previous attempt, so from the third attempt on, a release by
-		// this loop can hide an earlier lease expiry.
+		// g.Takeover describes only the previous attempt. From the third attempt on, that one may
+		// have been released after an earlier lease expired, so assume that a lease did expire.
 		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
 		j.suspicion = suspectGrant(g, j.quarantined())
 	}
@@ -134,7 +137,7 @@ func (a *attempt) admitCount(unfinished int) bool {
 
 func (a *attempt) admit() bool {
 	if a.job.DeadLetters && a.job.suspicion == crashedOften {
-		a.job.suspicion = crashedParked // parking it during a replay would crash the regular workers
+		a.job.suspicion = crashedParked // a dead-letter replay must not park it, because the regular workers would run it and crash
 	}
 	s := a.job.suspicion
 	a.declined = s > crashedAgain || s == crashedAgain && !a.alone

@@ -8,9 +8,13 @@ import (
 
 const suspectsMax = 1024
 
-// suspects remembers the events that this loop has isolated, parked or dead-lettered because of
-// crashes. Only the first delivery of an event sees its expired lease, so without this table a
-// duplicate would crash the worker again.
+// An event whose attempts keep ending without an outcome is suspected of crashing the worker. As
+// the suspicion rises, the consumer runs the event alone, then parks it, and finally dead-letters
+// it.
+
+// suspects remembers the suspicion of such events. The evidence of a crash is an expired lease,
+// which only the next claim sees. Without this table, a duplicate message would look harmless and
+// crash the worker again.
 type suspects struct {
 	mu      sync.Mutex
 	byID    map[string]verdict
@@ -19,11 +23,12 @@ type suspects struct {
 
 type verdict struct {
 	suspicion suspicion
-	lapsedAt  int64 // when the loop found the crash marker expired, in Unix milliseconds; 0 for an inbox
+	lapsedAt  int64 // when an expired lease showed that the event crashed while running alone, in Unix milliseconds; 0 for an inbox
 }
 
-// compareWithDuplicates raises j's suspicion to that of earlier deliveries of its event, and
-// records it for later ones. leased is false for an inbox.
+// compareWithDuplicates raises this delivery's suspicion to that of earlier deliveries of its
+// event, and records it for later ones. The argument is false if the handler uses an inbox, which
+// has no leases.
 func (j *job) compareWithDuplicates(leased bool) {
 	s := &j.suspects
 	s.mu.Lock()
@@ -47,15 +52,17 @@ func (j *job) compareWithDuplicates(leased bool) {
 	}
 }
 
-// untilSettled returns how long the broker may still need to store the acknowledgement of the last
-// parked or dead-lettered suspect. A crash before then would redeliver it.
+// untilSettled returns how long to wait before risking another crash, so that the broker can store
+// the acknowledgement of the last message that was parked or dead-lettered as a suspect. An earlier
+// crash would cause that message to be redelivered.
 func (s *suspects) untilSettled() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Until(s.movedAt.Add(settleTime))
 }
 
-// inherited returns the suspicion that v passes on to another delivery of the event.
+// inherited returns the suspicion that v passes on to another delivery of the event. A delivery is
+// quarantined if it was parked or dead-lettered because of crashes.
 func (v verdict) inherited(quarantined bool, parkedAt int64) suspicion {
 	switch {
 	case !quarantined, v.suspicion == crashedParked:
@@ -63,7 +70,7 @@ func (v verdict) inherited(quarantined bool, parkedAt int64) suspicion {
 	case parkedAt > 0 && parkedAt < v.lapsedAt:
 		return crashedParked
 	}
-	return unsuspected // the parked copy may run once more
+	return unsuspected // a quarantined message gets one more try
 }
 
 func (s *suspects) acquit(id string) {

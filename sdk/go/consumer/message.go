@@ -27,8 +27,9 @@ type Message struct {
 	Raw any
 
 	attempt *attempt
-	// needsRecord marks a parked copy whose ID may differ from the original's. The original has a
-	// record, so a grant for attempt 1 proves that the ID has changed.
+	// needsRecord marks a parked message whose event ID had to be derived again, and so may differ
+	// from its ID before parking. The event already has a record under that earlier ID, so a grant
+	// for attempt 1 proves that the ID has changed.
 	needsRecord bool
 }
 
@@ -40,7 +41,8 @@ func (m *Message) Header(name string) string {
 	}
 	var match, value string
 	for k, v := range m.Headers {
-		// The smallest name wins, so that every delivery gets the same value.
+		// Map order is random, so pick the name that sorts first. Every delivery then gets the same
+		// value.
 		if strings.EqualFold(k, name) && (match == "" || k < match) {
 			match, value = k, v
 		}
@@ -48,11 +50,12 @@ func (m *Message) Header(name string) string {
 	return value
 }
 
-// Headers that Warifu adds to messages.
+// Headers that Warifu adds to messages. To park or dead-letter a message, the consumer publishes a
+// copy of it with extra headers.
 const (
 	// HeaderEventID is the event ID, set by the outbox publishers.
 	HeaderEventID = "warifu-event-id"
-	// HeaderOrderKey is the event's order key, set by the outbox publishers.
+	// HeaderOrderKey groups events that must be handled in order. The outbox publishers set it.
 	HeaderOrderKey = "warifu-order-key"
 	// HeaderEventTime is the event's time in RFC 3339 format, set by the outbox publishers.
 	HeaderEventTime = "warifu-event-time"
@@ -62,16 +65,17 @@ const (
 	HeaderError = "warifu-error"
 	// HeaderTopic is the original Message.Topic on a copy.
 	HeaderTopic = "warifu-topic"
-	// HeaderRetryAt is when a parked copy is due, in Unix milliseconds.
+	// HeaderRetryAt is when to retry a parked copy, in Unix milliseconds.
 	HeaderRetryAt = "warifu-retry-at"
-	// HeaderIdentity is the original's event ID, digests and event time on a copy. The loop
+	// HeaderIdentity holds the original message's event ID, digests and event time. The consumer
 	// reads it only on copies.
 	HeaderIdentity = "warifu-identity"
 )
 
 var copyHeaders = []string{HeaderReason, HeaderError, HeaderTopic, HeaderRetryAt, HeaderIdentity}
 
-// IsCopyHeader reports whether the loop sets this header on copies. It ignores case.
+// IsCopyHeader reports whether the consumer sets this header on parked or dead-lettered copies. It
+// ignores case.
 func IsCopyHeader(name string) bool {
 	return slices.ContainsFunc(copyHeaders, func(h string) bool { return strings.EqualFold(h, name) })
 }

@@ -9,11 +9,17 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// A job processes one fetched message, and this file holds its retry loop. When the handlers of all
+// events fail, a circuit breaker (j.circuit) assumes an outage, and the failures do not count
+// towards MaxAttempts. When claims fail, the consumer pauses fetching.
+
 const (
-	// yieldAfterPolls is how many polls, about a second in total, a duplicate makes before it frees
-	// its concurrency slot. Most duplicates finish sooner.
+	// yieldAfterPolls is how often a job repeats a claim that returns IN_PROGRESS before it stops
+	// counting towards Config.Concurrency. That takes about a second, and most attempts finish
+	// sooner.
 	yieldAfterPolls = 6
-	// yieldAfterPauses is how often a claim must fail before the loop can blame the event.
+	// yieldAfterPauses is how often a job's claim must fail before the consumer may conclude that
+	// the problem is this event, not an outage.
 	yieldAfterPauses = 3
 )
 
@@ -21,18 +27,19 @@ const (
 type retries struct {
 	failures int   // handler failures
 	counted  int   // failures that count towards MaxAttempts
-	waits    int   // polls and pauses since the last handler failure
-	accepted int64 // loop.accepted when the job paused
-	blamed   bool  // its claims fail although others succeed
+	waits    int   // repeated claims since the last handler failure
+	accepted int64 // the consumer's count of accepted events when this job paused fetching
+	blamed   bool  // this event's claims fail although others succeed
 }
 
-// handle runs attempts until the event has an outcome or the message is parked or dead-lettered.
+// handle runs attempts until the event has an outcome or the message is parked or dead-lettered. It
+// reports whether to acknowledge the message.
 func (j *job) handle(ctx, work context.Context) bool {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
 	var r retries
 	alone := j.DeadLetters && j.quarantined()
 	if j.Parked {
-		j.history.start = j.circuit.now() // a parked copy could not run before it was due
+		j.history.start = j.circuit.now() // ignore how other events fared while this message was parked
 	}
 	for start := j.history.start; ; start = j.circuit.now() {
 		a := j.attempt(ctx, work, &e, alone)
@@ -53,7 +60,8 @@ func (j *job) handle(ctx, work context.Context) bool {
 			j.result = &a.Result.Stored
 			return true
 		case actionDeadLetter:
-			// A handler that failed because the drain timed out gets another delivery.
+			// Do not dead-letter if shutdown canceled the handler. The message is redelivered
+			// instead.
 			return work.Err() == nil && j.deadLetter(ctx, work, reason, a.Err)
 		case actionPark:
 			return j.park(ctx, work, reason, a.Err)
@@ -73,7 +81,7 @@ func (j *job) handle(ctx, work context.Context) bool {
 	}
 }
 
-// record updates the counters and the circuit. It reports whether the attempt is a failure
+// record updates the counters and the circuit breaker. It reports whether the attempt is a failure
 // that counts towards MaxAttempts.
 func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (counts bool) {
 	j.stats.count(&a.Attempt)
@@ -99,7 +107,8 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	r.failures, r.waits = r.failures+1, 0
 	counts = j.circuit.failed(&j.history, j.identity.ID, a.Err, a.outcomeUnknown)
 	if counts && j.cfg.MaxAttempts == 1 && j.cfg.MaxPause >= 0 {
-		// The first failure is final, so wait briefly in case other failures reveal an outage.
+		// This single failure would dead-letter the message, so wait briefly in case other failures
+		// reveal an outage.
 		j.wait(ctx, min(j.cfg.RetryDelay/2, pauseDelayMax), nil)
 		counts = j.circuit.state().resumed == nil
 	}
@@ -121,7 +130,7 @@ func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *re
 	}
 	n := r.failures
 	if counts {
-		n = r.counted // failed probes of an open circuit do not lengthen the backoff
+		n = r.counted // failures during an earlier outage do not lengthen the backoff
 	}
 	j.awaitProbe(ctx, backoff.EqualJitter(j.cfg.RetryDelay, max(j.cfg.RetryDelay, retryDelayMax), n-1, rand.Float64()))
 	return false

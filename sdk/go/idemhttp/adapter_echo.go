@@ -11,16 +11,17 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// This file supports Wrap behind echo.WrapMiddleware. That adapter hides the handler's
-// error, and Echo writes the error response after Wrap has returned. A handler that
-// wrote nothing has therefore not necessarily succeeded. The idemecho modules see the
-// error, and need this code only after a panic or an error that Echo leaves unanswered.
+// This file makes the middleware work when the Echo web framework calls it through
+// echo.WrapMiddleware. That adapter hides the handler's error, and Echo writes the error response
+// only after the middleware has returned. A handler that wrote nothing has therefore not
+// necessarily succeeded. Warifu's own Echo adapters (the idemecho modules) do see the error. They
+// need this code only after a panic, or an error for which Echo writes no response.
 
 const (
-	// echoGrace is how long after the request's end Echo may still write an error. The
-	// context also ends early if the client disconnects.
+	// echoGrace is how long to wait for Echo's error response after the request's context is done.
+	// A client that disconnects can end that context before Echo has written the error.
 	echoGrace = 750 * time.Millisecond
-	// lateCompleteTimeout bounds storing an empty 200.
+	// lateCompleteTimeout limits the call that stores an empty 200 response if Echo wrote nothing.
 	lateCompleteTimeout = 10 * time.Second
 	// unwrapMax bounds the search through wrapped writers.
 	unwrapMax = 32
@@ -49,9 +50,10 @@ func behindEcho(w http.ResponseWriter) bool {
 	return false
 }
 
-// deferToEcho lets Echo write the response. An error response is not stored, so the lease expires
-// and the consumer's policy applies. If Echo writes nothing, the client gets an empty 200. A timer
-// stores that response afterwards, because Echo has no hook at that point.
+// deferToEcho lets Echo respond after a handler that wrote nothing. An error response is not
+// stored, so the lease expires and the consumer's policy applies. If Echo writes nothing either,
+// the client gets an empty 200. A timer stores that response afterwards, because Echo has no hook
+// at that point.
 func (x *exchange) deferToEcho() {
 	backend, ok := x.m.cfg.Backend.(completer)
 	if !ok && !x.state.released.Load() {
@@ -82,8 +84,9 @@ func (x *exchange) storeEmptyResponse(ctx context.Context, backend completer) {
 	}
 }
 
-// recoverThroughEcho lets Echo's Recover middleware answer a panic. Recover writes nothing
-// after a partial response, and the client would take the empty 200 for a success.
+// recoverThroughEcho lets Echo's Recover middleware answer a panic. If the handler had begun a
+// response, Recover writes nothing, and the client would take the resulting empty 200 for a
+// success. In that case the response is made to fail instead.
 func (x *exchange) recoverThroughEcho() {
 	if response := x.capture.close(); response.written || response.streaming {
 		failWrites(x.w)
@@ -92,7 +95,8 @@ func (x *exchange) recoverThroughEcho() {
 	x.capture.passThrough()
 }
 
-// passThrough connects a closed capture to the real writer.
+// passThrough sends later writes straight to the client. Call it after the capture, which buffers
+// the handler's response, is closed.
 func (c *capture) passThrough() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

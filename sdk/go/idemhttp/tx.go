@@ -7,19 +7,19 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Transactional is a Backend that stores the response in the handler's own database
-// transaction, so the handler's writes and the response commit atomically. T is the
-// transaction type, such as pgx.Tx or *sql.Tx. The handler gets the transaction from
-// [Tx]. A response that is not stored (after [Release], or a 5xx by default) rolls the
-// transaction back.
+// Transactional is a Backend that stores the HTTP response in the handler's own database
+// transaction, so the handler's writes and the response commit atomically. T is the transaction
+// type, such as pgx.Tx or *sql.Tx. The handler gets the transaction from [Tx]. The transaction is
+// rolled back if the response is not stored, which happens when the handler calls [Release] or, by
+// default, responds with a 5xx status.
 //
-// A final 4xx is stored as a rejection. The handler's earlier writes commit with it,
-// unless Apply undoes them, as an inbox with UndoRejected does.
+// A stored 4xx response completes the event as rejected. The handler's writes still commit with it,
+// unless the Apply function undoes them, as an inbox with the UndoRejected option does.
 type Transactional[T any] struct {
-	// Apply starts a transaction and calls run, unless the event was already applied. It
-	// commits run's result together with the event's record, as package inbox does, or
-	// rolls back if run fails. It may call run again, for example after a serialization
-	// failure.
+	// Apply must start a transaction and pass it to the callback, unless the event was already
+	// applied. It commits the callback's result together with the event's record, as package inbox
+	// does, or rolls back if the callback fails. It may call the callback again, for example after
+	// a serialization failure.
 	Apply func(ctx context.Context, e warifu.Event, run func(ctx context.Context, tx T) (warifu.Completion, error)) (warifu.Result, error)
 	// Retention is how long records are kept. It is used only for the Idempotency-Expires
 	// header, which is omitted by default.

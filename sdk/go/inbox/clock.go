@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// clockTolerance is the largest difference between the clocks at which the inbox relies on the
-// database's clock alone.
+// clockTolerance is how far the database's clock and this process's clock may differ before the
+// inbox stops relying on the database's clock alone.
 const clockTolerance = time.Minute
 
 // clocks is the time in the database and in this process. Either can be wrong.

@@ -61,8 +61,9 @@
 // A relay backs off from each unavailable topic separately, and continues with the others.
 // [ErrForbidden] parks an event only while the broker accepts other events.
 //
-// A relay skips all events of a blocked key in one step. That needs the index whose name ends
-// in "_heads". Without it, the relay scans those events, and logs the statement that creates it.
+// A relay skips all the events that wait behind a failed or parked event in one step. That needs
+// the index whose name ends in "_heads". If the index is missing, the relay scans those events,
+// and logs the statement that creates the index.
 //
 // # Databases
 //
@@ -73,11 +74,13 @@
 //
 // A relay reads at READ COMMITTED regardless of the pool's default, so that it does not
 // wait for open business transactions on CockroachDB. Leave the cluster setting
-// sql.txn.read_committed_isolation.enabled on. If a wrapper hides the pool's own methods,
-// set default_transaction_isolation on its connections instead.
+// sql.txn.read_committed_isolation.enabled on. If you wrap the pool in a type that hides its
+// transaction methods, the relay cannot choose the isolation level. In that case, set
+// default_transaction_isolation on the pool's connections.
 //
 // If PostgreSQL has synchronous_standby_names set, a relay publishes a batch only
 // after the standby has it, unless the relay's own synchronous_commit is off or
-// local. Grant its role pg_read_all_stats. Otherwise it sees only how many standbys
-// are connected, and misses a stalled one if another session cancels its wait.
+// local. Grant pg_read_all_stats to the relay's role, so that it can see how far each standby
+// has got. Otherwise it sees only how many are connected, and may publish a batch that a
+// stalled standby lacks if another session cancels the relay's wait for that standby.
 package outbox

@@ -9,11 +9,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// stallAfter is the age at which a waiting event is reported, and the interval between reports.
+// stallAfter is the age at which an unpublished event is logged as stalled, and the interval
+// between checks.
 const stallAfter = 30 * time.Second
 
-// monitor logs stalled events and a missing index. It runs in a separate goroutine, so it also
-// works while the publisher hangs.
+// monitor periodically warns about stalled events and calls checkIndex. It runs in a separate
+// goroutine, so it also works while the publisher hangs.
 func (r *Relay) monitor(ctx context.Context) {
 	for backoff.Sleep(ctx, stallAfter) == nil {
 		r.checkIndex(ctx)
@@ -23,7 +24,7 @@ func (r *Relay) monitor(ctx context.Context) {
 	}
 }
 
-// checkIndex warns once if the optional "_heads" index is missing.
+// checkIndex warns once if the outbox table lacks its optional index, whose name ends in "_heads".
 func (r *Relay) checkIndex(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
@@ -62,7 +63,8 @@ func (r *Relay) reportStall(ctx context.Context) error {
 	return err
 }
 
-// logResults logs each parked event, and one line for all of a batch's retries.
+// logResults logs a batch's failures: one line for each event that the relay gave up on (parked),
+// and one line for all events that it will retry.
 func (r *Relay) logResults(batch []Message, results []publishResult, recorded map[string]bool) {
 	if lost := len(results) - len(recorded); lost > 0 {
 		r.cfg.Logger.Warn("outbox: the lease was lost during a batch; its events will be published again", "count", lost)

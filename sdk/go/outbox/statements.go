@@ -28,24 +28,27 @@ const (
 // Dialects lists the dialects that [DDL] accepts: "postgres", "cockroach" and "sqlite".
 var Dialects = tables.Dialects
 
-// The schema files use neither outbox_now() nor parameters, so SQLite shares them with PostgreSQL.
+// table describes the outbox's schema. The schema files use neither outbox_now() nor parameters, so
+// they need no translation for SQLite.
 var table = tables.Set{
 	Name: "outbox", Files: files, Default: DefaultTable, Version: 1, Suffix: indexSuffixes[0], Schema: schema,
 	Rename: func(tableName string) *strings.Replacer { return tableRenamer(tableName, nowPostgres) },
 }
 
-// The heads index finds the first waiting event of each key. It is optional, because older tables
-// lack it.
+// The "_heads" index finds the first unpublished event of each ordering key. It is optional,
+// because tables created by older releases lack it.
 const (
 	headsSuffix = "_heads"
 	headsFile   = "schema/3_order_heads.sql"
 )
 
-// indexSuffixes must start with the longest suffix of any index or table.
+// indexSuffixes are appended to the table's name to name its indexes. The first one is used to
+// limit the length of that name, so no suffix of an index or auxiliary table may be longer.
 var indexSuffixes = []string{"_waiting", "_parked", "_order", "_done", "_idle", headsSuffix}
 
-// tableRenamer substitutes tableName for DefaultTable, and now for outbox_now(). Index names get no
-// schema prefix, because an index is always in its table's schema.
+// tableRenamer returns a replacer that puts the given table name in place of DefaultTable, and the
+// given SQL expression in place of outbox_now(). Index names get no schema prefix, because an index
+// is always in its table's schema.
 func tableRenamer(tableName, now string) *strings.Replacer {
 	_, base := tables.Split(tableName)
 	names := []string{nowInFiles, now}

@@ -9,10 +9,10 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// Listen serves the API on a loopback port until the test ends and returns its URL.
-// Use it with [Server.APIKey] to test other processes or clients in other languages.
-// Restarts, crashes and store outages affect these clients, but link faults do not.
-// Listen does not work inside a testing/synctest bubble.
+// Listen serves the API on a loopback port until the test ends and returns its URL. Use it with
+// [Server.APIKey] to test other processes or clients in other languages. Simulated restarts,
+// crashes and store outages affect these clients, but the network faults of a [Link] do not. Listen
+// does not work inside a testing/synctest bubble.
 func (s *Server) Listen() (url string) {
 	s.t.Helper()
 	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
@@ -23,7 +23,7 @@ func (s *Server) Listen() (url string) {
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = h.Serve(l) })
 	s.t.Cleanup(func() {
-		if err := h.Close(); err != nil { // cleanup does not wait for open connections
+		if err := h.Close(); err != nil { // unlike Shutdown, Close does not wait for open connections
 			s.t.Errorf("warifutest: stop listening: %v", err)
 		}
 		serving.Wait()
@@ -43,7 +43,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// crashWriter aborts the response once its process has crashed.
+// crashWriter aborts the response once the simulated server process has crashed.
 type crashWriter struct {
 	http.ResponseWriter
 	process *process

@@ -18,7 +18,10 @@ class OrdersController {
   }
 }
 
-/** `authenticate` returns the caller's account. Guards run after middleware, so a replay never reaches them. */
+/**
+ * `authenticate` must verify the caller and return its account. Nest's guards cannot protect a replayed response,
+ * because the middleware sends it before they run.
+ */
 export function createApp(client: Client, authenticate: (request: Request) => string): Promise<INestApplication> {
   @Module({ controllers: [OrdersController] })
   class AppModule implements NestModule {
@@ -26,6 +29,7 @@ export function createApp(client: Client, authenticate: (request: Request) => st
       consumer.apply(idempotent({ backend: client, consumer: "orders-api", principal: authenticate })).forRoutes(OrdersController);
     }
   }
-  // Nest parses the body before any module's middleware. `rawBody` keeps the bytes for the fingerprint.
+  // Nest parses the body before any module's middleware runs. `rawBody` keeps the original bytes, which the middleware
+  // hashes to detect a key that is reused for another request.
   return NestFactory.create(AppModule, { rawBody: true, logger: ["error"] });
 }

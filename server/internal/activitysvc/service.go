@@ -31,7 +31,8 @@ type Config struct {
 // concurrent use.
 type Service struct {
 	cfg Config
-	// The latest results are cached as a fallback for a store outage.
+	// The latest store statistics and the latest search for a database failover. They are served
+	// from here during a store outage.
 	stats    atomic.Pointer[storage.Stats]
 	failover atomic.Pointer[failoverSearch]
 }

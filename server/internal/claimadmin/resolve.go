@@ -18,8 +18,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// bulkMax limits the claims per ResolveClaims call. Their audit entries must fit one registry
-// change.
+// bulkMax limits the claims per ResolveClaims call, so that their audit entries fit in one write to
+// the registry.
 const bulkMax = 100
 
 const (
@@ -130,8 +130,9 @@ func (s *Service) applyVerb(
 
 type verbCounts struct{ done, conflicts int }
 
-// applyVerbs applies operator actions. It writes their audit entries first, so that no change goes
-// unlogged. An action that then fails gets a second entry. last is the final record examined.
+// applyVerbs applies operator actions ("verbs"), such as completing or forgetting a claim. It
+// writes their audit entries first, so that no change goes unlogged. An action that then fails gets
+// a second entry. It returns the counts and the last record that it examined.
 func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.Verb, action, reason string) (n verbCounts, last storage.Found, err error) {
 	if s.cfg.Registry == nil {
 		return n, last, errNoAudit
@@ -212,8 +213,8 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	return n, last, errors.Join(errs...)
 }
 
-// clearInDoubt updates the quota usage and removes the assignments of claims that are no longer in
-// doubt.
+// clearInDoubt handles claims that are no longer in doubt. It subtracts them from the tenant's
+// in-doubt quota usage, and unassigns them from the people who were to resolve them.
 func (s *Service) clearInDoubt(ctx context.Context, actor *wire.Actor, keys []claim.Key) {
 	if len(keys) == 0 {
 		return
@@ -224,10 +225,12 @@ func (s *Service) clearInDoubt(ctx context.Context, actor *wire.Actor, keys []cl
 	s.unassign(ctx, actor, keys)
 }
 
-// auditTimeout bounds the write of failure entries, which continues if the client disconnects.
+// auditTimeout limits the write of the audit entries for failed actions. That write continues even
+// if the client disconnects.
 const auditTimeout = 5 * time.Second
 
-// failureSuffix marks an audited action that was not applied, or whose outcome is unknown.
+// failureSuffix returns the suffix for an action's name in the audit log, if the action was not
+// applied or its outcome is unknown.
 func failureSuffix(err error) string {
 	if errors.Is(err, storage.ErrUnknown) {
 		return ".unknown"

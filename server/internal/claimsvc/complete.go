@@ -37,8 +37,8 @@ func (s *Service) Complete(ctx context.Context, m *warifuv1.CompleteRequest) (*w
 	return &reply.Response, nil
 }
 
-// transition applies completions, extensions or releases. They count against the rate limit, but it
-// never rejects them.
+// transition applies completions, extensions or releases. They count against the tenant's rate
+// limit, but are never rejected for exceeding it.
 func (s *Service) transition(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
 	if s.cfg.Quotas != nil {
 		limits := s.limits(cs.Tenant)

@@ -21,15 +21,16 @@ type failedClaim struct {
 	callerGone   bool
 }
 
-// failsOpen reports whether a failed claim becomes UNPROTECTED. The store must be unavailable and
-// must not have shown a record for the key. Package apierr derives IsOutage and the client's error
-// from one table, so the SDKs and the server agree on what an outage is.
+// failsOpen reports whether a failed claim becomes UNPROTECTED. The error must be an outage: the
+// store is unavailable, and it did not reveal a record for the event before it failed. Package
+// apierr uses the same table for IsOutage and for the errors that clients receive, so the SDKs and
+// the server agree on what an outage is.
 func failsOpen(c failedClaim) bool {
 	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }
 
-// trackingReader reads records ahead of a claim. It adds the keys that exist to callState.seen, so
-// that their claims cannot fail open.
+// trackingReader reads records for the checks that precede a claim. It remembers in
+// callState.seen which events have a record. Those were claimed before, so they must not fail open.
 type trackingReader struct {
 	arbiter *arbiter.Arbiter
 	state   *callState

@@ -1,10 +1,11 @@
 // Package deliveries logs the claims that do not change a record: duplicates and rejections. It
 // also lists recent problems, which are MISMATCH, TOO_OLD and IN_DOUBT decisions and takeovers.
 //
-// Each server counts claims in a bounded buffer and adds these counts, called deltas, to the
-// activity store about once a second. One compare-and-set on the tenant's head row guards each
-// write, so counts are exact across servers and retries. Found.DroppedUntil shows when a size limit
-// last dropped an entry.
+// Each server counts claims in a bounded buffer. About once a second it flushes these counts,
+// called deltas, by adding them to the totals in an activity.Store. Each tenant has one head row
+// there, and every write is a compare-and-set on that row, so totals are exact across servers and
+// retries. Size limits can drop entries, and a query's Found.DroppedUntil shows when that last
+// happened.
 package deliveries
 
 import (
@@ -29,7 +30,7 @@ const (
 	// One flush stores up to flushDeltasMax deltas of up to flushTenantsMax tenants.
 	flushDeltasMax  = 1000
 	flushTenantsMax = 50
-	// roundTimeout bounds one flush, and one cleanup.
+	// roundTimeout limits each flush, and each cleanup of expired entries.
 	roundTimeout = 10 * time.Second
 
 	// The flush at shutdown repeats until the buffer is empty, and writes several tenants at once.
@@ -63,7 +64,7 @@ type Config struct {
 // concurrent use.
 type Log struct {
 	cfg       Config
-	id        int64 // identifies this process in head.writers
+	id        int64 // identifies this process's writes in a tenant's head row
 	eventsMax [classes]int64
 	buffer    buffer
 	cleanups  schedule
@@ -77,7 +78,7 @@ func New(cfg Config) *Log {
 	}
 }
 
-// Note buffers a decided claim if it is a repeat or the takeover of an expired lease.
+// Note counts a decided claim if it satisfies IsRepeat or took over an expired lease.
 func (l *Log) Note(r *claim.Request, a *claim.Answer, now claim.Time) {
 	if IsRepeat(a) || a.Decision == claim.Granted && a.Takeover == claim.LeaseLapsed {
 		l.buffer.add(r, a, now)
@@ -106,7 +107,8 @@ func (l *Log) Run(ctx context.Context) error {
 	return nil
 }
 
-// flush stores one batch for each tenant whose turn it is, and returns the first error.
+// flush stores one batch of deltas for each of up to flushTenantsMax tenants, and returns the first
+// error.
 func (l *Log) flush(ctx context.Context, parallel int) error {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()

@@ -44,8 +44,8 @@ func (*Service) PlanSize(_ context.Context, m *warifuv1.PlanSizeRequest) (*warif
 	return res, planFault(err)
 }
 
-// planFault converts a PlanError to an API error. Its field is the first invalid setting, and its
-// message lists all of them.
+// planFault converts a PlanError to an API error, which names the first invalid setting as its
+// field and lists all invalid settings in its message.
 func planFault(err error) error {
 	invalid, ok := errors.AsType[*PlanError](err)
 	if !ok {
@@ -152,14 +152,15 @@ func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, erro
 	}
 	invalid := planError(err, prefix+fieldPrefix)
 	for i, s := range invalid.Settings {
-		if s.Field == prefix+fieldPrefix+"producer_resend" { // a field of the request, not of the upstream
+		if s.Field == prefix+fieldPrefix+"producer_resend" { // this field belongs to the request itself, not to the broker's settings
 			invalid.Settings[i].Field = prefix + "producer_resend"
 		}
 	}
 	return w, invalid
 }
 
-// upstream returns the request's upstream settings and their field path, or nil if there are none.
+// upstream returns the settings of the broker or other source that delivers the events, and their
+// field path in the request. The settings are nil if the request has none.
 func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, fieldPrefix string) {
 	switch u := m.GetUpstream().(type) {
 	case *warifuv1.PlanWindowRequest_Sqs:

@@ -53,7 +53,7 @@ func State(s claim.State) warifuv1.State { return Enum(states[:], s) }
 // Decision converts a decision.
 func Decision(d claim.Decision) warifuv1.Decision { return Enum(decisions[:], d) }
 
-// Status converts the status of a transition.
+// Status converts the status of a completion, extension or release.
 func Status(s claim.Status) warifuv1.Status { return Enum(statuses[:], s) }
 
 // ParseState returns false unless s is a state that a stored record can have.

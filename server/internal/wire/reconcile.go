@@ -16,7 +16,8 @@ const (
 
 var limitRanAt = fmt.Sprintf("a valid time after 1970-01-01T00:00:00Z and at most %v in the future", claim.SkewMax)
 
-// Run is a valid item of a Reconcile request.
+// Run is a validated item of a Reconcile request. It reports an unprotected run: a handler that ran
+// while the client was failing open.
 type Run struct {
 	claim.Run
 	At claim.Time // when it ran
@@ -47,7 +48,7 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	p := v.consumer
 	c.Caller.KeyID = v.Principal.KeyID
 	c.Policy, c.AcceptNoCommonScheme, c.Lease = p.Policy, p.AcceptNoCommonScheme, p.LeaseDefault
-	c.InsertBefore = p.History.InsertBefore(r.At, 0) // the run time needs no allowance for producer clock skew
+	c.InsertBefore = p.History.InsertBefore(r.At, 0) // unlike an event time, r.At is not from a producer's clock, so allow no skew
 	switch m.GetEvidence() {
 	case warifuv1.Evidence_EVIDENCE_RAN:
 		r.Evidence = claim.Ran
@@ -77,7 +78,7 @@ func (v *Validator) runCompletion(m *warifuv1.Completion) (*claim.Completion, *f
 	case m.GetResultOmitted() != warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED:
 		c, f := completionWithin(claim.ResultBytesMax, m, "completion")
 		if f == nil && len(c.Body) > int(v.consumer.Policy.ResultBytesMax) {
-			c = c.Without(claim.TooLarge) // rejecting the item would let the event run again
+			c = c.Without(claim.TooLarge) // drop only the body: rejecting the item would let the event run again
 		}
 		return c, f
 	case len(m.GetResult()) != 0:

@@ -1,4 +1,5 @@
-// Package clocktest holds the clock-jump scenarios that both drivers must pass.
+// Package clocktest holds the clock-jump scenarios that both the embedded store and the SQL store
+// must pass.
 package clocktest
 
 import (
@@ -13,7 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// The policy of every claim, and the size of a jump, which exceeds the retention.
+// The lease and retention of every test claim, and the size of a clock jump, which exceeds the
+// retention.
 const (
 	Lease     = 30 * time.Minute
 	Retention = claim.RetentionDefault
@@ -65,7 +67,8 @@ func (f *Fixture) Restart(jump time.Duration) {
 	f.Store = f.Start()
 }
 
-// Recorded makes a claim complete at once. Its result is stored out of line.
+// Recorded is an option for Expect that claims and completes the event in one request. The result
+// is large enough to be stored separately from its record.
 func Recorded(r *claim.Request) { r.Record = result() }
 
 func result() *claim.Completion {
@@ -73,8 +76,9 @@ func result() *claim.Completion {
 	return &c
 }
 
-// Expect claims an event with a new attempt. claim.Undecided stands for
-// storage.ErrClockSuspect. A grant must have a larger token than the event's last.
+// Expect claims an event with a new attempt and checks the decision. Pass claim.Undecided to expect
+// storage.ErrClockSuspect. A grant must have a larger fencing token than the event's previous
+// grant.
 func (f *Fixture) Expect(event string, want claim.Decision, options ...func(*claim.Request)) {
 	f.t.Helper()
 	f.attempts++

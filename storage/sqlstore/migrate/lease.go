@@ -42,7 +42,7 @@ type lease struct {
 	fence int64
 }
 
-// acquireLease waits for the lease. It returns nil, nil if no steps are pending.
+// acquireLease waits for the lease. It returns nil, nil if no migration steps are pending.
 func (m *Migrator) acquireLease(ctx context.Context) (*lease, error) {
 	owner := m.cfg.Owner + " " + rand.Text() // distinguishes concurrent calls in one process
 	waiting, cancel := context.WithTimeout(ctx, m.cfg.WaitMax)
@@ -82,8 +82,8 @@ func (m *Migrator) acquireLease(ctx context.Context) (*lease, error) {
 	}
 }
 
-// createBookkeeping creates the tables that the lease needs. It inserts the row last, so that the
-// row's presence implies that both tables exist.
+// createBookkeeping creates the two tables that track migrations. It then inserts the single row
+// that holds the lease, so that this row's presence implies that both tables exist.
 func (m *Migrator) createBookkeeping(ctx context.Context) error {
 	for _, sql := range []string{createSteps, createSchema, insertRow} {
 		if err := m.exec(ctx, "prepare", sql); err != nil {
@@ -93,7 +93,8 @@ func (m *Migrator) createBookkeeping(ctx context.Context) error {
 	return nil
 }
 
-// tryAcquire returns false if another process has acquired the lease since its fence was read.
+// tryAcquire returns false if another process has acquired the lease since this one read the
+// lease's fencing token.
 func (l *lease) tryAcquire(ctx context.Context) (bool, error) {
 	err := l.compareAndSet(ctx, "take", l.owns, takeLease, l.owner, l.fence-1, l.m.cfg.Lease)
 	if errors.Is(err, ErrLeaseLost) {
@@ -127,8 +128,9 @@ func (l *lease) release(ctx context.Context) {
 
 func (l *lease) owns(cur schemaRow) bool { return cur.owner == l.owner && cur.fence == l.fence }
 
-// compareAndSet runs a guarded update. If no row changes, done checks whether an earlier try
-// succeeded and only its response was lost.
+// compareAndSet runs a conditional update of the lease's row, with retries. If no row changes, an
+// earlier try may have succeeded and only its response been lost. The callback decides that from
+// the current row.
 func (l *lease) compareAndSet(ctx context.Context, action string, done func(cur schemaRow) bool, sql string, args ...any) error {
 	return retry(ctx, action, func() error {
 		ctx, cancel := context.WithTimeout(ctx, callMax)

@@ -7,7 +7,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// apply injects a fault into a trip. An error ends the session.
+// apply injects a fault into a trip, which is one round trip of the PostgreSQL protocol: the
+// client's messages until it waits for ReadyForQuery. An error closes the session's connections to
+// the client and the database.
 func (s *session) apply(t *trip, f Fault) error {
 	switch f.Kind {
 	case Pass:
@@ -47,8 +49,8 @@ func (s *session) pass(t *trip) error {
 	return err
 }
 
-// refuse returns the fault's error without running the trip. It aborts any open transaction, so
-// that the database and the client agree.
+// refuse sends the fault's error to the client without running the trip. It aborts any open
+// transaction in the database, because the client will assume that the error did so.
 func (s *session) refuse(t *trip, f Fault) error {
 	if f.fatal() {
 		return errors.Join(errDropped, s.fail(f, 0))
@@ -153,7 +155,8 @@ func (s *session) send(t *trip, raw []byte, stream bool) (*reply, error) {
 		return nil, err
 	}
 	if _, err := s.server.Write(raw); err != nil {
-		// Let pump relay the database's last messages. The connection is broken, so it exits soon.
+		// Let the goroutine that reads from the database relay its last messages. The connection is
+		// broken, so that goroutine exits soon.
 		<-r.done
 		return nil, errors.Join(fmt.Errorf("forward: %w", err), r.err)
 	}
@@ -209,7 +212,8 @@ func (s *session) readCopy() (frame, error) {
 	return s.read()
 }
 
-// abort fails the database's current transaction, including a flushed pipeline's implicit one.
+// abort fails the database's current transaction. That may be the implicit transaction of
+// statements that were forwarded before their Sync.
 func (s *session) abort() error {
 	_, err := s.send(&trip{replay: true}, abort(), false)
 	return err

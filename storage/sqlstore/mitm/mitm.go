@@ -11,7 +11,8 @@
 //
 // Messages before a Flush are forwarded at once, because the client may wait for their results.
 // Decide still runs at the Sync with all statements, and its fault applies to the rest of the trip.
-// A fault that promises no effect aborts the implicit transaction.
+// If that fault must leave the database unchanged, the proxy undoes the forwarded statements by
+// aborting their implicit transaction.
 package mitm
 
 import (
@@ -30,10 +31,12 @@ type Config struct {
 	// Listen is the host:port to listen on; the default is a free port of
 	// 127.0.0.1.
 	Listen string
-	// Announce adds ParameterStatus messages to the startup reply.
+	// Announce lists extra server parameters to report to the client at startup, as ParameterStatus
+	// messages.
 	Announce map[string]string
 	// Decide chooses the fault for a trip. Nil injects none. It is called concurrently from the
-	// connections' goroutines, and may block. It must not call Close or Late, which wait for it.
+	// connections' goroutines, and may block. It must not call Proxy.Close or Proxy.Late, which
+	// wait for it to return.
 	Decide func(Trip) Fault
 	// DropParameters names runtime parameters that are taken out of the
 	// StartupMessage. The default is CockroachParameters() when crdb_version
@@ -63,7 +66,7 @@ type Proxy struct {
 		stats     Stats
 		trips     []Trip
 		deferred  deferredTrips
-		gate      chan struct{} // closed by Release
+		gate      chan struct{} // blocks trips with a Hold fault until Proxy.Release closes it
 		held      int
 		changed   chan struct{} // closed and replaced when anything here changes
 	}

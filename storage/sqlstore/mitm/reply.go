@@ -7,11 +7,12 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// reply is the database's response to one trip, up to ReadyForQuery. The session's lock guards it
-// until done is closed. After that it is immutable.
+// reply collects the PostgreSQL protocol messages that the database sends in one round trip, up to
+// ReadyForQuery. The lock of the proxy session guards it until its done channel is closed. After
+// that it is immutable.
 type reply struct {
 	stream    bool    // relay messages to the client as they arrive
-	replay    bool    // the COPY data was already sent, so ignore CopyInResponse
+	replay    bool    // the proxy is repeating a request, COPY data included, so ignore CopyInResponse
 	frames    []frame // buffered messages, unless stream is set
 	bytes     int     // total size of frames
 	confirmed int     // number of ParseComplete and CloseComplete messages
@@ -27,7 +28,7 @@ type reply struct {
 func (r *reply) add(f frame) (toClient bool, err error) {
 	switch f.kind() {
 	case toClientParameterStatus, toClientNotification:
-		// They belong to the session and not to the trip.
+		// These messages are asynchronous, and not part of the reply.
 		return true, nil
 	case toClientCopyIn:
 		if r.replay {
@@ -58,7 +59,6 @@ func (r *reply) add(f frame) (toClient bool, err error) {
 	return false, nil
 }
 
-// all is the whole reply.
 func (r *reply) all() []byte { return slices.Concat(r.frames...) }
 
 // untilReady is the reply without ReadyForQuery.
@@ -78,8 +78,8 @@ func (r *reply) untilMidRow() []byte {
 	return append(slices.Concat(r.frames[:at]...), half...)
 }
 
-// withError returns the reply with other in place of the error that abort caused. Real errors are
-// kept.
+// withError returns the reply with the given error in place of the one that the proxy provoked to
+// abort the transaction. Real errors are kept.
 func (r *reply) withError(other *pgproto3.ErrorResponse) []byte {
 	var out []byte
 	for _, f := range r.frames {
@@ -92,8 +92,9 @@ func (r *reply) withError(other *pgproto3.ErrorResponse) []byte {
 	return out
 }
 
-// noSuchStatement is a statement name that abort binds to fail a transaction. Unlike invalid SQL,
-// this preserves the client's unnamed statement and portal.
+// noSuchStatement names a prepared statement that does not exist. The proxy binds it to make a
+// transaction fail. Unlike sending invalid SQL, this preserves the client's unnamed statement and
+// portal.
 const noSuchStatement = "refused by the man in the middle"
 
 func abort() []byte {

@@ -1,10 +1,11 @@
 package mitm
 
-// tripsMax bounds the trips that are recorded for Count.
+// A trip is one round trip through the proxy: the messages that a client sends to the database
+// before it waits for a reply. tripsMax limits how many trips are recorded for Proxy.Count.
 const tripsMax = 1 << 18
 
-// pgxPing is what a pgx pool sends before it reuses a connection that was idle for
-// a second. Counting it would make Trips depend on timing.
+// pgxPing is the statement that a pgx pool sends before it reuses a connection that was idle for a
+// second. Counting it would make Stats.Trips depend on timing.
 const pgxPing = "-- ping"
 
 // Stats holds the counters since Reset.
@@ -13,7 +14,7 @@ type Stats struct {
 	Cancels     int // CancelRequests
 	Asked       int // calls of Config.Decide
 	Trips       int // trips with a statement to execute, regardless of faults
-	Forwarded   int // trips that reached the database, without second deliveries
+	Forwarded   int // trips that reached the database; one that a fault sends twice counts once
 }
 
 // Stats returns the counters.
@@ -41,8 +42,8 @@ func (p *Proxy) Count(match func(Trip) bool) int {
 	return n
 }
 
-// Reset clears the counters, Trip.Index, and the trips recorded for Count and Redeliver. Late still
-// waits for pending trips.
+// Reset clears the counters and the trips recorded for Count and Redeliver, and restarts Trip.Index
+// at zero. Proxy.Late still waits for any delayed trips that are in progress.
 func (p *Proxy) Reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +67,7 @@ func (p *Proxy) connected() int {
 	return p.mu.connCount - 1
 }
 
-// decide records a trip and returns its fault.
+// decide records a trip and returns the fault that Config.Decide chooses for it.
 func (p *Proxy) decide(t *Trip) Fault {
 	p.mu.Lock()
 	t.Index = p.mu.stats.Asked
@@ -77,7 +78,9 @@ func (p *Proxy) decide(t *Trip) Fault {
 	if len(p.mu.trips) < tripsMax {
 		p.mu.trips = append(p.mu.trips, *t)
 	}
-	// The trip is pending until it is decided: a test that sees it may call Late at once.
+	// Proxy.Late waits for pending trips, which a fault will deliver late or twice. Count this trip
+	// as pending until its fault is known, because a test may call Late as soon as Decide sees the
+	// trip.
 	p.mu.deferred.pending++
 	p.mu.Unlock()
 	f := p.config.Decide(*t)

@@ -58,8 +58,8 @@ type pageResponse interface {
 // ErrSamePage reports a server that returns the same page token twice.
 var ErrSamePage = errors.New("the server returned the same page token twice, so the list is incomplete")
 
-// Collect fetches pages until it has limit rows, or all rows if limit is 0. nextToken is "" at the
-// end of the list.
+// Collect fetches pages until the number of rows reaches the limit. A limit of 0 fetches all rows.
+// nextToken is "" at the end of the list.
 func Collect[R proto.Message, P pageResponse](limit int, fetch func(size uint32, token string) (P, error), rows func(P) []R) (found []R, nextToken string, err error) {
 	for limit == 0 || len(found) < limit {
 		size := uint32(pageSizeMax)

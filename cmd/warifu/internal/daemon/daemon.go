@@ -46,7 +46,8 @@ type daemon struct {
 	onReady func(address net.Addr) error
 	// metricsOnAPI serves /metrics on a loopback API address if metrics_listen is empty.
 	metricsOnAPI bool
-	// hashKey is shared by all components, so that an event has one hash in logs and webhooks.
+	// hashKey is the secret for hashing event IDs. All components share it, so that an event has
+	// the same hash in logs and webhooks.
 	hashKey []byte
 }
 
@@ -61,10 +62,9 @@ func newDaemon(sys *system.System, c *config.Config) (*daemon, error) {
 	}, nil
 }
 
-// gcPercent is the default GOGC. Request allocations are short-lived, so the live heap is mostly
-// the store's: up to 256 MiB of pointer-free memtables, the Bloom filter and, without cgo, the
-// block cache. Collecting half as often saves CPU per claim, and costs extra memory equal to the
-// live heap.
+// gcPercent is the default GOGC. Compared with Go's default of 100, it collects half as often,
+// which saves CPU per claim and costs extra memory equal to the live heap. That heap is mostly the
+// embedded store's: up to 256 MiB of memtables, the Bloom filter and, without cgo, the block cache.
 const gcPercent = 200
 
 // run serves until SIGINT or SIGTERM. It then fails readiness, finishes requests in flight, stops
@@ -184,7 +184,8 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err == nil {
 		d.waitDrainDelay(exited)
 	}
-	// After the grace period, claims waiting on another attempt return the current state.
+	// After LongPollGrace, claims that wait for another attempt stop waiting and return the current
+	// state.
 	longPolls := time.AfterFunc(LongPollGrace, loop.Cancel)
 	defer longPolls.Stop()
 	err = errors.Join(err, d.shutdown(api, metrics))
@@ -268,7 +269,8 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, listeners 
 
 const metricsHeaderTimeout = 5 * time.Second
 
-// wait returns nil once stop is done, or the error of a worker that exited early.
+// wait returns nil once the context is done, or the error of a listener or background loop that
+// exited before that.
 func (d *daemon) wait(stop context.Context, exited <-chan error) error {
 	select {
 	case <-stop.Done():

@@ -11,11 +11,11 @@ import (
 )
 
 // checkEncryptionKeys fails if stored results need a key-encryption key that is missing, or that
-// differs from the configured key with the same ID. Such a server could not replay those results,
-// and might store new ones in plaintext.
+// differs from the configured key with the same ID. A server without that key could not replay
+// those results, and might store new ones in plaintext.
 //
-// snapshot is the whole registry, and ring must already have loaded it. Corrupt rows are skipped,
-// because the server rejects requests for them anyway.
+// The snapshot must hold the whole registry, and the key ring must already have loaded it. Corrupt
+// tenants and consumers are skipped, because the server rejects their requests anyway.
 func (d *daemon) checkEncryptionKeys(ctx context.Context, snapshot *registry.Changes, ring *sealed.Ring) error {
 	keks, err := d.config.KEKs()
 	if err != nil {

@@ -26,8 +26,8 @@ func (d *daemon) openReconciler(p *components, store *stores.Store) (err error) 
 	return err
 }
 
-// registerReconciler registers the reconciliation metrics. Package server exports the journal's
-// backlog.
+// registerReconciler registers the reconciliation metrics. Those for the journal's backlog are
+// registered in package server.
 func (t *telemetry) registerReconciler(s *settle.Settler) error {
 	if s == nil {
 		return nil

@@ -91,7 +91,8 @@ func tracingEnabled(sys *system.System) (bool, error) {
 	return true, nil
 }
 
-// newTracer exports batches over OTLP/HTTP in the background, and drops failed batches.
+// newTracer returns a provider that exports batches of spans over OTLP/HTTP in the background, and
+// drops failed batches.
 func newTracer(ctx context.Context, version string) (*sdktrace.TracerProvider, error) {
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {

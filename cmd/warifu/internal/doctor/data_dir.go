@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 )
 
-// freeBytesWarn exceeds the level at which the store rejects claims, to give early warning.
+// freeBytesWarn is the free disk space below which `warifu doctor` warns. To give early warning, it
+// is above the level at which the store rejects claims.
 const freeBytesWarn = 2 << 30
 
 // checkDataDir inspects an embedded store's directory without changing it.
@@ -59,7 +60,7 @@ func checkFormat(dir string) finding {
 	return finding{"format", statusOK, fmt.Sprintf("engine format %s", desc.FormatMajorVersion)}
 }
 
-// checkLock reports whether a server holds the directory. Both states pass.
+// checkLock reports whether a server has locked the directory. The check passes either way.
 func checkLock(dir string) finding {
 	lock, err := engine.LockDirectory(dir, vfs.Default)
 	if err != nil {

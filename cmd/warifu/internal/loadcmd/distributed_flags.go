@@ -27,7 +27,7 @@ type distributedFlags struct {
 	of        int
 	startAt   string
 	runID     string
-	idleRate  float64 // the generator's top rate, from the parent; 0 means measure it
+	idleRate  float64 // the generator's top rate, as measured by the parent process; 0 means measure it here
 }
 
 func (f *distributedFlags) bind(flags *pflag.FlagSet) {

@@ -157,8 +157,9 @@ func (o *once) run(ctx context.Context) error {
 	return err
 }
 
-// completeLate resends an outcome that Do could not record within the lease. The
-// client's own resends would end with this process, and do not report their result.
+// completeLate resends an outcome that Do could not record within the lease. The SDK also resends
+// it in the background, but would stop when this process exits, and does not report whether it
+// succeeded.
 func (o *once) completeLate(ctx context.Context, remote *warifu.Client, s *warifu.Stored, err error) error {
 	transient := []error{warifu.ErrUnavailable, warifu.ErrOverloaded, warifu.ErrInternal, warifu.ErrReply}
 	if o.completeTimeout == 0 || !client.IsAny(err, transient...) {
@@ -229,7 +230,8 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s, "", false
 }
 
-// lookPath resolves the command first, so that a missing one does not claim the event.
+// lookPath finds the command's executable. It runs before the claim, so that the event stays
+// unclaimed if the command is missing.
 func lookPath(name string) (string, error) {
 	path, err := exec.LookPath(name)
 	switch {

@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// bodyTimeout limits the time to read a request body, so that slow clients cannot hold the
-// MaxInFlight slots indefinitely.
+// bodyTimeout limits the time to read a request body, so that slow clients cannot use up
+// Config.MaxInFlight indefinitely.
 const bodyTimeout = time.Minute
 
 // Handler applies the first matching route to each request.
@@ -25,7 +25,6 @@ type Handler struct {
 	metrics *metrics
 }
 
-// compiledRoute is a route that is ready to serve.
 type compiledRoute struct {
 	Route
 	pattern []string
@@ -59,7 +58,8 @@ func New(c Config) (*Handler, error) {
 	return h, errors.Join(errs...)
 }
 
-// Close cancels the requests in flight. Call it before closing the client, which waits for them.
+// Close cancels the requests in flight. Call it before closing the Warifu client, which waits for
+// them.
 func (h *Handler) Close() { h.forward.close() }
 
 func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
@@ -70,7 +70,7 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	switch {
 	case m.Webhook != "" && !slices.Contains(m.methods, r.Method):
 		w.Header()["Allow"] = slices.Clone(m.methods)
-		w.WriteHeader(http.StatusMethodNotAllowed) // nothing unsigned may reach a webhook's handler
+		w.WriteHeader(http.StatusMethodNotAllowed) // other methods would skip the webhook's signature check
 	case !m.mayClaim(r):
 		h.forward.ServeHTTP(w, r)
 	default:
@@ -78,7 +78,8 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// mayClaim reports whether the request needs the middleware.
+// mayClaim reports whether the request must go through the idempotency middleware instead of
+// straight to the upstream service.
 func (c *compiledRoute) mayClaim(r *http.Request) bool {
 	if c.PassThrough || !slices.Contains(c.methods, r.Method) {
 		return false

@@ -7,7 +7,8 @@ import (
 
 const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#"
 
-// problem is a response (RFC 9457) that the proxy adds to those of the middleware.
+// problem is an error response (RFC 9457) for a failure of the proxy or of the service behind it.
+// Errors about idempotency keys come from package idemhttp instead.
 type problem struct {
 	slug      string
 	status    int

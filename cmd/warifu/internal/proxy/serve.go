@@ -24,9 +24,11 @@ const (
 	// healthPrefix keeps the health endpoints from shadowing the upstream service's paths.
 	healthPrefix      = "/.warifu"
 	readHeaderTimeout = 10 * time.Second
-	// keepAliveTimeout is above that of common load balancers, so that they close first.
+	// keepAliveTimeout exceeds the idle timeout of common load balancers, so that the proxy never
+	// closes a connection that one of them is about to reuse.
 	keepAliveTimeout = 11 * time.Minute
-	// disconnectGrace lets requests finish after their slow clients are disconnected.
+	// disconnectGrace is how long a shutdown that timed out still waits for running requests, after
+	// it has disconnected their clients.
 	disconnectGrace = 2 * time.Second
 )
 
@@ -76,8 +78,8 @@ func (o *options) serve(ctx context.Context, h *Handler, log *slog.Logger) error
 	return h.Shutdown(ctx, server)
 }
 
-// Shutdown drains the server that serves h until ctx ends, and then disconnects its clients.
-// It returns an error if requests with a key are still running.
+// Shutdown drains the server that serves h until ctx ends, and then disconnects its clients. It
+// returns an error if requests with an idempotency key are still running.
 func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
 	if server.Shutdown(ctx) == nil {
 		return nil
@@ -95,8 +97,9 @@ func (h *Handler) Shutdown(ctx context.Context, server *http.Server) error {
 	return nil
 }
 
-// healthHandler does not depend on Warifu or the service. Removing every proxy during a
-// Warifu outage would also stop the requests that need no key.
+// healthHandler serves health checks that ignore the state of Warifu and of the upstream service.
+// Otherwise a load balancer would remove every proxy during a Warifu outage, which would also stop
+// the requests that have no idempotency key.
 func healthHandler(draining *atomic.Bool) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })

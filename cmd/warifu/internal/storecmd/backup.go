@@ -29,7 +29,8 @@ import (
 // restoreActor is the audit log's actor for an offline restore.
 const restoreActor = "restore"
 
-// backupInfo describes a backup in command output. Of is the time that it captures.
+// backupInfo describes a backup in command output. The backup shows the store as of the time in the
+// Of field.
 type backupInfo struct {
 	Dir   string    `json:"dir"`
 	Of    time.Time `json:"of"`
@@ -104,8 +105,8 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
 	}
-	// The store accepts a clock jump after enough monotonic time has passed. Freeze that time, so
-	// that a long backup cannot cause this.
+	// The store distrusts a jump of the wall clock until enough monotonic time has passed. Freeze
+	// its monotonic clock, so that a long backup cannot make it accept a wrong time.
 	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }})
 	if err != nil {
 		return exit.With(exit.Precondition, err)

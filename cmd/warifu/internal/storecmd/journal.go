@@ -37,7 +37,6 @@ directly on the journal directory.`,
 	return cmd
 }
 
-// journalCommand holds the state that the `warifu journal` subcommands share.
 type journalCommand struct {
 	sys *system.System
 	out output.Flag
@@ -72,7 +71,7 @@ func (jc *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	return j, err
 }
 
-// withJournal opens the configured journal, calls work and closes the journal.
+// withJournal opens the configured journal, passes it to the callback and closes it.
 func (jc *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
 	c, err := jc.load(cmd)
 	if err != nil {

@@ -54,12 +54,12 @@ func (f *storeFlag) parse() (t config.Target, err error) {
 		return t, exit.Usagef("--%s: %w", f.name, err)
 	}
 	if !t.IsSQL() {
-		t.Dir = system.Absolute(t.Dir) // a copy records each store's location in the other store
+		t.Dir = system.Absolute(t.Dir) // `warifu store copy` saves this path in the other store
 	}
 	return t, nil
 }
 
-// withStore opens a store, calls use and closes the store.
+// withStore opens a store, passes it to the callback and closes it.
 func withStore(ctx context.Context, sys *system.System, t config.Target, role stores.CopyRole, use func(*storecopy.Store) error) error {
 	s, err := stores.OpenCopy(ctx, sys, t, role)
 	if err != nil {
@@ -94,7 +94,8 @@ func (s *storeStatus) table(w io.Writer) {
 	}
 }
 
-// bindStatus makes cmd open --store, call change and print the store's status.
+// bindStatus makes cmd open the store named by --store, pass it to the callback and print its
+// status.
 func bindStatus(sys *system.System, cmd *cobra.Command, change func(context.Context, *storecopy.Store) error) *cobra.Command {
 	var store storeFlag
 	var out output.Flag

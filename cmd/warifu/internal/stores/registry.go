@@ -93,8 +93,8 @@ func Exists(dir string) bool {
 	return err == nil
 }
 
-// Lenient returns a function that reports whether a consumer accepts digests
-// without a common scheme.
+// Lenient returns a function that reports whether a consumer treats a claim's digests as matching
+// the stored ones when the two have no hashing scheme in common.
 func Lenient(table func() *tenant.Table) func(claim.TenantID, string) bool {
 	return func(id claim.TenantID, consumer string) bool {
 		t, ok := table().TenantByID(id)
@@ -106,15 +106,15 @@ func Lenient(table func() *tenant.Table) func(claim.TenantID, string) bool {
 	}
 }
 
-// DataKey identifies a data key.
+// DataKey identifies a key that encrypts a tenant's or consumer's stored results.
 type DataKey struct {
 	Tenant   claim.TenantID
 	Consumer string
 	ID       uint32
 }
 
-// LiveKeys maps each key-encryption key in use to one unshredded data key that it
-// wraps.
+// LiveKeys finds the key-encryption keys that are still needed. It maps each one to an example of a
+// data key that it encrypts and that has not been destroyed (shredded).
 func LiveKeys(c *registry.Changes) map[string]DataKey {
 	found := map[string]DataKey{}
 	add := func(t claim.TenantID, consumer string, keys []registry.DataKey) {

@@ -129,8 +129,9 @@ func (c *connection) send(ctx context.Context, address string, batch []*amqp.Mes
 	return errs
 }
 
-// outcome returns nil only if the broker accepted the message. Sender.Send would also treat the
-// "released" state as a success.
+// outcome returns nil only if the broker accepted the message. The AMQP library's Sender.Send is
+// not used because it also reports success for the "released" state, in which no queue received the
+// message.
 func outcome(state amqp.DeliveryState, err error) error {
 	switch state := state.(type) {
 	case *amqp.StateAccepted:

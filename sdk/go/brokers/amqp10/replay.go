@@ -16,19 +16,20 @@ import (
 )
 
 const (
-	// timeAnnotation is when a dead letter was sent, in Unix nanoseconds. AMQP cannot count a
-	// queue's messages, so a replay ends at the first message that was sent after it started.
+	// timeAnnotation records when a message was dead-lettered, in Unix nanoseconds. A dead-letter
+	// replay must process only the messages that were queued when it started. AMQP cannot count a
+	// queue's messages, so the replay ends at the first message with a later time.
 	timeAnnotation = "x-opt-warifu-time"
 	// idleWait is how long a replay waits for a message before it checks for an empty queue.
 	idleWait = 250 * time.Millisecond
 )
 
-// replay finds the end of the dead letters that existed at its start.
+// replay holds the state that a dead-letter replay needs to know when to stop.
 type replay struct {
 	started time.Time
 	ended   bool
-	// unmarked holds the fingerprints of messages that this session dead-lettered again and that
-	// were too large for timeAnnotation.
+	// unmarked holds the hashes of messages that this replay dead-lettered again, but that had no
+	// room for timeAnnotation. Receiving one of them also ends the replay.
 	unmarked sync.Map
 }
 

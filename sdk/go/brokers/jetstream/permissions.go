@@ -21,8 +21,8 @@ const (
 	probeTimeout  = 3 * time.Second
 )
 
-// permitted calls requests and cancels it after a permission violation. NATS reports a violation
-// only as a connection error, so the request itself would hang.
+// permitted runs the callback, and cancels its context if NATS reports a permission violation. NATS
+// reports one only as an error on the connection, so the denied request itself would hang.
 func (b *broker) permitted(ctx context.Context, requests func(context.Context) error) error {
 	before := b.js.Conn().LastError()
 	ctx, cancel := context.WithCancel(ctx)
@@ -40,8 +40,9 @@ func (b *broker) permitted(ctx context.Context, requests func(context.Context) e
 	return cmp.Or(violation, err)
 }
 
-// violationSince returns the connection's last error if it is a new permission violation. It
-// ignores the subjects of other code that shares the connection.
+// violationSince returns the connection's last error if it is a permission violation other than the
+// given earlier error. Other code may share the connection, so only violations on this adapter's
+// subjects or the given ones count.
 func (b *broker) violationSince(before error, subjects ...string) error {
 	conn := b.js.Conn()
 	err := conn.LastError()
@@ -58,10 +59,10 @@ func (b *broker) violationSince(before error, subjects ...string) error {
 	return fmt.Errorf("%w; give the user this permission", err)
 }
 
-// probe tests the permission to publish to subject. The message is never stored, because it expects
-// the wrong stream.
+// probe tests the permission to publish to a subject. Its message names the wrong stream as the
+// expected one, so JetStream never stores it.
 func (b *broker) probe(ctx context.Context, subject string) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	_, _ = b.js.Publish(ctx, subject, nil, natsjs.WithExpectStream(b.cfg.Stream)) // the enclosing call to permitted reports a violation
+	_, _ = b.js.Publish(ctx, subject, nil, natsjs.WithExpectStream(b.cfg.Stream)) // callers wrap probe in b.permitted, which reports a violation
 }

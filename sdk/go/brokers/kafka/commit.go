@@ -15,12 +15,14 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// The adapter sends its own commit requests. kgo.GroupTransactSession rewinds every partition
-// after an abort, and the client's plain commits block throughout a rebalance.
+// This file builds its own offset commit requests, because neither of the kgo library's ways to
+// commit is suitable. kgo.GroupTransactSession rewinds every partition after an aborted
+// transaction, and kgo's non-transactional commits block throughout a rebalance.
 
 const commitRetryDelay = 100 * time.Millisecond
 
-// errNotCommitted means that the offsets are certainly unchanged, so a later flush can try again.
+// errNotCommitted means that the committed offsets are certainly unchanged, so the commit can be
+// retried later.
 var errNotCommitted = errors.New("not committed")
 
 // requestVersions caps the protocol versions at those that this file implements: commits identify
@@ -35,9 +37,9 @@ func requestVersions(configured *kgo.Client) kgo.Opt {
 	return kgo.MaxVersions(versions)
 }
 
-// transact runs work in a transaction. It commits on success and aborts on failure.
+// transact runs the callback in a transaction. It commits on success and aborts on failure.
 func (s *session) transact(ctx context.Context, work func() error) error {
-	_, _, err := s.client.ProducerID(ctx) // BeginTransaction would load it without a deadline
+	_, _, err := s.client.ProducerID(ctx) // otherwise BeginTransaction would load the producer ID without a deadline
 	if err == nil {
 		err = s.client.BeginTransaction()
 	}
@@ -51,7 +53,8 @@ func (s *session) transact(ctx context.Context, work func() error) error {
 	return err
 }
 
-// commit stores offsets. The member and generation fence a worker that has lost its partitions.
+// commit stores offsets. It sends the group member ID and generation, so that Kafka rejects the
+// commit if this worker has lost its partitions.
 func (s *session) commit(ctx context.Context, offsets []progress, inTransaction bool) error {
 	if len(offsets) == 0 {
 		return nil

@@ -16,12 +16,15 @@ import (
 
 const (
 	flushInterval = 250 * time.Millisecond
-	// flushLinger lets concurrent handlers share a commit.
+	// flushLinger is a short wait before each flush, so that concurrent handlers can share a
+	// commit.
 	flushLinger  = 10 * time.Millisecond
 	flushTimeout = 30 * time.Second
 )
 
-// batch holds the offsets and output records of one commit.
+// batch holds the offsets and outputs of one commit. An output is the set of records that a
+// delivered message still has to produce: either its handler's records, or a copy of the message
+// for the parking or dead-letter topic.
 type batch struct {
 	progress []progress
 	outputs  []*output
@@ -33,7 +36,7 @@ type progress struct {
 	epoch int32
 }
 
-// topicState is whether a topic can be written.
+// topicState caches whether a topic can be written. A nil error means that it can.
 type topicState struct {
 	err       error
 	checkedAt time.Time
@@ -53,8 +56,8 @@ func (s *session) flushWhenDue(ctx context.Context) error {
 	return s.flush(ctx)
 }
 
-// flush produces the pending output and commits the offsets. The caller holds flushing.
-// An error fails the session, because the outcome is unknown.
+// flush produces the pending outputs and commits the offsets. The caller holds s.flushing. An error
+// ends the session, because it is then unknown what Kafka has stored.
 func (s *session) flush(ctx context.Context) error {
 	if err := s.cause(); err != nil {
 		return err
@@ -73,8 +76,9 @@ func (s *session) flush(ctx context.Context) error {
 	return err
 }
 
-// update runs change and removes the finished outputs under one lock, so that a Forward call that
-// change wakes sees the updated state.
+// update runs the callback and removes the finished outputs without releasing the lock in between.
+// If the callback wakes a goroutine that waits for an output, that goroutine then sees both
+// changes.
 func (s *session) update(change func()) {
 	defer s.fetchable.notify()
 	s.mu.Lock()
@@ -101,7 +105,8 @@ func (s *session) pending() []*output {
 	return outputs
 }
 
-// admit selects the outputs of this flush. Those for a missing or forbidden topic wait.
+// admit selects the outputs to produce in this flush. It leaves out those whose topic is missing or
+// forbidden.
 func (s *session) admit(ctx context.Context) error {
 	outputs := slices.DeleteFunc(s.pending(), func(o *output) bool { return time.Now().Before(o.retryAt) })
 	if err := s.checkTopics(ctx, outputs); err != nil {
@@ -121,8 +126,8 @@ func (s *session) admit(ctx context.Context) error {
 	return nil
 }
 
-// checkTopics checks that the topics are writable, because a failed produce is slow and aborts the
-// transaction.
+// checkTopics checks in advance that the outputs' topics are writable, because a failed produce
+// request is slow and aborts the transaction.
 func (s *session) checkTopics(ctx context.Context, outputs []*output) error {
 	maps.DeleteFunc(s.writable, func(_ string, t topicState) bool { return t.err != nil && time.Since(t.checkedAt) > retryRejectedAfter })
 	unknown := map[string]*output{}
@@ -161,7 +166,7 @@ func (s *session) plan() (b batch) {
 	switch {
 	case s.prefixOnly.Load():
 		overdue = time.Time{}
-	case s.replay != nil: // commit past unfinished records at once, so that an interruption loses no progress
+	case s.replay != nil: // a dead-letter replay commits past unfinished records at once, so that an interruption loses no progress
 		overdue = time.Now()
 	}
 	b.outputs = slices.DeleteFunc(slices.Clone(s.mu.copies), func(o *output) bool { return o.state != due })

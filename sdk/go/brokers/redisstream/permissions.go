@@ -10,11 +10,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// noEntry is an invalid entry ID. Redis checks permissions first, so a command with it
-// tests them and changes nothing.
+// noEntry is an invalid stream entry ID. Redis checks permissions before it parses the ID, so a
+// command with this ID tests the user's permissions without changing anything.
 const noEntry = "warifu-permission-check"
 
-// probeRead tests the commands that a session sends.
+// probeRead checks that the Redis user may run the commands needed to consume the stream.
 func (b *broker) probeRead(ctx context.Context, stream string) error {
 	group, name := b.cfg.Group, b.cfg.Consumer
 	read := b.client.XReadGroup(ctx, &redis.XReadGroupArgs{Group: group, Consumer: name, Streams: []string{stream, noEntry}, Block: -1})

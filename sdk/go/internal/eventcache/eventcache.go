@@ -1,8 +1,9 @@
 // Package eventcache caches recently completed events, so that a client can still detect their
 // duplicates during an outage.
 //
-// Eviction is first in, first out, because redeliveries usually come soon. LRU or LFU would not
-// help, since the cache decides claims only during an outage.
+// Eviction is first in, first out, because redeliveries usually come soon after the first delivery.
+// LRU or LFU would have few hits to learn from, since the cache decides claims only during an
+// outage.
 package eventcache
 
 import (
@@ -27,8 +28,8 @@ const (
 )
 
 const (
-	// slotBytes is an entry's worst-case share of the map: a key, a pointer and a control byte at
-	// the 7/16 load factor that follows growth, plus a margin.
+	// slotBytes estimates the most memory that the Go map uses per entry. It covers a key, a
+	// pointer and a control byte in a map that has just grown and is only 7/16 full, plus a margin.
 	slotBytes = 104
 	// digestBytes is the size of a digest struct, excluding its string data.
 	digestBytes = 32
@@ -53,7 +54,7 @@ type Cache[T any] struct {
 	}
 }
 
-// entry is immutable, except for next.
+// entry is one cached event. Only its link to the next entry ever changes.
 type entry[T any] struct {
 	key     Key
 	digests []digest
@@ -81,8 +82,9 @@ func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 	return m, nil
 }
 
-// Put caches v for ttl. It keeps an unexpired entry for k, because completions never change. It
-// copies k and digests, but not the memory that v refers to, which is size bytes.
+// Put caches v for ttl. It does not replace an unexpired entry for k, because completions never
+// change. It copies k and the digests, but not the memory that v refers to. The size argument gives
+// that memory in bytes.
 func (c *Cache[T]) Put(k Key, digests []Digest, v T, size int, ttl time.Duration) {
 	bytes := c.entryBytes + textBytes(k, digests) + int64(len(digests))*digestBytes + int64(max(size, 0))
 	if ttl <= 0 || bytes > c.bytesMax {

@@ -1,9 +1,9 @@
 // Package liveness moves an HTTP client off connections whose server has gone silent.
 //
-// Behind a TCP balancer, connections to a frozen server stay open. net/http keeps
-// using such an HTTP/2 connection, and tries its idle HTTP/1.1 connections one timeout
-// at a time. This package finds the connections through httptrace, so it also works
-// with an application's wrapped transport, and leaves those to other hosts alone.
+// Behind a TCP balancer, connections to a frozen server stay open. With HTTP/2, net/http keeps
+// using such a connection. With HTTP/1.1, each idle connection to that server makes one more
+// request time out. This package finds the connections through httptrace, so it also works with an
+// application's wrapped transport, and it leaves connections to other hosts alone.
 package liveness
 
 import (
@@ -17,17 +17,17 @@ import (
 	"time"
 )
 
-// transport serves one host. Its times are durations since start.
+// transport watches the requests to one host. It stores times as offsets from its start field.
 type transport struct {
 	next      http.RoundTripper
 	threshold time.Duration
 	start     time.Time
-	responded atomic.Int64 // the latest response
-	timedOut  atomic.Int64 // the latest timeout
+	responded atomic.Int64 // time of the latest response
+	timedOut  atomic.Int64 // time of the latest timeout
 }
 
-// Watch returns a copy of h that closes unresponsive connections. timeout is the usual request
-// timeout. A request that fails within half of that time does not count as a timeout.
+// Watch returns a copy of h that closes unresponsive connections. Pass it the client's usual
+// request timeout. A failed request counts as timed out only if it took at least half of that time.
 func Watch(h *http.Client, timeout time.Duration) *http.Client {
 	if h.Timeout > 0 {
 		timeout = min(timeout, h.Timeout)
@@ -39,7 +39,8 @@ func Watch(h *http.Client, timeout time.Duration) *http.Client {
 
 type waitKey struct{}
 
-// WithWait marks a request that asks the server to delay its response by up to wait.
+// WithWait marks a request as a long poll, which the server may hold for the given duration. That
+// time does not count as silence.
 func WithWait(ctx context.Context, wait time.Duration) context.Context {
 	return context.WithValue(ctx, waitKey{}, wait)
 }
@@ -67,7 +68,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	wait, _ := ctx.Value(waitKey{}).(time.Duration)
 	threshold := t.threshold
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) > 0 && os.IsTimeout(err) {
-		threshold = min(threshold, (now-sent)/2) // the application's transport has a shorter limit
+		threshold = min(threshold, (now-sent)/2) // the application's transport timed out before ctx did; count that too
 	}
 	if now-sent-wait >= threshold {
 		t.timedOut.Store(int64(now))
@@ -92,12 +93,13 @@ func (t *transport) stale(info httptrace.GotConnInfo) bool {
 
 func (t *transport) now() time.Duration { return time.Since(t.start) }
 
-// abort skips the TLS closing alert, which can block if the peer does not read.
+// abort closes a connection without sending TLS's closing alert, which can block if the peer does
+// not read.
 func abort(conn net.Conn) {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
 	}
-	// HTTP/3 transports report a placeholder whose Close panics.
+	// HTTP/3 transports report a placeholder UDP connection whose Close panics.
 	if conn != nil && !isUDP(conn.LocalAddr()) {
 		_ = conn.Close() // it may be closed already
 	}

@@ -1,9 +1,9 @@
-// Package replication confirms that rows which are visible on a PostgreSQL primary
-// have reached its synchronous standbys.
+// Package replication confirms that rows which are visible on a PostgreSQL primary have reached its
+// synchronous standbys.
 //
-// A commit whose replication wait is cancelled becomes visible and reports success.
-// The only sign is a warning, which Go drivers pass to a callback that belongs to
-// the application. So neither a successful commit nor a visible row is proof.
+// If a commit's wait for the standbys is canceled, the commit still becomes visible and reports
+// success. The only sign is a warning, which Go drivers pass to a callback that belongs to the
+// application. So neither a successful commit nor a visible row proves replication.
 package replication
 
 import (
@@ -25,8 +25,10 @@ const timeout = 10 * time.Second
 const positionQuery = `SELECT pg_current_wal_flush_lsn()::TEXT, pg_postmaster_start_time(),
   current_setting('synchronous_standby_names'), current_setting('synchronous_commit')`
 
-// A role without pg_read_all_stats sees one row per connected standby, with a NULL
-// state. The start time detects a failover since the position was read.
+// standbysQuery counts the synchronous standbys that have reached WAL position $1. A role without
+// pg_read_all_stats sees a NULL state for each standby, so for that role it counts all connected
+// ones. It counts none if the primary's start time differs from $2, which reveals a failover since
+// positionQuery ran.
 const standbysQuery = `SELECT count(*) FROM pg_catalog.pg_stat_replication
 WHERE pg_postmaster_start_time() = $2::TIMESTAMPTZ AND (state IS NULL OR sync_priority > 0 AND
   CASE $3::TEXT WHEN 'remote_write' THEN write_lsn ELSE flush_lsn END >= $1::TEXT::PG_LSN)`
@@ -34,14 +36,14 @@ WHERE pg_postmaster_start_time() = $2::TIMESTAMPTZ AND (state IS NULL OR sync_pr
 // Step runs statements.
 type Step func(ctx context.Context, tx sqltx.Tx) error
 
-// Confirm waits until everything that was visible before the call is replicated.
-// Call it only where synchronous_standby_names is set.
+// Confirm waits until everything that was visible before the call is replicated. Call it only where
+// synchronous_standby_names is set.
 //
-// commit runs a step and commits its statements, together or one by one. lock locks
-// the rows in question and fails if one is missing. A row lock assigns a transaction
-// ID and writes WAL, so its commit waits for the standbys. That wait can be cancelled
-// too, so Confirm then checks the standbys' positions or, if the role may not read
-// them, that enough standbys are connected.
+// The commit callback must run a Step and commit its statements, together or one by one. The lock
+// callback must lock the rows to be confirmed, and fail if one is missing. A row lock assigns a
+// transaction ID and writes WAL, so its commit waits for the standbys. That wait can be canceled
+// too, so Confirm then checks the standbys' WAL positions or, if the role may not read them, that
+// enough standbys are connected.
 func Confirm(ctx context.Context, commit func(context.Context, Step) error, lock Step) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -96,8 +96,8 @@ func sell(ctx context.Context, shop *shop, stock *stock, orders int, lease time.
 	return shop.awaitDelivery(ctx)
 }
 
-// steps prints the program's progress. If in is set, it waits for a line of input after
-// each step.
+// steps prints the program's progress. If it has an input reader, it waits for a line of input
+// after each step.
 type steps struct {
 	mu  sync.Mutex
 	out io.Writer

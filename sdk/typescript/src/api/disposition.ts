@@ -35,7 +35,7 @@ const nack: Rule = ["NACK", nackMs];
 const awaitFix: Rule = ["NACK", operatorFixMs];
 const deadLetter: Rule = ["DEAD_LETTER", 0];
 
-/** Kinds that are not listed here use `nack`. */
+/** The action and minimum delay for each kind of error. Kinds that are not listed use `nack`. */
 const byKind: Partial<Record<ErrorKind, Rule>> = {
   INVALID: deadLetter,
   UNAUTHENTICATED: awaitFix,
@@ -71,8 +71,9 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
 }
 
 /**
- * Returns the action for a message after a call for its event has thrown. A handler's own error always gives NACK,
- * even if it came from a call for another event. A call's error is also recognized as the `cause` of another error.
+ * Returns the action for a message after a client call for its event has thrown. It also finds that call's error if it
+ * is wrapped as the `cause` of another. An error that the handler threw always gives NACK, even a `WarifuError` from a
+ * call that the handler made for another event.
  */
 export function dispositionOf(error: unknown, spread = Math.random()): Action {
   const callError = findCause(error, (e) => e instanceof WarifuError);

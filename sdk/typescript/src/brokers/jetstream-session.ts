@@ -1,4 +1,4 @@
-/** Reads one JetStream consumer, and publishes the copies of its messages. */
+/** Reads one JetStream consumer. To park or dead-letter a message, it publishes a copy of it to another subject. */
 
 import { type Consumer, type ConsumerInfo, jetstream, JetStreamApiError, type JsMsg } from "@nats-io/jetstream";
 import { headers as newHeaders, type NatsConnection } from "@nats-io/transport-node";
@@ -12,9 +12,12 @@ export const nanosPerMs = 1e6;
 export const ackWaitDefaultNanos = 30e9;
 /** The expiry of a pull request. It is short, so that a pause or a shutdown does not leave one open for long. */
 const pullWaitMs = 1000;
-/** Renames Nats-* headers on a copy. The server would otherwise act on them, and drop a copy with a known Nats-Msg-Id. */
+/**
+ * Replaces "Nats-" in the header names of a copy. NATS would otherwise act on those headers, and drop a copy whose
+ * Nats-Msg-Id it has already seen.
+ */
 const savedPrefix = "Warifu-Saved-Nats-";
-/** Replaces `savedPrefix` on a copy that is at the size limit. It is as long as "Nats-". */
+/** Used instead of `savedPrefix` for a copy at the size limit. It is as long as "Nats-", so the copy does not grow. */
 const shortPrefix = "Wrfu-";
 const renamed = new RegExp(`^(?:${savedPrefix}|${shortPrefix})`);
 const messageTooLarge = 10054;
@@ -38,7 +41,7 @@ export class JetStreamSession implements Session {
   #ended = false;
   #mayAcknowledge = false;
 
-  /** @param last - For a replay, the stream's last sequence number at its start. */
+  /** @param last - Set only for a dead-letter replay: the stream's last sequence number when the replay started. */
   constructor(
     private readonly connection: NatsConnection,
     private readonly names: Names,
@@ -49,7 +52,10 @@ export class JetStreamSession implements Session {
     this.#pull = jetstream(connection).consumers.getConsumerFromInfo(info);
   }
 
-  /** Lets the pull request end by itself. Messages sent to an abandoned one would stay unacknowledged for AckWait. */
+  /**
+   * Pulls one batch, and waits for the pull request to end instead of abandoning it. Messages sent to an abandoned
+   * request would not be redelivered until AckWait has passed.
+   */
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     if (this.#ended) throw new EndOfReplayError();
     const { max_batch: batchMax = 0 } = this.info.config;
@@ -64,7 +70,7 @@ export class JetStreamSession implements Session {
       }
       return none;
     };
-    // While the client is disconnected, a pull never ends.
+    // The timeout is needed because a pull never ends while the client is disconnected.
     const empty = await within(pullWaitMs + responseTimeoutMs, receive).catch((error: unknown) => {
       batch.stop();
       throw error;
@@ -72,7 +78,8 @@ export class JetStreamSession implements Session {
     if (empty) await this.ackLimit?.check(this.#pull);
     if (this.last === Infinity) return;
     for (const message of newer) message.nak(); // after the pull, which would otherwise receive them again
-    // A pull is also empty at MaxAckPending and during an outage.
+    // An empty pull does not prove that the replay is over: it also happens at the MaxAckPending limit and during an
+    // outage.
     this.#ended = newer.length > 0 || (empty && (await this.#pull.info()).num_pending === 0);
   }
 
@@ -101,8 +108,8 @@ export class JetStreamSession implements Session {
   }
 
   /**
-   * Waits for the server's confirmation until one acknowledgement has succeeded, to detect a missing permission. Later
-   * ones do not wait, because losing one only causes a duplicate.
+   * Acknowledges a message. Until the first success, it waits for the server's confirmation, to detect a missing
+   * permission. After that it does not wait, because a lost acknowledgement only causes a redelivery.
    */
   async #ack(raw: JsMsg): Promise<void> {
     if (this.#mayAcknowledge) raw.ack();

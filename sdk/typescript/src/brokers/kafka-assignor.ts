@@ -15,7 +15,8 @@ export interface Member {
 
 /**
  * Assigns each topic's partitions to its subscribers round-robin. In a cooperative group, a partition that another
- * member still owns stays unassigned. That member revokes it and starts a second rebalance, which uses the same order.
+ * member still owns stays unassigned. That member gives it up and starts a second rebalance, in which the same
+ * round-robin order hands it to its new owner.
  */
 export function assign(
   members: readonly Member[],

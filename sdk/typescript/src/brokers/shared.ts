@@ -1,4 +1,4 @@
-/** Helpers that the adapters share. */
+/** Helpers that the broker adapters share. */
 
 import { ConfigError, isCopyHeader } from "../consumer/broker.js";
 
@@ -10,7 +10,10 @@ export function failStart(error: unknown): never {
   throw error instanceof DeniedError ? new ConfigError(error.message, { cause: error.cause }) : error;
 }
 
-/** A denial before the first read is a configuration error. A later one is retried, because it may be brief. */
+/**
+ * Tracks which queues have been read successfully. If access to a queue is denied before that, `read` throws a
+ * configuration error. A later denial may be brief, so it stays an ordinary error, which the consumer retries.
+ */
 export class Access {
   readonly #granted = new Set<string>();
 
@@ -21,7 +24,7 @@ export class Access {
   }
 }
 
-/** Returns the headers that a copy inherits. */
+/** Returns a message's headers without those that Warifu adds when it parks or dead-letters a message. */
 export function originalHeaders<T>(headers: Readonly<Record<string, T>>): Record<string, T> {
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !isCopyHeader(name)));
 }

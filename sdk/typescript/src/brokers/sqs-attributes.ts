@@ -5,7 +5,7 @@ import type { MessageAttributeValue } from "@aws-sdk/client-sqs";
 type Attributes = Record<string, MessageAttributeValue>;
 
 const attributesMax = 10;
-/** Holds all attributes as JSON when there are too many. */
+/** The name of the attribute that holds all others as JSON when there are more than ten. */
 const packedName = "warifu-attributes";
 
 interface Packed {
@@ -37,12 +37,13 @@ export function unpack(attributes: Attributes): Attributes {
   const { [packedName]: packed, ...others } = attributes;
   if (packed?.StringValue === undefined) return attributes;
   try {
-    // A value of another shape throws below or gives attributes without a value.
+    // The cast is unchecked. JSON of another shape either throws, which is caught below, or gives attributes without a
+    // value.
     const values = JSON.parse(packed.StringValue) as Record<string, Packed>;
     const unpacked = mapValues(values, ({ type, string, binary }): MessageAttributeValue => {
       return binary === undefined ? { DataType: type, StringValue: string } : { DataType: type, BinaryValue: Buffer.from(binary, "base64") };
     });
-    // A producer's packed value must not hide a header that the loop added.
+    // Plain attributes win, so that a producer's packed value cannot hide a header that Warifu's consumer added.
     return { ...unpacked, ...others };
   } catch {
     return attributes;

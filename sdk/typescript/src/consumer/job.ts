@@ -1,4 +1,7 @@
-/** The state of one delivery, from its fetch to its acknowledgement or release. */
+/**
+ * A job is the consumer loop's state for one delivery, from its fetch until it is acknowledged or returned to the
+ * broker.
+ */
 
 import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
@@ -10,14 +13,17 @@ import type { CallResult, Fields, Loop } from "./loop.js";
 import { type Signals, sleepUnless } from "./wait.js";
 import type { WindowState, Window } from "./window.js";
 
-/** Delays a configuration error, so that the loop sees its prefetched messages and can park those near the delivery limit. */
+/**
+ * How long the loop keeps running after a configuration error. Stopping returns prefetched messages to the broker,
+ * which counts as a delivery, so the loop needs time to park those that are near the broker's delivery limit.
+ */
 const stopGraceMs = 500;
 
 export class Job {
   readonly message: Message;
   readonly orderKey: string;
   readonly bytes: number;
-  /** When the message arrived, or when a parked copy is due. */
+  /** When to handle the message: on arrival or, for a parked message, at its retry time. */
   readonly dueAt: number;
   /** The signals that make the job give up. */
   readonly interrupts: Signals;
@@ -43,7 +49,7 @@ export class Job {
     this.message = from === "source" ? message : { ...message, topic: headerOf(message, copyHeaders.topic) || loop.topic };
     this.orderKey = this.callOr("orderKey", settings.orderKey, orderKey || this.header(eventHeaders.orderKey)) ?? "";
     this.bytes = message.body.length;
-    // The wait is capped, because another machine's clock wrote the header.
+    // A parked message waits at most `parkDelayMs`, because its retry time may come from another machine's clock.
     const dueMs = from === "parking" ? Number(this.header(copyHeaders.retryAt)) - Date.now() || 0 : 0;
     this.dueAt = performance.now() + Math.max(0, Math.min(dueMs, settings.parkDelayMs));
     this.interrupts = [loop.stop.signal, delivery.revoked];

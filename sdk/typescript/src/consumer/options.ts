@@ -1,4 +1,4 @@
-/** A consumer's options and metrics. */
+/** The options and metrics of the consumer loop, which fetches messages from a broker and runs a handler for each. */
 
 import { raw } from "../digest/scheme.js";
 import type { Digest } from "../api/event.js";
@@ -32,20 +32,24 @@ export interface ConsumerOptions {
   readonly orderKey?: (message: Message) => string | undefined;
   /** Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. */
   readonly around?: <T>(message: Message, run: () => Promise<T>) => Promise<T>;
-  /** Bounds running handlers. Up to 4,096 more messages can wait for a retry, unless it is 1. Default: 16. */
+  /**
+   * The maximum number of handlers that run at once. If this is above 1, up to 4,096 more messages can wait for a
+   * retry. Default: 16.
+   */
   readonly concurrency?: number;
   /** How many handler failures dead-letter a message. Default: 5. */
   readonly maxAttempts?: number;
   /** The backoff after the first failure. It doubles up to one minute. Default: 1 s. */
   readonly retryDelayMs?: number;
   /**
-   * How long the loop pauses when every event fails, before failures count towards `maxAttempts` again. With 0, it
-   * pauses only for `unavailable` errors. Default: 60 times `retryDelayMs` for each event that has failed.
+   * When every event fails, the loop assumes an outage and pauses, without counting the failures towards `maxAttempts`.
+   * This option limits that pause. With 0, the loop pauses only for `unavailable` errors. Default: 60 times
+   * `retryDelayMs` for each event that has failed.
    */
   readonly maxPauseMs?: number;
   /**
-   * Limits one run of a `withService` or `withInbox` handler, and counts as a failure. The loop aborts the
-   * handler's signal, and abandons a handler that ignores it. Default: no limit.
+   * The time limit for one run of a `withService` or `withInbox` handler. Exceeding it counts as a failure. The loop
+   * aborts the handler's signal, and abandons a handler that ignores the signal. Default: no limit.
    */
   readonly handlerTimeoutMs?: number;
   /** The interval between checks of an in-doubt event, at most 15 minutes. Default: 1 minute. */
@@ -80,10 +84,10 @@ export interface ConsumerStats {
   /** Messages moved from the source to the parking destination. */
   parked: number;
   reconnects: number;
-  /** Failed keep-alives, acknowledgements, releases and copies. */
+  /** Broker calls that failed to keep alive, acknowledge, release, park or dead-letter a message. */
   brokerErrors: number;
   skipped: number;
-  /** Messages held now. */
+  /** Messages that the loop holds: it has fetched them and is not yet done with them. */
   inFlight: number;
   /** Held messages that wait for an outage to end. */
   paused: number;
@@ -91,7 +95,7 @@ export interface ConsumerStats {
   waiting: number;
   /** Handlers that ignored their signal and have not settled. */
   abandoned: number;
-  /** The longest time that the loop has held a current message. */
+  /** How long the loop has held its oldest message. */
   oldestMessageAgeMs: number;
 }
 

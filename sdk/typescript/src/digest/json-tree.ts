@@ -1,6 +1,6 @@
 /**
- * A parsed JSON value. Numbers stay as text, because only the selected ones must fit in a double. Members are sorted
- * later, during serialization.
+ * A JSON value, parsed in order to compute a digest. Numbers stay as text, because a digest may cover only some fields,
+ * and numbers in the other fields need not fit in a double. Object members are sorted later, during serialization.
  */
 export type Node = string | boolean | null | NumberText | readonly Node[] | ObjectNode;
 

@@ -16,7 +16,10 @@ import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 
 /** The minimum time allowed for a completion, even if its lease has expired. */
 const completeTimeoutMs = 10_000;
-/** The backoff between the rounds of a completion doubles between these bounds. */
+/**
+ * A completion that fails is sent again in rounds, each of which is one call with its usual retries. The backoff
+ * between rounds doubles from the first of these values up to the second.
+ */
 const roundDelayMs = 2000;
 const roundDelayMaxMs = 8000;
 
@@ -90,7 +93,7 @@ export async function runGranted(
   throw scopeError(result.error, result.effect === "nothing");
 }
 
-/** Records a handler's completion with `store`. An invalid one is reported after its outcome is recorded. */
+/** Passes a handler's completion to the `store` callback. If it is invalid, stores only its outcome and then throws. */
 async function storeCompletion<T>(
   context: DoContext,
   grant: Grant,
@@ -121,7 +124,7 @@ export async function runUnprotected(
   handler: Handler,
 ): Promise<AppliedUnprotected> {
   if (scope.signal?.aborted === true) {
-    // The call ended while the run was being journaled. The handler has not started.
+    // The call was canceled or timed out while the run was being journaled. The handler has not started.
     if ((await context.releaseUnused(grant)) !== undefined) context.endUnknown(grant);
     throw abortFailure(scope, "do", false).error();
   }
@@ -147,8 +150,8 @@ export async function runUnprotected(
 
 /**
  * Sends the completion in rounds until the lease expires, because losing it would repeat the effect or leave the event
- * in doubt. A round is one call with its usual retries. Internal errors, invalid responses and the caller's
- * cancellation do not stop the rounds. A completion that is still unconfirmed afterwards is resent in the background.
+ * in doubt. Internal errors, invalid responses and the caller's cancellation do not stop the rounds. A completion that
+ * is still unconfirmed afterwards is resent in the background.
  */
 async function completeWithinLease(context: DoContext, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Applied> {
   const scope = scopeOf({ timeoutMs: Math.max(grant.leaseUntilMs - leaseClock(), completeTimeoutMs) });

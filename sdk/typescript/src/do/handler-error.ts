@@ -1,7 +1,8 @@
 /**
- * A handler marks the error that it throws with `reject` or `retryable`. The mark applies only to that handler's event,
- * and its `do` consumes it. If an enclosing handler rethrows the error, it counts as unmarked, because the enclosing
- * handler may already have had an effect.
+ * A handler tells `client.do` how to treat a failure by throwing an error from `reject` or `retryable`. Such an error
+ * is "marked". The mark applies only to that handler's event, so `do` consumes it before it rethrows the error. If that
+ * `do` was called by another event's handler, the error then counts as unmarked for the outer event, whose handler may
+ * already have had an effect.
  */
 
 import { WarifuError } from "../api/error.js";
@@ -89,7 +90,7 @@ export function findMark(error: unknown): RejectError | RetryableError | undefin
 export function findCause<E extends Error>(error: unknown, matches: (e: Error) => e is E, depth = 0): E | undefined {
   if (!(error instanceof Error) || consumed.has(error) || depth > depthMax) return undefined;
   if (matches(error)) return error;
-  // The cause of a failed call, such as an abort reason, is not a mark from the handler.
+  // A WarifuError comes from a failed SDK call. Its cause, such as an abort reason, is not a mark from the handler.
   if (error instanceof WarifuError) return undefined;
   // `errors` is typed as any[]. The recursive call checks each element.
   const inner: unknown[] = error instanceof AggregateError ? [error.cause, ...(error.errors as unknown[])] : [error.cause];

@@ -24,7 +24,7 @@ export function utf8LengthBound(text: string): number {
 
 /** Reports whether the string has no lone surrogates, and so can be encoded as UTF-8. */
 export function wellFormed(text: string): boolean {
-  // Prefer the native method, which does not need to scan one-byte strings.
+  // Prefer the native method, which answers without a scan for strings that the engine stores as Latin-1.
   const { isWellFormed } = text as { isWellFormed?: () => boolean }; // not in the ES2022 types
   return isWellFormed?.call(text) ?? !/\p{Surrogate}/u.test(text);
 }
@@ -55,7 +55,7 @@ export function messageOf(error: unknown): string {
 
 /**
  * Reports whether the value is a Uint8Array from any realm, or a subclass such as Buffer. It rejects other typed
- * arrays, because copying would truncate their elements.
+ * arrays, because copying them into a Uint8Array would truncate their elements.
  */
 export function isBytes(value: unknown): value is Uint8Array {
   return ArrayBuffer.isView(value) && Object.prototype.toString.call(value) === "[object Uint8Array]";

@@ -1,6 +1,7 @@
 /**
- * Attempts that had no effect but may hold a lease: claims with an unknown outcome, and grants whose release failed.
- * The client generated their IDs and runs nothing more under them, so releasing them is always safe.
+ * Tracks abandoned attempts, which had no effect but may hold a lease: claims with an unknown outcome, and grants whose
+ * release failed. The client generated their attempt IDs and will run no handler under them, so releasing them is
+ * always safe.
  */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
@@ -16,7 +17,10 @@ import { PendingCompletions } from "./pending-completions.js";
 
 const eventsMax = 10_000;
 const attemptsMax = 8;
-/** The server rejects events with longer keys, so they cannot hold a lease. */
+/**
+ * The limit on a key, which joins the consumer and event ID. The server rejects longer ones, so they never have a
+ * lease.
+ */
 const keyLengthMax = 1024;
 
 /** The attempt ID of an unanswered claim, or a grant. */
@@ -48,15 +52,15 @@ export class AbandonedAttempts {
     await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
   }
 
-  /** Resends failed releases for the last time. Losing one repeats no effect, so it is only logged. */
+  /** Resends failed releases for the last time. A lost release cannot repeat an effect, so a failure is only logged. */
   async close(): Promise<void> {
     const f = await this.#releases.close();
     if (f !== undefined) this.#runner.config.logger.warn("warifu: cannot release a grant", { error: f.cause });
   }
 
   /**
-   * Records an abandoned attempt. Each event keeps its earliest attempts and its latest one. A full table evicts its
-   * oldest event.
+   * Records an abandoned attempt. If its event already has `attemptsMax` attempts, it replaces the newest one. Beyond
+   * `eventsMax` events, the oldest event is evicted.
    */
   add(key: string, entry: Entry): void {
     if (key.length > keyLengthMax) return;
@@ -70,8 +74,8 @@ export class AbandonedAttempts {
   }
 
   /**
-   * Claims an event that has abandoned attempts. If the server reports the event as held, this releases them and claims
-   * again. Claiming first avoids additional requests during an outage.
+   * Claims an event that has abandoned attempts. If the server reports the event as in progress or in doubt, this
+   * releases them and claims again. Claiming first avoids additional requests during an outage.
    */
   async claim(scope: Scope, event: WarifuEvent, attempt: Attempt, decide: Decide): Promise<Try<Claim>> {
     const key = eventKey(event.consumer, event.id);
@@ -105,7 +109,8 @@ export class AbandonedAttempts {
     if (claim.decision !== "GRANTED" && claim.decision !== "IN_DOUBT") return undefined;
     const holder = claim.decision === "GRANTED" ? claim.grant : await this.#lifecycleCalls.lookup(scope, event.consumer, event.id);
     if (holder instanceof Failure) return holder;
-    // Releasing a takeover would hide from the next handler that an earlier one may have run.
+    // Keep a grant that took over an expired lease. After a release, the next handler would not learn that an earlier
+    // attempt may have run.
     if (holder.attemptId !== attempt.attemptId || holder.takeover === "LEASE_LAPSED") return undefined;
     const { consumer, id: eventId } = event;
     return this.#release(scope, { ...holder, consumer, eventId, leaseUntilMs: 0, recorded: false, unprotected: false });

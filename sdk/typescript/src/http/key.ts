@@ -113,7 +113,8 @@ function unmetRequirement(value: unknown, text: string): string {
     return /^(?!-0$)-?\d{1,254}$|^\d{255}$/.test(text) ? "" : "a string or an integer written with digits only";
   }
   if (typeof value !== "string") return "a string or an integer";
-  // Go decodes every lone surrogate as U+FFFD, which would merge different keys, so both SDKs reject both.
+  // Go decodes every lone surrogate as U+FFFD, which would merge different keys. The Go SDK and this one therefore
+  // reject lone surrogates and U+FFFD.
   const good = /^[^\p{Cc}\p{Surrogate}\uFFFD]+$/u.test(value) && utf8(value).length <= keyBytesMax;
   return good ? "" : `1-${String(keyBytesMax)} bytes of text without control characters`;
 }
@@ -153,8 +154,8 @@ export function customKey<R>(
     extract: async (_view, request, body) => {
       try {
         const key = await find(request, body);
-        if (key === undefined || key === "") return missing(""); // otherwise all such requests would share a key
-        // JSON.parse returns `any`, and has already rounded a 64-bit ID.
+        if (key === undefined || key === "") return missing(""); // otherwise all requests with an empty key would be duplicates
+        // Despite its type, `find` may return a number from JSON.parse, which rounds 64-bit IDs and so can merge keys.
         if (typeof key === "number") return invalid(": the key function returned a number; use pointerKey");
         return wellFormed(key) ? { found: "KEY", key } : invalid(": it has an unpaired surrogate");
       } catch (error) {

@@ -1,7 +1,8 @@
 /**
- * The stored format of a response. It matches Go's idemhttp, so each SDK can replay the other's responses. The body is
- * stored unchanged as the result's body, so an operator sees what the client received. Everything else is metadata,
- * which is kept even if the body is omitted. Headers are form-encoded, because they can contain any bytes.
+ * How an HTTP response is stored as an event's result. The format matches Go's idemhttp, so each SDK can replay the
+ * other's responses. The body is stored unchanged as the result's body, so an operator sees what the client received.
+ * Everything else is metadata, which is kept even if the body is omitted. Headers are form-encoded, because they can
+ * contain any bytes.
  */
 
 import type { Completion, Omission, Stored } from "../api/event.js";
@@ -13,15 +14,15 @@ import { type Reply, completeReply } from "./problem.js";
 
 const metaStatus = "http-status";
 const metaHeader = "http-header";
-/** RFC 3339. */
+/** The metadata key for the time at which the idempotency key expires, in RFC 3339. */
 const metaExpires = "http-expires";
-/** This and `metaSum` are set only for an omitted body. */
+/** The metadata keys for the body's length and hash. They are set only if the body is omitted. */
 const metaLength = "http-length";
 const metaSum = "http-sha256";
 
 /** Bounds the encoded headers, so that the metadata stays below the server's 4 KiB limit. */
 const headerBytesMax = 3 << 10;
-/** The server's limit, in bytes. */
+/** The longest content type that the Warifu server accepts, in bytes. */
 const contentTypeMax = 255;
 
 /** The handler's finished response. */
@@ -49,8 +50,8 @@ export function completionOf(
   if (expires !== undefined) metadata[metaExpires] = `${expires.toISOString().slice(0, 19)}Z`;
   let body = r.body;
   if (r.tooLarge !== undefined) {
-    // This placeholder exceeds every result limit, so the SDK completes with TOO_LARGE and sends only its digest. The
-    // real body's digest is in the metadata, so different responses stay distinguishable.
+    // This placeholder exceeds every result size limit, so the SDK omits it as TOO_LARGE and sends only its hash. The
+    // real body's hash is in the metadata, so different responses stay distinguishable.
     body = new Uint8Array(responseBytesMax + 1);
     metadata[metaLength] = String(r.tooLarge.size);
     metadata[metaSum] = r.tooLarge.sha256;
@@ -59,7 +60,7 @@ export function completionOf(
   return { completion: { body, metadata, ...(contentType === "" ? {} : { contentType }) }, dropped };
 }
 
-/** Returns "" for a content type that would fail the completion. It is then stored only among the headers. */
+/** Returns "" for a content type that the Warifu server would reject. Such a type is stored only among the headers. */
 function storableType(line: string): string {
   if (line.length > contentTypeMax || /[\x00-\x1f\x7f]/.test(line)) return "";
   try {
@@ -126,7 +127,7 @@ export function readStored(s: Settings, stored: Stored): Replay {
   if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, error: "invalid stored status" };
   const expires = at === undefined ? undefined : new Date(at);
   if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, error: "invalid stored expiry" };
-  return { ...none, status: code, headers: storableHeaders(s, headers), expires }; // a header may be newly denied
+  return { ...none, status: code, headers: storableHeaders(s, headers), expires }; // the deny list may have grown
 }
 
 /** These describe the body, so a replay without its body omits them. */

@@ -16,7 +16,7 @@ export interface HTTP2Options {
  * without TLS.
  */
 export function http2Transport(options: HTTP2Options): Transport {
-  // Load the optional peer on first use, so that programs that only use the file journal do not need it.
+  // Load @connectrpc/connect-node on first use, so that programs that never use HTTP/2 need not install it.
   let loading: Promise<Transport> | undefined;
   const inner = (): Promise<Transport> => (loading ??= load(options));
   return {
@@ -26,8 +26,9 @@ export function http2Transport(options: HTTP2Options): Transport {
 }
 
 /**
- * Closes the connection when a request times out and the server was silent for half of that time. Connect's pings
- * are not enough: it cancels their timeout whenever the last open request ends.
+ * Builds a transport that closes its connection if a request times out and the server has been silent for half of that
+ * timeout. Connect's pings do not reliably detect a dead connection, because Connect cancels a ping's timeout whenever
+ * the last open request ends.
  */
 async function load({ url: baseUrl, ...rest }: HTTP2Options): Promise<Transport> {
   const { Http2SessionManager, createConnectTransport } = await import("@connectrpc/connect-node");

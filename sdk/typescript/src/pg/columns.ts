@@ -1,9 +1,12 @@
-/** Encodes the key, digests and metadata columns exactly as the Go SDK does. */
+/** Encodes the inbox table's key, digests and metadata columns exactly as the Go SDK does. */
 
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { hex, utf8 } from "../encoding/text.js";
 
-/** The primary key. The parts are length-prefixed, so different keys never hash the same bytes. */
+/**
+ * Hashes the tenant, consumer and event ID into the primary key. Length prefixes keep ("ab", "c") apart from ("a",
+ * "bc").
+ */
 export async function keyHash(tenant: string, e: WarifuEvent): Promise<Uint8Array> {
   const parts = [tenant, e.consumer, e.id].map(utf8);
   const joined = new Uint8Array(parts.reduce((n, part) => n + 4 + part.length, 0));

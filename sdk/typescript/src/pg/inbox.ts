@@ -44,7 +44,7 @@ export interface Inbox {
    *
    * Commit after a duplicate as well. With a synchronous standby, that commit waits until the standby has the
    * record. PostgreSQL reports a cancelled wait as success with a warning. If your commits can be cancelled, call
-   * `run` with the same event and handler before you ack.
+   * `run` with the same event and handler before you ack, because `run` confirms that the standby has the record.
    *
    * If it throws, roll back and do not acknowledge the message. After a handler has failed, even a COMMIT makes the
    * database roll back.
@@ -52,7 +52,8 @@ export interface Inbox {
    * If another transaction is processing the same event, the call waits for it, up to the connection's lock_timeout.
    *
    * Await each call before you apply the next event on the same `client`. You can also nest a call inside another
-   * event's handler. With `undoRejected`, concurrent calls would undo each other's changes.
+   * event's handler. With the `undoRejected` option, which rolls back the changes of a handler that rejects its
+   * event, concurrent calls would undo each other's changes.
    *
    * @throws WarifuError of kind INVALID if the event or the completion breaks a limit.
    * @throws WarifuError of kind UNAVAILABLE if the database's clock and this process's disagree about the event time.
@@ -75,8 +76,8 @@ export interface Inbox {
    * every level works.
    *
    * A returned result is committed, so acknowledge the message if `accepted` is true. If the response to a commit is
-   * lost, `run` applies the event again to find out. The result is then DUPLICATE, even if this call had the effect.
-   * A commit whose wait for a synchronous standby was cancelled counts as a failed attempt.
+   * lost, `run` applies the event again to find out whether the commit succeeded. If it did, the result is DUPLICATE,
+   * although this call had the effect. A commit whose wait for a synchronous standby was cancelled counts as a failed attempt.
    *
    * @throws The same errors as `apply`, and WarifuError of kind UNAVAILABLE after the last attempt.
    */

@@ -10,9 +10,12 @@ import { traceIdOf } from "./traceparent.js";
 
 /** Creates a client's spans. `tracing` from `@warifu/client/otel` implements it. Its methods must not throw. */
 export interface Tracing {
-  /** Starts the span of a call as a child of `parent`. Undefined selects the active span, and null starts a root span. */
+  /**
+   * Starts the span of a client call, such as a claim, as a child of `parent`. An undefined parent means the active
+   * span, and null starts a root span.
+   */
   call(op: Op, consumer: string, parent: TracingSpan | null | undefined): TracingSpan;
-  /** Starts the span of a request. `items` are the spans of the calls that it carries. */
+  /** Starts the span of a request to the server. `items` are the spans of the calls that are batched in it. */
   request(op: Op, items: readonly (TracingSpan | null | undefined)[]): TracingSpan;
 }
 
@@ -31,7 +34,7 @@ export type TracingOutcome =
   | { readonly failed: false; readonly value: unknown }
   | { readonly failed: true; readonly error: unknown };
 
-/** A scope with its call's span. A null span marks background work, which starts a new trace. */
+/** A call's context (its `Scope`) together with its span. A null span marks background work, which starts a new trace. */
 interface TracedScope extends Scope {
   readonly span?: TracingSpan | null;
 }
@@ -44,7 +47,10 @@ export function withSpan(span: TracedScope["span"], scope: Scope): TracedScope {
   return span === undefined ? scope : { ...scope, span };
 }
 
-/** Adds the span's trace ID to an attempt that has none. A header cannot carry it, because a batch has many traces. */
+/**
+ * Adds the span's trace ID to an attempt that has none. A request header cannot carry the ID, because one request can
+ * batch attempts from many traces.
+ */
 export function withTrace(attempt: Attempt, span: TracedScope["span"]): Attempt {
   return span && attempt.traceId === "" ? { ...attempt, traceId: traceIdOf(span.headers()["traceparent"]) ?? "" } : attempt;
 }

@@ -8,7 +8,7 @@ import { deadline } from "../runtime/clock.js";
 import { type CodeName, type Detail, NetworkError, RPCError, isCode } from "./rpc-error.js";
 
 const contentType = "application/proto";
-/** The same limit as in the Go client. The server's responses are always smaller. */
+/** The largest response that the client reads, the same as in the Go client. The server's responses are always smaller. */
 const responseBytesMax = 4 << 20;
 
 /** Sends an encoded request to a path under the server's URL, and returns the encoded response. */
@@ -123,8 +123,8 @@ const codeOfStatus: Readonly<Record<number, CodeName>> = {
 };
 
 /**
- * Parses an error response. It ignores the content type, which a proxy may change, for example by adding a charset.
- * Otherwise a rejection could be mistaken for an outage.
+ * Parses an error response as JSON whatever its content type, which a proxy may change, for example by adding a
+ * charset. If the body went unparsed, a rejected request could be mistaken for an outage.
  */
 function errorOf({ status, body }: HTTPResponse): RPCError {
   const { message, code, details } = parseJSON(body);

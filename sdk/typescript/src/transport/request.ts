@@ -129,8 +129,8 @@ export function estimateSize(...texts: readonly string[]): number {
   return n;
 }
 
-// The client checks these rules because one item that cannot be encoded would fail its whole batch. The server checks
-// all other limits.
+// The functions below check only that values can be encoded, because one that cannot would fail its whole batch. The
+// server checks all other limits.
 
 export function checkClaim(e: WarifuEvent, a: Attempt): Failure | undefined {
   const failure = checkNames("claim", e.consumer, e.id, a.attemptId);

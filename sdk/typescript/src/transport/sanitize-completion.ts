@@ -6,8 +6,9 @@ import { Failure, invalid } from "./errors.js";
 import { type PreparedCompletion, encodeCompletion, prepareCompletion } from "./request.js";
 
 /**
- * Reduces an invalid completion to its outcome, because the effect has already happened, and returns the validation
- * failure with it. The client checks the limits itself, because an unprotected run cannot reach the server.
+ * Validates and encodes a completion. The handler's effect has already happened, so even an invalid completion must be
+ * stored: it is reduced to its outcome and returned together with the validation failure. The server's limits are
+ * checked here too, because there is no server to check them while the client fails open.
  */
 export async function sanitizeCompletion(completion: Completion): Promise<{ prepared: PreparedCompletion; failure?: Failure }> {
   let rejected = false;

@@ -1,6 +1,6 @@
 /**
- * The claim rules, as pure functions. A claim that needs a write is decided again on the written record, so a new grant
- * and a resent claim share one code path.
+ * The rules by which the in-memory test server decides claims, as pure functions. If a claim changes the record, the
+ * rules run again on the new record to produce the response. A new grant and a resent claim thus share one code path.
  */
 
 import type { Digest, Takeover } from "../../api/event.js";
@@ -13,14 +13,14 @@ export interface ClaimInput {
   readonly attemptId: string;
   readonly digests: readonly Digest[];
   readonly eventTime: Micros | undefined;
-  /** The instant from which an absent key is TOO_OLD. */
+  /** From this time on, the claim gets TOO_OLD if the event has no record. */
   readonly insertBefore: Micros;
   readonly lease: Micros;
   readonly terms: Terms;
   readonly acceptNoCommonScheme: boolean;
   /** Whether a duplicate extends the record's retention. */
   readonly sliding: boolean;
-  /** The result to store with the grant, for a `record` call. */
+  /** Set for `client.record`, which claims and completes an event in one call: the result to store. */
   readonly record: StoredResult | undefined;
 }
 
@@ -64,7 +64,7 @@ export function claim(found: Found, input: ClaimInput, now: Micros): Decided {
   return { entry, answer };
 }
 
-/** A decision, or a write that must precede it. A duplicate under sliding retention has both. */
+/** A decision, or a record to write before deciding. A duplicate that extends the record's retention has both. */
 type Step =
   | { readonly answer: Answer; readonly write?: Entry | undefined }
   | { readonly answer?: undefined; readonly write: Entry };
@@ -139,11 +139,11 @@ function firstGrant(input: ClaimInput, now: Micros, floor: bigint): Entry {
     terms: input.terms,
     result: undefined,
   };
-  // Set the expiry first, so that a `record` call is retained for as long as a normal grant.
+  // Extend the expiry before completing, so that `client.record` leaves the same expiry as a normal grant.
   return completeIfRecording(extendExpiry(entry, now), input, now);
 }
 
-/** Grants the next attempt. The record keeps its terms, first claim time and event time. */
+/** Grants the next attempt. The record keeps its policy settings (`terms`), first claim time and event time. */
 function takenOver(found: Entry, input: ClaimInput, now: Micros): Entry {
   const entry: Entry = {
     ...found,
@@ -171,13 +171,16 @@ function completeIfRecording(entry: Entry, input: ClaimInput, now: Micros): Entr
   return input.record === undefined ? entry : completed(entry, input.record, now);
 }
 
-/** Puts a record in doubt, for the lease monitor or for a claim that reaches the attempt limit. */
+/** Puts a record whose lease has expired in doubt. */
 export function inDoubt(found: Entry, now: Micros): Entry {
   if (!lapsed(found, now)) throw new Error("only an expired lease can put an event in doubt");
   return { ...found, state: "IN_DOUBT", endedAt: now };
 }
 
-/** Extends an unexpired record's retention after a duplicate. It skips gains below about a sixteenth of the retention. */
+/**
+ * Extends an unexpired record's retention after a duplicate. To save writes, it returns undefined if the expiry would
+ * move by less than about a sixteenth of the retention.
+ */
 function slideExpiry(found: Entry, now: Micros): Entry | undefined {
   const retention = found.terms.retention;
   const step = Math.max(retention / 16, Math.min(1_000_000, retention / 2));

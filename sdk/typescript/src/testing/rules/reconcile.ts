@@ -1,11 +1,11 @@
-/** The rules for reconciling unprotected runs. */
+/** The rules by which the in-memory test server reconciles unprotected runs with their events' records. */
 
 import { type ClaimInput, claim } from "./claims.js";
 import { mismatch } from "./digests.js";
 import { type Entry, type Found, type Micros, type StoredResult, expired } from "./record.js";
 import { transition } from "./transitions.js";
 
-/** One unprotected run. `claim.record` is its result if the evidence is RAN. */
+/** One unprotected run. If `evidence` is "RAN", `claim.record` holds the handler's result. */
 export interface Run {
   readonly claim: ClaimInput;
   readonly evidence: "RAN" | "MAY_HAVE_RUN";
@@ -63,7 +63,7 @@ function reconcileOwnAttempt(found: Entry, run: Run, now: Micros): Settled {
   return { entry, settlement: "COMPLETED" };
 }
 
-/** The metadata key for the time of an unprotected run. It distinguishes such records from normal ones. */
+/** The result metadata key for the time of an unprotected run. Only results of unprotected runs have it. */
 const unprotectedAt = "warifu.unprotected_at";
 
 export function markUnprotected(result: StoredResult, at: Micros): StoredResult {

@@ -12,7 +12,7 @@ export type Transition = { readonly attemptId: string; readonly fence: bigint } 
 
 export interface Reply {
   readonly status: "OK" | "STALE" | "RESULT_CONFLICT";
-  /** The effective state after the call. */
+  /** The event's state after the call, taking an expired lease into account. */
   readonly state: Exclude<State, "UNKNOWN">;
   /** The remaining lease after a successful extension, and otherwise 0. */
   readonly lease: Micros;

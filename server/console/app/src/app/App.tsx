@@ -15,10 +15,11 @@ import { AuthContext } from "./auth-context";
 const sessionKey = ["session"] as const;
 
 export function newQueryClient(): QueryClient {
-  // Off by default, so that pausing auto-refresh stops all refetching. Queries opt in with useAutoRefresh.
+  // Automatic refetching is off by default, so that pausing auto-refresh stops all of it. Queries opt in with
+  // useAutoRefresh.
   const noAutoRefetch = { refetchOnWindowFocus: false, refetchOnReconnect: false };
-  // Fail while offline. The default mode waits silently, which shows stale data and applies changes at an unexpected
-  // time.
+  // Make requests fail while the browser is offline. By default React Query would hold them back silently, which shows
+  // stale data and applies changes at an unexpected time.
   const networkMode = "always";
   return new QueryClient({
     defaultOptions: {

@@ -5,7 +5,7 @@ import { parseSeconds } from "../format/time";
 /** The system that delivers events to a consumer. */
 export type Upstream = "sqs" | "rabbitmq" | "kafka" | "nats" | "webhook";
 
-/** One input of the window calculator. */
+/** One input of the form that calculates a redelivery window. */
 interface Setting {
   readonly name: string;
   readonly label: string;

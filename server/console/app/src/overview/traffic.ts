@@ -2,7 +2,6 @@ import { type GetTrafficResponse } from "../gen/warifu/v1/activity_pb";
 import { formatCount } from "../format/numbers-and-bytes";
 import { toMillis } from "../format/time";
 
-/** One series of a chart. */
 interface Series {
   readonly key: string;
   readonly label: string;
@@ -134,10 +133,7 @@ export function formatRatio(ratio: number | undefined): string {
   return `${Number((100 * ratio).toFixed(1))}%`;
 }
 
-/**
- * Returns the first `limit` rows, plus up to `limit` notable rows from the rest, such as a low-traffic undeclared
- * consumer.
- */
+/** Returns the first `limit` rows, plus up to `limit` later rows for which `notable` returns true. */
 export function shortlist<Row>(rows: readonly Row[], limit: number, notable: (row: Row) => boolean): readonly Row[] {
   return [...rows.slice(0, limit), ...rows.slice(limit).filter(notable).slice(0, limit)];
 }

@@ -3,7 +3,7 @@ import { type Tenant, TenantState } from "../gen/warifu/v1/platform_pb";
 import { type Totals } from "../overview/traffic";
 
 export interface TenantRow {
-  /** Empty in the row that totals deleted tenants and those not counted separately. */
+  /** Empty in the catch-all row, which totals deleted tenants and any others that the server did not count separately. */
   readonly name: string;
   readonly state: TenantState | undefined;
   readonly totals: Totals;
