@@ -65,16 +65,16 @@ type Result struct {
 
 // Run measures the sides alternately (A B A B …), for one warm-up round and then the given number
 // of rounds. It passes one line of progress per sample to the callback.
-func (e *Experiment) Run(ctx context.Context, pairs int, progress func(string)) (*Result, error) {
+func (e *Experiment) Run(ctx context.Context, rounds int, progress func(string)) (*Result, error) {
 	r := &Result{Name: e.Name, Samples: map[string][]measure.Sample{}, Comparisons: e.Comparisons, Floors: e.Floors, once: e.Once}
 	for _, side := range e.Sides {
 		r.Order = append(r.Order, side.Name)
 	}
 	first := 0
 	if e.Once {
-		first, pairs = 1, 1
+		first, rounds = 1, 1
 	}
-	for round := first; round <= pairs; round++ {
+	for round := first; round <= rounds; round++ {
 		for _, side := range e.Sides {
 			s, err := side.Measure(ctx, round)
 			if err == nil && s.Ops == 0 {
@@ -90,7 +90,7 @@ func (e *Experiment) Run(ctx context.Context, pairs int, progress func(string)) 
 				progress(fmt.Sprintf("%s  %s", e.Name, side.Name))
 				continue
 			}
-			progress(fmt.Sprintf("%s round %d/%d  %-28s %10.0f/s  p50 %6.2f ms%s", e.Name, round, pairs, side.Name, s.Rate(), s.P50/1000, cpuNote(&s)))
+			progress(fmt.Sprintf("%s round %d/%d  %-28s %10.0f/s  p50 %6.2f ms%s", e.Name, round, rounds, side.Name, s.Rate(), s.P50/1000, cpuNote(&s)))
 		}
 	}
 	return r, nil

@@ -17,13 +17,13 @@ func (p *planner) recordSize() (size.Measured, Basis) {
 	case p.m.Growth != nil && p.m.Store == d.Store && p.m.Growth.Line.Slope > p.m.ResultBytes:
 		// The records that the load test measured include result bodies. Subtract those, because
 		// the plan adds its own result size.
-		of := p.m.Growth.Record(d.Store)
-		of.Bytes -= p.m.ResultBytes
-		if published := size.Embedded(); p.m.cold() && !p.m.Growth.Settled && of.Bytes < published.Bytes {
+		record := p.m.Growth.Record(d.Store)
+		record.Bytes -= p.m.ResultBytes
+		if published := size.Embedded(); p.m.cold() && !p.m.Growth.Settled && record.Bytes < published.Bytes {
 			return published, Published
 		}
-		of.Source = fmt.Sprintf("%s; minus %s of results", of.Source, bytesText(p.m.ResultBytes))
-		return of, Measured
+		record.Source = fmt.Sprintf("%s; minus %s of results", record.Source, bytesText(p.m.ResultBytes))
+		return record, Measured
 	case d.Store == StoreEmbedded:
 		return size.Embedded(), Published
 	case d.Store == StorePostgreSQL:
@@ -43,16 +43,16 @@ func (p *planner) storage() error {
 		return demandError(err)
 	}
 	p.Disk, p.SweepPerSecond = float64(s.Bytes), s.SweepPerSecond
-	beyond := Extrapolated
+	diskBasis := Extrapolated
 	if p.m.Store == d.Store && float64(s.Keys) <= p.m.RecordsMost {
-		beyond = Measured
+		diskBasis = Measured
 	}
 	p.add("Storage",
 		figure("keys", float64(s.Keys), size.UnitCount, settingBasis(p.raw.PeakFactor != 0), "docs/retention.md#sizing",
 			"%.0f events/s × (%s + %s sweep grace) = %d keys", p.newEvents, window.Text(s.Load.Retention), window.Text(s.Load.SweepGrace), s.Keys),
 		figure("record_bytes", record.Bytes, size.UnitBytes, basis, record.Source, "size of one record without its result; store: %s",
 			record.Store),
-		figure("disk_bytes", p.Disk, size.UnitBytes, beyond, "docs/retention.md#sizing",
+		figure("disk_bytes", p.Disk, size.UnitBytes, diskBasis, "docs/retention.md#sizing",
 			"%s keys × (%s + %s) × %s × %.3g overhead for uncompacted data", number(float64(s.Keys)),
 			bytesText(record.Bytes), bytesText(p.result), plural(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
 		figure("sweep_per_second", s.SweepPerSecond, size.UnitPerSecond, Rule, "docs/retention.md",

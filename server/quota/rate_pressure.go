@@ -33,7 +33,7 @@ func (q *Quotas) isRecent(at int64, now time.Duration) bool {
 // singleItem, the call is known to carry exactly one item, such as a claim, and Peek also checks
 // the limit on items per second. It checks only tenants that hit a limit within the last second, so
 // a zero result does not guarantee admission. It does not allocate.
-func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, one bool) Exceeded {
+func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, singleItem bool) Exceeded {
 	e, now := q.entry(tenant), q.monotonic()
 	if !q.isRecent(e.rejectedAt.Load(), now) {
 		return Exceeded{}
@@ -43,7 +43,7 @@ func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, one bool) Exceeded {
 	if after := e.mu.requests.waitForOne(now, l.Requests, requestLimit(l)); after > 0 {
 		return Exceeded{What: Requests, Limit: l.Requests, RetryAfter: after}
 	}
-	if !one {
+	if !singleItem {
 		return Exceeded{}
 	}
 	if after := e.mu.items.waitForOne(now, l.Items, itemLimit(l)); after > 0 {

@@ -21,26 +21,26 @@ const plainSortMax = 16
 // memory, so it compares only the items' prefix fields, and then re-sorts ties by later bytes. The
 // keys must be equal up to the given offset, and each prefix field must hold the 8 bytes from
 // there.
-func (m *memtable) sort(items []sortItem, shared int) {
+func (m *memtable) sort(items []sortItem, offset int) {
 	slices.SortFunc(items, func(a, b sortItem) int { return cmp.Compare(a.prefix, b.prefix) })
 	for from, i := 0, 1; i <= len(items); i++ {
 		if i < len(items) && items[i].prefix == items[from].prefix {
 			continue
 		}
 		if i-from > 1 {
-			m.sortEqual(items[from:i], shared)
+			m.sortEqual(items[from:i], offset)
 		}
 		from = i
 	}
 }
 
 // sortEqual sorts items whose prefix fields, taken at the given key offset, are equal.
-func (m *memtable) sortEqual(items []sortItem, shared int) {
-	common := shared
+func (m *memtable) sortEqual(items []sortItem, offset int) {
+	common := offset
 	if len(items) > plainSortMax {
 		common = m.sharedPrefix(items)
 	}
-	if common == shared { // there are few items, or one key ends at the offset
+	if common == offset { // there are few items, or one key ends at the offset
 		slices.SortFunc(items, func(a, b sortItem) int { return bytes.Compare(m.at(a.r).key, m.at(b.r).key) })
 		return
 	}

@@ -51,15 +51,15 @@ func (s *Store) recover() (meta, error) {
 		return meta{}, fmt.Errorf("remove files left by an interrupted flush: %w", err)
 	}
 	last, mem, segment := m.meta, newMemtable(s.seed), m.segment
-	err = replay(s.cfg.FS, s.cfg.Dir, m.segment, m.seq, func(in uint64, c meta, ops []byte) error {
+	err = replay(s.cfg.FS, s.cfg.Dir, m.segment, m.seq, func(commitSegment uint64, c meta, ops []byte) error {
 		if mem.bytes >= int64(s.cfg.MemTableBytes) {
-			if err := s.flush(mem, in); err != nil {
+			if err := s.flush(mem, commitSegment); err != nil {
 				return err
 			}
 			mem = newMemtable(s.seed)
 		}
 		last.seq, last.hwm, last.ceil = c.seq, c.hwm, max(last.ceil, c.ceil)
-		mem.meta, segment = last, in
+		mem.meta, segment = last, commitSegment
 		if !mem.add(ops) {
 			return fmt.Errorf("%w: commit %d cannot be read", errCorruptLog, c.seq)
 		}

@@ -16,9 +16,9 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	if err := q.Check(); err != nil {
 		return page, err
 	}
-	tenant, all := q.Scope.Tenant()
+	tenant, allTenants := q.Scope.Tenant()
 	prefix := auditPrefix(tenant)
-	if all {
+	if allTenants {
 		prefix = registryKey(tagAuditByTime, 0)
 	}
 	lower, err := afterCursor(prefix, q.Cursor, auditPositionLen)
@@ -44,7 +44,7 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 			return false, nil
 		}
 		last = slices.Clone(key)
-		e, err := s.auditEntry(key, payload, all)
+		e, err := s.auditEntry(key, payload, allTenants)
 		page.Entries = append(page.Entries, e)
 		return true, err
 	})
@@ -59,11 +59,11 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 
 // auditEntry decodes an audit entry. When all tenants are listed, the key and payload come from the
 // cross-tenant index, so it first reads the entry that they point to.
-func (s registryStore) auditEntry(key, payload []byte, all bool) (e registry.AuditEntry, err error) {
+func (s registryStore) auditEntry(key, payload []byte, allTenants bool) (e registry.AuditEntry, err error) {
 	position := key[len(key)-auditPositionLen:]
 	number := func(at int) int64 { return int64(^binary.BigEndian.Uint64(position[at:])) }
 	e.At, e.Revision, e.N = claim.Time(number(0)), registry.Revision(number(8)), int(number(16))
-	if all {
+	if allTenants {
 		if len(payload) != 8 {
 			return e, badRegistryValue(key)
 		}
@@ -111,10 +111,10 @@ func (s registryStore) Jobs(ctx context.Context, q registry.JobQuery) (registry.
 }
 
 // list passes each row of one page to the callback. The cursor is the last key scanned.
-func (s registryStore) list(ctx context.Context, l *registry.List, take func(*registry.Stored)) (cursor []byte, err error) {
-	tenant, all := l.Scope.Tenant()
+func (s registryStore) list(ctx context.Context, l *registry.List, visit func(*registry.Stored)) (cursor []byte, err error) {
+	tenant, allTenants := l.Scope.Tenant()
 	prefix := ownerPrefix(l.Kind, tenant)
-	if all {
+	if allTenants {
 		prefix = timePrefix(l.Kind)
 	}
 	const created = 8
@@ -147,7 +147,7 @@ func (s registryStore) list(ctx context.Context, l *registry.List, take func(*re
 			return true, nil
 		}
 		taken++
-		take(&row)
+		visit(&row)
 		return true, nil
 	})
 	if err == nil {

@@ -26,7 +26,7 @@ type unfinishedFunc func(key []byte, summary *claim.Record) (stop bool, err erro
 // it stops early, because the callback says so or the limit on scanned keys is reached, it returns
 // the last key scanned. Otherwise it returns nil. The caller must have called s.enter, which keeps
 // the store open.
-func (s *Store) walkUnfinished(ctx context.Context, lower, upper []byte, limit int, each unfinishedFunc) (cursor []byte, err error) {
+func (s *Store) walkUnfinished(ctx context.Context, lower, upper []byte, limit int, visit unfinishedFunc) (cursor []byte, err error) {
 	const action = "read unfinished claims"
 	var it summaries
 	if s.unfinished.ready.Load() {
@@ -46,7 +46,7 @@ func (s *Store) walkUnfinished(ctx context.Context, lower, upper []byte, limit i
 		}
 		key, err := it.summary(&rec)
 		if err == nil && rec.State != claim.Completed && rec.State != claim.Absent {
-			stop, err = each(key, &rec)
+			stop, err = visit(key, &rec)
 		}
 		if err != nil {
 			return nil, s.wrapError(action, err)

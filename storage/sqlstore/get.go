@@ -26,7 +26,7 @@ type batchResults struct {
 }
 
 // set replaces an item's result and cancels the pending read of its body.
-func (r *batchResults) set(i int, with storage.Found) { r.items[i], r.outOfLine[i] = with, 0 }
+func (r *batchResults) set(i int, found storage.Found) { r.items[i], r.outOfLine[i] = found, 0 }
 
 func newBatchResults(n int) *batchResults {
 	return &batchResults{items: make([]storage.Found, n), outOfLine: make([]int64, n)}
@@ -34,8 +34,8 @@ func newBatchResults(n int) *batchResults {
 
 // getQuery returns a query that reads the keys' current records into the batch's results. Most
 // claim transactions end with it.
-func (s *Store) getQuery(k *keyArrays, b storetime.Bounds, f *batchResults) query {
-	read := s.newRecordReader(k, b, f)
+func (s *Store) getQuery(k *keyArrays, b storetime.Bounds, results *batchResults) query {
+	read := s.newRecordReader(k, b, results)
 	return query{sql: sqlGet, args: k.args(), row: read.row}
 }
 
@@ -51,8 +51,8 @@ type recordReader struct {
 	at     storetime.Reading // the store time and clock offset that the statement derived from that reading
 }
 
-func (s *Store) newRecordReader(k *keyArrays, b storetime.Bounds, f *batchResults) *recordReader {
-	return &recordReader{s: s, k: k, f: f, bounds: b, sentAt: s.time.Bounds().Low}
+func (s *Store) newRecordReader(k *keyArrays, b storetime.Bounds, results *batchResults) *recordReader {
+	return &recordReader{s: s, k: k, f: results, bounds: b, sentAt: s.time.Bounds().Low}
 }
 
 // row decodes one row: the key's index in the sorted batch, the database's time and the record.
@@ -112,12 +112,12 @@ func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, erro
 		return nil, err
 	}
 	key := func(i int) *claim.Key { return &ids[i] }
-	k, f := sortKeys(len(ids), key), newBatchResults(len(ids))
-	err := s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(k, t.bounds, f)} })
+	k, results := sortKeys(len(ids), key), newBatchResults(len(ids))
+	err := s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(k, t.bounds, results)} })
 	if err != nil {
 		return nil, err
 	}
-	s.failIfBehind(f, func(int) bool { return false })
-	s.fillRecords(ctx, k, f, key, func(int) *claim.Completion { return nil }, storage.ErrUnavailable)
-	return f.items, nil
+	s.failIfBehind(results, func(int) bool { return false })
+	s.fillRecords(ctx, k, results, key, func(int) *claim.Completion { return nil }, storage.ErrUnavailable)
+	return results.items, nil
 }

@@ -32,10 +32,10 @@ func spans(kind byte, step storage.TenantStep) ([]span, error) {
 	if at.key.Consumer != "" || at.key.EventID != "" {
 		return []span{{shard: first, after: at.key, limit: step.Limit}}, nil
 	}
-	each := max(1, step.Limit/int(shards-first))
+	perShard := max(1, step.Limit/int(shards-first))
 	var out []span
 	for shard := first; shard < shards && len(out) < step.Limit; shard++ {
-		out = append(out, span{shard: shard, after: claim.Key{Tenant: step.Tenant}, limit: each})
+		out = append(out, span{shard: shard, after: claim.Key{Tenant: step.Tenant}, limit: perShard})
 	}
 	return out, nil
 }

@@ -35,8 +35,8 @@ func (j *job) compareWithDuplicates(leased bool) {
 	defer s.mu.Unlock()
 	v, known := s.byID[j.identity.ID]
 	if known {
-		parkedAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
-		j.suspicion = max(j.suspicion, v.inherited(j.quarantined(), parkedAt))
+		retryAt, _ := strconv.ParseInt(j.Message.Header(HeaderRetryAt), 10, 64) // 0 if it is missing
+		j.suspicion = max(j.suspicion, v.inherited(j.quarantined(), retryAt))
 	}
 	if j.suspicion < crashedAgain || j.suspicion == crashedAgain && !leased {
 		return
@@ -63,11 +63,11 @@ func (s *suspects) untilSettled() time.Duration {
 
 // inherited returns the suspicion that v passes on to another delivery of the event. A delivery is
 // quarantined if it was parked or dead-lettered because of crashes.
-func (v verdict) inherited(quarantined bool, parkedAt int64) suspicion {
+func (v verdict) inherited(quarantined bool, retryAt int64) suspicion {
 	switch {
 	case !quarantined, v.suspicion == crashedParked:
 		return v.suspicion
-	case parkedAt > 0 && parkedAt < v.lapsedAt:
+	case retryAt > 0 && retryAt < v.lapsedAt:
 		return crashedParked
 	}
 	return unsuspected // a quarantined message gets one more try

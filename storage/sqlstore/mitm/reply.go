@@ -80,12 +80,12 @@ func (r *reply) untilMidRow() []byte {
 
 // withError returns the reply with the given error in place of the one that the proxy provoked to
 // abort the transaction. Real errors are kept.
-func (r *reply) withError(other *pgproto3.ErrorResponse) []byte {
+func (r *reply) withError(injected *pgproto3.ErrorResponse) []byte {
 	var out []byte
 	for _, f := range r.frames {
 		var e pgproto3.ErrorResponse
 		if f.kind() == toClientError && e.Decode(f.body()) == nil && causedByAbort(&e) {
-			f = encode(other)
+			f = encode(injected)
 		}
 		out = append(out, f...)
 	}

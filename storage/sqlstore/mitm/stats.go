@@ -52,10 +52,10 @@ func (p *Proxy) Reset() {
 	p.mu.deferred = deferredTrips{pending: p.mu.deferred.pending}
 }
 
-func (p *Proxy) count(with func(*Stats)) {
+func (p *Proxy) count(update func(*Stats)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	with(&p.mu.stats)
+	update(&p.mu.stats)
 }
 
 // connected counts a connection and gives it its number.

@@ -94,20 +94,20 @@ type journalStatus struct {
 }
 
 func newJournalStatus(sys *system.System) *cobra.Command {
-	w := &journalCommand{sys: sys}
+	jc := &journalCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the size and age of a journal's backlog", Args: cobra.NoArgs,
 		Example: "  warifu journal status --journal /mnt/old-server/journal",
 	}
-	w.bind(cmd)
+	jc.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		return w.withJournal(cmd, func(j *journal.Journal) error {
+		return jc.withJournal(cmd, func(j *journal.Journal) error {
 			n := j.Stats()
 			s := journalStatus{Entries: n.Entries, Files: n.Segments, Bytes: n.Bytes, BytesMax: n.BytesMax}
 			if n.Oldest != claim.Never {
 				s.Oldest = n.Oldest.Std().Format(time.RFC3339)
 			}
-			return w.out.Write(sys.Stdout, s, func(out io.Writer) {
+			return jc.out.Write(sys.Stdout, s, func(out io.Writer) {
 				output.Row(out, "entries", fmt.Sprint(s.Entries))
 				output.Row(out, "oldest", output.OrDash(s.Oldest))
 				output.Row(out, "files", fmt.Sprint(s.Files))
@@ -130,19 +130,19 @@ type journalEntry struct {
 }
 
 func newJournalList(sys *system.System) *cobra.Command {
-	w := &journalCommand{sys: sys}
+	jc := &journalCommand{sys: sys}
 	var limit int
 	cmd := &cobra.Command{
 		Use: "list", Short: "List a journal's entries with their event IDs, oldest first", Args: cobra.NoArgs,
 		Example: "  warifu journal list --journal /mnt/old-server/journal --limit 0 -o json",
 	}
-	w.bind(cmd)
+	jc.bind(cmd)
 	cmd.Flags().IntVar(&limit, "limit", 100, "maximum number of rows (0 = all)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if limit < 0 {
 			return exit.Usagef("--limit must not be negative, but is %d", limit)
 		}
-		return w.withJournal(cmd, func(j *journal.Journal) error {
+		return jc.withJournal(cmd, func(j *journal.Journal) error {
 			entries := []journalEntry{}
 			for r, err := range j.All(0) {
 				if err != nil {
@@ -152,7 +152,7 @@ func newJournalList(sys *system.System) *cobra.Command {
 					break
 				}
 			}
-			return w.out.Write(sys.Stdout, entries, func(out io.Writer) {
+			return jc.out.Write(sys.Stdout, entries, func(out io.Writer) {
 				output.Row(out, "TIME", "TENANT", "CONSUMER", "EVENT ID", "ATTEMPT", "KEY", "REQUEST")
 				for _, e := range entries {
 					output.Row(out, e.Time, fmt.Sprint(e.Tenant), output.Plain(e.Consumer), output.Plain(e.EventID), e.Attempt, output.OrDash(output.Plain(e.KeyID)), output.OrDash(output.Plain(e.RequestID)))

@@ -23,7 +23,7 @@ const (
 
 // permitted runs the callback, and cancels its context if NATS reports a permission violation. NATS
 // reports one only as an error on the connection, so the denied request itself would hang.
-func (b *broker) permitted(ctx context.Context, requests func(context.Context) error) error {
+func (b *broker) permitted(ctx context.Context, fn func(context.Context) error) error {
 	before := b.js.Conn().LastError()
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
@@ -34,7 +34,7 @@ func (b *broker) permitted(ctx context.Context, requests func(context.Context) e
 			violation = b.violationSince(before, ".STREAM.INFO.", ".STREAM.NAMES", ".CONSUMER.LIST.")
 		}
 	})
-	err := requests(ctx)
+	err := fn(ctx)
 	cancel()
 	watcher.Wait()
 	return cmp.Or(violation, err)
