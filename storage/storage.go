@@ -11,12 +11,12 @@
 // Linearizability per key. Concurrent calls on one key take effect in a single order. Calls on
 // different keys are not ordered.
 //
-// Store time. Now is read once during each call, and is not earlier than the record's latest write.
-// The driver checks guards and computes timestamps with it. It never decreases for a key, with two
-// exceptions. Processes that share a database follow its clock when it steps back, so that they all
-// agree. Package storetime handles large jumps.
+// Store time. The driver reads the time once per call, uses it for preconditions and timestamps, and
+// returns it as Found.Now. That time is not earlier than the record's latest write, and never
+// decreases for a key, with two exceptions. First, processes that share a database follow its clock
+// when it steps back, so that they all agree. Second, package storetime has rules for large jumps.
 //
-// Unknown outcomes. After an error, the write may have been applied, unless the sentinel is
+// Unknown outcomes. After an error, the write may have been applied, unless that error is
 // documented as "nothing was applied". Resending the call is always safe, because the attempt ID in
 // the record identifies the earlier write.
 //
@@ -42,41 +42,43 @@ type Found struct {
 	// Now is the store's time at which the record was read or written.
 	Now claim.Time
 	// Applied reports that this Transition or Replace wrote Record. Get and InsertOrGet never set
-	// it. After InsertOrGet, compare attempt IDs, which also works for a resend.
+	// it. To learn whether InsertOrGet inserted the record, compare the record's attempt ID with
+	// the request's. That also works for a resent request.
 	Applied bool
-	// Err is set if this item failed. It matches a sentinel, and the other fields are then zero.
+	// Err is set if this item failed. It matches one of this package's sentinel errors, and the
+	// other fields are then zero.
 	Err error
 }
 
 // Store keeps claims. Implementations are safe for concurrent use.
 type Store interface {
-	// InsertOrGet inserts claim.Fresh for each key that has no record, not even an expired one, and
-	// returns the stored records. It skips an insert once store time has reached the request's
-	// InsertBefore, so an absent result means that the event is too old. If several attempts race
-	// for a key, exactly one of them gets a record with its attempt ID.
+	// InsertOrGet inserts a new record (claim.Fresh) for each key that has none, not even an
+	// expired one, and returns the stored records. It skips an insert once store time has reached
+	// the request's InsertBefore, so an absent result means that the event is too old. If several
+	// attempts race for a key, exactly one of them gets a record with its attempt ID.
 	InsertOrGet(ctx context.Context, reqs []claim.Request) ([]Found, error)
 
 	// Get is an authoritative read: it sees every acknowledged write.
 	Get(ctx context.Context, keys []claim.Key) ([]Found, error)
 
-	// Transition applies each claim.Transition to the stored record. If the guard fails, it returns
-	// the current record for claim.Transition.Explain.
+	// Transition completes, extends or releases each record. If a transition's precondition fails,
+	// it returns the current record, from which claim.Transition.Explain derives the reason.
 	Transition(ctx context.Context, ts []claim.Transition) ([]Found, error)
 
-	// Replace applies each claim.Swap to the stored record. If the guard fails, it returns the
-	// current record so that the caller can decide again.
+	// Replace applies each claim.Swap, a compare-and-swap such as a takeover. If a swap's
+	// precondition fails, it returns the current record so that the caller can decide again.
 	Replace(ctx context.Context, swaps []claim.Swap) ([]Found, error)
 
-	// Sweep examines up to s.Limit candidates and deletes the sweepable ones
-	// (claim.Record.Sweepable, with the store's grace period). It checks each record again as it
-	// deletes it. It only reclaims space: no decision depends on it.
+	// Sweep examines up to s.Limit records and deletes those that are due: their expiry and the
+	// store's grace period after it have both passed (claim.Record.Sweepable). It checks each
+	// record again as it deletes it. It only reclaims space: no decision depends on it.
 	Sweep(ctx context.Context, s Sweep) (Swept, error)
 
-	// Lapsed returns a page of the records, across tenants, that the lease monitor should put in
-	// doubt (claim.Record.Overdue). It writes nothing, and no decision depends on it. The caller
-	// uses Replace with claim.PutInDoubt, which checks the record again. Lapsed returns
-	// ErrClockSuspect while the clock is suspect, and ErrUnavailable until a newly opened store has
-	// indexed its leases.
+	// Lapsed returns a page of the records, across tenants, whose lease has expired and that should
+	// be put in doubt (claim.Record.Overdue). It writes nothing, and no decision depends on it. The
+	// caller uses Replace with claim.PutInDoubt, which checks the record again. Lapsed returns
+	// ErrClockSuspect while the store distrusts its clock after a jump, and ErrUnavailable until a
+	// newly opened store has indexed its leases.
 	Lapsed(ctx context.Context, step LapseStep) (Lapses, error)
 
 	// List returns one page of a tenant's records, ordered by consumer and
@@ -84,8 +86,8 @@ type Store interface {
 	List(ctx context.Context, l List) (Page, error)
 
 	// Scan passes to the callback, in any order, every key that was written before the scan and not
-	// deleted since. It stops at the callback's first error and returns it. The Bloom filter is
-	// rebuilt with it.
+	// deleted since. It stops at the callback's first error and returns it. It is used to rebuild a
+	// Bloom filter of the stored keys.
 	Scan(ctx context.Context, each func(claim.Key) error) error
 
 	// Tally counts one page of a tenant's records, in any order, without loading result bodies. Sum
@@ -99,7 +101,7 @@ type Store interface {
 	//
 	// Repeat it until Cursor is nil. Only then is the deletion guaranteed to be visible and
 	// durable. A step may be resent, and a purge that lost its cursor can start over. Concurrent
-	// writes to the tenant may survive. If they are possible, repeat the purge until Looked is 0.
+	// writes to the tenant may survive. If they are possible, repeat the purge until it finds no records.
 	Purge(ctx context.Context, step TenantStep) (Purged, error)
 
 	// Stats returns the counters that are available without a scan.
@@ -108,19 +110,20 @@ type Store interface {
 	// Ready returns nil if the store can accept a claim now.
 	Ready(ctx context.Context) error
 
-	// Close shuts the store down. Calls in flight finish or fail with a sentinel. Later calls fail
-	// with ErrClosed.
+	// Close shuts the store down. Calls in flight finish or fail with a sentinel error. Later calls
+	// fail with ErrClosed.
 	Close() error
 }
 
-// Sweep is the request for one step of Store.Sweep.
+// Sweep is the request for one step, or call, of Store.Sweep. A store divides its records into
+// shards, and a pass is the series of steps that covers one shard.
 type Sweep struct {
 	Shard  int    // 0 ≤ Shard < Stats.Shards
 	Cursor []byte // nil at first, then the previous Swept.Cursor
 	Limit  int    // candidates to examine; 1–SweepLimitMax
-	// After lets the store skip records whose expiry is before it; 0 skips none.
-	// A pass that starts where the previous one ended does not read the index
-	// entries of deleted records again. Every step of a pass has the same After.
+	// After lets the store skip records that expired before this time; 0 skips none. A pass can
+	// thus start where the previous one ended, and avoid the index entries that deleted records
+	// left behind. Every step of a pass has the same After.
 	After claim.Time
 	// DryRun deletes nothing and reports the count in Swept.Due. Different steps of a dry run may
 	// count the same key.
@@ -185,7 +188,7 @@ type List struct {
 	Tenant   claim.TenantID
 	Consumer string        // "" lists all
 	Prefix   string        // event ID prefix; requires Consumer
-	States   []claim.State // effective states at Page.Now; nil lists all
+	States   []claim.State // effective states, which account for expiry as of Page.Now; nil lists all
 	Cursor   []byte        // nil for the first page
 	Limit    int           // 1–ListLimitMax
 }
@@ -206,9 +209,9 @@ type TenantStep struct {
 	Tenant claim.TenantID
 	Cursor []byte // nil at first, then the previous step's Cursor
 	Limit  int    // records to examine; 1–TenantStepMax
-	// Unfinished makes Tally count only Live and InDoubt, without reading completed
-	// records. A store may count all leases in the first step, beyond Limit. A record
-	// that changes meanwhile may be counted twice. Purge ignores the field.
+	// Unfinished makes Tally fill in only Counts.Live and Counts.InDoubt, without reading completed
+	// records. A store may then count all leases in the first step, even if they exceed Limit. A
+	// record that changes during the tally may be counted twice. Purge ignores the field.
 	Unfinished bool
 }
 
@@ -228,7 +231,7 @@ type Tallied struct {
 	Cursor []byte // nil: the tenant is done
 	Now    claim.Time
 	Counts map[string]Counts // by consumer, for this step only
-	// Records lists the records that were counted. It is nil for TenantStep.Unfinished.
+	// Records lists the records that were counted. It is nil if TenantStep.Unfinished was set.
 	Records []TalliedRecord
 }
 
@@ -251,7 +254,8 @@ func (t *Tallied) Add(r *claim.Record, bytes int64) {
 	t.Records = append(t.Records, one)
 }
 
-// AddUnfinished is Add for TenantStep.Unfinished.
+// AddUnfinished counts a record only if it has an unexpired lease or is in doubt. Drivers use it in
+// place of Add when TenantStep.Unfinished is set.
 func (t *Tallied) AddUnfinished(consumer string, r *claim.Record) {
 	switch {
 	case r.Live(t.Now):
@@ -294,7 +298,7 @@ func (c *Counts) Count(r *claim.Record, now claim.Time, bytes int64) {
 	}
 }
 
-// Plus returns the sum of both.
+// Plus returns the sum of c and o.
 func (c Counts) Plus(o Counts) Counts {
 	return Counts{
 		Keys: c.Keys + o.Keys, Live: c.Live + o.Live, Lapsed: c.Lapsed + o.Lapsed,
@@ -315,9 +319,11 @@ type Stats struct {
 	Engine     string
 	Shards     int
 	SweepGrace time.Duration
-	// ClockSuspect: grants that depend on a record or lease expiry are refused.
+	// ClockSuspect means that the store distrusts its clock after a jump. It refuses grants that
+	// depend on the expiry of a record or lease.
 	ClockSuspect bool
-	// ClockBehind: the clock is far behind store time, and all claims are refused.
+	// ClockBehind means that the clock is far behind the store time already reached. The store
+	// refuses all claims.
 	ClockBehind bool
 	// RecordsEstimate and DiskBytes are estimates, or -1 if they would require a scan.
 	RecordsEstimate int64
@@ -328,11 +334,11 @@ type Stats struct {
 	// FreeBytes is the free disk space, or -1 if unknown. When it is low, the store rejects new
 	// claims and drops result bodies.
 	FreeBytes int64
-	// Filter is the state of the driver's own negative-lookup filter.
+	// Filter describes the driver's Bloom filter, if it has one.
 	Filter FilterStats
 }
 
-// FilterStats describe a negative-lookup filter.
+// FilterStats describe a Bloom filter, which saves reads of keys that have no record.
 type FilterStats struct {
 	Ready          bool
 	Keys           int64

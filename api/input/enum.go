@@ -2,7 +2,8 @@ package input
 
 import "strings"
 
-// noBreakSpaces come with text copied from web pages and word processors.
+// noBreakSpaces lists the non-breaking spaces found in text pasted from web pages and word
+// processors.
 const noBreakSpaces = "\u00a0\u2007\u202f"
 
 var spaces = strings.NewReplacer("\u00a0", " ", "\u2007", " ", "\u202f", " ")
@@ -25,7 +26,7 @@ var wordSeparators = strings.NewReplacer("-", "_", " ", "_")
 // Fold returns an enum value in lower case, with underscores for hyphens and spaces.
 func Fold(text string) string { return wordSeparators.Replace(strings.ToLower(clean(text))) }
 
-// Choice returns the choice that equals text after Fold.
+// Choice returns the element of choices that matches text when both are normalized by Fold.
 func Choice[T ~string](text T, choices ...T) (T, error) {
 	names := make([]string, len(choices))
 	for i, c := range choices {

@@ -11,11 +11,11 @@ import (
 )
 
 var (
-	// One separator before three digits groups thousands in some countries and starts
-	// a fraction in others.
+	// A number such as 1,500 or 1.500 is ambiguous: the separator groups thousands in some
+	// countries and starts a fraction in others.
 	ambiguous = regexp.MustCompile(`^[+-]?[1-9]\d{0,2}[.,]\d{3}$`)
 	grouped   = regexp.MustCompile(`^[+-]?[1-9]\d{0,2}((,\d{3}){2,}|(\.\d{3}){2,}|( \d{3})+|('\d{3})+)$`)
-	// The exponent is bounded because big.Rat expands it.
+	// The exponent is limited to three digits, because big.Rat computes the full value in memory.
 	decimal   = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?$`)
 	prefixed  = regexp.MustCompile(`^[+-]?0([xX][[:xdigit:]]+|[oO][0-7]+|[bB][01]+)$`)
 	withUnit  = regexp.MustCompile(`^([\d.,_' ]*[\d.]) *([A-Za-z]+)$`)
@@ -109,7 +109,8 @@ func Size(text string) (int64, error) {
 	if ambiguous.MatchString(number) {
 		return 0, ambiguousError(text, number)
 	}
-	// humanize drops commas, and would read 1,5GiB as 15GiB.
+	// Check the unit and the number separately: humanize ignores commas, and would read 1,5GiB as
+	// 15GiB.
 	if _, err := humanize.ParseBytes("1" + parts[2]); err != nil || !decimal.MatchString(number) {
 		return 0, errorf(ErrSyntax, "%q is not a size such as 64MiB, 1.5GiB or 500MB", text)
 	}
@@ -117,7 +118,7 @@ func Size(text string) (int64, error) {
 	if err != nil || n > math.MaxInt64 {
 		return 0, errorf(ErrRange, "%q must be less than 8 EiB", text)
 	}
-	if n == 0 && strings.Trim(number, "0.") != "" { // 0 often means "unlimited"
+	if n == 0 && strings.Trim(number, "0.") != "" { // do not round down to 0, which often means "unlimited"
 		return 0, errorf(ErrFraction, "%q is less than one byte", text)
 	}
 	return int64(n), nil

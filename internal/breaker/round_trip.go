@@ -2,8 +2,8 @@ package breaker
 
 import "time"
 
-// RoundTrip is one request to the remote side. Unless it is refused, the caller must end it with
-// exactly one call to Answered, Silent or Left.
+// RoundTrip is one request guarded by the circuit breaker. Unless the breaker refuses it, the
+// caller must end it with exactly one call to Answered, Silent or Left.
 type RoundTrip struct {
 	b         *Breaker
 	admission admission
@@ -14,7 +14,8 @@ type RoundTrip struct {
 func (t RoundTrip) Refused() bool { return t.admission == refused }
 
 // Limit returns the timeout after which the caller must give up and call Silent, or 0 for no limit.
-// Only a probe that starts while another is in flight has a limit.
+// An open breaker lets a few requests through as probes. Only a probe that starts while another
+// probe is in flight has a limit.
 func (t RoundTrip) Limit() time.Duration {
 	if t.admission == probeShort {
 		return probeTimeout

@@ -3,17 +3,19 @@ package breaker
 import "time"
 
 const (
-	// The breaker opens when a failure streak has failuresMin failures and has lasted outageMin.
-	// One slow key or a quick failover therefore does not open it.
+	// The circuit breaker opens when a failure streak has failuresMin failures and has lasted
+	// outageMin. One slow request or a quick failover therefore does not open it.
 	failuresMin = 2
 	outageMin   = time.Second
-	// A streak ends when more than one in successOneIn of its round trips has succeeded.
+	// A streak tolerates a few successes. It ends when they exceed 1/successOneIn of its round
+	// trips.
 	successOneIn = 10
 	// A streak also ends after streakTimeout without a failure, because two failures that are far
 	// apart are not an outage.
 	streakTimeout = 10 * time.Second
-	// The interval between probes doubles from the minimum to the maximum, which bounds how late a
-	// recovery is noticed. Half of the interval is jitter.
+	// An open breaker lets single calls through as probes. The interval between them doubles from
+	// the minimum to the maximum. The maximum bounds how late a recovery is noticed. Jitter
+	// shortens each interval by up to half.
 	probeIntervalMin = 250 * time.Millisecond
 	probeIntervalMax = 1500 * time.Millisecond
 	// probeTimeout limits a probe that starts while another is in flight, so that lost packets do
@@ -21,8 +23,9 @@ const (
 	probeTimeout = 500 * time.Millisecond
 )
 
-// machine is the breaker's state machine. It has no clock, lock or random source. Callers pass
-// times as offsets from a fixed instant, and jitter in [0, 1).
+// machine is the breaker's state machine. A call passes it twice: the admit method before the call
+// is queued, and the begin method when it is sent. The machine has no clock, lock or random source.
+// Callers pass times as offsets from a fixed instant, and jitter in [0, 1).
 type machine struct {
 	open        bool
 	lastSuccess time.Duration
@@ -82,8 +85,8 @@ func (m *machine) schedule(now, interval time.Duration, jitter float64) {
 	m.next = now + interval/2 + time.Duration(jitter*float64(interval)/2)
 }
 
-// begin decides whether a round trip may start. While open, it allows only an admitted probe, so
-// claims that were queued earlier also fail fast.
+// begin decides whether a round trip may start. An open breaker allows only an admitted probe, so
+// calls that were queued before it opened also fail fast.
 func (m *machine) begin() admission {
 	switch {
 	case !m.open:
@@ -105,8 +108,9 @@ func (m *machine) end(a admission) {
 	}
 }
 
-// probeFailed restarts the interval if the latest probe outlasted it. Otherwise
-// every claim of a sequential caller would be a probe and wait for its timeout.
+// probeFailed postpones the next probe if the failed one took so long that the next is already due.
+// Otherwise, for a caller that makes one call at a time, every call would be a probe and would wait
+// for a timeout.
 func (m *machine) probeFailed(began, now time.Duration, jitter float64) {
 	if m.open && began >= m.admitted && now >= m.next {
 		m.schedule(now, m.interval, jitter)
@@ -131,7 +135,7 @@ func (m *machine) succeed(now time.Duration) {
 
 // fail records a round trip without a response and reports whether it opened the breaker.
 func (m *machine) fail(began, now time.Duration, jitter float64) bool {
-	// A call from the last outage can time out long after recovery.
+	// Ignore a call that began during the previous outage. It can time out long after the recovery.
 	if m.open || began < m.closedAt {
 		return false
 	}

@@ -8,8 +8,12 @@ import (
 	"syscall"
 )
 
+// A log is a series of segment files, in which each appended batch is one frame. Appends wait in a
+// queue. One writer goroutine takes several at a time, called a group, and commits them with a
+// single write and sync.
+
 const (
-	// groupBytesMax bounds one group commit. A single append may exceed it.
+	// groupBytesMax limits the size of a group, unless it consists of a single append.
 	groupBytesMax = 1 << 20
 	// QueueBytesDefault is the default for Config.QueueBytesMax.
 	QueueBytesDefault = 4 << 20
@@ -23,13 +27,14 @@ type pendingAppend struct {
 
 func (a *pendingAppend) size() int64 { return Size(len(a.Body)) }
 
-// Append writes a batch atomically, waits until it is durable, and returns the cursor of its
-// first record. Batches that arrive during a disk write are grouped into one write and one
-// sync. The log uses b.Body until Append returns, and may keep using it if ctx is done first.
+// Append writes a batch atomically, waits until it is durable, and returns the cursor of its first
+// record. Batches that arrive during a disk write are grouped into one write and one sync. The log
+// uses b.Body until Append returns. If Append returns ctx's error, the log may use b.Body even
+// after that.
 //
 // Append returns [ErrFull], [ErrBroken], ctx's error, or [ErrInvalid] if the batch exceeds the
-// configured limits. After any error except ErrInvalid, the batch may still have been written.
-// In that case it precedes all later appends.
+// configured limits. After any error except ErrInvalid, the batch may still have been written. In
+// that case it precedes all later appends.
 func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
@@ -96,8 +101,8 @@ func (l *Log) writeLoop() {
 	}
 }
 
-// takeGroup dequeues the next group. l.files is held, so appends that arrive during a Remove are
-// grouped together.
+// takeGroup dequeues the next group. The caller locks l.files first, so that the group includes the
+// appends that arrived while it waited for that lock, for example during Log.Remove.
 func (l *Log) takeGroup() (group []*pendingAppend) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -221,8 +226,9 @@ func (l *Log) writeAndSync(b []byte, at int64) error {
 	return nil
 }
 
-// writeFinalFrame appends an empty frame, so that recovery can distinguish corruption of the last
-// group from an incomplete write. A failure here loses no records.
+// writeFinalFrame appends an empty frame when the log closes. That frame proves that the last group
+// was fully written, so recovery can treat damage to the group as corruption rather than an
+// interrupted write. A failure here loses no records.
 func (l *Log) writeFinalFrame() {
 	l.mu.Lock()
 	broken := l.mu.broken

@@ -9,8 +9,8 @@ import (
 	"iter"
 )
 
-// Found is a stored batch and the cursor of its first record. The other records have
-// consecutive cursors.
+// Found is a stored batch and the cursor (sequence number) of its first record. The other records
+// have consecutive cursors.
 type Found struct {
 	Batch
 	First Cursor
@@ -20,12 +20,13 @@ type Found struct {
 func (f *Found) Last() Cursor { return f.First + Cursor(f.Count) - 1 } //nolint:gosec // at most BatchRecordsMax
 
 // All iterates in order over the batches that contain records after the given cursor and were
-// durable when the iteration started. It stops at the first error, which is [ErrDamaged] or a
-// file system error. The Oldest field of each batch is 0.
+// durable when the iteration started. It stops at the first error, which is [ErrDamaged] or a file
+// system error. It does not fill in Batch.Oldest.
 //
-// All holds one file in memory at a time. It can run concurrently with Append and Remove, and
-// may omit batches that are removed during the iteration. It works on a failed log, but returns
-// [ErrBroken] for a closed one.
+// The log is a series of files, called segments, and All holds one in memory at a time. It can run
+// concurrently with Append and Remove, and may omit batches that are removed during the iteration.
+// It still works after a write error has disabled appends, but returns [ErrBroken] if the log is
+// closed.
 func (l *Log) All(after Cursor) iter.Seq2[Found, error] {
 	return func(yield func(Found, error) bool) {
 		l.mu.Lock()
@@ -56,7 +57,7 @@ func (l *Log) All(after Cursor) iter.Seq2[Found, error] {
 	}
 }
 
-// segmentAfter returns the first segment with a record strictly between after and end, or nil.
+// segmentAfter returns the first segment with a record strictly between the two cursors, or nil.
 func (l *Log) segmentAfter(after, end Cursor) (*segment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,8 +98,8 @@ func (l *Log) read(seg *segment, after Cursor) ([]Found, error) {
 	return batches, nil
 }
 
-// hasSegment reports whether a file should exist. It waits for a running Remove, which unlinks
-// each file before it updates the list.
+// hasSegment reports whether the log still lists the segment that starts at the given cursor. It
+// waits for a running Remove, which unlinks each file before it updates the list.
 func (l *Log) hasSegment(first Cursor) bool {
 	l.files.Lock()
 	defer l.files.Unlock()
@@ -141,15 +142,15 @@ func (l *Log) remove(upTo Cursor) error {
 	if active.records() == 0 || active.next > upTo+1 {
 		return nil
 	}
-	// upTo also covers the active file, which must be rotated before it can be deleted.
+	// The file being appended to must be deleted too, so start a new one first.
 	if err := l.rotate(); err != nil {
 		return err
 	}
 	return l.removeOldest(upTo)
 }
 
-// removeOldest deletes the inactive files that have no record past upTo. It syncs after each
-// deletion, so that a crash cannot leave a gap in the sequence of files.
+// removeOldest deletes the files that have no record past upTo, except the one being appended to.
+// It syncs after each deletion, so that a crash cannot leave a gap in the sequence of files.
 func (l *Log) removeOldest(upTo Cursor) error {
 	for {
 		l.mu.Lock()
@@ -182,11 +183,11 @@ type Front struct {
 	Batches []Found
 }
 
-// Front reads the oldest file that holds records, or returns nil if there is none. Like
-// [Log.All], it can run concurrently with appends and works on a failed log.
+// Front reads the oldest file that holds records, or returns nil if there is none. Like [Log.All],
+// it can run concurrently with appends and works after a write error.
 func (l *Log) Front() (*Front, error) {
 	l.mu.Lock()
-	active := l.active().first // read first, so that a file reported as Ended is complete
+	active := l.active().first // noted before the file is read, so that a file reported as Ended has all its batches
 	l.mu.Unlock()
 	seg, err := l.segmentAfter(0, ^Cursor(0))
 	if err != nil || seg == nil {
@@ -196,7 +197,7 @@ func (l *Log) Front() (*Front, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(batches) == 0 { // it was removed meanwhile
+	if len(batches) == 0 { // the file was removed meanwhile
 		return nil, nil
 	}
 	return &Front{ID: seg.id(), Ended: seg.first < active, Batches: batches}, nil
@@ -216,7 +217,8 @@ func (l *Log) End() error {
 	return err
 }
 
-// id derives the file's ID. It hashes the nonce, which must stay secret.
+// id derives a file's ID from its random nonce and first cursor. It hashes them, because the nonce
+// must stay secret.
 func (s *segment) id() (id [16]byte) {
 	b := binary.LittleEndian.AppendUint64([]byte("warifu/journal/file/"), s.nonce)
 	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(b, uint64(s.first)))

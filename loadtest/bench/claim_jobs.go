@@ -16,7 +16,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// resultLen is the result size in the component benchmarks, in bytes.
+// resultLen is the size in bytes of a stored result in the benchmarks of single components.
 const resultLen = 64
 
 // event returns event n in the form that the SDK takes.
@@ -27,8 +27,8 @@ func (e *eventGenerator) event(n uint64) warifu.Event {
 	}
 }
 
-// Keys of Sample.Extra for a job's totals, including the warm-up. The parent process checks them
-// against the database's row counts.
+// A benchmark job runs in a child process and reports its totals, including the warm-up, under
+// these keys of Sample.Extra. The parent process checks them against the database's row counts.
 const (
 	totalClaims      = "claims_made"
 	totalCompletions = "completions_made"
@@ -87,7 +87,7 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, n)}},
 		})
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {
-			return 0, nil // a shed request does not count as a claim
+			return 0, nil // the server shed this request under load, so do not count it
 		}
 		if err == nil && resp.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 			err = fmt.Errorf("a new event got the decision %s", resp.GetDecision())

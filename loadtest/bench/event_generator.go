@@ -60,8 +60,8 @@ func (e *eventGenerator) appendDigest(dst []byte, n uint64) []byte {
 	return dst
 }
 
-// requests returns store-level requests for n new events. Like the server's decoder, it allocates a
-// few new buffers per batch.
+// requests returns store-level requests for n new events. They share a few buffers, so that the
+// benchmark allocates about as much as the server does when it decodes a batch.
 func (e *eventGenerator) requests(n int) []claim.Request {
 	first := e.take(n)
 	ids := make([]byte, 0, n*eventIDLen)

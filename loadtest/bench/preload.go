@@ -25,14 +25,14 @@ const (
 
 // preloadedStore is a store with many completed records and one in doubt.
 type preloadedStore struct {
-	name string // unique in a run
+	name string // unique within a benchmark run
 	dir  string // directory of the embedded store
 	url  string // the database; empty for the embedded store
 	db   *postgres
 }
 
-// preloads creates each large store on first use and keeps it until the run ends. No server runs on
-// a store between experiments.
+// preloads creates each preloadedStore on first use and keeps it until the benchmark ends. No
+// server runs on a store between experiments.
 type preloads struct {
 	fixture  *fixture
 	db       *postgres
@@ -99,7 +99,7 @@ func (f *fixture) startOn(ctx context.Context, l *preloadedStore) (*target, erro
 	return t, err
 }
 
-// withServer starts a server on l, calls do and stops the server.
+// withServer starts a server on l, runs the callback and stops the server.
 func (f *fixture) withServer(ctx context.Context, l *preloadedStore, do func(*target) error) error {
 	nested := f.nested()
 	t, err := nested.startOn(ctx, l)
@@ -109,15 +109,17 @@ func (f *fixture) withServer(ctx context.Context, l *preloadedStore, do func(*ta
 	return errors.Join(err, nested.close())
 }
 
-// loadCallers keeps the SDK's batches full when a store is loaded through a server.
+// loadCallers is the number of concurrent callers that load a store through a server. It is enough
+// to keep the SDK's batches full.
 const loadCallers = 2 * batchLen
 
-// load fills l and returns a description of the method. It normally writes through the storage
-// driver, which is fastest. With the -binary flag it writes through the server, because that binary
-// may use another storage format.
+// load fills l and returns a description of how it did so. It normally writes through the storage
+// driver, which is fastest. If the -binary flag selects another server build, it writes through
+// that server, which may use another storage format.
 func (f *fixture) load(ctx context.Context, l *preloadedStore, records int) (how string, err error) {
-	// Random IDs would make PostgreSQL's load many times slower once the primary key outgrows the
-	// cache. The embedded store needs them to get realistic LSM levels.
+	// PostgreSQL gets ordered IDs, because random ones load many times slower once the primary key
+	// outgrows the cache. The embedded store gets random IDs, which give its LSM tree a realistic
+	// shape.
 	j := job{Role: "preload", Dir: l.dir, Address: l.url, Keys: records, Ordered: l.url != ""}
 	how = "through the driver, in batches of 500"
 	if err := f.withServer(ctx, l, func(t *target) error { return leaveInDoubt(ctx, t) }); err != nil {
@@ -139,7 +141,8 @@ func (f *fixture) load(ctx context.Context, l *preloadedStore, records int) (how
 	if j.Ordered {
 		return how + ", with time-ordered UUIDs. Autovacuum was on, and only idle runs a manual VACUUM", nil
 	}
-	// Compactions that the load left behind must not count as an idle server's work.
+	// Wait for the compactions that the load triggered, so that later experiments do not measure
+	// them.
 	return how + ", with random UUIDs", f.withServer(ctx, l, func(t *target) error { return awaitIdle(ctx, t.cpu) })
 }
 
@@ -161,7 +164,7 @@ func leaveInDoubt(ctx context.Context, t *target) (err error) {
 }
 
 // preload claims and completes j.Keys events directly through the storage driver.
-func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // the roles map requires this signature
+func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // all job functions share this signature
 	return measure.Sample{}, withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		tenant, err := devTenant(ctx, store.Registry())
 		if err != nil {

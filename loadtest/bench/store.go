@@ -14,18 +14,19 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// stallMax raises the stores' timeouts, so that a slow disk or database only increases latency.
-// With the defaults, one short stall would fail claims and abort the run.
+// stallMax replaces the stores' default timeouts, so that a slow disk or database only increases
+// latency. With the defaults, one short stall would fail claims and abort the benchmark.
 const stallMax = time.Minute
 
-// sqlConfig configures a SQL store that a job calls directly, without the SDK's retries.
+// sqlConfig configures a SQL store that a benchmark job calls directly, without the SDK's retries.
 func sqlConfig(url string) sqlstore.Config {
 	return sqlstore.Config{URL: url, AcquireTimeout: stallMax, ConnectTimeout: stallMax, LockTimeout: stallMax, CallTimeout: stallMax}
 }
 
 const batchLen = claim.BatchItemsMax
 
-// withStore opens the job's embedded store and calls do while the store's background work runs.
+// withStore opens the job's embedded store and runs the callback alongside the store's background
+// work.
 func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Store) error) error {
 	store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: time.Now, NoFilter: j.NoFilter, StallMax: stallMax})
 	if err != nil {
@@ -48,8 +49,8 @@ type storeWithRegistry interface {
 	Registry() registry.Registry
 }
 
-// withDriver opens the job's embedded or SQL store and calls do. ago shifts the store's clock into
-// the past.
+// withDriver opens the job's embedded or SQL store and passes it to the callback. The store's clock
+// is set back by the given duration.
 func withDriver(ctx context.Context, j *job, ago time.Duration, do func(context.Context, storeWithRegistry) error) error {
 	clock := func() time.Time { return time.Now().Add(-ago) }
 	if j.Address == "" {

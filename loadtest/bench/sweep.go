@@ -8,8 +8,8 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// callersSweep is enough callers to keep the disk busy without saturating the CPU. With more, the
-// experiment would measure the scheduler.
+// callersSweep is the number of goroutines that send claims in the sweep benchmarks. It keeps the
+// disk busy without saturating the CPU. With more, the benchmarks would measure the scheduler.
 const callersSweep = 16
 
 const (
@@ -19,7 +19,7 @@ const (
 	roleSweepAlone   = "sweep-alone"
 )
 
-// Keys of Sample.Extra.
+// Names of the additional figures that these benchmarks report in Sample.Extra.
 const (
 	sweptPerSecond = "swept_per_s"
 	sweptKeys      = "swept_keys"
@@ -73,9 +73,9 @@ func sqlSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	return sweepExperiment(f.name, "PostgreSQL", keys, side), nil
 }
 
-// sweepExperiment builds an experiment with three sides: claims alone, claims during a sweep, and a sweep
-// alone. The latency target applies to each round's median without a sweep divided by its median
-// during one, so higher is better.
+// sweepExperiment builds an experiment that compares three workloads (sides): claims alone, claims
+// during a sweep, and a sweep alone. Its latency target is a minimum for this ratio: the median
+// claim latency without a sweep, divided by the median during one.
 func sweepExperiment(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
 	without := fmt.Sprintf("%s: claims, %d callers, no sweep", store, callersSweep)
 	during := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)

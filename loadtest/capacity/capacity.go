@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// Legend keeps its released value, because a constant's value is part of the API.
-// Plans print [capacity.Legend].
+// Legend explains the Basis labels of a capacity plan. It keeps its old wording, because a
+// constant's value is part of the API. Current plans print [capacity.Legend] instead.
 const Legend = "Bases: measured – in the load test, at such a rate; given – by whoever asked; published – by the makers of what it is about; " +
 	"rule – a rule of thumb or a default; extrapolated – beyond what was measured, or on another store."
 

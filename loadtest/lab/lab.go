@@ -28,8 +28,8 @@ const (
 	storePostgreSQL = "postgresql"
 )
 
-// Paths in the lab's directory: the API key that the server generates, and the delay that SlowDisk
-// reads.
+// Files in the lab's directory: the API key that the server generates, and the delay that SlowDisk
+// adds to each disk sync.
 const (
 	keyFile   = "warifu-data/dev.key"
 	delayFile = "sync-delay"
@@ -47,8 +47,8 @@ type Config struct {
 	Clock func() time.Time
 }
 
-// Lab is a set of servers and their database. After Start it is safe for concurrent use, but each
-// process can have only one fault at a time.
+// Lab is a set of servers (replicas) and their database. After Start it is safe for concurrent use,
+// but each process can have only one injected fault at a time.
 type Lab struct {
 	config   Config
 	dir      string
@@ -163,8 +163,9 @@ func (l *Lab) Scrape(ctx context.Context) (*scrape.Sample, error) {
 	return mergeSamples(samples), nil
 }
 
-// mergeSamples sums the per-replica metrics, and takes the maximum of the metrics of the shared store
-// and machine. It sums Started too, so that a restart of any replica changes it.
+// mergeSamples combines the replicas' metrics. It sums those that are per process, and takes the
+// maximum of those that describe the shared store or machine. It also sums the process start times
+// (Started), so that the total changes when any replica restarts.
 func mergeSamples(samples []*scrape.Sample) *scrape.Sample {
 	sum := *samples[0]
 	for _, s := range samples[1:] {

@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// SlowDisk wraps a file system and delays each sync by the duration in file, such as "50ms". There
-// is no delay while file does not exist. It reads file at every sync, which takes a few
-// microseconds.
+// SlowDisk wraps a file system and delays each sync. The named file holds the delay, such as
+// "50ms", and there is no delay while it does not exist. It is read at every sync, which takes a
+// few microseconds.
 func SlowDisk(base vfs.FS, file string) vfs.FS {
 	return errorfs.Wrap(base, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch op.Kind {

@@ -32,8 +32,8 @@ type Process struct {
 	err    error // set before ended is closed
 }
 
-// Start runs program in dir and captures its output. A nil env inherits this process's environment.
-// name is used in errors.
+// Start runs a program in dir and captures its output. A nil env inherits this process's
+// environment. Errors refer to the process by the given name.
 func Start(ctx context.Context, name, dir string, env []string, program string, args ...string) (*Process, error) {
 	p := &Process{name: name, ended: make(chan struct{})}
 	p.cmd = exec.CommandContext(ctx, program, args...)
@@ -76,7 +76,7 @@ func (p *Process) AwaitTCP(ctx context.Context, address string) error {
 	})
 }
 
-// await polls until done returns true, the process exits, or ReadyWait passes.
+// await polls until the callback returns true, the process exits, or ReadyWait passes.
 func (p *Process) await(ctx context.Context, what string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, ReadyWait)
 	defer cancel()
@@ -94,8 +94,8 @@ func (p *Process) await(ctx context.Context, what string, done func() bool) erro
 	return nil
 }
 
-// AwaitOutput calls find on the process's output until it returns a non-empty string, and returns
-// that string.
+// AwaitOutput repeatedly passes the process's output to the callback, and returns the callback's
+// first non-empty result.
 func (p *Process) AwaitOutput(ctx context.Context, what string, find func([]byte) string) (string, error) {
 	var found string
 	err := p.await(ctx, what, func() bool {

@@ -12,7 +12,7 @@ import (
 // sums and quotients finite.
 const (
 	streamsMax     = 32
-	stagesMax      = 100 * 110 // each ramp step counts as a stage
+	stagesMax      = 100 * 110 // a stage that ramps up its rate is reported as one stage per step
 	intervalsMax   = 14 * 24 * 3600
 	faultsMax      = 100
 	listMax        = 1000
@@ -52,7 +52,7 @@ func (r *Report) check() error {
 	f.failIf(max(r.Generator.Cores, r.Generator.GOMAXPROCS, r.Generator.Processes, r.Server.Cores) > coresMax, "a machine has more than %d cores", coresMax)
 	f.amount("generator", r.Generator.IdleRate, float64(r.Generator.Memory))
 	if r.Server.Rest != nil {
-		// Timing noise can make the value negative.
+		// Rest is the idle server's CPU use. Timing noise can make it negative.
 		f.failIf(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
 	}
 	if r.Knee != nil {
@@ -148,8 +148,7 @@ func (u *Usage) check(f *validator) {
 
 func finite(v float64) bool { return v >= -amountMax && v <= amountMax }
 
-// amount requires values from 0 to amountMax. Costs are differences of monotonic counters, so they
-// are never negative.
+// amount requires every value to be between 0 and amountMax.
 func (f *validator) amount(what string, all ...float64) {
 	for _, v := range all {
 		f.failIf(!(v >= 0 && v <= amountMax), "%s: %v is out of bounds", what, v)

@@ -12,7 +12,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// runStages runs the stages in order, while other goroutines record intervals and inject faults.
+// runStages runs the load test scenario's stages in order, while other goroutines record periodic
+// statistics and inject faults.
 func (r *Run) runStages(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -153,8 +154,8 @@ func (r *Run) runStep(ctx context.Context, st *scenario.Stage, number int, rate 
 	return nil
 }
 
-// drainTimeout returns how long to wait for calls after a stage. It allows for a handler that started
-// at the very end.
+// drainTimeout returns how long to wait for the calls still in flight when a stage ends. It allows
+// for a handler that started at the very end.
 func (r *Run) drainTimeout() time.Duration {
 	longest := time.Duration(0)
 	for i := range r.config.Scenario.Streams {
@@ -163,8 +164,8 @@ func (r *Run) drainTimeout() time.Duration {
 	return longest + drainMax
 }
 
-// rates returns each stream's rate in this process. It is 0 for streams that do not run in the
-// stage.
+// rates returns the rate at which this process must generate each of the scenario's streams of
+// traffic. It is 0 for streams that do not run in the stage.
 func (r *Run) rates(st *scenario.Stage, rate float64) []float64 {
 	streams := r.config.Scenario.Streams
 	rates, shares := make([]float64, len(streams)), 0.0

@@ -64,8 +64,8 @@ func (t *Target) Preview(ctx context.Context, s Store, cursor []byte) (Step, err
 // Apply updates one page of records. After an error, the page may be partly updated.
 //
 // checkCurrent must fail if t is no longer the consumer's policy. Apply calls it between every read
-// and the following write. A record claimed under a newer, longer retention is therefore never
-// shortened.
+// and the following write, so an outdated t never shortens the retention of a record that was
+// claimed under a newer policy.
 func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, checkCurrent func(context.Context) error) (Step, error) {
 	page, err := t.page(ctx, s, cursor)
 	if err != nil {
@@ -96,7 +96,8 @@ func (t *Target) Apply(ctx context.Context, s Store, cursor []byte, checkCurrent
 	}
 }
 
-// write applies swaps, and returns new swaps for conflicting records that still need the update.
+// write sends the compare-and-set writes to the store. It returns new ones for the records that
+// changed concurrently and still need the update.
 func (t *Target) write(ctx context.Context, s Store, swaps []claim.Swap, out *Step) (retry []claim.Swap, err error) {
 	found, err := s.Replace(ctx, swaps)
 	if err != nil {

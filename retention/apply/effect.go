@@ -9,8 +9,9 @@ import (
 // Bounds are the inclusive upper bounds of the buckets in Effect.Shifts.
 var Bounds = [...]time.Duration{time.Hour, 24 * time.Hour, 7 * 24 * time.Hour, 30 * 24 * time.Hour}
 
-// Effect counts how a policy changes records. No record expires immediately, because each is kept
-// for at least one window after the change.
+// Effect counts how a new redelivery window and retention change existing records. Even a shorter
+// retention expires no record immediately: a shortened record is kept for at least one more
+// redelivery window.
 type Effect struct {
 	Looked int64
 	// Unchanged counts records that are already up to date or expired.
@@ -50,7 +51,7 @@ func (e *Effect) count(t *Target, rec *claim.Record, now claim.Time) {
 	}
 }
 
-// Plus returns the sum of both.
+// Plus returns the sum of e and o.
 func (e Effect) Plus(o *Effect) Effect {
 	e.Looked += o.Looked
 	e.Unchanged += o.Unchanged

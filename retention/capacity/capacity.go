@@ -14,7 +14,7 @@ import (
 // Basis is the kind of evidence behind a figure.
 type Basis string
 
-// The bases, most reliable first.
+// The values of Basis, most reliable first.
 const (
 	Measured     Basis = "measured"     // in the load test, at a comparable rate
 	Given        Basis = "given"        // by the user
@@ -42,7 +42,7 @@ type Section struct {
 	Figures []Figure `json:"figures"`
 }
 
-// Plan lists the resources that a Demand requires.
+// Plan lists the resources that a workload, described by a Demand, requires.
 type Plan struct {
 	Demand   Demand       `json:"demand"`
 	From     *Measurement `json:"from"`
@@ -61,7 +61,7 @@ type Plan struct {
 	Connections    int     `json:"connections"`
 	SweepPerSecond float64 `json:"sweep_per_second"`
 	FilterBytes    float64 `json:"filter_bytes_per_replica"`
-	// Knee is the predicted saturation rate of one planned server.
+	// Knee is the predicted claim rate at which one planned server saturates.
 	Knee *model.Prediction `json:"knee,omitempty"`
 	// Cluster is set only for CockroachDB.
 	Cluster *model.Cluster `json:"cluster,omitempty"`
@@ -78,7 +78,7 @@ type planner struct {
 	result             float64
 	cost               model.Cost
 	batch              float64 // planned claims per batch
-	serving            int     // servers excluding spares
+	serving            int     // number of servers, excluding the spares that cover failures
 	busiest            float64 // peak claims per second per server, with the spares down
 	grown              bool    // the server size was raised above the requested one
 }
@@ -149,8 +149,8 @@ func (p *planner) sizeBasis() Basis {
 	return Measured
 }
 
-// normalLevel returns the per-claim costs at peak with all servers up. A claim costs more then than
-// with the spares down, because a lower rate per server means smaller batches.
+// normalLevel returns the costs per claim at peak traffic with all servers up. These are higher
+// than when the spare servers are down, because less traffic per server means smaller batches.
 func (p *planner) normalLevel() (Level, Basis) {
 	ratePerServer := p.d.Peak / float64(p.Replicas)
 	l := p.m.level(ratePerServer)
@@ -160,7 +160,7 @@ func (p *planner) normalLevel() (Level, Basis) {
 	return l, p.rateBasis(ratePerServer)
 }
 
-// worse returns a, unless b is Extrapolated.
+// worse combines the bases of two inputs: it returns the first, unless the second is Extrapolated.
 func worse(a, b Basis) Basis {
 	if b == Extrapolated {
 		return b

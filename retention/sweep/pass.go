@@ -12,12 +12,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// The store's records are divided into shards. A pass visits the shards in turn and deletes their
+// expired records. Servers coordinate through one lease per shard, which also stores the shard's
+// progress.
+
 // turnMax limits how long a scheduled pass stays on one shard, so that the others do not starve.
 const turnMax = time.Minute
 
 func leaseName(shard int) string { return fmt.Sprintf("sweep/%d", shard) }
 
-// pass sweeps each shard that is due. A manual pass sweeps every shard to its end.
+// pass runs one pass. A scheduled pass sweeps only the shards that are due. A manual pass, which an
+// operator requests, sweeps every shard to its end.
 func (s *Sweeper) pass(ctx context.Context, manual bool) (Once, error) {
 	select {
 	case s.passLock <- struct{}{}:
@@ -43,7 +48,7 @@ type pass struct {
 	now             claim.Time // when the pass began, by the store's clock
 	started         time.Time  // when the pass began, by the process's clock
 	expiring        float64    // keys expiring per second, summed over all shards
-	fullScanStarted bool       // a shard has started its daily scan of the whole index
+	fullScanStarted bool       // some shard has started its daily scan of the whole expiry index in this pass
 }
 
 func (p *pass) run(ctx context.Context) (err error) {
@@ -101,8 +106,9 @@ func isShardError(err error) bool {
 	return true
 }
 
-// due reports whether a shard is free and has not been fully swept within Period. A shard is also
-// due if the clock has stepped back.
+// due reports whether to sweep a shard now: no other server holds it, and its last sweep is
+// unfinished, failed or older than Config.Period. A last sweep that lies in the future, because the
+// clock stepped back, counts as old.
 func (p *pass) due(l *registry.Lease, now claim.Time) bool {
 	if leasejob.HeldByOther(l, p.cfg.Owner, now) {
 		return false

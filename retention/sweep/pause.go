@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A pause is stored as a running job of kind pauseKind. That row is visible to all servers,
-// survives restarts and is written atomically with its audit entry. Resume marks it as done.
+// An operator can pause sweeps. The pause is stored in the registry as a running background job of
+// kind pauseKind. That row is visible to all servers, survives restarts and is written atomically
+// with its audit entry. Resume marks the job as done.
 const (
 	pauseKind  = "sweep.pause"
 	resumeKind = "sweep.resume"
@@ -24,9 +25,9 @@ type pauseParams struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Pause stops sweeps on all servers, within leasejob.ShardRenewInterval, until Resume. audit has
-// the actor, reason and request ID for the audit log. Pausing twice has no effect. Records still
-// expire during a pause, because decisions do not depend on sweeps.
+// Pause stops sweeps on all servers until Resume is called. It takes effect within
+// leasejob.ShardRenewInterval. The audit entry must hold the actor, reason and request ID. Pausing
+// twice has no effect. Records still expire during a pause; they are just not deleted.
 func (s *Sweeper) Pause(ctx context.Context, audit registry.AuditEntry) (*Pausing, error) {
 	active, err := s.readPauses(ctx)
 	if err != nil {
@@ -51,8 +52,8 @@ func (s *Sweeper) Pause(ctx context.Context, audit registry.AuditEntry) (*Pausin
 	return (&pauses{jobs: []registry.Job{job}}).pausing(), nil
 }
 
-// Resume lets each server sweep again from its next pass. It also deletes any unreadable job that
-// was treated as a pause. It does nothing if sweeps are not paused.
+// Resume lets the servers sweep again. It also deletes the job rows that could not be decoded and
+// were therefore assumed to be pauses. It does nothing if sweeps are not paused.
 func (s *Sweeper) Resume(ctx context.Context, audit registry.AuditEntry) error {
 	active, err := s.readPauses(ctx)
 	if err != nil || !active.any() {
@@ -76,9 +77,10 @@ func (s *Sweeper) Resume(ctx context.Context, audit registry.AuditEntry) error {
 	return nil
 }
 
-// pauses holds the jobs that pause sweeps, newest first. An unreadable running job counts as a
-// pause, unless it belongs to a tenant or marks a restore. A corrupt row, or one from a later
-// release, therefore cannot restart deletion.
+// pauses holds the jobs that pause sweeps, newest first. A running job whose row cannot be decoded,
+// because it is corrupt or from a newer Warifu version, might be a pause. To be safe it counts as
+// one, unless it is known to be something else: a tenant's job, or the marker of a restore from
+// backup.
 type pauses struct {
 	jobs       []registry.Job
 	unreadable []registry.Fault
@@ -99,7 +101,7 @@ func (h *pauses) addPage(page *registry.JobPage) {
 	}
 }
 
-// resumeWrites returns the writes that lift the pauses, as many as fit in one change.
+// resumeWrites returns the writes that lift the pauses, as many as fit in one registry.Change.
 func (h *pauses) resumeWrites() (writes []registry.Write[registry.Job], err error) {
 	for _, j := range h.jobs {
 		j.State = registry.JobDone

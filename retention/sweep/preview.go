@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// previewMax limits the candidates that a preview examines.
+	// previewMax limits the candidates for deletion that a preview examines.
 	previewMax = 1_000_000
-	// previewPause is the delay between steps while the server is busy.
+	// previewPause is the delay between a preview's store calls while the server is busy.
 	previewPause = 100 * time.Millisecond
 )
 
-// Preview is the result of a dry run.
+// Preview is the result of a dry run of a sweep.
 type Preview struct {
-	// Due counts deletable keys, and Looked the candidates examined. A key with two index entries
-	// may be counted twice; see storage.Sweep.
+	// Due counts the deletable keys. Looked counts the candidates examined. A key may be counted
+	// twice if it has two entries in the store's expiry index.
 	Due, Looked int64
 	// OldestDue is the earliest expiry among the deletable keys, or 0.
 	OldestDue claim.Time
@@ -28,8 +28,8 @@ type Preview struct {
 	Complete bool
 }
 
-// Preview counts what a sweep would delete now, and deletes nothing. It fails with
-// storage.ErrClockSuspect where a sweep would.
+// Preview counts what a sweep would delete now, and deletes nothing. Like a sweep, it fails with
+// storage.ErrClockSuspect after the store's clock has jumped.
 func (s *Sweeper) Preview(ctx context.Context) (Preview, error) {
 	stats, err := s.cfg.Store.Stats(ctx)
 	if err != nil {

@@ -11,23 +11,27 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// progress is a shard's sweep state, stored as JSON with its lease. Times are store time.
+// progress is the sweep state of one shard, a part of the store's records. A server holds a lease
+// on the shard while it sweeps, and saves this state as JSON in that lease. A run is one sweep
+// through the whole shard, in steps of one store call each. An expired key becomes deletable after
+// a grace period. Times are store time.
 type progress struct {
 	// Cursor is where the current run resumes. It is nil between runs.
 	Cursor []byte `json:"cursor,omitempty"`
 	startPoint
-	// Began and Saved are the times of the latest run's first and latest steps. Done is when a run
-	// last finished.
+	// Began is when the latest run started, and Saved is when it took its latest step. Done is when
+	// a run last finished.
 	Began claim.Time `json:"began_us,omitempty"`
 	Saved claim.Time `json:"saved_us,omitempty"`
 	Done  claim.Time `json:"done_us,omitempty"`
-	// Run counts the latest run's deletions. Looked (examined) and Deleted are totals over all
-	// runs. A crash can lose the last few seconds of these counts.
+	// Run counts the keys deleted by the latest run. Looked and Deleted count the keys examined and
+	// deleted by all runs. A crash can lose the last few seconds of these counts.
 	Run     int64 `json:"run,omitempty"`
 	Looked  int64 `json:"looked,omitempty"`
 	Deleted int64 `json:"deleted,omitempty"`
-	// Oldest is the earliest expiry among the keys last found deletable. Left is the earliest among
-	// expired keys still in their grace period. Each is 0 if there were none.
+	// Oldest is the earliest expiry in the latest batch of deletable keys. Left is the earliest
+	// expiry among the keys that were kept because of their grace period. Each is 0 if there were
+	// no such keys.
 	Oldest claim.Time `json:"oldest_us,omitempty"`
 	Left   claim.Time `json:"left_us,omitempty"`
 	// Expiring is the keys per second that became deletable between the last two finished runs.
@@ -36,8 +40,8 @@ type progress struct {
 	Error string `json:"error,omitempty"`
 }
 
-// decode treats missing or unreadable progress as a shard that was never swept, which only costs
-// time.
+// decode parses saved progress. If it is missing or unreadable, the shard's sweep starts over,
+// which only costs time.
 func decode(cursor []byte) progress {
 	var p progress
 	if err := json.Unmarshal(cursor, &p); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// State is a shard's sweep state.
+// State is the sweep state of a shard, a part of the store's records that is swept independently.
 type State string
 
 // The states of a shard.
@@ -22,21 +22,21 @@ const (
 	Failing      State = "failing"       // the latest attempt failed
 )
 
-// Shard is one shard's sweep progress. A key is "due" when it has expired and its grace period has
-// passed.
+// Shard is one shard's sweep progress. A "run" is one sweep through the whole shard. A key is "due"
+// for deletion when it has expired and the store's grace period after that has passed.
 type Shard struct {
 	Shard int
 	State State
 	Error string // why the latest attempt failed
-	Owner string // the lease holder, while Running
+	Owner string // the server that is sweeping the shard, while Running
 	// Began and Done are the store times at which a run last started and finished, or 0.
 	Began, Done claim.Time
 	// CursorAge is how long the current run has lasted, or 0 between runs.
 	CursorAge time.Duration
-	// Looked (examined) and Deleted are totals over all runs and servers. Run counts the latest
-	// run's deletions.
+	// Looked and Deleted count the keys examined and deleted by all runs on all servers. Run counts
+	// the keys deleted by the latest run.
 	Looked, Deleted, Run int64
-	// OldestDue is the earliest expiry among the keys that the current run last found due, or 0.
+	// OldestDue is the earliest expiry in the current run's latest batch of due keys, or 0.
 	OldestDue claim.Time
 	// Lag is an upper bound on how long a due key has been waiting.
 	Lag time.Duration
@@ -106,9 +106,9 @@ func shardOf(n int, l *registry.Lease, now claim.Time, grace time.Duration) Shar
 	return out
 }
 
-// Counters are the values of the warifu_sweep_* metrics. Looked (examined), Deleted, Steps and
-// Failures count this process's work. The other fields cover all shards, as of this process's
-// latest pass or step.
+// Counters are the values of the warifu_sweep_* metrics. Looked (keys examined), Deleted, Steps
+// (calls of Store.Sweep) and Failures count this process's work. The other fields cover all shards,
+// as this process last saw them.
 type Counters struct {
 	Looked, Deleted, Steps, Failures int64
 	Lag                              time.Duration // maximum over all shards

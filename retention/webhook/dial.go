@@ -24,7 +24,8 @@ func isLocalHost(host string) bool {
 	return strings.EqualFold(host, "localhost") || err == nil && addr.Unmap().IsLoopback()
 }
 
-// dial resolves the host once and connects to a checked address, which prevents DNS rebinding.
+// dial resolves the host once, checks that its addresses are allowed, and connects to one of them.
+// Avoiding a second lookup prevents DNS rebinding.
 func (s *Sender) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -58,7 +59,7 @@ func (s *Sender) addresses(ctx context.Context, host string) ([]netip.Addr, erro
 		addr = addr.Unmap().WithZone("")
 		addrs[i] = addr
 		switch {
-		case isLocalHost(host) && !addr.IsLoopback(): // plain HTTP must not leave this machine
+		case isLocalHost(host) && !addr.IsLoopback(): // localhost URLs may use plain HTTP, which must stay on this machine
 			return nil, fmt.Errorf("%w: %s must resolve to a loopback address", ErrPrivate, host)
 		case !isLocalHost(host) && !allowed && !isPublic(addr):
 			return nil, fmt.Errorf("%w: %s has a private address and is not in webhook_allow_hosts", ErrPrivate, host)

@@ -8,7 +8,7 @@ import (
 // semaphore admits as many holders as its capacity.
 type semaphore chan struct{}
 
-// acquire reports false if ctx is cancelled first.
+// acquire waits for room in the semaphore. It returns false if ctx is canceled during the wait.
 func (s semaphore) acquire(ctx context.Context) bool {
 	select {
 	case s <- struct{}{}:
@@ -20,8 +20,8 @@ func (s semaphore) acquire(ctx context.Context) bool {
 
 func (s semaphore) release() { <-s }
 
-// groupLimiter limits each group to one request at a time, so that a group with a
-// backlog cannot occupy every connection.
+// groupLimiter allows one webhook request at a time for each group of messages, such as a tenant's.
+// A group with a backlog therefore cannot occupy every connection.
 type groupLimiter struct {
 	mu      sync.Mutex
 	byGroup map[int64]*groupLock

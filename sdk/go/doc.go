@@ -62,7 +62,8 @@
 package warifu
 
 // Reading map for maintainers. A call passes down through six layers, and a file's prefix names
-// its layer. Code calls only its own layer, lower layers and the shared files.
+// its layer. Code calls only its own layer, lower layers and the shared files. Each row lists a
+// layer's files, its main functions and its job.
 //
 //	do*.go         Do, runGranted: run the handler, renew its lease, send its completion
 //	claim*.go      claim: validate, and resolve this client's earlier attempts at the event
@@ -72,5 +73,5 @@ package warifu
 //	transport*.go  connections, the circuit breaker, encoding and response validation
 //
 // client.go wires the layers together, and disposition.go interprets their results. The other
-// files hold shared types, options, tracing and Client.Policy. Three callbacks lead upward:
-// onOrphan, onResults and onResponse.
+// files hold shared types, options, tracing and Client.Policy. A lower layer reaches a higher one
+// only through the callbacks onOrphan, onResults and onResponse.

@@ -20,8 +20,9 @@ const (
 	reconcileRetryAfterMax = time.Minute
 )
 
-// reconciler reports journaled runs to the server. Its goroutine runs only while there are some. It
-// sends one request (a round) at a time and idles at least half of the time, to limit load.
+// reconciler reports the unprotected runs in the client's journal to the server. Its goroutine
+// exists only while there are runs to report. It sends one request, called a round, at a time, and
+// idles at least half of the time to limit load.
 type reconciler struct {
 	client    *Client
 	callback  func(Reconciled) // may be nil
@@ -30,12 +31,13 @@ type reconciler struct {
 
 	ctx  context.Context //nolint:containedctx // canceled by Client.Close
 	stop context.CancelFunc
-	// recovered is signaled when any call gets a response while inOutage is set.
+	// recovered is signaled when any of the client's calls gets a response while inOutage is set.
 	recovered chan struct{}
 	inOutage  atomic.Bool
 
-	// Rounds walk the whole journal in passes, so a failing run does not block later ones. Only the
-	// goroutine that calls round uses these fields.
+	// Successive rounds go through the whole journal (one pass) before they retry any run, so a run
+	// that keeps failing does not block later ones. Only the goroutine that sends the rounds uses
+	// these fields.
 	cursor    runjournal.Mark // the last run that this pass has seen
 	passErr   *Error          // set if a run of this pass must be sent again
 	batchSize int             // maximum runs per request
@@ -57,13 +59,14 @@ func (r *reconciler) wake() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.woken = true
-	if !r.mu.running && r.ctx.Err() == nil { // after stop, Close drains the journal itself
+	if !r.mu.running && r.ctx.Err() == nil { // once r.ctx is canceled, Client.Close reports the remaining runs itself
 		r.mu.running = true
 		r.client.background.Go(r.run)
 	}
 }
 
-// stopIfIdle marks the goroutine as stopped, unless wake was called since the last check.
+// stopIfIdle marks the goroutine as stopped and returns true, unless wake was called since the
+// previous stopIfIdle.
 func (r *reconciler) stopIfIdle() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,7 +132,8 @@ func (r *reconciler) onResponse() {
 	}
 }
 
-// drain reconciles the remaining runs until ctx is done. The goroutine must have exited.
+// drain reconciles the remaining runs until ctx is done. The reconciler's goroutine must have
+// exited.
 func (r *reconciler) drain(ctx context.Context) error {
 	var last *Error
 	for failures := 0; ; {

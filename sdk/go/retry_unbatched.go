@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
-// claimUnbatched sends one claim in a separate request, so that a server-side wait does not delay a
-// batch. A caller that abandons the attempt after an error calls withdrawIfUnknown.
+// claimUnbatched sends one claim in a separate request, so that a claim that waits on the server
+// does not delay a batch. After an error, the claim may still have been granted. A caller that then
+// gives up must call withdrawIfUnknown to release that possible grant.
 func (c *Client) claimUnbatched(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion) (Claim, *Error) {
 	var (
 		item   claimItem
@@ -49,7 +50,7 @@ func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, 
 	return record, err
 }
 
-// callUnbatched runs one RPC with retries. extra is the time that the server may wait before it
+// callUnbatched runs one RPC with retries. serverWait is how long the server may wait before it
 // responds, and is added to the timeout of each try.
 func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
 	return c.withRetries(ctx, func(last bool) *Error {
@@ -70,7 +71,7 @@ func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Durati
 			e = fromRPCError(op, err)
 		}
 		if op == opLookup {
-			rt.Left() // the breaker ignores lookups, which can succeed from memory while the store is down
+			rt.Left() // report no outcome to the circuit breaker: a lookup can succeed from the server's memory while the store is down
 		} else {
 			c.endRoundTrip(ctx, rt, e)
 		}

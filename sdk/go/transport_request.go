@@ -11,7 +11,8 @@ import (
 )
 
 // claimItem holds a claim request and its submessages in one pooled value, to avoid allocations. It
-// copies the caller's slices, because a canceled caller may modify them during the send.
+// copies the caller's slices, because a canceled call can return, and its caller can modify them,
+// while the request is still being sent.
 type claimItem struct {
 	request     warifuv1.ClaimRequest
 	generatedID bool
@@ -87,7 +88,7 @@ func (i *completeItem) fill(g *Grant, done *preparedCompletion, omit bool) {
 	done.fill(&i.completion, omit)
 }
 
-// resultBufferMax is the largest result buffer that a recycled call keeps.
+// resultBufferMax is the largest result buffer that a pooled completeItem keeps.
 const resultBufferMax = 4 << 10
 
 // reset drops all references, except a small result buffer for reuse.
@@ -143,7 +144,7 @@ func checkCompletion(op, contentType string, metadata map[string]string) *Error 
 // checkText checks for valid UTF-8. fields alternates between names and values.
 func checkText(op string, fields ...string) *Error {
 	for i := 0; i < len(fields); i += 2 {
-		if !utf8.ValidString(fields[i+1]) { //nolint:gosec // they come in pairs
+		if !utf8.ValidString(fields[i+1]) { //nolint:gosec // names and values come in pairs, so i+1 is in range
 			e := notAppliedError(op, ErrInvalid)
 			e.Field, e.Limit = fields[i], limitUTF8
 			return e

@@ -99,8 +99,8 @@ func readGrant(request *warifuv1.ClaimRequest, g *warifuv1.Grant, sentAt time.Ti
 	return grant, nil
 }
 
-// earliestGrantTime returns a lower bound for the start of the lease: sentAt plus the wait that the
-// server reports, but no later than now.
+// earliestGrantTime returns a lower bound for the start of the lease: the time when the claim was
+// sent, plus how long the server says that the claim waited. It is never in the future.
 func earliestGrantTime(g *warifuv1.Grant, sentAt time.Time) time.Time {
 	if g.GetWaited() == nil {
 		return sentAt

@@ -1,10 +1,10 @@
 import { defineConfig } from "vitest/config";
 import { soak } from "./test/soak.js";
 
-// Each project excludes the ones before it, and the last takes the rest, so every file is in exactly one.
+// These patterns assign each test file to exactly one of the Vitest projects below. "default" gets all remaining files.
 const release = "test/package/**/*.test.ts";
 const integration = "test/**/*.integration.test.ts";
-/** Part of the default tier. It measures the heap, so it needs its own flags. */
+/** This test runs along with the default ones. It measures the heap, so it needs its own Node flags. */
 const heap = "test/core/completed-cache.test.ts";
 /** Background threads, the optimizer and bytecode flushing would change the heap at unpredictable times. */
 const heapFlags = ["--expose-gc", "--single-threaded", "--no-opt", "--no-flush-bytecode"];
@@ -17,7 +17,7 @@ const shared = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["t
 export default defineConfig({
   test: {
     globalSetup: ["test/global-setup.ts"],
-    // Half of the machine: the tests of other languages run beside these.
+    // Leave CPU for the Go tests, which run at the same time.
     maxWorkers: 2,
     projects: [
       { test: { ...shared, name: "release", include: [release] } },
@@ -31,7 +31,8 @@ export default defineConfig({
         },
       },
       { test: { ...shared, name: "default-heap", include: [heap], execArgv: heapFlags } },
-      // Keep one process per file: in a shared one, a spy on a fake timer can outlive its file and hang the next.
+      // Keep Vitest's one process per file. In a shared process, a spy on a fake timer can leak into the next file and
+      // hang it.
       { test: { ...shared, name: "default", include: [all], exclude: [release, integration, heap] } },
     ],
   },

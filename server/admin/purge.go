@@ -24,13 +24,14 @@ type Records interface {
 
 const (
 	purgeKind = "tenant.purge"
-	// purgeDelay is the wait between a tenant's deletion and its purge. It lets all servers learn
-	// of the deletion (5 s) and lets calls in flight finish.
+	// purgeDelay is the wait between a tenant's deletion and its purge, the background job that
+	// erases its data. It lets all servers learn of the deletion (within 5 s) and lets calls in
+	// flight finish.
 	purgeDelay        = time.Minute
 	purgePollInterval = 30 * time.Second
 	purgeStep         = storage.TenantStepMax
-	purgePause        = 20 * time.Millisecond // between steps, to yield to traffic
-	// purgeSaveSteps is the number of steps between lease renewals and progress saves.
+	purgePause        = 20 * time.Millisecond // between steps (pages of records), to yield to traffic
+	// The job renews its lease and saves its progress once every purgeSaveSteps steps.
 	purgeSaveSteps = 50
 	purgeActor     = "warifu"
 )
@@ -108,7 +109,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 		return err
 	}
 	const batch = registry.ChangeRowsMax / 2
-	for _, row := range k.consumers[t] { // including retired consumers
+	for _, row := range k.consumers[t] { // includes consumers that an operator has already deleted
 		c.Consumers = append(c.Consumers, registry.Delete(*row))
 		if err := flush(batch); err != nil {
 			return err
@@ -123,7 +124,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 	if row := k.tenants[t]; row != nil && row.State == registry.TenantDeleting {
 		deleted := *row
 		deleted.State, deleted.DataKeys = registry.TenantDeleted, nil
-		for _, k := range row.DataKeys { // destroy the keys, whose results are deleted
+		for _, k := range row.DataKeys { // destroy the encryption keys; the results that they protected are gone
 			k.Wrapped = nil
 			if k.Shredded == 0 {
 				k.Shredded = claim.FromTime(a.cfg.Clock())
@@ -175,8 +176,8 @@ func (a *Admin) purgeNotes(ctx context.Context, t claim.TenantID) error {
 	return errors.New("the tenant has more notes than one job can delete")
 }
 
-// purgeActivity deletes a tenant's traffic counts and deliveries. If it stops early,
-// the job's next run continues.
+// purgeActivity deletes a tenant's traffic counts and delivery history. If it stops early, the
+// job's next run continues.
 func (a *Admin) purgeActivity(ctx context.Context, t claim.TenantID) error {
 	if a.cfg.Activity == nil {
 		return nil
@@ -196,7 +197,8 @@ func purgeAuditEntries(t claim.TenantID) []registry.AuditEntry {
 	return []registry.AuditEntry{{Tenant: t, Actor: purgeActor, Action: purgeKind, Reason: "the tenant was deleted"}}
 }
 
-// purgeJob builds a job. id is the change ID, so a retried request cannot add a second job.
+// purgeJob builds the job that purges a tenant. Its ID is the idempotency key of the deletion
+// request, so a retried request cannot add a second job.
 func purgeJob(id registry.ID, t claim.TenantID) registry.Job {
 	params, _ := json.Marshal(purgeParams{Tenant: t}) //nolint:errchkjson // an integer always marshals
 	return registry.Job{ID: id, Tenant: t, Kind: purgeKind, State: registry.JobPending, Params: params}

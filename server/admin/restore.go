@@ -14,9 +14,14 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// restoreAheadMax limits how far in the future a restore mark may be. A future mark covers
-// producers whose clocks exceed the allowed skew. Until it passes, unknown events that have an
-// event time are TOO_OLD.
+// Restoring the store from a backup loses the newer records, so their events could run twice. To
+// prevent that, an operator stores a restore mark, which holds a time. A claim on an event without
+// a record is then TOO_OLD if its event time is not after the mark's time. If it has no event time,
+// it fails until the operator accepts the restore.
+
+// restoreAheadMax limits how far in the future a mark's time may be. An operator sets a future time
+// if producers' clocks run fast, because lost events may then carry future event times. The cost is
+// that new events with an event time are also TOO_OLD until the mark's time passes.
 const restoreAheadMax = time.Hour
 
 const (
@@ -70,8 +75,8 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 }
 
 // AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
-// If the store's clock was behind when the restore was marked, the mark's time advances to the
-// present. Accepting twice has no effect.
+// If the store's clock was behind the server's when the restore was marked, the mark's time is too
+// early, so it is advanced to the present. Accepting twice has no effect.
 func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
@@ -116,7 +121,7 @@ func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks
 	return w, marks, nil
 }
 
-// replaceMark stores next if the caller's expected version matches the current marks.
+// replaceMark stores a new mark, provided that the request's expected version is the current one.
 func (s *platformService) replaceMark(ctx context.Context, w *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
 	if err := checkVersion(m.GetChange(), int64(marks.Version)); err != nil {
 		return nil, err
@@ -140,7 +145,7 @@ func (s *platformService) replaceMark(ctx context.Context, w *caller, action str
 	return restoreMessage(marks.Mark, marks.Version), nil
 }
 
-// newMark builds a mark from the request. now is store time.
+// newMark builds a mark from the request and the current store time.
 func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMark, error) {
 	mark := &tenant.RestoreMark{At: now, Marked: now}
 	for _, f := range []struct {

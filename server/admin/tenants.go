@@ -75,9 +75,9 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 // skippedMax limits how many IDs nextFreeTenantID tries.
 const skippedMax = 1000
 
-// nextFreeTenantID returns the first ID, starting with at, that has no records. A tenant removed
-// from the configuration file leaves records but no registry row. Reusing its ID would expose those
-// records to the new tenant.
+// nextFreeTenantID returns the first ID, from the given one upward, that has no records. A tenant
+// removed from the configuration file leaves records but no registry row. Reusing its ID would
+// expose those records to the new tenant.
 func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.TenantID, error) {
 	for id := at; id < at+skippedMax; id++ {
 		empty, err := a.hasNoRecords(ctx, id)
@@ -92,8 +92,8 @@ func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.
 		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", at, at+skippedMax-1))
 }
 
-// hasNoRecords reports whether a tenant ID is unused. It follows the cursor to the end, because an
-// empty step does not mean that later shards are empty.
+// hasNoRecords reports whether the store has no records for a tenant ID. An empty page does not
+// prove that, so it continues to the last page.
 func (a *Admin) hasNoRecords(ctx context.Context, id claim.TenantID) (bool, error) {
 	step := storage.TenantStep{Tenant: id, Limit: storage.TenantStepMax}
 	for {
@@ -144,7 +144,7 @@ func (s *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenan
 	}
 	var after claim.TenantID
 	if len(p.cursor) == 8 {
-		after = claim.TenantID(binary.BigEndian.Uint64(p.cursor)) //nolint:gosec // the token is authenticated
+		after = claim.TenantID(binary.BigEndian.Uint64(p.cursor)) //nolint:gosec // the page token is authenticated, so it holds a valid ID
 	}
 	rows, cursor := firstPage(w.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
 		return string(binary.BigEndian.AppendUint64(nil, uint64(t.ID))) //nolint:gosec // IDs are positive
@@ -211,8 +211,9 @@ func (s *platformService) DeleteTenant(ctx context.Context, m *warifuv1.DeleteTe
 	return &warifuv1.DeleteTenantResponse{Tenant: t, Consequence: c}, err
 }
 
-// changeTenant applies edit to the tenant names[0] at the caller's expected version. For a rename,
-// names[1] is the new name, under which a retry finds the tenant.
+// changeTenant modifies the tenant named names[0] with the callback, provided that the request's
+// expected version is current. For a rename, names[1] is the new name, so that a retried request
+// can still find the tenant.
 func (s *platformService) changeTenant(
 	ctx context.Context, names []string, action string, req changeRequest, edit func(*registry.Tenant) []string,
 ) (*warifuv1.Tenant, *warifuv1.Consequence, error) {

@@ -7,12 +7,14 @@ import (
 
 const (
 	cachedSessionsMax = 4096
-	// signInsPerMinuteMax applies per user and server, because each sign-in writes to the store.
+	// signInsPerMinuteMax limits each user's sign-ins on one server. Each sign-in writes to the
+	// store.
 	signInsPerMinuteMax = 60
-	// reloadEvery bounds how long a session stays valid here after another server ends it.
+	// reloadEvery is how often a cached session is read from the store again. It bounds how long a
+	// session stays valid on this server after another server ends it.
 	reloadEvery = 5 * time.Second
-	// renewEvery limits the writes for an active session. A session can therefore time out this
-	// much early.
+	// renewEvery is the minimum time between the store writes that renew a session's idle timeout.
+	// Activity in between is not recorded, so a session can time out this much early.
 	renewEvery = time.Minute
 )
 
@@ -21,7 +23,7 @@ type sessionCache struct {
 	sync.Mutex
 	entries map[string]*cachedSession // keyed by token.name
 	minute  int64                     // the Unix minute that signIns covers
-	signIns map[string]int            // by key and person
+	signIns map[string]int            // counts by user: an API key and, with single sign-on, a person
 }
 
 // cacheAction is the caller's next step after a cache lookup.
@@ -31,7 +33,7 @@ const (
 	useCached cacheAction = iota
 	reload
 	reloadAndRenew
-	failFast // the entry is too old, and a recent load did not succeed
+	failFast // reject the request: the entry is too old to trust, and a recent reload did not succeed
 )
 
 // get returns the cached session, if any, and the next step. While one call reloads a session,
@@ -44,7 +46,8 @@ func (c *sessionCache) get(t *token, now time.Time, active bool) (cached cachedS
 		return cached, reload
 	}
 	due := active && k.valid(t, now) && now.Sub(k.renewedAt).Abs() >= renewEvery
-	// After a load that failed or is still in flight, even a due renewal waits for reloadEvery.
+	// A renewal that is due normally triggers a reload at once. If the last reload failed or is
+	// still in flight, the next one waits for reloadEvery regardless.
 	if unanswered := !k.triedAt.Equal(k.loadedAt); now.Sub(k.triedAt).Abs() < reloadEvery && (unanswered || !due) {
 		if k.usable(t, now) {
 			return *k, useCached

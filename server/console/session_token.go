@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// notePrefix distinguishes sessions from the registry's other notes.
+	// Sessions are stored as notes, the registry's small expiring documents. notePrefix starts
+	// the name of every session's note.
 	notePrefix = "console/session/"
-	// A token has the form KEY_ID "." base64url(session ID, secret, MAC). KEY_ID may contain dots.
+	// A session token has the form KEY_ID "." base64url(session ID, secret, MAC). KEY_ID identifies
+	// the session's API key and may contain dots.
 	sessionIDBytes = 16
 	secretBytes    = 32
 	macBytes       = 16
@@ -51,14 +53,15 @@ func (s secrets) newToken(keyID string, session []byte) (t token, cookie string,
 	return tokenOf(keyID, raw, cookie), cookie, true
 }
 
-// parseToken verifies a cookie's MAC, so that a forged cookie causes no store lookup.
+// parseToken parses a cookie and verifies its MAC, so that a forged cookie is rejected without a
+// store lookup.
 func (s secrets) parseToken(cookie string) (t token, ok bool) {
 	dot := strings.LastIndexByte(cookie, '.')
 	if dot < 0 || !registry.IsKeyID(cookie[:dot]) || len(cookie)-dot-1 != base64.RawURLEncoding.EncodedLen(tokenBytes) {
 		return t, false
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(cookie[dot+1:])
-	if err != nil || len(raw) != tokenBytes { // the decoder skips newlines
+	if err != nil || len(raw) != tokenBytes { // newlines, which the decoder skips, would make raw too short
 		return t, false
 	}
 	payload, gotMAC := raw[:sessionIDBytes+secretBytes], raw[sessionIDBytes+secretBytes:]

@@ -32,11 +32,12 @@ type SignOn struct {
 	// Scopes are requested in addition to "openid". Nil selects email, profile and groups. Some
 	// providers reject unknown scopes.
 	Scopes []string
-	// Grants must not be empty. The first grant that matches one of the user's groups applies.
+	// Grants maps groups to API keys, and must not be empty. The first entry that matches one of
+	// the user's groups applies.
 	Grants []Grant
 }
 
-// Grant gives a group the rights of a key.
+// Grant gives a group's members the permissions of an API key.
 type Grant struct{ Group, KeyID string }
 
 const (
@@ -54,7 +55,7 @@ type signOn struct {
 	base     string
 	sealer   sealer
 	provider provider
-	// failures counts failed code exchanges by client address.
+	// failures counts, by client address, failed exchanges of an OAuth authorization code.
 	failures *interceptor.Throttle
 }
 
@@ -123,8 +124,8 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 		c.signOnFailed(w, http.StatusBadGateway, "the sign-on provider is unavailable; try again, or sign in with an API key")
 		return
 	}
-	// Save the current session's name, because the redirect from the provider omits the
-	// SameSite=Strict session cookie.
+	// Remember the browser's current session, so that the callback can replace it. The redirect
+	// from the provider will not include the session cookie, which is SameSite=Strict.
 	p := newSignOnState(c.Clock(), c.existingSessionName(r))
 	sealed, err := c.signOn.sealer.seal(p)
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package fault defines the API's error type. A Fault has a reason code and a message for the
 // client, and reports whether the call may have been applied. Handlers and interceptors return
-// faults, and interceptor.RequestID converts them to Connect errors. Causes are never sent to
-// clients.
+// faults, and interceptor.RequestID converts them to Connect errors. A fault's underlying Go error,
+// its cause, is never sent to clients.
 package fault
 
 import (
@@ -71,8 +71,8 @@ func New(reason warifuv1.Reason, message string) *Fault {
 	return &Fault{Reason: reason, Message: message}
 }
 
-// Invalid returns the fault of a field that breaks a limit. The limit must read
-// correctly after "must be": the message and released SDKs both put it there.
+// Invalid returns the fault for a field that violates a limit. Word the limit to follow "must be",
+// as in "at most 1 MiB": the server and the SDKs both build their messages that way.
 func Invalid(field, limit string) *Fault {
 	f := InvalidBecause(field, limit)
 	f.Message = field + ": must be " + limit
@@ -88,7 +88,7 @@ func InvalidBecause(field, why string) *Fault {
 	}
 }
 
-// Within returns f with its field path prefixed by outer, such as "items[3]".
+// Within returns f with a prefix, such as "items[3]", added to its field path.
 func (f *Fault) Within(outer string) *Fault {
 	if f.Field == "" {
 		return f

@@ -11,8 +11,9 @@ const (
 	// FailuresPerMinute is the default limit on invalid API keys from one address.
 	FailuresPerMinute = 100
 	throttleWindow    = time.Minute
-	// throttleSlots fixes a Throttle's size at 64 KiB. Colliding addresses share a count, which
-	// only changes the error message for their invalid keys.
+	// throttleSlots is the number of counters in a Throttle (64 KiB in all). Addresses that hash to
+	// the same counter share a limit. That is harmless: valid keys are never throttled, and an
+	// invalid key only gets a different error.
 	throttleSlots = 8192
 	// networkBits is the IPv6 prefix that counts as one address, since a client usually controls a
 	// whole /64.
@@ -37,7 +38,7 @@ func NewThrottle(perMinute int) *Throttle {
 }
 
 // Failed counts a failure and reports whether the peer is still within its limit. peer is an IP
-// address with an optional port. All other values share one count.
+// address with an optional port. Peers that cannot be parsed share one count.
 func (t *Throttle) Failed(peer string, now time.Time) bool {
 	slot, minute := t.slot(peer), minuteOf(now)
 	for {

@@ -11,16 +11,21 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Quota checks need the number of a tenant's unfinished claims: those with a live lease and those
+// in doubt. Counting them in the store for every claim would be too slow. Each server therefore
+// keeps an estimate in memory, and corrects it with a periodic count from the store.
+
 const (
 	cohortsMax           = 64
 	unfinishedStepsMax   = 50 // store calls per count
-	unfinishedTenantsMax = 25 // counted per tick
+	unfinishedTenantsMax = 25 // tenants counted per iteration of unfinishedLoop
 	// The interval between two counts of a tenant is at least unfinishedDelayFactor times the
 	// duration of the last one.
 	unfinishedDelayFactor = 20
 )
 
-// cohort is a group of n leases that all expire by until.
+// cohort is a group of leases that expire at about the same time. It holds their latest expiry and
+// their number.
 type cohort struct {
 	until time.Duration
 	n     int64
@@ -30,13 +35,13 @@ type cohort struct {
 // this server's changes since then.
 type unfinished struct {
 	cohorts []cohort // open leases granted by this server, sorted by expiry
-	open    int64    // the sum of cohorts
+	open    int64    // the number of leases in all cohorts
 	doubts  int64    // claims marked in doubt by this server, minus those it resolved
-	// base is the share of other servers, so the estimates are base.Live+open and
-	// base.InDoubt+doubts. Each count from the store resets it, and each unmatched lease reduces
-	// it.
+	// base is the part of the store's last count that is attributed to other servers. Adding this
+	// server's part (the fields open and doubts) gives the estimates. When a lease that another
+	// server granted ends here, it is subtracted from base.
 	base      Counts
-	consumers map[string]Counts // the store's last count
+	consumers map[string]Counts // the store's last count, by consumer
 
 	unmatched int64 // leases that ended on this server but were in none of its cohorts
 
@@ -45,7 +50,7 @@ type unfinished struct {
 	minInterval time.Duration // minimum time between the starts of two counts
 	changed     bool          // records have changed since the last count
 	wanted      bool          // a quota check or report has used the estimate since the last count
-	tight       bool          // the live-lease quota was full
+	tight       bool          // the tenant has reached its live-lease quota since the last count
 	generation  int           // the number of counts begun
 	adopted     int           // the generation that base comes from; counts can finish out of order
 }
@@ -78,7 +83,8 @@ func (u *unfinished) grant(now, until time.Duration, n int64) {
 	}
 }
 
-// mergeClosest merges the two adjacent cohorts for which that adds the least total lease time.
+// mergeClosest merges one cohort into the next, which makes its leases appear to expire later. It
+// picks the cohort for which the sum of these delays is smallest.
 func mergeClosest(cs []cohort) []cohort {
 	cost := func(i int) float64 { return float64(cs[i+1].until-cs[i].until) * float64(cs[i].n) }
 	best := 0
@@ -105,8 +111,8 @@ func (u *unfinished) end(now time.Duration, n int64) {
 	u.base.Live, u.unmatched = u.base.Live-n, u.unmatched+n
 }
 
-// overdue returns the time since the last count as a multiple of the tenant's period.
-// An idle tenant with nothing unfinished is never due.
+// overdue returns the time since the tenant's last count, divided by the desired time between
+// counts. At 1 or more, a count is due. An idle tenant with nothing unfinished is never due.
 func (u *unfinished) overdue(now time.Duration, cfg *CensusConfig) float64 {
 	var period time.Duration
 	switch {
@@ -143,8 +149,8 @@ func (c *Census) unfinishedLoop(ctx context.Context) {
 	}
 }
 
-// mostUrgent returns up to limit of the tenants that are due, the most urgent first.
-// It calls urgency with the entry's lock held.
+// mostUrgent returns the tenants that the callback reports as due, most urgent first, up to the
+// limit. The callback runs with the tenant's entry locked.
 func mostUrgent(q *Quotas, limit int, urgency func(*entry) (by float64, due bool)) []claim.TenantID {
 	var tenants []claim.TenantID
 	by := map[claim.TenantID]float64{}
@@ -178,7 +184,7 @@ func (c *Census) countUnfinished(ctx context.Context, tenant claim.TenantID) err
 	if err != nil || before.generation < u.adopted {
 		return err
 	}
-	if !complete { // the count is too low
+	if !complete { // the count stopped early, so it is only a lower bound
 		total.Live = max(total.Live, before.open)
 		total.InDoubt = max(total.InDoubt, e.mu.counters.counts.total(q.storeTime(began)).InDoubt)
 	}

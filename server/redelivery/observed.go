@@ -8,22 +8,25 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Observed holds a consumer's redelivery statistics under one policy.
+// Observed holds the statistics of a consumer's redeliveries that were measured under one
+// redelivery window and retention.
 type Observed struct {
 	Window, Retention time.Duration
 	Since             claim.Time // 0 if there are no measurements
 	Ages              advise.Ages
 	Late              uint64
 	TooOld            advise.Ages
-	// Gaps counts TOO_OLD claims caused by a restore or by a previously shorter retention. TooOld
-	// excludes them.
+	// Gaps counts claims that were TOO_OLD only because the store was restored from a backup, or
+	// because the retention used to be shorter. TooOld excludes them.
 	Gaps uint64
 	// Shared is true if the statistics are stored and cover all servers, not just this process.
 	Shared bool
 }
 
-// Observed returns a consumer's statistics for the latest policy that has any. The empty name
-// selects all undeclared consumers. Counts that other servers have not flushed are missing.
+// Observed returns a consumer's statistics. If its policy has changed, they are those of the latest
+// policy with measurements. An empty consumer name selects the combined statistics of all consumers
+// that have no policy of their own. Counts that other servers have not yet written to the store are
+// missing.
 func (m *Meter) Observed(ctx context.Context, tenant claim.TenantID, consumer string) (Observed, error) {
 	key := seriesKey{tenant, consumer}
 	var s shard

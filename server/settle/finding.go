@@ -13,7 +13,8 @@ import (
 // KindPrefix starts the kind of every finding about unprotected runs.
 const KindPrefix = "reconcile."
 
-// findingKinds maps each reconciliation result that needs an operator's attention to a kind.
+// findingKinds maps the result of reconciling an unprotected run to the kind of finding that
+// reports it. Results that need no operator have no entry.
 var findingKinds = [claim.Settlements]string{
 	claim.RanTwice:    KindPrefix + "ran_twice",
 	claim.RunConflict: KindPrefix + "conflict",
@@ -22,18 +23,19 @@ var findingKinds = [claim.Settlements]string{
 	claim.RunUnknown:  KindPrefix + "unprotected_unknown",
 }
 
-// runDetails is the Details document of a finding about one run.
+// runDetails is the JSON in the Details field of a finding about one unprotected run.
 type runDetails struct {
 	Attempt  string `json:"attempt_id"`
 	Ran      string `json:"ran_at"`
 	Evidence string `json:"evidence"`
 	State    string `json:"state"`             // the stored record's state
-	Other    string `json:"other,omitempty"`   // the record's attempt ID, if it differs
+	Other    string `json:"other,omitempty"`   // the record's attempt ID, if it differs from the run's
 	Content  string `json:"content,omitempty"` // whether the run's digests match the record's
 }
 
-// RunFinding returns the finding for one unprotected run. Its ID depends only on the run and s, so
-// reporting it again creates no duplicate. now is store time.
+// RunFinding returns the finding for one unprotected run. Its ID depends only on the run and its
+// reconciliation result s, so reporting it again creates no duplicate. The parameter now is in
+// store time.
 func RunFinding(s claim.Settlement, run *claim.Run, ranAt claim.Time, rec *claim.Record, now claim.Time) registry.Finding {
 	c := &run.Claim
 	d := runDetails{
@@ -67,7 +69,7 @@ func agreement(a claim.Agreement) string {
 
 // deriveID hashes its arguments to an ID. Length prefixes keep the parts unambiguous.
 func deriveID(namespace string, tenant claim.TenantID, parts ...string) (id registry.ID) {
-	b := binary.BigEndian.AppendUint64([]byte("warifu/settle/"+namespace+"/"), uint64(tenant)) //nolint:gosec // only hashed
+	b := binary.BigEndian.AppendUint64([]byte("warifu/settle/"+namespace+"/"), uint64(tenant)) //nolint:gosec // only the bit pattern matters for the hash
 	for _, p := range parts {
 		b = append(binary.AppendUvarint(b, uint64(len(p))), p...)
 	}

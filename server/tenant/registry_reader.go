@@ -9,12 +9,17 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// NewReader wraps r so that Load returns all rows after the registry was restored from a backup,
-// even if the revision has caught up since. Calls to Load must not overlap, and each must pass the
-// revision returned by the previous one.
+// Registry.Load returns the rows that changed since a given revision number. Restoring the registry
+// from a backup rewinds that number, and later changes reuse it, so a caller could miss changes
+// without noticing. To detect a restore, a reader remembers the newest change that it has loaded,
+// called its checkpoint, and verifies that the audit log still contains it.
+
+// NewReader wraps r so that Load detects a restore and then returns all rows. Calls to Load must
+// not overlap, and each must pass the revision returned by the previous one.
 //
-// The check costs one audit log query per new revision or historyInterval. A Syncer runs the same
-// check, but after it has published the loaded rows.
+// Detection costs one audit log query whenever the revision has changed, and otherwise one per
+// historyInterval. Unlike a Syncer, which publishes rows first and checks afterwards, the reader
+// checks before it returns them.
 func NewReader(r registry.Registry, clock func() time.Time) registry.Registry {
 	return &reader{Registry: r, clock: clock}
 }
@@ -36,7 +41,7 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 	if !c.Full && (c.Revision != since || now.Sub(r.verifiedAt) >= historyInterval) {
 		from := min(since, r.trusted.revision)
 		if found, err := hasCheckpoint(ctx, r.Registry, r.trusted); err != nil || !found {
-			from = 0 // the history is unverified, so reload everything
+			from = 0 // a restore cannot be ruled out, so reload everything
 		}
 		if from < since {
 			c, err = load(ctx, r.Registry, from)
@@ -56,15 +61,15 @@ func (r *reader) Load(ctx context.Context, since registry.Revision) (registry.Ch
 var errRestoring = errors.New("the registry revision went backwards during loading")
 
 // load calls r.Load and adds the most recent deletions to a full result, which normally omits them.
-// A deletion can then serve as the checkpoint that reveals a restore. If a row appears twice, its
-// later version comes last.
+// If the newest change is a deletion, it must become the checkpoint. Otherwise a restore that undid
+// only that deletion would go unnoticed. If a row appears twice, its later version comes last.
 func load(ctx context.Context, r registry.Registry, since registry.Revision) (registry.Changes, error) {
 	c, err := r.Load(ctx, since)
 	latest := checkpoint{}.orLatest(&c).revision
 	if err != nil || !c.Full || latest == c.Revision {
 		return c, err
 	}
-	later, err := r.Load(ctx, max(latest, 1)) // 0 would mean a full Load, and revision 1 deletes nothing
+	later, err := r.Load(ctx, max(latest, 1)) // 0 would request a full result again; revision 1 can be skipped, as it is never a deletion
 	if err == nil && later.Full {
 		err = errRestoring
 	}
@@ -98,7 +103,7 @@ func rowCount(c *registry.Changes) int {
 	return len(c.Tenants) + len(c.Consumers) + len(c.Keys) + len(c.Unreadable)
 }
 
-// orLatest returns the newest checkpoint among w and the rows in c.
+// orLatest returns the checkpoint of the newest change in c, or w if none is newer than w.
 func (w checkpoint) orLatest(c *registry.Changes) checkpoint {
 	for i := range c.Tenants {
 		w = w.orLater(&c.Tenants[i].Head)

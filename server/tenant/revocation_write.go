@@ -11,11 +11,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A database failover or restore can lose the revocation of an API key, which would make the key
+// valid again. Each server remembers the revocations that it has seen. It writes lost ones back to
+// the registry, so that other servers, and restarted ones, enforce them too.
+
 // writeBackDelay is the minimum interval between write-backs.
 const writeBackDelay = 2 * time.Second
 
-// writeBackRevocations stores lost revocations again, so that other and restarted
-// servers learn them. It runs apart from Loads, which a slow write must not delay.
+// writeBackRevocations calls writeBack whenever a lost revocation is signaled. It has its own
+// goroutine, so that a slow write does not delay this server's reloads of the registry.
 func (s *Syncer) writeBackRevocations(ctx context.Context) {
 	warned := false
 	for {
@@ -38,8 +42,9 @@ func (s *Syncer) writeBackRevocations(ctx context.Context) {
 	}
 }
 
-// writeBack is safe to run concurrently with other servers and administrators. It only shortens the
-// validity of existing keys, and each write checks the row's version.
+// writeBack stores every remembered revocation or expiry that the registry lacks. It is safe to run
+// concurrently with other servers and administrators: it only shortens the validity of existing
+// keys, and each write checks the row's version.
 func (s *Syncer) writeBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, LoadTimeoutMax)
 	defer cancel()

@@ -18,8 +18,8 @@ var errBadRecord = errors.New("a stored record cannot be decoded")
 const (
 	flagHold = 1 << iota
 	flagCompletion
-	flagBodySeparate // the body is stored under the body key
-	flagHistory      // since store format 3
+	flagBodySeparate // the result body is stored under a separate key
+	flagHistory      // the record includes a history of attempts
 )
 
 // stateOffset locates a record's state, so that it can be read without decoding.
@@ -87,8 +87,8 @@ func appendCompletion(dst []byte, c *claim.Completion, separateBody bool) []byte
 	return codec.AppendBytes(dst, c.Body)
 }
 
-// decodeRecord decodes value into r, which does not alias it. If separateBody is true, the caller
-// must load the result body.
+// decodeRecord decodes a stored value into r, copying all bytes. If it returns true, the result
+// body is stored under a separate key and the caller must load it.
 func decodeRecord(r *claim.Record, key claim.Key, value []byte) (separateBody bool, err error) {
 	if len(value) < versionOffset || value[0] != recordFormat {
 		return false, errBadRecord
@@ -118,7 +118,7 @@ func isUnfinished(value []byte) bool {
 	return len(value) > stateOffset && claim.State(value[stateOffset]) != claim.Completed
 }
 
-// hasSeparateBody reports whether the record's result body is stored under a body key.
+// hasSeparateBody reports whether the record's result body is stored under a separate key.
 func hasSeparateBody(value []byte) bool { return len(value) > 1 && value[1]&flagBodySeparate != 0 }
 
 // isFirstVersion reports whether the encoded record has not been updated since its insert.
@@ -127,7 +127,7 @@ func isFirstVersion(value []byte) bool {
 	return version == 1
 }
 
-// summarize decodes a record up to its policy, without allocating.
+// summarize decodes a record except for its digests, history and completion. It does not allocate.
 func summarize(r *claim.Record, value []byte) error {
 	if len(value) < versionOffset || value[0] != recordFormat {
 		return errBadRecord

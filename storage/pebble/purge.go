@@ -9,12 +9,14 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// Each purge step deletes its records from the engine with a cheap range deletion, and from the
+// A purge deletes all of a tenant's records, one page per step. Records live in two places: recent
+// writes are in this package's in-memory tables (memtables), which are later flushed to Pebble (the
+// engine). Each step deletes its records from the engine with a cheap range deletion, and from the
 // memtables key by key. Reads ignore a range deletion until it is flushed, so the last step waits
 // for a flush.
 //
 // A crash cannot bring records back, because both kinds of deletion are in one commit and memtables
-// are flushed in order. The same commit deletes the records' bodies.
+// are flushed in order. The same commit deletes result bodies that are stored under separate keys.
 
 // Purge implements storage.Store. The cursor is the last key deleted.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
@@ -35,7 +37,7 @@ type purgeBatch struct {
 	leases []leaseChange
 }
 
-// add adds v's current record.
+// add adds the record that the iterator v is positioned on.
 func (p *purgeBatch) add(v *view) (bool, error) {
 	x, ok, err := storedLease(v.key, v.value)
 	if ok {
@@ -100,7 +102,7 @@ func (s *Store) deleteInMemory(b *builder, key []byte) {
 }
 
 // flushNow waits until all earlier writes are in the engine. After an error, they are still in the
-// log and are flushed later.
+// write-ahead log and are flushed later.
 func (s *Store) flushNow(ctx context.Context) error {
 	target := s.newestMemtable()
 	for target != nil {
@@ -109,7 +111,7 @@ func (s *Store) flushNow(ctx context.Context) error {
 			s.freeze()
 		}
 		next := target
-		if s.mu.memtables.active == target { // the flush queue is full
+		if s.mu.memtables.active == target { // the flush queue had no room for it, so wait for the oldest queued memtable
 			next = s.mu.memtables.frozen[0]
 		}
 		s.mu.Unlock()

@@ -15,10 +15,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A sweep flushes memtables with due records, and then walks the expiry index from Sweep.After. It
-// reads the listed records without Store.mu, and deletes them under it if they are still due. It
-// can skip a record whose expiry moved, because that record has another entry. If an entry's whole
-// bucket is due, the entry is consumed and deleted in the same commit.
+// A sweep deletes the records that are due: expired for longer than the grace period. It finds them
+// in the expiry index. That index divides time into buckets, and each of its entries lists keys
+// that expire within one bucket. Recent writes are held in memory (memtables) and are indexed only
+// when they are flushed to Pebble (the engine), so a sweep first flushes the memtables that have
+// due records.
+//
+// Each call of Sweep, a step, reads some of the listed records without locking Store.mu. It then
+// takes the lock and deletes those that are still due. A record whose expiry has moved can be
+// skipped, because another entry lists it. Once an entry's whole bucket is due and its keys have
+// been examined, the entry is "consumed", and is deleted in the same commit as the records.
 
 // candidates holds the records that one sweep step examines.
 type candidates struct {
@@ -28,13 +34,14 @@ type candidates struct {
 	consumedFrom []byte // first consumed entry
 	dryRun       bool
 
-	// records holds the engine's record for each key. oldest is the oldest memtable at the time of
-	// that read, and is used to detect a later flush.
+	// records holds the engine's record for each key. The field oldest notes which memtable was
+	// next to be flushed when they were read, so that a flush since then can be detected.
 	records []candidate
 	oldest  *memtable
 }
 
-// candidate is a record whose separately stored body, if any, is not loaded.
+// candidate is a record that may be due. If its result body is stored under a separate key, the
+// body is not loaded.
 type candidate struct {
 	claim.Record
 	separateBody bool
@@ -258,7 +265,8 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 		b.discard()
 		return nil, nil
 	}
-	// No later flush adds an entry to this range, because all unflushed records expire later.
+	// This cannot delete an entry that a later flush adds: all unflushed records expire after the
+	// consumed buckets.
 	if cand.consumedTo != nil {
 		b.deleteRange(cand.consumedFrom, cand.consumedTo)
 	}
@@ -271,8 +279,9 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 // sweepFlushMin is the number of scanned keys that justifies a flush.
 const sweepFlushMin = 1000
 
-// flushAfterSweep requests a flush after the last step of a sweep. Until the range deletions are
-// flushed, later sweeps would scan the consumed entries again. Store.mu is held.
+// flushAfterSweep requests a flush after the last step of a sweep. The deletion of consumed entries
+// takes effect only when it is flushed, and until then later sweeps would scan them again. Store.mu
+// is held.
 func (s *Store) flushAfterSweep(cand candidates) {
 	if s.mu.swept += len(cand.keys); cand.cursor == nil && s.mu.swept >= sweepFlushMin {
 		s.mu.swept = 0
@@ -294,8 +303,9 @@ func (s *Store) sweepOne(b *builder, encoded []byte, rec *candidate, dry bool, o
 	if dry {
 		return
 	}
-	// After a restart, fencing tokens come from the floor until the clock passes it. Raise the
-	// floor, so that a new record for this key gets a larger token.
+	// A future record for this key must get a larger fencing token than the deleted one. New tokens
+	// come from the clock, but are never below s.mu.floor. After a restart, tokens can be ahead of
+	// the clock, so raise that minimum.
 	s.mu.floor = max(s.mu.floor, rec.Fence+1)
 	out.Deleted++
 	b.delete(encoded)

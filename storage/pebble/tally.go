@@ -15,10 +15,12 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// tallyBodyBytesMax bounds the separately stored bodies that one step reads to get their sizes.
+// Large result bodies are stored separately from their records, and Tally must read them to learn
+// their sizes. tallyBodyBytesMax limits those reads per call.
 const tallyBodyBytesMax = 32 << 20
 
-// Tally implements storage.Store. The cursor is the last key scanned.
+// Tally implements storage.Store. It counts one page of a tenant's records. The cursor is the last
+// key scanned.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if step.Unfinished {
 		return s.tallyUnfinished(ctx, step)
@@ -37,7 +39,8 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	return out, nil
 }
 
-// tallyUnfinished counts from the index of unfinished records.
+// tallyUnfinished counts only live leases and records in doubt, using the index of records that are
+// not completed.
 func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	lower, upper, err := tenantBounds("tally", step)
 	if err != nil {
@@ -63,7 +66,8 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 	return out, nil
 }
 
-// tallyOne counts v's current record. It returns the size of a separately stored body.
+// tallyOne counts the record that the iterator v is positioned on. It returns the size of the
+// record's body if that is stored separately, or else 0.
 func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, err error) {
 	key, err := parseRecordKey(v.key)
 	if err != nil {
@@ -87,8 +91,9 @@ func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, er
 	return separateBytes, nil
 }
 
-// bodyBytes returns the size of a separately stored body, or 0 if it has been deleted. It checks
-// the memtables first, so a concurrent flush cannot hide the body.
+// bodyBytes returns the size of a separately stored body, or 0 if it has been deleted. A concurrent
+// flush can move the body from the in-memory tables to Pebble, so it looks in that order to avoid
+// missing it.
 func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	bodyKey := appendBodyKey(nil, recordKey)
 	s.mu.Lock()
@@ -108,8 +113,9 @@ func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	return n, closer.Close()
 }
 
-// walkTenant calls onStart, and then visits up to step.Limit records, or fewer if the callback
-// stops it. It returns the next step's cursor, or nil after the tenant's last record.
+// walkTenant calls onStart, and then passes up to step.Limit of a tenant's records to the other
+// callback, which can stop the walk early. It returns the cursor for the next page, or nil after
+// the tenant's last record.
 func (s *Store) walkTenant(ctx context.Context, action string, step storage.TenantStep,
 	each func(v *view) (stop bool, err error), onStart func(),
 ) (cursor []byte, err error) {

@@ -14,8 +14,9 @@ const findingPagesMax = 100
 // ErrTooManyFindings means that FindHistoryLoss stopped before the last page.
 var ErrTooManyFindings = errors.New("too many findings are open to search them for a failover; resolve some of them")
 
-// FindHistoryLoss returns the newest unresolved HistoryLostKind finding, or nil, and
-// the number of pages that it read. A registry cannot filter findings by kind.
+// FindHistoryLoss returns the newest unresolved HistoryLostKind finding, or nil if there is none.
+// It pages through the platform's unresolved findings, because a registry cannot filter them by
+// kind. It also returns the number of pages read.
 func FindHistoryLoss(ctx context.Context, r Registry) (lost *Finding, pages int, err error) {
 	q := FindingQuery{Scope: Platform(), States: []FindingState{FindingOpen, FindingAssigned}, Limit: PageMax}
 	for pages < findingPagesMax {

@@ -7,9 +7,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Taken returns the lease after owner tries to acquire or renew it at now, and whether that
-// succeeded. l is zero if the lease does not exist. Fences derive from the clock, so they keep
-// increasing after a restore.
+// Taken computes the result of an owner's attempt to acquire or renew a background job's lease: the
+// resulting lease, and whether the attempt succeeded. l is zero if the lease does not exist.
+// Fencing tokens derive from the clock, so they keep increasing even after the store is restored
+// from a backup.
 func (l Lease) Taken(name, owner string, ttl time.Duration, now claim.Time) (Lease, bool) {
 	live := l.Owner != "" && now < l.Until
 	if live && l.Owner != owner {
@@ -26,8 +27,9 @@ func (l Lease) Taken(name, owner string, ttl time.Duration, now claim.Time) (Lea
 	return l, true
 }
 
-// EndLeases releases every live lease and keeps its cursor. Call it after moving store time back,
-// or a stopped server's leases would be extended by the size of the jump.
+// EndLeases releases every unexpired lease but keeps each job's saved progress. Call it after
+// moving store time back. Otherwise a stopped server would keep its leases longer, by the amount
+// that the time moved.
 func EndLeases(ctx context.Context, r Registry) error {
 	all, err := r.Leases(ctx)
 	if err != nil {

@@ -15,13 +15,14 @@ func Of(tenant claim.TenantID) Scope { return Scope{tenant: tenant} }
 // Platform returns the scope of all tenants and of the installation itself.
 func Platform() Scope { return Scope{platform: true} }
 
-// Tenant returns the scope's tenant. all is true for the platform scope.
+// Tenant returns the scope's tenant, or 0 and true for the platform scope.
 func (s Scope) Tenant() (id claim.TenantID, all bool) { return s.tenant, s.platform }
 
 // Shows reports whether the scope includes a tenant's rows.
 func (s Scope) Shows(tenant claim.TenantID) bool { return s.platform || s.tenant == tenant }
 
-// Mark returns the value that binds a cursor to the scope: the tenant ID, or -1 for the platform.
+// Mark returns the tenant ID, or -1 for the platform. Drivers put it in page cursors, so that a
+// cursor is valid only for the scope that issued it.
 func (s Scope) Mark() claim.TenantID {
 	if s.platform {
 		return -1

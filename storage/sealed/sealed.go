@@ -3,43 +3,48 @@
 //
 // # Encrypted fields
 //
-// The body and its digest (Completion.Sum) are encrypted, because the digest would let an attacker
-// guess a short body. The outcome, content type and metadata stay readable for listings, but are
-// authenticated. Keys, event IDs and payload digests are not encrypted. Neither is a completion
-// without a body: at most it has the digest of a result too large to guess.
+// The result body is encrypted. So is its hash (Completion.Sum), which would let an attacker guess
+// a short body. The outcome, content type and metadata stay readable for listings, but are
+// authenticated. Record keys, including event IDs, and payload digests are not encrypted. Neither
+// is a completion without a body. It may hold the hash of a body that was too large to store, but
+// such a body is also too large to guess.
 //
 // # Stored format
 //
-// The body is an envelope (see envelope.go). A reserved prefix on the content type marks it as
-// encrypted. The body cannot be the marker, because a client could imitate an envelope. Clients
-// cannot forge the prefix: the server rejects control characters in content types, and this package
-// escapes the reserved byte. Results without the prefix are returned unchanged.
+// The stored body is an envelope: a header followed by the ciphertext (see envelope.go). A reserved
+// prefix on the content type marks it as encrypted. The envelope itself cannot be the marker,
+// because a client could send a body that looks like one. Clients cannot forge the prefix, which
+// starts with a control character: the server rejects those in content types, and this package also
+// escapes it. Results without the prefix are returned unchanged.
 //
-// Drivers check Completion.Sum against the stored body, so they get the envelope's digest. The
-// encrypted plaintext digest goes in the content type, so that a resend is recognized even if the
-// driver drops the body (STORE_FULL, BATCH_BUDGET).
+// Drivers check Completion.Sum against the stored body, so that field holds the envelope's hash.
+// The plaintext's hash is still needed to recognize a resent completion. It is encrypted and stored
+// in the content type, which survives even if the driver omits the body, for example because the
+// store is full.
 //
-// Size limits apply to the plaintext. A stored body is up to Overhead bytes longer, so one just
-// under a driver's inline limit may be stored out of line.
+// Size limits apply to the plaintext. A stored body is up to Overhead bytes longer, so a driver may
+// store it separately although the plaintext would have fit inside the record.
 //
 // # Binding
 //
 // An envelope is bound to its tenant, consumer, event ID and attempt ID, and does not decrypt
-// anywhere else. An operator's resolution has no attempt ID, and is bound to the fence instead.
-// Other writes cannot all use the fence, because a one-shot claim is encrypted before it has one.
+// anywhere else. When an operator resolves an in-doubt event, the result has no attempt ID and is
+// bound to the fencing token instead. The token cannot be used for all results: a request that
+// claims and completes in one step is encrypted before the store assigns its token.
 //
 // # Missing keys
 //
-// A missing key never turns a completed event into a grant, or into an error that could make a
-// consumer fail open. The duplicate is returned without its body: SHREDDED if the key was
-// destroyed, or UNREADABLE if it is unavailable or decryption fails. Expiry and forgetting need no
-// key.
+// A missing encryption key never turns a completed event into a grant, or into an error that could
+// make a consumer fail open. The duplicate is returned without its body. The reason given is
+// SHREDDED if the key was destroyed, or UNREADABLE if it is unavailable or decryption fails.
+// Expiring or forgetting a record needs no key.
 //
-// A worker's completion that cannot be encrypted is stored without its body and digest, and stays
-// UNREADABLE. Rejecting it would repeat the side effect after the lease. An operator's resolution
-// fails with storage.ErrUnavailable instead, and can be retried.
+// A worker's completion that cannot be encrypted is stored without its body and hash, and stays
+// UNREADABLE. Rejecting it would let the lease expire and the event run again. An operator's
+// resolution fails with storage.ErrUnavailable instead, and can be retried.
 //
-// If the digest is unavailable, the owner's resend is assumed to have the same result.
+// If the stored hash is unavailable, a completion that the same attempt resends is assumed to have
+// the same result.
 //
 // # Usage
 //
@@ -47,9 +52,10 @@
 //	ring.Update(changes) // after every registry Load, including the first
 //	store, err = sealed.New(sealed.Config{Store: driver, Keys: ring})
 //
-// Place it inside any bloom.Store, so that claims that the filter turns into reads skip encryption.
-// Without key-encryption keys, set Config.WritePlain. Never remove the decorator from a store with
-// encrypted results, or clients will receive ciphertext.
+// If a bloom.Store is used, it should wrap this store. It answers likely duplicates with a read
+// instead of an insert, so their results are not encrypted needlessly. Without key-encryption keys
+// (KEKs), set Config.WritePlain. Never remove this decorator from a store with encrypted results,
+// or clients will receive ciphertext.
 package sealed
 
 import (

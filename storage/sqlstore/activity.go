@@ -12,7 +12,8 @@ import (
 
 type activityStore struct{ *Store }
 
-// Activity returns the store's activity rows. It lives as long as the store.
+// Activity returns the key-value store for traffic counts and delivery history. It lives as long as
+// s.
 func (s *Store) Activity() activity.Store { return activityStore{s} }
 
 func keyBytes(keys []string) byteas {
@@ -45,7 +46,7 @@ func (s activityStore) Get(ctx context.Context, tenant claim.TenantID, keys []st
 	}
 	values := make([][]byte, len(keys))
 	for i, key := range keys {
-		values[i] = bytes.Clone(found[key]) // a key may be repeated
+		values[i] = bytes.Clone(found[key]) // clone, so that repeated keys do not share a slice
 	}
 	return values, nil
 }
@@ -99,8 +100,9 @@ func (s activityStore) Write(ctx context.Context, b activity.Batch) (applied boo
 	return applied && err == nil, err
 }
 
-// writeQueries returns a batch's statements. The first takes the guard, and the
-// last stores its new value.
+// writeQueries returns a batch's statements. A batch is a compare-and-swap: it applies only if one
+// row, its guard, still has the expected value. The first statement checks and locks that row. The
+// last writes the batch's rows and the guard's new value.
 func writeQueries(b *activity.Batch) []query {
 	tenant, guard := int64(b.Tenant), []byte(b.Guard.Key)
 	queries := []query{{sql: sqlActivityLock, args: []any{tenant, guard, b.Was}}}

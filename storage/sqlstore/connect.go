@@ -29,13 +29,15 @@ const (
 
 func behindPooler(conn *pgx.Conn) bool { return conn.PgConn().CustomData()[flagPooled] != nil }
 
-// route caches how the database is reached. All pools of a store share one.
+// route remembers which database host works, and whether a connection pooler such as PgBouncer is
+// in front of it. All connection pools of a store share one route.
 type route struct {
 	pooled atomic.Bool
 	host   atomic.Pointer[string] // host:port of the last successful connection
 }
 
-// connector creates connections for one purpose.
+// connector creates connections with the session settings for one kind of work, such as claims or
+// sweeps.
 type connector struct {
 	session
 	*route
@@ -68,7 +70,7 @@ func newConnector(c Config, use purpose, r *route) (*connector, error) {
 		}
 		return keepOpen(pg, err)
 	}
-	if conn.ValidateConnect == nil { // a standby returns stale reads
+	if conn.ValidateConnect == nil { // accept only a primary, because a standby returns stale reads
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
 	return k, nil
@@ -82,7 +84,7 @@ func (c *connector) connect(ctx context.Context) (*pgx.Conn, error) {
 		pooled := c.prepare(cfg)
 		conn, err := pgx.ConnectConfig(ctx, cfg)
 		if err != nil && !pooled && c.pooled.Load() {
-			continue // at most once: pooled is never reset
+			continue // a pooler was just detected, so retry with settings that suit it; happens at most once
 		}
 		if name, rejected := rejectedParameter(err); rejected {
 			err = c.parameterError(name)
@@ -105,7 +107,8 @@ func (c *connector) discover(ctx context.Context) error {
 func (c *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
 	cfg.RuntimeParams = maps.Clone(c.startup)
 	if pooled = c.pooled.Load(); pooled {
-		// A named statement would stay behind on one of the pooler's backends.
+		// Avoid named prepared statements: the pooler may send the next query to a backend that
+		// lacks them.
 		cfg.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	} else {
 		maps.Copy(cfg.RuntimeParams, c.pinned)
@@ -126,8 +129,8 @@ func (c *connector) prepare(cfg *pgx.ConnConfig) (pooled bool) {
 	return pooled
 }
 
-// verifySession checks that the startup parameters reached the backend, and that the connection is
-// direct. A pooler reports a process ID that differs from the backend's.
+// verifySession checks that the startup parameters reached the PostgreSQL backend. It also detects
+// a pooler that was not yet known: a pooler announces a process ID that differs from the backend's.
 func (c *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled bool) error {
 	const sql = `SELECT pg_backend_pid(), current_setting('search_path'),
   (SELECT string_agg(name, ' ') FROM pg_settings WHERE source = 'client')`
@@ -154,7 +157,8 @@ func (c *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled
 	return nil
 }
 
-// schemaList removes the spaces and quotes that ALTER ROLE may add.
+// schemaList normalizes a search_path for comparison, by removing the spaces and quotes that ALTER
+// ROLE may add.
 var schemaList = strings.NewReplacer(" ", "", `"`, "").Replace
 
 // rejectedParameter returns the startup parameter that PgBouncer rejected. It

@@ -12,11 +12,17 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// registryPage keeps a page of the largest documents within a batch.
+// This file exports a SQL store so that it can be copied to another store. It reads each table page
+// by page, and passes the rows on in batches of limited size. Each batch has a cursor from which an
+// interrupted export can resume.
+
+// registryPage is the number of registry rows per page. They fit in one batch even at their maximum
+// size.
 const registryPage = transfer.BatchBytes / registry.DocumentMax
 
-// activityPageBytes fits at least registryPage activity rows, because Export treats a shorter page
-// as the end of its table.
+// activityPageBytes is the size limit for a page of the activity table (traffic counts and delivery
+// history). It fits at least registryPage rows, because Export treats a shorter page as the end of
+// a table.
 const activityPageBytes = registryPage * activity.ValueBytesMax
 
 var sqlReadClaims = copyStatement("read_claims")
@@ -25,7 +31,7 @@ var sqlReadClaims = copyStatement("read_claims")
 // The index len(registryTables) stands for the claims table.
 type exportCursor struct {
 	Table int
-	N     int16 // a registry kind, an audit entry's index, or a shard
+	N     int16 // the primary key's integer column: a registry.Kind, an audit entry's index, or a shard number
 	Name  string
 	ID    [16]byte
 	Key   claim.Key
@@ -39,8 +45,9 @@ func (c exportCursor) encode() []byte {
 	return b
 }
 
-// registryTables are exported in this order. read adds one row to the batch and
-// moves the cursor to it.
+// registryTables lists the tables other than claims, in export order. Each has a query for one
+// page, a function for that query's arguments, and a function that adds a row to the batch and
+// advances the cursor.
 var registryTables = []struct {
 	sql  sqlText
 	args func(exportCursor) []any
@@ -151,7 +158,7 @@ func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, each func
 		}
 		for len(page) > 0 {
 			n := countFitting(page, outOfLine)
-			// The copy lets the bodies be freed before the rest of the page.
+			// Copy the records, so that the page does not keep their loaded bodies in memory.
 			b := &transfer.Batch{Records: append([]claim.Record(nil), page[:n]...)}
 			if err := s.loadBodies(ctx, b.Records, outOfLine[:n]); err != nil {
 				return err
@@ -176,7 +183,8 @@ func countFitting(records []claim.Record, outOfLine []int64) (n int) {
 	return n
 }
 
-// readRecords returns a page of records and the sizes of their out-of-line bodies.
+// readRecords returns a page of records. Large result bodies are stored out of line, in a separate
+// table. It returns only their sizes.
 func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []claim.Record, outOfLine []int64, err error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, nil, err
@@ -190,7 +198,7 @@ func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []cla
 			page = append(page, claim.Record{Key: claim.Key{Tenant: claim.TenantID(r.int8()), Consumer: r.text(), EventID: r.text()}})
 			rec := &page[len(page)-1]
 			outOfLine = append(outOfLine, r.record(rec, true))
-			r.bad = r.bad || shard != shardOf(&rec.Key) // the cursor relies on it
+			r.bad = r.bad || shard != shardOf(&rec.Key) // the cursor recomputes the shard from the key, so they must agree
 			return r.end()
 		}}}
 	})

@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// cursorPos is a decoded cursor: a scan resumes after this expiry and key. Scans that are not
-// ordered by time reuse the expiry field, for a shard number or a flag.
+// cursorPos is a decoded pagination cursor: the expiry time and key of the record after which a
+// scan resumes. Scans that are not ordered by time store a shard number or a flag in the expiry
+// field.
 type cursorPos struct {
 	expiry claim.Time
 	key    claim.Key
@@ -26,7 +27,7 @@ const (
 	purgeCursor      = 'P'
 	unfinishedCursor = 'N'
 	auditCursor      = 'A'
-	rowCursor        = 'R' // findings and jobs; the registry.Kind follows
+	rowCursor        = 'R' // lists of findings or jobs; the next byte is a registry.Kind that says which
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -7,7 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Lapsed implements storage.Store. SQL selects candidates, and Record.Overdue filters them.
+// Lapsed implements storage.Store. It selects a page of expired leases in SQL, and keeps the
+// records that should be put in doubt (Record.Overdue).
 func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	if err := step.Check(shards); err != nil {
 		return storage.Lapses{}, err
@@ -20,7 +21,7 @@ func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 		return storage.Lapses{}, err
 	}
 	defer s.leave()
-	// Read the clock first, so that a jump is detected before any lease is reported as expired.
+	// Check the database's clock first. If it has jumped forward, valid leases would look expired.
 	now, err := s.trustedNow(ctx)
 	if err != nil {
 		return storage.Lapses{}, err

@@ -10,14 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// multiHost reports whether a URL names several hosts. Counting Fallbacks is not enough, because it
-// also lists the same host with other TLS modes.
+// multiHost reports whether the database URL names several hosts. Counting cfg.Fallbacks is not
+// enough, because that list also repeats a host for each TLS mode.
 func multiHost(cfg *pgconn.Config) bool {
 	return slices.ContainsFunc(cfg.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != cfg.Host || f.Port != cfg.Port })
 }
 
-// preferHost moves one host:port to the front, so that new connections do not first time out on an
-// unresponsive host.
+// preferHost moves a host:port that is known to work to the front of the host list, so that new
+// connections do not first time out on an unresponsive host.
 func preferHost(cfg *pgconn.Config, address string) {
 	hosts := append([]*pgconn.FallbackConfig{{Host: cfg.Host, Port: cfg.Port, TLSConfig: cfg.TLSConfig}}, cfg.Fallbacks...)
 	i := slices.IndexFunc(hosts, func(h *pgconn.FallbackConfig) bool {
@@ -29,8 +29,9 @@ func preferHost(cfg *pgconn.Config, address string) {
 	}
 }
 
-// trackHost reports the host:port that a connection attempt dialed last, as the
-// URL names it. pgconn resolves all names before it dials.
+// trackHost hooks into cfg so that the returned pointer holds the host:port that was dialed last.
+// pgconn resolves all host names first and dials IP addresses, so the hooks map each address back
+// to its name in the URL.
 func trackHost(cfg *pgconn.Config) *atomic.Pointer[string] {
 	var last atomic.Pointer[string]
 	names := map[string]string{}

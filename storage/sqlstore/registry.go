@@ -21,7 +21,8 @@ var _ registry.Registry = registryStore{}
 // Registry returns the store's registry. It lives as long as the store.
 func (s *Store) Registry() registry.Registry { return registryStore{s} }
 
-// Load implements registry.Registry in one round trip, or two if a restore lowered the revision.
+// Load implements registry.Registry, normally in one round trip. If the registry's revision is
+// lower than the caller's, as after a restore from backup, a second round trip loads everything.
 func (s registryStore) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
 	if err := s.enter(ctx); err != nil {
 		return registry.Changes{}, err
@@ -47,7 +48,7 @@ func (s registryStore) load(ctx context.Context, since registry.Revision) (c reg
 				return err
 			}
 			if r.next < len(r.values) && r.values[r.next] == nil {
-				return nil // this result row carries no registry row
+				return nil // no registry row matched, so the result has only the two columns read above
 			}
 			row, err := r.stored()
 			if err == nil {
@@ -59,7 +60,7 @@ func (s registryStore) load(ctx context.Context, since registry.Revision) (c reg
 	return c, err
 }
 
-// stored reads the columns of a row in the order of queries/registry_load.sql.
+// stored decodes a registry row, in the column order of queries/registry_load.sql.
 func (r *row) stored() (registry.Stored, error) {
 	var s registry.Stored
 	s.Ref = registry.Ref{Kind: registry.Kind(r.int2()), Name: r.text()}
@@ -69,7 +70,8 @@ func (r *row) stored() (registry.Stored, error) {
 	return s, r.end()
 }
 
-// parseTenantID parses the hexadecimal name of a tenant row. "" is 0.
+// parseTenantID parses the name of a tenant's registry row, which is the tenant ID in hexadecimal.
+// It returns 0 for "".
 func parseTenantID(name string) (claim.TenantID, error) {
 	if name == "" {
 		return 0, nil
@@ -118,8 +120,9 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 // errAlreadyApplied aborts a transaction whose change was committed earlier.
 var errAlreadyApplied = errors.New("the change was already applied")
 
-// lockAndRead takes the registry's write lock and reads the state that Plan needs. The reads see
-// every change committed before the lock was granted, or the transaction fails to serialize.
+// lockAndRead takes the registry's write lock and reads the state that p.Plan needs to validate the
+// change. Either the reads see every change committed before the lock was granted, or the
+// transaction fails with a serialization error.
 func (s registryStore) lockAndRead(ctx context.Context, tx pgx.Tx, p *registry.Prepared) (*registry.World, error) {
 	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}}
 	var kinds []int16
@@ -154,7 +157,7 @@ func (s registryStore) lockAndRead(ctx context.Context, tx pgx.Tx, p *registry.P
 		}},
 	})
 	if err == nil && w.Next.Revision == 0 {
-		err = errRestart // another transaction has just created the registry_meta row
+		err = errRestart // another transaction has just created the row that holds the revision, and this one cannot see it
 	}
 	return w, err
 }
@@ -200,7 +203,7 @@ func (s registryStore) put(ctx context.Context, tx pgx.Tx, p *registry.Prepared,
 	return nil
 }
 
-// rowArrays holds registry rows as array parameters.
+// rowArrays holds registry rows as SQL array parameters, one per column.
 type rowArrays struct {
 	kind, state          []int16
 	name, label          []string
@@ -215,5 +218,5 @@ func (a *rowArrays) add(n *registry.Next) {
 	a.name, a.label = append(a.name, n.Ref.Name), append(a.label, n.Label)
 	a.tenant, a.version, a.old = append(a.tenant, int64(n.Tenant)), append(a.version, n.Version), append(a.old, n.Version-1)
 	a.created, a.deleted = append(a.created, timestamp(n.Created)), append(a.deleted, n.Deleted)
-	a.doc = append(a.doc, append([]byte{}, n.Doc...)) // never NULL
+	a.doc = append(a.doc, append([]byte{}, n.Doc...)) // a nil slice would be sent as NULL
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Seen implements registry.Registry.
+// Seen implements registry.Registry. It records when each API key was last used.
 func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) error {
 	if err := registry.CheckSeen(len(used)); err != nil || len(used) == 0 {
 		return err
@@ -29,7 +29,7 @@ func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) err
 	})
 }
 
-// Used implements registry.Registry.
+// Used implements registry.Registry. It returns when each API key was last used.
 func (s registryStore) Used(ctx context.Context, keys []string) (used map[string]claim.Time, err error) {
 	if err := registry.CheckSeen(len(keys)); err != nil {
 		return nil, err

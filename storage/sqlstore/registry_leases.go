@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Lease implements registry.Registry in one round trip. A retry after an ambiguous commit is safe,
-// because it finds the owner's own lease.
+// Lease implements registry.Registry. It acquires or renews a background job's lease in one round
+// trip. If the outcome of the commit is unknown, a retry is safe: at worst it renews the lease that
+// the first try acquired.
 func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.Duration) (l registry.Lease, acquired bool, err error) {
 	if err := registry.CheckLease(name, owner, ttl); err != nil {
 		return l, false, err
@@ -34,7 +35,7 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 	return l, l.Owner == owner, nil
 }
 
-// lease reads the columns of a lease in the order of registry_lease_get.sql.
+// lease decodes a row of registry_lease_get.sql: the database's current time, then the lease.
 func (r *row) lease() (l registry.Lease, reading claim.Time, err error) {
 	reading = r.time()
 	l.Name, l.Owner, l.Fence = r.text(), r.text(), claim.Fence(r.int8())

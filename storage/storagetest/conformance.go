@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-// T is the part of *testing.T that the suite needs, so that it also runs
-// outside `go test`; see RunCases.
+// T is the part of *testing.T that the store conformance suite needs. It lets RunCases run the
+// suite outside `go test`.
 type T interface {
 	Helper()
 	Name() string
@@ -29,9 +29,9 @@ type T interface {
 	TempDir() string
 }
 
-// Opener opens an empty store, or fails the test. The store must follow clock even if it jumps, and
-// use grace as its sweep grace period. Opener closes it in t.Cleanup, and must tolerate a store
-// that the test has already closed.
+// Opener opens an empty store, or fails the test. The store must follow the given clock even if it
+// jumps, and keep expired records for the given grace period before a sweep deletes them. Opener
+// closes the store in t.Cleanup, and must tolerate one that the test has already closed.
 type Opener func(t T, clock *Clock, grace time.Duration) storage.Store
 
 // Option changes a run of the suite.
@@ -104,9 +104,9 @@ func configure(opts []Option) (*options, error) {
 // ErrFailed is returned by RunCases when a case failed.
 var ErrFailed = errors.New("the store does not conform")
 
-// RunCases runs the conformance suite outside `go test`, one case after the
-// other, and writes a PASS, FAIL or EXCEPT line for each to w. It returns
-// ErrFailed when a case failed, and ctx's error when ctx ended first.
+// RunCases runs the conformance suite outside `go test`, one case after the other, and writes a
+// PASS, FAIL or EXCEPT line for each to w. It returns ErrFailed if a case failed, or ctx's error if
+// ctx ended before all cases had run.
 func RunCases(ctx context.Context, w io.Writer, open Opener, opts ...Option) error {
 	o, err := configure(opts)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 // Method names a method of storage.Store.
 type Method string
 
-// The methods that Counting and Faulty intercept.
+// The methods that the store decorators Counting and Faulty intercept.
 const (
 	InsertOrGet Method = "InsertOrGet"
 	Get         Method = "Get"
@@ -25,7 +25,8 @@ const (
 	LapsedStep  Method = "Lapsed"
 )
 
-// Counting is a store decorator that counts calls and items, for tests of round-trip budgets.
+// Counting is a store decorator that counts the calls of each method and the items (requests, keys
+// or records) that they handle. Tests use it to limit round trips.
 type Counting struct {
 	storage.Store
 

@@ -10,15 +10,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Backend is a store that takes part in random histories.
+// Backend is a store under differential test. The test applies a random sequence of operations to
+// it and to Model, the in-memory reference store, and compares the results.
 type Backend struct {
 	Open Opener
 	// Reopen restarts a store that Open returned. If it is nil, the store is never restarted.
 	Reopen func(t T, store storage.Store, clock *Clock, grace time.Duration) storage.Store
-	// FencesFloat allows the store to issue larger fencing tokens than the model, as after a
-	// restart. Only the order of the tokens is then compared.
+	// FencesFloat allows the store to issue larger fencing tokens than the model, as a store may
+	// after a restart. Only the order of the tokens is then compared.
 	FencesFloat bool
-	// ForwardOnly disables backward clock moves for the whole run. Document why if you set it.
+	// ForwardOnly keeps the test from moving the clock backward, for all backends. Document why if
+	// you set it.
 	ForwardOnly bool
 }
 
@@ -124,8 +126,8 @@ func (d *differentialStore) wantSame(v *openBackend, method string, want []stora
 	}
 }
 
-// normalizeFence implements FencesFloat. It checks that got's fencing token is consistent with the
-// key's earlier ones, and replaces it with the model's.
+// normalizeFence implements FencesFloat. It checks that the backend's fencing token is consistent
+// with its earlier ones for the key, and returns the backend's record with the model's token.
 func (d *differentialStore) normalizeFence(v *openBackend, got, want claim.Record) claim.Record {
 	d.t.Helper()
 	if !v.FencesFloat || got.State == claim.Absent || want.State == claim.Absent {
@@ -206,7 +208,8 @@ func (d *differentialStore) sweepOne(name string, store storage.Store) int {
 	return deleted
 }
 
-// lapsedAll checks that all stores find the same overdue records, and returns the model's.
+// lapsedAll checks that all stores find the same overdue records (expired leases that should be put
+// in doubt), and returns the model's.
 func (d *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 	d.t.Helper()
 	want := d.lapsedOne("the model", d.Model, step)

@@ -74,7 +74,8 @@ func manyRequests(n int) []claim.Request {
 	return reqs
 }
 
-// wantError checks that the whole call fails with sentinel.
+// wantError checks that a store call as a whole, not just one of its items, fails with the given
+// error.
 func wantError(e *env, sentinel error, call func() ([]storage.Found, error)) {
 	e.Helper()
 	found, err := call()
@@ -119,7 +120,7 @@ func insertTooOld(e *env) {
 			e.Errorf("insert before %s: %t is stored, want %t", c.event, stored, c.stored)
 		}
 	}
-	// The deadline passes between building the request and sending it.
+	// Here InsertBefore is reached after the request is built but before it is sent.
 	req := request("resent", 1)
 	req.InsertBefore = now + 5
 	e.goTo(now + 5)

@@ -53,7 +53,8 @@ var raceCases = []testCase{
 	{"race/completion-against-takeover", raceCompletionAgainstTakeover},
 }
 
-// callConcurrently runs call on n goroutines and returns their results. Any error fails the test.
+// callConcurrently runs the callback on n goroutines and returns their results. Any error fails the
+// test.
 func callConcurrently(e *env, n int, call func(i int) ([]storage.Found, error)) [][]storage.Found {
 	e.Helper()
 	found, errs := make([][]storage.Found, n), make([]error, n)
@@ -97,7 +98,8 @@ func raceForOne(e *env, event string, n int) {
 	}
 }
 
-// raceKeyAfterKey synchronizes the claimants before each key, so they race even on a fast store.
+// raceKeyAfterKey has several goroutines claim the same series of keys. They wait for each other
+// before each key, so that they race even on a fast store.
 func raceKeyAfterKey(e *env) {
 	const claimants, keys = 8, 200
 	var arrived atomic.Int64
@@ -107,7 +109,7 @@ func raceKeyAfterKey(e *env) {
 		for n := range keys {
 			arrived.Add(1)
 			for arrived.Load() < int64(claimants*(n+1)) {
-				runtime.Gosched() // cannot hang, because claimants continue after an error
+				runtime.Gosched() // every goroutine will arrive, because none stops after an error
 			}
 			f, err := e.store.InsertOrGet(e.Context(), []claim.Request{request(fmt.Sprint(n), i)})
 			all, failed = append(all, f...), errors.Join(failed, err)

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// SetChecks makes each rapid property test run n cases, unless WARIFU_SOAK or a rapid flag
-// overrides it. Call it from TestMain. It compensates for rapid's reduction under -short, because
-// the short tests are the only ones that run all n cases.
+// SetChecks makes each property test (package rapid) run n cases, unless WARIFU_SOAK or a rapid
+// flag overrides it. Call it from TestMain. Under -short, rapid divides the cases by 5 and the
+// steps by 2. SetChecks cancels that out, so that the short tests still run n full cases.
 func SetChecks(n int) {
 	flag.Parse()
 	given := os.Getenv("WARIFU_SOAK") != ""

@@ -9,8 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Scribbler is an open registry whose stored documents a test can overwrite, to simulate a newer
-// version or a manual edit. Row and Audit must leave the metadata unchanged.
+// Scribbler is an open registry whose stored JSON documents a test can overwrite, to simulate a
+// newer Warifu version or a manual edit. The Row function overwrites the document of a row, and
+// Audit that of an audit entry. Both must leave metadata, such as versions, unchanged.
 type Scribbler struct {
 	RegistryHandle
 	Row   func(t T, ref registry.Ref, doc string)
@@ -45,8 +46,8 @@ var badDocs = []string{
 	``, `{`, `null`, `[]`, `{"tenant":7}`, newerConsumer, `{"tenant":7,"name":"b"}`, `{"tenant":8,"name":"a"}`, `{"tenant":7,"name":"a"}x`, "\xff\x00",
 }
 
-// populate creates tenant 7 with consumers a and b and keys k and l. It returns the revision at
-// which only the tenant existed.
+// populate creates tenant 7 with consumers "a" and "b" and API keys "k" and "l". It returns the
+// registry revision at which only the tenant existed.
 func (e *registryEnv) populate() (before registry.Revision) {
 	e.Helper()
 	e.tenant()

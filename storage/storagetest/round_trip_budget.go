@@ -10,13 +10,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Caller is the claim loop that Trips tests. Each function sends a single request.
+// Caller is the code that Trips tests. It answers claims and transitions (complete, extend,
+// release) by calling a store. Each function handles a single request.
 type Caller struct {
 	Claim      func(context.Context, claim.Request) (claim.Answer, error)
 	Transition func(context.Context, claim.Transition) (claim.Reply, error)
 }
 
-// PlainCaller returns a Caller that uses this package's Claim and Move.
+// PlainCaller returns a Caller that uses this package's reference implementations, the functions
+// Claim and Move.
 func PlainCaller(_ T, store storage.Store) Caller {
 	return Caller{
 		Claim: func(ctx context.Context, r claim.Request) (claim.Answer, error) {
@@ -36,11 +38,11 @@ func PlainCaller(_ T, store storage.Store) Caller {
 	}
 }
 
-// tripRow is the round-trip budget of one scenario. Attempt 1 claims the event, prepare runs, and
-// then the measured claim must return want in exactly trips store calls.
+// tripRow is one scenario. Attempt 1 claims the event, the prepare function runs, and then a second
+// claim is measured. The fields want and trips are its expected decision and number of store calls.
 type tripRow struct {
 	name    string
-	first   func(*claim.Request) // edits the first claim; nil skips it
+	first   func(*claim.Request) // edits attempt 1's claim; if nil, that claim is not sent
 	prepare func(e *env, rec claim.Record)
 	attempt int
 	edit    func(*claim.Request)
@@ -89,8 +91,8 @@ var tripRows = []tripRow{
 	}, attempt: 2, want: claim.Granted, trips: 2},
 }
 
-// Trips checks the number of store round trips that a claim loop uses for each decision. newCaller
-// starts the loop on a store, and stops it in t.Cleanup.
+// Trips checks the number of store round trips that a Caller uses for each decision. newCaller must
+// start the Caller on the given store, and stop it in t.Cleanup.
 func Trips(t *testing.T, newCaller func(T, storage.Store) Caller) {
 	t.Helper()
 	for _, row := range tripRows {
@@ -132,8 +134,9 @@ func countClaim(e *env, newCaller func(T, storage.Store) Caller, store storage.S
 	}
 }
 
-// tripsLostRace has another attempt take the key between a claim's two round trips. The claim must
-// not need a third.
+// tripsLostRace claims a released event, which takes two round trips: a read and a conditional
+// write. Another attempt takes the event between the two. The losing claim must not need a third
+// round trip.
 func tripsLostRace(e *env, newCaller func(T, storage.Store) Caller) {
 	rec := e.mustApply(e.transition(release(e.granted(request("a", 1)))))
 	racing := NewFaulty(e.store, func(_ context.Context, c Call) Fault {

@@ -8,9 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// SweepBetween tests writes that occur after a sweep finds a record and before it deletes it. It
-// runs them around the time at which the record becomes due, and compares the result with the
-// model.
+// SweepBetween tests writes that occur after a sweep finds a record and before it deletes it. Each
+// case runs just before, at and just after the time when the record becomes due for deletion. The
+// result must match that of Model, the in-memory reference store.
 //
 // setHook must make the next sweep of s that finds a due record call hook once, before deleting.
 // The hook calls methods of s. A nil hook removes the previous one.
@@ -67,7 +67,8 @@ var betweenActions = []struct {
 	}},
 }
 
-// claimAs runs one claim: it inserts, decides, and applies the swap if there is one.
+// claimAs runs one claim as a server would: it inserts or reads the record, and replaces the record
+// if the decision requires that.
 func (e *env) claimAs(req claim.Request) {
 	e.Helper()
 	f := e.insert(req)[0]
@@ -82,7 +83,8 @@ type betweenCase struct {
 	what string
 }
 
-// run performs act in the middle of the store's sweep and before the model's, and compares them.
+// run performs one action on both stores and compares their records. The tested store gets the
+// action in the middle of its sweep, and the model gets it before its sweep.
 func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(*env, claim.Record), setHook func(storage.Store, func())) {
 	b.Helper()
 	model := &env{T: b.T, clock: b.clock, grace: b.grace, store: NewModel(b.clock.Now, b.grace)}
@@ -97,7 +99,7 @@ func (b *betweenCase) run(build func(*env, claim.Record) claim.Record, act func(
 	do := func() { done = true; act(b.env, recs[0]) }
 	setHook(b.store, do)
 	b.sweepAll(storage.SweepLimitMax, func() {})
-	if !done { // allowed only if the record was not due yet
+	if !done { // the sweep may skip the hook only if the record was not due yet
 		if b.late >= 0 {
 			b.Fatalf("%s: nothing was found", b.what)
 		}

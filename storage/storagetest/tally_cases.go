@@ -91,7 +91,8 @@ var tallyCases = []testCase{
 	}},
 }
 
-// tally runs a tally to its end and sums the counts.
+// tally calls Store.Tally for each step (page) of a tenant's records, and sums the counts by
+// consumer.
 func (e *env) tally(step storage.TenantStep, betweenSteps func()) map[string]storage.Counts {
 	e.Helper()
 	sum := map[string]storage.Counts{}
@@ -172,7 +173,8 @@ func (e *env) wantOne(want storage.Counts) {
 	}
 }
 
-// tallyStates checks that Tally counts by effective state rather than stored state.
+// tallyStates checks that Tally counts each record by its state at the current time, which differs
+// from the stored state once the lease or the record has expired.
 func tallyStates(e *env) {
 	want := map[string]storage.Counts{}
 	later := map[string]storage.Counts{}
@@ -262,8 +264,8 @@ func tallyTenants(e *env) {
 	e.wantTally(3, nil)
 }
 
-// wantBadStepsRejected checks that call rejects invalid limits, malformed cursors and another
-// tenant's cursor.
+// wantBadStepsRejected checks that the given store operation rejects invalid limits, malformed
+// cursors and another tenant's cursor.
 func (e *env) wantBadStepsRejected(call func(storage.TenantStep) (cursor []byte, err error)) {
 	e.Helper()
 	for i := range 3 {

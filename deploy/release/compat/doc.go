@@ -1,8 +1,8 @@
-// Package compat checks that programs written against the released commit
-// (deploy/release/released) keep working with the working tree: the Go API, the
-// protobuf API, HTTP routes, commands, flags, settings and installation.
-// The upgrade tests in cmd/warifu/reliability cover stored data.
+// Package compat checks that programs written for the last release keep working with the working
+// tree. The file deploy/release/released names that release's commit. The checks cover the Go API,
+// the protobuf API, HTTP routes, commands, flags, settings and installation. The upgrade tests in
+// cmd/warifu/reliability cover stored data.
 //
-// Run it with `make compat-check`. WARIFU_BINARY names a prebuilt current binary.
-// It is a separate module so that the product does not depend on apidiff.
+// Run it with `make compat-check`. Set WARIFU_BINARY to use a prebuilt binary of the working tree.
+// This package is a separate module so that the product does not depend on apidiff.
 package compat

@@ -52,7 +52,7 @@ func bytesChart(r *report.Report, id, title, about string, all ...series) *chart
 	return p.draw()
 }
 
-// downsample keeps one in every stride samples, so that at most pointsMax remain.
+// downsample keeps every nth sample, so that at most pointsMax remain. It also returns n.
 func downsample(all []report.Usage) (kept []report.Usage, stride int) {
 	stride = (len(all) + pointsMax - 1) / pointsMax
 	for i := 0; i < len(all); i += stride {

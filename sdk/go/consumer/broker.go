@@ -9,8 +9,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// ErrConfig marks an error that only a configuration change can fix. Run returns
-// these errors and retries all others.
+// ErrConfig marks an error that only a configuration change can fix. The consumer loop
+// ([Consumer.Run]) returns these errors and retries all others.
 var ErrConfig = errors.New("configuration error")
 
 // ConfigError returns an error that matches [ErrConfig].
@@ -18,14 +18,17 @@ func ConfigError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 }
 
-// ErrTooLarge marks a Receipt.Forward error for a copy that exceeds a limit of the broker on
-// size or headers. The loop then tries again with fewer headers.
+// ErrTooLarge means that the broker rejected a forwarded message for its size or its headers. To
+// park or dead-letter a message, the loop publishes a copy with extra headers (Receipt.Forward).
+// After this error, it tries again with fewer headers.
 var ErrTooLarge = errors.New("the copy exceeds a limit of the broker")
 
-// Broker is the interface that an adapter implements. It contains no retry or deduplication policy.
+// Broker is the interface that a message broker's adapter implements. Retries and deduplication are
+// left to the loop.
 type Broker interface {
-	// Inspect reads the broker's settings without consuming. It returns [ErrConfig]
-	// if the source, the dead-letter destination or the parking destination is missing.
+	// Inspect reads the broker's settings without consuming. It returns [ErrConfig] if the source
+	// (the queue or topic to consume), the dead-letter destination or the parking destination is
+	// missing.
 	Inspect(ctx context.Context) (Settings, error)
 	// Connect starts consuming. ctx is cancelled when the loop stops fetching. Receipts
 	// must keep working until Session.Close.
@@ -39,8 +42,9 @@ type Settings struct {
 	// WindowBasis names the settings that Window comes from.
 	WindowBasis string
 	Warnings    []Warning
-	// Topic is the Message.Topic of every source message, or "" if it can vary. It lets the loop
-	// park a message that is too large to add [HeaderTopic] to.
+	// Topic is the Message.Topic of every source message, or "" if it can vary. A parked copy
+	// normally records its original topic in [HeaderTopic]. If Topic is set, the loop can also park
+	// a message that has no room for that header.
 	Topic string
 	// Replay means that the adapter supports Subscription.DeadLetters.
 	Replay bool
@@ -48,12 +52,12 @@ type Settings struct {
 
 // Subscription selects what a session consumes.
 type Subscription struct {
-	// Parked selects the parking destination instead of the source. The loop trusts
-	// [HeaderIdentity] only on this subscription, so it must deliver all parked copies and no
-	// messages from producers.
+	// Parked selects the parking destination instead of the source. The session must deliver all
+	// parked copies and no messages from producers, because only on this subscription does the loop
+	// trust the [HeaderIdentity] header to identify a message's event.
 	Parked bool
-	// MaxInFlight is the number of messages that the loop works on at once, and so the most
-	// to prefetch. While messages wait for a retry, the loop calls Fetch for more.
+	// MaxInFlight is the number of messages that the loop works on at once. The adapter should
+	// prefetch no more than that. While messages wait for a retry, the loop calls Fetch for more.
 	MaxInFlight int
 	// DeadLetters selects the dead-letter destination instead of the source. The session delivers
 	// the dead letters that existed at Connect, and then Fetch returns [io.EOF].
@@ -63,8 +67,8 @@ type Subscription struct {
 // Session is one connection to a broker. After a Fetch error, the loop closes the
 // session and connects again.
 type Session interface {
-	// Fetch waits for messages and calls deliver for at most limit of them, in order.
-	// It may return without any. It must call deliver on the calling goroutine.
+	// Fetch waits for messages and passes them to the callback in order, up to the limit. It may
+	// return without any. It must run the callback on the calling goroutine.
 	Fetch(ctx context.Context, limit int, deliver func(Delivery)) error
 	Close(ctx context.Context) error
 }
@@ -84,8 +88,9 @@ type Delivery struct {
 	// Count is the number of this delivery, starting at 1, or 0 if it is unknown. A broker
 	// that only flags redeliveries reports 2 for them.
 	Count int
-	// Limit is the number of deliveries after which the broker removes the message, or 0 if
-	// it has no limit. The loop parks a message before that, because a copy starts a new count.
+	// Limit is the number of deliveries after which the broker removes the message, or 0 if it has
+	// no limit. The loop parks a message that is about to reach the limit, because the parked copy
+	// starts with a new delivery count.
 	Limit int
 	// Position locates the message in the broker, for logs. It may be empty.
 	Position string
@@ -100,9 +105,10 @@ type Receipt interface {
 	Ack(ctx context.Context, result *warifu.Stored) error
 	// Release returns the message to the broker when the loop stops.
 	Release(ctx context.Context) error
-	// Forward publishes a copy with these extra headers, which replace any of the same name.
-	// It drops the original's other headers that match [IsCopyHeader], and adds none of its own
-	// if headers is empty. It returns nil once the broker has stored the copy.
+	// Forward publishes a copy of the message with these extra headers, which replace any of the
+	// same name. It drops the headers that an earlier Forward added ([IsCopyHeader]). If no extra
+	// headers are given, the adapter must not add any either. It returns nil once the broker has
+	// stored the copy.
 	Forward(ctx context.Context, to Destination, headers map[string]string) error
 }
 

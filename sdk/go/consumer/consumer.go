@@ -11,10 +11,12 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// parkedInFlightMax can be small, because parked messages arrive in the order they are due.
+// parkedInFlightMax limits the parked messages that are held at once while they wait for their
+// retry time. It can be small: they arrive in the order of that time, so none is delayed by those
+// before it.
 const parkedInFlightMax = 16
 
-// Consumer is a consumer loop.
+// Consumer fetches messages from a broker and passes them to a deduplicating handler.
 type Consumer struct {
 	cfg     Config
 	running atomic.Pointer[loop]
@@ -61,16 +63,17 @@ func (c *Consumer) Run(ctx context.Context) error {
 	return nil
 }
 
-// loop is the state that the subscriptions of one Run or Replay share.
+// loop is the state of one call of Run or Replay. Its subscriptions (for Run, new messages and
+// parked ones) share it.
 type loop struct {
 	*Consumer
 	stop        context.CancelCauseFunc
-	handlers    chan struct{} // semaphore
+	handlers    chan struct{} // a semaphore that limits concurrent handlers
 	guard       *idGuard
 	circuit     *circuit
 	gate        *gate
 	suspects    suspects
-	counting    sync.Map // IDs of the running inbox events whose attempt count this loop has incremented
+	counting    sync.Map // IDs of running events whose attempt is counted in the inbox, for crash detection
 	subscribers []*subscriber
 	settings    Settings
 	replay      *replay // nil in Run
@@ -89,8 +92,9 @@ func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscri
 	return l
 }
 
-// start repeats the checks until they pass, so that a restart during an outage
-// fetches nothing.
+// start checks the configuration against the broker and Warifu, and retries until that succeeds. A
+// worker that starts during an outage therefore fetches no messages, unless only Warifu is down and
+// the consumer fails open.
 func (l *loop) start(ctx context.Context) bool {
 	for n := 0; ; n++ {
 		settings, err := l.check(ctx)
@@ -117,7 +121,7 @@ func (l *loop) consume(ctx context.Context) {
 	background.Go(func() { l.watch(work) })
 	<-ctx.Done()
 	background.Go(func() {
-		_ = backoff.Sleep(work, l.cfg.DrainTimeout) // ends early once drained
+		_ = backoff.Sleep(work, l.cfg.DrainTimeout) // ends early once all handlers have finished
 		abort()
 	})
 	subscriptions.Wait()

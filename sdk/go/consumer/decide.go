@@ -20,7 +20,7 @@ const (
 	ReasonHandlerFailed Reason = "HANDLER_FAILED" // MaxAttempts failures, or a Permanent error
 	ReasonInDoubt       Reason = "IN_DOUBT"       // parked until an operator resolves the event
 	ReasonCrashed       Reason = "CRASHED"        // its handler keeps killing the worker
-	ReasonDeliveryLimit Reason = "DELIVERY_LIMIT" // parked before the broker could remove it
+	ReasonDeliveryLimit Reason = "DELIVERY_LIMIT" // parked because the broker was about to drop it after too many deliveries
 )
 
 type action uint8
@@ -31,27 +31,27 @@ const (
 	actionPark
 	actionRetry   // after a handler failure
 	actionWait    // another attempt holds the lease
-	actionPause   // Warifu or the inbox database cannot decide
-	actionStop    // every message would fail in the same way
+	actionPause   // back off: Warifu or the inbox database gave no decision
+	actionStop    // stop the consumer: every message would fail in the same way
 	actionIsolate // try again while no other handler runs
 )
 
-// decide maps an attempt to the next action. last reports whether a handler failure
-// would be the final one.
+// decide chooses what to do with a message after an attempt. lastAttempt means that a failed
+// handler gets no further retry.
 func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 	switch {
 	case a.Result.Accepted:
 		return actionAck, ""
 	case errors.Is(a.Err, errIdentityLost):
 		return actionDeadLetter, ReasonNoID
-	case a.Failed: // checked first, because a handler's error can wrap a decision about another event
+	case a.Failed: // precedes the cases below, because a handler's own error can wrap a Warifu error about another event
 		if isPermanent(a.Err) || last {
 			return actionDeadLetter, ReasonHandlerFailed
 		}
 		return actionRetry, ""
 	case errors.Is(a.Err, warifu.ErrClosed):
 		return actionStop, ""
-	case a.Result.Applied: // the completion is pending or stale; the next claim shows the outcome
+	case a.Result.Applied: // the handler ran, but its completion was not confirmed; claiming again shows the outcome
 		return actionPause, ""
 	case errors.Is(a.Err, warifu.ErrInProgress):
 		return actionWait, ""
@@ -62,7 +62,8 @@ func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
 	case errors.Is(a.Err, warifu.ErrTooOld):
 		return actionDeadLetter, ReasonTooOld
 	case errors.Is(a.Err, warifu.ErrInvalid):
-		// The ID was checked earlier, so only an event time can be the message's fault.
+		// The event ID was validated earlier, so the message is at fault only if its event time is
+		// invalid. Any other invalid field would fail every message.
 		if call, ok := errors.AsType[*warifu.Error](a.Err); e.Time.IsZero() || ok && !strings.HasSuffix(call.Field, "event_time") {
 			return actionStop, ""
 		}

@@ -1,9 +1,9 @@
 // Package consumer runs a deduplicating consumer loop on a message broker.
 // The adapters are separate modules under sdk/go/brokers.
 //
-// The loop holds a message until its event has an outcome. It retries in place
-// and keeps the message alive, so waiting uses none of the broker's delivery
-// attempts. A message that waits delays only those with its order key.
+// The loop holds a message until its event has an outcome. It retries without
+// returning the message to the broker, so waiting uses none of the broker's delivery
+// attempts. A waiting message delays only messages with the same ordering key.
 //
 //	Situation                     What the loop does
 //	completed, or a duplicate     acknowledges the message
@@ -18,9 +18,10 @@
 //
 // To park a message, the loop moves it to a separate queue or topic, which it also
 // consumes. The loop acknowledges a parked or dead-lettered message
-// only after the broker has confirmed the copy. [Consumer.Replay] handles dead letters again.
+// only after the broker has stored it at its new destination.
+// [Consumer.Replay] processes dead-lettered messages again.
 package consumer
 
-// Reading map for maintainers. A loop has one subscriber for the source and one for the parking
-// destination. Each fetches as many messages as its window allows and starts a job for each. A job
-// runs attempts, and decide picks the next action. A "copy" is a parked or dead-lettered message.
+// Reading map for maintainers. A loop has two subscribers: one for the source queue or topic, and
+// one for parked messages. Each fetches messages up to a limit (window.go) and starts one job per
+// message. A job attempts the event, and decide.go picks the next action after each attempt.

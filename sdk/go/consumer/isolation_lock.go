@@ -6,18 +6,21 @@ import (
 	"time"
 )
 
-// gate isolates an attempt that is suspected of crashing the worker. It works like a read-write
-// lock, except that it stops waiting for a holder after a time limit, because a handler can hang.
+// gate lets an attempt that is suspected of crashing the worker run alone, so that a crash can be
+// blamed on it. It works like a read-write lock: normal attempts share it, and a suspect holds it
+// exclusively. Unlike a lock, it stops waiting for a holder after a time limit, because a handler
+// can hang.
 type gate struct {
-	turn chan struct{} // held by the attempt that runs alone
+	turn chan struct{} // a semaphore, held by the attempt that runs alone
 
 	mu       sync.Mutex
 	running  *cohort
-	wanted   int           // attempts that hold or wait for the turn
+	wanted   int           // attempts that run alone or are waiting to
 	reopened chan struct{} // closed when wanted returns to 0
 }
 
-// cohort counts the running attempts that entered after the last call to drain.
+// cohort counts the normal attempts that are running and that entered since the last call of
+// gate.drain.
 type cohort struct {
 	size    int
 	drained chan struct{} // created by drain; closed when size reaches 0
@@ -49,8 +52,9 @@ func (g *gate) enter(ctx context.Context) (leave func()) {
 	}
 }
 
-// enterAlone takes the turn, waits up to limit for running attempts, and then keeps others
-// out for up to limit. It returns early if ctx ends.
+// enterAlone acquires the gate exclusively. After earlier suspects have had their turn, it waits
+// for the running attempts to leave, and then keeps others out. The time limit applies to each of
+// these two phases. It returns early if ctx ends.
 func (g *gate) enterAlone(ctx context.Context, limit time.Duration) (leave func()) {
 	g.want(1)
 	select {

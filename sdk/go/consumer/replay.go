@@ -12,7 +12,8 @@ import (
 
 // ReplayOptions selects the dead letters for [Consumer.Replay].
 type ReplayOptions struct {
-	// Reasons defaults to all. The empty reason selects dead letters without [HeaderReason].
+	// Reasons selects messages by why they were dead-lettered. Default: all. The empty reason
+	// selects dead letters without [HeaderReason].
 	Reasons []Reason
 	// Limit is the maximum number of dead letters to handle. Default: no limit.
 	Limit int
@@ -22,8 +23,8 @@ type ReplayOptions struct {
 type ReplayResult struct {
 	Replayed int // handled, skipped or found to be duplicates
 	Failed   int // dead-lettered again
-	Parked   int // in doubt
-	Kept     int // put back, because of Reasons or the delivery limit
+	Parked   int // parked, because the event is in doubt
+	Kept     int // put back unhandled: not selected by Reasons, or close to the broker's delivery limit
 }
 
 var errReplayEnded = errors.New("no more dead letters")
@@ -34,17 +35,18 @@ type replay struct {
 	kept    atomic.Int64
 }
 
-// Replay handles the dead letters that exist now, as Run handles messages, and then returns.
-// It publishes nothing to the source, so other consumer groups see nothing. It can run beside Run.
+// Replay passes the current dead letters to the handler, as Run does with messages, and then
+// returns. It does not republish them to the original queue or topic, so other consumer groups are
+// unaffected. It can run concurrently with Run.
 //
-// If ctx ends or the broker connection fails, Replay drains and returns the cause with the
-// counts so far. The other dead letters stay, so it is safe to call again.
+// If ctx ends or the broker connection fails, Replay waits for running handlers and returns the
+// error with the counts so far. The other dead letters stay, so it is safe to call again.
 func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	own := &Consumer{cfg: c.cfg}
-	// Disable both guards against consecutive failures. They are normal for dead letters and lose
-	// nothing.
+	// Do not stop after many messages without an ID, or pause after many handler failures. Both are
+	// normal for dead letters, and a message that fails is only dead-lettered again.
 	own.cfg.MaxMissingIDs, own.cfg.MaxPause = -1, -1
 	l := newLoop(own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
 	l.replay = &replay{reasons: opts.Reasons, left: cmp.Or(opts.Limit, math.MaxInt)}
@@ -69,13 +71,15 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	return result, fmt.Errorf("consumer %s: replay: %w", c.cfg.Name, err)
 }
 
-// selects reports whether to handle a dead letter. It skips one that interrupted replays have
-// brought near the delivery limit.
+// selects reports whether to handle a dead letter. Each interrupted replay counts as a delivery, so
+// a dead letter can get close to the limit at which the broker drops it. It is then not handled,
+// but put back with a new count.
 func (r *replay) selects(d *Delivery) bool {
 	return !nearLimit(d.Count, d.Limit) && (len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(d.Message.Header(HeaderReason))))
 }
 
-// keep moves a dead letter to the end of its queue, since not every broker can skip a message.
+// keep puts an unhandled dead letter back at the end of its queue, since not every broker can skip
+// a message.
 func (j *job) keep(ctx, work context.Context) bool {
 	headers := map[string]string{}
 	for _, name := range copyHeaders {

@@ -7,29 +7,35 @@ import (
 )
 
 const (
-	// Limits on the messages that wait without a concurrency slot.
+	// Limits on the messages that wait for a retry, and so do not count toward the concurrency
+	// limit.
 	waitingMax      = 4096
 	waitingBytesMax = 64 << 20
-	// Above overflowAt waiting messages, the loop parks those that have no order key and fail
-	// because of an outage. It is below JetStream's default MaxAckPending.
+	// When more than overflowAt messages wait, the consumer loop makes room by parking. It parks a
+	// message that has no order key if its handler fails because of an outage. The value is below
+	// JetStream's default limit on unacknowledged messages (MaxAckPending).
 	overflowAt = 256
 )
 
-// window tracks the in-flight messages of one subscription. Each normally uses a concurrency slot.
-// A message that waits for a retry frees its slot, as do later messages with its order key, so that
-// other keys can proceed.
+// window tracks the in-flight messages of one subscription, each as a job, and decides how many
+// more to fetch. A job normally uses one of a fixed number of concurrency slots. Jobs with the same
+// order key form a queue, called a lane. A job that waits for a retry frees its slot, as do the
+// jobs behind it in its lane, so that other keys can proceed.
+//
+// While claims or handlers keep failing, the window admits only single messages, called probes,
+// which test for recovery.
 type window struct {
 	slots   int
 	changed chan struct{} // signalled when capacity may have grown
 
 	mu           sync.Mutex
 	held         map[*job]struct{}
-	lanes        map[string][]*job // one queue per order key; only its first job runs
+	lanes        map[string][]*job // by order key; only the first job of a lane runs
 	waiting      int
 	waitingBytes int
-	paused       int       // jobs that wait for Warifu
-	probing      bool      // one message may be fetched although jobs are paused
-	probedAt     time.Time // when the latest message that can probe an open circuit arrived
+	paused       int       // jobs that are backing off because their claims fail
+	probing      bool      // one probe may be fetched although jobs are paused
+	probedAt     time.Time // when the latest message that could run at once, and so act as a probe, arrived
 }
 
 // place is a job's state in its window, guarded by window.mu.
@@ -38,15 +44,15 @@ type place struct {
 	firstAt  time.Time     // when the job became first in its lane
 	waiting  bool          // it uses no slot
 	blocking bool          // the jobs behind it use no slot
-	warnedAt time.Duration // its age at the watchdog's last warning
+	warnedAt time.Duration // its age at the last warning that it is taking too long
 }
 
 func newWindow(slots int) *window {
 	return &window{slots: slots, changed: make(chan struct{}, 1), held: map[*job]struct{}{}, lanes: map[string][]*job{}}
 }
 
-// capacity returns how many messages to fetch now. With an open circuit, it may instead
-// return the time until the next probe.
+// capacity returns how many messages to fetch now. While the handler's circuit breaker is open,
+// that is one probe per interval. Between probes, it returns 0 and the time until the next one.
 func (w *window) capacity(c circuitState) (free int, after time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -111,8 +117,8 @@ func (w *window) remove(j *job) {
 	close(lane[1].place.turn)
 }
 
-// yield frees the slots of j and the jobs behind it. It reports whether so many messages
-// wait that j should leave the window.
+// yield frees the slots of j and the jobs behind it. It reports whether so many messages wait that
+// j should be parked if possible.
 func (w *window) yield(j *job) (overflow bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -135,7 +141,7 @@ func (w *window) block(first *job) {
 }
 
 func (w *window) vacate(j *job) {
-	// With one slot, no message may overtake another.
+	// A concurrency of one promises strict order, so the only slot is never freed.
 	if !j.place.waiting && w.slots > 1 && w.waitingBytes < waitingBytesMax {
 		j.place.waiting = true
 		w.waiting++

@@ -23,13 +23,13 @@
 // lease can still act late. With a [Transactional] backend, the handler's database
 // writes and the response commit atomically.
 //
-// The middleware stores a response before it sends it, unless the status is one that
-// it does not store. If storing fails, the client gets 503 with the type
+// The middleware stores a response before it sends it, except for statuses that allow
+// a retry, such as 429. If storing fails, the client gets 503 with the problem type
 // outcome-unknown, and should retry with the same key.
 //
 // A response is streamed if it exceeds [Config.ResponseBytesMax] or if the handler
-// flushes it. The middleware withholds the last chunk, or the last byte of a declared
-// length, until the response is stored. If storing fails, it aborts the connection.
+// flushes it. The middleware withholds the last chunk, or the last byte if Content-Length
+// is set, until the response is stored. If storing fails, it aborts the connection.
 // An HTTP/1.0 client cannot detect that unless the handler sets Content-Length, so
 // configure proxies to use HTTP/1.1. Trailers are sent but not stored.
 //
@@ -50,8 +50,8 @@
 //
 // A running handler is not cancelled when its client disconnects, so that a retry can
 // get the response. Its context is cancelled at the request context's deadline, when
-// the lease is lost, or when a stream outlasts its client by twice SlowClientTimeout.
-// The handler reads the body from memory. It can call [Release] to
+// the lease is lost, or when it is still streaming 2 × [Config.SlowClientTimeout] after
+// its client left. The handler reads the body from memory. It can call [Release] to
 // report that it had no effect, whatever its status.
 //
 // A handler that responds after its lease is lost still completes the request, unless

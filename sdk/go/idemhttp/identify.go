@@ -9,9 +9,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// identify extracts the principal and the key, and sets x.event. It leaves x.event empty if the
-// request should pass through. Checks that need no body come first, so that a rejected or keyless
-// request is not read into memory.
+// identify extracts the request's principal (the calling account) and idempotency key, and sets
+// x.event. It leaves x.event empty if the request should go to the handler without a claim. Checks
+// that need no body come first, so that a rejected or keyless request is not read into memory.
 func (x *exchange) identify() (*problem, error) {
 	if x.m.cfg.Webhook != nil {
 		return x.identifyWebhook()
@@ -33,7 +33,7 @@ func (x *exchange) identify() (*problem, error) {
 	}
 	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
 		if errors.Is(err, errBodyRead) && x.alreadyClaimed(x.eventID(principal, x.m.cfg.Path(x.r), key)) {
-			return nil, nil // the middleware is mounted twice, and the outer one has compared the body
+			return nil, nil // the middleware is mounted twice, and the outer one has already claimed this request
 		}
 		x.logFailure(p, err)
 		return p, err
@@ -51,7 +51,8 @@ func (x *exchange) identify() (*problem, error) {
 	return x.buildEvent(principal, key)
 }
 
-// identifyWebhook verifies the signature before it looks at the ID.
+// identifyWebhook is identify for a webhook. It verifies the signature before it extracts the event
+// ID.
 func (x *exchange) identifyWebhook() (p *problem, err error) {
 	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
 		x.logFailure(p, err)
@@ -69,7 +70,8 @@ func (x *exchange) identifyWebhook() (p *problem, err error) {
 	return x.buildEvent(sender, key)
 }
 
-// principal calls Config.Principal with an empty body, so that it cannot consume the real one.
+// principal calls Config.Principal on a copy of the request with an empty body, so that the
+// callback cannot consume the real body.
 func (x *exchange) principal() (string, *problem) {
 	r := x.r.WithContext(x.r.Context())
 	r.Body = http.NoBody
@@ -131,8 +133,8 @@ func keyProblem(err error) *problem {
 // errBodyBroken means that the body was truncated or its transfer encoding was invalid.
 var errBodyBroken = errors.New("the body is incomplete")
 
-// errBodyRead fails a request whose body is gone. Otherwise all such requests would have the same
-// fingerprint.
+// errBodyRead rejects a request whose body was already consumed. All such bodies look empty, so a
+// key that is reused with different content would go undetected.
 var errBodyRead = errors.New("idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body")
 
 // readBody reads the whole request body, up to limit bytes.
@@ -148,8 +150,8 @@ func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *pro
 	switch {
 	case errors.As(err, &tooLarge):
 		if r.ProtoMajor == 1 {
-			// Otherwise net/http drains the body before it responds. MaxBytesReader prevents that
-			// only if w is not wrapped.
+			// Close the connection, or net/http would read the rest of the body before it responds.
+			// MaxBytesReader does that itself, but not if other middleware has wrapped w.
 			w.Header().Set("Connection", "close")
 		}
 		return nil, &bodyTooLarge, fmt.Errorf("the limit is %d bytes", limit)

@@ -15,9 +15,9 @@ import (
 // first retry. After that the handler is presumed to hang.
 const overdueMax = 15 * time.Minute
 
-// inFlightGuard is a Backend that keeps a retry from repeating a handler that has outlived
-// its lease in this process. The server would grant the retry, and then reject the first
-// run's completion.
+// inFlightGuard wraps a Backend to handle one case: a handler is still running in this process
+// after its lease has expired, and the HTTP client retries. Without the guard, the server would
+// grant the retry, so the handler would run twice and the first run's completion would be rejected.
 type inFlightGuard struct {
 	next Backend
 	wait time.Duration // Config.Wait
@@ -27,8 +27,8 @@ type inFlightGuard struct {
 	}
 }
 
-// activeKey exists while any Do call for its key is in flight, so that a call whose grant arrives
-// late can still find the previous run.
+// activeKey holds the latest handler run for an idempotency key. It is kept while any Do call for
+// the key is in flight, so that a call whose grant arrives late can still find the previous run.
 type activeKey struct {
 	calls int
 	last  *handlerRun
@@ -38,9 +38,10 @@ type handlerRun struct {
 	digests   []warifu.Digest
 	returned  <-chan struct{} // closed when the run's Do call has ended
 	leaseLost func() bool
-	deadline  func() time.Time // returns the time of its first call plus overdueMax
+	deadline  func() time.Time // when the run stops blocking retries: overdueMax after deadline is first called
 	done      chan struct{}
-	// Valid once done is closed.
+	// The handler's outcome, valid once done is closed. final means that there is a result to
+	// store.
 	final      bool
 	completion warifu.Completion
 	err        error
@@ -62,8 +63,9 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 			return warifu.Result{}, warifu.ErrInProgress
 		}
 	case last.sharesDigest(&e):
-		// Wait locally instead of on the server. A stalled server could grant the retry's claim
-		// after this process had stopped waiting for it.
+		// An earlier run of the same request still has its lease. Wait for it locally instead of on
+		// the server. A stalled server could grant the retry's claim after this process had given
+		// up on that claim.
 		start := time.Now()
 		if !last.awaitReturn(ctx, f.wait) {
 			return warifu.Result{}, warifu.ErrInProgress
@@ -73,7 +75,7 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 	adopted, returned := false, make(chan struct{})
 	defer close(returned)
 	result, err := f.next.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		if g.Fence == 0 { // a transaction or an unprotected run, which has no lease
+		if g.Fence == 0 { // there is no lease: the backend is transactional, or is failing open
 			if last := f.last(key); last != nil && (last.blocks() || last.wait()) {
 				return warifu.Completion{}, warifu.Retryable(warifu.ErrInProgress)
 			}
@@ -81,7 +83,9 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 		}
 		run, previous := f.start(ctx, key, e.Digests, returned)
 		defer close(run.done)
-		// If the lease expired while this claim was in flight, only this grant can store the result.
+		// The previous run may have lost its lease while this claim was in flight. It can then no
+		// longer store its result, so store that result under the new grant instead of running the
+		// handler again.
 		switch tookOver := previous != nil && g.Takeover == warifu.LeaseLapsed; {
 		case tookOver && previous.wait():
 			adopted, run.completion, run.err = true, previous.completion, previous.err
@@ -138,8 +142,8 @@ func (f *inFlightGuard) start(ctx context.Context, key *activeKey, digests []war
 	return run, previous
 }
 
-// sharesDigest reports whether e has the run's content. The server rejects other content as a
-// mismatch.
+// sharesDigest reports whether e has the same content as the request that started the run. If it
+// does not, the server will reject e as a mismatch.
 func (r *handlerRun) sharesDigest(e *warifu.Event) bool {
 	return len(e.Digests) == 0 || slices.ContainsFunc(r.digests, func(d warifu.Digest) bool {
 		return d.Scheme == e.Digests[0].Scheme && bytes.Equal(d.Value, e.Digests[0].Value)
@@ -168,7 +172,8 @@ func isClosed(c <-chan struct{}) bool {
 
 func (r *handlerRun) blocks() bool { return !r.finished() && time.Now().Before(r.deadline()) }
 
-// wait reports whether the run ends with a result to store before its deadline.
+// wait blocks until the run ends or its deadline passes. It reports whether the run produced a
+// result to store.
 func (r *handlerRun) wait() bool {
 	select {
 	case <-r.done:

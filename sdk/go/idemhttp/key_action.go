@@ -9,12 +9,13 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// ServerErrors selects what happens to a key when its handler responds with 5xx.
+// ServerErrors selects what happens to an idempotency key when its handler responds with 5xx.
 type ServerErrors uint8
 
 // The values of [Config.ServerErrors].
 const (
-	// DefaultServerErrors means LeaveServerErrors, or ReplayServerErrors in Stripe mode.
+	// DefaultServerErrors means ReplayServerErrors if Config.Stripe is set, and LeaveServerErrors
+	// otherwise.
 	DefaultServerErrors ServerErrors = iota
 	// LeaveServerErrors treats the outcome as unknown. Retries get 409 until the lease
 	// expires. The consumer's policy then runs the request again or puts it in doubt.

@@ -53,8 +53,8 @@ func New(c Config) (*Middleware, error) {
 	return m, nil
 }
 
-// Wrap returns a handler that runs next once per idempotency key, and replays the stored
-// response to retries.
+// Wrap returns a handler that runs the given handler once per idempotency key, and replays the
+// stored response to retries.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains(m.cfg.Methods, r.Method) {
@@ -85,7 +85,7 @@ func (x *exchange) alreadyClaimed(eventID string) bool {
 	return false
 }
 
-// policyTimeout bounds how long fetching an uncached policy delays the handler.
+// policyTimeout bounds how long a request waits for the consumer's policy to be fetched.
 const policyTimeout = time.Second
 
 // expiry returns the earliest expiry of a record that is created now, or zero if the retention is

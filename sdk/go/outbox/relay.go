@@ -15,7 +15,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// Parking determines whether a parked event blocks later events with the same key.
+// Events are divided into a fixed number of slots by a hash of their ordering key. A relay works in
+// rounds: it leases a few slots, publishes a batch of their events and records the results. Only
+// one relay holds a slot at a time, which keeps each key's events in order.
+
+// Parking determines whether a parked event blocks later events with the same ordering key. A relay
+// parks an event when it gives up on publishing it.
 type Parking uint8
 
 // The parking policies.
@@ -42,8 +47,8 @@ type RelayConfig struct {
 	Batch int
 	// PublishTimeout limits each call of Publish. Default: 10 s.
 	PublishTimeout time.Duration
-	// Lease is how long a crashed relay's slots stay unavailable to other relays. It must be
-	// at least twice PublishTimeout. Default: 1 minute.
+	// Lease is how long a crashed relay's events stay unavailable to other relays. It must be at
+	// least twice PublishTimeout. Default: 1 minute.
 	Lease time.Duration
 	// Poll is how often an idle relay checks for events, at most 30 s. [Relay.Wake] triggers
 	// an earlier check. Default: 1 s.
@@ -74,8 +79,8 @@ type RelayConfig struct {
 // Bounds of a relay.
 const (
 	batchMax         = 1000
-	batchBytesMax    = 8 << 20 // total size of a batch's bodies; each slot may exceed its part by one event
-	slotsPerRound    = 8       // leaves slots for other relays
+	batchBytesMax    = 8 << 20 // total size of a batch's bodies, divided among its slots; a slot may exceed its share by one event
+	slotsPerRound    = 8       // a round leases only this many, so that other relays get some
 	pauseMax         = 30 * time.Second
 	statementTimeout = 10 * time.Second // also applies during shutdown
 )
@@ -133,14 +138,14 @@ type Relay struct {
 	counts      counters
 	topics      topicBreaker
 	blocked     blockedSlots
-	cursors     [slots]atomic.Value // for each slot, the last key that slotReader.byKey read
-	indexed     atomic.Bool         // the table has the optional "_heads" index
+	cursors     [slots]atomic.Value // for each slot, the last ordering key read, after which the next read resumes
+	indexed     atomic.Bool         // the table has the optional index whose name ends in "_heads"
 	indexWarned atomic.Bool
 
 	// The database's settings, read at the start of each round.
 	strictIsolation atomic.Bool   // the default isolation is above READ COMMITTED
 	synchronous     atomic.Bool   // a synchronous standby is configured
-	tableBytes      atomic.Uint64 // 0 except on PostgreSQL
+	tableBytes      atomic.Uint64 // size of the outbox table; 0 except on PostgreSQL
 }
 
 // NewRelay validates cfg and returns a relay. The error lists every invalid setting. Call
@@ -166,9 +171,9 @@ func (r *Relay) Wake() {
 	}
 }
 
-// Run publishes events and deletes expired ones until ctx is done. It then records the
-// results of the current batch and returns nil. Failures are counted and logged, and do not
-// stop it. Each concurrent call of Run adds a worker.
+// Run publishes events and deletes expired ones until ctx is done. It then records the results of
+// the current batch and returns nil. Failures are counted and logged, and do not stop it. Call Run
+// from several goroutines to publish in parallel.
 func (r *Relay) Run(ctx context.Context) error {
 	r.checkIndex(ctx)
 	var background sync.WaitGroup
@@ -183,7 +188,7 @@ func (r *Relay) Run(ctx context.Context) error {
 			r.cfg.Logger.Warn("outbox: batch failed; will retry", "error", err)
 		}
 		if errors.Is(err, ErrUnavailable) && len(r.topics.suspended(time.Now())) < suspendedMax {
-			err = nil // only the failed topics back off
+			err = nil // the failed topics are already suspended, so do not delay the others
 		}
 		if pause := pacer.next(outcome, err, r.cfg.Poll, rand.Float64()); pause > 0 {
 			rest := r.blocked.reset()
@@ -212,8 +217,8 @@ type roundOutcome uint8
 
 const (
 	roundIdle       roundOutcome = iota // no slot has work
-	roundBlocked                        // slots were leased, but no event got a result
-	roundProgressed                     // at least one event got a result
+	roundBlocked                        // slots were leased, but no event got a publish result
+	roundProgressed                     // at least one event got a publish result
 )
 
 // roundPacer decides how long to pause between rounds.

@@ -5,16 +5,16 @@ import "sync/atomic"
 // Stats holds a relay's counters since [NewRelay]. For the number of unpublished events,
 // use [Outbox.Backlog].
 type Stats struct {
-	// Sent counts events that were published and recorded. Refused counts failed attempts
-	// that will be retried. Parked counts events that the relay parked.
+	// Sent counts events that were published and marked as sent. Refused counts failed attempts
+	// that will be retried. Parked counts events that the relay gave up on and set aside.
 	Sent, Refused, Parked uint64
-	// Lost counts results that could not be recorded because the lease had expired. Those
-	// events are published again.
+	// Lost counts publish results that could not be saved in the outbox table, because the relay's
+	// lease on the event had expired. Those events are published again.
 	Lost uint64
 	// Failures counts batches and sweeps that failed because of a database error or an
 	// unavailable broker.
 	Failures uint64
-	// Swept counts deleted events and idle keys.
+	// Swept counts the rows that cleanup has deleted: old events and unused ordering keys.
 	Swept uint64
 }
 

@@ -15,11 +15,12 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Link is a simulated connection between clients and the server, on which a test
-// injects faults. All clients share the Server's link. See also [Server.NewLink].
+// Link is a simulated connection between clients and the test server, on which a test injects
+// faults. The Server has one link that all requests pass through. [Server.NewLink] adds one in
+// front of it, for faults that affect only some clients.
 type Link struct {
 	server   *Server
-	outer    *Link // the Server's link, for a link from NewLink
+	outer    *Link // the Server's own link, which requests pass through next; nil for that link itself
 	requests [callsEnd]atomic.Int64
 
 	mu struct {
@@ -48,7 +49,8 @@ type effects struct {
 	delay             time.Duration
 }
 
-// nextEffects counts a request and applies the faults to it, up to the first that blocks it.
+// nextEffects counts a request and combines the faults that apply to it. It stops at the first
+// fault that makes the server unreachable.
 func (l *Link) nextEffects(c Call) (f effects) {
 	if l == nil {
 		return f

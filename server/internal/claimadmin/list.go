@@ -76,7 +76,7 @@ type listing struct {
 	ageMin      time.Duration
 	outcomes    []claim.Outcome // empty matches every record
 	attemptsMin uint32
-	purpose     string // keeps page tokens from being reused for another action
+	purpose     string // names the operation, so that its page tokens are not valid for another
 }
 
 func (l *listing) matches(rec *claim.Record, now claim.Time) bool {

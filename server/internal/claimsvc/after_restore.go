@@ -6,9 +6,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// rejectAfterRestore replaces TOO_OLD with a retryable error if the cause is a restore from backup
-// and not the event's age. Either the store's clock is behind, or the claim has no event time and
-// no operator has accepted the restore. The store did respond, so these errors never fail open.
+// rejectAfterRestore replaces a TOO_OLD decision with a retryable error if it was caused by a
+// restore from backup and not by the event's age. There are two cases. Either withholdGrants
+// blocked the claim, or the claim has no event time and no operator has yet accepted the restore's
+// data loss. Neither is a store outage, so these errors never make a consumer fail open.
 func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 	for i := range answers {
 		switch {
@@ -21,8 +22,9 @@ func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 	}
 }
 
-// withholdGrants prevents new grants after a restore onto a clock that is behind, because their
-// fencing tokens could be too small.
+// withholdGrants blocks new grants if the restored store's clock was behind the server's. Fencing
+// tokens derive from the store's clock, so new ones could be smaller than those issued before the
+// restore. It alters the requests so that they get TOO_OLD instead of a grant.
 func (s *Service) withholdGrants(rs []claim.Request) {
 	if !s.cfg.Directory.Table().Restored().ClockBehind {
 		return

@@ -13,9 +13,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A tenant's delivery log counts the duplicate and rejected claims of each event. It is kept in a
+// key-value store as one row per event, index rows that order the events by time, and one head row
+// with totals. A server buffers new counts, called deltas, and this file adds them to the log in
+// batches.
+
 const (
-	// batchEventsMax bounds the events that one write updates, and those that it evicts.
-	// An update changes up to 5 rows and an eviction 3, which fits activity.RowsMax.
+	// batchEventsMax limits both the events that one write updates and those that it evicts. An
+	// update changes up to 5 rows and an eviction 3, so a write stays within the store's limit,
+	// activity.RowsMax.
 	batchEventsMax = 240
 	// conflictTries limits the tries of a write that conflicts with other servers.
 	conflictTries = 4
@@ -38,7 +44,7 @@ func (l *Log) store(ctx context.Context, b *batch) error {
 			if wrote {
 				return nil
 			}
-			if !known { // report the deltas as dropped rather than count them twice
+			if !known { // an earlier try may have stored the batch; drop it rather than risk counting it twice
 				return l.abandon(ctx, tx, b)
 			}
 		}
@@ -56,7 +62,8 @@ func (l *Log) store(ctx context.Context, b *batch) error {
 	return errConflict
 }
 
-// abandon records a batch as dropped, instead of storing it.
+// abandon gives up on a batch. It only notes in the head row that counts up to the batch's time may
+// be incomplete.
 func (l *Log) abandon(ctx context.Context, tx *transaction, b *batch) error {
 	tx.markDropped(b.droppedUntil)
 	for _, d := range b.deltas {
@@ -95,7 +102,8 @@ func (l *Log) stage(ctx context.Context, tx *transaction, b *batch) error {
 	return l.evict(ctx, tx)
 }
 
-// evict deletes the oldest events of each class that is over its limit.
+// evict deletes the oldest events if the tenant has too many. Two classes of events have separate
+// limits: those with a problem, such as a MISMATCH, and those with only routine redeliveries.
 func (l *Log) evict(ctx context.Context, tx *transaction) error {
 	budget := int64(batchEventsMax)
 	for c, prefix := range classPrefix {
@@ -103,7 +111,8 @@ func (l *Log) evict(ctx context.Context, tx *transaction) error {
 		if excess <= 0 {
 			continue
 		}
-		// The stored index is out of date for the events that tx has changed.
+		// Skip the events that tx has changed, because their stored index rows are out of date.
+		// Read extra rows to make up for them.
 		rows, err := l.cfg.Activity.Range(ctx, activity.Range{
 			Tenant: tx.tenant, From: prefix, To: indexEnd(prefix), Limit: excess + tx.stored,
 		})
@@ -139,9 +148,9 @@ type transaction struct {
 	headValue []byte // the head as it was read
 	head      head
 	before    map[eventKey]snapshot
-	stored    int               // number of events in before that exist in the store
-	changes   map[string][]byte // nil deletes the row
-	due       claim.Time        // the earliest cleanup of the updated events
+	stored    int               // how many of the loaded events already existed in the store
+	changes   map[string][]byte // new values by row key; nil deletes the row
+	due       claim.Time        // the earliest time at which an updated event is due for cleanup
 }
 
 // snapshot is an event's stored value and index keys. It is zero for an absent event.
@@ -198,7 +207,8 @@ func (l *Log) loadIndexed(ctx context.Context, tx *transaction, rows []activity.
 	return events, nil
 }
 
-// update replaces loaded events and their index rows. It deletes those without entries.
+// update adds the new state of loaded events, and their index rows, to the transaction. It deletes
+// the events that have no counts left.
 func (tx *transaction) update(events map[eventKey]*event) {
 	for k, e := range events {
 		var value []byte
@@ -234,7 +244,8 @@ func (tx *transaction) changeIndex(key string, value []byte, count int64) {
 
 func (tx *transaction) markDropped(t claim.Time) { tx.head.droppedUntil = max(tx.head.droppedUntil, t) }
 
-// commit returns false if another write came first.
+// commit writes the transaction. It returns false if another writer has changed the head row since
+// it was read.
 func (l *Log) commit(ctx context.Context, tx *transaction) (bool, error) {
 	b := activity.Batch{Tenant: tx.tenant, Guard: activity.Row{Key: headKey, Value: tx.head.encode()}, Was: tx.headValue}
 	for _, key := range slices.Sorted(maps.Keys(tx.changes)) {

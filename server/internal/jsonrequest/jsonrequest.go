@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// Bounds on the caller's text in results and errors.
+// Limits on the number and length of the unknown field names that are reported back to the client.
 const (
 	ignoredMax   = 8
 	nameBytesMax = 64
@@ -25,15 +25,16 @@ const (
 
 // Unmarshal decodes data without modifying it. Enum names may omit their prefix and use any letter
 // case. An unknown enum value, a malformed value or a misspelled field returns a *fault.Fault.
-// ignored lists up to 8 other unknown fields, and is safe for use in a header.
+// Other unknown fields are ignored, and up to 8 of their names are returned in a form that is safe
+// for an HTTP header.
 func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
-	data = bytes.TrimPrefix(data, []byte("\ufeff")) // curl sends a file's byte order mark
+	data = bytes.TrimPrefix(data, []byte("\ufeff")) // a body that curl read from a file may start with a byte order mark
 	s := schemaOf(into.ProtoReflect().Descriptor())
 	c := checker{scanner: scanner{data: data}, schema: s, present: make([]bool, len(s.all))}
 	invalid := c.object(&s.root)
 	if c.malformed {
-		// protojson reports the syntax error. It runs strictly, so that unchecked
-		// input is never discarded.
+		// Let protojson describe the syntax error. DiscardUnknown stays off: if protojson accepts
+		// the input after all, it must not drop fields that were never checked.
 		return nil, protojson.Unmarshal(data, into)
 	}
 	if invalid != nil {
@@ -50,7 +51,8 @@ func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 	if err = (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, into); err == nil {
 		return c.ignored, nil
 	}
-	// protojson's error omits the expected format, so check the values in a second pass.
+	// protojson rejected a value, but its error does not say what format is expected. Walk the
+	// request again, this time checking values, to produce a better error.
 	again := checker{scanner: scanner{data: data}, schema: s, present: c.present, checkValues: true}
 	if invalid := again.object(&s.root); invalid != nil && !again.malformed {
 		return nil, invalid
@@ -62,7 +64,7 @@ func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 type checker struct {
 	scanner
 	schema    *schema
-	present   []bool // by field index
+	present   []bool // which fields the request contains, by field index
 	rewritten []byte // a copy of data with short enum names replaced; nil if there are none
 	ignored   []string
 	wrapped   []wrappedField
@@ -70,7 +72,8 @@ type checker struct {
 	checkValues bool
 }
 
-// wrappedField is a real field's name inside an unknown object.
+// wrappedField is a known field that was found inside an unknown object, such as dryRun in
+// "options":{"dryRun":true}.
 type wrappedField struct {
 	path     string
 	intended *field
@@ -126,7 +129,8 @@ func (c *checker) value(f *field, i int) *fault.Fault {
 	return nil
 }
 
-// enum reports whether the next value belongs to e.
+// enum reports whether the next value belongs to e. A name that protojson would not accept, such as
+// one without its prefix, is replaced by its number in c.rewritten.
 func (c *checker) enum(e *enum) bool {
 	if c.peek() != '"' {
 		literal := string(c.skip())
@@ -145,17 +149,19 @@ func (c *checker) enum(e *enum) bool {
 	if c.rewritten == nil {
 		c.rewritten = bytes.Clone(c.data)
 	}
-	// Padding keeps the positions in protojson's errors right.
+	// Pad the number with spaces, so that positions in protojson's errors still match the original
+	// request.
 	for i := start + copy(c.rewritten[start:], number); i < c.at; i++ {
 		c.rewritten[i] = ' '
 	}
 	return true
 }
 
-// unknown rejects or records a member that parent does not have.
+// unknown handles a JSON key that is not a field of parent. It rejects a likely misspelling, and
+// records any other key as ignored.
 func (c *checker) unknown(parent *field, name string) *fault.Fault {
 	path := parent.prefix + name
-	if !slices.Contains(c.ignored, path) { // batch items repeat their fields
+	if !slices.Contains(c.ignored, path) { // check each path once, although every item of a batch may repeat it
 		if intended := c.schema.suggest(parent, name); intended != nil {
 			return nearMiss(redacted(name), intended)
 		}

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// aliases lists the names that the SDKs, the CLI and other methods use for a field, normalized by
-// fold.
+// aliases maps an API field to names that users may write by mistake, because an SDK, the CLI or
+// another RPC uses them. The names are in lower case, without separators.
 var aliases = map[protoreflect.Name][]string{
 	"age_min":           {"age"},
 	"completion":        {"record"},
@@ -32,8 +32,9 @@ var aliases = map[protoreflect.Name][]string{
 	"tenant":            {"tenantid"},
 }
 
-// variants returns a field's aliases, its singular and plural, its name with the
-// last word first (maxAttempts) and, for a duration, with a unit (leaseMs).
+// variants returns the likely wrong names for a field: its aliases, its singular and plural, its
+// name with the last word first (maxAttempts for attempts_max) and, for a duration, its name with a
+// unit (leaseMs).
 func variants(d protoreflect.FieldDescriptor) []string {
 	name := fold(d.TextName())
 	all := append([]string{name + "s", strings.TrimSuffix(name, "s")}, aliases[d.Name()]...)
@@ -46,10 +47,11 @@ func variants(d protoreflect.FieldDescriptor) []string {
 	return all
 }
 
-// suggest returns the field that an unknown member of parent most likely means, or nil.
-// It prefers a field of parent, then a name that needs no spelling correction.
+// suggest returns the field that an unknown JSON key most likely means, or nil. parent is the
+// object that contains the key. Fields of that object are preferred, and then matches that need no
+// spelling correction.
 func (s *schema) suggest(parent *field, name string) *field {
-	name = fold(name[strings.LastIndexByte(name, '.')+1:]) // "change.dryRun" as one key
+	name = fold(name[strings.LastIndexByte(name, '.')+1:]) // for a dotted key such as "change.dryRun", use the last part
 	var best *field
 	bestScore := 0
 	for _, f := range s.all {
@@ -72,9 +74,9 @@ func (s *schema) suggest(parent *field, name string) *field {
 	return best
 }
 
-// unwrap is like suggest, for a member of an unknown object such as "options":{"dryRun":true}. That
-// object may hold the caller's own data, so unwrap matches only direct fields of parent and fields
-// with multi-word names.
+// unwrap is like suggest, for a key inside an unknown object, such as dryRun in
+// "options":{"dryRun":true}. That object may hold unrelated data, so unwrap avoids chance matches:
+// a field must either belong directly to parent or have a multi-word name.
 func (s *schema) unwrap(parent *field, name string) *field {
 	name = strings.TrimSuffix(fold(name), "s")
 	for _, f := range s.all {
@@ -96,7 +98,8 @@ func fold(name string) string {
 	}, name)
 }
 
-// misspells allows one edit, or two in long names, so that eventType does not match eventTime.
+// misspells reports whether a name is a likely typo of the correct one. It allows one edit, or two
+// in long names. A looser limit would take eventType for a typo of eventTime.
 func misspells(name, correct string) bool {
 	switch {
 	case len(correct) >= 10:

@@ -27,14 +27,15 @@ var (
 	statusLabels   = [...]string{claim.NoStatus: "failed", claim.OK: "ok", claim.Stale: "stale", claim.ResultConflict: "result_conflict"}
 )
 
-// Decisions is the number of decisions, for sizing arrays indexed by one.
+// Decisions is the length of an array that is indexed by claim.Decision.
 const Decisions = len(decisionLabels)
 
-// DecisionLabel returns the name of d in metrics and in the overview.
+// DecisionLabel returns the name of d in metrics and on the console's overview page.
 func DecisionLabel(d claim.Decision) string { return decisionLabels[d] }
 
-// Class is the kind of consumer that a claim names. Consumer names are not
-// labels, because clients can create any number of them.
+// Class groups consumers by whether they are declared (have their own policy) and by their policy
+// for an expired lease. Metrics are labeled by class, because clients can create any number of
+// consumer names.
 type Class uint8
 
 // ClassUnknown is for claims rejected before their consumer was known. Classes
@@ -54,7 +55,8 @@ var classLabels = [Classes]struct{ consumer, onLeaseLoss string }{
 	declaredRegrant: {"declared", "regrant"}, declaredHold: {"declared", "hold"},
 }
 
-// ClassOf returns the class of a consumer. hold is its policy on lease loss.
+// ClassOf returns the class of a consumer. The second argument is true for the HOLD policy and
+// false for REGRANT.
 func ClassOf(declared, hold bool) Class {
 	class := undeclaredRegrant
 	if declared {
@@ -66,8 +68,9 @@ func ClassOf(declared, hold bool) Class {
 	return class
 }
 
-// Metrics holds the counters that handlers update. They count responses, so a resend counts again.
-// warifu_store_applied_items_total counts writes without resends.
+// Metrics holds the counters that RPC handlers update. They count responses, so a resent request
+// counts again. For a count of writes that excludes resends, use the metric
+// warifu_store_applied_items_total.
 type Metrics struct {
 	claims      [Classes][len(decisionLabels)]prometheus.Counter
 	transitions [len(kindLabels)][len(statusLabels)]prometheus.Counter
@@ -78,7 +81,7 @@ type Metrics struct {
 	unknownFields *prometheus.CounterVec
 }
 
-// New registers the counters, and gauges that read sources at every scrape.
+// New registers the counters, and gauges that read the given Sources at every scrape.
 func New(registry prometheus.Registerer, sources *Sources, version string) (*Metrics, error) {
 	claims := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_claims_total",
@@ -127,7 +130,7 @@ func (m *Metrics) Claims(class Class, d claim.Decision, n int) { m.claims[class]
 // BeyondHorizon counts a grant for an event whose record may already have expired.
 func (m *Metrics) BeyondHorizon(class Class) { m.beyond[class].Inc() }
 
-// Reconciled counts a reconciled run.
+// Reconciled counts an unprotected run that a client reported after an outage.
 func (m *Metrics) Reconciled(e claim.Evidence, s claim.Settlement) { m.reconciled[e][s].Inc() }
 
 // UnknownFields returns the counter of a method's requests with unknown JSON fields.
@@ -148,7 +151,8 @@ func Handler(registry *prometheus.Registry) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{Registry: registry, EnableOpenMetrics: true})
 }
 
-// newReconciled registers the counters of reconciled runs, by evidence and outcome.
+// newReconciled registers the counters for Reconciled, by evidence (the handler ran, or may have
+// run) and outcome.
 func newReconciled(to prometheus.Registerer) (n [len(evidenceLabels)][claim.Settlements]prometheus.Counter, err error) {
 	all := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_reconciled_runs_total",

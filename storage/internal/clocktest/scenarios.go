@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// Run runs each scenario on a new host.
+// Run tests how a store handles jumps of its clock. Each scenario gets a new Host, which provides
+// the store and controls its clock.
 func Run[H Host](t *testing.T, host func(*testing.T) H) {
 	t.Helper()
 	for name, scenario := range map[string]func(*Fixture){
@@ -28,7 +29,9 @@ func Run[H Host](t *testing.T, host func(*testing.T) H) {
 	}
 }
 
-// writesSurvive checks that writes after a forward jump are still valid once end has resolved it.
+// writesSurvive makes the clock jump forward and writes while the store distrusts the new time. The
+// callback then ends the distrust, for example by confirming or undoing the jump. The writes must
+// still be valid afterwards.
 func writesSurvive(f *Fixture, end func()) {
 	digest := func(value byte) func(*claim.Request) {
 		return func(r *claim.Request) { r.Digests = []claim.Digest{{Scheme: "s", Value: []byte{value}}} }
@@ -72,8 +75,8 @@ func writesSurvive(f *Fixture, end func()) {
 	f.Expect("released", claim.Mismatch, digest(2))
 }
 
-// repair confirms a forward jump, moves the clock back, and checks that RepairTime restores
-// service.
+// repair simulates an operator who confirms a mistaken forward jump. When the clock is then
+// corrected, it is behind store time and claims fail. RepairTime must make them work again.
 func repair(f *Fixture, jump func(time.Duration)) {
 	ctx := f.t.Context()
 	f.Expect("before", claim.Granted, Recorded, func(r *claim.Request) { r.Policy.Retention = 2 * JumpSize })
@@ -121,7 +124,8 @@ func (f *Fixture) expectWrongDirection(err error) {
 	}
 }
 
-// backAndForth checks that running work survives a clock that is briefly behind.
+// backAndForth checks that granted attempts can still complete and extend their leases while the
+// clock is briefly set back.
 func backAndForth(f *Fixture) {
 	f.Expect("completed", claim.Granted)
 	f.Expect("extended", claim.Granted)

@@ -16,7 +16,7 @@ import (
 
 const (
 	dialTimeout   = 10 * time.Second
-	cancelTimeout = 10 * time.Second // bounds forwarding a CancelRequest, including the dial
+	cancelTimeout = 10 * time.Second // bounds forwarding a PostgreSQL CancelRequest, including the dial
 	offersMax     = 2                // a client may request TLS and GSSAPI encryption once each
 )
 
@@ -45,7 +45,8 @@ func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 	}
 }
 
-// register tracks a connection for Cut and Close.
+// register creates a session for a client connection, and tracks it so that Proxy.Cut and
+// Proxy.Close can close it.
 func (p *Proxy) register(client net.Conn) (*session, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,7 +115,7 @@ func (s *session) forwardCancel(ctx context.Context, body []byte) error {
 }
 
 func withLength(body []byte) []byte {
-	n := uint32(len(body)) + 4 //nolint:gosec // G115: readStartup bounded it
+	n := uint32(len(body)) + 4 //nolint:gosec // G115: readStartup has limited the body's length
 	return append(binary.BigEndian.AppendUint32(nil, n), body...)
 }
 
@@ -129,7 +130,7 @@ func (s *session) connect(ctx context.Context) error {
 	s.mu.Unlock()
 	s.fromServer = bufio.NewReader(server)
 	select {
-	case <-s.closed: // close may have run before s.server was set
+	case <-s.closed: // s.close may have run before s.server was set, and so missed this connection
 		closeQuietly(server)
 		return errDropped
 	default:

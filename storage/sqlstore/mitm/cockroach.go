@@ -9,7 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// When crdb_version is announced, the proxy imitates CockroachDB's commit protocol.
+// The proxy can make PostgreSQL imitate CockroachDB's commit protocol. It does so when
+// Config.Announce contains crdb_version, the parameter by which clients recognize CockroachDB.
 //
 // On CockroachDB, RELEASE SAVEPOINT cockroach_restart commits, and the following COMMIT does
 // nothing. PostgreSQL does not commit at RELEASE, so the proxy sends a COMMIT before it replies. It
@@ -17,8 +18,8 @@ import (
 // proxy's COMMIT fails, the client gets that error for its RELEASE. The new transaction is then
 // aborted, so that ROLLBACK TO SAVEPOINT starts a fresh attempt.
 //
-// A fault that executes the trip includes this COMMIT. The RELEASE must be a separate statement,
-// and the last of its trip.
+// If an injected fault lets the RELEASE run, the proxy's COMMIT runs too. The RELEASE must be a
+// separate statement, and the last one of its round trip.
 
 var releaseRestart = regexp.MustCompile(`(?is)^\s*release\s+(savepoint\s+)?"?cockroach_restart"?\s*;?\s*$`)
 
@@ -69,7 +70,7 @@ func CockroachParameters() []string {
 	}
 }
 
-// announcements are the messages that Config.Announce adds, in a fixed order.
+// announcements encodes Config.Announce as ParameterStatus messages for the client, sorted by name.
 func (p *Proxy) announcements() []byte {
 	var out []byte
 	for _, name := range slices.Sorted(maps.Keys(p.config.Announce)) {

@@ -10,12 +10,17 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
+// A trip is one round trip from a SQL client through the proxy to the database. This file
+// implements the faults that delay or repeat a trip. Late executes it after the client has given
+// up. Twice repeats it at once. TwiceLate repeats it when the test calls Redeliver. Hold blocks it
+// until the test calls Release.
+
 // duplicatesMax bounds the trips that wait for Redeliver.
 const duplicatesMax = 10_000
 
-// deferredTrips tracks the trips that run without the client's knowledge.
+// deferredTrips tracks the trips that the proxy executes late or twice.
 type deferredTrips struct {
-	pending    int   // trips that await Decide, or their Late or Twice execution
+	pending    int   // trips whose fault is still being chosen, or whose Late or Twice execution is still to come
 	executed   int   // deferred trips that have run
 	err        error // errors of the deferred trips that could not run
 	duplicates []duplicate
@@ -28,9 +33,10 @@ type duplicate struct {
 	raw     []byte
 }
 
-// Late waits for running calls of Decide, and for all pending Late trips and second deliveries of
-// Twice. It returns how many have run since Reset. A Late trip runs only after its client gives up.
-// Late fails if ctx is done or a trip lost its database connection. A SQL error counts as executed.
+// Late waits until all trips with a Late or Twice fault have been executed, including trips for
+// which Config.Decide is still choosing a fault. It returns the number of such executions since
+// Reset. It fails if ctx is done or a trip lost its database connection. A trip that causes a SQL
+// error counts as executed.
 func (p *Proxy) Late(ctx context.Context) (int, error) {
 	err := p.wait(ctx, func() bool { return p.mu.deferred.pending == 0 })
 	p.mu.Lock()
@@ -131,7 +137,7 @@ func (s *session) late(t *trip) error {
 	}
 	err := errDropped
 	select {
-	case <-s.closed: // Cut or Close has also closed the database connection
+	case <-s.closed: // Proxy.Cut or Proxy.Close has closed the database connection, so the trip cannot run
 	default:
 		s.clientGone.Store(true)
 		closeQuietly(s.client)
@@ -196,7 +202,7 @@ func (p *Proxy) Release() {
 	p.broadcastLocked()
 }
 
-// hold waits for Release. It returns false when the session was cut first.
+// hold waits for Release. It returns false if the session is closed during the wait.
 func (p *Proxy) hold(closed <-chan struct{}) bool {
 	p.mu.Lock()
 	gate := p.mu.gate

@@ -23,10 +23,10 @@ var ErrURL = errors.New("unusable PostgreSQL URL")
 // dropTimeout bounds the clean-up of an external server.
 const dropTimeout = 2 * time.Minute
 
-// Attach uses a running server. It creates a database with a random name and
-// leaves existing databases unchanged. Close drops every database that this
-// Server created. The URL must name a superuser and a TCP host that accepts
-// connections without TLS, because the fault proxy reads the wire protocol.
+// Attach uses a PostgreSQL server that is already running. It creates a database with a random name
+// and leaves existing databases unchanged. Close drops every database that this Server created. The
+// URL must name a superuser and a TCP host. The host must accept connections without TLS, because
+// tests inject faults through a proxy that reads the wire protocol.
 func Attach(ctx context.Context, rawURL string) (*Server, error) {
 	external, err := parseExternal(rawURL)
 	if err != nil {
@@ -59,7 +59,7 @@ func parseExternal(rawURL string) (*url.URL, error) {
 	return u, nil
 }
 
-// dropDatabases removes the database of Attach and those of Database.
+// dropDatabases drops the databases that Attach and Server.Database created.
 func (s *Server) dropDatabases() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), dropTimeout)
 	defer cancel()

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// shutdownTimeout allows for the checkpoint of a fast shutdown.
+// shutdownTimeout is long enough for PostgreSQL to flush its buffers to disk during a clean
+// shutdown.
 const shutdownTimeout = time.Minute
 
 // Kill simulates a crash, so the next Start recovers from the WAL. A paused server exits without
-// doing more work. Kill returns nil if the server is stopped, and an error if it had exited
-// unexpectedly.
+// doing more work. Kill returns nil if the server was already stopped, and an error if it had
+// exited unexpectedly.
 func (s *Server) Kill() error { return s.shutdown("kill", syscall.SIGQUIT) }
 
 // Stop shuts the server down cleanly, rolling back open transactions. It resumes a paused server
@@ -68,7 +69,8 @@ func (s *Server) Resume() error {
 	return nil
 }
 
-// running returns the postmaster, or an error if there is none. The caller holds s.mu.
+// running returns PostgreSQL's main process, the postmaster, or an error if there is none. The
+// caller holds s.mu.
 func (s *Server) running() (*postmaster, error) {
 	switch {
 	case s.mu.closed:

@@ -17,20 +17,20 @@ import (
 type Pooler struct {
 	dir      string
 	port     int
-	upstream string // the first server's address
+	upstream string // address of the Server that created the pooler
 	console  string // the URL of PgBouncer's admin console
 	settings []string
 	cmd      *exec.Cmd
 	control  io.WriteCloser
 }
 
-// poolerScript restarts PgBouncer as a service manager would: versions 1.18 to
-// 1.20 can exit if the database crashes during a cancel request. The script kills
-// its process group when its input closes, as it does when this process dies.
+// poolerScript restarts PgBouncer as a service manager would: versions 1.18 to 1.20 can exit if the
+// database crashes during a cancel request. The script kills its process group when its standard
+// input closes, so PgBouncer cannot outlive the test process.
 const poolerScript = `for _ in 1 2 3 4 5; do "$1" pgbouncer.ini; done 2>log & read -r _; kill -KILL 0`
 
-// Round robin sends consecutive transactions of one client to different
-// backends, which exposes any reliance on session state.
+// poolerConfig is the template of pgbouncer.ini. server_round_robin sends consecutive transactions
+// of one client to different backends, which exposes any reliance on session state.
 const poolerConfig = `[databases]
 * = host=127.0.0.1 port=%[1]d user=%[2]s
 [pgbouncer]
@@ -46,8 +46,8 @@ server_login_retry = 1
 %[4]s
 `
 
-// NewPooler starts PgBouncer for all databases of s. settings are extra lines of
-// its [pgbouncer] section. The caller closes it.
+// NewPooler starts PgBouncer for all databases of s. The settings are extra lines for the
+// [pgbouncer] section of its configuration. The caller must close the Pooler.
 func (s *Server) NewPooler(ctx context.Context, settings ...string) (*Pooler, error) {
 	if s.external != nil {
 		return nil, fmt.Errorf("new pooler: %w", ErrAttached)
@@ -71,7 +71,7 @@ func (s *Server) NewPooler(ctx context.Context, settings ...string) (*Pooler, er
 		return nil, err
 	}
 	p.cmd = s.account.command(context.WithoutCancel(ctx), p.dir, "/bin/sh", "-c", poolerScript, "pooler", program)
-	p.cmd.Stdout = io.Discard // a pipe, so that Wait also waits for PgBouncer
+	p.cmd.Stdout = io.Discard // creates a pipe that PgBouncer inherits, so that Wait also waits for PgBouncer
 	if p.control, err = p.cmd.StdinPipe(); err == nil {
 		err = p.cmd.Start()
 	}
@@ -101,7 +101,7 @@ func (p *Pooler) Redirect(ctx context.Context, to *Server) error {
 	if err := p.configure(to); err != nil {
 		return err
 	}
-	// PgBouncer may be restarting.
+	// Retry, because PgBouncer may be restarting.
 	return poll(ctx, p.console, "PgBouncer to reload", func(ctx context.Context, conn *pgx.Conn) (bool, error) {
 		err := conn.PgConn().Exec(ctx, "RELOAD").Close()
 		return err == nil, err

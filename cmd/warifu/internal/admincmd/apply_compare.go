@@ -18,12 +18,13 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// step is one API call of `warifu apply`. The exported fields form its JSON output.
+// step is one API call that `warifu apply` makes so that the server matches a YAML file of tenants,
+// consumers and API keys. The exported fields form the command's JSON output.
 type step struct {
 	Action   string        `json:"action"` // create, update, delete
 	Tenant   string        `json:"tenant,omitempty"`
 	Consumer string        `json:"consumer,omitempty"`
-	Key      string        `json:"key,omitempty"` // the key's name
+	Key      string        `json:"key,omitempty"` // the API key's name
 	KeyID    string        `json:"keyId,omitempty"`
 	File     string        `json:"file,omitempty"` // path of a new key's secret
 	Fields   []fieldChange `json:"fields,omitempty"`
@@ -32,7 +33,7 @@ type step struct {
 	changeID   string
 	version    int64
 	warnings   []string // reasons to ask for confirmation
-	skipDryRun bool     // set if the tenant does not exist yet
+	skipDryRun bool     // the tenant does not exist yet, so a dry run of this step would fail
 	send       func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
 }
 
@@ -216,7 +217,7 @@ func consumerDifference(stored *warifuv1.Consumer, policy *warifuv1.ConsumerPoli
 	return appendIfChanged(out, "note", stored.GetNote(), wanted.Note)
 }
 
-// deleteConsumerSteps returns a step for each consumer to prune, sorted by name.
+// deleteConsumerSteps returns a deletion step for each of the given consumers, sorted by name.
 func (a *applier) deleteConsumerSteps(tenant string, left map[string]*warifuv1.Consumer) []*step {
 	var steps []*step
 	for name, c := range left {

@@ -20,8 +20,9 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// declaredKey is an API key in the file. The server generates the ID and secret, so the key is
-// identified by Name. That is stored as the key's note, which survives rotation.
+// declaredKey is an API key in the YAML file that `warifu apply` reads. The server generates IDs
+// and secrets, so the file identifies a key by Name. The name is stored in the key's note field,
+// which survives rotation.
 type declaredKey struct {
 	Name           string    `yaml:"name"`
 	Scopes         []string  `yaml:"scopes"`
@@ -59,7 +60,8 @@ func (d *declaredKey) expiry() *timestamppb.Timestamp {
 }
 
 // allows reports whether k has the declared name and permissions, and expires no later than
-// declared. Unlike matches, it accepts the old key during a rotation's overlap.
+// declared. An earlier expiry is accepted because rotating a key leaves the old one valid for a
+// limited time.
 func (d *declaredKey) allows(k *warifuv1.Key) bool {
 	ends := d.expiry() == nil || (k.GetExpiresAt() != nil && !k.GetExpiresAt().AsTime().After(d.Expires))
 	return ends && k.GetNote() == d.Name && k.GetConsumerPrefix() == d.ConsumerPrefix && scopeText(k.GetScopes()) == scopeText(d.Scopes)
@@ -74,8 +76,8 @@ func scopeText(scopes []string) string {
 	return strings.Join(slices.Compact(slices.Sorted(slices.Values(scopes))), ", ")
 }
 
-// compareKeys returns the steps for a tenant's keys. A key's permissions are immutable, so changing
-// them creates a new key. The old key works until it is pruned.
+// compareKeys returns the steps that make a tenant's keys match the file. A key's permissions are
+// immutable, so changing them creates a new key. The old key works until --prune revokes it.
 func (a *applier) compareKeys(ctx context.Context, tenantName string, exists bool, wanted []declaredKey, prune bool) (steps []*step, err error) {
 	var active []*warifuv1.Key
 	if exists {
@@ -110,8 +112,9 @@ func (a *applier) compareKeys(ctx context.Context, tenantName string, exists boo
 
 // activeKeys returns the tenant's keys that are neither revoked nor expired.
 func (a *applier) activeKeys(ctx context.Context, tenantName string) ([]*warifuv1.Key, error) {
-	// With a platform admin key and no tenant, a tenant's file would list and create platform-wide
-	// keys. ListConsumers fails in exactly that case, so it serves as a guard.
+	// If no tenant is named, the caller's API key must determine it. A platform admin key does not,
+	// and would list and create platform-wide keys by mistake. Call ListConsumers only because it
+	// fails in exactly that case.
 	if tenantName == "" {
 		if _, err := client.Call(ctx, &a.client, a.tenantAPI.ListConsumers, &warifuv1.ListConsumersRequest{PageSize: 1}); err != nil {
 			return nil, err
@@ -142,8 +145,8 @@ func (a *applier) createKeyStep(tenantName string, d *declaredKey) *step {
 	return s
 }
 
-// saveSecret writes a new key's secret to a file. If that fails, it revokes the key. Otherwise the
-// next run would accept a key whose secret is lost as the declared one.
+// saveSecret writes a new key's secret to a file. If that fails, the secret is lost, so it revokes
+// the key. The next `warifu apply` then creates a new key instead of keeping the unusable one.
 func (a *applier) saveSecret(ctx context.Context, s *step, created *warifuv1.CreateKeyResponse) error {
 	s.KeyID = created.GetKey().GetId()
 	name := s.Key + "." + s.KeyID + ".key"

@@ -50,7 +50,8 @@ func (c *tenantAdminCommand) connect() (err error) {
 	return err
 }
 
-// prepare connects and validates the change flags.
+// prepare creates the API client and validates the flags of a command that changes something, such
+// as --reason.
 func (c *tenantAdminCommand) prepare() error {
 	if err := c.connect(); err != nil {
 		return err

@@ -83,7 +83,7 @@ job fails, is cancelled or is paused.`,
 	return cmd
 }
 
-// jobError returns the result of --wait: an error unless the job succeeded.
+// jobError returns the result of --wait: an error unless the server's background job succeeded.
 func jobError(job *warifuv1.RetentionJob) error {
 	switch state := job.GetState(); {
 	case state == warifuv1.JobState_JOB_STATE_DONE:
@@ -151,7 +151,8 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 	return job, err
 }
 
-// preview totals the effect over all pages, and returns the consumer's version.
+// preview counts the records that the job would change, over all pages. It also returns the version
+// of the consumer's settings.
 func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
 	for token := ""; ; {

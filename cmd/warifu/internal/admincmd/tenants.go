@@ -36,7 +36,7 @@ commands require a platform admin key.`,
 type tenantCommand struct {
 	baseCommand
 	api      warifuv1connect.PlatformAdminServiceClient
-	tenantID int64 // set by get
+	tenantID int64 // ID of the tenant that was last fetched
 }
 
 func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
@@ -251,7 +251,7 @@ records (see 'warifu jobs list'). This cannot be undone.`,
 	example: `  warifu tenants delete shop --dry-run
   warifu tenants delete shop --reason "the product was shut down"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		if c.tenantID == 0 { // pin the ID, so that the preview and the deletion target the same tenant
+		if c.tenantID == 0 { // fetch the ID only once, so that the dry run and the real deletion target the same tenant
 			if _, err := c.get(ctx, name); err != nil {
 				return nil, nil, err
 			}

@@ -42,7 +42,7 @@ that responds.`,
 				used, limit := output.Number(u.GetUsed()), output.Number(u.GetLimit())
 				if u.GetWhat() == usageBytes {
 					used = input.FormatSize(float64(u.GetUsed()))
-					limit += " (" + input.FormatSize(float64(u.GetLimit())) + ")" // the exact quota can be copied into a flag
+					limit += " (" + input.FormatSize(float64(u.GetLimit())) + ")" // keep the exact number too, for pasting into a flag
 				}
 				if u.GetLimit() <= 0 {
 					limit = "none"

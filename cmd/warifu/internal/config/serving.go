@@ -145,7 +145,8 @@ func parseKEKFiles(text string) (files []kekFile, err error) {
 	return files, nil
 }
 
-// KEKs reads the key-encryption keys. The first one is used for new results.
+// KEKs reads the key-encryption keys, which protect the data keys that encrypt results. The first
+// one protects new data keys.
 func (c *Config) KEKs() ([]sealed.KEK, error) {
 	files, err := parseKEKFiles(c.SealKeys)
 	if err != nil {

@@ -15,8 +15,9 @@ type sweepConfig struct {
 }
 
 const (
-	// sweepGraceMin applies only to the embedded store. It has a single writing process, so neither
-	// clock skew nor a delayed SQL statement can race with a sweep.
+	// The sweep grace is how long an expired record is kept before it is deleted. This short
+	// minimum applies only to the embedded store. That store has a single writing process, so it
+	// needs no margin for clock skew or delayed writes.
 	sweepGraceMin = time.Second
 	sweepGraceMax = 30 * 24 * time.Hour
 )
@@ -26,7 +27,7 @@ func (c *Config) validateSweep() error {
 	var p validationErrors
 	least := sweepGraceMin
 	if c.target.IsSQL() {
-		least = claim.SweepGrace // covers clock skew and delayed statements
+		least = claim.SweepGrace // a shared database needs a margin for clock skew and delayed writes
 	}
 	p.between("sweep_grace", c.SweepGrace, least, sweepGraceMax)
 	p.between("sweep_period", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax)

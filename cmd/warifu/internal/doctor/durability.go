@@ -60,7 +60,8 @@ func checkLicence(ctx context.Context, c *config.Config) finding {
 	return finding{"licence", statusOK, "this node reports no throttling; nodes report it separately, so connect to one directly if you use a load balancer"}
 }
 
-// checkHistoryLoss fails while a history_lost finding is unresolved.
+// checkHistoryLoss fails if a server has reported commits lost in a database failover, until an
+// operator resolves that report.
 func checkHistoryLoss(ctx context.Context, c *config.Config, d sqlstore.Durability) finding {
 	if d.WALError != "" {
 		return finding{"history", statusWarn, "servers cannot detect a lossy failover: " + output.Plain(d.WALError)}

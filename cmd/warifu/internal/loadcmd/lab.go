@@ -19,8 +19,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// withLab calls do. If the scenario has a lab (dedicated servers for fault injection), it first
-// starts those servers and points the client flags at them.
+// withLab runs the callback. If the load test scenario has a lab (dedicated servers for fault
+// injection), it first starts those servers and points the client flags at them.
 func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, do func() error) error {
 	if s.Lab == nil {
 		return do()

@@ -48,7 +48,8 @@ func (f *runFlags) publish(sys *system.System, r *loadreport.Report) error {
 	return err
 }
 
-// checkReportWritable runs before the load, so that a bad --out cannot lose hours of results.
+// checkReportWritable checks the --out path before the load test starts, so that a bad path cannot
+// lose hours of results.
 func checkReportWritable(name string) error {
 	if base := filepath.Base(name); name == "" || base == "." || base == ".." || os.IsPathSeparator(name[len(name)-1]) {
 		return exit.Usagef("--out %q: must be a file path without .html or .json, such as results/run1", name)
@@ -208,8 +209,8 @@ func (f *runFlags) generator(v system.Build) loadreport.Generator {
 	return g
 }
 
-// ReadWholeReport reads a load test's report, and rejects one that covers only one
-// of several processes.
+// ReadWholeReport reads a load test's report. If several processes generated the load, it accepts
+// only their merged report.
 func ReadWholeReport(file string) (*loadreport.Report, error) {
 	r, err := readReport(file)
 	if err == nil && r.Processes > 1 {

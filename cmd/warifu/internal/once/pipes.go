@@ -14,8 +14,9 @@ const (
 	lastReadWait = 250 * time.Millisecond
 )
 
-// outputPipes copies a command's output. Package os/exec would discard what is still in
-// its pipes after WaitDelay, which cuts the output for a slow reader.
+// outputPipes forwards the output of the command that `warifu once` runs. It replaces the pipes of
+// os/exec, which discards unread output after Cmd.WaitDelay and so would truncate the output if the
+// destination is slow.
 type outputPipes struct {
 	readers, writers []*os.File
 	copying          sync.WaitGroup
@@ -40,8 +41,8 @@ func (p *outputPipes) open(w io.Writer) (*os.File, error) {
 	return writer, nil
 }
 
-// expire stops waiting for new output after killDelay, since a background process can
-// keep a pipe open. Only the first call counts.
+// expire sets a deadline, killDelay from now, for new output. Without one, a background process
+// started by the command could keep a pipe open forever. Only the first call has an effect.
 func (p *outputPipes) expire() {
 	p.expiring.Do(func() {
 		for _, r := range p.readers {
@@ -59,7 +60,8 @@ func (p *outputPipes) close() {
 	p.copying.Wait()
 }
 
-// captureBytesMax limits each stored stream, so that both fit a 256 KiB result in base64.
+// captureBytesMax limits how much of stdout and of stderr is stored for replay, so that both fit a
+// 256 KiB result in base64.
 const captureBytesMax = 90 << 10
 
 // capture passes a stream through and keeps its first captureBytesMax bytes.

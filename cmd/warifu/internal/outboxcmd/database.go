@@ -23,7 +23,8 @@ import (
 // timeout bounds connecting, and each statement.
 const timeout = 30 * time.Second
 
-// session holds the flags that the commands share, and the outbox that they select.
+// session holds the flags that the `warifu outbox` commands share, and the outbox that those flags
+// select.
 type session struct {
 	url, urlFile, table, topic string
 	out                        output.Flag
@@ -32,7 +33,7 @@ type session struct {
 	db  sqltx.Tx
 }
 
-// bind adds the shared flags, and makes cmd call run with an open database.
+// bind adds the shared flags to cmd, and makes cmd open the database and then run the callback.
 func (s *session) bind(cmd *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 	cmd.Flags().StringVar(&s.url, "database", "", "`URL` of the application's database: postgres://..., cockroach://... or sqlite:PATH")
 	cmd.Flags().StringVar(&s.urlFile, "database-file", "", "`file` with that URL, which keeps a password off the command line")
@@ -75,7 +76,7 @@ func (s *session) open(ctx context.Context) (closeDB func() error, err error) {
 
 func (s *session) openPostgres(ctx context.Context, address string) (closeDB func() error, _ error) {
 	cfg, err := pgx.ParseConfig(address)
-	if err != nil { // not printed, because it can contain parts of the password
+	if err != nil { // err is not printed, because it can contain parts of the password
 		return nil, exit.Usagef("the database URL is invalid; check its parameters, and percent-encode special characters in the password")
 	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind a transaction pooler

@@ -47,8 +47,8 @@ func (f *Flag) Validate() error {
 	return exit.Usagef("--output must be table, json or yaml, not %q", f.Format)
 }
 
-// Write prints v as JSON or YAML, or calls table, which separates columns with
-// tabs.
+// Write prints v as JSON or YAML. For the table format it runs the callback instead, which must
+// write rows with tab-separated columns.
 func (f *Flag) Write(w io.Writer, v any, table func(io.Writer)) error {
 	switch f.Format {
 	case JSON:
@@ -66,8 +66,9 @@ func (f *Flag) Write(w io.Writer, v any, table func(io.Writer)) error {
 	return tw.Flush()
 }
 
-// WriteYAML prints v with its JSON field names. It decodes and encodes again
-// because YAML forbids some characters that JSON leaves unescaped.
+// WriteYAML prints v as YAML with its JSON field names. It encodes v as JSON, decodes that, and
+// encodes the result as YAML. Parsing the JSON directly as YAML would fail, because YAML forbids
+// some characters that JSON leaves unescaped.
 func WriteYAML(w io.Writer, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -22,10 +22,11 @@ import (
 // minCloseTimeout is the minimum time allowed for storing pending responses at shutdown.
 const minCloseTimeout = 5 * time.Second
 
-// options are the flags of one run.
+// options holds the command's flags.
 type options struct {
 	client client.Flags
-	// defaults is the last route, and the base of every route in routesFile.
+	// defaults holds the route settings given as flags. It handles requests that match no route in
+	// routesFile, and supplies the settings that those routes omit.
 	defaults   Route
 	routesFile string
 
@@ -142,7 +143,8 @@ func (o *options) run(ctx context.Context, sys *system.System) (err error) {
 	return o.serve(ctx, handler, log)
 }
 
-// closeClient logs each finished request that Warifu has not recorded, for the operator.
+// closeClient closes the Warifu client. It logs each finished request whose response could not be
+// stored, so that the operator knows which ones may run again.
 func closeClient(ctx context.Context, backend *warifu.Client, log *slog.Logger) error {
 	err := backend.Close()
 	if lost, ok := errors.AsType[*warifu.UnrecordedError](err); ok {
@@ -155,8 +157,9 @@ func closeClient(ctx context.Context, backend *warifu.Client, log *slog.Logger) 
 	return err
 }
 
-// LoadPolicies rejects a bad API key or consumer at startup. It also caches each failure
-// policy before an outage makes it necessary.
+// LoadPolicies fetches the policy of each route's consumer at startup. That detects a bad API key
+// or consumer name early. It also caches whether to fail open or closed, which cannot be fetched
+// during an outage.
 func (h *Handler) LoadPolicies(ctx context.Context) error {
 	seen := map[string]bool{}
 	for i := range h.routes {

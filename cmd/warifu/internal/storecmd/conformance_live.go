@@ -17,8 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// liveCases run on the database's own clock. They cover the statements that the
-// suites, which are shared by all stores, cannot reach.
+// liveCases are the SQL-specific cases of `warifu conformance`. They use the database's real clock,
+// and cover the SQL statements that the generic suites in package storagetest cannot reach.
 var liveCases = []struct {
 	name string
 	Run  func(*scratchDB, context.Context, *sqlstore.Store) error
@@ -99,8 +99,8 @@ func (s *scratchDB) checkSweep(ctx context.Context, store *sqlstore.Store) error
 	return cmp.Or(found[0].Err, found[1].Err)
 }
 
-// sweepUntilDeleted retries because CockroachDB's sweep reads ten seconds in the
-// past, where the record, and even the table, may not exist yet.
+// sweepUntilDeleted sweeps until a record is deleted. One sweep may not be enough: on CockroachDB
+// it reads a ten-second-old snapshot, in which the record, or even the table, may not exist yet.
 func sweepUntilDeleted(ctx context.Context, store *sqlstore.Store) error {
 	stats, err := store.Stats(ctx)
 	if err != nil {
@@ -146,7 +146,8 @@ func (s *scratchDB) checkLock(ctx context.Context, store *sqlstore.Store) error 
 	})
 }
 
-// reportCoverage fails the run if one of the store's statements never succeeded.
+// reportCoverage prints whether each of the store's SQL statements succeeded at least once, and
+// returns an error if not.
 func reportCoverage(w io.Writer, coverage *sqlstore.Coverage, d sqlstore.Dialect) error {
 	missing, total := coverage.Missing(d)
 	if len(missing) == 0 {

@@ -14,15 +14,15 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// Store is one side of a copy.
+// Store is the source or the destination of a copy between stores.
 type Store struct {
 	transfer.Store
 	Location config.Target
 
-	mark []byte // the encoded Mark, as last read or written
+	mark []byte // the Mark (the copy's state, saved in this store) as last read or written
 }
 
-// wrap names the store in an error and masks its password.
+// wrap adds the store's location to an error, with any password masked.
 func (s *Store) wrap(action string, err error) error {
 	if err == nil {
 		return nil
@@ -36,7 +36,8 @@ func localNote(n registry.Note) bool {
 	return strings.HasPrefix(n.Name, "store/") || strings.HasPrefix(n.Name, "server/")
 }
 
-// read passes every batch after the cursor to the callback, and reads one batch ahead.
+// read exports the store's contents, starting after the cursor, and passes them to the callback in
+// batches. It reads one batch ahead.
 func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Batch) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -66,8 +67,8 @@ func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Bat
 	return s.wrap("read", readErr)
 }
 
-// empty reports whether the store is unused. A background job's lease counts as use, because its
-// saved cursor would make the job skip the copied records.
+// empty reports whether the store is unused. A background job's lease counts as use: it holds the
+// job's saved position, so the job could skip records that are copied in.
 func (s *Store) empty(ctx context.Context) (bool, error) {
 	found := errors.New("found an item")
 	err := s.read(ctx, nil, func(*transfer.Batch) error { return found })

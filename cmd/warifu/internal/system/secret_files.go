@@ -64,8 +64,8 @@ func Absolute(path string) string {
 	return path
 }
 
-// PrepareKeyDir creates the directory of --keys and checks that it is writable.
-// Call it before creating a key, whose secret the server returns only once.
+// PrepareKeyDir creates the directory for new API key files (the --keys flag) and checks that it is
+// writable. Call it before creating a key, because the server returns the secret only once.
 func PrepareKeyDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return exit.With(exit.Usage, fmt.Errorf("--keys: %w", err))

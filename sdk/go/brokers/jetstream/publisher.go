@@ -26,7 +26,7 @@ func NewPublisher(js natsjs.JetStream) outbox.Publisher { return &publisher{js: 
 type publisher struct {
 	js       natsjs.JetStream
 	watch    sync.Once
-	inFlight sync.Map // tracks each *pendingPublish
+	inFlight sync.Map // a set of *pendingPublish, so that a permission error can cancel them
 }
 
 type pendingPublish struct {
@@ -50,7 +50,8 @@ func (p *publisher) publish(ctx context.Context, m *outbox.Message) error {
 	for name, value := range adapter.Headers(m, true) {
 		msg.Header.Set(name, value)
 	}
-	// The relay retries. The client's own retries would hold up the rest of the batch.
+	// Leave retries to the outbox relay. Retries inside the NATS client would hold up the rest of
+	// the batch.
 	_, err := p.js.PublishMsg(ctx, msg, natsjs.WithMsgID(m.ID), natsjs.WithRetryAttempts(0))
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, nats.ErrPermissionViolation) {
 		return adapter.Forbidden(cause)
@@ -61,10 +62,12 @@ func (p *publisher) publish(ctx context.Context, m *outbox.Message) error {
 	return classify(err)
 }
 
-// lookupTimeout is short, because a user who may not list streams gets no response.
+// lookupTimeout bounds the stream lookup in noStream. It is short, because NATS does not respond to
+// a user who may not list streams.
 const lookupTimeout = 2 * time.Second
 
-// noStream distinguishes a missing stream from one that has no leader.
+// noStream reports whether no stream stores the subject. The publish error alone does not show
+// that, because a stream without a leader causes the same error.
 func (p *publisher) noStream(ctx context.Context, subject string) bool {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()

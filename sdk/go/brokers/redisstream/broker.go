@@ -35,8 +35,8 @@ type Config struct {
 	// BodyField is the field that becomes Message.Body. Default: "body". For an entry
 	// without it, the body is a JSON object of the other fields.
 	BodyField string
-	// ClaimAfter is how long an entry of a dead worker stays pending before another
-	// worker takes it, at least 1 s. Default: 30 s.
+	// ClaimAfter is how long an unacknowledged entry must be idle before another worker takes it
+	// over. Minimum: 1 s. Default: 30 s.
 	ClaimAfter time.Duration
 }
 
@@ -52,7 +52,7 @@ const (
 
 // New returns the adapter for a consumer group.
 func New(client redis.UniversalClient, cfg Config) consumer.Broker {
-	host, _ := os.Hostname() // the name only helps operators
+	host, _ := os.Hostname() // on failure, use the fallback below
 	cfg.Consumer = cmp.Or(cfg.Consumer, host, "warifu")
 	cfg.BodyField = cmp.Or(cfg.BodyField, defaultBodyField)
 	cfg.ClaimAfter = cmp.Or(cfg.ClaimAfter, 30*time.Second)
@@ -184,7 +184,8 @@ func (s *session) message(entry redis.XMessage) consumer.Message {
 		delete(m.Headers, s.cfg.BodyField)
 		return m
 	}
-	// Leave out the fields that differ between copies of one event.
+	// Build the body from the fields, except metadata that can differ between deliveries of one
+	// event.
 	fields := maps.Clone(m.Headers)
 	maps.DeleteFunc(fields, func(name, _ string) bool {
 		return strings.HasPrefix(name, "warifu-") || name == "traceparent" || name == "tracestate"
@@ -203,7 +204,7 @@ func (r receipt) KeepAlive(ctx context.Context) error {
 	return r.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: r.stream, Group: r.group, Consumer: r.cfg.Consumer, Messages: []string{r.entry.ID}}).Err()
 }
 
-// Release makes the entry look idle, so the next scan takes it.
+// Release makes the entry look idle, so that the next XAUTOCLAIM redelivers it.
 func (r receipt) Release(ctx context.Context) error {
 	cmd := redis.NewCmd(ctx, "xclaim", r.stream, r.group, r.cfg.Consumer, 0, r.entry.ID, "idle", r.cfg.ClaimAfter.Milliseconds(), "justid")
 	cmd.SetFirstKeyPos(1)
@@ -214,8 +215,8 @@ func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 	if r.stream == r.streams.Source {
 		return r.client.XAck(ctx, r.stream, r.group, r.entry.ID).Err()
 	}
-	// Also delete the entry. Only this group reads the parking and dead-letter streams, and they
-	// grow each time that a message is forwarded again.
+	// Delete a parked or dead-lettered entry as well. No other group needs it, and its stream would
+	// otherwise grow each time that the message is parked or dead-lettered again.
 	_, err := r.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
 		tx.XAck(ctx, r.stream, r.group, r.entry.ID)
 		tx.XDel(ctx, r.stream, r.entry.ID)
@@ -234,7 +235,8 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	return err
 }
 
-// pairs sorts the fields, because Redis stores entries with the same field order compactly.
+// pairs flattens fields into alternating names and values. It sorts by name, because Redis stores
+// entries with the same field order compactly.
 func pairs(fields map[string]string) []string {
 	values := make([]string, 0, 2*len(fields))
 	for _, name := range slices.Sorted(maps.Keys(fields)) {

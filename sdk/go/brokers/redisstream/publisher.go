@@ -10,11 +10,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// NewPublisher returns an outbox publisher. The topic is the stream, the body goes in
-// the field "body", and headers become fields.
+// NewPublisher returns an outbox publisher. A message's topic names the stream. Its body goes in
+// the field "body", and its headers become fields.
 //
-// With a producerID, Redis also deduplicates by event ID (XADD IDMP). That needs Redis
-// 8.6 or later; pass "" for older servers. All relays of one outbox use the same ID.
+// With a producerID, Redis also deduplicates by event ID (XADD IDMP). That needs Redis 8.6 or
+// later; pass "" for older servers. All relays of one outbox must use the same producerID.
 func NewPublisher(client redis.UniversalClient, producerID string) outbox.Publisher {
 	return outbox.PublisherFunc(func(ctx context.Context, messages []outbox.Message) []error {
 		return adapter.PublishEach(messages, func(m *outbox.Message) error {

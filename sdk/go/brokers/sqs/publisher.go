@@ -19,13 +19,13 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// NewPublisher returns an outbox publisher. A message's queue URL is urlPrefix followed
-// by its topic. On a FIFO queue, the event ID is the deduplication ID and the key is the
-// message group; either is hashed if SQS would reject it. Bodies must be text.
+// NewPublisher returns an outbox publisher. A message's queue URL is urlPrefix followed by its
+// topic. On a FIFO queue, the event ID becomes the deduplication ID and the message's ordering key
+// becomes the group ID. Either is hashed if SQS would reject it. Bodies must be text.
 func NewPublisher(client *awssqs.Client, urlPrefix string) outbox.Publisher {
 	return outbox.PublisherFunc(func(ctx context.Context, messages []outbox.Message) []error {
 		return adapter.PublishEach(messages, func(m *outbox.Message) error {
-			// The SDK would silently replace invalid bytes.
+			// The AWS SDK would silently replace invalid UTF-8.
 			if len(m.Body) == 0 || !utf8.Valid(m.Body) {
 				return adapter.Poison(errors.New("SQS needs a non-empty UTF-8 body"))
 			}
@@ -39,9 +39,10 @@ func NewPublisher(client *awssqs.Client, urlPrefix string) outbox.Publisher {
 	})
 }
 
-// eventAttributes converts the headers to at most attributesMax attributes. If the order key and
-// event time do not fit, they are packed into one attribute or omitted. The application's headers
-// are packed only as a last resort, because consumers without this SDK cannot unpack them.
+// eventAttributes converts a message's headers to SQS attributes, of which SQS allows only
+// attributesMax. If there are too many, it first packs the ordering key and event time headers into
+// one JSON attribute, or omits them. It packs the application's headers only as a last resort,
+// because consumers without Warifu's SDK cannot unpack them.
 func eventAttributes(m *outbox.Message) attributeMap {
 	all := attributeMap{}
 	all.add(adapter.Headers(m, true))
@@ -85,7 +86,7 @@ func classify(err error) error {
 		switch code := api.ErrorCode(); {
 		case code == "InvalidMessageContents", code == "InvalidParameterValue":
 			return adapter.Poison(err)
-		case strings.Contains(code, "AccessDenied"): // also for the queue's KMS key
+		case strings.Contains(code, "AccessDenied"): // also matches denied access to the queue's KMS key
 			return adapter.Forbidden(err)
 		}
 	}

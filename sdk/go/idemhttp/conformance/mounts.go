@@ -12,10 +12,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// Base64 of "current-secret" and "previous-secret", which every preset accepts as a secret.
+// secrets are the webhook signing secrets: "current-secret" and "previous-secret" in base64, in a
+// form that all the webhook verifiers below accept.
 var secrets = []string{"whsec_Y3VycmVudC1zZWNyZXQ=", "whsec_cHJldmlvdXMtc2VjcmV0"}
 
-// newHandler mounts every configuration under its name.
+// newHandler returns the server that the HTTP conformance tests call. It serves each middleware and
+// webhook receiver configuration below at the path prefix /NAME/.
 func newHandler(client *warifu.Client, framework string) (http.Handler, error) {
 	h := &script{runs: map[string]int{}, gates: map[string]*gate{}}
 	mounts := map[string]http.Handler{"entered": http.HandlerFunc(h.entered), "open": http.HandlerFunc(h.open)}
@@ -61,7 +63,7 @@ func mountMiddleware(mounts map[string]http.Handler, client *warifu.Client, h *s
 		"composite": func(c *idemhttp.Config) {
 			c.Key = idemhttp.Composite(idemhttp.Header("X-Shop"), idemhttp.JSONPointer("/id"))
 		},
-		"raw": func(c *idemhttp.Config) { // shares its keys with "plain"
+		"raw": func(c *idemhttp.Config) { // shares its idempotency keys with the "plain" configuration
 			c.Fingerprint = idemhttp.RawContent()
 			c.Path = func(r *http.Request) string { return strings.Replace(r.URL.Path, "/raw/", "/plain/", 1) }
 		},

@@ -18,14 +18,18 @@ func OriginalHeaders[M ~map[string]V, V any](headers M) M {
 	return kept
 }
 
-// assumedDeliveryLimit is low, because parking a message too early loses nothing.
+// assumedDeliveryLimit is how many times a broker is assumed to deliver a message before it drops
+// it. The consumer loop parks a message before that happens. A low guess is safe, because parking
+// too early loses nothing.
 const assumedDeliveryLimit = 5
 
-// DeliveryLimit converts the setting of an AMQP adapter to a Delivery.Limit.
+// DeliveryLimit converts an AMQP adapter's configured delivery limit to a consumer.Delivery.Limit.
+// Zero selects assumedDeliveryLimit, and a negative value means no limit.
 func DeliveryLimit(setting int) int { return max(cmp.Or(setting, assumedDeliveryLimit), 0) }
 
-// Access records the queues that an adapter has read. A denial before the first successful read is
-// a configuration error. A later one is retried, so a brief change of permissions stops no worker.
+// Access records the queues that an adapter has read, in order to classify permission errors.
+// Before a queue's first successful read, such an error is a fatal configuration error. After that
+// it is retried, so that a brief change of permissions does not stop the worker.
 type Access struct{ granted sync.Map }
 
 // Granted records a successful read.

@@ -2,7 +2,8 @@ package runjournal
 
 import "fmt"
 
-// Mark identifies a list of entries returned by Pending.
+// Mark identifies the journal entries, one per unprotected run, that a call of Pending returned.
+// Pass it to Pending to get the next entries, or to Settled to remove these.
 type Mark struct{ ids []uint64 }
 
 // Of returns a Mark for the entries at the given indexes of m.
@@ -25,9 +26,10 @@ func (m Mark) last() uint64 {
 	return m.ids[len(m.ids)-1]
 }
 
-// Pending returns up to limit ended, unreconciled runs in the order of Begin. It starts after the
-// last entry of after, or at the beginning for a zero Mark. Runs stay pending until they are passed
-// to Settled. After Close, it returns ErrBroken.
+// Pending returns the runs that have ended but are not yet reconciled with the server, oldest
+// first, up to the limit. It starts after the last entry of the given Mark, or at the beginning for
+// a zero Mark. Runs stay pending until they are passed to Settled. After Close, it returns
+// ErrBroken.
 func (j *Journal) Pending(after Mark, limit int) ([]Entry, Mark, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -47,7 +49,7 @@ func (j *Journal) Pending(after Mark, limit int) ([]Entry, Mark, error) {
 	return entries, m, nil
 }
 
-// Finished returns the first pending run of an event that has a completion.
+// Finished returns the first of an event's pending runs that ended with a completion.
 func (j *Journal) Finished(consumer, eventID string) (Entry, bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -81,7 +83,7 @@ func (j *Journal) settle(ids []uint64) error {
 	ctx, cancel := diskContext()
 	defer cancel()
 	err := j.flushForgets(ctx)
-	if trimErr := j.trim(); err == nil { // trim even after an error, to free a full disk
+	if trimErr := j.trim(); err == nil { // delete unneeded files even after an error, since the disk may be full
 		err = trimErr
 	}
 	return err

@@ -1,5 +1,6 @@
-// Package streams moves a busy client's batch calls from HTTP requests to upgraded
-// connections; see package api/stream. HTTP remains the fallback for every call.
+// Package streams sends a busy client's batch calls over streams, which are cheaper than HTTP
+// requests. A stream is a connection that was upgraded from HTTP to the protocol of package
+// api/stream. HTTP remains the fallback for every call.
 package streams
 
 import (
@@ -37,8 +38,8 @@ type Config struct {
 	Codec connect.Codec
 }
 
-// Transport implements connect.Transport. A call on a stream observes its context's
-// deadline but not its cancellation, which suits batches: they outlive their callers.
+// Transport implements connect.Transport. A call on a stream observes its context's deadline but
+// not its cancellation. That suits a batch, which continues even if its callers cancel.
 type Transport struct {
 	cfg     Config
 	dialer  *dialer
@@ -50,7 +51,7 @@ type Transport struct {
 		sync.Mutex
 		idle    []*conn // the most recently used is last
 		reaper  *time.Timer
-		calls   int // successful HTTP calls since window
+		calls   int // successful HTTP calls in the current busyWindow
 		window  time.Time
 		dialing bool
 		redial  time.Time
@@ -88,7 +89,7 @@ func (t *Transport) NewClientStream(ctx context.Context, spec connect.Spec) (con
 
 // call implements connect.ClientStream for one unary call. Receive performs the whole round trip.
 type call struct {
-	ctx       context.Context //nolint:containedctx // ClientStream's methods take none
+	ctx       context.Context //nolint:containedctx // ClientStream's methods take no context
 	transport *Transport
 	spec      connect.Spec
 	request   any
@@ -184,7 +185,8 @@ func (t *Transport) reap() {
 	t.mu.reaper.Reset(time.Until(t.mu.idle[0].used.Add(idleTimeout)))
 }
 
-// closeIdle closes the streams that were last used by cutoff. The caller holds mu.
+// closeIdle closes the idle streams whose last use was at or before the cutoff time. The caller
+// holds mu.
 func (t *Transport) closeIdle(cutoff time.Time) {
 	for len(t.mu.idle) > 0 && !t.mu.idle[0].used.After(cutoff) {
 		t.mu.idle[0].close()
@@ -192,8 +194,8 @@ func (t *Transport) closeIdle(cutoff time.Time) {
 	}
 }
 
-// failed returns the client to HTTP. The other streams probably lead to the same
-// broken server, and each of them would cost a call one of its retries.
+// failed closes all idle streams after a failed call, so that the client uses HTTP again. They
+// probably lead to the same broken server, and trying each one would use up a call's retries.
 func (t *Transport) failed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -23,8 +23,8 @@ type Set struct {
 	Default string
 	// Version is the schema version. A new version must come with migration statements.
 	Version int
-	// Suffix is the longest suffix that index and auxiliary table names add to the table name. It
-	// reduces the maximum length of that name.
+	// Suffix is the longest suffix that is appended to the table name to name an index or auxiliary
+	// table. The table name must leave room for it.
 	Suffix string
 	// Schema returns a dialect's DDL files in execution order.
 	Schema func(dialect string) []string
@@ -77,7 +77,7 @@ func (s *Set) ReadStatement(file string) string {
 	return strings.TrimSpace(b.String())
 }
 
-// DDL returns the statements that create the tables. They may be run again.
+// DDL returns the statements that create the tables. They are idempotent.
 func (s *Set) DDL(dialect, table string) (string, error) {
 	if table == "" {
 		table = s.Default

@@ -13,7 +13,10 @@ import { AckLimitWatch, ping } from "./jetstream-health.js";
 import { ackWaitDefaultNanos, denial, explain, hasCode, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
 import { Access, failStart } from "./shared.js";
 
-/** Names a durable pull consumer and the subjects for copies. A stream other than `stream` must store both subjects. */
+/**
+ * Names a durable pull consumer and the subjects to which dead-lettered and parked messages are copied. A stream other
+ * than `stream` must store both subjects.
+ */
 export interface JetStreamOptions {
   readonly stream: string;
   readonly consumer: string;
@@ -26,10 +29,13 @@ export interface JetStreamOptions {
 const probeTimeoutMs = 3000;
 const consumerExists = 10148;
 const filterNotUnique = 10100;
-/** The idle time after which the server deletes a replay's consumer. On a work queue it blocks other consumers. */
+/**
+ * The idle time after which NATS deletes the consumer that was created for a dead-letter replay. On a work-queue
+ * stream, no other consumer can read the dead letters while it exists.
+ */
 const replayIdleMaxNanos = 300e9;
 
-/** Creates the adapter for a consumer. Connect with `maxReconnectAttempts: -1`, because a closed connection stops the loop. */
+/** Creates the adapter. Connect with `maxReconnectAttempts: -1`, because a closed connection stops the consumer loop. */
 export function jetstream(connection: NatsConnection, options: JetStreamOptions): Broker {
   const { stream, consumer } = options;
   const { deadLetter = `warifu.dead.${stream}.${consumer}`, parking = `warifu.parked.${stream}.${consumer}` } = options;
@@ -71,7 +77,11 @@ export function jetstream(connection: NatsConnection, options: JetStreamOptions)
   };
 }
 
-/** Tests a permission with a request that the server rejects: a malformed pull, or a copy that expects the source stream. */
+/**
+ * Throws if the user may not publish to `subject`. The test request has no effect, because NATS rejects it even when it
+ * is permitted: it is either a malformed pull request, or a message whose Nats-Expected-Stream header names the wrong
+ * stream.
+ */
 async function probe(connection: NatsConnection, subject: string, body: string, source: string): Promise<void> {
   const expected = headers();
   expected.set("Nats-Expected-Stream", source);
@@ -80,7 +90,10 @@ async function probe(connection: NatsConnection, subject: string, body: string, 
   });
 }
 
-/** Creates one of the adapter's consumers. It updates an existing one, because the source's AckWait can change. */
+/**
+ * Creates the NATS consumer for parked or dead-lettered messages. An existing one is updated, because its AckWait is
+ * copied from the user's consumer and may have changed.
+ */
 function ownConsumer(jsm: JetStreamManager, stream: string, config: Partial<ConsumerConfig>): Promise<ConsumerInfo> {
   return jsm.consumers.add(stream, config).catch((error: unknown) => {
     if (!hasCode(error, consumerExists)) throw error;
@@ -97,7 +110,7 @@ async function replayConsumer(
     return await ownConsumer(jsm, stream.name, { ...config, ...(stream.retention === "workqueue" && { inactive_threshold: replayIdleMaxNanos }) });
   } catch (cause) {
     if (!hasCode(cause, filterNotUnique)) throw cause;
-    // A work queue allows one consumer for a subject, so share it.
+    // A work-queue stream allows only one consumer per subject, so use the existing one.
     for await (const info of jsm.consumers.list(stream.name)) {
       if (info.config.filter_subject === config.filter_subject && info.config.deliver_subject === undefined) return info;
     }
@@ -124,7 +137,7 @@ async function inspect(jsm: JetStreamManager, consumer: string, names: Names): P
       const fix = `nats stream add WARIFU --subjects ${names.deadLetter},${names.parking} --retention work --defaults`;
       throw new ConfigError(`no separate stream stores "${subject}"; create one: ${fix}`);
     }
-    // A worker can run without the permission to read these settings.
+    // These settings only produce warnings, so tolerate a worker that may not read them.
     const copies = await jsm.streams.info(name).catch(() => undefined);
     if (copies !== undefined) warnings.push(...copyWarnings(names, subject, stream.config, copies.config));
   }
@@ -151,7 +164,7 @@ function expiry(c: StreamConfig): string | undefined {
   return c.discard === "old" && (c.max_msgs > 0 || c.max_bytes > 0) ? "MaxMsgs or MaxBytes" : undefined;
 }
 
-/** Returns the subject of all of a consumer's messages, unless it can vary. */
+/** Returns the consumer's subject as `topic` if the configuration guarantees that all its messages have the same one. */
 function onlySubject(stream: Partial<StreamConfig>, config: ConsumerConfig): { topic?: string } {
   const stored = stream.sources === undefined && stream.subject_transform === undefined ? stream.subjects : [];
   const filters = config.filter_subject === undefined ? config.filter_subjects : [config.filter_subject];

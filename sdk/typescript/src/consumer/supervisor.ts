@@ -1,10 +1,16 @@
-/** The interface through which `withService` and `withInbox` use the loop's crash detection and timeouts. */
+/**
+ * Gives the message handlers `withService` and `withInbox` access to the consumer loop's timeouts and crash detection.
+ *
+ * Crash detection finds a message that kills the process: after a crash, each interrupted event is run alone.
+ * `withService` notices crashes through expired leases. `withInbox` has no leases, so it counts unfinished attempts in
+ * the database.
+ */
 
 import { brand } from "../runtime/dual-package.js";
 import type { Grant } from "../api/event.js";
 import type { Suspicion } from "./crash.js";
 
-/** The reason of a handler's signal after `handlerTimeoutMs`. */
+/** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
 export class HandlerTimeoutError extends Error {
   override readonly name = "HandlerTimeoutError";
 }
@@ -16,31 +22,44 @@ export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 /** Links one `MessageHandler.handle` call to the loop. */
 export interface Supervisor {
   readonly suspicion: Suspicion;
-  /** See `Loop.counting`. */
+  /** The IDs of the events for which an inbox is now running an attempt that it has counted. */
   readonly counting: Set<string>;
-  /** The handler failed and may have had an effect. */
+  /** Set if the handler failed and may have had an effect. */
   outcomeUnknown: boolean;
-  /** Returns the grant for the handler, or undefined if the caller must release it. */
+  /**
+   * Returns the grant to run the handler with. If undefined, the handler must not run, and the caller releases the
+   * grant.
+   */
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
-  /** Whether the admitted run needs a crash marker. */
+  /** Whether this run needs a crash marker: an extra claim that stays unfinished if the process dies during the run. */
   needsMarker(): boolean;
-  /** Declines an isolated run, because the previous one crashed. */
+  /**
+   * Blames this event for the crashes, because its marker shows that it crashed while running alone. It is not run
+   * again now.
+   */
   convict(): void;
-  /** Whether an inbox should count this attempt, which costs extra transactions. */
+  /**
+   * Whether the event may have crashed before. Only then does an inbox count the attempt, which costs extra
+   * transactions.
+   */
   mayHaveCrashed(): boolean;
   /** Reports whether an inbox handler may run, given the number of its event's unfinished attempts. */
   admitCount(unfinished: number): boolean;
   /**
-   * Runs `work`. If it outlasts the timeout or the drain and ignores its signal, this rejects without it.
-   * A successful result then goes to `late`.
+   * Runs `work`, and aborts its signal at the handler timeout or the shutdown deadline. If `work` ignores the signal,
+   * the returned promise rejects without waiting for it. If `work` succeeds after that, its result is passed to the
+   * `late` callback.
    */
   supervise<T>(signal: AbortSignal, work: Work<T>, late?: (result: T) => Promise<void>): Promise<T>;
 }
 
-/** A registered symbol, so that it works across copies of the package and survives `{ ...call }`. */
+/**
+ * The property under which a handler call carries its Supervisor. It is a registered symbol, so that it works across
+ * copies of the package and survives `{ ...call }`.
+ */
 export const supervisorKey: unique symbol = Symbol.for("warifu.supervisor");
 
-/** A call that does not come from the loop gets a supervisor that does nothing. */
+/** Returns a call's Supervisor, or one that does nothing if the call does not come from the consumer loop. */
 export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: Supervisor }): Supervisor {
   return (
     call[supervisorKey] ?? {

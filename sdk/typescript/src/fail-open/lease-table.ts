@@ -1,12 +1,12 @@
-/** Tracks the events that this client holds, so that two deliveries of one event do not run concurrently. */
+/** Tracks the events that this client is processing, so that two deliveries of one event do not run concurrently. */
 
 import { leaseClock } from "../runtime/clock.js";
 
 const keysMax = 1 << 16;
-/** The minimum interval between sweeps of a full table, because a sweep scans every key. */
+/** The minimum interval between scans of a full table for expired leases. Each scan visits every entry. */
 const sweepEveryMs = 1000;
 
-/** An attempt that holds a key. */
+/** The attempt that holds an event's lease. */
 export interface Holder {
   readonly attemptId: string;
   /** The remaining lease, which is positive and may be Infinity. */
@@ -28,7 +28,7 @@ export class LeaseTable {
   }
 
   /**
-   * Records that an attempt holds a key until `untilMs` on the lease clock, replacing the attempt's earlier expiry.
+   * Records that an attempt holds a key until `untilMs` on this table's clock, replacing the attempt's earlier expiry.
    * Returns false if another attempt holds the key or the table is full.
    */
   add(key: string, attemptId: string, untilMs: number): boolean {

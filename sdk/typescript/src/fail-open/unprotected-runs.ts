@@ -9,12 +9,15 @@ import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Run, RunLog } from "../journal/run-log.js";
 import { windowOf } from "./completed-cache.js";
 
-/** The maximum hold time to assume while the policy is not loaded. */
+/** The longest time for which a grant is assumed to be held while the consumer's policy is not loaded. */
 const holdUnknownMs = 24 * 3_600_000;
 
-/** The data needed to cache a grant's completion. It is kept only for consumers that may fail open. */
+/**
+ * A grant whose handler is running. It has the data needed to cache the completion locally, so that the client can
+ * recognize duplicates during an outage. It is kept only for consumers that may fail open.
+ */
 export interface ActiveGrant {
-  /** See `eventKey`. */
+  /** The consumer and event ID, combined by `eventKey`. */
   readonly key: string;
   readonly consumer: string;
   readonly eventId: string;
@@ -26,7 +29,7 @@ export interface ActiveGrant {
   readonly resultBytesMax: number;
 }
 
-/** The result shares the event's digests, so pass an event from `copyEvent`. */
+/** The result references the event's digests without copying them, so pass a private copy of the event (`copyEvent`). */
 export function activeGrantOf(e: WarifuEvent, attemptId: string, policy: Policy): ActiveGrant {
   return {
     key: eventKey(e.consumer, e.id),
@@ -51,7 +54,7 @@ export interface OpenRun {
 }
 
 export class UnprotectedRuns {
-  /** True if the latest run could not be journaled. Claims then tell the server to fail closed too. */
+  /** True if the latest run could not be journaled. The client then cannot fail open, and asks the server not to either. */
   journalFailed = false;
 
   readonly #open = new Map<string, OpenRun>();
@@ -77,8 +80,8 @@ export class UnprotectedRuns {
   }
 
   /**
-   * Journals a run before its effect starts. If a concurrent call began the same attempt first, it returns that call's
-   * grant. If it rejects, the caller must not process the event.
+   * Journals a run before its effect starts, and returns its grant. If a concurrent call already began the same
+   * attempt, it returns that call's grant instead. If the promise rejects, the caller must not process the event.
    */
   async begin(active: ActiveGrant, signal: AbortSignal | undefined): Promise<ActiveGrant> {
     const { key, consumer, eventId, attemptId, digests } = active;

@@ -1,6 +1,7 @@
 /**
- * Keeps a retry from repeating a handler that has outlived its lease in this process. The server would grant the
- * retry, and then reject the first run's completion.
+ * Guards against one case: an HTTP handler is still running in this process after its lease has expired, and the client
+ * retries. The server would grant the retry, so the handler would run twice and the first run's completion would be
+ * rejected.
  */
 
 import type { Doer, Handler } from "../api/call.js";
@@ -8,13 +9,13 @@ import { sleep } from "../runtime/clock.js";
 import type { Completion, WarifuEvent } from "../api/event.js";
 import { RejectError, retryable, findMark } from "../do/handler-error.js";
 
-/** How long such a handler blocks retries, counted from the first retry. After that it is presumed to hang. */
+/** How long a handler that has lost its lease blocks retries, counted from the first retry. It is then presumed to hang. */
 const overdueMaxMs = 15 * 60_000;
 
 const inProgress = { decision: "IN_PROGRESS", accepted: false, local: true, expiresAt: undefined, retryAfterMs: 0 } as const;
 
 interface HandlerRun {
-  /** Once an HTTP handler has started, only a lost lease aborts it. */
+  /** The handler's signal. If it is aborted, the lease was lost: nothing else aborts a running HTTP handler. */
   readonly signal: AbortSignal;
   readonly event: WarifuEvent;
   /** Aborted when the run's `do` call has ended. */
@@ -26,13 +27,15 @@ interface HandlerRun {
 }
 
 export function guardInFlight(backend: Doer): Doer {
-  // An entry lives as long as any call for its key, so that a delayed grant still finds the run.
+  // The latest run for each idempotency key. An entry is kept while any call for its key is in flight, so that a call
+  // whose grant arrives late still finds the previous run.
   const keys = new Map<string, { calls: number; last?: HandlerRun }>();
   return {
     async do(event, handler, options) {
       const running = keys.get(event.id)?.last;
       if (running?.signal.aborted === false && sharesDigest(running.event, event)) {
-        // Wait locally. A stalled server could grant the retry's claim after this process had stopped waiting for it.
+        // An earlier run of the same request still has its lease. Wait for it locally instead of on the server. A
+        // stalled server could grant the retry's claim after this process had given up on that claim.
         const endMs = performance.now() + (options?.waitMs ?? 0);
         if (await sleep(options?.waitMs ?? 0, running.returned)) return inProgress;
         options = { ...options, waitMs: Math.max(0, Math.floor(endMs - performance.now())) };
@@ -46,10 +49,11 @@ export function guardInFlight(backend: Doer): Doer {
         if (grant.unprotected || grant.fence === 0n) {
           call.refused = previous !== undefined && (blocksMs(previous) > 0 || previous.completion !== undefined);
           if (call.refused) throw retryable(new Error("in progress"));
-          return handler(grant, signal); // a transaction or an unprotected run, which has no lease
+          return handler(grant, signal); // there is no lease: the backend is transactional, or is failing open
         }
         const outcome = (async () => {
-          // If the lease expired while this claim was in flight, only this grant can store the result.
+          // The previous run may have lost its lease while this claim was in flight. It can then no longer store its
+          // result, so store that result under the new grant instead of running the handler again.
           const adopted = previous && grant.takeover === "LEASE_LAPSED" ? await completionOf(previous, signal) : undefined;
           call.adopted = adopted !== undefined;
           return adopted ?? (await handler(grant, signal)) ?? {};
@@ -73,7 +77,7 @@ export function guardInFlight(backend: Doer): Doer {
   };
 }
 
-/** Whether both events have the same content. The server rejects other content as a mismatch. */
+/** Whether both events have the same content. If they do not, the server will reject the retry as a mismatch. */
 function sharesDigest(first: WarifuEvent, retry: WarifuEvent): boolean {
   const given = retry.digests?.[0];
   if (given === undefined) return true;
@@ -101,7 +105,7 @@ function blocksMs(run: HandlerRun): number {
   return run.finished ? 0 : Math.max(0, run.deadlineMs - performance.now());
 }
 
-/** Waits for the run that a grant took over. `signal` belongs to that grant. */
+/** Waits for a run whose lease was taken over, and returns its completion, if any. `signal` belongs to the new grant. */
 async function completionOf(run: HandlerRun, signal: AbortSignal): Promise<Completion | undefined> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   await Promise.race([run.ended, new Promise((resolve) => (timer = setTimeout(resolve, blocksMs(run))))]);

@@ -1,4 +1,7 @@
-/** Captures a Node.js response and withholds it until it is stored. */
+/**
+ * Captures a Node.js response and withholds it until it is stored. A large or slow response is streamed instead, and
+ * only its end is withheld. "Outer" middleware runs before the idempotency middleware, and "inner" middleware after it.
+ */
 
 import type { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
@@ -16,7 +19,7 @@ import type { CapturedResponse } from "./stored-response.js";
 
 /**
  * Patches a ServerResponse to intercept the handler's writes. A client disconnect does not stop the handler, because
- * the response is stored for the client's retry. "close" is deferred until `send`, `sendInstead` or `abort`.
+ * the response is stored for the client's retry. The "close" event is deferred until `send`, `sendInstead` or `abort`.
  */
 export class NodeCapture {
   /** Resolves when the handler ends the response, and rejects if it destroys the connection. */
@@ -44,7 +47,7 @@ export class NodeCapture {
   private readonly showDisconnect: () => void;
   private restoreSocket: () => void = () => undefined;
 
-  /** `outer` has the headers of outer middleware. `addHeaders` adds those of this middleware. */
+  /** `outer` has the headers set by outer middleware. `addHeaders` adds the idempotency middleware's own. */
   constructor(
     private readonly response: ServerResponse,
     requests: readonly object[],
@@ -62,7 +65,7 @@ export class NodeCapture {
     this.patchResponse();
   }
 
-  /** Replaces the response's methods. Patches that inner middleware applies later wrap these. */
+  /** Replaces the response's methods. Inner middleware may later wrap the replacements. */
   private patchResponse(): void {
     const { response, original } = this;
     // The casts are needed because the methods are overloaded. The replacements parse the optional arguments.
@@ -85,7 +88,7 @@ export class NodeCapture {
     };
     response.emit = (event: string, ...args: unknown[]) => {
       if (this.settled) return original.emit(event, ...args);
-      // HTTP/2 emits "finish" on a disconnect too.
+      // HTTP/2 also emits "finish" when the client disconnects, so defer it like "close".
       if (event === "finish" && response.req.httpVersionMajor >= 2) return (this.finishDeferred = true);
       return event === "close" ? this.onClose() : original.emit(event, ...args);
     };
@@ -96,8 +99,8 @@ export class NodeCapture {
         if (this.disconnected) this.failIfSourceLost();
       });
     });
-    // While the response is withheld, these flags reflect the handler's calls. Afterwards outer middleware needs the
-    // real values.
+    // While the response is withheld, make it look as if the handler's writes had been sent. Afterwards, report the
+    // real values, which outer middleware needs.
     const unsent = (): boolean => !this.settled || this.disconnected;
     shadow(response, "headersSent", (actual) => actual || (unsent() && this.started));
     shadow(response, "writableEnded", (actual) => actual || (unsent() && this.ended));
@@ -141,7 +144,7 @@ export class NodeCapture {
   }
 
   private streamAfterTimeout(): void {
-    // An outer timeout may have responded, and a throw in a timer would end the process.
+    // Streaming throws if an outer timeout middleware has already responded. In a timer, that would end the process.
     try {
       this.streamIfOpen();
     } catch (error) {
@@ -166,7 +169,7 @@ export class NodeCapture {
     this.started = true;
     this.addHeaders(headers, response.statusCode);
     replaceHeaders(response, headers);
-    original.flushHeaders(); // even after a disconnect: outer compression attaches "drain" listeners only now
+    original.flushHeaders(); // needed even after a disconnect: compression middleware holds back "drain" listeners until then
     this.sender = new NodeSender(response, original, this.limits.slowClientTimeoutMs);
     if (this.disconnected) this.continueWithoutClient();
     this.forward(first, undefined);
@@ -176,7 +179,7 @@ export class NodeCapture {
     return this.sender === undefined || bytes.length === 0 ? deferCallback(done) : this.sender.write(bytes, done);
   }
 
-  /** Lets a stream finish for the client's retry, within a limit. */
+  /** After a disconnect, gives a streaming handler a limited time to finish, so that a retry can get its response. */
   private continueWithoutClient(): void {
     if (this.sender === undefined) return;
     if (!this.ended) {
@@ -208,7 +211,7 @@ export class NodeCapture {
     return response;
   }
 
-  /** Returns the status code, or throws if it could not be replayed. */
+  /** Returns the status code, or throws if it is not valid for a final response. */
   private status(): number {
     const status = Math.trunc(this.response.statusCode); // Node truncates it too
     if (status >= 200 && status <= 999) return status;

@@ -1,4 +1,4 @@
-/** Validates the table name, and substitutes it into the schema and the queries. */
+/** Validates the inbox table's name, and substitutes it into the schema and the queries. */
 
 import { clock, complete, countAdd, countDelete, forget, get, insert, lock, poison, sweep, sweepScan } from "./queries.js";
 import { expiry, table } from "./schema.js";
@@ -29,7 +29,10 @@ function split(name: string): readonly [namespace: string, base: string] {
   return [name.slice(0, Math.max(dot, 0)), name.slice(dot + 1)];
 }
 
-/** The index name gets no schema prefix, because an index is always in its table's schema. */
+/**
+ * Replaces the default table and index names in SQL. The index gets no schema prefix: it is always in its table's
+ * schema.
+ */
 function renamed(text: string, name: string): string {
   return text.replace(/warifu_inbox(_expiry)?/g, (_, index?: string) => (index === undefined ? name : split(name)[1] + index));
 }

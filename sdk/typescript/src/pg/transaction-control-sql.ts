@@ -7,7 +7,7 @@ const headWords = 3;
 export function controlStatement(sql: string): string | undefined {
   let head: string[] = [];
   let previous = "";
-  let inFunction = false; // the body of BEGIN ATOMIC has semicolons, and closes with END
+  let inFunction = false; // inside a function's BEGIN ATOMIC body, whose closing END is not a commit
   for (const token of tokens(sql)) {
     inFunction ||= head[0] === "CREATE" && previous === "BEGIN" && token === "ATOMIC";
     previous = token;

@@ -1,6 +1,6 @@
 /**
- * Limits retries with a token bucket. Each retried call costs tokens, even if it shares a request with others. First
- * tries are free, so an empty budget refills as soon as calls succeed.
+ * Limits retries with a token bucket. Successful calls earn tokens. Each retried call costs tokens, even if it is
+ * batched with others. First tries are free, so calls can still succeed and refill an empty bucket.
  */
 
 import type { Op } from "../api/error.js";
@@ -15,11 +15,14 @@ const tokensPerSuccess = 0.1;
  */
 const decayMs = 10_000;
 /**
- * The relative size of a reserve that only completions may use. A failed claim only causes a redelivery, but a lost
- * completion repeats an effect.
+ * The size of the reserve, relative to the main bucket. The reserve is a second bucket that only completions may use. A
+ * failed claim only causes a redelivery, but a lost completion repeats an effect.
  */
 const reserveScale = 0.5;
-/** The reserve also refills over time. If every worker is waiting to complete, no other call can detect a recovery. */
+/**
+ * The reserve also refills over time. Otherwise, if all handlers were waiting to retry their completions, no call would
+ * be sent and no tokens would be earned, even after the server recovered.
+ */
 const reserveRefillPerSecond = 0.1;
 /** The cost of a retry. It is higher after a timeout, which suggests that the server is overloaded. */
 const costPlain = 1;
@@ -37,7 +40,7 @@ export interface FailedCall {
   jitter: number;
 }
 
-/** `scale` multiplies both the idle size of the bucket and the tokens that it earns. */
+/** A bucket that starts with `idleTokens` and earns `tokensPerSuccess`, both multiplied by `scale`. */
 class TokenBucket {
   #tokens: number;
   #agedMs = 0;
@@ -90,8 +93,8 @@ export class RetryBudget {
   }
 
   /**
-   * Records the results of one request, and clears `retryable` on the failed calls that the budget cannot cover. All of
-   * them get the same jitter, so that their retries share a request again.
+   * Records the results of one batch request, and clears `retryable` on the failed calls that the budget cannot cover.
+   * All failed calls get the same jitter, so that their retries are batched together again.
    */
   record(succeeded: number, failed: readonly FailedCall[]): void {
     this.#age();

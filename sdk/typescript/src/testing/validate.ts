@@ -1,4 +1,4 @@
-/** Validates the in-memory server's requests, and converts them to the inputs of `rules/`. */
+/** Validates requests to the in-memory test server, and converts them to the inputs of its claim logic in `rules/`. */
 
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Digest, Outcome } from "../api/event.js";
@@ -57,7 +57,10 @@ export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): Cl
   };
 }
 
-/** The in-memory server keeps no history, so it only validates these fields. */
+/**
+ * Validates the fields that identify the caller in an event's history. This server keeps no history, so it does not use
+ * them.
+ */
 function checkCaller(m: pb.ClaimRequest): void {
   if (bytesOf(m.historyWorker) > 128 || m.historyWorker.includes("\0")) {
     throw invalid("history_worker", "at most 128 bytes of UTF-8 without NUL");
@@ -66,8 +69,8 @@ function checkCaller(m: pb.ClaimRequest): void {
 }
 
 /**
- * Parses a claim that repeats a live or completed grant, so that a policy tightened since then does not reject it.
- * Returns undefined for any other claim.
+ * Parses a resent claim, whose attempt still holds the lease or has completed the event. It applies the loosest limits,
+ * so that a policy tightened since the grant does not reject the resend. Returns undefined for any other claim.
  */
 export function parseResentClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros, read: () => Found): ClaimInput | undefined {
   try {
@@ -120,7 +123,7 @@ export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   if (attemptId === undefined) {
     throw invalid("attempt_id", "the ID of the attempt that ran, a non-nil UUID (36 characters or 32 hexadecimal digits)");
   }
-  const digests = digestsOf(m.digests, false); // the run may predate a digest requirement
+  const digests = digestsOf(m.digests, false); // optional: the policy may not have required digests at the time of the run
   const at = m.ranAt === undefined ? NaN : timestampMicros(m.ranAt);
   if (!(at > 0 && at <= now + skewMax)) {
     throw invalid("ran_at", "a valid time after 1970-01-01T00:00:00Z and at most 5m0s in the future");
@@ -133,7 +136,7 @@ export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   const claim: ClaimInput = {
     attemptId, digests, eventTime: undefined, lease: p.lease, terms: p.terms, sliding: false,
     acceptNoCommonScheme: p.acceptNoCommonScheme,
-    insertBefore: insertBefore(p.history, at, 0), // the skew allowance applies only to event times
+    insertBefore: insertBefore(p.history, at, 0), // 0: only event times get an allowance for clock skew
     record: evidence === "RAN" ? markUnprotected(runResult(m.completion, p), at) : undefined,
   };
   return { claim, evidence };

@@ -3,8 +3,8 @@
 import { type Pool, BodyBuffer } from "./http.js";
 
 /**
- * How long to bypass the pool after a timeout: one default lease. A dead connection that outlasts this costs one more
- * try.
+ * How long to avoid the runtime's pooled connections after a request times out, since they may be dead too. It equals
+ * the default lease. If a dead connection is still pooled after that, one more request times out.
  */
 const bypassMs = 30_000;
 
@@ -13,8 +13,9 @@ interface DenoClient {
 }
 
 /**
- * Standard fetch cannot close connections, so `retire` uses what each runtime adds. Deno gets a new pool, and Bun
- * bypasses its pool for a while. Node closes idle connections after 4 s by itself.
+ * Returns a Pool that uses fetch. Its `retire` method is called after a timeout, to stop using the current connections.
+ * Standard fetch cannot close connections, so this depends on the runtime. Deno gets a new HTTP client, and Bun
+ * disables keep-alive for `bypassMs`. Node closes idle connections after 4 s by itself.
  */
 export function fetchPost(fetch: typeof globalThis.fetch): Pool {
   // Only Deno declares this global.
@@ -34,7 +35,7 @@ export function fetchPost(fetch: typeof globalThis.fetch): Pool {
     retire: () => {
       bypassUntilMs = performance.now() + bypassMs;
       close();
-      // An application's fetch may have its own client, with TLS settings.
+      // Leave a custom fetch alone: it may use its own Deno client, whose TLS settings a new client would lose.
       if (fetch === globalThis.fetch) client = Deno?.createHttpClient?.({});
     },
     close,

@@ -1,4 +1,7 @@
-/** The types and headers that the HTTP codec and the Connect adapter share. */
+/**
+ * Types and headers shared by the two ways to send an RPC: the SDK's own HTTP code, and a user-supplied Connect
+ * transport.
+ */
 
 import type { Transport } from "@connectrpc/connect";
 import type { methods } from "../gen/warifu/v1/claim_wire.js";
@@ -9,7 +12,7 @@ export interface RPCOptions {
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** The client sends completions only through `batchComplete`. */
+/** The RPC methods that the client calls. `complete` is left out, because all completions go through `batchComplete`. */
 export type Methods = Omit<typeof methods, "complete">;
 export type Input<M extends keyof Methods> = Parameters<Methods[M]["write"]>[1];
 export type Output<M extends keyof Methods> = ReturnType<Methods[M]["read"]>;

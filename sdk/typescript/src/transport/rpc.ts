@@ -20,12 +20,15 @@ export function httpRPC(exchange: UnaryCall, apiKey: string): RPC {
     const body = w.finish();
     sizeHint = Math.max(64, Math.min(2 * body.length, 1 << 16));
     const reply = await exchange(`/${service}/${method.name}`, headersOf(apiKey, options), body, options);
-    // `Caller` ties the output type to the method too. A request without items echoes nothing.
+    // `Caller` ties the output type to the method too. Any input is a valid BatchRequest, because `items` is optional.
     return method.read(new Reader(reply, echoedStrings(input as BatchRequest)), reply.length) as Output<typeof name>;
   });
 }
 
-/** Returns the strings that the response is likely to echo, so that `Reader` can skip decoding them. */
+/**
+ * Returns the request's strings that the response is likely to repeat. `Reader` reuses them instead of decoding them
+ * again.
+ */
 function echoedStrings({ items = [] }: BatchRequest): string[] {
   const texts: string[] = [];
   for (const { consumer = "", eventId = "", attemptId = "" } of items) texts.push(consumer, eventId, attemptId);
@@ -38,14 +41,17 @@ interface BatchRequest {
 
 let loadedAdapter: ConnectAdapter | undefined;
 
-/** Preloads the Connect adapter. The in-memory server needs this, because fake timers cannot wait for a dynamic import. */
+/**
+ * Preloads the Connect adapter, which is otherwise imported on first use. The in-memory test server needs this, because
+ * a test's fake timers cannot wait for a dynamic import.
+ */
 export function useConnect(connectCaller: ConnectAdapter): void {
   loadedAdapter = connectCaller;
 }
 
 /**
- * The first call loads the Connect adapter. It is not imported statically, because protobuf-es would greatly enlarge
- * the bundle.
+ * Returns stubs that use a Connect transport. The first call imports the adapter for it. A static import would add
+ * protobuf-es to every bundle, which would greatly enlarge it.
  */
 export function connectRPC(transport: Transport, apiKey: string): RPC {
   return bindMethods((method, input, options) => {

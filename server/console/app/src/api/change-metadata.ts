@@ -14,7 +14,8 @@ export function changeMetadata(
 
 /**
  * Returns a function that maps form inputs to a change ID. Equal inputs get the same ID, so a retry after a lost
- * response is applied only once. Different inputs get a new ID, because the server replays its first response to an ID.
+ * response is applied only once. Different inputs need a new ID: for an ID that it has seen, the server only repeats
+ * its first response.
  */
 export function useChangeId(): (inputs: unknown) => string {
   const [ids] = useState(() => new Map<string, string>());

@@ -10,7 +10,7 @@ export type KeyNames = ReadonlyMap<string, string>;
 const pagesMax = 10;
 const none: KeyNames = new Map();
 
-/** Loads the names of up to 5,000 keys per owner. Keys whose names were not loaded are shown by ID. */
+/** Loads API key names for the audit log, up to 5,000 per owner (a tenant or the platform). Other keys are shown by ID. */
 export function useKeyNames(): KeyNames {
   const { session, tenant } = useAuth();
   const admin = createClient(TenantAdminService, useTransport());

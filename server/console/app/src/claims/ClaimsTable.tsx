@@ -68,7 +68,7 @@ export function ClaimsTable({
     else return;
     event.preventDefault();
   };
-  const now = Math.ceil(toMillis(timestampNow()) / 1000) * 1000; // Whole seconds, so that Cells stays memoized.
+  const now = Math.ceil(toMillis(timestampNow()) / 1000) * 1000; // Rounded, so that cells do not re-render on every scroll.
   return (
     <div
       ref={frame}

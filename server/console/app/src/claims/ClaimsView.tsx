@@ -55,7 +55,7 @@ function useClaims(
 
 /** Pages load automatically until the list has this many rows, which is enough to fill the window. */
 const minRows = 50;
-/** Returns the row of the active claim after the list changed, or the row nearest its old position if it is gone. */
+/** Finds the claim under the keyboard cursor after the list changed. If it is gone, returns the row nearest its old one. */
 export function rowOf(claims: readonly ClaimRecord[], current: { readonly key: string; readonly row: number }): number {
   const atRow = claims[current.row];
   if (current.row < 0 || (atRow !== undefined && claimKey(atRow) === current.key)) return current.row;

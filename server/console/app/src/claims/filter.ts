@@ -43,7 +43,7 @@ export function fromSearch(search: Readonly<Record<string, unknown>>): Filter {
   const consumer = text(search["consumer"]);
   return {
     consumer,
-    // A prefix requires a consumer, because claims are ordered by consumer first.
+    // An event ID prefix requires a consumer, because the store orders claims by consumer and then by event ID.
     prefix: consumer === "" ? "" : text(search["prefix"]),
     states: words.flatMap((word) => parseState(word) ?? []),
     age: parseSeconds(text(search["age"])) === undefined ? "" : text(search["age"]),

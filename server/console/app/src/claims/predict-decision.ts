@@ -11,7 +11,7 @@ interface Explanation {
   readonly advice: readonly string[];
 }
 
-/** Predicts the next decision from the record alone. The record does not identify the worker or operator who wrote it. */
+/** Predicts the decision for an event's next claim, using only the event's record. */
 export function explain(r: ClaimRecord, now: number): Explanation {
   switch (r.state) {
     case State.COMPLETED:

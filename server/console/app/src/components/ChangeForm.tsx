@@ -60,7 +60,7 @@ export function ChangeForm({
   );
 }
 
-/** Modal props that keep a dialog open during a request, so that the user sees the outcome or a new key's secret. */
+/** Modal props that keep a dialog open during a request, so that the user cannot miss the response. */
 export function lockWhileBusy(busy: boolean): { closeOnEscape: boolean; closeOnClickOutside: boolean; withCloseButton: boolean } {
   return { closeOnEscape: !busy, closeOnClickOutside: !busy, withCloseButton: !busy };
 }
