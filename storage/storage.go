@@ -88,7 +88,7 @@ type Store interface {
 	// Scan passes to the callback, in any order, every key that was written before the scan and not
 	// deleted since. It stops at the callback's first error and returns it. It is used to rebuild a
 	// Bloom filter of the stored keys.
-	Scan(ctx context.Context, each func(claim.Key) error) error
+	Scan(ctx context.Context, visit func(claim.Key) error) error
 
 	// Tally counts one page of a tenant's records, in any order, without loading result bodies. Sum
 	// the pages until Cursor is nil. Records written or deleted meanwhile may be missed. All others

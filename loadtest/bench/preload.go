@@ -100,11 +100,11 @@ func (f *fixture) startOn(ctx context.Context, l *preloadedStore) (*target, erro
 }
 
 // withServer starts a server on l, runs the callback and stops the server.
-func (f *fixture) withServer(ctx context.Context, l *preloadedStore, do func(*target) error) error {
+func (f *fixture) withServer(ctx context.Context, l *preloadedStore, fn func(*target) error) error {
 	nested := f.nested()
 	t, err := nested.startOn(ctx, l)
 	if err == nil {
-		err = do(t)
+		err = fn(t)
 	}
 	return errors.Join(err, nested.close())
 }

@@ -27,12 +27,12 @@ const batchLen = claim.BatchItemsMax
 
 // withStore opens the job's embedded store and runs the callback alongside the store's background
 // work.
-func withStore(ctx context.Context, j *job, do func(context.Context, *pebble.Store) error) error {
+func withStore(ctx context.Context, j *job, fn func(context.Context, *pebble.Store) error) error {
 	store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: time.Now, NoFilter: j.NoFilter, StallMax: stallMax})
 	if err != nil {
 		return err
 	}
-	return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
+	return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return fn(ctx, store) }), store.Close())
 }
 
 // insertFresh claims at least n new events, in whole batches.
@@ -51,14 +51,14 @@ type storeWithRegistry interface {
 
 // withDriver opens the job's embedded or SQL store and passes it to the callback. The store's clock
 // is set back by the given duration.
-func withDriver(ctx context.Context, j *job, ago time.Duration, do func(context.Context, storeWithRegistry) error) error {
+func withDriver(ctx context.Context, j *job, ago time.Duration, fn func(context.Context, storeWithRegistry) error) error {
 	clock := func() time.Time { return time.Now().Add(-ago) }
 	if j.Address == "" {
 		store, err := pebble.Open(pebble.Config{Dir: j.Dir, Clock: clock, StallMax: stallMax})
 		if err != nil {
 			return err
 		}
-		return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return do(ctx, store) }), store.Close())
+		return errors.Join(withBackground(ctx, store.Run, func(ctx context.Context) error { return fn(ctx, store) }), store.Close())
 	}
 	c := sqlConfig(j.Address)
 	if ago != 0 {
@@ -68,7 +68,7 @@ func withDriver(ctx context.Context, j *job, ago time.Duration, do func(context.
 	if err != nil {
 		return err
 	}
-	return errors.Join(do(ctx, store), store.Close())
+	return errors.Join(fn(ctx, store), store.Close())
 }
 
 // claimAndComplete claims new events in one call and completes them in another.

@@ -52,7 +52,7 @@ func (c *Client) lookup(ctx context.Context, consumer, eventID string) (Record, 
 
 // callUnbatched runs one RPC with retries. serverWait is how long the server may wait before it
 // responds, and is added to the timeout of each try.
-func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Duration, call func(context.Context) error) *Error {
+func (c *Client) callUnbatched(ctx context.Context, op string, serverWait time.Duration, call func(context.Context) error) *Error {
 	return c.withRetries(ctx, func(last bool) *Error {
 		if op == opClaim {
 			if err := c.checkBreaker(); err != nil {
@@ -63,9 +63,9 @@ func (c *Client) callUnbatched(ctx context.Context, op string, extra time.Durati
 		if rt.Refused() {
 			return breakerOpenError(breakerRetryAfter)
 		}
-		tryCtx, cancel := context.WithTimeout(ctx, roundTripTimeout(c.timeout+extra, rt))
+		tryCtx, cancel := context.WithTimeout(ctx, roundTripTimeout(c.timeout+serverWait, rt))
 		defer cancel()
-		err := call(liveness.WithWait(tryCtx, extra))
+		err := call(liveness.WithWait(tryCtx, serverWait))
 		var e *Error
 		if err != nil {
 			e = fromRPCError(op, err)

@@ -78,8 +78,8 @@ const skippedMax = 1000
 // nextFreeTenantID returns the first ID, from the given one upward, that has no records. A tenant
 // removed from the configuration file leaves records but no registry row. Reusing its ID would
 // expose those records to the new tenant.
-func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.TenantID, error) {
-	for id := at; id < at+skippedMax; id++ {
+func (a *Admin) nextFreeTenantID(ctx context.Context, first claim.TenantID) (claim.TenantID, error) {
+	for id := first; id < first+skippedMax; id++ {
 		empty, err := a.hasNoRecords(ctx, id)
 		if err != nil {
 			return 0, readFault(err)
@@ -89,7 +89,7 @@ func (a *Admin) nextFreeTenantID(ctx context.Context, at claim.TenantID) (claim.
 		}
 	}
 	return 0, fault.New(warifuv1.Reason_REASON_PRECONDITION,
-		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", at, at+skippedMax-1))
+		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", first, first+skippedMax-1))
 }
 
 // hasNoRecords reports whether the store has no records for a tenant ID. An empty page does not

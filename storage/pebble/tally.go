@@ -117,7 +117,7 @@ func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 // callback, which can stop the walk early. It returns the cursor for the next page, or nil after
 // the tenant's last record.
 func (s *Store) walkTenant(ctx context.Context, action string, step storage.TenantStep,
-	each func(v *view) (stop bool, err error), onStart func(),
+	visit func(v *view) (stop bool, err error), onStart func(),
 ) (cursor []byte, err error) {
 	lower, upper, err := tenantBounds(action, step)
 	if err != nil {
@@ -138,7 +138,7 @@ func (s *Store) walkTenant(ctx context.Context, action string, step storage.Tena
 		if stop || scanned == step.Limit {
 			return cursor, s.waitDurable(ctx, s.latestCommit(nil))
 		}
-		if stop, err = each(v); err != nil {
+		if stop, err = visit(v); err != nil {
 			return nil, s.wrapError(action, err)
 		}
 		cursor = append(cursor[:0], v.key...)

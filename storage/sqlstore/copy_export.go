@@ -113,7 +113,7 @@ var registryTables = []struct {
 }
 
 // Export implements transfer.Store, one page per transaction.
-func (s CopyStore) Export(ctx context.Context, cursor []byte, each func(*transfer.Batch) error) error {
+func (s CopyStore) Export(ctx context.Context, cursor []byte, visit func(*transfer.Batch) error) error {
 	at := tableStart(0)
 	if len(cursor) > 0 && (json.Unmarshal(cursor, &at) != nil || at.Table < 0 || at.Table > len(registryTables)) {
 		return storage.ErrCursor
@@ -130,11 +130,11 @@ func (s CopyStore) Export(ctx context.Context, cursor []byte, each func(*transfe
 			continue
 		}
 		b.Cursor = at.encode()
-		if err := each(b); err != nil {
+		if err := visit(b); err != nil {
 			return err
 		}
 	}
-	return s.exportRecords(ctx, at, each)
+	return s.exportRecords(ctx, at, visit)
 }
 
 func (s CopyStore) readRegistryPage(ctx context.Context, at exportCursor) (b *transfer.Batch, next exportCursor, err error) {
@@ -150,7 +150,7 @@ func (s CopyStore) readRegistryPage(ctx context.Context, at exportCursor) (b *tr
 	return b, next, err
 }
 
-func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, each func(*transfer.Batch) error) error {
+func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, visit func(*transfer.Batch) error) error {
 	for {
 		page, outOfLine, err := s.readRecords(ctx, at)
 		if err != nil || len(page) == 0 {
@@ -165,7 +165,7 @@ func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, each func
 			}
 			at.N, at.Key = shardOf(&page[n-1].Key), page[n-1].Key
 			b.Cursor, b.Fraction = at.encode(), float64(at.N)/shards
-			if err := each(b); err != nil {
+			if err := visit(b); err != nil {
 				return err
 			}
 			page, outOfLine = page[n:], outOfLine[n:]

@@ -36,11 +36,11 @@ func (s registryStore) Lease(ctx context.Context, name, owner string, ttl time.D
 }
 
 // lease decodes a row of registry_lease_get.sql: the database's current time, then the lease.
-func (r *row) lease() (l registry.Lease, reading claim.Time, err error) {
-	reading = r.time()
+func (r *row) lease() (l registry.Lease, dbTime claim.Time, err error) {
+	dbTime = r.time()
 	l.Name, l.Owner, l.Fence = r.text(), r.text(), claim.Fence(r.int8())
 	l.Until, l.Cursor = r.time(), r.bytes()
-	return l, reading, r.end()
+	return l, dbTime, r.end()
 }
 
 // SaveCursor implements registry.Registry.
@@ -90,8 +90,8 @@ func (s registryStore) Leases(ctx context.Context) (out registry.Leases, err err
 				out.Now = t.bounds.Hold(r.time())
 				return nil
 			}
-			l, reading, err := r.lease()
-			out.Now, out.Leases = t.bounds.Hold(reading), append(out.Leases, l)
+			l, dbTime, err := r.lease()
+			out.Now, out.Leases = t.bounds.Hold(dbTime), append(out.Leases, l)
 			return err
 		}}}
 	})

@@ -140,11 +140,11 @@ func (c *Counting) Purge(ctx context.Context, step storage.TenantStep) (storage.
 }
 
 // Scan implements storage.Store. It counts visited keys as items.
-func (c *Counting) Scan(ctx context.Context, each func(claim.Key) error) error {
+func (c *Counting) Scan(ctx context.Context, visit func(claim.Key) error) error {
 	keys := 0
 	err := c.Store.Scan(ctx, func(k claim.Key) error {
 		keys++
-		return each(k)
+		return visit(k)
 	})
 	c.count(Scan, keys)
 	return err

@@ -38,14 +38,14 @@ const (
 
 // decide chooses what to do with a message after an attempt. lastAttempt means that a failed
 // handler gets no further retry.
-func decide(e *warifu.Event, a *Attempt, last bool) (action, Reason) {
+func decide(e *warifu.Event, a *Attempt, lastAttempt bool) (action, Reason) {
 	switch {
 	case a.Result.Accepted:
 		return actionAck, ""
 	case errors.Is(a.Err, errIdentityLost):
 		return actionDeadLetter, ReasonNoID
 	case a.Failed: // precedes the cases below, because a handler's own error can wrap a Warifu error about another event
-		if isPermanent(a.Err) || last {
+		if isPermanent(a.Err) || lastAttempt {
 			return actionDeadLetter, ReasonHandlerFailed
 		}
 		return actionRetry, ""

@@ -32,7 +32,7 @@ func Run[H Host](t *testing.T, host func(*testing.T) H) {
 // writesSurvive makes the clock jump forward and writes while the store distrusts the new time. The
 // callback then ends the distrust, for example by confirming or undoing the jump. The writes must
 // still be valid afterwards.
-func writesSurvive(f *Fixture, end func()) {
+func writesSurvive(f *Fixture, resolveJump func()) {
 	digest := func(value byte) func(*claim.Request) {
 		return func(r *claim.Request) { r.Digests = []claim.Digest{{Scheme: "s", Value: []byte{value}}} }
 	}
@@ -53,7 +53,7 @@ func writesSurvive(f *Fixture, end func()) {
 	f.ApplyTransition("completed", claim.Complete)
 	f.ApplyTransition("released", claim.Release)
 
-	end()
+	resolveJump()
 	f.SweepAll()
 	f.ApplyTransition("retried", claim.Extend)
 	leases := func(want claim.Decision) {

@@ -21,9 +21,9 @@ import (
 
 // withLab runs the callback. If the load test scenario has a lab (dedicated servers for fault
 // injection), it first starts those servers and points the client flags at them.
-func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, do func() error) error {
+func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.Scenario, fn func() error) error {
 	if s.Lab == nil {
-		return do()
+		return fn()
 	}
 	for _, name := range []string{"context", "url", "api-key-file", "ca-file", "client-cert-file", "client-key-file", "key", "metrics", "allow-host"} {
 		if f.client.Cmd.Flags().Changed(name) {
@@ -42,7 +42,7 @@ func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.
 		return exit.With(exit.Unavailable, err)
 	}
 	f.lab, f.client.URL, f.client.APIKeyFile = l, l.URL(), l.KeyFile()
-	return errors.Join(do(), l.Close())
+	return errors.Join(fn(), l.Close())
 }
 
 // withoutWarifuEnv drops WARIFU_* variables, so that only the scenario configures lab servers.

@@ -38,7 +38,7 @@ func localNote(n registry.Note) bool {
 
 // read exports the store's contents, starting after the cursor, and passes them to the callback in
 // batches. It reads one batch ahead.
-func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Batch) error) error {
+func (s *Store) read(ctx context.Context, cursor []byte, visit func(*transfer.Batch) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	batches := make(chan *transfer.Batch)
@@ -57,7 +57,7 @@ func (s *Store) read(ctx context.Context, cursor []byte, each func(*transfer.Bat
 		if err != nil {
 			continue
 		}
-		if err = each(b); err != nil {
+		if err = visit(b); err != nil {
 			cancel()
 		}
 	}
