@@ -44,9 +44,6 @@ export interface Policy {
   readonly resultBytesMax: number;
   /** If true, the server rejects claims without a digest. */
   readonly digestRequired: boolean;
-  /**
-   * If true, a claim matches the stored record when their digests cannot be compared because they share no hashing
-   * scheme.
-   */
+  /** If true, a claim matches the stored record when their digests cannot be compared because they share no hashing scheme. */
   readonly acceptNoCommonScheme: boolean;
 }

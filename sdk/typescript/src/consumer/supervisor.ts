@@ -26,22 +26,13 @@ export interface Supervisor {
   readonly counting: Set<string>;
   /** Set if the handler failed and may have had an effect. */
   outcomeUnknown: boolean;
-  /**
-   * Returns the grant to run the handler with. If undefined, the handler must not run, and the caller releases the
-   * grant.
-   */
+  /** Returns the grant to run the handler with. If undefined, the handler must not run, and the caller releases the grant. */
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
   /** Whether this run needs a crash marker: an extra claim that stays unfinished if the process dies during the run. */
   needsMarker(): boolean;
-  /**
-   * Blames this event for the crashes, because its marker shows that it crashed while running alone. It is not run
-   * again now.
-   */
+  /** Blames this event for the crashes, because its marker shows that it crashed while running alone. It is not run again now. */
   convict(): void;
-  /**
-   * Whether the event may have crashed before. Only then does an inbox count the attempt, which costs extra
-   * transactions.
-   */
+  /** Whether the event may have crashed before. Only then does an inbox count the attempt, which costs extra transactions. */
   mayHaveCrashed(): boolean;
   /** Reports whether an inbox handler may run, given the number of its event's unfinished attempts. */
   admitCount(unfinished: number): boolean;

@@ -29,10 +29,7 @@ function split(name: string): readonly [namespace: string, base: string] {
   return [name.slice(0, Math.max(dot, 0)), name.slice(dot + 1)];
 }
 
-/**
- * Replaces the default table and index names in SQL. The index gets no schema prefix: it is always in its table's
- * schema.
- */
+/** Replaces the default table and index names in SQL. The index gets no schema prefix: it is always in its table's schema. */
 function renamed(text: string, name: string): string {
   return text.replace(/warifu_inbox(_expiry)?/g, (_, index?: string) => (index === undefined ? name : split(name)[1] + index));
 }

@@ -90,10 +90,7 @@ export class LifecycleCalls {
     });
   }
 
-  /**
-   * Releases a grant whose attempt had no effect, and logs any failure. It has its own timeout, independent of the
-   * caller's.
-   */
+  /** Releases a grant whose attempt had no effect, and logs any failure. It has its own timeout, independent of the caller's. */
   async releaseUnused(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
     const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
     const f = await release(scope);

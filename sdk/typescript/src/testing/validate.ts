@@ -57,10 +57,7 @@ export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): Cl
   };
 }
 
-/**
- * Validates the fields that identify the caller in an event's history. This server keeps no history, so it does not use
- * them.
- */
+/** Validates the fields that identify the caller in an event's history. This server keeps no history, so it does not use them. */
 function checkCaller(m: pb.ClaimRequest): void {
   if (bytesOf(m.historyWorker) > 128 || m.historyWorker.includes("\0")) {
     throw invalid("history_worker", "at most 128 bytes of UTF-8 without NUL");

@@ -1,7 +1,4 @@
-/**
- * Types and headers shared by the two ways to send an RPC: the SDK's own HTTP code, and a user-supplied Connect
- * transport.
- */
+/** Types and headers shared by the two ways to send an RPC: the SDK's own HTTP code, and a user-supplied Connect transport. */
 
 import type { Transport } from "@connectrpc/connect";
 import type { methods } from "../gen/warifu/v1/claim_wire.js";

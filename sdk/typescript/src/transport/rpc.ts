@@ -25,10 +25,7 @@ export function httpRPC(exchange: UnaryCall, apiKey: string): RPC {
   });
 }
 
-/**
- * Returns the request's strings that the response is likely to repeat. `Reader` reuses them instead of decoding them
- * again.
- */
+/** Returns the request's strings that the response is likely to repeat. `Reader` reuses them instead of decoding them again. */
 function echoedStrings({ items = [] }: BatchRequest): string[] {
   const texts: string[] = [];
   for (const { consumer = "", eventId = "", attemptId = "" } of items) texts.push(consumer, eventId, attemptId);
