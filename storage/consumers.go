@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// ConsumerIndex finds the consumers that have records, declared or not.
+// ConsumerIndex finds the consumers that have records, whether or not they have a declared policy.
 type ConsumerIndex interface {
 	// Consumers returns names in byte order. Its cost grows with the number of
 	// consumers, and not with the number of records.

@@ -11,8 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Bounds on one document. Aliases can expand exponentially, and the YAML library
-// compares every pair of keys in a mapping.
+// Limits on one YAML document, which bound the time to decode it. Aliases can expand exponentially,
+// and the YAML library compares every pair of keys in a mapping.
 const (
 	nodesMax  = 500_000
 	keysMax   = 10_000
@@ -20,10 +20,10 @@ const (
 	errorsMax = 20
 )
 
-// Decode stores node in the value that out points to, using its yaml tags. It parses
-// scalars with this package's parsers, whether or not they are quoted. A number with
-// the tag `unit:"bytes"` is a size. Field names ignore letter case. Unknown and repeated
-// keys are errors. Fields that node does not mention keep their values.
+// Decode stores a YAML node in the value behind the given pointer, using its yaml tags. It parses
+// scalars with this package's parsers, whether or not they are quoted. A numeric field with the tag
+// `unit:"bytes"` accepts sizes such as 64MiB. Field names ignore letter case. Unknown and repeated
+// keys are errors. Fields that the YAML omits keep their values.
 func Decode(node *yaml.Node, out any) error {
 	var n normalizer
 	canonical := n.value(node, target{Type: reflect.TypeOf(out)})
@@ -41,7 +41,7 @@ type normalizer struct {
 	nodes int
 }
 
-// target is the destination of a node.
+// target describes the Go value into which a node is decoded.
 type target struct {
 	reflect.Type
 	path  string
@@ -174,7 +174,7 @@ func Canonical(text string, t reflect.Type, size bool) (string, error) {
 	zero := reflect.Zero(t)
 	if size && zero.CanFloat() {
 		_, err := Float(text)
-		size = err != nil // an average without a unit may be a fraction of a byte
+		size = err != nil // a float field, such as an average size, accepts fractional bytes without a unit
 	}
 	if size {
 		n, err := Size(text)

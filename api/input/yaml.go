@@ -10,8 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// YAML decodes a file with one YAML document into the struct that out points to. See
-// Decode for the rules. An empty file leaves out unchanged.
+// YAML decodes a file with one YAML document into the given struct pointer. See Decode for the
+// rules. An empty file leaves the struct unchanged.
 func YAML(data []byte, out any) error {
 	node, err := Document(data)
 	if err != nil {

@@ -14,6 +14,9 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disk"
 )
 
+// A log is a series of files, or segments. A cursor is a record's sequence number, and each file is
+// named after the cursor of its first record. Appends go to the last file, the active one.
+
 // segment describes the durable part of one log file.
 type segment struct {
 	header
@@ -24,7 +27,6 @@ type segment struct {
 
 func (s *segment) records() uint64 { return uint64(s.next - s.first) }
 
-// segmentSuffix follows the first cursor in a file's name.
 const segmentSuffix = ".journal"
 
 func segmentName(first Cursor) string { return fmt.Sprintf("%020d%s", first, segmentSuffix) }
@@ -144,9 +146,9 @@ func (l *Log) reopen(first Cursor, valid []byte, torn int64) error {
 	return nil
 }
 
-// createSegment creates and activates the file whose records start at first. On failure, it removes
-// the file or returns errPartialSegment. After that error the old file must not grow, because its
-// cursors would overlap the new file's.
+// createSegment creates a file that starts at the given cursor, and makes it active. On failure, it
+// removes the file, or returns errPartialSegment if the file may remain. After that error the
+// previous file must not grow, because its cursors would overlap the new file's.
 func (l *Log) createSegment(first Cursor) error {
 	var nonce [8]byte
 	_, _ = rand.Read(nonce[:]) // never returns an error
@@ -174,7 +176,6 @@ func (l *Log) createSegment(first Cursor) error {
 
 var errPartialSegment = errors.New("a partially created log file may remain")
 
-// writeHeader writes b to a new file, and syncs the file and its directory.
 func (l *Log) writeHeader(f disk.File, b []byte) error {
 	if _, err := f.WriteAt(b, 0); err != nil {
 		return fmt.Errorf("write: %w", err)

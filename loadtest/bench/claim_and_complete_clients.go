@@ -36,7 +36,6 @@ func (j *job) eventID() uuid.UUID {
 	return randomUUID()
 }
 
-// randomResult returns 200 random hex characters.
 func randomResult() []byte {
 	var raw [wholeResultLen/2 + 8]byte
 	for i := 0; i < wholeResultLen/2; i += 8 {
@@ -45,11 +44,11 @@ func randomResult() []byte {
 	return hex.AppendEncode(make([]byte, 0, wholeResultLen), raw[:wholeResultLen/2])
 }
 
-// wholeJob calls do concurrently with new events. It stops after j.Keys events if that is set, and
-// otherwise at the end of the measurement window.
+// wholeJob measures concurrent callers that each claim and complete new events. It stops after
+// j.Keys events if that is set, and otherwise at the end of the measurement window.
 func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err error) {
-	// rueidis and pgx are slower with a cancellable context. If a call hangs, the parent kills this
-	// process.
+	// The Redis and PostgreSQL clients are slower with a cancellable context. If a call hangs, the
+	// benchmark's parent process kills this one.
 	plain := context.WithoutCancel(ctx)
 	var total atomic.Int64
 	one := func() error {
@@ -69,7 +68,7 @@ func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err e
 	return s, err
 }
 
-// wholeSDK runs the whole job through Do, with the SDK's default options.
+// wholeSDK runs wholeJob with the Go SDK's Client.Do and default options.
 func wholeSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
 	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
 	if err != nil {

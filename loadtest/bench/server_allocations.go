@@ -22,7 +22,8 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// serverAllocationsExperiment reports the server's allocations per claim. It has no target.
+// serverAllocationsExperiment reports the server's allocations per claim. It has no pass or fail
+// threshold.
 func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experiment, error) {
 	const side = "server, batches of 256"
 	j := job{Role: "allocations", Keys: allocationBatch * allocationBatches}
@@ -121,7 +122,8 @@ func encodedBatches(n int) ([][]byte, error) {
 	return bodies, nil
 }
 
-// postBatch passes one batch request to h. Its few allocations are amortized over the batch.
+// postBatch passes one batch request to h. Its own allocations are counted too, but are negligible
+// per claim.
 func postBatch(ctx context.Context, h http.Handler, key string, body []byte) error {
 	r := httptest.NewRequestWithContext(ctx, http.MethodPost, warifuv1connect.ClaimServiceBatchClaimProcedure, bytes.NewReader(body))
 	r.Header.Set("Content-Type", "application/proto")
@@ -134,7 +136,6 @@ func postBatch(ctx context.Context, h http.Handler, key string, body []byte) err
 	return nil
 }
 
-// discardWriter is an http.ResponseWriter that drops the body.
 type discardWriter struct {
 	header http.Header
 	status int

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// Roles that delegate the measurement to a Node program.
+// A role names the workload that a benchmark child process runs. These roles run a Node program.
 const (
 	roleNodeClaim = "node-claim"
 	roleNodeRedis = "node-redis"
@@ -50,7 +50,8 @@ func typeScriptClient(ctx context.Context, f *fixture) (*ratio.Experiment, error
 	}, nil
 }
 
-// nodeClaims returns a role that generates load from Node and measures the server's CPU time.
+// nodeClaims returns a role's function, which generates load from Node and measures the server's
+// CPU time.
 func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error) {
 	return func(ctx context.Context, j *job) (s measure.Sample, err error) {
 		plan := j.plan()
@@ -75,8 +76,8 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 	}
 }
 
-// readNode reads the script's start marker and then its sample. It records the server's CPU time
-// between the two.
+// readNode reads the line that the script prints when it starts measuring, and then its results. It
+// records the server's CPU time between the two.
 func readNode(out *bufio.Reader, server int, s *measure.Sample) error {
 	if line, err := out.ReadString('\n'); err != nil || line != "counting\n" {
 		return fmt.Errorf("unexpected output %q: %w", line, err)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopped reports whether every thread of a child process has stopped. WNOWAIT
-// keeps the status for the next call, and the exit status is left to exec.Cmd.
+// stopped reports whether a signal has stopped every thread of a child process. With WNOWAIT, the
+// check can be repeated. It does not reap an exited child, so exec.Cmd still gets the exit status.
 func stopped(pid int) (bool, error) {
 	var info unix.Siginfo
 	err := unix.Waitid(unix.P_PID, pid, &info, unix.WSTOPPED|unix.WNOHANG|unix.WNOWAIT, nil)

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// Buckets is the size of the histogram. The first bucket is below 1 s, and the others start at
-// powers of two seconds. The last is unbounded and starts at 2^26 s, beyond any window.
+// Buckets is the number of buckets in [Ages]. The first bucket is below 1 s, and the others start
+// at powers of two seconds. The last is unbounded and starts at 2^26 s, beyond any redelivery
+// window.
 const Buckets = 28
 
-// Ages is a histogram of redelivery delays. The zero value is empty.
+// Ages is a histogram of how old events were when they were redelivered. The zero value is empty.
 type Ages struct {
 	Counts [Buckets]uint64
 	Max    time.Duration // the exact maximum
@@ -83,5 +84,5 @@ func (a *Ages) Beyond(d time.Duration) (least, most uint64) {
 			most += n
 		}
 	}
-	return max(least, 1), most // at least Max exceeds d
+	return max(least, 1), most // the largest sample is known to exceed d
 }

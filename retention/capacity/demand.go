@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/retention/window"
 )
 
-// The stores.
+// The values of Demand.Store.
 const (
 	StoreEmbedded    = "embedded"
 	StorePostgreSQL  = "postgresql"
@@ -21,8 +21,9 @@ const (
 // Defaults of a Demand.
 const (
 	PeakFactorDefault = 3
-	// UtilisationDefault is the target CPU utilisation at peak with the spare servers down.
-	// Requests queue above 70 %, and deployments, sweeps and backlogs need headroom.
+	// UtilisationDefault is the target CPU utilisation at peak load, even while [Demand.Spare]
+	// servers are down. Requests queue above 70 %, and deployments, sweeps and backlogs need
+	// headroom.
 	UtilisationDefault = 0.6
 	SpareDefault       = 1
 	VCPUsDefault       = 4
@@ -30,7 +31,8 @@ const (
 	vCPUsMax = 512
 )
 
-// Demand is the workload to plan for. Zero values select the defaults.
+// Demand is the workload to plan for. Zero values select the defaults. A default of "as measured"
+// comes from the load test on which the plan is based.
 type Demand struct {
 	// Peak is the highest rate in claims per second, including duplicates. Required.
 	Peak float64 `json:"peak"`
@@ -120,8 +122,8 @@ func (d *Demand) check(m *Measurement) error {
 	return errors.Join(errs...)
 }
 
-// checkStored validates the storage settings by calling size.Of with a dummy rate, so that check
-// can report all errors at once.
+// checkStored validates the storage settings by calling size.Of with a dummy rate, so that their
+// errors can be reported together with the others.
 func (d *Demand) checkStored() []error {
 	record := size.Given(1)
 	if d.RecordBytes != 0 {

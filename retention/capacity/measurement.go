@@ -4,7 +4,8 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// Measurement holds the load test results that a plan needs. A zero quantity was not measured.
+// Measurement holds the load test results that a capacity plan needs. A load test runs in stages,
+// each at a set rate of claims. A quantity of zero means that it was not measured.
 type Measurement struct {
 	// About names the scenario, build, machine and date.
 	About string `json:"about"`
@@ -28,7 +29,7 @@ type Measurement struct {
 	Filter     float64 `json:"filter_bytes,omitempty"`
 	// LogMost is the peak size of the write-ahead log, which does not grow with the record count.
 	LogMost float64 `json:"log_bytes,omitempty"`
-	// Growth models disk use by record count, excluding the log.
+	// Growth models disk use by record count, excluding the write-ahead log.
 	Growth      *model.Growth `json:"growth,omitempty"`
 	RecordsMost float64       `json:"records_most,omitempty"`
 	// ClaimsPerCallMax is the highest possible ratio of claims to RPCs, including completion RPCs.
@@ -40,13 +41,14 @@ type Measurement struct {
 	// Knee is the saturation rate: the highest rate sustained while the load test ramped up the
 	// load in steps. It is 0 if the test had no ramp.
 	Knee float64 `json:"knee,omitempty"`
-	// KneeLowerBound is set if no step of the ramp failed. Knee then does not limit a plan.
+	// KneeLowerBound is set if the server sustained every step of the ramp. Its true saturation
+	// rate is then unknown, so plans do not treat Knee as a limit.
 	KneeLowerBound bool `json:"knee_lower_bound"`
-	// Doubts are caveats about the accuracy of this run.
+	// Doubts are caveats about the accuracy of this load test.
 	Doubts []string `json:"doubts,omitempty"`
 }
 
-// reachedKnee returns the knee, or 0 if the load test did not reach it.
+// reachedKnee returns the saturation rate, or 0 if the load test did not reach it.
 func (m *Measurement) reachedKnee() float64 {
 	if m.KneeLowerBound {
 		return 0
@@ -57,8 +59,8 @@ func (m *Measurement) reachedKnee() float64 {
 // warmRecords is about how many records fill the embedded store's memory tables and caches.
 const warmRecords = 1e6
 
-// cold reports whether the run left an embedded store mostly in memory, with unused
-// caches. Such a run understates both disk and memory.
+// cold reports whether the load test wrote too few records to fill an embedded store's memory
+// tables and caches. Such a test understates both disk and memory use.
 func (m *Measurement) cold() bool {
 	return m.Store == StoreEmbedded && m.RecordsMost > 0 && m.RecordsMost < warmRecords
 }

@@ -148,8 +148,8 @@ type Filter struct {
 	Hashes int
 }
 
-// FilterOf returns the smallest filter for n keys and a false positive rate p: −n·ln p/(ln 2)² bits
-// and bits/n·ln 2 hashes.
+// FilterOf returns the smallest filter for n keys and a false positive rate p. It has m =
+// −n·ln(p)/(ln 2)² bits and (m/n)·ln 2 hash functions.
 func FilterOf(keys int64, falsePositives float64) Filter {
 	if keys <= 0 {
 		return Filter{}

@@ -9,8 +9,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// complete sends a completion to the server, or to the journal for an unprotected grant. Like
-// extend and release, it also updates the local state that decides claims during an outage.
+// complete sends a completion to the server, or journals it if the grant was made while failing
+// open. Like the extend and release methods, it also updates the client's caches of leases and
+// results, which decide claims during an outage.
 func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletion) (completeResult, *Error) {
 	ctx, span := c.startSpan(ctx, opComplete, g.Consumer)
 	if g.Unprotected {
@@ -83,7 +84,7 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		err = readRelease(g, reply)
 	}
 	if g.active != nil && err == nil {
-		c.denied.Drop(g.active.key(), "") // any cached InProgress referred to this lease
+		c.denied.Drop(g.active.key(), "") // a cached InProgress decision is obsolete once the lease is released
 	}
 	if g.active != nil && (err == nil || errors.Is(err.kind, ErrStale)) {
 		c.endGrant(g.active, nil)
@@ -95,7 +96,8 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 const releaseTimeout = 5 * time.Second
 
 // releaseUnused releases a grant that had no side effects. A failed release is resent only if the
-// client generated the attempt ID, because a caller may reuse an ID that it chose.
+// client generated the attempt ID. A caller that chose the ID may claim with it again, and a late
+// release could then give up a grant that is in use.
 func (c *Client) releaseUnused(ctx context.Context, g *Grant, generatedID bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

@@ -7,21 +7,24 @@ import (
 	"time"
 )
 
-// The retry budget counts calls, not batched requests. First tries are free, so an empty budget
-// refills as soon as calls succeed.
+// The retry budget is a token bucket that limits the load on a failing server. Successful calls
+// earn tokens and retries spend them; each call in a batch counts separately. First tries are free,
+// so an empty budget refills as soon as calls succeed.
 const (
 	// budgetTokens is the initial balance. Any surplus above it decays over time.
 	budgetTokens = 10
 	// budgetRatio is the number of tokens that one success earns.
 	budgetRatio = 0.1
-	// budgetDecay is the time constant of that decay. A busy client can therefore retry a large
-	// lost batch, but adds little load during a long outage.
+	// budgetDecay is the time constant with which the surplus decays. A busy client has enough
+	// recent tokens to retry a large failed batch, but adds little load during a long outage.
 	budgetDecay = 10 * time.Second
-	// reserveFraction is the relative size of the extra bucket for completions. A lost claim is
-	// redelivered, but a lost completion repeats a side effect.
+	// reserveFraction is the relative size of a second bucket, the reserve, that only completions
+	// may use. A failed claim only causes a redelivery, but a lost completion repeats a side
+	// effect.
 	reserveFraction = 0.5
-	// reserveRefillRate is in tokens per second. Without it, a client whose workers are all waiting
-	// to complete would not discover that the server has recovered.
+	// reserveRefillRate is the tokens per second that the reserve gains even without successes.
+	// Otherwise a client whose workers are all waiting to complete would stop retrying, and never
+	// discover that the server has recovered.
 	reserveRefillRate = 0.1
 	// A retry costs more after a timeout, because the server is probably overloaded.
 	costPlain   = 1

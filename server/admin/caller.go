@@ -80,7 +80,8 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	return w, nil
 }
 
-// checkCanCreate rejects a new row if the tenant is being deleted or has reached limit.
+// checkCanCreate returns an error if the caller may not create another object, such as an API key:
+// either its tenant is being deleted, or the current count has reached the limit.
 func (w *caller) checkCanCreate(count, limit int, what string) error {
 	switch {
 	case w.tenant != nil && w.tenant.State == registry.TenantDeleting:

@@ -10,7 +10,6 @@ import (
 	"github.com/warifu/warifu/server/pagetoken"
 )
 
-// page is a validated pagination request.
 type page struct {
 	limit   int
 	cursor  []byte
@@ -56,8 +55,8 @@ func firstPage[R any](rows []R, limit int, key func(R) string) (head []R, cursor
 	return rows[:limit], []byte(key(rows[limit-1]))
 }
 
-// parseStateFilter converts API states to registry states. filter is a canonical form of the set,
-// to which page tokens are bound.
+// parseStateFilter converts the states in a list request from API values to registry values. It
+// also returns them as a canonical string, to pass to parsePage as the filter.
 func parseStateFilter[R ~uint8, W ~int32](known map[R]W, requested []W) (states []R, filter string, err error) {
 	for i, s := range requested {
 		r, ok := reverseLookup(known, s)

@@ -13,19 +13,20 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// pollMin prevents a busy loop when a lease is about to expire or the store's clock lags.
+// pollMin is the shortest delay between polls of the store. It prevents a busy loop when a lease is
+// about to expire or the store's clock lags.
 const pollMin = time.Millisecond
 
-// ClaimWait is like ClaimOne, but waits while another attempt holds the key, for at most wait or
-// claim.WaitMax. If a waiter limit is reached, it returns IN_PROGRESS immediately.
+// ClaimWait is like ClaimOne, but long-polls while another attempt holds the event's lease. The
+// wait is capped at claim.WaitMax. If too many claims are waiting, it returns IN_PROGRESS at once.
 //
-// One goroutine per key polls the store after a local write, at lease expiry, and at least every
-// Config.Poll. A poll decides all waiters that need neither a grant nor a write. The others repeat
-// their claims one at a time, so every grant comes from a fresh store call by a caller that is
-// still connected.
+// For each record key with waiters, one goroutine reads the record whenever this server writes it,
+// when its lease expires, and at least every Config.Poll. That read answers all waiters that need
+// neither a grant nor a write. The others take turns to repeat their claims, so every grant comes
+// from a fresh store call by a caller that is still connected.
 //
-// onQuery runs on the caller's goroutine before each claim is sent. Any grant is decided after its
-// last run.
+// onQuery is called on the caller's goroutine each time the claim is about to go to the store. A
+// grant is therefore always decided after the last call to onQuery.
 func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Duration, onQuery func()) Answered {
 	query := func() Answered {
 		onQuery()
@@ -65,8 +66,8 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 }
 
 // orLastSeen handles the failure of a waiter's repeated claim. It returns IN_PROGRESS if the lease
-// that the waiter last saw is still live. Otherwise it wraps the error in storage.KeySeen, so that
-// the claim does not fail open.
+// that the waiter last saw is still live. Otherwise it wraps the error with storage.KeySeen, which
+// prevents failing open for an event that is known to have been claimed.
 func (ws *waitTable) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
 	// ErrKeySeen means that the failed claim read the record, so the cached lease is outdated.
 	if ans.Err == nil || errors.Is(ans.Err, ErrNotSent) || errors.Is(ans.Err, storage.ErrKeySeen) {
@@ -200,7 +201,7 @@ func (a *Arbiter) park(w *waiter, held *claim.Answer) bool {
 	return true
 }
 
-// wake triggers a poll of key after a local write, if the key has waiters.
+// wake triggers a poll if the key has waiters. It is called after this server writes the record.
 func (ws *waitTable) wake(key *claim.Key) {
 	if ws.keys.Load() == 0 {
 		return
@@ -262,9 +263,9 @@ func (ws *waitTable) removeIfUnused(k *watch) bool {
 	return true
 }
 
-// dispatch decides the parked waiters from a polled record. The record may already be stale, so it
+// dispatch answers the blocked waiters from a polled record. The record may already be stale, so it
 // never yields a grant. Instead, one waiter at a time is told to repeat its claim. dispatch returns
-// the remaining lease, at most PollMax, or PollMax if it knows of no lease.
+// the time left on the lease, capped at PollMax. Without a known lease, it returns PollMax.
 func (ws *waitTable) dispatch(k *watch, found *storage.Found) time.Duration {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

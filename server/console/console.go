@@ -113,7 +113,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusForbidden, "cross-site request rejected; nothing was changed; use the console directly", "")
 		return
 	}
-	// The mux would redirect to the cleaned path without the PublicPath prefix.
+	// Reject paths that are not clean. ServeMux would redirect them to a URL that lacks PublicPath.
 	if requested := r.URL.EscapedPath(); path.Clean(requested) != strings.TrimSuffix(requested, "/") {
 		http.NotFound(w, r)
 		return

@@ -16,7 +16,8 @@ const (
 	resultsMax  = 20
 	excerptSize = 160 // approximate, in bytes
 
-	// A match in the body scores 1, up to bodyMax for each word.
+	// A query word scores titleScore in the page's title and headingScore in each heading. Each
+	// occurrence in the body scores 1, up to bodyMax.
 	titleScore, headingScore, bodyMax = 40, 12, 5
 )
 

@@ -62,7 +62,7 @@ func (d *lazyDeadline) Err() error {
 	if d.inner.Load() == nil && d.Context.Err() == nil && !d.stopped.Load() && time.Until(d.deadline) > 0 { //nolint:forbidigo // context deadlines use the real clock
 		return nil
 	}
-	return d.ensureTimer().Err() // keeps returning the first error
+	return d.ensureTimer().Err() // the real context makes later calls return the same error
 }
 
 func (d *lazyDeadline) ensureTimer() *cancelableContext {
@@ -76,7 +76,7 @@ func (d *lazyDeadline) ensureTimer() *cancelableContext {
 		t = &cancelableContext{}
 		t.Context, t.cancel = context.WithDeadline(d.Context, d.deadline)
 		d.inner.Store(t)
-		if d.stopped.Load() { // a concurrent stop may have missed t
+		if d.stopped.Load() { // a concurrent call to stop may have run before t was stored
 			t.cancel()
 		}
 	}

@@ -6,9 +6,13 @@ import (
 	"time"
 )
 
+// A Limiter bounds the number of concurrent calls. Each running call holds a slot, and other calls
+// wait in one queue per priority class. A controller measures latency over short time windows, and
+// adjusts the number of slots after each.
+
 // waiter is a call queued for a slot. Limiter.mu guards all fields except ready and timer.
 type waiter struct {
-	ready chan struct{} // signaled when decided is set
+	ready chan struct{} // signaled when the waiter gets a slot or is rejected
 	timer *time.Timer
 
 	class    Class
@@ -56,7 +60,8 @@ func (q *queue) remove(w *waiter) {
 }
 
 // admit acquires a slot and returns nil, or queues a waiter, or returns ErrOverloaded. It requires
-// mu. Free slots are dispatched before mu is released, so admit cannot jump the queue.
+// mu. A new call cannot overtake queued ones, because a freed slot goes to a waiter before mu is
+// unlocked.
 func (l *Limiter) admit(c Class, now time.Duration) (*waiter, error) {
 	if now != untimed {
 		l.advance(now)
@@ -88,7 +93,8 @@ func (l *Limiter) queueFull(c Class) bool {
 	return l.classes[c].queued.Load() >= limit
 }
 
-// slotAvailable requires mu.
+// slotAvailable reports whether a call of class c may start. Some slots are reserved for the Finish
+// class, whose calls act on existing grants. It requires mu.
 func (l *Limiter) slotAvailable(c Class) bool {
 	limit := l.mu.control.Limit()
 	switch c {
@@ -123,7 +129,8 @@ func (l *Limiter) release(c Class, now time.Duration) {
 	}
 }
 
-// advance closes the controller's window if it is due, and reports whether it did. It requires mu.
+// advance ends the measurement window if it is due, and applies the controller's new limits. It
+// reports whether the window ended, and requires mu.
 func (l *Limiter) advance(now time.Duration) bool {
 	control := l.mu.control
 	if !control.Due(now) {
@@ -138,8 +145,8 @@ func (l *Limiter) advance(now time.Duration) bool {
 	return true
 }
 
-// dispatch gives free slots to waiters, highest class first. It rejects a waiter that has less time
-// left than the median latency.
+// dispatch gives free slots to waiters, highest class first. It rejects a waiter that would
+// probably miss its deadline, judging by the median latency of its class.
 func (l *Limiter) dispatch(now time.Duration) {
 	if l.mu.waiting == 0 {
 		return
@@ -160,9 +167,9 @@ func (l *Limiter) dispatch(now time.Duration) {
 	}
 }
 
-// next is FIFO normally, and LIFO once the oldest waiter has used half its timeout. Under sustained
-// overload, FIFO would delay every call by the full timeout. LIFO serves most calls promptly, and
-// drops those that would have been late anyway.
+// next picks the waiter to serve. The order is normally FIFO, and LIFO once the oldest waiter has
+// used half its timeout. Under sustained overload, FIFO would delay every call by the full timeout.
+// LIFO serves most calls promptly, and drops those that would have been late anyway.
 func (l *Limiter) next(c Class, now time.Duration) *waiter {
 	q := &l.mu.queues[c]
 	if now-q.oldest.since > l.cfg.queueTimeout(c)/2 {
@@ -201,8 +208,8 @@ func (l *Limiter) wait(ctx context.Context, w *waiter) (time.Duration, error) {
 	return now, err
 }
 
-// endWait returns the result of a wait. A slot that races with the queue timeout is kept, and one
-// that races with cancellation is released. It requires mu.
+// endWait returns the result of a wait. If w got a slot just as its queue timeout fired, it keeps
+// the slot. If it got one just as the call was canceled, the slot is released. endWait requires mu.
 func (l *Limiter) endWait(w *waiter, now time.Duration, waitErr error) error {
 	canceled := waitErr != nil && !errors.Is(waitErr, ErrOverloaded)
 	switch {

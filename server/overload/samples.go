@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// A window is the sampling period between two updates of the limit.
+// The server adapts its limit on concurrent calls to their latency. A sample is one call's latency,
+// and a window is the sampling period between two updates of the limit.
 const (
-	// windowMin is much longer than a call and much shorter than an overload. A window with few
-	// samples lasts until windowMax.
+	// A window lasts at least windowMin, which is much longer than a call but short enough to react
+	// to overload quickly. A window with few samples lasts up to windowMax.
 	windowMin = 100 * time.Millisecond
 	windowMax = time.Second
 	// windowSamples is the number of samples needed to close a window before windowMax.
@@ -23,7 +24,8 @@ const (
 	medianMin = 5
 )
 
-// kind combines a class and a batch size bucket. Calls of one kind should have similar latency.
+// kind combines a call's priority class and batch size bucket. Calls of one kind should have
+// similar latency.
 type kind uint8
 
 // sizes holds the upper bounds of the batch size buckets. A final bucket is unbounded.
@@ -80,7 +82,8 @@ func (w *window) eachKind(visit func(k kind, n int, median time.Duration)) {
 	}
 }
 
-// median returns the median of value over the samples, or 0 if there are fewer than medianMin.
+// median applies the function to each sample and returns the median of the results, or 0 if there
+// are fewer than medianMin samples.
 func (w *window) median(value func(sample) float64) float64 {
 	all := w.scratch[:0]
 	for _, s := range w.kept() {

@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	// ShareDefault is the fraction of the concurrency limit that one tenant may use under
-	// contention.
+	// ShareDefault is the fraction of the server's limit on concurrent calls that one tenant may
+	// use while other tenants are active.
 	ShareDefault = 0.5
-	// OthersMax is how long a tenant counts as active after a call. Without it, a noisy tenant
-	// could fill the queue between the calls of a quiet one.
+	// OthersMax is how long a tenant counts as active after a call. If only calls in flight
+	// counted, a busy tenant could fill the server's queue between the calls of a quiet one.
 	OthersMax = 10 * time.Second
-	// shareRetry is the retry delay after a rejection. It is short, because every finished call
-	// frees a slot.
+	// shareRetry is the retry delay for a call that exceeded its tenant's share. It is short,
+	// because every finished call makes room for another.
 	shareRetry = 50 * time.Millisecond
 )
 
@@ -34,9 +34,9 @@ type fairness struct {
 	}
 }
 
-// withinShare reports whether a tenant may start another call. Its share applies only when all
-// slots are taken and another tenant is active. mine and all count the calls in flight, and limit
-// is the concurrency limit.
+// withinShare reports whether a tenant may start another call, given its own and all tenants' calls
+// in flight. Its share applies only when the concurrency limit is reached and another tenant is
+// active.
 func withinShare(mine, all, limit int64, share float64, alone bool) bool {
 	if alone || all < limit {
 		return true
@@ -50,9 +50,10 @@ type Slot struct {
 	tenant *entry
 }
 
-// Enter admits a call if its tenant is within its share of limit, the current concurrency limit.
-// Call it before the concurrency limiter, and call Leave when the request returns or starts a long
-// poll. A call that finishes granted work is always admitted. Enter does not allocate.
+// Enter admits a call if its tenant is within its share of the given concurrency limit. Call it
+// before the concurrency limiter, and call Leave when the request returns or starts a long poll. A
+// call that finishes granted work, such as a completion, is always admitted. Enter does not
+// allocate.
 func (q *Quotas) Enter(tenant claim.TenantID, limit int64, finishes bool) (Slot, bool) {
 	e, now, f := q.entry(tenant), q.monotonic(), &q.fair
 	f.mu.Lock()

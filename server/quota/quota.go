@@ -1,27 +1,28 @@
-// Package quota tracks usage and enforces three kinds of per-tenant limit: request and item rates,
-// a fair share of concurrent calls, and level quotas. Level quotas cap retained keys, stored bytes,
-// live leases and claims in doubt.
+// Package quota tracks usage and enforces three kinds of per-tenant limit: rates of requests and
+// batch items, a fair share of concurrent calls, and level quotas. Level quotas cap retained keys
+// (records), stored bytes, live leases and claims in doubt.
 //
-// Complete, extend and release are charged but always admitted, because rejecting them would cause
-// duplicates. They can overdraw a rate limit by up to DebtMax.
+// Complete, Extend and Release calls are charged but always admitted, because rejecting them would
+// cause duplicates. They can overdraw a rate limit by up to DebtMax.
 //
 // # Level quotas
 //
-// A tenant over a level quota must still get decisions that add nothing, such as DUPLICATE, and
-// only the store knows which claims those are. [Quotas.Screen] therefore reads that tenant's keys
-// first and rejects only the claims that would add usage. For absent keys, the read is usually a
-// filter lookup. Tenants within quota skip it; see [Quotas.Standing]. Claims in flight can
+// A tenant over a level quota must still get decisions that add no usage, such as DUPLICATE, and
+// only the store knows which claims those are. [Quotas.Screen] therefore reads the claimed records
+// first and rejects only the claims that would add usage. For a new event, a Bloom filter usually
+// answers that read. Tenants within quota skip it; see [Quotas.Standing]. Claims in flight can
 // overshoot a quota.
 //
-// Checking after the insert would be too late, because the record would already exist. Blocking the
-// insert with InsertBefore would miss takeovers and make TOO_OLD ambiguous.
+// Checking after the insert would be too late, because the record would already exist. The store's
+// check for old events (claim.Request.InsertBefore) could block inserts, but it would not block
+// takeovers, and its TOO_OLD decision would get a second meaning.
 //
 // # Counting usage
 //
-// Keys and bytes are counters, grouped by consumer and expiry, so expired records stop counting
-// without a sweep. Each server collects its own changes and merges them into the tenant's ledger, a
-// registry row, every few seconds. A slow audit of the records corrects what the counters miss: the
-// last seconds before a crash, resends, sliding retention, operator actions and servers of an
+// Keys and bytes are counted per consumer and expiry time, so expired records stop counting without
+// a sweep. Each server collects its own changes and merges them into the tenant's ledger, a
+// registry row, every few seconds. A slow recount of the records, the audit, corrects the errors
+// caused by crashes, resent requests, postponed expiries, operator actions and servers of an
 // earlier release.
 //
 // Live leases and claims in doubt are read from the store's index of unfinished claims. Between two
@@ -30,6 +31,8 @@
 // [Census] does this I/O in the background. Counting on the claim path touches only memory.
 //
 // # Call order
+//
+// For each request, the server calls these methods of [Quotas]:
 //
 //	before reading the body    Pressed, Peek
 //	after authentication       TakeRequest or ChargeRequest, then Enter
@@ -55,12 +58,13 @@ type Limits struct {
 	Requests   int64 // per second
 	Items      int64 // per second; each item of a batch counts as one
 	LiveLeases int64
-	Keys       int64 // retained
-	Bytes      int64 // stored, in the unit of codec.RecordBytes
+	Keys       int64 // retained records
+	Bytes      int64 // stored bytes, as codec.RecordBytes counts them
 	InDoubt    int64
 }
 
-// Resolve returns a tenant's effective limits, using the defaults in l where row sets none.
+// Resolve returns a tenant's effective limits: those in its registry row, with l supplying the
+// defaults.
 func (l Limits) Resolve(row registry.Limits) Limits {
 	pick := func(own, otherwise int64) int64 {
 		if own > 0 {
@@ -140,8 +144,9 @@ func (e Exceeded) Error() string {
 type Config struct {
 	// Monotonic returns the time since an arbitrary start and never decreases. Required.
 	Monotonic func() time.Duration
-	// Share is the fraction of the concurrency limit that one tenant may use under contention. At
-	// the maximum of 1, a tenant may fill every slot but not the queue. Default: ShareDefault.
+	// Share is the fraction of the server's limit on concurrent calls that one tenant may use under
+	// contention. At the maximum of 1, a tenant may reach that limit, but cannot queue further
+	// calls. Default: ShareDefault.
 	Share float64
 }
 
@@ -178,7 +183,7 @@ type entry struct {
 		counters        counters
 		unfinished      unfinished
 	}
-	running    int64        // guarded by fairness.mu
+	running    int64        // calls in flight; guarded by fairness.mu
 	rejectedAt atomic.Int64 // like Quotas.rejectedAt, for this tenant
 }
 
@@ -225,7 +230,6 @@ func (q *Quotas) entry(id claim.TenantID) *entry {
 	return e
 }
 
-// entries returns a snapshot of the metered tenants.
 func (q *Quotas) entries() map[claim.TenantID]*entry {
 	all := map[claim.TenantID]*entry{}
 	for i := range q.shards {

@@ -8,11 +8,11 @@ import (
 
 // Token bucket parameters.
 const (
-	// BurstDefault is the bucket's capacity, expressed as time at the tenant's rate. An item bucket
-	// always has the capacity for one full batch.
+	// BurstDefault is a bucket's capacity, expressed as time at the tenant's rate. A tenant has one
+	// bucket for requests and one for batch items. The latter always fits one full batch.
 	BurstDefault = 2 * time.Second
-	// DebtMax limits how far calls that are never rejected can overdraw a bucket. The debt is
-	// repaid within this time.
+	// DebtMax limits how far a bucket can be overdrawn by calls that are charged but never
+	// rejected, such as completions. The debt is repaid within this time.
 	DebtMax = 10 * time.Second
 	// RateMax caps rate limits, so that the token arithmetic cannot overflow.
 	RateMax = 100_000_000
@@ -43,7 +43,7 @@ func itemLimit(l *Limits) bucketLimit    { return newBucketLimit(l.Items, claim.
 
 func (l bucketLimit) debtMax() int64 { return l.rate * int64(DebtMax) }
 
-// refill adds the tokens earned up to now at the previous rate, and then switches to s.
+// refill adds the tokens earned so far at the previous rate, and then adopts the given limit.
 func (b *bucket) refill(now time.Duration, s bucketLimit) {
 	if b.rate == 0 { // the bucket is new or was unlimited
 		b.tokens, b.at, b.rate = s.burst, now, s.rate

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-
 	"time"
 
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
+
+// A Syncer keeps a server's cache of tenants, consumers and API keys current. It polls
+// Registry.Load for the changes after the last revision that it saw. This file detects that the
+// registry was restored from a backup, and so has lost changes that the cache still holds.
 
 // checkpoint identifies a registry change. While its audit entry exists, the registry's history up
 // to that change is intact. The revision alone would not prove this, because a restored registry
@@ -21,7 +24,7 @@ type checkpoint struct {
 	at       claim.Time
 }
 
-// orLater returns the later of w and the change that last wrote h's row.
+// orLater returns this checkpoint or the change that last wrote the given row, whichever is later.
 func (w checkpoint) orLater(h *registry.Head) checkpoint {
 	if h.Revision <= w.revision {
 		return w
@@ -29,9 +32,9 @@ func (w checkpoint) orLater(h *registry.Head) checkpoint {
 	return checkpoint{revision: h.Revision, change: h.Change, at: h.Updated}
 }
 
-// historyState lets a Syncer detect that the registry was restored from a backup. A lower revision
-// reveals a restore, but new changes can raise the revision again before the next Load. The cache
-// would then keep keys that no longer exist and cannot be revoked.
+// historyState tracks the checks for a restore. Watching for a drop in the revision is not enough,
+// because new changes can raise it again before the next Load. The cache would then keep API keys
+// that no longer exist and cannot be revoked.
 type historyState struct {
 	// trusted is the newest change known at verifiedAt, the time of the last successful check.
 	trusted    checkpoint
@@ -40,7 +43,7 @@ type historyState struct {
 	needsCheck bool
 	// loadedSince is the revision that was passed to the last Load.
 	loadedSince registry.Revision
-	// needsReload forces a full Load, because trusted is missing or could not be checked.
+	// needsReload forces a full Load, because the trusted change is gone or could not be checked.
 	needsReload bool
 }
 
@@ -49,8 +52,8 @@ func (s *Syncer) markVerified(began time.Time) {
 	s.history = historyState{trusted: s.rows.newest(), verifiedAt: began}
 }
 
-// announceReset makes the OnChange subscriber drop its state. If wentBack is true, it also reports
-// a restore.
+// announceReset tells the OnChange callback to drop its cached state. If the revision went
+// backwards, it also reports a restore.
 func (s *Syncer) announceReset(ctx context.Context, wentBack bool, now registry.Revision) {
 	if wentBack {
 		s.cfg.Logger.WarnContext(ctx, "the registry revision went backwards, so the store was restored; run 'warifu restore mark'",
@@ -87,9 +90,10 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 	}
 }
 
-// loadAfter reloads the changes after w. Findings and jobs also consume revisions, so the last Load
-// may have started later than w. A restored registry can reuse the revisions in between for
-// tenants, consumers or keys.
+// loadAfter reloads all changes since the checkpoint. The last Load may have started from a later
+// revision, because writes to findings and jobs also raise the revision. A restored registry can
+// reuse the revisions in between for tenants, consumers or API keys, which that Load would have
+// missed.
 func (s *Syncer) loadAfter(ctx context.Context, w checkpoint) error {
 	if s.history.loadedSince <= w.revision {
 		return nil // the last Load covered this range
@@ -111,8 +115,8 @@ const checkpointPagesMax = 16
 
 var errTooManyAuditEntries = errors.New("too many audit entries share one timestamp to search them")
 
-// hasCheckpoint searches the audit log for w. Every change to a tenant, consumer or key is audited,
-// and entries are never deleted.
+// hasCheckpoint searches the audit log for the checkpoint's change. Every change to a tenant,
+// consumer or API key is audited, and entries are never deleted.
 func hasCheckpoint(ctx context.Context, r registry.Registry, w checkpoint) (bool, error) {
 	if w.revision == 0 {
 		return true, nil

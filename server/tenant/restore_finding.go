@@ -13,6 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A Syncer keeps a server's cache of the registry current. If a change that it had loaded
+// disappears from the registry, the store was restored from a backup. This file reports that as a
+// finding.
+
 const (
 	// restoredKind is the kind of the finding raised for a detected restore.
 	restoredKind = "restored"
@@ -23,9 +27,9 @@ const (
 	reportTimeout, reportPause = 5 * time.Second, 5 * time.Second
 )
 
-// recordRestore counts a detected restore and queues a finding. It leaves setting a restore mark to
-// the operator, who knows whether claims were lost. A mark blocks all new events that have no event
-// time.
+// recordRestore counts a detected restore and queues a finding. It does not mark the store as
+// restored, because that blocks all new events without an event time. The operator, who knows
+// whether claims were lost, does so with `warifu restore mark`.
 func (s *Syncer) recordRestore(lost checkpoint) {
 	s.restores.Add(1)
 	select {
@@ -35,7 +39,7 @@ func (s *Syncer) recordRestore(lost checkpoint) {
 }
 
 // reportRestores raises a finding for each detected restore. It runs in a separate goroutine, so
-// that it cannot delay Loads.
+// that it cannot delay cache updates.
 func (s *Syncer) reportRestores(ctx context.Context) {
 	for {
 		select {
@@ -51,7 +55,7 @@ func (s *Syncer) reportRestores(ctx context.Context) {
 	}
 }
 
-// raiseRestoreFinding reports whether the finding exists after the attempt.
+// raiseRestoreFinding tries once to store the finding, and reports whether it now exists.
 func (s *Syncer) raiseRestoreFinding(ctx context.Context, lost checkpoint) bool {
 	bounded, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

@@ -13,6 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// Restoring the store from a backup loses the newer records, so their events could run again. An
+// operator therefore sets a restore mark, which makes servers refuse the claims that may be
+// affected.
+
 // Restored is the effect of a restore from a backup on claim decisions. The zero value means no
 // restore.
 type Restored struct {
@@ -21,7 +25,7 @@ type Restored struct {
 	// Open is true until an operator accepts the loss. Meanwhile, a claim without an event time is
 	// not granted if its record is absent or was unfinished in the backup.
 	Open bool
-	// ClockBehind blocks all new grants; see RestoreMark.ClockBehind.
+	// ClockBehind blocks all new grants, because the restored store's clock was behind real time.
 	ClockBehind bool
 }
 
@@ -32,8 +36,9 @@ type RestoreMark struct {
 	Actor      string     `json:"actor"`
 	Reason     string     `json:"reason,omitempty"`
 	Marked     claim.Time `json:"marked_us"`
-	// ClockBehind means that the store's clock was behind when the mark was set. At may then be too
-	// early, and the store could reissue fencing tokens from before the restore.
+	// ClockBehind means that the store's clock was behind real time when the mark was set. The At
+	// field may then be too early, and the store could reissue fencing tokens, which derive from
+	// its clock.
 	ClockBehind bool `json:"clock_behind,omitempty"`
 
 	AcceptedBy   string     `json:"accepted_by,omitempty"`
@@ -42,13 +47,15 @@ type RestoreMark struct {
 }
 
 const (
-	// A mark is stored as a running job of kind restoreKind, which all servers see and which is
-	// written atomically with its audit entry. An accepted mark stays active, because the TOO_OLD
-	// check still needs its time.
+	// A mark is stored in the registry as a running job of this kind, because all servers see jobs
+	// and a job is written atomically with its audit entry. The mark stays active after the
+	// operator accepts the loss, because claims for events older than it can still be refused as
+	// TOO_OLD.
 	restoreKind = "restore.mark"
 	// restorePagesMax limits the pages of jobs that ReadMarks searches.
 	restorePagesMax = 100
-	// restoreLagMax is the tolerated clock lag. It is harmless, because any restore takes longer.
+	// restoreLagMax is how far a restored store's clock may lag. Any restore takes longer than
+	// this, so the clock is still past the time of every lost grant.
 	restoreLagMax = 5 * time.Second
 )
 
@@ -61,7 +68,8 @@ var errManyJobs = errors.New("there are too many running jobs")
 // Marks holds the active restore marks. There is more than one only if operators set them
 // concurrently, and then all apply.
 type Marks struct {
-	// Mark is the newest mark, with the latest At of any. It is nil if there are none.
+	// Mark is the newest mark, with its At raised to the latest At of all marks. It is nil if there
+	// are none.
 	Mark *RestoreMark
 	// Version is the newest mark's revision, or 0.
 	Version registry.Revision
@@ -106,8 +114,8 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 	return nil, fmt.Errorf("read restore marks: %w", errManyJobs)
 }
 
-// add merges a stored mark into m. An unreadable mark counts as not accepted, so that corruption
-// cannot lift its protection.
+// add merges a stored mark into m. An unreadable mark counts as one whose loss is not yet accepted,
+// so that corruption cannot unblock claims.
 func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	var one RestoreMark
 	if err := json.Unmarshal(params, &one); err != nil || one.At <= 0 {
@@ -132,8 +140,8 @@ func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	}
 }
 
-// Until returns the later of at and the current mark's time, so that a new mark also covers the
-// losses of an earlier restore.
+// Until returns the At for a new mark: the given time, or the current mark's At if that is later.
+// The new mark then also covers the losses of an earlier restore.
 func (m *Marks) Until(at claim.Time) claim.Time {
 	if m.Mark == nil {
 		return at
@@ -149,7 +157,7 @@ func (m *Marks) Restored() Restored {
 	return Restored{At: m.Mark.At, Open: m.Mark.Accepted == 0, ClockBehind: m.Mark.ClockBehind}
 }
 
-// Replace returns the writes that replace all active marks with next.
+// Replace returns the writes that replace all active marks with the given one.
 func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], error) {
 	params, err := json.Marshal(next)
 	if err != nil {
@@ -176,8 +184,8 @@ func (m *Marks) Replace(next *RestoreMark) ([]registry.Write[registry.Job], erro
 // Restored returns the restore state that the table was built with.
 func (t *Table) Restored() Restored { return t.restored }
 
-// withRestore returns a table in which r applies to every policy, and whose keys point to the
-// updated tenants.
+// withRestore returns a copy of the table in which r applies to every consumer's policy. Its API
+// keys point to the copied tenants.
 func (t *Table) withRestore(r Restored) *Table {
 	if r == (Restored{}) {
 		return t

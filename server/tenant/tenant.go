@@ -1,14 +1,14 @@
 // Package tenant is the in-memory cache of tenants, API keys and consumer policies.
 //
-// Requests read an immutable Table, which the Directory swaps atomically. They never wait for the
-// store or see a partial change.
+// Requests read an immutable [Table]. A [Directory] holds the current table and swaps it
+// atomically, so requests never wait for the store or see a partial change.
 //
-// Tenants have two sources. NewTable validates those in the configuration file, and rejects the
-// whole file on any error. A Syncer polls the registry about once a second. It logs and skips
-// invalid rows, so that one tenant's row cannot affect the others.
+// Tenants come from the configuration file or from the registry. [NewTable] validates the file's
+// tenants, and rejects the whole file on any error. A [Syncer] polls the registry about once a
+// second. It logs and skips invalid rows, so that one tenant's row cannot affect the others.
 //
-// A server runs one Syncer and uses its Ready method as a readiness check. Code that changes the
-// registry calls [Syncer.Refresh] before it responds.
+// A server runs one Syncer and uses its Ready method as a readiness check. An API call that changes
+// the registry calls [Syncer.Refresh] before it responds, so that the change is visible at once.
 package tenant
 
 import (
@@ -23,8 +23,8 @@ import (
 
 // Errors of Tenant.Consumer.
 var (
-	// ErrUnknownConsumer means that the tenant is strict and the consumer is not
-	// declared. Declare it, or correct the name.
+	// ErrUnknownConsumer means that the consumer is not declared, and the tenant is strict: it
+	// accepts only declared consumers. Declare it, or correct the name.
 	ErrUnknownConsumer = errors.New("the tenant accepts only declared consumers")
 	// ErrFaultyConsumer means that the consumer's stored policy is invalid. Claims fail until it is
 	// corrected, because falling back to another policy would be unsafe.
@@ -50,7 +50,7 @@ type Config struct {
 	Keys      []Key
 }
 
-// Tenant is the isolation boundary. It is immutable.
+// Tenant holds one tenant's settings and consumer policies. It is immutable.
 type Tenant struct {
 	ID     claim.TenantID
 	Name   string
@@ -107,7 +107,8 @@ type Table struct {
 	tenants map[string]*Tenant
 	byID    map[claim.TenantID]*Tenant
 	keys    map[string]*credential
-	// restored is already applied to every policy in the table.
+	// restored describes the last restore from a backup. Every policy in the table already reflects
+	// it.
 	restored Restored
 }
 

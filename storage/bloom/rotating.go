@@ -13,10 +13,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The filter predicts whether a claim's key is already stored, so that a likely duplicate can be
+// read instead of inserted. A Bloom filter cannot delete keys, so it is kept as two generations,
+// and the older one is dropped from time to time. If the store has too many keys, the filter is
+// bypassed.
+
 const (
 	// headroom is how many keys a generation is sized for, per stored key.
 	headroom = 2
-	// A scan sleeps for scanPause after every scanBatch keys, which limits it to 100,000 keys/s.
+	// A scan of the store sleeps for scanPause after every scanBatch keys, which limits it to
+	// 100,000 keys/s.
 	scanBatch, scanPause = 1000, 10 * time.Millisecond
 	// retryMax caps the exponential backoff after failed scans.
 	retryMax = time.Hour
@@ -26,10 +32,10 @@ const (
 
 var errTooManyKeys = errors.New("more keys than the filter holds")
 
-// rotating is the built-in filter. It scans the store once and then learns from
-// traffic. When the current generation is full, a new one replaces the older of
-// the two. That forgets swept keys without another scan. Forgetting a key that
-// is still stored only sends its next duplicate down the insert path.
+// rotating is the built-in filter. It scans the store once and then learns from traffic. When the
+// current generation is full, a new one replaces the older of the two. That forgets deleted keys
+// without another scan. Forgetting a key that is still stored is harmless: its next duplicate
+// attempts an insert, which finds the record.
 type rotating struct {
 	cfg     Config
 	keysMax int64 // largest capacity of a generation within the memory limit
@@ -163,9 +169,10 @@ func (r *rotating) rotateWhenFull(ctx context.Context) error {
 	}
 }
 
-// bypass frees the filter, and waits until ctx is done or the store's record estimate falls from
-// above keysMax/2 to at most that. An estimate that was never higher is wrong, and trusting it
-// would repeat the failed scan.
+// bypass frees the filter, and waits until ctx is done or the store has shrunk. The store's
+// estimated record count must first be seen above keysMax/2 and then fall to that value. An
+// estimate that is low from the start is wrong, since the keys did not fit, and trusting it would
+// only repeat the failed scan.
 func (r *rotating) bypass(ctx context.Context) {
 	r.live.Store(nil)
 	r.ready.Store(false)

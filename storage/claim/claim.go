@@ -1,11 +1,11 @@
 // Package claim defines the claim record and its state machine, as pure functions of a record, a
 // request and the store's time.
 //
-// It has no dependency on clocks, contexts, stores or transports. Drivers write the records that
-// the Apply methods return, and the arbiter responds with the result of Decide.
+// It has no dependency on clocks, contexts, stores or transports. Store drivers write the records
+// that the Apply methods return, and the server answers claims with the result of [Decide].
 //
-// A generation of a key lasts from its first claim until the record expires or is forgotten. It may
-// have several attempts.
+// A generation of a record lasts from the event's first claim until the record expires or an
+// operator forgets (erases) it. One generation may have several attempts.
 package claim
 
 import (
@@ -40,12 +40,12 @@ func (t Time) Add(d time.Duration) Time {
 // Sub returns t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t-u) * time.Microsecond }
 
-// Fence is a fencing token: it strictly increases with every grant of a key. Workers pass it to
+// Fence is a fencing token: it strictly increases with every grant of an event. Workers pass it to
 // downstream resources, which reject a token smaller than one they have seen.
 type Fence int64
 
-// TenantID is the isolation boundary. It comes from the credential only and is
-// never reused, not even for a tenant of the same name.
+// TenantID identifies a tenant. A request's tenant comes only from its credential. An ID is never
+// reused, not even for a tenant of the same name.
 type TenantID int64
 
 // Key names one event of one consumer of one tenant.
@@ -166,7 +166,7 @@ func (c *Completion) Same(o *Completion) bool {
 type Policy struct {
 	Hold           bool          // an expired lease is put in doubt instead of being granted again
 	AttemptsMax    uint32        // from this attempt on, an expired lease is put in doubt; 0: no cap
-	Window         time.Duration // how long the upstream can redeliver
+	Window         time.Duration // the redelivery window
 	Retention      time.Duration // how long a record is kept; at least Window
 	HoldMax        time.Duration // maximum duration of one grant, including extensions
 	ResultBytesMax int32
@@ -193,19 +193,19 @@ type Record struct {
 
 	Policy     Policy
 	Completion *Completion // nil unless Completed
-	// History holds callers, earlier attempts and operator actions. Drivers store it
-	// as it is, and Timeline decodes it. It is nil if nothing is known.
+	// History encodes callers, earlier attempts and operator actions. It is opaque to drivers, and
+	// is nil if nothing was recorded. Timeline decodes it.
 	History []byte
 }
 
-// Live reports whether the record's attempt holds a lease at now.
+// Live reports whether the record's attempt holds an unexpired lease.
 func (r *Record) Live(now Time) bool { return r.State == InProgress && now < r.LeaseUntil }
 
 // Lapsed reports whether the record is in progress and its lease has expired.
 func (r *Record) Lapsed(now Time) bool { return r.State == InProgress && now >= r.LeaseUntil }
 
 // Effective returns the state that decisions use. An expired lease under HOLD counts as InDoubt
-// even before the lease monitor has stored that state.
+// even before the lease monitor, a background job, has stored that state.
 func (r *Record) Effective(now Time) State {
 	if r.Lapsed(now) && r.Policy.Hold {
 		return InDoubt
@@ -229,8 +229,11 @@ func (r *Record) Expirable(now Time) bool {
 // Expired reports whether claims by other attempts see the record as absent.
 func (r *Record) Expired(now Time) bool { return now >= r.ExpiresAt && r.Expirable(now) }
 
-// Sweepable reports whether the record has been expired for at least grace, and may be deleted. The
-// grace period keeps fences increasing and makes delayed requests harmless.
+// Sweepable reports whether the record has been expired for the grace period, and may be deleted.
+//
+// The delay has two purposes. A new record takes its fencing token from the clock, which by then is
+// past the old token even after a small step back. And a delayed resend of the last attempt's claim
+// still finds the record, instead of being granted as new.
 func (r *Record) Sweepable(now Time, grace time.Duration) bool {
 	return r.Expirable(now) && now >= r.ExpiresAt.Add(grace)
 }
@@ -252,13 +255,13 @@ func (r *Record) Overdue(now Time) bool {
 	return r.EndsInDoubt() && r.Lapsed(now) && !r.Expired(now)
 }
 
-// Owner reports whether attempt and fence are the record's.
+// Owner reports whether the attempt ID and fencing token are those of the record's latest grant.
 func (r *Record) Owner(a AttemptID, f Fence) bool {
 	return r.State != Absent && r.AttemptID == a && r.Fence == f
 }
 
 // extendExpiry runs after every write. It keeps the record for at least one redelivery window after
-// now or the end of the lease, whichever is later.
+// the write or the end of the lease, whichever is later.
 func (r *Record) extendExpiry(now Time) {
 	r.ExpiresAt = max(r.ExpiresAt, max(now, r.LeaseUntil).Add(r.Policy.Window))
 }

@@ -13,18 +13,19 @@ const (
 	SlideMin = time.Second
 )
 
-// shouldSlide reports whether a duplicate at now would extend the record by at least one step. An
-// expired record is never extended, because claims may already have treated it as absent.
+// shouldSlide reports whether a duplicate at the given time would postpone the expiry by at least
+// the minimum step. An expired record is never extended, because claims may already have treated it
+// as absent.
 func (r *Record) shouldSlide(now Time) bool {
 	step := max(r.Policy.Retention/SlideShare, min(SlideMin, r.Policy.Retention/2))
 	return r.slidable(now) && now.Add(r.Policy.Retention) >= r.ExpiresAt.Add(step)
 }
 
-// slidable is the guard of a Slide.
+// slidable reports whether the record's expiry may be postponed.
 func (r *Record) slidable(now Time) bool { return r.State == Completed && now < r.ExpiresAt }
 
-// withSlide returns the step for a, with a Slide swap if one is due. The decision is final even if
-// the swap fails.
+// withSlide returns the answer to a claim, together with a write that postpones the record's expiry
+// if one is due. The answer stands even if that write fails.
 func withSlide(a Answer, rec *Record, r *Request, now Time) Step {
 	step := finalStep(a)
 	if r.Sliding && a.Decision == Duplicate && rec.shouldSlide(now) {

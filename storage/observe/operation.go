@@ -51,8 +51,8 @@ const (
 
 var outcomeLabels = [outcomeCount]string{"ok", "unavailable", "unknown", "full", "clock_suspect", "damaged", "closed", "canceled", "invalid", "other"}
 
-// sentinels are matched in order. ErrUnknown is first, because the write may have been applied even
-// if the error also wraps another sentinel.
+// sentinels maps errors to outcomes, and the first match wins. ErrUnknown (the write may have been
+// applied) comes first, because it matters most when an error wraps several of these.
 var sentinels = []struct {
 	err error
 	outcome
@@ -119,7 +119,6 @@ func (s *Store) register(registry prometheus.Registerer) error {
 		registry.Register(applied), registry.Register(duration))
 }
 
-// activeCall measures one store call.
 type activeCall struct {
 	ctx     context.Context //nolint:containedctx // carries the span to the wrapped store
 	store   *Store
@@ -137,7 +136,8 @@ func (s *Store) begin(ctx context.Context, op operation) activeCall {
 	return o
 }
 
-// countItems counts individually failed items, and returns the number of applied ones.
+// countItems adds individually failed items to the metrics, and returns the number of applied
+// items.
 func (c *activeCall) countItems(found []storage.Found) (applied int) {
 	for i := range found {
 		if found[i].Err != nil {

@@ -53,7 +53,8 @@ func (s *Store) List(ctx context.Context, l storage.List) (page storage.Page, er
 	return page, s.waitDurable(ctx, s.latestCommit(nil))
 }
 
-// listUnfinished reads only the records whose index entries match.
+// listUnfinished serves a list that excludes COMPLETED records. It scans the index of unfinished
+// records, and reads only those whose indexed state matches the filter.
 func (s *Store) listUnfinished(ctx context.Context, l *storage.List, lower, upper []byte, now claim.Time) (storage.Page, error) {
 	page := storage.Page{Now: now}
 	cursor, err := s.walkUnfinished(ctx, lower, upper, listScannedMax, func(encoded []byte, summary *claim.Record) (bool, error) {
@@ -96,7 +97,8 @@ func listOne(v *view, states []claim.State, page *storage.Page) error {
 	return nil
 }
 
-// addToPage adds rec without its body, if it is in one of the states.
+// addToPage adds rec without its result body, if it is in one of the given states or none are
+// given.
 func addToPage(page *storage.Page, rec *claim.Record, states []claim.State) {
 	if len(states) > 0 && !slices.Contains(states, rec.Effective(page.Now)) {
 		return

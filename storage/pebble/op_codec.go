@@ -2,19 +2,20 @@ package pebble
 
 import "encoding/binary"
 
-// Kinds of operation. A commit is a sequence of operations, which the log and the memtables store
-// in the same encoding. A flush converts them to the engine's format.
+// Kinds of write operation. A commit is a sequence of operations, which the store's own write-ahead
+// log and memtables hold in the same encoding. Flushing a memtable converts them to Pebble's
+// format.
 const (
-	opBody        = 1 + iota // put a result body, or a registry or activity value
+	opBody        = 1 + iota // put a value other than a record: a result body, or a registry or activity row
 	opRecord                 // put a record
 	opRecordDue              // put a record that needs a new entry in the expiry index
 	opDelete                 // delete one key
-	opDeleteRange            // delete [key, value) from the engine at flush time; memtables are unaffected
+	opDeleteRange            // delete the key range [op.key, op.value) from Pebble at flush time; memtables are unaffected
 )
 
 const (
 	opHeaderLen = 7 // kind (1), key length (2), value length (4)
-	opBucketLen = 8 // expiry bucket, which follows the header of a record operation
+	opBucketLen = 8 // in record operations, the header is followed by the record's time bucket in the expiry index
 )
 
 func hasBucket(kind byte) bool { return kind == opRecord || kind == opRecordDue }
@@ -28,7 +29,7 @@ type op struct {
 	size   int
 }
 
-// beginOp appends an operation up to its value, which the caller appends.
+// beginOp appends an operation's header and key. The caller appends the value and then calls endOp.
 func beginOp(dst []byte, kind byte, bucket int64, key []byte) []byte {
 	dst = append(dst, kind)
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(len(key)))
@@ -39,7 +40,7 @@ func beginOp(dst []byte, kind byte, bucket int64, key []byte) []byte {
 	return append(dst, key...)
 }
 
-// endOp fills in the value length of the operation at offset start.
+// endOp fills in the value length of the operation that begins at the given offset.
 func endOp(dst []byte, start int) {
 	head := opHeaderLen + int(binary.LittleEndian.Uint16(dst[start+1:]))
 	if hasBucket(dst[start]) {

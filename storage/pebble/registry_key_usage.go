@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Seen implements registry.Registry.
+// Seen records when API keys were last used. It implements registry.Registry.
 func (s registryStore) Seen(ctx context.Context, used map[string]claim.Time) error {
 	if err := registry.CheckSeen(len(used)); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (s registryStore) lastUsed(id string) (at claim.Time, recorded bool, err er
 	return at, true, nil
 }
 
-// Used implements registry.Registry.
+// Used returns when API keys were last used. It implements registry.Registry.
 func (s registryStore) Used(ctx context.Context, keys []string) (map[string]claim.Time, error) {
 	if err := registry.CheckSeen(len(keys)); err != nil {
 		return nil, err

@@ -9,6 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A note is a small named document in the registry that expires after a TTL.
+
 // PutNote implements registry.Registry.
 func (s registryStore) PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error {
 	if err := registry.CheckNote(name, doc, ttl); err != nil {
@@ -63,7 +65,8 @@ func (s registryStore) eachNote(ctx context.Context, prefix string, do func(key 
 	return s.eachNoteFrom(ctx, nil, prefix, do)
 }
 
-// eachNoteFrom is like eachNote, but starts at key from if that is not nil.
+// eachNoteFrom visits the notes whose names have the prefix, until the callback returns false. It
+// starts at the given key, or at the first such note if that key is nil.
 func (s registryStore) eachNoteFrom(ctx context.Context, from []byte, prefix string, do func(key []byte, n *registry.Note) bool) error {
 	lower := namedKey(tagNote, prefix)
 	upper := successor(lower)
@@ -102,7 +105,8 @@ func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byt
 	return swapped, err
 }
 
-// changeNote calls change on an unexpired note, and durably stores the result if it returns true.
+// changeNote lets the callback edit an unexpired note. If the callback returns true, the edit is
+// stored durably.
 func (s registryStore) changeNote(ctx context.Context, name string, change func(*registry.Note, claim.Time) bool) (registry.Note, bool, error) {
 	n, changed, wait, err := s.commitNoteChange(ctx, name, change)
 	if err == nil {

@@ -16,13 +16,17 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// The unfinished index has one entry for each record in the engine that is not
-// COMPLETED. A flush derives the entries from its memtable and ingests them with
-// the records. So they need no log, and a claim that completes in the same
-// memtable writes none.
+// The unfinished index lists the records that are not COMPLETED, so that they can be found without
+// a full scan.
 //
-// Older binaries ignore these keys and do not maintain them. The index state
-// therefore repeats the engine's sequence number, and a mismatch starts a rebuild.
+// The store collects writes in a memtable, which a goroutine, the flusher, later writes to Pebble
+// (the engine) as a sorted table. Index entries are derived during that flush and ingested with the
+// records. They therefore need no write-ahead log, and a claim that completes before the flush gets
+// no entry.
+//
+// Older binaries do not maintain the index. To detect their writes, indexStateKey holds the
+// sequence number of the last indexed commit. If the engine's last commit differs, the index is
+// rebuilt.
 
 var (
 	indexStateKey   = []byte{metaPrefix, 'i'}
@@ -30,10 +34,11 @@ var (
 	unfinishedUpper = []byte{metaPrefix, 'u' + 1}
 )
 
-// backfillStep bounds the records that one table of a rebuild covers.
+// backfillStep bounds the number of records that one step of a rebuild reads.
 const backfillStep = 256 << 10
 
-// appendUnfinishedKey maps a record key, or a bound of record keys, into the index.
+// appendUnfinishedKey appends the index key that corresponds to a record key, or to a bound of a
+// range of record keys.
 func appendUnfinishedKey(dst, recordKey []byte) []byte {
 	if recordKey[0] != recordPrefix {
 		return append(dst, unfinishedUpper...)
@@ -46,7 +51,8 @@ func appendIndexedKey(dst, entry []byte) []byte {
 	return append(append(dst, recordPrefix), entry[len(unfinishedLower):]...)
 }
 
-// appendSummary encodes the fields that decide a record's state at a given time.
+// appendSummary encodes an index entry's value: the fields that decide a record's state at any
+// time.
 func appendSummary(dst []byte, r *claim.Record) []byte {
 	var flags byte
 	if r.Policy.Hold {
@@ -76,8 +82,8 @@ func decodeSummary(r *claim.Record, value []byte) error {
 	return nil
 }
 
-// unfinishedIndex is the state of the index. Only Open and then the flusher access the fields other
-// than ready.
+// unfinishedIndex is the state of the index. The non-atomic fields need no lock, because only Open
+// and then the flusher use them.
 type unfinishedIndex struct {
 	ready atomic.Bool
 	seq   uint64 // the engine's last commit
@@ -85,7 +91,8 @@ type unfinishedIndex struct {
 	stale bool   // the next flush has to delete all older entries
 }
 
-// loadIndexState reads the state of an engine whose last commit is seq.
+// loadIndexState reads the index's stored state. seq is the sequence number of the engine's last
+// commit.
 func (s *Store) loadIndexState(seq uint64) error {
 	x := &s.unfinished
 	value, closer, err := s.db.Get(indexStateKey)
@@ -101,7 +108,7 @@ func (s *Store) loadIndexState(seq uint64) error {
 			return err
 		}
 	}
-	if x.seq != seq { // an older binary has flushed since
+	if x.seq != seq { // an older binary has flushed without updating the index
 		x.next, x.stale = recordLower, true
 	}
 	x.ready.Store(len(x.next) == 0)
@@ -125,7 +132,8 @@ func (x *unfinishedIndex) ranges(m *memtable) (ranges []op) {
 	return ranges
 }
 
-// indexChanges returns, sorted, the newest operations of m that may change the index.
+// indexChanges returns the newest write to each of m's records whose index entry may change, sorted
+// by key.
 func (m *memtable) indexChanges() []sortItem {
 	items := make([]sortItem, 0, len(m.unfinished)+len(m.inherited))
 	for r := range m.unfinished {
@@ -141,8 +149,8 @@ func (m *memtable) indexChanges() []sortItem {
 	return items
 }
 
-// writeUnfinished writes the index's state and entries for m. It deletes only
-// entries that exist, because every later list would have to skip a tombstone.
+// writeUnfinished writes the index's state and entries for m. It deletes an entry only if it
+// exists, because each deletion leaves a tombstone that later scans have to skip.
 func (s *Store) writeUnfinished(w *sstable.Writer, m *memtable) (err error) {
 	if err := writeIndexState(w, m.meta.seq, s.unfinished.next); err != nil {
 		return err
@@ -176,7 +184,6 @@ func (s *Store) writeUnfinished(w *sstable.Writer, m *memtable) (err error) {
 	return it.Error()
 }
 
-// entryWriter holds the buffers for writing index entries.
 type entryWriter struct {
 	key, value []byte
 	rec        claim.Record
@@ -190,8 +197,8 @@ func (e *entryWriter) set(w *sstable.Writer, recordKey, record []byte) error {
 	return w.Set(e.key, e.value)
 }
 
-// backfill indexes the next range of records. It runs on the flusher, so the
-// engine's records cannot change meanwhile.
+// backfill runs one step of a rebuild by indexing the next range of records. It runs on the
+// flusher, so the engine's records cannot change meanwhile.
 func (s *Store) backfill() error {
 	x := &s.unfinished
 	entries, next, err := s.readUnindexed(x.next)
@@ -219,8 +226,8 @@ func (s *Store) backfill() error {
 	return nil
 }
 
-// readUnindexed returns the entries for one step of records and the key after
-// them. It stops early when the flusher has other work.
+// readUnindexed returns the index entries for one step of a rebuild, and the record key at which to
+// continue. It stops early when the flusher has other work.
 func (s *Store) readUnindexed(from []byte) (entries []op, next []byte, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: recordUpper})
 	if err != nil {

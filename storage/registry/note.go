@@ -7,20 +7,21 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The limits of notes.
+// Limits for a [Note], a small document that expires. NoteMin and NoteMax bound its TTL.
 const (
 	NoteDocMax = 4 << 10 // bytes
 	NoteMin    = time.Second
 	NoteMax    = 31 * 24 * time.Hour
 	// NotesMax bounds the result of Registry.Notes.
 	NotesMax = 1000
-	// NotesSwept bounds the expired notes that one PutNote deletes. A store without an expiry index
-	// examines at most this many.
+	// NotesSwept bounds the expired notes that each Registry.PutNote deletes as a side effect. A
+	// store without an expiry index examines at most this many.
 	NotesSwept = 100
 )
 
-// Note is a small document with an expiry, such as a console session or a server's heartbeat. Notes
-// do not change the revision and are not audited. Do not use them for data that must not be lost.
+// Note is a small document with an expiry, such as a console session or a server's heartbeat.
+// Writing one does not raise the registry's revision number and is not audited. Do not use notes
+// for data that must not be lost.
 type Note struct {
 	Name  string
 	Doc   []byte

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// Fault describes a stored row whose document cannot be decoded. It omits the document, but has the
-// identity and version that are needed to delete the row.
+// Fault describes a registry row whose JSON document cannot be decoded. It omits the document, but
+// has the identity and version that are needed to delete the row.
 type Fault struct {
 	Stored
 	Err error // an ErrDocument
 }
 
-// RestorePrefix is the ID prefix of the platform jobs that record a backup restore. It identifies
-// such a job even if its document is unreadable.
+// RestorePrefix starts the ID of each job row that records a restore of the store from a backup. It
+// identifies such a row even if its document is unreadable.
 const RestorePrefix = "restore\x00"
 
 // MarksRestore reports whether the row is a job that records a backup restore.
@@ -34,7 +34,7 @@ func (c *Changes) Decode(s *Stored) {
 	case KindKey:
 		err = appendDecoded(&c.Keys, s, Key{ID: s.Ref.Name, Tenant: s.Tenant}, func(k *Key) row { return k })
 	case KindFinding, KindJob:
-		return // Load does not return these
+		return // Changes covers only tenants, consumers and API keys
 	}
 	appendFault(&c.Unreadable, s, err)
 }
@@ -49,8 +49,8 @@ func (p *JobPage) Decode(s *Stored) {
 	appendFault(&p.Unreadable, s, appendDecoded(&p.Jobs, s, Job{}, func(j *Job) row { return j }))
 }
 
-// appendDecoded decodes s and appends it. A deleted row has no document, so its identity comes from
-// tombstone.
+// appendDecoded decodes s and appends it. A deleted row has no document, so the tombstone argument
+// supplies its identifying fields.
 func appendDecoded[R any](to *[]R, s *Stored, tombstone R, as func(*R) row) error {
 	var r R
 	if s.Deleted {

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// These limits keep a row with the largest set of data keys within DocumentMax.
+// Limits on data keys, which encrypt stored results. A tenant's or consumer's row holds them
+// wrapped (encrypted by a master key). The limits keep the row's size within DocumentMax.
 const (
 	DataKeysMax     = 32
 	WrappedBytesMax = 512
@@ -84,9 +85,10 @@ func checkDataKeys(field string, keys []DataKey) error {
 	return nil
 }
 
-// KeepsDataKeys rejects a write that drops a live data key or revives a shredded one. Otherwise a
-// caller that builds a row from scratch would destroy its keys by accident. Rewrapping and
-// shredding are allowed. old and next may be nil, tombstones or rows of any kind.
+// KeepsDataKeys rejects a write that drops a live data key or revives one that was shredded
+// (destroyed on purpose). Otherwise a caller that builds a row from scratch would lose its keys by
+// accident. Rewrapping and shredding are allowed. The arguments are the row before and after the
+// write. Each may be nil, a tombstone or a row of any kind.
 func KeepsDataKeys(old, next *Stored) error {
 	before, err := dataKeysOf(old)
 	if err != nil || len(before) == 0 {
@@ -183,8 +185,9 @@ func (e *AuditEntry) check() error {
 	)
 }
 
-// checkAudited rejects a document with a wrapped key, which means that the caller forgot to call
-// Audited. A string value that mentions the field passes, because its quotes are escaped.
+// checkAudited keeps wrapped keys out of the audit log. Callers must strip them from a row with its
+// Audited method. A JSON string that merely mentions "wrapped_key" passes, because its quotes are
+// escaped.
 func checkAudited(field string, doc json.RawMessage) error {
 	var compact bytes.Buffer
 	if len(doc) > 0 && json.Compact(&compact, doc) == nil && bytes.Contains(compact.Bytes(), []byte(`"wrapped_key":`)) {

@@ -12,7 +12,8 @@ import (
 // batchMethod adapts a store method with item type I to runBatch.
 type batchMethod[I any] struct {
 	key func(*I) *claim.Key
-	// completion returns the completion that the item may write, or nil, and its binding.
+	// completion returns the completion that the item may write, or nil. The binding identifies its
+	// writer, and is authenticated with the encrypted result.
 	completion func(*I) (*claim.Completion, binding)
 	// withCompletion returns a copy of the item with another completion. It must not modify the
 	// caller's data.
@@ -20,15 +21,15 @@ type batchMethod[I any] struct {
 	call           func(context.Context, []I) ([]storage.Found, error)
 }
 
-// runBatch encrypts the items' results, calls the inner store and decrypts the returned records. It
-// does not send the items that sealAll rejects.
+// runBatch encrypts the items' results, calls the wrapped store and decrypts the returned records.
+// Items that sealAll fails are not sent to the store.
 func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I]) ([]storage.Found, error) {
 	send, stored, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, binding) {
 		c, b := k.completion(&items[i])
 		return k.key(&items[i]), c, b
 	})
 	someFailed := out != nil
-	if someFailed { // the inner store sees only part of the batch, so validate all of it here
+	if someFailed { // the wrapped store sees only part of the batch, so validate all of it here
 		if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *k.key(&items[i]) }); err != nil {
 			return nil, err
 		}
@@ -71,11 +72,13 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I])
 	return out, nil
 }
 
-// sealAll encrypts the items' completions. send lists the items to pass on, and stored holds their
-// replacement completions. Both are nil if no item changes. out holds per-item errors, or is nil.
+// sealAll encrypts the items' completions. It returns the indexes of the items to send, each item's
+// completion as it will be stored, and each item's error. The first two are nil if no item changes,
+// and the third is nil if no item fails.
 //
-// If no key is available, a worker's completion is stored without its body, because rejecting it
-// would rerun the event. An operator's completion fails instead, since the operator can retry.
+// If no encryption key is available, a worker's completion is stored without its body, because
+// rejecting it would rerun the event. An operator's completion fails instead, since the operator
+// can retry.
 func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, *claim.Completion, binding)) (send []int, stored []*claim.Completion, out []storage.Found) {
 	for i := range n {
 		key, c, b := item(i)
@@ -111,7 +114,8 @@ func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, 
 	return send, stored, out
 }
 
-// needsRewrite reports whether c must be encrypted or escaped.
+// needsRewrite reports whether c's body must be encrypted, or its content type escaped because it
+// has the prefix that marks encrypted results.
 func (s *Store) needsRewrite(c *claim.Completion) bool {
 	return len(c.Body) > 0 && !s.plain || hasReservedPrefix(c.ContentType)
 }

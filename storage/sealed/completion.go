@@ -10,6 +10,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Encrypting ("sealing") a completion replaces its body with ciphertext. The digest of the
+// plaintext could reveal a guessable result, so it is encrypted too. It is kept in the stored
+// content type, where it remains available if the body is omitted.
+
 // A stored content type that starts with reservedByte has one of these prefixes.
 const (
 	reservedByte  = "\x01"
@@ -56,7 +60,7 @@ func digestEnvelope(contentType string) ([]byte, error) {
 	return b, nil
 }
 
-// dataKeyID extracts the data key's ID from a stored content type.
+// dataKeyID returns the ID of the key that encrypted a completion, given its stored content type.
 func dataKeyID(contentType string) (uint32, error) {
 	b, err := digestEnvelope(contentType)
 	if err != nil {

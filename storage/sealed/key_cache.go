@@ -12,14 +12,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// snapshot is an immutable cache of the tenant and consumer rows. It keeps tombstones, so that a
-// stale update cannot revive a deleted row.
+// Data keys encrypt stored results. They are kept in the registry row of their owner, a tenant or a
+// consumer, and a Ring caches those rows. Shredding a key destroys its secret and leaves an entry
+// marked as shredded. The registry's revision rises with every change, and falls only if the store
+// is restored from a backup.
+
+// snapshot is an immutable cache of the tenant and consumer rows. It remembers deleted rows, so
+// that a stale update cannot revive one.
 type snapshot struct {
 	revision  registry.Revision // all changes up to this revision are included
 	tenants   map[claim.TenantID]registry.Tenant
 	consumers map[owner]registry.Consumer
-	// unreadable lists the rows that cannot be decoded. Their cached keys stay in use, and a key
-	// missing from them does not count as shredded.
+	// unreadable lists the rows whose latest version cannot be decoded. Their cached keys stay in
+	// use. A key that is not cached may still exist in such a row, so it does not count as
+	// shredded.
 	unreadable map[owner]struct{}
 }
 
@@ -29,14 +35,16 @@ func newSnapshot() *snapshot {
 	}
 }
 
-// hasUnreadableRow reports whether find may have missed a key because its row cannot be decoded.
+// hasUnreadableRow reports whether the consumer's or the tenant's row cannot be decoded, in which
+// case a key lookup may wrongly find nothing.
 func (t *snapshot) hasUnreadableRow(tenant claim.TenantID, consumer string) bool {
 	_, own := t.unreadable[owner{tenant, consumer}]
 	_, shared := t.unreadable[owner{tenant: tenant}]
 	return own || shared
 }
 
-// keysForWrite returns the row whose keys encrypt a consumer's new results, and whether it exists.
+// keysForWrite returns the keys for a consumer's new results: its own if it has a row, and
+// otherwise its tenant's. ok is false if neither row exists.
 func (t *snapshot) keysForWrite(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
 	o = owner{tenant, consumer}
 	if c, ok := t.consumers[o]; ok && !c.Deleted {
@@ -56,8 +64,8 @@ func (t *snapshot) keys(o owner) ([]registry.DataKey, bool) {
 	return row.DataKeys, ok && !row.Deleted
 }
 
-// find looks up a key by ID. It checks the consumer's row first, because a tombstone there
-// overrides the tenant's key.
+// find looks up a key by ID. It checks the consumer's row first, because that row can mark one of
+// the tenant's keys as shredded for this consumer alone.
 func (t *snapshot) find(tenant claim.TenantID, consumer string, id uint32) (owner, registry.DataKey, bool) {
 	for _, o := range [...]owner{{tenant, consumer}, {tenant: tenant}} {
 		keys, _ := t.keys(o)
@@ -68,7 +76,7 @@ func (t *snapshot) find(tenant claim.TenantID, consumer string, id uint32) (owne
 	return owner{}, registry.DataKey{}, false
 }
 
-// live reports whether a key is there and was not shredded.
+// live reports whether a key exists and was not shredded.
 func (t *snapshot) live(id secretID) bool {
 	keys, _ := t.keys(id.owner)
 	i := indexOf(keys, id.id)
@@ -90,9 +98,9 @@ func newest(keys []registry.DataKey) (registry.DataKey, bool) {
 }
 
 // Update merges the result of a registry Load. Calls must come in order from a single polling loop.
-// The newer version of each row wins, so a stale update cannot revive a shredded key. A full load
-// that is older than the previous Update indicates a restore, and replaces the cache. The caller
-// must not modify the rows afterwards.
+// The newer version of each row wins, so a stale update cannot revive a shredded key. If a full
+// load has a lower revision than the previous Update, the store was restored, and the load replaces
+// the cache. The caller must not modify the rows afterwards.
 func (r *Ring) Update(c registry.Changes) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -103,8 +111,8 @@ func (r *Ring) Update(c registry.Changes) {
 	}
 }
 
-// merge applies c to the cache. revision is the new snapshot's revision, unless c is a newer full
-// load. If restored is true, the old snapshot is discarded. The caller holds r.mu.
+// merge applies the changes to the cache. The new snapshot gets the given revision, or that of a
+// full load if it is higher. After a restore, the old snapshot is discarded. The caller holds r.mu.
 func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bool) {
 	old, next := r.cache.Load(), newSnapshot()
 	if restored {
@@ -140,7 +148,8 @@ func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bo
 	r.cache.Store(next)
 }
 
-// trackUnreadable records the unreadable rows of c, and keeps their cached versions from old.
+// trackUnreadable records which of the changed rows are unreadable, and keeps their versions from
+// the previous snapshot.
 func (t *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
 	if !c.Full {
 		maps.Copy(t.unreadable, old.unreadable)
@@ -170,14 +179,16 @@ func (t *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
 	}
 }
 
-// refreshState serializes refreshes. Callers that arrive during one share the next.
+// refreshState serializes on-demand loads from the registry. All callers that arrive during a load
+// share the next load.
 type refreshState struct {
 	sync.Mutex
 	started atomic.Int64
 	err     error // result of the latest refresh
 }
 
-// refresh loads changes from the registry. On success, the cache is at least as recent as the call.
+// refresh loads changes from the registry. On success, the cache has every change that was
+// committed before the call.
 func (r *Ring) refresh(ctx context.Context) error {
 	l := &r.refreshes
 	before := l.started.Load()
@@ -200,8 +211,10 @@ func (r *Ring) refresh(ctx context.Context) error {
 	return nil
 }
 
-// mergeRefresh merges a refresh's result. A full load older than both since and the cache indicates
-// a restore that has not been handled yet.
+// mergeRefresh merges the changes that were loaded since the given revision. If they are a full
+// load with a revision below that one, the store was restored. The cache is then discarded, unless
+// its own revision is no higher than the load's, which means that Update has already handled the
+// restore.
 func (r *Ring) mergeRefresh(c registry.Changes, since registry.Revision) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// Stored results are encrypted with data keys. Each data key is itself stored wrapped (encrypted)
+// by a key-encryption key, or KEK. Shredding a data key destroys it, which makes its results
+// unreadable for good.
+
 const (
 	// CallTimeoutDefault is the default of RingConfig.CallTimeout.
 	CallTimeoutDefault = 2 * time.Second
@@ -22,13 +26,13 @@ const (
 	// SecretsMax bounds the cache of unwrapped keys. A full cache is cleared and refilled on
 	// demand.
 	SecretsMax = 1 << 16
-	// conflictsMax bounds the tries of a key change that conflicts with other writers.
+	// conflictsMax bounds the tries of a registry write that conflicts with other writers.
 	conflictsMax = 8
-	// unknownsMax bounds the sends of a change whose outcome is unknown.
+	// unknownsMax bounds the tries of a registry write that keeps failing with an unknown outcome.
 	unknownsMax = 3
 )
 
-// RingConfig of a Ring.
+// RingConfig configures a [Ring].
 type RingConfig struct {
 	// Registry keeps the wrapped keys. Required.
 	Registry registry.Registry
@@ -50,11 +54,12 @@ type RingConfig struct {
 // dedicated key with its first result. Undeclared consumers share the tenant's key, and their
 // results stay readable if they are declared later.
 //
-// Update fills the ring's cache. On a miss the ring reloads the registry, because another server
-// may just have created the key. A key that is still missing counts as shredded.
+// [Ring.Update] fills the ring's cache. On a miss the ring reloads the registry, because another
+// server may just have created the key. A key that is still missing counts as shredded.
 //
-// A key that another server shredded stays in use here until the next Update. Until then old
-// results remain readable, and new ones are encrypted with that key and lost.
+// If another server shreds a key, this server keeps using it until the next Update. In the meantime
+// old results remain readable here, and new results are encrypted with the shredded key, so they
+// become unreadable too.
 type Ring struct {
 	cfg  RingConfig
 	keks map[string]KEK
@@ -68,7 +73,7 @@ type Ring struct {
 		sync.RWMutex
 		updated    registry.Revision // revision of the last Update
 		secrets    map[secretID]DataKey
-		missing    map[secretID]struct{}  // keys that were still missing after a refresh
+		missing    map[secretID]struct{}  // keys that were still missing after reloading the registry
 		keyBackoff map[secretID]time.Time // end of each key's backoff
 		kekBackoff map[string]time.Time   // end of each KEK's backoff
 	}
@@ -140,7 +145,7 @@ func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer stri
 		}
 		if err := r.creating.do(ctx, o, func() error { return r.createFirstKey(context.WithoutCancel(ctx), tenant, consumer) }); err != nil {
 			return DataKey{}, fmt.Errorf("create a data key: %w: %v",
-				storage.ErrUnavailable, err) //nolint:errorlint // no result was written, even if the key's outcome is unknown
+				storage.ErrUnavailable, err) //nolint:errorlint // the result was not written, even if the key may have been
 		}
 	}
 	return DataKey{}, fmt.Errorf("create a data key: %w (new keys keep being shredded concurrently)", storage.ErrUnavailable)
@@ -193,7 +198,8 @@ func (r *Ring) isMissing(id secretID) bool {
 	return missing
 }
 
-// markMissing caches a missing key. The entry needs no expiry, because key IDs are never reused.
+// markMissing remembers that a key does not exist. The entry needs no expiry, because key IDs are
+// never reused.
 func (r *Ring) markMissing(id secretID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

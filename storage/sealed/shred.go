@@ -10,17 +10,21 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Shred irreversibly destroys a consumer's data keys, or all of the tenant's if consumer is empty.
-// version is the row's expected version, or 0 for any. The affected results become SHREDDED at once
-// on this server, and at the next Update on others. audit.Reason is required. A retry with the same
-// audit.Change resumes the work.
+// Stored results are encrypted with data keys, which are kept in the registry row of their tenant
+// or consumer. Each is wrapped (encrypted) by a key-encryption key, or KEK. Shredding a data key
+// erases its secret and leaves a tombstone, so that its results can no longer be read.
+
+// Shred irreversibly destroys a consumer's data keys, or all of the tenant's if the consumer name
+// is empty. version is the row's expected version, or 0 for any. The affected results are reported
+// as SHREDDED at once on this server, and on other servers after their next [Ring.Update].
+// audit.Reason is required. A retry with the same audit.Change resumes the work.
 //
 // Results from before the consumer was declared use the tenant's key. They are no longer returned,
-// but the key remains for other consumers. With that key and a copy of the store, they can be
-// decrypted until the tenant is shredded.
+// but the key remains for other consumers. Anyone with that key and a copy of the store can decrypt
+// them until the tenant is shredded.
 //
 // Wrapped keys remain in the store's files until compaction, and in backups until those are
-// deleted. To invalidate them at once, call Rewrap and destroy the old key-encryption key.
+// deleted. To invalidate them at once, call Rewrap and destroy the old KEK.
 func (r *Ring) Shred(ctx context.Context, tenant claim.TenantID, consumer string, version int64, audit registry.AuditEntry) error {
 	if audit.Reason == "" {
 		return fmt.Errorf("shred: %w", &registry.InvalidError{Field: "reason", Rule: "is missing"})
@@ -93,7 +97,7 @@ func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit 
 }
 
 func (r *Ring) shredSome(ctx context.Context, t *snapshot, owners []owner, ids []secretID, audit registry.AuditEntry) error {
-	audit.Change, audit.Target = registry.ID{}, "" // these belonged to the change of the tenant's row
+	audit.Change, audit.Target = registry.ID{}, "" // these were for the earlier write to the tenant's row
 	audit = withAuditDefaults(audit, audit.Action)
 	c := registry.Change{ID: audit.Change}
 	now := claim.FromTime(r.cfg.Clock())
@@ -112,8 +116,8 @@ func (r *Ring) shredSome(ctx context.Context, t *snapshot, owners []owner, ids [
 	return r.apply(ctx, c)
 }
 
-// tombstones returns a row's keys after shredding. For a consumer it adds tombstones for the
-// tenant's live keys.
+// tombstones returns a row's keys after shredding. A consumer's row also gets tombstones for the
+// tenant's live keys, which block those keys for this consumer alone.
 func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
 	own, _ := t.keys(o)
 	keys := slices.Clone(own)
@@ -126,7 +130,8 @@ func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, erro
 		return keys, nil
 	}
 	shared := t.tenants[o.tenant].DataKeys
-	// Drop the tombstones for tenant keys that the tenant itself has shredded.
+	// Such a tombstone, recognized by its empty KEK, is redundant once the tenant's key is
+	// shredded.
 	keys = slices.DeleteFunc(keys, func(k registry.DataKey) bool {
 		return k.KEK == "" && !slices.ContainsFunc(shared, func(s registry.DataKey) bool { return s.ID == k.ID && s.Shredded == 0 })
 	})
@@ -138,7 +143,6 @@ func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, erro
 	return pruneTombstones(keys, registry.DataKeysMax)
 }
 
-// liveConsumerKeys returns the keys of a tenant's consumers that were not shredded.
 func (t *snapshot) liveConsumerKeys(tenant claim.TenantID) []secretID {
 	var ids []secretID
 	for o, c := range t.consumers {

@@ -13,7 +13,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// wrapAAD binds a wrapped data key to its row and ID, so that it cannot be unwrapped elsewhere.
+// Data keys encrypt stored results. Each is kept in the registry row of its owner, a tenant or a
+// consumer, and is wrapped (encrypted) by a key-encryption key (KEK), which may be a remote
+// service.
+
+// wrapAAD returns the additional authenticated data for wrapping a data key. It includes the owner
+// and the key's ID, so a wrapped key that is copied to another row cannot be unwrapped.
 func (o owner) wrapAAD(id uint32) []byte {
 	aad := append([]byte(nil), "warifu data key\x00"...)
 	aad = binary.BigEndian.AppendUint64(aad, uint64(o.tenant)) //nolint:gosec // only the bit pattern matters
@@ -21,8 +26,8 @@ func (o owner) wrapAAD(id uint32) []byte {
 	return append(aad, o.consumer...)
 }
 
-// secret returns an unwrapped data key. Concurrent callers share one KEK call, and a failure starts
-// a backoff of RetryAfter.
+// secret returns an unwrapped data key. Concurrent callers share one KEK call. A failed call is not
+// repeated for the configured RetryAfter.
 func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey, error) {
 	id := secretID{o, k.ID}
 	r.mu.RLock()
@@ -37,7 +42,7 @@ func (r *Ring) secret(ctx context.Context, o owner, k registry.DataKey) (DataKey
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if dk, ok = r.mu.secrets[id]; !ok { // the key was just shredded, or the cache was cleared
+	if dk, ok = r.mu.secrets[id]; !ok { // the key was just shredded (destroyed), or the cache was cleared
 		return DataKey{}, fmt.Errorf("unwrap a data key: %w (the key was just evicted from the cache)", storage.ErrUnavailable)
 	}
 	return dk, nil
@@ -91,8 +96,8 @@ func (r *Ring) inBackoff(id secretID, kek string) bool {
 	return now.Before(r.mu.keyBackoff[id]) || now.Before(r.mu.kekBackoff[kek])
 }
 
-// startBackoff suspends calls for a key. After a timeout it suspends the whole KEK, or a batch
-// would wait once per key. Other errors may be specific to this key.
+// startBackoff suspends KEK calls for a data key after a failure. After a timeout, it suspends all
+// calls to that KEK, so that a batch does not wait for one timeout per data key.
 func (r *Ring) startBackoff(id secretID, kek string, timedOut bool) {
 	until := r.cfg.Clock().Add(r.cfg.RetryAfter)
 	r.mu.Lock()
@@ -116,7 +121,7 @@ func (r *Ring) wrap(ctx context.Context, kek KEK, o owner, dk DataKey, created c
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			r.startBackoff(secretID{}, kek.ID(), true)
 		}
-		return registry.DataKey{}, fmt.Errorf("wrap a data key with %q: %w: %v", kek.ID(), storage.ErrUnavailable, err) //nolint:errorlint // nothing was applied
+		return registry.DataKey{}, fmt.Errorf("wrap a data key with %q: %w: %v", kek.ID(), storage.ErrUnavailable, err) //nolint:errorlint // nothing was written, so match only ErrUnavailable
 	}
 	return registry.DataKey{ID: dk.ID, Wrapped: wrapped, KEK: kek.ID(), Created: created}, nil
 }
@@ -132,8 +137,8 @@ type flight struct {
 	err  error
 }
 
-// do calls run, or waits for the call in flight for key. ctx bounds only the wait, so run needs a
-// timeout.
+// do runs the callback, or waits for the one already running for the same key. ctx bounds only that
+// wait, so the callback needs its own timeout.
 func (s *singleflight[K]) do(ctx context.Context, key K, run func() error) error {
 	s.mu.Lock()
 	if s.inFlight == nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// copyFiles holds the statements that only a store copy runs.
+// copyFiles holds the SQL statements that only `warifu store copy` runs.
 //
 //go:embed copy/*.sql
 var copyFiles embed.FS
@@ -30,7 +30,8 @@ func copyStatement(name string) sqlText {
 
 var sqlCopySchema, sqlCopyLock = copyStatement("schema"), copyStatement("lock")
 
-// CopyStore is a database as one side of a copy. It implements transfer.Store.
+// CopyStore is a database that is the source or destination of `warifu store copy`. It implements
+// transfer.Store.
 type CopyStore struct{ *Store }
 
 var _ transfer.Store = CopyStore{}
@@ -62,7 +63,7 @@ func (s CopyStore) Schema(ctx context.Context) (state SchemaState, err error) {
 	return state, err
 }
 
-// Mark implements transfer.Store.
+// Mark returns the copy's saved progress (its mark), and whether the copy has locked the database.
 func (s CopyStore) Mark(ctx context.Context) (mark []byte, locked bool, err error) {
 	schema, err := s.Schema(ctx)
 	if err != nil {
@@ -76,15 +77,16 @@ func (s CopyStore) Mark(ctx context.Context) (mark []byte, locked bool, err erro
 	return mark, schema.Locked, err
 }
 
-// SetMark implements transfer.Store with one transaction.
+// SetMark compares and swaps the mark, and locks or unlocks the database, in one transaction.
 func (s CopyStore) SetMark(ctx context.Context, was, next []byte, locked bool) error {
 	return s.swapMark(ctx, was, next, func(ctx context.Context, tx pgx.Tx) error {
 		return s.send(ctx, tx, []query{{sql: sqlCopyLock, args: []any{locked}}})
 	})
 }
 
-// swapMark replaces the copy's progress mark and runs write in one transaction. After a lost
-// response the retry finds the new mark, so write commits exactly once.
+// swapMark compares and swaps the mark, and runs the callback in the same transaction. If the
+// commit's response is lost, the retry finds the new mark and stops, so the callback's writes
+// commit exactly once.
 func (s CopyStore) swapMark(ctx context.Context, was, next []byte, write func(context.Context, pgx.Tx) error) error {
 	if err := s.enter(ctx); err != nil {
 		return err
@@ -123,8 +125,9 @@ func (s CopyStore) Clock(ctx context.Context) (transfer.Clock, error) {
 	return transfer.Clock{Now: now, Fence: claim.Fence(int64(now) + s.fences.Load().micros)}, err
 }
 
-// Advance implements transfer.Store by raising the fence offset, which stores
-// read when they open. The database's clock cannot be moved.
+// Advance makes future fencing tokens exceed c.Fence. A token is the database's time plus an
+// offset. That clock cannot be moved, so Advance raises the offset, which servers read when they
+// open the store.
 func (s CopyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	own, err := s.Clock(ctx)
 	if err != nil || own.Fence > c.Fence {

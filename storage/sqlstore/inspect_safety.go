@@ -18,10 +18,12 @@ type Durability struct {
 	StandbyNames string
 	// Standbys counts replication connections of any kind.
 	Standbys int64
-	// WALError is why lossy failovers cannot be detected; empty if they can.
+	// WALError is the error from reading the write-ahead log's state, or empty. Without that state,
+	// servers cannot detect a failover that lost commits.
 	WALError string
-	// MigrationSettings are the ALTER ROLE statements that migrations need behind a pooler.
-	// Migrations run outside explicit transactions, so they cannot use SET LOCAL.
+	// MigrationSettings are the ALTER ROLE statements that set the timeouts for migrations behind a
+	// connection pooler. Migrations run outside explicit transactions, so they cannot use SET
+	// LOCAL.
 	MigrationSettings string
 }
 
@@ -34,7 +36,7 @@ const (
   WHERE name = 'lock_timeout' AND setting = '0' OR name = 'statement_timeout' AND setting <> '0'), '; ')`
 )
 
-// tablePrivileges are what a server and its checks need.
+// tablePrivileges lists the privileges that a server's database user needs on each table.
 var tablePrivileges = []struct{ table, privileges string }{
 	{"claims", "SELECT INSERT UPDATE DELETE"},
 	{"claim_results", "SELECT INSERT DELETE"},
@@ -49,7 +51,8 @@ var tablePrivileges = []struct{ table, privileges string }{
 	{"warifu_schema_steps", "SELECT"},
 }
 
-// readSafety reads durability settings and privileges. It ends withDiagnosticConn's transaction.
+// readSafety reads durability settings and privileges. On PostgreSQL behind a pooler, conn arrives
+// inside a transaction, which readSafety rolls back.
 func (i *Inspection) readSafety(ctx context.Context, conn *pgx.Conn) error {
 	if i.Dialect == Postgres {
 		if err := i.Durability.read(ctx, conn); err != nil {
@@ -96,17 +99,17 @@ func (d *Durability) read(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Throttling is what CockroachDB reports about its licence.
+// Throttling tells whether CockroachDB limits transactions because it has no valid licence.
 type Throttling struct {
 	Active  bool   // the cluster rejects transactions now
 	Message string // the cluster's throttling error or advance warning, if any
 }
 
-// throttleProbes exceeds the five open transactions that a throttled node allows.
+// throttleProbes is how many transactions to open at once. A throttled node allows five.
 const throttleProbes = 8
 
-// InspectThrottling opens more transactions than CockroachDB allows without a
-// valid licence. Only then does it report throttling to an ordinary user.
+// InspectThrottling opens more transactions than CockroachDB allows without a valid licence. That
+// is the only way for an ordinary database user to detect throttling.
 func InspectThrottling(ctx context.Context, c Config) (out Throttling, err error) {
 	if c, err = c.withDefaults(); err != nil {
 		return out, fmt.Errorf("sqlstore: %w", err)
@@ -125,7 +128,7 @@ func InspectThrottling(ctx context.Context, c Config) (out Throttling, err error
 	for range throttleProbes {
 		conn, err := k.connect(ctx)
 		if err == nil {
-			defer conn.Close(ctx) //nolint:errcheck // all must stay open to the end, and none has written
+			defer conn.Close(ctx) //nolint:errcheck // all connections stay open until the function returns, and none has written
 			_, err = conn.Exec(ctx, "BEGIN; SELECT 1")
 		}
 		if sqlState(err) == licenseRequired {

@@ -13,13 +13,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Records are spread over hash shards, which lead the primary key. To list them in key order, a
+// page reads a limited number from every shard and merges them. A list that excludes completed
+// records normally uses the partial indexes of unfinished claims instead.
+
 const (
 	// filteredScanLimit is how many records per shard a filtered page examines.
 	filteredScanLimit = 200
-	// listLeasesMax bounds the leases that one page sorts. With more, the list scans the primary
-	// key instead, where matches are then frequent enough.
+	// listLeasesMax bounds the in-progress records that one page reads from an index and sorts. If
+	// there are more, matches are frequent enough to scan the primary key instead.
 	listLeasesMax = 50_000
-	// primaryKeyScan, in a list cursor's expiry field, keeps later pages on the primary key.
+	// primaryKeyScan is a flag that makes later pages keep scanning the primary key. It is stored
+	// in the cursor's expiry field, which lists do not otherwise use.
 	primaryKeyScan = 1
 )
 
@@ -39,7 +44,7 @@ type listing struct {
 	indexed   bool // the partial indexes of unfinished claims cover the requested states
 	scanLimit int  // records to examine per shard
 	records   []claim.Record
-	horizon   *claim.Key // the key up to which all shards were scanned; nil if the whole range was
+	horizon   *claim.Key // every shard was scanned up to this key; nil if all were scanned to the end
 	now       claim.Time
 }
 
@@ -53,7 +58,7 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 		return storage.Page{}, err
 	}
 	defer s.leave()
-	// Effective states depend on the time, so read the clock first.
+	// A record's state depends on whether its lease has expired, so read the clock first.
 	p.now, err = s.readClock(ctx)
 	if err == nil && p.indexed {
 		err = s.listUnfinished(ctx, p)
@@ -67,8 +72,8 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	return p.page(), nil
 }
 
-// listUnfinished reads a page from the partial indexes. It clears p.indexed if
-// there are too many leases to sort.
+// listUnfinished reads a page from the partial indexes. It clears p.indexed if there are too many
+// in-progress records to sort.
 func (s *Store) listUnfinished(ctx context.Context, p *listing) error {
 	scanLimit := p.Limit + 2 // add the cursor's own record, and one to detect a further page
 	if p.Prefix != validPrefix(p.Prefix) {
@@ -120,8 +125,8 @@ func newListing(l storage.List) (*listing, error) {
 	if less(&p.from, &p.after) {
 		p.from = p.after
 	}
-	// Keys spread evenly over the shards. Read twice the average plus a margin, to allow for
-	// variance.
+	// Keys spread evenly over the shards. From each, read twice its average share of the page plus
+	// a margin, to allow for variance.
 	p.scanLimit = l.Limit/shards*2 + shards
 	if len(l.States) > 0 || l.Prefix != validPrefix(l.Prefix) {
 		p.scanLimit = filteredScanLimit
@@ -136,14 +141,13 @@ func newListing(l storage.List) (*listing, error) {
 	return p, nil
 }
 
-// restrict limits the range to a consumer and an event ID prefix. SQL text cannot hold a partial
-// UTF-8 character, so the page method applies that part of the prefix.
+// restrict limits the range to a consumer and an event ID prefix. The prefix may end in a partial
+// UTF-8 character, which SQL text cannot hold, so the page method filters by the full prefix later.
 func (l *listing) restrict(consumer, prefix string) {
 	l.from = claim.Key{Consumer: consumer, EventID: validPrefix(prefix)}
 	l.to = claim.Key{Consumer: consumer, EventID: l.from.EventID + maxText}
 }
 
-// validPrefix returns the longest prefix of s that is valid UTF-8.
 func validPrefix(s string) string {
 	for len(s) > 0 && !utf8.ValidString(s) {
 		s = s[:len(s)-1]
@@ -164,7 +168,8 @@ func (l *listing) queries() []query {
 	return queries
 }
 
-// readHorizon lowers the horizon to the last key that a shard examined.
+// readHorizon reads the last key examined in one shard, and keeps the smallest such key in
+// l.horizon.
 func (l *listing) readHorizon(r row) error {
 	k := claim.Key{Tenant: l.Tenant, Consumer: r.text(), EventID: r.text()}
 	if l.horizon == nil || less(&k, l.horizon) {
@@ -182,8 +187,8 @@ func (l *listing) readRecord(r row) error {
 	return r.end()
 }
 
-// page merges the shards' records after the cursor. It stops at the limit, or at the horizon,
-// beyond which a shard may have unread records.
+// page merges the shards' records that follow the cursor. It stops at the page limit, or at
+// l.horizon, beyond which a shard may have unread records.
 func (l *listing) page() storage.Page {
 	slices.SortFunc(l.records, byKey)
 	page := storage.Page{Now: l.now}

@@ -30,7 +30,6 @@ const (
 	epoch2000 = 946_684_800_000_000
 )
 
-// checkBinaryFormat returns an error if a column is not in binary format.
 func checkBinaryFormat(rows pgx.Rows) error {
 	for i, f := range rows.FieldDescriptions() {
 		if f.Format != binaryFormat && f.DataTypeOID != pgtype.TextOID { // TEXT is identical in both formats
@@ -121,8 +120,9 @@ func (r *row) end() error {
 	return nil
 }
 
-// record reads a record's columns in the order of queries/get.sql, and returns the size of its
-// out-of-line body. withResult indicates that the columns include the inline body.
+// record reads a record's columns in the order of queries/get.sql. Small result bodies are stored
+// in the record's row, and withResult tells whether the query selected that column. Large ones are
+// stored separately; record returns the size of such a body, or 0.
 func (r *row) record(rec *claim.Record, withResult bool) (outOfLine int64) {
 	r.grant(rec)
 	return r.completion(rec, withResult)

@@ -18,6 +18,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// An activity.Store holds each tenant's statistics as ordered key-value rows. Every write batch is
+// a compare-and-swap on one row, its guard: it applies only if that row still has the value
+// Batch.Was.
+
 // ActivityHandle is an open store with its activity rows and its consumer index.
 type ActivityHandle struct {
 	Records interface {
@@ -27,8 +31,8 @@ type ActivityHandle struct {
 	Activity activity.Store
 }
 
-// ActivityOpener opens an empty store that uses clock, and registers its cleanup with t. reopen
-// restarts the store, simulating a crash if the driver can.
+// ActivityOpener opens an empty store that uses the given clock, and registers its cleanup with t.
+// The returned function restarts the store, simulating a crash if the driver can.
 type ActivityOpener func(t T, clock *Clock) (h ActivityHandle, reopen func() ActivityHandle)
 
 // RunActivity runs the conformance suite of activity.Store and
@@ -82,7 +86,7 @@ func (e *activityEnv) reopen() {
 
 func activityRow(key, value string) activity.Row { return activity.Row{Key: key, Value: []byte(value)} }
 
-// lastKey is the largest key.
+// lastKey sorts after every other valid key.
 var lastKey = strings.Repeat("\xff", activity.KeyBytesMax)
 
 func (e *activityEnv) write(b activity.Batch, want bool) {
@@ -122,8 +126,9 @@ func activityGuard(e *activityEnv) {
 	e.wantRows(testTenant, activityRow("b", "y"), activityRow("g", "2"))
 }
 
-// activityRace has several writers increment one counter. Racing writers propose the same guard
-// value, and only the winner's row may appear.
+// activityRace has several writers increment a counter that is kept in the guard row. Each batch
+// also adds a row that names its writer. For each increment, only the winning writer's row may be
+// stored.
 func activityRace(e *activityEnv) {
 	const writers, steps = 4, 30
 	winners, errs := make([][]activity.Row, writers), make([]error, writers)
@@ -147,9 +152,10 @@ func activityRace(e *activityEnv) {
 	e.wantRange(activity.Range{Tenant: testTenant, From: "s", To: "t", Limit: activity.RowsMax}, want)
 }
 
-// countTo returns the rows of the steps that this writer won.
+// countTo increments the shared counter until it reaches the given number of steps. It returns the
+// rows of the increments that this writer won.
 func countTo(ctx context.Context, s activity.Store, steps int, writer string) (won []activity.Row, err error) {
-	for range steps + 1 { // each round sees at least one more step
+	for range steps + 1 { // in every round, this writer or another advances the counter
 		got, err := s.Get(ctx, testTenant, []string{"guard", "copy"})
 		if err != nil {
 			return nil, err

@@ -39,7 +39,6 @@ func (e *env) now() claim.Time { return claim.FromTime(e.clock.Now()) }
 
 func (e *env) goTo(at claim.Time) { e.clock.Set(at.Std()) }
 
-// testPolicy returns the default policy of test requests.
 func testPolicy() claim.Policy {
 	return claim.Policy{
 		Window: testWindow, Retention: testRetention, HoldMax: 3 * time.Hour, ResultBytesMax: 64 << 10,
@@ -58,7 +57,7 @@ func key(event string) claim.Key {
 	return claim.Key{Tenant: testTenant, Consumer: "inventory", EventID: event}
 }
 
-// request is a claim of event by the n-th attempt.
+// request returns a claim for the given event ID by the n-th attempt.
 func request(event string, n int) claim.Request {
 	return requestFor(key(event), n)
 }
@@ -158,7 +157,8 @@ func (e *env) wantRecord(got, want claim.Record) {
 	}
 }
 
-// wantGrant is like wantRecord, but allows a larger fencing token, as a store may have a minimum.
+// wantGrant is like wantRecord, but allows a larger fencing token than expected, because a store
+// may raise tokens to a minimum value.
 func (e *env) wantGrant(got, want claim.Record) {
 	e.Helper()
 	if got.Fence < want.Fence {
@@ -168,7 +168,6 @@ func (e *env) wantGrant(got, want claim.Record) {
 	e.wantRecord(got, want)
 }
 
-// wantStored checks that the stored record for want.Key equals want.
 func (e *env) wantStored(want claim.Record) {
 	e.Helper()
 	e.wantRecord(e.get(want.Key)[0].Record, want)

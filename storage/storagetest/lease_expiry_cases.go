@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover Store.Lapsed, which lists overdue records. A record is overdue if its lease has
+// expired and its policy forbids another attempt, through either HOLD or a cap on attempts.
+
 var lapseCases = []testCase{
 	{"lapsed/lease-is-half-open", func(e *env) {
 		e.wantOverdue()
@@ -28,9 +31,9 @@ var lapseCases = []testCase{
 				keys = append(keys, recs[i].Key)
 			}
 		}
-		e.wantOverdueOf(6, keys) // the stateSpecs lapsing-hold and lapsing-capped
+		e.wantOverdueOf(6, keys) // short leases have expired: three under HOLD, three at the cap
 		e.clock.Advance(testLease)
-		e.wantOverdueOf(12, keys) // live-hold and live-capped as well
+		e.wantOverdueOf(12, keys) // so have six more of the default length
 		e.clock.Advance(100 * testRetention)
 		e.wantOverdueOf(6, keys) // the records at the attempt cap have expired
 	}},
@@ -175,7 +178,6 @@ func (e *env) lapsed(step storage.LapseStep, betweenSteps func()) (all []claim.R
 	return all
 }
 
-// lapsedStep calls Lapsed once and validates the result.
 func (e *env) lapsedStep(step storage.LapseStep) storage.Lapses {
 	e.Helper()
 	lapses, err := e.store.Lapsed(e.Context(), step)

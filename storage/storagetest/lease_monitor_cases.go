@@ -11,7 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lapsedAfterWrites checks that Lapsed reflects every write that moves or ends a lease.
+// lapsedAfterWrites checks that Store.Lapsed reflects every write that extends or ends a lease.
+// Lapsed lists overdue records: their lease has expired and their policy forbids another attempt.
+// The server's lease monitor calls it and puts those records in doubt.
 func lapsedAfterWrites(e *env) {
 	for _, c := range []struct {
 		name  string
@@ -61,7 +63,7 @@ func lapsedAfterWrites(e *env) {
 	}
 }
 
-// lapsedStaleSwap checks that a write between Lapsed and PutInDoubt makes PutInDoubt fail.
+// lapsedStaleSwap checks that a record cannot be put in doubt if it changed after Lapsed listed it.
 func lapsedStaleSwap(e *env) {
 	for _, c := range []struct {
 		name string

@@ -7,6 +7,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// These cases cover sliding retention, in which a duplicate claim postpones ("slides") the expiry
+// of a completed record.
+
 var slideCases = []testCase{
 	{"slide/keeps-all-but-the-expiry", func(e *env) {
 		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pattern(20<<10, 1)}.Summed()

@@ -11,11 +11,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// shortLease expires while leases of testLease are still live.
+// shortLease lets some leases expire while those of the default length, testLease, are still live.
 const shortLease = 2 * time.Second
 
-// stateSpec is a recipe for a record state. claim edits the first request. The beforeExpiry steps
-// run immediately, and the afterExpiry steps run once shortLease has expired.
+// stateSpec is a recipe for bringing a record into some state. The claim function edits the request
+// that creates the record. The beforeExpiry steps run immediately, and the afterExpiry steps run
+// once shortLease has expired.
 type stateSpec struct {
 	name         string
 	claim        func(*claim.Request)
@@ -59,7 +60,8 @@ func completeAll(e *env, recs []claim.Record) []claim.Record {
 	})
 }
 
-// swapAll returns a step that applies a swap as attempt 2, or as the record's owner for Renew.
+// swapAll returns a step that applies a compare-and-swap write of the given kind. It acts as a
+// second attempt, except for Renew, which must come from the attempt that owns the record.
 func swapAll(kind claim.SwapKind) step {
 	return func(e *env, recs []claim.Record) []claim.Record {
 		return inBatches(e, recs, e.replace, func(rec claim.Record) claim.Swap {
@@ -72,7 +74,7 @@ func swapAll(kind claim.SwapKind) step {
 	}
 }
 
-// inBatches sends one item for each record; all must be applied.
+// inBatches builds and sends one write for each record, and fails the test unless all are applied.
 func inBatches[I any](e *env, recs []claim.Record, send func(...I) []storage.Found, item func(claim.Record) I) []claim.Record {
 	e.Helper()
 	var out []claim.Record
@@ -122,7 +124,7 @@ func statesOf(e *env, copies int) [][]claim.Record {
 	return all
 }
 
-// oneOfEach is statesOf with one key for each state.
+// oneOfEach creates one record in each state.
 func oneOfEach(e *env) []claim.Record {
 	e.Helper()
 	return slices.Concat(statesOf(e, 1)...)
@@ -144,14 +146,14 @@ func instantsOf(e *env, rec claim.Record) []claim.Time {
 	return slices.DeleteFunc(all, func(at claim.Time) bool { return at < e.now() })
 }
 
-// instantsMax is the maximum length of instantsOf's result.
 const instantsMax = 9
 
 // build creates the operation to run on rec at the given time.
 type build[O any] func(rec claim.Record, at claim.Time) O
 
-// matrix runs every operation on every state at every instant, in time order, and compares the
-// store's results with rule. Under the race detector it samples the operations.
+// matrix runs every operation on every record state at every time from instantsOf, in time order.
+// The rule function computes the expected results. Under the race detector, only a sample of the
+// operations runs.
 func matrix[O any](e *env, ops []build[O], send func(...O) []storage.Found,
 	rule func(op *O, cur *claim.Record, now claim.Time) (claim.Record, bool),
 ) {
@@ -197,7 +199,7 @@ func runCells[O any](e *env, cells []cell[O], send func(...O) []storage.Found,
 		if !applied {
 			want = c.rec
 		} else if want.Fence > c.rec.Fence && found[i].Record.Fence > want.Fence {
-			want.Fence = found[i].Record.Fence // a store may issue a larger token
+			want.Fence = found[i].Record.Fence // a store may issue a larger fencing token
 		}
 		if found[i].Applied != applied || !SameRecord(found[i].Record, want) || !SameRecord(stored[i].Record, want) {
 			e.Fatalf("%s, %+v, lease %+v, expiry %+v from now\napplied %t, want %t\nanswer %s\nstored %s\nwant   %s",

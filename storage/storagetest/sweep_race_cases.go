@@ -102,7 +102,8 @@ func wantRevived(e *env, recs []claim.Record, revived []map[claim.Key]claim.Reco
 	}
 }
 
-// reviveAttempt is an attempt that none of the records has.
+// reviveAttempt is the attempt number for claiming expired records again. No existing record uses
+// it.
 const reviveAttempt = 10_000
 
 // revive rewrites recs in reverse order during a sweep, and returns the records that it stored.
@@ -135,7 +136,6 @@ func revive(ctx context.Context, store storage.Store, recs []claim.Record) (map[
 	return revived, nil
 }
 
-// sweepUntil sweeps all shards over and over until ctx ends.
 func sweepUntil(ctx context.Context, store storage.Store, shards int) error {
 	cursors := make([][]byte, shards)
 	for shard := 0; ctx.Err() == nil; shard = (shard + 1) % shards {

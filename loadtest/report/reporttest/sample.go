@@ -53,9 +53,10 @@ func Sample() *report.Report {
 	return r
 }
 
-// stage returns a stage whose intended latency is 1 ms, or 10 ms for a tenth of the claims. The
-// service latency is half of that. For speed, the histograms hold only 1% of the claims. Unless
-// keptUp is set, only 70% are answered in time.
+// stage returns the results of one load stage. Latency from a claim's scheduled start (Intended) is
+// 1 ms, or 10 ms for a tenth of the claims. Latency from its actual start (Service) is half of
+// that. For speed, the histograms hold only 1% of the claims. Unless keptUp is set, only 70% of the
+// claims are answered in time.
 func stage(name string, step, from, duration int, rate float64, keptUp bool) report.Stage {
 	n := int64(rate) * int64(duration)
 	inTime := n

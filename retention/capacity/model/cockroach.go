@@ -6,7 +6,7 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// Sources of the ratios. This project has not measured them.
+// The sources of the hardware recommendations below, which this project has not verified.
 const (
 	cockroachHardware   = "CockroachDB docs v26.3, recommended-production-settings: hardware"
 	cockroachConnection = "CockroachDB docs v26.3, connection-pooling: size connection pools"
@@ -29,7 +29,7 @@ type Cockroach struct {
 
 const unitBytesPerSecond size.Unit = "B/s"
 
-// CockroachDB returns the ratios.
+// CockroachDB returns the hardware recommendations.
 func CockroachDB() Cockroach {
 	figure := func(name string, value float64, unit size.Unit, why, source string) size.Figure {
 		return size.Figure{Name: name, Value: value, Unit: unit, Why: why, Source: source}
@@ -53,7 +53,7 @@ func CockroachDB() Cockroach {
 	}
 }
 
-// All returns every ratio, for display.
+// All returns every recommendation, for display.
 func (c *Cockroach) All() []size.Figure {
 	return []size.Figure{
 		c.MemoryPerVCPU, c.StoragePerVCPU, c.IOPSPerVCPU, c.BandwidthPerVCPU, c.ConnectionsPerVCPU,
@@ -75,9 +75,9 @@ type Cluster struct {
 	Connections int `json:"connections"`
 }
 
-// Cluster sizes a cluster for the peak cores and the total bytes of all copies. It uses enough
-// nodes to stay within the CPU and storage recommendations, and at least one per copy. vCPUsPerNode
-// defaults to VCPUsRecommended.
+// Cluster sizes a cluster, given the cores used at peak, the bytes stored across all replicas, and
+// the replication factor (copies). It uses enough nodes to stay within the CPU and storage
+// recommendations, and at least one per replica. vCPUsPerNode defaults to VCPUsRecommended.
 func (c *Cockroach) Cluster(cores, bytes float64, copies, vCPUsPerNode int) (Cluster, error) {
 	vCPUsPerNode = cmp.Or(vCPUsPerNode, int(c.VCPUsRecommended.Value))
 	copies = cmp.Or(copies, size.CockroachReplication)

@@ -78,7 +78,6 @@ func (p *Point) check(f *settingErrors, at string) {
 	f.require(p.P99 >= p.P50, at+"p99", "%v is less than p50, %v", p.P99, p.P50)
 }
 
-// settingErrors collects validation errors, to report them all at once.
 type settingErrors []error
 
 func (e *settingErrors) require(ok bool, setting, format string, args ...any) {
@@ -99,7 +98,6 @@ func (e *settingErrors) measured(setting string, v, most float64) {
 
 func (e *settingErrors) err() error { return errors.Join(*e...) }
 
-// column extracts one value from each point.
 func column(points []Point, of func(*Point) float64) []float64 {
 	c := make([]float64, len(points))
 	for i := range points {
@@ -108,7 +106,6 @@ func column(points []Point, of func(*Point) float64) []float64 {
 	return c
 }
 
-// distinct returns the number of unique values.
 func distinct(values []float64) int {
 	seen := map[float64]bool{}
 	for _, v := range values {

@@ -8,11 +8,15 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
+// A server's CPU use is modeled as an idle cost, a cost per claim and a cost per batch of claims.
+// The costs are fitted to points, which are load test samples. Batches grow with the load, so the
+// rate at which the CPU saturates depends on an assumption about their size at that rate.
+
 // Defaults of an Assumption.
 const (
 	// UtilisationDefault is the CPU utilisation at saturation, not a planning target. The last 5 %
-	// goes to the garbage collector, kernel and scheduler. At this level, an M/M/1 queue already
-	// waits ρ/(1−ρ) = 19 service times.
+	// goes to the garbage collector, kernel and scheduler. At this level, queueing theory (M/M/1)
+	// already predicts a wait of 19 times the service time.
 	UtilisationDefault = 0.95
 	// SpreadDefault is the assumed relative error when there are too few points to estimate it.
 	SpreadDefault = 0.15
@@ -26,7 +30,7 @@ type Assumption struct {
 	Utilisation float64 `json:"utilisation"`
 	// Idle is the measured idle CPU in cores. See FitCost for the default.
 	Idle *float64 `json:"idle,omitempty"`
-	// By is the kind of batch. See FitCost for the default.
+	// By selects what counts as a batch, such as an RPC. See FitCost for the default.
 	By Batch `json:"by"`
 	// ClaimsPerBatchMax is the size of a full batch, given the batch limit and the callers'
 	// concurrency. Batches fill up at saturation. If it is 0, their measured growth is
@@ -39,9 +43,9 @@ type Assumption struct {
 // Basis is the assumption about batch size at saturation.
 type Basis string
 
-// The bases.
+// The values of Basis.
 const (
-	// BasisFull assumes ClaimsPerBatchMax.
+	// BasisFull assumes full batches of ClaimsPerBatchMax claims.
 	BasisFull Basis = "full"
 	// BasisGathered extrapolates the measured growth in batch size.
 	BasisGathered Basis = "gathered"
@@ -57,12 +61,13 @@ type Prediction struct {
 	Cost       Cost       `json:"cost"`
 	Gather     Gather     `json:"gather"`
 	Basis      Basis      `json:"basis"`
-	// Rate is in claims per second. Low and High bound it, and Low is at most Held.
+	// Rate is in claims per second. Low and High bound it. Low never exceeds the rate under
+	// BasisHeld.
 	Rate float64 `json:"rate"`
 	Low  float64 `json:"low"`
 	High float64 `json:"high"`
-	// Measured is true if the bounds are a 95 % interval from the residuals, and false if they use
-	// Spread.
+	// Measured is true if the bounds are a 95 % confidence interval from the fit's residuals, and
+	// false if they come from Assumption.Spread.
 	Measured bool `json:"interval_measured"`
 	// ClaimsPerBatch is the batch size at Rate, or 0 without batch data.
 	ClaimsPerBatch float64 `json:"claims_per_batch"`
@@ -78,10 +83,10 @@ type Prediction struct {
 
 // Predict extrapolates the CPU saturation rate from points at lower load.
 //
-// Separating claim and batch costs amplifies noise, so supply an idle point and several time
-// windows per stage. In simulations at 25 % and 50 % of saturation, 1 % CPU noise kept every
-// prediction within 15 %. With 5 % noise, four in ten missed that margin using one window per
-// stage, and one in six using three.
+// Separating claim and batch costs amplifies noise, so supply an idle point and several points per
+// load level. In simulated tests at 25 % and 50 % of saturation, every prediction was within 15 %
+// of the true rate when CPU readings had 1 % noise. With 5 % noise, four in ten predictions missed
+// that margin with one point per level, and one in six with three points.
 func Predict(points []Point, a Assumption) (Prediction, error) {
 	a.Utilisation, a.Spread = cmp.Or(a.Utilisation, UtilisationDefault), cmp.Or(a.Spread, SpreadDefault)
 	var f settingErrors
@@ -123,7 +128,7 @@ func (p *Prediction) spare() float64 {
 	return p.Assumption.Cores*p.Assumption.Utilisation - p.Cost.Idle
 }
 
-// solve finds the rate x at which Claim·x + Batch·batches(x) equals the spare cores.
+// solve finds the rate at which the claim and batch costs together use all spare cores.
 func (p *Prediction) solve() {
 	c, g, spare := &p.Cost, p.Gather, p.spare()
 	if c.By == BatchNone || c.Batch == 0 {
@@ -148,7 +153,8 @@ func (p *Prediction) solve() {
 	}
 }
 
-// solve returns the positive root x of claim·x + batch·x/(Least + Seconds·x) = spare.
+// solve returns the saturation rate x when the batch size grows as g.Least + g.Seconds·x. It is the
+// positive root of claim·x + batch·x/size = spare.
 func (g Gather) solve(claim, batch, spare float64) float64 {
 	a, b := claim*g.Seconds, claim*g.Least+batch-spare*g.Seconds
 	root := math.Sqrt(b*b + 4*a*spare*g.Least)

@@ -10,17 +10,21 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// dueField is the last field of a parked copy's HeaderIdentity, and repeats HeaderRetryAt. Earlier
-// SDK versions park a message without rewriting HeaderIdentity. If the two values differ, that
-// header may therefore come from a producer.
+// A message's identity is its event ID, digests and event time. To park or dead-letter a message,
+// the consumer publishes a copy to another queue. The broker gives the copy a new offset and
+// timestamp, from which the identity may be derived, so HeaderIdentity carries the original
+// identity.
+
+// dueField starts the last field of a parked copy's HeaderIdentity, which repeats the value of
+// HeaderRetryAt. A match shows that this SDK wrote HeaderIdentity. Earlier SDK versions park a
+// message without rewriting that header, so without a match it may come from a producer.
 const dueField = "&due="
 
 var errIdentityLost = errors.New("the copy does not have its original event ID, so the handler did not run; " +
 	"publish the message again only if its effect did not happen")
 
-// identify sets j.identity. A parked copy has a new sequence, offset and timestamp, so its identity
-// comes from HeaderIdentity. That header is ignored on source messages, where a producer could have
-// set it.
+// identify sets j.identity. For a parked copy, it uses HeaderIdentity. It ignores that header on
+// messages from the source queue, where a producer could have set it.
 func (j *job) identify() (Reason, error) {
 	if j.DeadLetters {
 		return j.identifyDeadLetter()
@@ -46,9 +50,9 @@ func (j *job) identify() (Reason, error) {
 	return j.readIdentity()
 }
 
-// identifyDeadLetter prefers the configured functions to HeaderIdentity. The functions may have
-// been fixed since the failure, and a message that the broker dead-lettered has only the producer's
-// headers.
+// identifyDeadLetter prefers the functions Config.ID, Digests and Time to HeaderIdentity. They may
+// have been fixed since the message failed, and a message that the broker itself dead-lettered has
+// only the producer's headers.
 func (j *job) identifyDeadLetter() (Reason, error) {
 	reason, err := j.readIdentity()
 	if err == nil && j.portable() {
@@ -94,10 +98,11 @@ func (c *Config) complete(i *identity.Identity, m *Message) (reason Reason, err 
 	return reason, err
 }
 
-// portable reports whether a copy without the loop's headers has the same identity.
+// portable reports whether a copy of the message would get the same identity without
+// HeaderIdentity.
 func (j *job) portable() bool {
 	var copied identity.Identity
-	_, _ = j.cfg.complete(&copied, withoutOrigin(j.Message)) // an error leaves copied incomplete, which the comparison detects
+	_, _ = j.cfg.complete(&copied, withoutOrigin(j.Message)) // an error leaves the identity incomplete, which the comparison detects
 	return copied.Encode() == j.identity.Encode()
 }
 
@@ -108,8 +113,8 @@ func withoutOrigin(m Message) *Message {
 	return &m
 }
 
-// warnIfRenamed warns if a parked or dead-lettered copy was moved back to the source and got a
-// different event ID there.
+// warnIfRenamed warns if a parked or dead-lettered copy was moved back to the source queue and got
+// a different event ID there.
 func (j *job) warnIfRenamed() {
 	header := j.Message.Headers[HeaderIdentity]
 	if j.Parked || j.DeadLetters || header == "" {
@@ -120,8 +125,8 @@ func (j *job) warnIfRenamed() {
 	}
 }
 
-// dependsOnRaw reports whether source derives id from a broker-assigned value in Message.Raw, such
-// as an offset.
+// dependsOnRaw reports whether the event ID is derived from a broker-assigned value in Message.Raw,
+// such as an offset.
 func dependsOnRaw(source IDSource, m Message, id string) (depends bool) {
 	defer func() { depends = recover() != nil || depends }()
 	without, err := source(withoutOrigin(m))

@@ -13,28 +13,32 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
-// stopGrace delays the stop after a configuration error, so that the loop can still park prefetched
-// messages that are near the delivery limit.
+// Some brokers drop or dead-letter a message after a number of deliveries, the delivery limit. The
+// consumer avoids that by parking the message: it publishes a copy, whose delivery count starts
+// again, to the parking queue and acknowledges the original.
+
+// stopGrace is how long the consumer keeps running after a configuration error, so that it can
+// still park prefetched messages that are near the delivery limit.
 const stopGrace = 500 * time.Millisecond
 
 // job processes one delivery until it is acknowledged or released.
 type job struct {
 	*subscriber
 	*Delivery
-	dueAt    time.Time // when it arrived, or when a parked copy is due
+	dueAt    time.Time // when the message arrived or, for a parked copy, when to retry it
 	place    place
 	history  history
 	identity identity.Identity
 	result   *warifu.Stored
 
 	paused    bool
-	renewable bool // it may be parked to restart its delivery count
-	granted   bool // it has had a grant
+	renewable bool // the message may be parked to restart its delivery count
+	granted   bool // a claim for this delivery was granted
 	lapsed    bool // an attempt before this delivery may have had an effect
-	ran       bool // its handler has run
+	ran       bool // the handler has run for this delivery
 	suspicion suspicion
 
-	// The watchdog reads these.
+	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	identified, inHandler atomic.Bool
 }
 
@@ -60,9 +64,9 @@ func (j *job) run(ctx, work context.Context) {
 	}
 }
 
-// process reports whether the message may be acknowledged. It gives up only when
-// ctx ends or the delivery is revoked. Both also stop the jobs queued behind it, so
-// none of them overtakes this one.
+// process handles the message and reports whether it may be acknowledged. It gives up only when ctx
+// ends or the broker revokes the delivery. Either also stops the jobs queued behind this one, so
+// none of them overtakes it.
 func (j *job) process(ctx, work context.Context) bool {
 	if j.DeadLetters && !j.replay.selects(j.Delivery) {
 		j.awaitTurnBriefly(work)
@@ -74,8 +78,8 @@ func (j *job) process(ctx, work context.Context) bool {
 	}
 	reason, err := j.identify()
 	j.identified.Store(true)
-	// Do not park a message whose ID is uncertain, because the new copy's identity header would be
-	// trusted.
+	// Do not park a message whose event ID is uncertain. The parked copy would carry that ID in a
+	// header, and later deliveries would trust it.
 	j.renewable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(err, errIdentityLost)
 	if j.renewable && nearLimit(j.Count, j.Limit) {
 		j.awaitTurnBriefly(work)
@@ -95,7 +99,7 @@ func (j *job) process(ctx, work context.Context) bool {
 }
 
 // awaitTurnBriefly waits up to blockAfter for earlier messages with the same order key, so that
-// copies normally stay in order.
+// messages are normally republished in their original order.
 func (j *job) awaitTurnBriefly(ctx context.Context) {
 	if j.place.turn != nil {
 		j.wait(ctx, blockAfter, j.place.turn)
@@ -144,7 +148,7 @@ func (j *job) call(ctx context.Context, operation string, fn func(context.Contex
 	return j.callBroker(ctx, j.log, operation, fn)
 }
 
-// wait sleeps for d or until early is closed. It returns false if the job must give up.
+// wait sleeps for d or until the given channel is closed. It returns false if the job must give up.
 func (j *job) wait(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
 	if d > 0 {
 		timer := time.NewTimer(d)

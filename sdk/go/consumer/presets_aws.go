@@ -7,9 +7,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
-// SNS reads Amazon SNS notifications. The ID is MessageId, the time is Timestamp, and the
-// digest covers Message. With raw message delivery the digest is the same, but there is
-// no time and no ID, so use [Envelope.InnerID].
+// SNS reads Amazon SNS notifications. It takes the event ID from "MessageId", the event time from
+// "Timestamp", and the digest from "Message". With SNS raw message delivery the digest is the same,
+// but there is no time or ID, so read the ID from the payload with [Envelope.InnerID].
 func SNS() Envelope {
 	return Envelope{"sns-sha256.v1", func(m *Message) (opened, error) {
 		o, _ := openSNS(m, jsonptr.ParseObject(m.Body))
@@ -17,7 +17,8 @@ func SNS() Envelope {
 	}}
 }
 
-// openSNS treats anything but a notification as a raw delivery.
+// openSNS unwraps an SNS notification. Any other message is a raw delivery and is returned
+// unchanged.
 func openSNS(m *Message, body jsonptr.Object) (o opened, wrapped bool) {
 	o.inner = *m
 	if body.Text("Type") != "Notification" || body.Text("TopicArn") == "" || !body.IsString("Message") {
@@ -42,10 +43,12 @@ func withoutSNS(m *Message) (Message, jsonptr.Object) {
 	return o.inner, body
 }
 
-// EventBridge reads Amazon EventBridge events, also inside an SNS notification. The ID is
-// id, the time is time, and the payload is detail. The digest covers account, source,
-// detail-type and detail, so an archive replay has the original's digest. A replay may
-// have a new id, so use [Envelope.InnerID] to recognize it.
+// EventBridge reads Amazon EventBridge events, which may be wrapped in an SNS notification. It
+// takes the event ID from "id", the event time from "time", and the payload from "detail".
+//
+// The digest covers "account", "source", "detail-type" and "detail", so an event resent from an
+// EventBridge archive keeps its digest. Its "id" may change, so to deduplicate it, read the ID from
+// the payload with [Envelope.InnerID].
 func EventBridge() Envelope {
 	return Envelope{"eventbridge-sha256.v1", func(m *Message) (opened, error) {
 		inner, body := withoutSNS(m)

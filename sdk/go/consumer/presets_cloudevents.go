@@ -15,19 +15,21 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// CloudEvents reads CloudEvents in structured JSON mode or binary mode, also inside an SNS
-// notification. The ID is [digest.Key] of source and id, hashed if it exceeds 512 bytes. The
-// digest covers source, type, subject and data. Both are the same in either mode.
+// CloudEvents reads CloudEvents in structured JSON mode or binary mode, which may be wrapped in an
+// SNS notification. The event ID joins the "source" and "id" attributes with [digest.Key], and is
+// hashed if it exceeds 512 bytes. The digest covers "source", "type", "subject" and the data. An
+// event has the same ID and digest in either mode.
 func CloudEvents() Envelope { return Envelope{"cloudevents-sha256.v1", openCloudEvent} }
 
 func openCloudEvent(m *Message) (o opened, err error) {
 	inner, body := withoutSNS(m)
 	attribute := binaryAttributes(&inner)
-	// A structured event may repeat its attributes as headers. The content type cannot
-	// decide, because not every broker has it among the headers.
+	// The event is structured if it has no CloudEvents headers, or if they only repeat the body's
+	// attributes. The content type would tell the mode, but not every broker exposes it as a
+	// header.
 	if attribute == nil || body.IsString("specversion") && body.Text("id") == attribute("id") && body.Text("source") == attribute("source") {
 		if !body.IsString("id") {
-			delete(body, "id") // a value such as {} would merge events
+			delete(body, "id") // a value such as {} would give different events the same ID
 		}
 		attribute = body.Text
 		if inner.Body, err = structuredData(body); err != nil {
@@ -35,19 +37,20 @@ func openCloudEvent(m *Message) (o opened, err error) {
 		}
 	}
 	for _, name := range []string{"specversion", "id", "source", "type"} {
-		// Decoding turns invalid text into U+FFFD, which would merge IDs.
+		// Decoding turns invalid text into U+FFFD, which could make different IDs equal.
 		if value := attribute(name); value == "" || strings.ContainsRune(value, utf8.RuneError) {
 			return opened{}, fmt.Errorf("the message has no valid CloudEvents attribute %q; send one event per message, in binary or structured JSON mode", name)
 		}
 	}
 	id := digest.Key(attribute("source"), attribute("id"))
 	if validate.EventID(id) != nil {
-		id = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(id))) // an unhashed ID starts with a digit
+		id = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(id))) // no clash with unhashed IDs, which start with a digit
 	}
 	return opened{id, attribute("time"), []string{attribute("source"), attribute("type"), attribute("subject")}, inner}, nil
 }
 
-// binaryAttributes reads the headers of the Kafka, NATS or AMQP binding. It is nil without them.
+// binaryAttributes returns a function that reads attributes from the CloudEvents headers of a
+// Kafka, NATS or AMQP message. It returns nil if the message has no such headers.
 func binaryAttributes(m *Message) func(name string) string {
 	for _, prefix := range []string{"ce_", "ce-", "cloudEvents_", "cloudEvents:"} {
 		if m.Header(prefix+"specversion") == "" || m.Header(prefix+"id") == "" {

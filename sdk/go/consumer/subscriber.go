@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// brokerTimeout bounds one keep-alive, acknowledgement, release, copy or close.
+// brokerTimeout bounds one broker operation, such as acknowledging or republishing a message.
 const brokerTimeout = 15 * time.Second
 
 // subscriber fetches from one subscription and starts a job
@@ -28,7 +28,8 @@ func newSubscriber(l *loop, sub Subscription) *subscriber {
 	return &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), window: newWindow(sub.MaxInFlight)}
 }
 
-// run fetches until ctx is done. Handlers use the work context, which outlives ctx for draining.
+// run fetches until ctx is done. Handlers use the second context, which outlives ctx so that they
+// can finish during shutdown.
 func (s *subscriber) run(ctx, work context.Context) {
 	defer s.workers.Wait()
 	defer close(s.queue)
@@ -46,7 +47,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 				failures = 0
 			}
 		}
-		if s.DeadLetters { // do not reconnect, or the replay would read the messages that it dead-lettered again
+		if s.DeadLetters { // a dead-letter replay must not reconnect and refetch what it put back
 			s.stop(err)
 		}
 		if !s.awaitRetry(ctx, "fetch", err, failures) {
@@ -112,8 +113,8 @@ func (s *subscriber) dispatch(ctx, work context.Context, d *Delivery) {
 	j := s.newJob(d)
 	held := s.window.add(j)
 
-	// Every held message has a goroutine. They are reused to avoid growing a new stack for each
-	// claim.
+	// Every unacknowledged message needs a goroutine. Goroutines are reused, to avoid growing a new
+	// stack for each message.
 	if held > s.workerCount {
 		s.workerCount++
 		s.workers.Go(func() {

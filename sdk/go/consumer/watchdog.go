@@ -9,15 +9,16 @@ import (
 
 const (
 	watchInterval = time.Second
-	// After a message has run for blockAfter, later messages with its order key stop counting
-	// towards Concurrency.
+	// Messages with the same order key run one at a time. Once one has run for blockAfter, those
+	// waiting behind it stop counting towards Config.Concurrency, so that other messages can run.
 	blockAfter = 5 * time.Second
 	// The interval between warnings about one message doubles between these bounds.
 	warnAfterMin = 30 * time.Second
 	warnAfterMax = 10 * time.Minute
 )
 
-// watch logs pauses and slow messages until ctx ends.
+// watch logs slow messages and pauses until ctx ends. The consumer pauses when its handler fails
+// for several events in a row.
 func (l *loop) watch(ctx context.Context) {
 	var previous, logged chan struct{}
 	for backoff.Sleep(ctx, watchInterval) == nil {
@@ -26,7 +27,8 @@ func (l *loop) watch(ctx context.Context) {
 			l.cfg.Logger.InfoContext(ctx, "warifu: handler pause ended")
 			logged = nil
 		}
-		// A busy loop with some poison messages pauses briefly and often, so skip short pauses.
+		// Log only a pause that lasts across two checks. A busy consumer with a few messages that
+		// always fail pauses briefly and often.
 		if state.resumed != logged && state.resumed == previous {
 			l.cfg.Logger.WarnContext(ctx, "warifu: paused until the handler succeeds", "error", state.cause)
 			logged = state.resumed
@@ -42,8 +44,8 @@ func (l *loop) watch(ctx context.Context) {
 	}
 }
 
-// inspect frees the concurrency slots of jobs that wait behind slow ones. It returns the oldest job
-// that needs a warning.
+// inspect stops counting jobs (messages in progress) towards the concurrency limit if they wait
+// behind a slow job. It returns the oldest job that needs a warning.
 func (w *window) inspect(now time.Time) (overdue *job, oldest time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

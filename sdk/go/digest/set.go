@@ -7,9 +7,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// Set computes digests for several schemes at once. The server compares the schemes
-// that a claim and a record have in common, so a Set lets you migrate to a new scheme
-// without missing mismatches:
+// Set computes digests for several schemes at once. A scheme is a named, versioned way to hash
+// a document. The server compares digests only for the schemes that a claim and a record have
+// in common, so a Set lets you migrate to a new scheme without missing mismatches:
 //
 //  1. Start with all workers sending the old scheme.
 //  2. Update the workers to send a Set of the old and new schemes. New records then

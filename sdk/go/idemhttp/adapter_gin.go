@@ -5,11 +5,12 @@ import (
 	"net/http"
 )
 
-// This file supports Wrap behind a generic Gin adapter. Such an adapter lets some calls,
-// including AbortWithStatus, bypass the capture and reach Gin's own writer. The idemgin
-// module has no such gap and does not use this code.
+// This file supports [Middleware.Wrap] when a generic net/http-to-Gin adapter mounts it. The
+// middleware records the handler's response in a ResponseWriter called the capture. With such an
+// adapter, some Gin calls, including AbortWithStatus, bypass the capture and reach Gin's own
+// writer. The idemgin module intercepts every call, so it does not need this code.
 
-// ginWriter is the part of gin.ResponseWriter that reveals those calls.
+// ginWriter has the gin.ResponseWriter methods that show what bypassed the capture.
 type ginWriter interface {
 	WriteHeaderNow()
 	Status() int
@@ -30,7 +31,7 @@ func (c *capture) setGinStatus(status int) {
 	c.w.WriteHeader(status)
 }
 
-// streamIfGinCommitted switches to streaming once the handler has committed Gin's writer.
+// streamIfGinCommitted stops holding back the response once Gin's writer has sent the headers.
 func (c *capture) streamIfGinCommitted() {
 	if c.gin == nil || c.mu.streaming || !c.gin.Written() {
 		return
@@ -57,6 +58,6 @@ func (c *capture) closeGin() {
 	if !c.mu.streaming {
 		replaceHeader(c.w.Header(), c.outerHeader)
 	} else if int64(c.gin.Size()) > c.mu.size {
-		c.mu.tooLarge, c.mu.body = true, nil // a replay without a body is better than one with gaps
+		c.mu.tooLarge, c.mu.body = true, nil // some bytes bypassed the capture; store no body rather than part of one
 	}
 }

@@ -31,14 +31,14 @@ const (
 	// headerBytesMax bounds the encoded headers, so that the metadata stays below the server's 4
 	// KiB limit.
 	headerBytesMax = 3 << 10
-	// contentTypeMax is the server's limit.
+	// contentTypeMax is the longest content type, in bytes, that the Warifu server accepts.
 	contentTypeMax = 255
 )
 
-// oversizedBody stands in for a body that was too large to buffer. It exceeds every result limit,
-// so the SDK completes with TOO_LARGE and sends only its digest. The real body's digest is in the
-// metadata, so different responses stay distinguishable. The array is never written, so it uses no
-// physical memory.
+// oversizedBody stands in for a body that was too large to buffer. It exceeds every result size
+// limit, so the SDK marks the result TOO_LARGE and sends a hash instead of these bytes. The real
+// body's hash is in the metadata, so different responses stay distinguishable. The array is never
+// written, so it uses no physical memory.
 var oversizedBody [512<<10 + 1]byte
 
 // neverStoredHeaders are specific to one connection, credential or response. The middleware's
@@ -77,7 +77,6 @@ func isStorableContentType(contentType string) bool {
 		!strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r == 0x7f })
 }
 
-// storableHeaders returns the headers that may be stored and replayed.
 func (m *Middleware) storableHeaders(h http.Header) http.Header {
 	kept := http.Header{}
 	deny := slices.Concat(neverStoredHeaders, m.deny)
@@ -154,7 +153,7 @@ func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
 	if p.status, err = strconv.Atoi(status); err != nil || p.status < 200 || p.status > 999 {
 		return p, fmt.Errorf("read stored status %q: out of range", status)
 	}
-	p.header = m.storableHeaders(http.Header(lines)) // a header may have been denied since it was stored
+	p.header = m.storableHeaders(http.Header(lines)) // the deny list may have grown since the response was stored
 	if at, ok := s.Metadata[metaExpires]; ok {
 		if p.expires, err = time.Parse(time.RFC3339, at); err != nil {
 			return p, fmt.Errorf("read stored expiry: %w", err)

@@ -15,8 +15,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/jsonptr"
 )
 
-// metaBodyVaries marks a delivery whose accepted attempt had a different body from its first
-// attempt. The body of a later attempt may then differ too.
+// metaBodyVaries is a metadata key of the stored result. It is set if the sender changed the body
+// between its first try and the one that was accepted. Later redeliveries are then accepted as
+// duplicates even if their bodies differ too.
 const metaBodyVaries = "http-body-varies"
 
 // Delivery is a webhook request, or any other message that is resent until it is accepted.
@@ -156,7 +157,7 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p, retryAfter := problemForError(err)
-	if ran { // sentinel errors from the handler are about other events
+	if ran { // if the handler returned a Warifu error, it concerns another event
 		if p = &outcomeUnknown; warifu.IsRetryable(err) {
 			p = &unavailable
 		}
@@ -229,10 +230,9 @@ func writeAccepted(w http.ResponseWriter, id string) {
 // the delivery again.
 var ErrNoProof = errors.New("the response does not confirm the delivery")
 
-// confirmationBytesMax bounds what Accepted reads.
 const confirmationBytesMax = 64 << 10
 
-// The JSON paths of a confirmation's members.
+// The JSON paths of the fields in a Receiver's response.
 var (
 	pathID       = []string{"id"}
 	pathAccepted = []string{"accepted"}

@@ -47,12 +47,12 @@
 // synchronous_standby_names is set:
 //
 //   - A duplicate locks the record, so its commit waits for the standby too.
-//   - After its commit, [Run] commits a lock on the record and checks
+//   - After its commit, [Run] locks the record in a new transaction, commits, and checks
 //     pg_stat_replication. That costs two short transactions and a second
 //     replication wait. Run does not accept the event until the check passes.
 //   - Grant the role pg_read_all_stats, so that Run can compare WAL positions.
 //     Otherwise it sees only how many standbys are connected, and misses a stalled
-//     one if another session cancels both waits.
+//     standby if another session cancels both replication waits.
 //   - [Inbox.Apply] cannot see your commit. If commits can be cancelled, call Run
 //     with the same event and handler before you acknowledge the message.
 //
@@ -81,18 +81,19 @@
 // and frees its slot in the pool. The handler's later statements fail. Run returns when
 // the handler does. These limits apply:
 //
-//   - A type that wraps a *pgxpool.Pool gets its slot back only when the handler returns.
+//   - If you pass a wrapper around a *pgxpool.Pool, the pool slot is freed only when the
+//     handler returns.
 //   - Among the database/sql drivers, Run can cancel a running statement only on pgx. On
 //     SQLite, a statement without the handler's context keeps the write lock until it ends.
-//     Open rows without that context keep the slot until they are closed.
+//     Rows queried without that context keep the pool slot until they are closed.
 //   - SQLite rolls back by itself when a cancellation interrupts a write. If the handler
 //     ignores that error and at once writes with another context, that write commits.
 //   - Closing the last connection to an in-memory SQLite database deletes the database.
-//   - The transaction that you pass to [Inbox.Apply] is yours to end.
+//   - With [Inbox.Apply], you must end the transaction of a hung handler yourself.
 //
 // # CockroachDB
 //
-// The statements are checked with CockroachDB's SQL parser, but they have not been run
+// The inbox's statements are checked with CockroachDB's SQL parser, but they have not been run
 // on a CockroachDB server. Config.UndoRejected uses a savepoint. CockroachDB releases
 // from 25.2 up to 25.4.3 and 26.1.0 could lose a transaction's earlier writes if it
 // used a savepoint to continue after a failed statement.
@@ -105,6 +106,6 @@
 //
 // A record stays until [Inbox.Sweep] or [Inbox.RunSweeper] deletes it. They delete it no
 // earlier than one hour after Config.Retention has passed, by both the database's clock
-// and this process's. If
-// no sweep runs, the table keeps growing and expired events are still deduplicated.
+// and this process's. If no sweep runs, the table keeps growing and expired events are
+// still deduplicated.
 package inbox

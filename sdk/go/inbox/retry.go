@@ -15,8 +15,8 @@ import (
 )
 
 // retryStates are the SQLSTATEs, or two-character classes, after which a retry of the whole
-// transaction may succeed. Some leave the outcome of a COMMIT unknown. A retry is still safe,
-// because it finds the record if the commit succeeded.
+// transaction may succeed. Some leave the outcome of a COMMIT unknown. A retry is still safe: if
+// the commit succeeded, it finds the event in the inbox and skips the handler.
 var retryStates = []string{
 	"40001", // serialization failure; on CockroachDB every conflict
 	"40003", // CockroachDB: the result is ambiguous
@@ -30,10 +30,11 @@ var retryStates = []string{
 	"CR000", // CockroachDB's legacy retry code
 }
 
-// SQLSTATE classes.
+// Sets of SQLSTATE classes. conflictStates indicate a conflict with another transaction.
 var (
 	conflictStates = []string{"40", "55", "CR"}
-	// serverStates describe the server or the session, not the transaction's content.
+	// serverStates indicate a problem with the server or session, not with the transaction's
+	// content.
 	serverStates = []string{"08", "25", "40", "53", "55", "57", "58", "CR", "XX"}
 )
 
@@ -68,8 +69,9 @@ func (a *applyCall) isRetryableHandlerError(ctx context.Context, err error) bool
 	if _, coded := sqliteCode(err); a.tx.Dialect() == sqltx.DialectSQLite {
 		return coded
 	}
-	// Always retry a conflict. One inside a savepoint leaves the transaction usable, so the probe
-	// below cannot show which connection it came from.
+	// Always retry a conflict. For other errors, run a test query to see whether this transaction's
+	// connection is the one that failed. That test would miss a conflict inside a savepoint, which
+	// leaves the transaction usable.
 	if state, _ := sqlState(err); matchesState(state, conflictStates) || errors.Is(err, errRecordDeleted) {
 		return true
 	}
@@ -96,7 +98,6 @@ func isTransient(err error) bool {
 	return errors.Is(err, errRecordDeleted) || isConnectionLost(err)
 }
 
-// sqliteCode returns SQLite's primary result code.
 func sqliteCode(err error) (int, bool) {
 	coded, ok := errors.AsType[interface {
 		error
@@ -108,7 +109,6 @@ func sqliteCode(err error) (int, bool) {
 	return coded.Code() & 0xff, true
 }
 
-// sqlState returns the SQLSTATE of an error from PostgreSQL or CockroachDB.
 func sqlState(err error) (string, bool) {
 	dbErr, ok := errors.AsType[interface {
 		error

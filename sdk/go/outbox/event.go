@@ -22,7 +22,7 @@ const (
 	topicBytesMax   = 255
 	bodyBytesMax    = 1 << 20
 	headersBytesMax = 8 << 10 // as JSON
-	slots           = 64      // hash partitions that relays lease; fixed, because a key must never change its slot
+	slots           = 64      // hash partitions that relays divide among themselves; changing it would break per-key order
 )
 
 // ErrInvalid is wrapped by every validation error for an event. Nothing was written.
@@ -63,15 +63,15 @@ type Message struct {
 	Attempt int
 }
 
-// digestScheme covers topic and body.
+// digestScheme names the digest that [Message.For] computes from the topic and body.
 const digestScheme = "sha256/outbox.v1"
 
-// For returns the event that a consumer passes to a Warifu client or an inbox. It is the
-// same for every copy of the message, and includes a digest of the topic and body.
+// For returns the event that a consumer passes to a Warifu client or an inbox. It is the same for
+// every copy of the message, and includes a digest of the topic and body.
 //
-// It also carries the event's Time. A consumer treats an event as too old if it waited in
-// the outbox for longer than the consumer's retention, for example behind a parked event.
-// Allow for such delays in the consumer's redelivery window.
+// It also carries the event's Time. A consumer treats an event as too old if it waited in the
+// outbox for longer than the consumer's retention, for example behind an event that could not be
+// published. Allow for such delays in the consumer's redelivery window.
 func (m *Message) For(consumer string) warifu.Event {
 	sum := sha256.New()
 	sum.Write([]byte(strconv.Itoa(len(m.Topic)) + ":" + m.Topic)) // the length keeps topic and body apart
@@ -112,7 +112,7 @@ func (e Event) prepare() (Event, error) {
 	return e, errors.Join(errs...)
 }
 
-// slot hashes the event's key, or its ID if it has no key, to the slot that a relay leases.
+// slot returns the event's hash partition, from its key or, if it has no key, its ID.
 func (e *Event) slot() int {
 	h := fnv.New32a()
 	h.Write([]byte(cmp.Or(e.Key, e.ID)))

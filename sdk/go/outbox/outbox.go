@@ -15,13 +15,15 @@ import (
 
 // Errors returned by the methods of [Outbox].
 var (
-	// ErrExists means that the outbox already has an event with this ID, which may or may
-	// not have been sent. That event is unchanged. The transaction is still usable, but if
-	// it repeats an earlier one, you should usually roll it back. The error does not prove
-	// that the earlier event has reached a synchronous standby. Use an inbox to acknowledge
-	// duplicates.
+	// ErrExists means that the outbox already has an event with this ID, which may or may not have
+	// been sent. That event is unchanged. The transaction is still usable, but if it repeats the
+	// work of an earlier transaction, you should usually roll it back.
+	//
+	// Do not acknowledge an incoming message as a duplicate because of this error: the existing
+	// event may not be replicated yet, so a failover could lose it. Use an inbox for that.
 	ErrExists = errors.New("outbox: an event with this ID already exists")
-	// ErrNotParked means that no parked event has this ID.
+	// ErrNotParked means that no parked event has this ID. An event is parked when the relay gives
+	// up on publishing it.
 	ErrNotParked = errors.New("outbox: no parked event has this ID")
 	// ErrNoTransaction means that Write was given a pool, or a connection that is not in a
 	// transaction. The event would be committed even if the change that it describes failed.
@@ -129,7 +131,8 @@ func (o *Outbox) insert(ctx context.Context, tx sqltx.Tx, e *Event) error {
 	return err
 }
 
-// nextPosition allocates the key's next position on SQLite. It returns nil for an empty key.
+// nextPosition allocates the key's next sequence number ([Message.Position]) on SQLite. It returns
+// nil for an empty key.
 func (o *Outbox) nextPosition(ctx context.Context, tx sqltx.Tx, key string) (*int64, error) {
 	if key == "" {
 		return nil, nil
@@ -149,7 +152,6 @@ type ParkedEvent struct {
 	ParkedAt       time.Time
 }
 
-// parkedPageMax bounds a page of Parked.
 const parkedPageMax = 500
 
 // Parked returns up to limit parked events whose IDs sort after the given ID, in ID order.

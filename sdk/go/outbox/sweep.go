@@ -17,13 +17,14 @@ const (
 	sweepPause      = 50 * time.Millisecond // lets other writers run between batches
 )
 
-// Sweep deletes up to limit events that were sent or skipped more than keep ago. It also
-// deletes up to limit keys that have no events and have been idle for that long. It returns
-// the total number of deleted rows. A relay sweeps automatically, so call Sweep only if
-// none is running.
+// Sweep deletes events that were sent or skipped longer ago than the keep duration. It also deletes
+// the rows of ordering keys ([Event.Key]) that have no events and have been idle for that long. The
+// limit applies to each of the two. Sweep returns the total number of deleted rows. A relay sweeps
+// automatically, so call Sweep only if none is running.
 //
-// keep must be at least a minute, and longer than any transaction that writes events,
-// because deleting a key also deletes its last position.
+// The keep duration must be at least a minute, and longer than any transaction that writes events.
+// A key's row holds its last [Message.Position]. Without the row, positions restart from the clock,
+// so an older transaction could write a position that is too low.
 func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, limit int) (int64, error) {
 	if keep < retentionMin || limit < 1 {
 		return 0, fmt.Errorf("outbox: sweep: keep (%v) must be at least %v, and limit (%d) must be at least 1", keep, retentionMin, limit)
@@ -40,8 +41,8 @@ func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, lim
 	return events + keys, nil
 }
 
-// sweepLoop sweeps at every SweepEvery, unless another relay has taken the sweep lease for that
-// interval.
+// sweepLoop sweeps once per SweepEvery interval. A lease in the database ensures that only one
+// relay sweeps in each interval.
 func (r *Relay) sweepLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := r.sweepOnce(ctx); err != nil && ctx.Err() == nil {

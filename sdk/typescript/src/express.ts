@@ -10,8 +10,8 @@
  * A request that repeats an `Idempotency-Key` gets the first response, and the handler does not run again. The
  * middleware stores a response before it finishes sending it. If the response exceeds `responseBytesMax`, is a
  * stream or has its headers flushed, it is sent as it is written and only its end is held back. If storing then
- * fails, the middleware closes the connection. An HTTP/1.0 client mistakes that for a complete response. So does
- * Node's fetch if the response has `Connection: close`.
+ * fails, the middleware closes the connection. An HTTP/1.0 client cannot tell that from a complete response, and
+ * neither can Node's fetch if the response has `Connection: close`.
  *
  * Mount the middleware before body parsers. It reads the raw body and leaves it readable for them. A parser that
  * runs earlier must keep the bytes: use `express.json({ verify: (req, _res, bytes) => { req.rawBody = bytes } })`,

@@ -27,7 +27,10 @@ export { compositeKey, customKey, headerKey, type KeyFound, type KeySource, poin
 export { eventId, type Fingerprint, idOnly, jsonContent, rawContent } from "./http/fingerprint.js";
 export { githubWebhook, shopifyWebhook, standardWebhook, stripeWebhook, type WebhookPreset } from "./http/webhook-presets.js";
 
-/** Marks a delivery whose accepted body differed from the body of its first attempt. Later attempts may then differ too. */
+/**
+ * A metadata key of the stored result. It is set if the sender changed the body between its first try and the one that
+ * was accepted. Later redeliveries are then accepted as duplicates even if their bodies differ too.
+ */
 const metaBodyVaries = "http-body-varies";
 
 /** One webhook, or another message that is posted until it is accepted. */
@@ -43,11 +46,12 @@ export interface Delivery {
 }
 
 /**
- * Options for `createReceiver`. Options without a default are required. A preset, such as
- * `...stripeWebhook(secret)`, supplies `sender`, `id` and `fingerprint`.
+ * Options for `createReceiver`. Options without a default are required. A preset, such as `...stripeWebhook(secret)`,
+ * supplies `sender`, `id` and `fingerprint`.
  *
- * Without a `fingerprint`, the body may change until a delivery is accepted. If the first body was accepted, another
- * one under its ID is rejected as a different event; `idOnly()` accepts it.
+ * `fingerprint` defines what must be identical in every redelivery. By default, the body may change until a delivery is
+ * accepted. If the first body was accepted, another body with the same ID is rejected as a different event. Use
+ * `idOnly()` to ignore the body.
  */
 export interface ReceiverOptions
   extends Pick<
@@ -62,9 +66,9 @@ export interface ReceiverOptions
   /** Extracts the delivery's ID, which must be the same on every redelivery. */
   readonly id: KeySource<RequestView>;
   /**
-   * Processes a delivery, under the same rules as a handler of `do`. If it returns or throws `reject`, this delivery
-   * and its duplicates are accepted. After `retryable`, a redelivery runs it again. After any other error, the
-   * consumer's policy applies. `signal` aborts when the lease is lost.
+   * Processes a delivery, under the same rules as a handler of `client.do`. If it returns or throws `reject(…)`, this
+   * delivery and its duplicates are accepted. If it throws `retryable(…)`, a redelivery runs it again. After any other
+   * error, the consumer's policy for an expired lease applies. `signal` aborts when the lease is lost.
    */
   readonly handle: (delivery: Delivery, signal: AbortSignal) => void | Promise<void>;
 }
@@ -150,7 +154,7 @@ class DeliveryHandler {
       return this.conclude(d.id, result, relaxed);
     } catch (error) {
       const { problem, afterMs } = problemForError(error);
-      // Once the handler has started, ignore the error's kind. It may come from a call for another event.
+      // Once the handler has started, ignore the error's kind: the handler may have called Warifu for another event.
       const reported = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
       return this.denied(reported, d.id, afterMs, error);
     } finally {
@@ -163,7 +167,8 @@ class DeliveryHandler {
       return this.denied(problems.keyReused, id, 0, undefined);
     }
     if (result.accepted) return acceptedReply(id);
-    const { problem, afterMs } = "stored" in result ? problemForError(undefined) : problemForDecision(result); // a stored result is always accepted
+    // A result with `stored` is always accepted, so this check only narrows the type.
+    const { problem, afterMs } = "stored" in result ? problemForError(undefined) : problemForDecision(result);
     return this.denied(problem, id, afterMs, undefined);
   }
 
@@ -220,7 +225,7 @@ function acceptedReply(id: string): Reply {
 
 /** Whether a response confirms a delivery. Resend the delivery unless it is accepted. */
 export type Acceptance =
-  /** The sender may stop. */
+  /** The delivery was accepted, so the sender may stop retrying. */
   | { readonly accepted: true; readonly proof: true }
   /** The receiver states that it has not accepted the delivery. */
   | { readonly accepted: false; readonly proof: true }

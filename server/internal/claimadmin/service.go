@@ -1,5 +1,5 @@
-// Package claimadmin implements warifu.v1.ClaimAdminService, with which operators
-// list, assign, resolve and forget claims. Every change is audited first.
+// Package claimadmin implements warifu.v1.ClaimAdminService, with which operators list, assign,
+// resolve and forget claims. Every change is written to the audit log before it is applied.
 package claimadmin
 
 import (
@@ -12,11 +12,11 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Config holds the dependencies of a Service. Each is required unless marked.
+// Config holds the dependencies of a Service. Each is required unless marked optional.
 type Config struct {
 	Store     storage.Store
 	Directory *tenant.Directory
-	Registry  registry.Registry // optional: without the audit log, changes are rejected
+	Registry  registry.Registry // optional, but changes are rejected without its audit log
 	Quotas    *quota.Quotas     // optional
 	Tokens    *pagetoken.Sealer
 	Logger    *slog.Logger

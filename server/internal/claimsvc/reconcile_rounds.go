@@ -13,6 +13,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// After an outage, clients report their unprotected runs: handlers that ran while failing open.
+// Reconciling a run updates the event's record to reflect it. This happens in rounds, each of which
+// reads the records, decides what to write and writes it. A write that loses a race is tried again
+// in the next round.
+
 const (
 	// reconcileTriesMax limits the writes for a run that keeps losing to concurrent writers.
 	reconcileTriesMax = 8
@@ -20,8 +25,8 @@ const (
 	reconcileTimeout = 5 * time.Second
 )
 
-// reconciler processes the runs of one call in rounds. Each round reads the records, applies
-// claim.Run.Reconcile and writes the results. Runs with the same key go in successive rounds.
+// reconciler reconciles the runs (items) of one RPC. Runs for the same record go in successive
+// rounds.
 type reconciler struct {
 	service *Service
 	call    *interceptor.Call
@@ -148,8 +153,9 @@ func (w *reconciler) checkWrites(items []int, found []storage.Found, err error) 
 	return pending
 }
 
-// complete completes the attempts that turn out to hold a grant. It uses the arbiter, which wakes
-// the claims that wait for those keys.
+// complete handles runs whose claim had in fact been granted, by completing those grants. It writes
+// through the arbiter, the server's layer above the store, which wakes the long polls that wait for
+// those events.
 func (w *reconciler) complete(ctx context.Context, next *roundWrites) (pending []int) {
 	replied := w.service.arbiter.Transition(ctx, next.completions)
 	for n, i := range next.completed {

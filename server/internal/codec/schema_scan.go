@@ -11,8 +11,12 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// schema is a compact message descriptor for checking encoded bytes. Its arrays are indexed by
-// field number. Fields from fieldNumberLimit up have multi-byte tags, and are treated as unknown.
+// schema is a compact protobuf message descriptor. It is used to scan input before decoding, to
+// choose between the fast generated decoder and the reflection-based fallback, and to limit the
+// number of repeated submessages to messagesMax.
+//
+// Its arrays are indexed by field number. Fields from fieldNumberLimit up have multi-byte tags, and
+// are treated as unknown.
 type schema struct {
 	kinds    [fieldNumberLimit]fieldKind
 	tags     [fieldNumberLimit]byte // expected wire tags

@@ -88,7 +88,7 @@ func (s *scanner) quoted() []byte {
 	}
 }
 
-// skip returns the next value as it is written. It does not recurse.
+// skip moves past the next value and returns its raw text. It handles nesting without recursion.
 func (s *scanner) skip() []byte {
 	s.peek()
 	start, end := s.at, s.at

@@ -43,10 +43,11 @@ type Recorder struct {
 
 	consumer string
 	class    metrics.Class
-	pending  [metrics.Decisions]int // unflushed claims of consumer and class
+	pending  [metrics.Decisions]int // unflushed claims by decision, for the consumer and class above
 }
 
-// Recorder returns the recorder for an RPC that started at now. The caller must call Flush.
+// Recorder returns the recorder for an RPC that started at the given time. The caller must call
+// Flush.
 func (s *Sinks) Recorder(t *tenant.Tenant, now claim.Time) Recorder {
 	return Recorder{sinks: s, tenant: t, now: now}
 }

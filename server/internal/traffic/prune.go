@@ -9,7 +9,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Pruning is scheduled in ticks of Run, which a clock jump cannot disturb.
+// Traffic counts are stored in tiers of different time resolution. In each tier, every tenant and
+// the installation as a whole have one row per period, keyed by time. Pruning deletes the old rows.
+
+// Pruning is scheduled by counting the ticks of Recorder.Run, one per flushInterval, so that a
+// clock jump cannot disturb it.
 const (
 	pruneFirstTicks = int(time.Minute / flushInterval)
 	pruneTicks      = int(time.Hour / flushInterval)
@@ -20,9 +24,10 @@ const (
 // pruneRound is one pass over all tenants, including those without traffic.
 type pruneRound struct {
 	wait    int             // ticks until the next round
-	cutoffs map[tier]string // the oldest key to keep
+	cutoffs map[tier]string // each tier's oldest row key to keep
 	tenants []claim.TenantID
-	// incomplete makes the next round run even if the cutoffs have not moved.
+	// incomplete is set after an error. It makes the next round run even if the cutoffs have not
+	// moved.
 	incomplete bool
 }
 
@@ -54,8 +59,9 @@ func (r *Recorder) prune(ctx context.Context) error {
 	return nil
 }
 
-// cutoffs returns each tier's oldest key to keep. It counts the installation's rows instead of
-// subtracting from the time, so a clock that jumps ahead expires nothing.
+// cutoffs returns each tier's oldest row key to keep. It counts back a fixed number of the
+// installation-wide rows instead of subtracting from the current time, so a clock that jumps ahead
+// expires nothing.
 func (r *Recorder) cutoffs(ctx context.Context) (map[tier]string, error) {
 	cutoffs := map[tier]string{}
 	for _, t := range allTiers {
@@ -72,7 +78,7 @@ func (r *Recorder) cutoffs(ctx context.Context) (map[tier]string, error) {
 	return cutoffs, nil
 }
 
-// pruneTenant reports whether the tenant may have more old rows.
+// pruneTenant deletes one batch of a tenant's old rows, and reports whether more may remain.
 func (r *Recorder) pruneTenant(ctx context.Context, id claim.TenantID) (more bool, err error) {
 	var old []string
 	for t, cutoff := range r.pruning.cutoffs {

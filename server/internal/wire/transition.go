@@ -22,8 +22,9 @@ func (v *Validator) Owner(t *claim.Transition, consumer, eventID, attempt string
 	return nil
 }
 
-// Complete validates a completion and writes it to t. It may need the stored
-// grant; see WantedGrants.
+// Complete validates a completion and writes it to t. A result over the consumer's size limit is
+// still valid if it fits the limit that applied when the event was granted. To check that, the
+// caller must read the records listed by [Validator.WantedGrants] and validate again.
 func (v *Validator) Complete(m *warifuv1.CompleteRequest, t *claim.Transition) (f *fault.Fault) {
 	t.Kind = claim.Complete
 	if f = v.Owner(t, m.GetConsumer(), m.GetEventId(), m.GetAttemptId(), m.GetFence()); f != nil {

@@ -72,7 +72,8 @@ func printBare(b *strings.Builder, text string) error {
 	return nil
 }
 
-// printRepair makes psql run the statements that repairIndex returns.
+// printRepair writes SQL that rebuilds the index if an earlier build was interrupted. The
+// repairIndex query generates the statements, and psql's \gexec runs them.
 func printRepair(b *strings.Builder, index string) error {
 	statements, err := split(inline(repairIndex, "'"+index+"'"))
 	if err != nil {
@@ -82,8 +83,8 @@ func printRepair(b *strings.Builder, index string) error {
 	return nil
 }
 
-// inline substitutes literals for placeholders. They need no escaping, because they are numbers,
-// hex strings, or validated file and index names.
+// inline replaces placeholders with literals. The literals need no escaping, because they are
+// numbers, hex strings, or validated file and index names.
 func inline(sql string, literals ...string) string {
 	for i := len(literals); i > 0; i-- { // $10 before $1
 		sql = strings.ReplaceAll(sql, "$"+strconv.Itoa(i), literals[i-1])

@@ -20,7 +20,7 @@ const (
 	Cockroach Dialect = "cockroach"
 )
 
-// Step is one statement of one file.
+// Step is one SQL statement of a migration file.
 type Step struct {
 	Version   int64  // the file's number, from 1; the same in every dialect
 	Statement int64  // within the file, from 1
@@ -34,8 +34,8 @@ type Step struct {
 // ID is the step's stable name, such as 003.2.
 func (s Step) ID() string { return fmt.Sprintf("%03d.%d", s.Version, s.Statement) }
 
-// position is a schema's progress: the last fully applied version, and the number of applied
-// statements of the next.
+// position is a schema's progress: the last fully applied version, and how many statements of the
+// following version have been applied.
 type position struct{ version, statement int64 }
 
 func (p position) covers(s Step) bool {
@@ -51,10 +51,11 @@ func after(s Step) position {
 	return position{s.Version - 1, s.Statement}
 }
 
-// Load reads one dialect's migrations from the root of files, and reports all errors at once.
-// Numbers start at 001 and have no gaps. A migration is either NNN_name.sql or the pair
-// NNN_name.postgres.sql and NNN_name.cockroach.sql. One of the pair may stand alone if it has a
-// line `-- only: why`. The other dialect then gets an empty step, so that versions match.
+// Load reads one dialect's migrations from the root of the given file system, and reports all
+// errors at once. A migration is either NNN_name.sql or the pair NNN_name.postgres.sql and
+// NNN_name.cockroach.sql. Numbers start at 001 and have no gaps. One of the pair may stand alone if
+// it has a line `-- only: <reason>`. The other dialect then gets an empty step, so that versions
+// match.
 func Load(files fs.FS, dialect Dialect) ([]Step, error) {
 	if dialect != Postgres && dialect != Cockroach {
 		return nil, fmt.Errorf("load migrations: no dialect %q", dialect)
@@ -162,7 +163,6 @@ func checkGroup(group []file) error {
 	return nil
 }
 
-// parse validates a file and returns its statements.
 func parse(text string) ([]string, error) {
 	statements, err := split(text)
 	if err != nil {

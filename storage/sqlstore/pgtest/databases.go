@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Schema creates an empty, uniquely named schema and returns a URL with it as the search path. drop
-// removes the schema and its contents. It is optional and idempotent.
+// Schema creates an empty, uniquely named schema and returns a URL with it as the search path. The
+// returned function drops the schema and its contents. Calling it is optional and idempotent.
 func (s *Server) Schema(ctx context.Context) (schemaURL string, drop func(context.Context) error, err error) {
 	name := s.uniqueName("schema")
 	if err := s.execIn(ctx, s.database, "CREATE SCHEMA "+name); err != nil {
@@ -25,8 +25,8 @@ func (s *Server) Schema(ctx context.Context) (schemaURL string, drop func(contex
 	return s.url(s.database, url.Values{"search_path": {name + ",pg_catalog"}}), drop, nil
 }
 
-// Database creates an empty, uniquely named database and returns its URL. drop disconnects its
-// clients and removes it. It is optional and idempotent.
+// Database creates an empty, uniquely named database and returns its URL. The returned function
+// disconnects the database's clients and drops it. Calling it is optional and idempotent.
 func (s *Server) Database(ctx context.Context) (databaseURL string, drop func(context.Context) error, err error) {
 	name := s.uniqueName(s.database)
 	if err := s.execIn(ctx, s.adminDatabase(), "CREATE DATABASE "+name); err != nil {
@@ -52,7 +52,6 @@ func (s *Server) adminDatabase() string {
 // uniqueName returns a new identifier that needs no quoting.
 func (s *Server) uniqueName(kind string) string { return fmt.Sprintf("%s_%d", kind, s.names.Add(1)) }
 
-// execIn runs one statement in a database.
 func (s *Server) execIn(ctx context.Context, database, statement string) error {
 	conn, err := pgx.Connect(ctx, s.url(database, nil))
 	if err != nil {

@@ -19,19 +19,17 @@ import (
 // versionMin is the oldest PostgreSQL that the project supports.
 const versionMin = 15
 
-// versionWait is the timeout of "postgres --version".
 const versionWait = 10 * time.Second
 
 // debianBinDirs matches Debian's PostgreSQL directories, which are not in PATH.
 const debianBinDirs = "/usr/lib/postgresql/*/bin"
 
-// accounts are the users to try under root, because PostgreSQL refuses to run as root.
+// accounts are the OS users to try when the tests run as root, which PostgreSQL refuses to do.
 var accounts = []string{"postgres", "nobody"}
 
 var errMissing = fmt.Errorf("no PostgreSQL %d or newer: run .ci/install postgres, or install the Debian package postgresql",
 	versionMin)
 
-// programs holds the executable paths of one PostgreSQL installation.
 type programs struct {
 	postgres, initdb string
 	version          int // major version
@@ -95,7 +93,7 @@ type account struct {
 	credential *syscall.Credential // nil for the current user
 }
 
-// serverAccount returns the current user, or under root the first of names that exists.
+// serverAccount returns the current user or, if that is root, the first listed user that exists.
 func serverAccount(euid int, names []string) (account, error) {
 	if euid != 0 {
 		return account{}, nil

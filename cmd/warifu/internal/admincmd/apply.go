@@ -87,7 +87,6 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// applier implements `warifu apply`.
 type applier struct {
 	sys         *system.System
 	client      client.Flags
@@ -219,7 +218,8 @@ func (a *applier) dryRun(ctx context.Context, steps []*step) error {
 	return nil
 }
 
-// changeOf reuses the step's change ID, which makes retries idempotent.
+// changeOf returns the metadata for a step's request. The step always uses the same change ID,
+// which makes retries idempotent.
 func (a *applier) changeOf(s *step, dryRun bool) *warifuv1.Change {
 	return &warifuv1.Change{Reason: a.change.Reason, ChangeId: s.changeID, DryRun: dryRun, ExpectedVersion: s.version}
 }

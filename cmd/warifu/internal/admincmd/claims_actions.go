@@ -57,7 +57,6 @@ claim of the event is granted. If the work already happened, it will happen twic
   warifu claims forget-all imports --states COMPLETED --outcomes REJECTED --reason "fixed the parser"`,
 }
 
-// completionFlags specify the result that `claims resolve` stores.
 type completionFlags struct {
 	outcome, text, file, contentType string
 	metadata                         map[string]string

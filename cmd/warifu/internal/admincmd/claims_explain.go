@@ -73,7 +73,8 @@ rejections can take a few seconds to appear. The exit code is 5 if nothing is fo
 	return cmd
 }
 
-// droppedNotice returns a line that starts with a line break, or "" if nothing was dropped.
+// droppedNotice returns a warning, preceded by a line break, if the server dropped history entries
+// because the tenant reached its limit. Otherwise it returns "".
 func droppedNotice(r *warifuv1.ExplainEventResponse) string {
 	if r.GetDeliveriesDroppedUntil() == nil {
 		return ""
@@ -154,7 +155,6 @@ func keyText(name, id string) string {
 	return output.Plain(name) + " (" + output.Plain(id) + ")"
 }
 
-// labelled returns "label value", or "" if value is empty.
 func labelled(label, value string) string {
 	if value == "" {
 		return ""

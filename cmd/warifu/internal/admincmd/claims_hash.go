@@ -11,10 +11,10 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// hashKeyVariable is shared with the server's log_hash_key_file setting.
+// hashKeyVariable is the environment variable for --key-file. The server reads the same variable
+// for its log_hash_key_file setting.
 const hashKeyVariable = "WARIFU_LOG_HASH_KEY_FILE"
 
-// hashedEvent is what `warifu claims hash` prints.
 type hashedEvent struct {
 	EventID string `json:"eventId"`
 	Hash    string `json:"hash"`

@@ -80,7 +80,8 @@ func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.Reason, ChangeId: f.id, DryRun: dryRun, ExpectedVersion: version}
 }
 
-// Version returns --expected-version if it is set, and otherwise calls current.
+// Version returns --expected-version if it is set, and otherwise the version that the callback
+// fetches.
 func (f *ChangeFlags) Version(current func() (int64, error)) (int64, error) {
 	if f.ExpectedVersion < 0 {
 		return 0, exit.Usagef("--expected-version must be at least 1, not %d", f.ExpectedVersion)
@@ -133,7 +134,7 @@ func PrintConsequence(w io.Writer, c *warifuv1.Consequence) {
 	}
 }
 
-// Confirm prompts the user to type name. Without a terminal it requires --yes.
+// Confirm prompts the user to type the given name. Without a terminal it requires --yes.
 func (f *ChangeFlags) Confirm(name string) error {
 	if f.yes {
 		return nil
@@ -155,7 +156,6 @@ func (f *ChangeFlags) Confirm(name string) error {
 // terminal lets a fake stdin in tests act as a terminal.
 type terminal interface{ IsTerminal() bool }
 
-// interactive reports whether the user can be prompted.
 func (f *ChangeFlags) interactive() bool {
 	if t, ok := f.sys.Stdin.(terminal); ok {
 		return t.IsTerminal()

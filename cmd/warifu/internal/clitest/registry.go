@@ -18,8 +18,8 @@ type BootstrapKey struct {
 	Scopes  []string
 }
 
-// WantBootstrapped checks that the registry has n platform keys, each with an audit entry, and that
-// created is the newest.
+// WantBootstrapped checks that the registry has n platform admin keys, each with an audit entry,
+// and that the given key is the newest.
 func WantBootstrapped(t *testing.T, rows registry.Registry, n int, created BootstrapKey, reason string) {
 	t.Helper()
 	all, err := rows.Load(t.Context(), 0)

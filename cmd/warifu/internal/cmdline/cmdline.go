@@ -13,7 +13,7 @@ func NeedsCommand(cmd *cobra.Command, _ []string) error {
 	return exit.Usagef("'%s' requires a subcommand; see --help", cmd.CommandPath())
 }
 
-// The groups of the command list.
+// The groups under which `warifu --help` lists the commands.
 const (
 	GroupServer = "server"
 	GroupClient = "client"

@@ -181,7 +181,8 @@ func bindConfigFlag(cmd *cobra.Command) {
 	cmdline.ShowType(cmd.Flags(), "file", "config")
 }
 
-// bind adds the setting as a string flag, so that Load parses all layers alike.
+// bind adds the setting as a string flag, so that Load parses flags, environment variables and the
+// configuration file in the same way.
 func (s Setting) bind(cmd *cobra.Command, defaultOf func(Setting) string) {
 	value := defaultOf(s)
 	if value == "0s" {

@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// The values of the filter setting.
+// The values of the "filter" setting, which enables a Bloom filter in front of the store.
 const (
 	FilterOn  = "on"
 	FilterOff = "off"
@@ -29,7 +29,7 @@ const (
 	filterMemoryMax = 64 << 30
 )
 
-// memoryLimitMin covers the embedded store plus requests in flight.
+// memoryLimitMin is the smallest memory_limit that fits the embedded store and requests in flight.
 const memoryLimitMin = 128 << 20
 
 // validateStore checks the store settings and sets c.target.
@@ -58,10 +58,9 @@ func (c *Config) validateStore() error {
 	return errors.Join(p...)
 }
 
-// Target returns the store that data, store and store_file select.
+// Target returns the store selected by the settings "data", "store" and "store_file".
 func (c *Config) Target() Target { return c.target }
 
-// resolveTarget sets the target from store, store_file and data.
 func (c *Config) resolveTarget() error {
 	name := c.Store
 	if c.StoreFile != "" {
@@ -106,7 +105,8 @@ func (c *Config) PageTokenKey() ([]byte, error) {
 	return []byte(key), nil
 }
 
-// The values of on_history_loss.
+// The values of the "on_history_loss" setting, which applies when a database loses committed
+// writes.
 const (
 	HistoryLossAlert = "alert"
 	HistoryLossMark  = "mark"

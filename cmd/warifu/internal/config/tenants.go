@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Tenant is one entry of `tenants`.
+// Tenant is one entry of the configuration file's `tenants` list.
 type Tenant struct {
 	ID        int64            `yaml:"id"`
 	Name      string           `yaml:"name"`

@@ -86,9 +86,11 @@ func (d *backupDir) List() ([]backup.Made, error) {
 
 func (d *backupDir) Delete(name string) error { return pebble.RemoveBackup(d.fs, d.path(name)) }
 
-// Room returns the free disk space and the space that a backup needs: the store's full size plus
-// the reserve for new claims. Hard-linked tables count too, because the backup keeps them after
-// compaction replaces them, and cannot link them across disks.
+// Room returns the free disk space and the space that a backup needs: the store's full size, plus
+// the free space below which the store refuses new claims.
+//
+// A backup hard-links the store's files where it can, but they still count in full. It keeps them
+// alive after compaction replaces them, and must copy them if it is on another disk.
 func (d *backupDir) Room() (free, needs int64, err error) {
 	stats, err := d.store.Stats(context.Background())
 	if err != nil {

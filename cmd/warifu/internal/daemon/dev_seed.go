@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// devConsumers let load tests run against `warifu dev` without setup, since a load test only uses
-// consumers labelled "loadtest". The tenant also accepts undeclared consumers.
+// devConsumers are the consumers that `warifu dev` declares for its tenant, so that load tests run
+// without setup. A load test only uses consumers labelled "loadtest". Other clients may use any
+// consumer name.
 var devConsumers = []registry.Consumer{
 	{Name: "loadtest"},
 	{Name: "loadtest-hold", Hold: true},
@@ -42,7 +43,8 @@ func missingConsumers(snapshot *registry.Changes, dev claim.TenantID) (out []reg
 // seedAttemptsMax limits retries after conflicts with servers that start concurrently.
 const seedAttemptsMax = 8
 
-// seed creates the tenant of `warifu dev`, its consumers and its two keys, if missing.
+// seed creates any of these that are missing: the tenant of `warifu dev`, its consumers, its API
+// key, and a platform admin key.
 func seed(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) error {
 	for try := 1; ; try++ {
 		c, err := seedChange(ctx, reg, tenantKey, platformKey)
@@ -56,7 +58,6 @@ func seed(ctx context.Context, reg registry.Registry, tenantKey, platformKey ten
 	}
 }
 
-// seedChange builds the registry change that creates the missing rows.
 func seedChange(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) (registry.Change, error) {
 	c := registry.Change{ID: registry.ID(uuid.New())}
 	snapshot, err := reg.Load(ctx, 0)
@@ -68,7 +69,7 @@ func seedChange(ctx context.Context, reg registry.Registry, tenantKey, platformK
 	}
 	for i := range snapshot.Unreadable {
 		if f := &snapshot.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
-			return c, f.Err // a corrupt row holds the tenant's name
+			return c, f.Err // the tenant exists, but its row is corrupt
 		}
 	}
 	dev := claim.TenantID(0)

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenarios"
 )
 
-// readScenario reads the scenario that arg names: a file, or else a built-in scenario.
+// readScenario reads a load test scenario. The argument is a file path or a built-in scenario's
+// name.
 func readScenario(arg string) (*scenario.Scenario, error) {
 	in, err := openScenario(arg)
 	if err != nil {
@@ -52,7 +53,6 @@ func completeScenario(_ *cobra.Command, args []string, prefix string) ([]string,
 	return slices.DeleteFunc(scenarios.Names(), other), cobra.ShellCompDirectiveDefault
 }
 
-// scenarioHelp lists the built-in scenarios in lines that fit a terminal.
 func scenarioHelp() string {
 	const width = 80
 	lines := []string{"Built-in scenarios:", " "}

@@ -1,4 +1,5 @@
-// Package outboxcmd has the commands that manage parked events in an application's outbox.
+// Package outboxcmd has the commands that manage parked events in an application's outbox. An event
+// is parked when the relay gives up on publishing it.
 package outboxcmd
 
 import (
@@ -131,7 +132,8 @@ func (s *session) selection(ctx context.Context, ids []string) ([]string, error)
 	return ids, nil
 }
 
-// change continues past events that are not parked, and stops at a database error.
+// change retries or discards each event and returns the IDs that it changed. It continues past
+// events that are not parked, and stops at a database error.
 func (s *session) change(ctx context.Context, ids []string, apply change) ([]string, error) {
 	changed := []string{}
 	var notParked []error

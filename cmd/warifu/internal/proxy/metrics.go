@@ -52,7 +52,6 @@ func (m *metrics) record(route, replayedHeader string, o *responseRecorder, star
 	m.duration.WithLabelValues(route, result).Observe(time.Since(start).Seconds())
 }
 
-// responseRecorder records what happened to one request.
 type responseRecorder struct {
 	http.ResponseWriter
 	status int // 0 after an upgrade, or if no response was sent

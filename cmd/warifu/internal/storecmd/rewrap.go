@@ -21,14 +21,13 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// rewrapActor is the audit log's actor, since the command uses no API key.
+// rewrapActor names this command in the audit log, which normally names the caller's API key.
 const rewrapActor = "data-keys rewrap"
 
-// rewrapReport is what `warifu data-keys rewrap` prints.
 type rewrapReport struct {
 	KEK   string `json:"kek"`
 	Rows  int    `json:"rows"` // tenants and consumers updated
-	Keys  int    `json:"keys"` // data keys rewrapped
+	Keys  int    `json:"keys"` // data keys (which encrypt results) that were re-encrypted
 	Store string `json:"store"`
 }
 

@@ -1,13 +1,14 @@
 // Package storecopy moves the contents of one store to another, of any driver.
 //
-// A copy takes these steps. Each store saves its progress in a [Mark], so a copy can resume:
+// Each store saves its state and progress in a [Mark], so an interrupted copy can resume. Servers
+// cannot use a locked store. A copy takes these steps:
 //
-//  1. Lock the target as Receiving, then the source as Sending.
-//  2. Import each batch together with the source's cursor.
-//  3. Read both stores again and compare them. That also detects a write to the
-//     source by a server that went unnoticed.
-//  4. Advance the target's fences and mark the source Sent.
-//  5. Unlock the target as Received.
+//  1. Lock the target in state Receiving, then the source in state Sending.
+//  2. Write each batch to the target, together with the position reached in the source.
+//  3. Read both stores again and compare them. That also detects writes by a server
+//     that is still running on the source.
+//  4. Raise the target's fencing tokens above the source's, and set the source to Sent.
+//  5. Unlock the target in state Received.
 //
 // Once the target holds anything, at most one of the stores is unlocked.
 package storecopy
@@ -27,8 +28,8 @@ import (
 // ErrMismatch means that the target differs from the source. Both stay locked.
 var ErrMismatch = errors.New("the target differs from the source")
 
-// beginAttemptsMax limits retries when a store's Mark changes during begin. That can happen if a
-// killed process's last transaction commits late.
+// beginAttemptsMax limits retries when a store's Mark changes while the copy is locking it. That
+// can happen if the last transaction of an earlier, killed copy commits late.
 const beginAttemptsMax = 3
 
 // Phase is the current stage of a copy.
@@ -43,21 +44,21 @@ const (
 // Progress is reported after each batch.
 type Progress struct {
 	Phase    Phase
-	Records  int64   // records processed in this phase, including earlier runs
+	Records  int64   // records processed in this phase, including those before a resume
 	Fraction float64 // an estimate, from 0 to 1
 }
 
 // Result describes a finished copy.
 type Result struct {
-	// Verified is nil if an earlier run verified the target.
+	// Verified summarizes the target's contents. It is nil if the copy resumed after verification.
 	Verified *Summary
-	// ResumedAt is how many records earlier runs had copied.
+	// ResumedAt is how many records had already been copied when the copy resumed.
 	ResumedAt int64
 	// ClockBehind is how far the target's clock was behind the source's.
 	ClockBehind time.Duration
 }
 
-// Copy is one run of a copy.
+// Copy copies one store to another.
 type Copy struct {
 	From, To *Store
 	// IgnoreSilentServers treats a server whose heartbeat is stale as stopped.

@@ -76,8 +76,8 @@ func addEach[T any](c *Checksum, items ...T) int64 {
 	return int64(len(items))
 }
 
-// appendRecord encodes every field of r. Durations count in microseconds, which is
-// the precision of store time and of a database.
+// appendRecord encodes every field of r for the checksum. Durations are in microseconds, the
+// precision of store time and of the SQL databases.
 func appendRecord(b []byte, r *claim.Record) []byte {
 	p, hold := &r.Policy, int64(0)
 	if p.Hold {

@@ -2,9 +2,9 @@ package stores
 
 import "github.com/warifu/warifu/storage/pebble"
 
-// withMemoryLimit sizes the embedded store for a memory limit in bytes; 0 keeps the defaults. Four
-// memtables, the block cache and two generations of the Bloom filter use at most 5/8 of the limit.
-// The rest is for requests, compactions and garbage.
+// withMemoryLimit sizes the embedded store for a memory limit in bytes; 0 keeps the defaults. Its
+// four memtables, block cache and two Bloom filters together use at most 5/8 of the limit. The rest
+// is for requests, compactions and uncollected garbage.
 func withMemoryLimit(c pebble.Config, limit int64) pebble.Config {
 	if limit == 0 {
 		return c

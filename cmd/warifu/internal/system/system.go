@@ -57,7 +57,7 @@ func (s *System) Colour(stream any) bool {
 	return IsTerminal(stream) && s.Env("NO_COLOR") == "" && s.Env("TERM") != "dumb"
 }
 
-// The values of log_format.
+// The values of the log_format setting.
 const (
 	LogAuto = "auto" // text on a terminal, JSON elsewhere
 	LogText = "text"

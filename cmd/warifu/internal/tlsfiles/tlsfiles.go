@@ -28,7 +28,8 @@ type Server struct {
 	ClientCA string // PEM CA certificates
 }
 
-// reloadInterval is the minimum time between checks of the files. Handshakes trigger them.
+// reloadInterval is the minimum time between checks for changed files. A TLS handshake triggers the
+// check.
 const reloadInterval = 10 * time.Second
 
 // expiryWarning is how long before a certificate expires the server logs a warning.
@@ -51,15 +52,14 @@ type Reloader struct {
 	}
 }
 
-// loadedFiles is one parsed version of the TLS files.
 type loadedFiles struct {
 	config  *tls.Config
 	sum     [sha256.Size]byte // checksum of all the files
 	expires time.Time
 }
 
-// NewReloader reads the files and fails if they are invalid. It uses now for the
-// reload interval and for certificate validity.
+// NewReloader reads the files and fails if they are invalid. It uses the given clock for the reload
+// interval and for certificate validity.
 func NewReloader(files Server, now func() time.Time, log *slog.Logger) (*Reloader, error) {
 	if files.Cert == "" || files.Key == "" {
 		return nil, errors.New("TLS needs both a certificate file and a key file")

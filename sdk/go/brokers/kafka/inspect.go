@@ -86,7 +86,8 @@ func (m topicMetadata) check(name string, operations ...kmsg.ACLOperation) error
 	err := kerr.ErrorForCode(m[name].ErrorCode)
 	allows := func(op kmsg.ACLOperation) bool { return m[name].AuthorizedOperations&(1<<op) != 0 }
 	for _, op := range operations {
-		// If DESCRIBE is missing, the broker does not report authorized operations at all.
+		// Reading the metadata required DESCRIBE. If even that is not listed as allowed, this
+		// broker does not report permissions, and the list is ignored.
 		if errors.Is(err, kerr.TopicAuthorizationFailed) || allows(kmsg.ACLOperationDescribe) && !allows(op) {
 			return fmt.Errorf("access to topic %q is denied; grant %s and DESCRIBE on it with kafka-acls.sh", name, op)
 		}
@@ -107,7 +108,8 @@ func (m topicMetadata) replicas(name string) (fewest int) {
 	return fewest
 }
 
-// describeConfigs returns no values for a topic without the DESCRIBE_CONFIGS permission.
+// describeConfigs returns each topic's settings. They are empty if the client lacks the
+// DESCRIBE_CONFIGS permission on the topic.
 func describeConfigs(ctx context.Context, client *kgo.Client, topics ...string) (map[string]map[string]string, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, topic := range topics {
@@ -142,8 +144,8 @@ func expiry(values map[string]string) string {
 	return ""
 }
 
-// settings derives the redelivery window from the topic's retention. In the worst case, the group
-// loses its offsets and starts again from the oldest record.
+// settings derives the redelivery window from the topic's retention. In the worst case, the
+// consumer group loses its offsets and starts again from the oldest record.
 func settings(topic string, values map[string]string) (s consumer.Settings) {
 	retention, err := strconv.ParseInt(values["retention.ms"], 10, 64)
 	if err != nil {

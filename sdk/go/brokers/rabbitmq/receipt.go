@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// countHeader is a quorum queue's number of earlier deliveries.
+	// countHeader is the header in which a quorum queue counts a message's earlier deliveries.
 	countHeader = "x-delivery-count"
-	// brokerHeadersSize is reserved in a forwarded message's header frame. The broker adds
-	// countHeader and x-death without checking the size, and clients disconnect on an oversized
-	// frame.
+	// brokerHeadersSize is the number of bytes left free in the header frame of a parked or
+	// dead-lettered copy. The broker adds countHeader and x-death without checking the size, and
+	// clients disconnect on an oversized frame.
 	brokerHeadersSize = 1024
 )
 
@@ -28,7 +28,7 @@ type receipt struct {
 
 func (receipt) KeepAlive(context.Context) error { return nil }
 
-func (receipt) Release(context.Context) error { return nil } // Close requeues, in order
+func (receipt) Release(context.Context) error { return nil } // closing the session requeues unacknowledged messages in order
 
 func (r receipt) Ack(context.Context, *warifu.Stored) error {
 	r.window.acks.RLock()
@@ -40,7 +40,8 @@ func (r receipt) Ack(context.Context, *warifu.Stored) error {
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
 	s, d := r.session, r.delivery
 	headers := adapter.OriginalHeaders(d.Headers)
-	// CC would route the copy to more queues. The count belongs to the source queue.
+	// The CC header would route the copy to more queues. The delivery count applies only to the
+	// source queue.
 	delete(headers, "CC")
 	delete(headers, countHeader)
 	reserve := 0
@@ -55,7 +56,7 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 		Timestamp: d.Timestamp, Type: d.Type, AppId: d.AppId, Body: d.Body,
 	}
 	if s.DeadLetters && to == consumer.DeadLetter {
-		copied.Priority = 0 // it must not overtake the unread dead letters
+		copied.Priority = 0 // a dead letter that is put back must not overtake the unread ones
 	}
 	if err := checkFrameSize(s.conn, frameSize(&copied)+reserve); err != nil {
 		return adapter.TooLarge(err)

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	attributesMax = 10 // SQS rejects a message with more
+	attributesMax = 10 // SQS rejects a message with more attributes
 	// packedAttribute holds all attributes as JSON when there are too many. The
 	// TypeScript adapter uses the same format.
 	packedAttribute = "warifu-attributes"
@@ -55,7 +55,7 @@ func unpack(a attributeMap) attributeMap {
 	delete(all, packedAttribute)
 	for name, v := range values {
 		if _, set := all[name]; set {
-			continue // a producer's packed value must not hide a header that the loop added
+			continue // a packed value from the producer must not override a header that the consumer added
 		}
 		value := types.MessageAttributeValue{DataType: &v.Type, BinaryValue: v.Binary}
 		if v.Binary == nil {

@@ -54,7 +54,8 @@ const (
 	batchMax     = 10
 	retentionMax = 14 * 24 * time.Hour
 	callTimeout  = 15 * time.Second
-	// visibilityMin leaves time for a keep-alive. A queue's own timeout can be 0.
+	// visibilityMin is the shortest visibility timeout that the adapter uses. A queue's own setting
+	// can be 0, which would leave no time to extend the timeout.
 	visibilityMin = 2 * time.Second
 )
 
@@ -143,7 +144,7 @@ type session struct {
 	*broker
 	queueSettings
 	url     string
-	backlog bool // the last receive was full
+	backlog bool // the last receive returned a full batch
 }
 
 func (s *session) Close(context.Context) error { return nil }
@@ -241,7 +242,7 @@ func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {
 	attributes := adapter.OriginalHeaders(r.attributes)
 	if len(extra) == 0 && len(attributes) == len(r.attributes) {
-		attributes = r.message.MessageAttributes // packing them again could take more space
+		attributes = r.message.MessageAttributes // nothing changed, and re-encoding the attributes could enlarge them
 	}
 	attributes.add(extra)
 	in := &awssqs.SendMessageInput{QueueUrl: new(r.session.queues.To(to)), MessageBody: r.message.Body, MessageAttributes: pack(attributes)}
@@ -251,8 +252,9 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 		in.MessageGroupId = new(cmp.Or(r.message.Attributes["MessageGroupId"], aws.ToString(r.message.MessageId)))
 	}
 	_, err := r.session.client.SendMessage(ctx, in)
-	// SQS has no error code for size alone. ErrTooLarge causes a retry with fewer headers, which
-	// also helps if the error header contains forbidden characters.
+	// SQS has no error code specific to an oversized message, so all of these count as one. The
+	// consumer then retries with fewer headers. That also helps if the header with the handler's
+	// error text contains forbidden characters.
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if code := errorCode(err); code == "InvalidParameterValue" || code == "InvalidMessageContents" || ok && response.HTTPStatusCode() == http.StatusRequestEntityTooLarge {
 		return adapter.TooLarge(err)

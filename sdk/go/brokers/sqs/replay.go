@@ -17,19 +17,23 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A dead-letter replay processes the messages that were in the dead-letter queue when it started.
+// SQS has no overall order, so the replay also receives newer messages. It skips those, and they
+// stay invisible until it releases them in Close.
+
 const (
 	// replayWait is how long the queue must be empty for a replay to end.
 	replayWait = 3 * time.Second
-	// newerMax bounds the receipt handles that a replay keeps. Other messages return after their visibility timeout.
+	// newerMax bounds the newer messages that Close releases. Any others reappear after their
+	// visibility timeout.
 	newerMax = 10_000
 )
 
-// replay delivers the dead letters that were sent before it started. A queue has no
-// overall order, so it reads past newer ones, which stay hidden until Close.
+// replay is the session of one dead-letter replay.
 type replay struct {
 	*session
-	newer  map[string]*string // receipt handles by message ID
-	streak int                // newer messages since the last older one
+	newer  map[string]*string // receipt handles of the skipped messages, by message ID
+	streak int                // consecutive skipped messages
 	held   atomic.Int64
 	ended  bool
 }
@@ -41,7 +45,8 @@ func (b *broker) connectReplay(ctx context.Context) (consumer.Session, error) {
 	if err := b.probeReceipts(ctx, url); err != nil {
 		return nil, b.access.Denied(url, err)
 	}
-	// After this wait, SQS's time in whole seconds is later than every existing dead letter.
+	// The replay's start time comes from SQS's clock, rounded down to a second. Wait one second, so
+	// that it is later than every existing dead letter.
 	if err := backoff.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}
@@ -56,7 +61,8 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	if r.ended {
 		return io.EOF
 	}
-	// While a message is in flight, SQS hides the rest of its FIFO group.
+	// While a message is in flight, SQS hides the rest of its FIFO group, so an empty response does
+	// not mean that the queue is empty.
 	hidden := r.held.Load() > 0 && strings.HasSuffix(r.url, fifoSuffix)
 	messages, err := r.receive(ctx, min(limit, batchMax), min(r.wait, replayWait))
 	if err != nil {
@@ -79,8 +85,8 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	if hidden {
 		r.streak = 0
 	}
-	// Also stop after a long run of newer messages. If they reappear faster than they are read, the
-	// queue never looks empty.
+	// Stop when the queue is empty, or after many consecutive newer messages. Those can reappear
+	// faster than they are read, and then the queue never looks empty.
 	r.ended = !hidden && (len(messages) == 0 || r.streak > 2*len(r.newer))
 	return nil
 }

@@ -14,5 +14,5 @@ type Lines = disktest.Lines
 // New returns an empty [FS].
 func New() *FS { return disktest.New() }
 
-// FromImage returns an [FS] that contains files.
+// FromImage returns an [FS] that contains the given files.
 func FromImage(files map[string][]byte) *FS { return disktest.FromImage(files) }

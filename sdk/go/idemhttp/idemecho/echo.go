@@ -11,12 +11,13 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// Middleware runs the rest of the chain under m. If the chain returns an error,
-// Middleware calls Echo's HTTPErrorHandler, so that m sees and stores the real response.
-// It then returns the error for outer middleware to log. Middleware that translates
-// errors must therefore come after this one.
+// Middleware applies m to the rest of the handler chain. If the chain returns an error, Middleware
+// calls Echo's HTTPErrorHandler, so that m sees and stores the real response. It then returns the
+// error for outer middleware to log. Middleware that translates errors must therefore come after
+// this one.
 //
-// Config.Principal receives the request, so put the account in the request's context.
+// The Principal function of idemhttp.Config, which identifies the caller, receives only the
+// *http.Request. Put the authenticated account in that request's context, not in Echo's.
 func Middleware(m *idemhttp.Middleware) echo.MiddlewareFunc {
 	return func(next echo.HandlerFunc) echo.HandlerFunc {
 		return func(c echo.Context) (err error) {
@@ -27,7 +28,7 @@ func Middleware(m *idemhttp.Middleware) echo.MiddlewareFunc {
 			}()
 			m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				c.SetRequest(r)
-				if w == http.ResponseWriter(response) { // m passed the request through
+				if w == http.ResponseWriter(response) { // m does not deduplicate this request
 					err = next(c)
 					return
 				}

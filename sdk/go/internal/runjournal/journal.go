@@ -9,7 +9,12 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Journal holds unprotected runs until they are reconciled. It is safe for concurrent use.
+// Journal holds unprotected runs (handler executions while failing open) until they are reconciled
+// with the server. It is safe for concurrent use.
+//
+// Each run is an item in memory. On disk, it has a begin record, then an end record with its
+// outcome, and finally a forget record that deletes it. Compaction copies the remaining runs to the
+// end of the log, so that old files can be deleted.
 type Journal struct {
 	cfg Config
 	log *filelog.Log // nil for an in-memory journal
@@ -21,7 +26,7 @@ type Journal struct {
 	mu struct {
 		sync.Mutex
 		items
-		bytes   int64 // total size of the items, including reservations
+		bytes   int64 // total size of the items, including space reserved for end records
 		refused uint64
 		closed  bool
 		last    filelog.Cursor // the last position known to be written
@@ -33,8 +38,8 @@ type Journal struct {
 // unwrittenMax is the length of the unwritten list at which Begin refuses new runs.
 const unwrittenMax = 1 << 16
 
-// Open opens the journal. Runs that an earlier process left open have an unknown outcome. Open can
-// return ErrLocked, ErrDamaged, or a configuration or file system error.
+// Open opens the journal. Runs that an earlier process began but never ended have an unknown
+// outcome. Open can return ErrLocked, ErrDamaged, or a configuration or file system error.
 func Open(cfg Config) (*Journal, error) {
 	if cfg.BytesMax == 0 {
 		cfg.BytesMax = BytesDefault
@@ -55,7 +60,7 @@ func Open(cfg Config) (*Journal, error) {
 	return j, nil
 }
 
-// open replays the log and deletes the files that are no longer needed.
+// open rebuilds the items from the log and deletes the files that are no longer needed.
 func (j *Journal) open() (err error) {
 	j.log, err = filelog.New(filelog.Config{
 		Dir: j.cfg.Path, BytesMax: diskBytesMax(j.cfg.BytesMax), SegmentBytes: segmentBytes(j.cfg.BytesMax),
@@ -84,8 +89,8 @@ func (j *Journal) open() (err error) {
 	return nil
 }
 
-// checkBatch validates a batch while the log opens. It returns no timestamp, because the batch's
-// runs may already be reconciled.
+// checkBatch validates a batch of records while the log opens. The log also asks for the time of
+// the batch's oldest record. checkBatch reports none, because the runs may already be reconciled.
 func checkBatch(body []byte, count int) (int64, error) {
 	var s items
 	return filelog.Never, s.replay(body, count, 1)
@@ -127,7 +132,7 @@ func (j *Journal) Begin(ctx context.Context, r Run) (*Handle, error) {
 
 func (j *Journal) begin(ctx context.Context, it *item) error {
 	if j.unwritten() >= unwrittenMax {
-		_ = j.flushForgets(ctx) // reserve fails if the list is still too long
+		_ = j.flushForgets(ctx) // if this fails, reserve refuses the run
 	}
 	rec, err := j.reserve(it)
 	if err != nil {

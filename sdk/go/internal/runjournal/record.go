@@ -12,7 +12,9 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// A record is a kind byte followed by varints and length-prefixed fields:
+// The journal writes a "begun" record when an unprotected run starts, an "ended" record with its
+// completion, and a "forget" record to remove runs that need no further reconciling. A record is a
+// kind byte followed by varints and length-prefixed fields:
 //
 //	begun   1 | ID | seconds | nanoseconds | consumer | event | attempt | digests
 //	ended   2 | ID | outcome | omitted | body | content type | SHA-256 | metadata
@@ -44,7 +46,7 @@ const (
 	batchRecordsMax = 4096
 )
 
-// omittedTooLarge is RESULT_OMITTED_TOO_LARGE.
+// omittedTooLarge is the API's enum value RESULT_OMITTED_TOO_LARGE.
 const omittedTooLarge = 1
 
 // validate rejects a run that exceeds a limit, because it could not be read back.
@@ -61,7 +63,6 @@ func (r *Run) validate() error {
 	return nil
 }
 
-// clone returns a deep copy.
 func (r *Run) clone() Run {
 	out := *r
 	out.Digests = slices.Clone(r.Digests)
@@ -71,9 +72,10 @@ func (r *Run) clone() Run {
 	return out
 }
 
-// truncate returns a copy of c and its end record. Level 0 keeps everything, level 1 drops the
-// body, and level 2 also drops the content type and metadata. ok reports whether the copy is within
-// the limits. Level 2 always is, and fits in endReserveBytes.
+// truncate returns a reduced copy of c and its "ended" record. Level 0 keeps everything, level 1
+// drops the body, and level 2 also drops the content type and metadata. ok reports whether the copy
+// is within the field limits. At level 2 it always is, and the record fits in the space reserved
+// when the run began (endReserveBytes).
 func (c *Completion) truncate(id uint64, level int) (kept Completion, rec []byte, ok bool) {
 	kept = *c
 	if level > 0 {
@@ -171,5 +173,6 @@ func readCompletion(f *filelog.Fields) *Completion {
 	return c
 }
 
-// cloneOrNil returns nil for an empty slice, so that values are equal before and after replay.
+// cloneOrNil returns nil for an empty slice, so that a value read back from the log equals the one
+// that was kept in memory.
 func cloneOrNil(b []byte) []byte { return append([]byte(nil), b...) }

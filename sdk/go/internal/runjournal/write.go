@@ -7,11 +7,16 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
+// The journal is an append-only log of unprotected runs, with an in-memory index of the live ones
+// (those not yet removed). Each run has a begin record, an end record and finally a forget record,
+// which removes it. Forget records are queued and go out with the next write. Compaction copies
+// live runs to the end of the log, so that old files can be deleted.
+
 // compactBytesMax is the target size of one compaction batch.
 const compactBytesMax = 256 << 10
 
-// write durably appends rec, preceded by a forget record if one is queued. On success it calls
-// apply with mu held, to update the index before compaction can copy the run's old state.
+// write durably appends rec, preceded by a forget record if one is queued. On success it runs the
+// callback with mu held, to update the index before compaction can copy the run's old state.
 func (j *Journal) write(ctx context.Context, rec []byte, apply func(at filelog.Cursor)) error {
 	if j.log == nil {
 		j.mu.Lock()
@@ -37,13 +42,13 @@ func (j *Journal) write(ctx context.Context, rec []byte, apply func(at filelog.C
 		j.mu.unwritten = append(j.mu.unwritten, ids...)
 		return err
 	}
-	at := first + filelog.Cursor(b.Count) - 1 //nolint:gosec // one or two
+	at := first + filelog.Cursor(b.Count) - 1 //nolint:gosec // the count is 1 or 2
 	j.mu.last = max(j.mu.last, at)
 	apply(at)
 	return nil
 }
 
-// flushForgets writes forget records for all runs in the unwritten list.
+// flushForgets writes all queued forget records.
 func (j *Journal) flushForgets(ctx context.Context) error {
 	if j.log == nil {
 		return nil
@@ -82,8 +87,8 @@ func (j *Journal) takeUnwritten() []uint64 {
 	return ids
 }
 
-// trim deletes the files before the oldest live run. A concurrent Begin is safe, because its item
-// already has a lower bound for its position.
+// trim deletes the files before the oldest live run. A run that Begin is still writing is safe,
+// because the index already lists it at the earliest position that it can get.
 func (j *Journal) trim() error {
 	if j.log == nil {
 		return nil
@@ -113,7 +118,8 @@ func (j *Journal) compact() {
 	}
 }
 
-// compactBatch copies one batch of runs at or before end, and reports whether it copied any.
+// compactBatch copies one batch of runs, taken from positions up to the given cursor, and reports
+// whether it copied any.
 func (j *Journal) compactBatch(end filelog.Cursor) bool {
 	moved, b, offsets := j.copyOldest(end)
 	if len(moved) == 0 {

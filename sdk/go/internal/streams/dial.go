@@ -16,10 +16,11 @@ import (
 
 const readBufferBytes = 32 << 10
 
-// errRefused means that the upgrade will keep failing, usually because of a proxy.
+// errRefused means that the HTTP upgrade to Warifu's stream protocol was rejected and will keep
+// failing, usually because of a proxy.
 var errRefused = errors.New("the upgrade was refused")
 
-// dialer upgrades new HTTP/1.1 connections.
+// dialer opens HTTP/1.1 connections and upgrades them to streams.
 type dialer struct {
 	url  string
 	http *http.Transport

@@ -34,7 +34,7 @@ export interface ClientOptions {
   readonly tryTimeoutMs?: number;
   readonly retry?: RetryPolicy;
   readonly batching?: Batching;
-  /** Whether claims fail open or closed during an outage. Default: AS_DECLARED. */
+  /** Whether claims fail open or closed during an outage. The default, AS_DECLARED, follows each consumer's policy. */
   readonly failurePolicy?: FailurePolicy;
   /**
    * The size of the cache of recently completed events, which detects duplicates during an outage. Only FAIL_OPEN
@@ -48,7 +48,10 @@ export interface ClientOptions {
    * a crash.
    */
   readonly onReconciled?: (reconciled: Reconciled) => void;
-  /** How long `close` resends pending completions, and then how long it reconciles the journal. Default: 5,000. */
+  /**
+   * The time limit for each step of `close`: resending failed completions, then reconciling the journal. Default:
+   * 5,000.
+   */
   readonly closeTimeoutMs?: number;
   /**
    * Sends a second `lookup` request if the first has no response after this long and the retry budget allows it. The
@@ -65,13 +68,13 @@ export interface ClientOptions {
 }
 
 /**
- * Configures retries of calls that got no decision. A retry always uses the same attempt ID. The client does not
- * retry a definite rejection.
+ * Configures retries of calls that got no decision. A retry always uses the same attempt ID. The client does not retry
+ * a definite rejection.
  *
- * All calls of a client share a retry budget, which limits the load on a failing server. The budget counts calls,
- * not requests. A retry costs one token, or two after a timeout, and a success earns a tenth of a token. An idle
- * client has 10 tokens, and a busy one has a tenth of its successful calls in the last 10 s. Completions have a
- * further reserve of half that size.
+ * All calls of a client share a retry budget of tokens, which limits the load on a failing server. Each call in a batch
+ * counts separately. A retry costs one token, or two after a timeout, and a success earns a tenth of a token. An idle
+ * client has 10 tokens, and a busy one has about one for every ten successful calls in the last 10 s. Completions can
+ * also draw on a reserve that is half as large.
  */
 export interface RetryPolicy {
   /** The maximum number of tries per call: 1-10. Default: 3. */
@@ -86,8 +89,8 @@ export interface RetryPolicy {
 }
 
 /**
- * Configures how concurrent calls are batched. A call is sent at once if a sender is free. Calls that arrive while
- * all senders are busy share the next request.
+ * Configures how concurrent calls are batched. A call is sent at once if fewer than `senders` requests are in flight.
+ * Otherwise it waits and shares the next request with other waiting calls.
  */
 export interface Batching {
   /** The maximum number of calls in one request: 1-500. Default: 500. */
@@ -188,20 +191,17 @@ function isWorker(name: unknown): boolean {
   return typeof name === "string" && wellFormed(name) && !name.includes("\0") && utf8(name).length <= 128;
 }
 
-/** Rejects credentials and queries, for which fetch would fail with an error that looks like an outage. */
+/** Rejects a URL with credentials or a query, for which fetch would fail with an error that looks like an outage. */
 function isURL(text: string): boolean {
   return /^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(text) && URL.canParse(text);
 }
 
-/** Applies the default timeout and caps it, because a timer with a longer delay fires immediately. */
+/** Applies the default timeout and caps it at `timerMaxMs`, above which a JavaScript timer fires immediately. */
 function timeoutOf(ms = 5000): number {
   return Math.min(ms, timerMaxMs);
 }
 
-/**
- * Ignores errors from the logger. Many messages are logged between an effect and its completion, which must not be
- * lost.
- */
+/** Ignores errors from the logger. An exception between a handler's effect and its completion would lose the completion. */
 function safeLog(logger: Logger | undefined, level: keyof Logger): Logger["warn"] {
   return (message, fields) => {
     try {

@@ -1,6 +1,7 @@
 /**
- * Combines concurrent calls into one request. A sender never waits to fill a batch. It takes the queued calls, and the
- * next batch accumulates while its request is in flight. A small number of senders keeps batches large.
+ * Combines concurrent calls into one request. A sender is a loop that sends one request at a time. It never waits to
+ * fill a batch: it takes the queued calls, and the next batch accumulates while its request is in flight. Having few
+ * senders keeps batches large.
  */
 
 import type { Op } from "../api/error.js";
@@ -83,7 +84,10 @@ export class Batcher<I, R extends object, O> {
     return this.#runner.withRetries(scope, once, first);
   }
 
-  /** Queues one try. If the scope ends first, `wake` immediately gets a failure that records whether the item was sent. */
+  /**
+   * Queues one try. If the call is canceled or times out, `wake` at once gets a failure that tells whether the item was
+   * sent.
+   */
   #submit(scope: Scope, item: I, bytes: number, lastTry: boolean, wake: Call<I, R>["wake"]): void {
     const { op } = this.#method;
     const { signal } = scope;
@@ -107,7 +111,7 @@ export class Batcher<I, R extends object, O> {
     this.#enqueue(call);
   }
 
-  /** Returns a failure if the breaker rejects the call or the queue is full. */
+  /** Returns a failure if the circuit breaker rejects the call or the queue is full. */
   #admit(): Failure | undefined {
     const { op } = this.#method;
     const refused = op === "claim" ? this.#runner.checkBreaker() : undefined;

@@ -1,6 +1,6 @@
 /**
- * Detects JetStream stalls. The errors restart the session, which causes no redelivery because held messages stay
- * valid.
+ * Detects JetStream stalls. An error thrown here makes the consumer subscribe again. That causes no redelivery, because
+ * messages that were already fetched can still be acknowledged.
  */
 
 import type { Consumer } from "@nats-io/jetstream";
@@ -27,7 +27,10 @@ export class AckLimitWatch {
   #checkAt = 0;
   #delivered = -1;
 
-  /** Call it after an empty pull. It throws if no worker has received a new message since the last check. */
+  /**
+   * Call it after an empty pull. It throws if the limit is reached and no worker got a new message since the last
+   * check.
+   */
   async check(pull: Consumer): Promise<void> {
     if (performance.now() < this.#checkAt) return;
     this.#checkAt = performance.now() + idleCheckIntervalMs;

@@ -1,4 +1,4 @@
-/** Checks the topics and reads their settings. */
+/** Checks that a consumer's Kafka topics exist and are accessible, and reads their settings. */
 
 import type { Admin, BaseOptions } from "@platformatic/kafka";
 import { type BrokerSettings, ConfigError, type CopyWarning, type Names } from "../consumer/broker.js";
@@ -32,7 +32,8 @@ export async function inspect(library: Library, connection: BaseOptions, names: 
 
 export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: string, operation: "READ" | "WRITE"): void {
   const { errorCode, topicAuthorizedOperations: allowed = 0 } = topics.get(name) ?? {};
-  // If DESCRIBE is missing, the broker does not report authorized operations.
+  // Reading the metadata required DESCRIBE. If even that is not listed as allowed, this broker does not report
+  // permissions.
   const omitted = (allowed & operationBits.DESCRIBE) !== 0 && (allowed & operationBits[operation]) === 0;
   if (errorCode === errorCodes.denied || omitted) {
     throw new ConfigError(`access to topic "${name}" is denied; grant ${operation} and DESCRIBE on it with kafka-acls.sh`);
@@ -43,7 +44,7 @@ export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: str
   }
 }
 
-/** Returns no values without the DESCRIBE_CONFIGS permission. */
+/** Returns a topic's retention settings. They are empty if the client lacks the DESCRIBE_CONFIGS permission. */
 async function describe(admin: Admin, resourceName: string): Promise<Configs> {
   const configurationKeys = ["retention.ms", "retention.bytes", "segment.ms", "cleanup.policy"];
   const resources = [{ resourceType: topicResource, resourceName, configurationKeys } as const];
@@ -51,7 +52,10 @@ async function describe(admin: Admin, resourceName: string): Promise<Configs> {
   return Object.fromEntries(topic?.configs.map(({ name, value }) => [name, value ?? undefined]) ?? []);
 }
 
-/** Returns the redelivery window. A group that loses its offsets restarts at the oldest retained record. */
+/**
+ * Derives the redelivery window from retention, because a consumer group that loses its offsets rereads the whole
+ * topic.
+ */
 function windowOf(topic: string, configs: Configs): BrokerSettings {
   const { "retention.ms": retention, "segment.ms": segment = "0", "cleanup.policy": cleanup = "delete" } = configs;
   if (retention === undefined) return { warnings: [] };

@@ -13,15 +13,21 @@ import { KafkaSession } from "./kafka-session.js";
 
 export type { KafkaRecord } from "./kafka-partition.js";
 
-/** Names the topic and the consumer group. All three topics must exist. */
+/** Names the topics and the consumer group. The source, dead-letter and parking topics must all exist. */
 export interface KafkaOptions {
   readonly topic: string;
   readonly group: string;
-  /** Default: "TOPIC.GROUP.dead". The group "GROUP.dead" replays it. */
+  /**
+   * The dead-letter topic. Default: "TOPIC.GROUP.dead". A dead-letter replay reads it as the consumer group
+   * "GROUP.dead".
+   */
   readonly deadLetter?: string;
-  /** Default: "TOPIC.GROUP.parked". The group "GROUP.parked" reads it. */
+  /**
+   * The topic for parked messages. Default: "TOPIC.GROUP.parked". The adapter reads it as the consumer group
+   * "GROUP.parked".
+   */
   readonly parking?: string;
-  /** Runs a partition's records one at a time. By default only records with the same key do. */
+  /** Processes each partition's records one at a time. By default, only records with the same key wait for each other. */
   readonly orderByPartition?: boolean;
   /** The timeouts of the group membership. */
   readonly membership?: Pick<GroupOptions, "sessionTimeout" | "rebalanceTimeout" | "heartbeatInterval">;
@@ -43,7 +49,7 @@ export function kafka(connection: BaseOptions, options: KafkaOptions): Broker {
   const membership = { sessionTimeout, rebalanceTimeout, heartbeatInterval };
   const groups = { source: group, parking: `${group}.parked`, deadLetter: `${group}.dead` };
   const shared = { connection, names, groups, membership, ordered: options.orderByPartition ?? false };
-  // The client is an ES module, which a CommonJS program can only import dynamically.
+  // The Kafka library is an ES module, which a CommonJS program can only import dynamically.
   const load = () => import("@platformatic/kafka");
   return {
     inspect: async () => inspect(await load(), connection, names),

@@ -1,6 +1,7 @@
 /**
- * A message's event ID, digests and event time, and the header that keeps them on its copies.
- * sdk/vectors/README.md defines the format.
+ * A message's identity is its event ID, digests and event time. To park or dead-letter a message, the consumer
+ * publishes a copy to another queue, with the original identity in a header. sdk/vectors/README.md defines that
+ * header's format.
  */
 
 import type { Digest } from "../api/event.js";
@@ -14,29 +15,34 @@ import type { Settings } from "./options.js";
 export interface Identity {
   /** Empty if the message has no usable ID. */
   readonly id: string;
-  /** Absent until it has been read. `time` is RFC 3339 or empty, because a Date would drop a Go worker's nanoseconds. */
+  /**
+   * Absent if it could not be read yet. `time` is RFC 3339 text or empty, because a Date would drop a Go worker's
+   * nanoseconds.
+   */
   readonly content?: { readonly digests: readonly Digest[]; readonly time: string };
 }
 
 export interface Identified extends Identity {
   /** Why `content` is absent. */
   readonly cause?: unknown;
-  /** True if the identity was read from a copy's header, without calling the ID source. */
+  /** True if the identity came from a copy's header rather than from the configured functions. */
   readonly copied?: boolean;
-  /** See `HandlerCall.needsRecord`. */
+  /** True if a copy's ID may differ from the original's, so the handler may run only if that ID already has a record. */
   readonly needsRecord?: boolean;
 }
 
 /**
- * A parked copy's identity header ends with this field, which repeats the copy's retry time. Older SDKs pass a
- * producer's identity header on unchanged but set a new retry time, so the mismatch exposes such a header.
+ * A parked copy's identity header ends with this field, which repeats the copy's retry-time header. A match shows that
+ * this SDK wrote the identity header. Older SDKs pass that header on unchanged, so without a match it may be a
+ * producer's.
  */
 export const dueField = "&due=";
 const digestsMax = 8;
 
 /**
- * Returns a message's identity. A copy has a new sequence number, offset and timestamp, so its identity comes from the
- * identity header. That header is ignored on source messages, because a producer could set it.
+ * Returns a message's identity. The configured functions may derive it from the offset or timestamp, which differ in a
+ * copy, so a copy's identity comes from its header. On the source queue, that header is ignored: a producer could set
+ * it.
  */
 export async function identify(settings: Settings, message: Message, from: Origin): Promise<Identified> {
   if (from === "source") return read(settings, message, "");
@@ -51,8 +57,9 @@ export async function identify(settings: Settings, message: Message, from: Origi
 }
 
 /**
- * Identifies a dead letter. It prefers the configured functions to the identity header, because they may have been
- * fixed since. Also, if the broker dead-lettered the message, the header came from its producer.
+ * Identifies a dead letter. It prefers the configured `id`, `digests` and `time` functions to the identity header,
+ * because they may have been fixed since the message failed. Also, if the broker itself dead-lettered the message, any
+ * such header came from the producer.
  */
 async function identifyDeadLetter(settings: Settings, message: Message, header: string): Promise<Identified> {
   const found = await read(settings, message, "");
@@ -84,7 +91,7 @@ async function read(settings: Settings, message: Message, knownId: string): Prom
   }
 }
 
-/** Whether a copy without the loop's headers has the same identity. */
+/** Whether a copy of the message would get the same identity without the identity header. */
 export async function isPortable(settings: Settings, message: Message, identity: Identity): Promise<boolean> {
   return encodeIdentity(await read(settings, withoutOrigin(message), "")) === encodeIdentity(identity);
 }
@@ -94,13 +101,13 @@ function withoutOrigin(message: Message): Message {
   return { ...message, raw: undefined, topic: message.topic || "unknown" };
 }
 
-/** Whether the message is a copy of an event with another ID. */
+/** Whether the message is a copy whose original had an event ID other than `id`. */
 export function isRenamed({ headers }: Message, id: string): boolean {
   const header = headers[copyHeaders.identity];
   return header !== undefined && ![null, "", id].includes(new URLSearchParams(header).get("id"));
 }
 
-/** Whether `source` needs `message.raw`, which has the broker-assigned values, to return `id`. */
+/** Whether the event ID is derived from a broker-assigned value in `message.raw`, such as an offset. */
 function dependsOnRaw(source: IdSource, message: Message, id: string): boolean {
   try {
     return source(withoutOrigin(message)) !== id;
@@ -116,7 +123,7 @@ export function encodeIdentity({ id, content }: Identity): string {
   return fields.toString() + (content ? `&time=${content.time}` : "");
 }
 
-/** Decodes the identity header. It applies the server's limits, because a claim with invalid digests stops the loop. */
+/** Decodes the identity header. It applies the server's limits, because a claim with invalid digests stops the consumer. */
 export function decodeIdentity(header: string): Identity {
   decodeURIComponent(header); // throws for the invalid escapes that URLSearchParams accepts
   const fields = new URLSearchParams(header);

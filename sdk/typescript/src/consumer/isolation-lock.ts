@@ -1,16 +1,16 @@
-/** Lets one attempt run while no other does. */
+/** Lets one attempt run while no other does, so that the consumer can tell whether its message crashes the process. */
 
 import { after } from "../runtime/clock.js";
 import { Semaphore, sleepUnless } from "./wait.js";
 
-/** The attempts that have entered since the last one that ran alone. */
+/** The attempts that have taken the lock in shared mode since an attempt last ran alone. */
 interface Cohort {
   size: number;
-  /** Set once the cohort takes no more attempts. */
+  /** Created when an attempt starts waiting to run alone. Its signal fires when the whole cohort has finished. */
   drained?: AbortController;
 }
 
-/** Unlike a read-write lock, it stops waiting for a holder after a limit, because a handler can hang. */
+/** Like a read-write lock, but it waits for a holder only up to a time limit, because a handler can hang. */
 export class IsolationLock {
   readonly #turn = new Semaphore(1);
   #running: Cohort = { size: 0 };

@@ -1,16 +1,16 @@
-/** Keeps a wrong ID source from dead-lettering a whole queue. */
+/** Stops a consumer whose function for reading event IDs is misconfigured, before it dead-letters the whole queue. */
 
 import { messageOf } from "../encoding/text.js";
 import { ConfigError } from "./broker.js";
 
-/** Until the loop has seen a usable ID, a message without one waits this long before it is dead-lettered. */
+/** Until the consumer has seen a usable ID, a message without one waits this long before it is dead-lettered. */
 export const guardGraceMs = 5000;
-/** The defaults of `maxMissingIds`. */
+/** How many consecutive messages without an ID stop the consumer by default: before its first usable ID, and after it. */
 const missingAtStartMax = 3;
 const missingLaterMax = 100;
 
 export class IdGuard {
-  /** Aborts with the first usable message. */
+  /** Its signal fires when the first message with a usable ID arrives. */
   readonly seen = new AbortController();
   #consecutive = 0;
 

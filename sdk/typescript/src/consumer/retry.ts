@@ -1,4 +1,10 @@
-/** Makes attempts at one event, and waits between them. */
+/**
+ * Makes attempts at one message's event, and waits between them. A job is one message in progress. It occupies one of
+ * the consumer's concurrency slots, which it frees during long waits.
+ *
+ * When handlers fail for many events, a circuit breaker opens and the consumer pauses. Jobs then take turns to retry
+ * ("probe"), and their failures are blamed on the outage instead of counting towards `maxAttempts`.
+ */
 
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
@@ -11,9 +17,12 @@ import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 import type { Job } from "./job.js";
 
-/** A duplicate frees its slot after this many polls, about a second. Most duplicates finish sooner. */
+/**
+ * A job that waits for another attempt to finish frees its slot after this many polls, about a second. Most waits end
+ * sooner.
+ */
 const yieldAfterPolls = 6;
-/** The number of failed claims after which the loop may attribute the failures to the event and not to an outage. */
+/** The number of failed claims after which the consumer may blame the event itself rather than an outage. */
 const yieldAfterPauses = 3;
 
 /** A job's state between attempts. */
@@ -24,7 +33,7 @@ interface Retries {
   counted: number;
   /** The number of waits since the last failure, for the backoff. */
   waits: number;
-  /** `loop.accepted()` when the job paused. */
+  /** How many events the consumer had accepted when this job's claims began to fail. */
   accepted: number;
   /** True if this event's claims fail while others succeed. */
   blamed: boolean;
@@ -35,7 +44,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   const { settings, circuit, abort } = job.loop;
   const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
   let alone = job.from === "deadLetter" && job.quarantined();
-  if (job.from === "parking") job.history.start = circuit.now(); // a parked copy only became ready now
+  if (job.from === "parking") job.history.start = circuit.now(); // a parked message becomes ready when it is due, not on arrival
   for (let { start } = job.history; ; start = circuit.now()) {
     const runner = new AttemptRunner(job, alone);
     const attempt = await runner.run(event);
@@ -51,7 +60,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
       case "ack":
         return true;
       case "deadLetter":
-        // A handler that failed because the drain timed out gets another delivery.
+        // If shutdown aborted the handler, the message is redelivered instead.
         return !abort.signal.aborted && deadLetter(job, step.reason, step.cause);
       case "parking":
         return park(job, step.reason, step.cause);
@@ -69,7 +78,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
         break;
       case "isolate":
         job.warn("message runs alone, because earlier attempts ended without an outcome");
-        if (job.quarantined()) await job.wait(settleTimeMs); // lets the broker store the original's ack before a crash
+        if (job.quarantined()) await job.wait(settleTimeMs); // the broker must store earlier acks before a likely crash
     }
   }
 }
@@ -114,7 +123,7 @@ async function backOff(job: Job, cause: unknown, counts: boolean, retries: Retri
   const overflow = job.window.yield(job);
   const movable = job.orderKey === "" && job.from === "source";
   if (overflow && movable && !counts && (await tryPark(job, "HANDLER_FAILED", cause)) === true) return true;
-  const n = counts ? retries.counted : retries.failures; // the probes of a pause do not lengthen the backoff
+  const n = counts ? retries.counted : retries.failures; // probes during an outage do not lengthen the later backoff
   await awaitProbe(job, delay([job.loop.settings.retryDelayMs, retryDelayMaxMs], n - 1, Math.random()));
   return false;
 }
@@ -135,7 +144,7 @@ async function awaitProbe(job: Job, ms: number): Promise<void> {
   stats.paused--;
 }
 
-/** Waits after a failed claim. It stops fetching, unless only this event's claims fail. */
+/** Waits after a failed claim. The consumer stops fetching meanwhile, unless claims fail only for this event. */
 async function pause(job: Job, cause: unknown, retries: Retries): Promise<void> {
   const retryAfterMs = cause instanceof WarifuError ? Math.min(cause.retryAfterMs, retryDelayMaxMs) : 0;
   const persists = job.paused && retries.waits >= yieldAfterPauses && retryAfterMs === 0;

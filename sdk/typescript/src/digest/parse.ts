@@ -17,13 +17,14 @@ const notUTF8 = "\udc80";
 
 /**
  * Decodes up to the first invalid UTF-8 sequence, and appends `notUTF8` there. The parser then fails at that position,
- * with UTF8 inside a string and SYNTAX elsewhere.
+ * with the error kind "UTF8" inside a string and "SYNTAX" elsewhere.
  */
 function decode(bytes: Uint8Array): string {
   const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // keeps a byte order mark, so that it is rejected
   const text = decoder.decode(bytes);
   if (!text.includes("\ufffd")) return text;
-  // The document may contain a real U+FFFD. Re-encoding differs from the input only where the decoder inserted one.
+  // The decoder replaces invalid bytes with U+FFFD, but the document may also contain that character. To tell them
+  // apart, encode the text again: it first differs from the input at a replacement.
   const reencoded = utf8(text);
   let same = 0;
   while (same < reencoded.length && reencoded[same] === bytes[same]) same++;

@@ -7,7 +7,7 @@ import { parse } from "./parse.js";
 import { Selector, type Selection } from "./selection.js";
 import { fromValue } from "./value.js";
 
-/** Names the algorithm: RFC 8785, then SHA-256. */
+/** A scheme is a named way to compute a digest. This prefix means canonical JSON (RFC 8785), hashed with SHA-256. */
 const schemePrefix = "jcs-sha256/";
 /** The name of the scheme that {@link raw} uses. */
 export const schemeRaw = "raw-sha256";
@@ -15,16 +15,18 @@ export const schemeRaw = "raw-sha256";
 const schemeBytesMax = 64;
 /** The server's limit for the digests of one event. */
 const schemesMax = 8;
-/** The same limit as in the Go SDK. */
+/** The highest scheme version, as in the Go SDK. */
 const versionMax = 2 ** 31 - 1;
 
 /**
- * Configures a scheme. If `include` and `optional` are empty, the digest covers the whole document. Otherwise a
- * document that has none of the listed values is rejected. The parent objects of a selected value are not themselves
- * selected. An `exclude` pointer that matches nothing is ignored.
+ * Configures a scheme. `include`, `optional` and `exclude` are lists of JSON Pointers that select the values to digest.
  *
- * Pointers can traverse objects only. An array is selected whole or not at all, because an index does not identify
- * an element. A document is rejected if a pointer leads into one of its arrays.
+ * If `include` and `optional` are empty, the digest covers the whole document. Otherwise a document that has none of
+ * the listed values is rejected. The parent objects of a selected value are not themselves selected. An `exclude`
+ * pointer that matches nothing is ignored.
+ *
+ * Pointers can traverse objects only. An array is selected whole or not at all, because an index does not identify an
+ * element. A document is rejected if a pointer leads into one of its arrays.
  */
 export interface SchemeConfig extends Selection {
   /**
@@ -55,8 +57,9 @@ export interface Scheme {
    */
   value(value: unknown): Promise<Digest>;
   /**
-   * Returns the canonical text. The digest is the SHA-256 of its UTF-8 encoding. With `lossless`, a number that
-   * would be rejected, such as a 64-bit ID, is copied as written. The result then does not conform to RFC 8785.
+   * Returns the canonical text. The digest is the SHA-256 of its UTF-8 encoding. With `lossless`, a number that would
+   * lose precision, such as a 64-bit ID, is copied as written instead of rejected. The result then does not conform to
+   * RFC 8785.
    *
    * @throws {@link DigestError} if the document cannot be digested.
    */

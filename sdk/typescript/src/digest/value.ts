@@ -26,8 +26,8 @@ function read(value: unknown, key: string, path: (string | number)[]): Node {
 }
 
 function readObject(value: object, key: string, path: (string | number)[]): Node {
-  // Reject bytes even if they have `toJSON`, as a Buffer does. An encoded document belongs in `json()`, and other bytes
-  // have no single JSON form.
+  // Reject bytes even if they have `toJSON`, as a Buffer does. Callers should pass encoded JSON to `Scheme.json`
+  // instead, and other bytes have no single JSON form.
   if (ArrayBuffer.isView(value) || isInvalidDate(value)) throw errorAt("UNENCODABLE", path);
   if (hasToJSON(value)) return readDocument(callToJSON(value, key, path), path);
   return readDocument(value, path);

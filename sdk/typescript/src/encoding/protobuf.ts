@@ -136,9 +136,9 @@ export class Writer {
   }
 }
 
-/** How many of the next expected strings `text` compares before it decodes. */
+/** A Reader can be given the strings to expect. It compares a string field with this many of them before it decodes it. */
 const expectedAhead = 4;
-/** The maximum nesting depth of groups, as in protobuf-es. */
+/** The maximum nesting depth of protobuf groups (a legacy wire type), as in the protobuf-es library. */
 const groupsMax = 99;
 
 /** Reads one message. Its methods throw if the data is malformed. */

@@ -23,7 +23,7 @@ import type { AbandonedAttempts } from "./abandoned-attempts.js";
 import type { PendingCompletions } from "./pending-completions.js";
 import type { PolicyCache } from "./policy-cache.js";
 
-/** The arguments of one claim. */
+/** The arguments of one claim. `record` is set by `client.record`, which claims and completes in one request. */
 interface ClaimContext {
   readonly scope: Scope;
   readonly event: WarifuEvent;
@@ -68,7 +68,7 @@ export class FailureHandler {
     if (this.#unprotected.has()) this.#reconciler.wake();
   }
 
-  /** Tracks the runs that an earlier process left in the journal, and caches their completions. */
+  /** Tracks the unprotected runs that an earlier process left in the journal, and caches their completions. */
   #restoreFromJournal(): void {
     for (const { item } of this.#unprotected.runs.pending(0, Infinity)) {
       const key = eventKey(item.consumer, item.eventId);
@@ -116,8 +116,8 @@ export class FailureHandler {
   }
 
   /**
-   * Decides a claim for an event with an unreconciled run, which the server would grant again. The failure policy
-   * does not matter: it may have changed since the run, or not be known yet.
+   * Decides a claim locally if the event ran unprotected and the server does not know yet, so would grant it again.
+   * This applies under either failure policy, because the policy may have changed since the run or not be loaded yet.
    */
   #decideFromJournal(key: string, event: WarifuEvent, original: Attempt, policy: Policy): Claim | undefined {
     return this.#unprotected.has(key) ? this.#local.decideLocally(key, event, original.attemptId, policy) : undefined;
@@ -143,7 +143,8 @@ export class FailureHandler {
     if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) {
       return this.#failOpen(c, policy, storeOutage);
     }
-    // The server ignored on_unavailable, or its policy differs from the cached one. The stricter policy wins.
+    // The server failed open: it ignored the request to fail closed, or our cached policy differs. The stricter policy
+    // wins.
     storeOutage.detail += ", and this client fails closed";
     return this.#failClosed(c, policy, storeOutage);
   }
@@ -182,8 +183,8 @@ export class FailureHandler {
       return this.#failClosed(c, policy, journalFailure(c.scope, outage, e));
     }
     if (record === undefined) return unprotectedClaim(held);
-    // A caller of `record` makes no further call, and its effect may come before or after this one. The journal can
-    // only record that the effect may have happened.
+    // `client.record` has no later completion call, and the caller's effect may come before or after it. The journal
+    // can only say that the effect may have happened.
     this.endUnknown(grantOf(held));
     return unprotectedClaim(undefined);
   }
@@ -260,7 +261,7 @@ export class FailureHandler {
     return { ...stats, waiting: Math.max(0, waiting - this.#reconciler.unremoved), settled: { ...this.#reconciler.counts } };
   }
 
-  /** Reconciles and closes the journal. Throws a `WarifuError` if runs remain. */
+  /** Reconciles and closes the journal. Throws a `WarifuError` if any runs remain unreconciled. */
   async close(): Promise<void> {
     for (const grant of this.#unprotected.openGrants()) this.endUnknown(grant);
     const cause = await this.#reconciler.drain(this.#runner.config.closeTimeoutMs);

@@ -7,7 +7,8 @@ import { type Bytes, concat, joinKey, latin1, sha256 } from "./bytes.js";
 import { percent } from "./form-encoding.js";
 import type { RequestView } from "./key.js";
 
-// Scheme names are stored. Change a name's version when the content it covers changes.
+// A scheme names the way a digest was computed, and is stored with it. Change its version when the hashed content
+// changes.
 const schemeRaw = "http-raw-sha256/v1";
 export const schemeForm = "http-form-sha256/v1";
 export const schemeIdOnly = "http-id-only/v1";
@@ -16,8 +17,8 @@ export const schemeIdOnly = "http-id-only/v1";
 const schemeBytesMax = 64;
 
 /**
- * Distinguishes a retry from a different request that reuses the key. It covers the method,
- * the path, and the bytes that `content` returns.
+ * Distinguishes a retry from a different request that reuses the idempotency key. It covers the method, the path, and
+ * the bytes that `content` returns.
  */
 export interface Fingerprint<R> {
   /**
@@ -72,10 +73,11 @@ export function validateFingerprint<R>(f: Fingerprint<R>): string[] {
 }
 
 /**
- * Returns the event ID under which a request is stored. Use it to look up or forget the event
- * for a key that a client reports. The ID is a hash, so neither keys nor principals are stored.
+ * Returns the event ID under which a request is stored. Use it to look up or forget the event for an idempotency key
+ * that a client reports. `principal` identifies that client. The ID is a hash, so neither keys nor principals are
+ * stored.
  *
- * Pass an empty method and path in Stripe mode and for a webhook receiver. Give those two
+ * Pass an empty method and path for a webhook receiver, and for middleware in Stripe-compatible mode. Give those two
  * separate consumers, because their IDs can collide.
  */
 export async function eventId(principal: string, method: string, path: string, key: string): Promise<string> {
@@ -87,9 +89,10 @@ export async function requestDigest(scheme: string, method: string, path: string
 }
 
 /**
- * Claims an event with a byte-exact digest and, optionally, a relaxed one that ignores insignificant differences.
- * Records keep the exact digest because earlier releases know no other. A difference in any shared scheme is a
- * mismatch, so after a mismatch it claims again with only the relaxed digest.
+ * Claims an event that has a byte-exact digest and, optionally, a relaxed one that ignores insignificant differences.
+ *
+ * The first claim sends both, because earlier SDK releases can compare only the exact one. The server reports MISMATCH
+ * if either differs from the stored digest, so a second claim then sends only the relaxed one.
  */
 export async function doRelaxed(
   event: WarifuEvent,

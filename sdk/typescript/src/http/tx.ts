@@ -1,4 +1,4 @@
-/** Responses that are stored in the handler's own transaction. */
+/** A backend for the Idempotency-Key middleware that stores each response in the handler's own database transaction. */
 
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { runOf } from "./key-action.js";

@@ -1,4 +1,8 @@
-/** The code shared by the fetch and Hono adapters, whose handlers return a web `Response`. */
+/**
+ * The Idempotency-Key middleware code shared by the fetch and Hono adapters, whose handlers return a web `Response`. A
+ * response is normally buffered, stored and then sent. A large or slow one is streamed to the client at once, and only
+ * its end is held back until it is stored.
+ */
 
 import { copyOf } from "./bytes.js";
 import { restrictEncodings } from "./content-encoding.js";
@@ -18,7 +22,7 @@ import type { CapturedResponse } from "./stored-response.js";
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;
 
-/** Pass `target` if the runtime exposes the original request target, because `request.url` is normalized. */
+/** Adapts a web request. Pass the path and query as sent (`target`) if available, because `request.url` is normalized. */
 export function webView(request: Request, target?: string): RequestView {
   return {
     method: request.method,
@@ -54,7 +58,7 @@ function copyRequest(request: Request, init: RequestInit): Request {
   try {
     return new Request(request, init); // keeps a runtime's own fields, such as Cloudflare's `cf`
   } catch {
-    // The native constructor rejects a look-alike, such as that of @hono/node-server.
+    // The native constructor rejects objects that only imitate a Request, such as those of @hono/node-server.
     return new Request(request.url, { method: request.method, headers: request.headers, signal: request.signal, ...init });
   }
 }
@@ -74,7 +78,7 @@ export interface WebAdapter {
   readonly handle: (run: RunState) => Response | Promise<Response>;
 }
 
-/** Runs the exchange. It resolves once the outcome is decided, or earlier if the response is streamed. */
+/** Claims the request's key and runs the handler if granted. Resolves with the response as soon as sending may start. */
 export function serveWeb<R>(exchange: Exchange<R>, adapter: WebAdapter): Promise<Response> {
   return new Promise((resolve, reject) => {
     let capture: WebCapture | undefined;
@@ -123,7 +127,7 @@ class WebCapture {
   private readonly headers: HeaderLines;
   private out: ReadableStreamDefaultController<Uint8Array> | undefined;
   readonly #slowClient: SlowClientTimer;
-  /** Scales the slow-client timeout, because the runtime may still be sending an earlier, larger chunk. */
+  /** The largest chunk so far. It scales the slow-client timeout, because the runtime may still be sending that chunk. */
   #largestPart = 0;
   readonly #pacer = new Pacer();
   #reading = true;
@@ -144,7 +148,7 @@ class WebCapture {
     this.reader = bodyAllowed(response.status) ? response.body?.getReader() : undefined;
   }
 
-  /** Reads the handler's response to its end. If streaming starts, it calls `send` with the outgoing response. */
+  /** Reads the handler's response to its end. If streaming starts, it passes the outgoing response to the callback. */
   async capture(send: (response: Response) => void): Promise<CapturedResponse> {
     const { reader, buffer } = this;
     if (reader !== undefined && isStreamType(joined(this.headers, "Content-Type"))) send(this.#startStreaming());
@@ -172,7 +176,7 @@ class WebCapture {
     return buffer.response(this.response.status, changedHeaders(this.adapter.outerHeaders, this.headers));
   }
 
-  /** Returns the outgoing streamed response. Its body stays open until `send` is called. */
+  /** Returns the outgoing streamed response. Its body stays open until the `send` method is called. */
   #startStreaming(): Response {
     const headers: HeaderLines = new Map(this.headers);
     const { first, declared } = this.buffer.stream(declaredLength(joined(headers, "Content-Length")));
@@ -193,11 +197,14 @@ class WebCapture {
       },
       { highWaterMark: 1 },
     );
-    if (this.adapter.client.aborted) this.abort(this.adapter.client.reason); // the runtime may never read or cancel it
+    if (this.adapter.client.aborted) this.abort(this.adapter.client.reason); // the body may never be read or canceled
     return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
-  /** Lets the stream finish for the client's retry, within a limit. */
+  /**
+   * After the client is gone, keeps reading the handler's stream for a limited time, so that a retry can get it
+   * replayed.
+   */
   #continueWithoutClient(): void {
     this.out = undefined;
     this.#onPull();

@@ -23,7 +23,7 @@ export interface WebhookPreset {
 
 /** The unverified signature fields of a request. */
 interface SignedHeaders {
-  /** Signed before the body. */
+  /** Text that precedes the body in the signed content. */
   readonly prefix?: string;
   /** Unix seconds, if the sender signs a time. */
   readonly timestamp?: string;
@@ -79,7 +79,7 @@ function base64Key(secret: string): Bytes {
   }
 }
 
-/** An unset environment variable must not become a key that anyone can sign with. */
+/** Decodes the secrets. It rejects empty ones, or an unset environment variable would become a key that anyone knows. */
 function keysOf(secrets: readonly unknown[], decode: (secret: string) => Bytes): Bytes[] {
   const keys = secrets.map((secret) => (typeof secret === "string" ? decode(secret) : new Uint8Array()));
   if (keys.length === 0 || keys.some((key) => key.length === 0)) throw new TypeError("warifu: a webhook secret is missing or empty");
@@ -112,7 +112,7 @@ async function hmac(secret: Bytes, content: Bytes): Promise<Uint8Array> {
   return new Uint8Array(await crypto.subtle.sign("HMAC", key, content));
 }
 
-/** `crypto.subtle.verify` would hash the body again for each signature that a request lists. */
+/** Used instead of `crypto.subtle.verify`, which would hash the body again for each signature that a request lists. */
 function constantTimeEqual(expected: string, given: string): boolean {
   let difference = expected.length ^ given.length;
   for (let i = 0; i < expected.length; i++) difference |= expected.charCodeAt(i) ^ given.charCodeAt(i);

@@ -67,7 +67,7 @@ export function headerOf(nonce: Buffer, durableBytes: number): Buffer {
   return b;
 }
 
-/** Encodes a frame. An empty frame only proves that all earlier frames are durable. */
+/** Encodes a frame. A frame with no changes is still useful: its presence proves that all earlier frames were synced. */
 export function frameOf(nonce: Buffer, changes: readonly Change[]): Buffer {
   const parts: Uint8Array[] = [];
   for (const { id, data } of changes) {

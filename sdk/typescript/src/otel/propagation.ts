@@ -1,4 +1,7 @@
-/** Links a request's span to the spans of its calls, and propagates it to the server. */
+/**
+ * One batched request carries several SDK calls. This links its span to theirs, and sends its trace context to the
+ * server.
+ */
 
 import { type Link, type SpanContext, TraceFlags, isSpanContextValid } from "@opentelemetry/api";
 
@@ -12,7 +15,7 @@ export interface Related {
 
 /**
  * Picks a request's parent from the spans of its calls, preferring a sampled one, and links to the other sampled spans.
- * If none is sampled, the unsampled parent passes that decision on to the server.
+ * If none is sampled, the unsampled parent tells the server not to sample the request either.
  */
 export function relate(items: readonly (SpanContext | undefined)[]): Related {
   let parent: SpanContext | undefined;

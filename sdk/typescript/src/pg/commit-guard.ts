@@ -1,4 +1,4 @@
-/** Ensures that nothing of a failed event is stored, even if the caller commits. */
+/** Ensures that a failed inbox handler's writes are not stored, even if the caller commits the transaction. */
 
 import type { TransactionClient } from "./driver.js";
 import { withTimeout } from "./deadline.js";
@@ -8,8 +8,9 @@ import { isConnectionLost, sqlState } from "./retry.js";
 export const undoTimeoutMs = 5000;
 
 /**
- * Aborts the transaction with `poison`, a statement that always fails. Throws if the event's writes could still be
- * committed. A savepoint would cost two round trips per event, while this costs one per failure.
+ * Aborts the transaction with `poison`, a statement that always fails. Throws if the handler's writes could still be
+ * committed. Undoing them with a savepoint instead would cost two round trips for every event; this costs one per
+ * failure.
  */
 export async function abortTransaction(tx: TransactionClient, poison: string): Promise<void> {
   try {

@@ -1,6 +1,7 @@
 /**
- * An application can load two copies of this package, such as the ES module and the CommonJS build. A client must
- * recognize a `reject` or `retryable` error from either copy, or the event runs again.
+ * An application can load two copies of this package, such as the ES module and the CommonJS build. Handlers report
+ * outcomes with errors made by `reject()` or `retryable()`. A client must recognize these from either copy, or it would
+ * treat them as unknown failures and could run a rejected event again.
  */
 
 /** Makes `instanceof` accept instances from every copy. Subclasses keep the usual check. */

@@ -56,7 +56,7 @@ export function createMemoryServer(options: MemoryServerOptions = {}): MemorySer
   return new MemoryServer(options);
 }
 
-/** An in-memory server, and the link that all of its clients share. See `createMemoryServer`. */
+/** An in-memory server. It is also a `Link`: the simulated network that its clients share. See `createMemoryServer`. */
 export class MemoryServer extends Link {
   /** The clock that controls lease expiry and record expiry. */
   readonly clock: TestClock;
@@ -79,7 +79,7 @@ export class MemoryServer extends Link {
   /**
    * Declares a consumer or replaces its policy. The policy applies to new events.
    *
-   * @throws TypeError if the name is invalid, or one that lists every rule that the policy breaks.
+   * @throws TypeError if the name or the policy is invalid. It lists every rule that the policy breaks.
    */
   consumer(name: string, policy: ConsumerPolicy): void {
     if (!isConsumer(name)) throw new TypeError(`warifu: consumer "${name}" must be ${consumerLimit}`);

@@ -1,4 +1,4 @@
-/** Converts the results of `rules/` to the in-memory server's response messages. */
+/** Converts the in-memory test server's decisions and records to API response messages. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type * as schema from "../gen/warifu/v1/claim_pb.js";
@@ -23,8 +23,8 @@ interface EventRef {
 export type ClaimAnswer = Exclude<Answer, { readonly decision: "ATTEMPT_ENDED" }> | { readonly decision: "UNPROTECTED" };
 
 /**
- * `waited` is the time from the claim's arrival to its decision. Unlike the real server, this adds no jitter to retry
- * delays.
+ * Builds the response to a claim. `waited` is the time from the claim's arrival to its decision. Unlike the real
+ * server, this function adds no jitter to retry delays.
  */
 export function claimReply(
   { consumer, eventId }: EventRef,

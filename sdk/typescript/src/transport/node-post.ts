@@ -1,7 +1,4 @@
-/**
- * Sends requests with Node's HTTP client. It is loaded at run time, so that bundles for other platforms do not import
- * it.
- */
+/** Sends requests with Node's HTTP modules. They are loaded at run time, so that bundles for other platforms omit them. */
 
 import type * as nodeHTTP from "node:http";
 import type * as nodeHTTPS from "node:https";
@@ -9,8 +6,8 @@ import { onAbort } from "../runtime/abort.js";
 import { type HTTPResponse, type Pool, BodyBuffer } from "./http.js";
 
 /**
- * The client closes an idle connection before a proxy or the server would, because their close could race with a
- * request.
+ * How long an idle connection is kept. The client must close it before a proxy or the server does, or a new request
+ * could be sent on a connection that is just being closed.
  */
 const idleMs = 4000;
 

@@ -19,7 +19,7 @@ export function ClaimResult({ record }: { readonly record: ClaimRecord }): React
   const [wasHidden, setWasHidden] = useState(hideResults);
   if (wasHidden !== hideResults) {
     setWasHidden(hideResults);
-    setRevealed(false); // Turning the setting back on hides a revealed result.
+    setRevealed(false); // Toggling the hideResults setting undoes "Show result".
   }
   const { result } = record;
   if (record.state !== State.COMPLETED || result === undefined) {

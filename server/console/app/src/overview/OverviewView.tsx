@@ -63,7 +63,7 @@ function ConsumerFilter({ consumer }: { readonly consumer: string }): ReactNode 
 
 function TenantOverview({ range, consumer }: { readonly range: Range; readonly consumer: string }): ReactNode {
   const { session, tenant } = useAuth();
-  // A key without the read scope, such as the bootstrap key, may see counts but not individual events.
+  // An API key without the read scope may see counts but not individual events.
   const canRead = hasScope(session, "read");
   const traffic = useTraffic(range, consumer);
   const current = useQuery(OverviewService.method.getOverview, { tenant }, useAutoRefresh());
