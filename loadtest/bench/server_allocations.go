@@ -87,7 +87,7 @@ func measureServerAllocations(ctx context.Context, j *job) (s measure.Sample, er
 // startInProcessServer runs a single-tenant server on store. It returns the handler, the API key and a stop
 // function.
 func startInProcessServer(ctx context.Context, store *pebble.Store) (http.Handler, string, func() error, error) {
-	text, key := tenant.NewKey("bench")
+	apiKey, key := tenant.NewKey("bench")
 	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "bench", Keys: []tenant.Key{key}}})
 	if err != nil {
 		return nil, "", nil, err
@@ -99,7 +99,7 @@ func startInProcessServer(ctx context.Context, store *pebble.Store) (http.Handle
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Run(ctx) }()
-	return srv.Handler(), text, func() error { cancel(); return <-ended }, nil
+	return srv.Handler(), apiKey, func() error { cancel(); return <-ended }, nil
 }
 
 func encodedBatches(n int) ([][]byte, error) {

@@ -58,8 +58,8 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 		cmd := exec.CommandContext(ctx, "node", nodeProgram, side, j.Address, j.Key,
 			strconv.Itoa(plan.Callers), milliseconds(plan.Warm), milliseconds(plan.Window))
 		process.DieTogether(cmd)
-		var text strings.Builder
-		cmd.Stderr = &text
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			return s, fmt.Errorf("start node: %w", err)
@@ -69,7 +69,7 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 		}
 		readErr := readNode(bufio.NewReader(out), plan.ServerPID, &s)
 		if err := errors.Join(cmd.Wait(), readErr); err != nil {
-			return s, fmt.Errorf("node, %s: %w: %s", side, err, text.String())
+			return s, fmt.Errorf("node, %s: %w: %s", side, err, stderr.String())
 		}
 		s.ServerCPUAfter, err = process.Settle(ctx, func() (float64, error) { return process.CPUSeconds(plan.ServerPID) })
 		return s, err
@@ -78,18 +78,18 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 
 // readNode reads the line that the script prints when it starts measuring, and then its results. It
 // records the server's CPU time between the two.
-func readNode(out *bufio.Reader, server int, s *measure.Sample) error {
+func readNode(out *bufio.Reader, serverPID int, s *measure.Sample) error {
 	if line, err := out.ReadString('\n'); err != nil || line != "counting\n" {
 		return fmt.Errorf("unexpected output %q: %w", line, err)
 	}
-	before, err := process.CPUSeconds(server)
+	before, err := process.CPUSeconds(serverPID)
 	if err != nil {
 		return err
 	}
 	if err := json.NewDecoder(out).Decode(s); err != nil {
 		return fmt.Errorf("read its counters: %w", err)
 	}
-	after, err := process.CPUSeconds(server)
+	after, err := process.CPUSeconds(serverPID)
 	s.ServerCPU = after - before
 	return err
 }

@@ -56,11 +56,11 @@ func (a *Admin) tenantCaller(ctx context.Context, name string) (*caller, error) 
 // own tenant or, for a platform admin key, the platform.
 func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error) {
 	call := interceptor.CallFrom(ctx)
-	k, err := a.loadSnapshot(ctx)
+	snap, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	w := &caller{snapshot: k, call: call}
+	w := &caller{snapshot: snap, call: call}
 	own := call.Principal.Tenant
 	switch {
 	case own != nil && own.Version == 0:
@@ -68,11 +68,11 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	case own == nil && name == "" && !call.Principal.Scopes.Has(tenant.ScopeAdminPlatform):
 		return nil, errTenantRequired // this key may administer tenants only
 	case own != nil && (name == "" || name == own.Name):
-		w.tenant = k.tenants[own.ID]
+		w.tenant = snap.tenants[own.ID]
 	case own == nil && name == "":
 		return w, nil
 	case own == nil:
-		w.tenant = k.byName[name]
+		w.tenant = snap.byName[name]
 	}
 	if w.tenant == nil || w.tenant.State == registry.TenantDeleted {
 		return nil, ErrNoTenant

@@ -37,11 +37,11 @@ type fairness struct {
 // withinShare reports whether a tenant may start another call, given its own and all tenants' calls
 // in flight. Its share applies only when the concurrency limit is reached and another tenant is
 // active.
-func withinShare(mine, all, limit int64, share float64, alone bool) bool {
+func withinShare(tenantCalls, all, limit int64, share float64, alone bool) bool {
 	if alone || all < limit {
 		return true
 	}
-	return mine < max(1, int64(float64(limit)*share))
+	return tenantCalls < max(1, int64(float64(limit)*share))
 }
 
 // Slot represents a call admitted by Enter. The zero Slot holds nothing.

@@ -44,21 +44,21 @@ func itemLimit(l *Limits) bucketLimit    { return newBucketLimit(l.Items, claim.
 func (l bucketLimit) debtMax() int64 { return l.rate * int64(DebtMax) }
 
 // refill adds the tokens earned so far at the previous rate, and then adopts the given limit.
-func (b *bucket) refill(now time.Duration, s bucketLimit) {
+func (b *bucket) refill(now time.Duration, limit bucketLimit) {
 	if b.rate == 0 { // the bucket is new or was unlimited
-		b.tokens, b.at, b.rate = s.burst, now, s.rate
+		b.tokens, b.at, b.rate = limit.burst, now, limit.rate
 		return
 	}
 	if elapsed := int64(now - b.at); elapsed > 0 {
-		if missing := s.burst - b.tokens; elapsed > missing/b.rate {
-			b.tokens = max(b.tokens, s.burst)
+		if missing := limit.burst - b.tokens; elapsed > missing/b.rate {
+			b.tokens = max(b.tokens, limit.burst)
 		} else {
 			b.tokens += elapsed * b.rate
 		}
 		b.at = now
 	}
-	b.tokens = max(min(b.tokens, s.burst), -s.debtMax())
-	b.rate = s.rate
+	b.tokens = max(min(b.tokens, limit.burst), -limit.debtMax())
+	b.rate = limit.rate
 }
 
 // take takes up to n whole tokens and returns how many it got.
@@ -69,16 +69,16 @@ func (b *bucket) take(n int64) int64 {
 }
 
 // charge takes n tokens even if they are not available, up to the debt limit.
-func (b *bucket) charge(n int64, s bucketLimit) {
-	n = min(n, (b.tokens+s.debtMax())/token+1) // cap n so that n*token cannot overflow
-	b.tokens = max(b.tokens-n*token, -s.debtMax())
+func (b *bucket) charge(n int64, limit bucketLimit) {
+	n = min(n, (b.tokens+limit.debtMax())/token+1) // cap n so that n*token cannot overflow
+	b.tokens = max(b.tokens-n*token, -limit.debtMax())
 }
 
 // wait returns the time until n tokens are available or the bucket is full.
-func (b *bucket) wait(n int64, s bucketLimit) time.Duration {
-	missing := min(n, s.burst/token)*token - b.tokens
+func (b *bucket) wait(n int64, limit bucketLimit) time.Duration {
+	missing := min(n, limit.burst/token)*token - b.tokens
 	if missing <= 0 {
 		return 0
 	}
-	return time.Duration((missing + s.rate - 1) / s.rate)
+	return time.Duration((missing + limit.rate - 1) / limit.rate)
 }

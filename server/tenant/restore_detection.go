@@ -54,10 +54,10 @@ func (s *Syncer) markVerified(began time.Time) {
 
 // announceReset tells the OnChange callback to drop its cached state. If the revision went
 // backwards, it also reports a restore.
-func (s *Syncer) announceReset(ctx context.Context, wentBack bool, now registry.Revision) {
+func (s *Syncer) announceReset(ctx context.Context, wentBack bool, revision registry.Revision) {
 	if wentBack {
 		s.cfg.Logger.WarnContext(ctx, "the registry revision went backwards, so the store was restored; run 'warifu restore mark'",
-			slog.Int64("revision", int64(now)), slog.Int64("before", int64(s.rows.Revision())))
+			slog.Int64("revision", int64(revision)), slog.Int64("before", int64(s.rows.Revision())))
 		s.recordRestore(s.rows.newest())
 	}
 	s.cfg.OnChange(&registry.Changes{Full: true})
@@ -94,16 +94,16 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 // revision, because writes to findings and jobs also raise the revision. A restored registry can
 // reuse the revisions in between for tenants, consumers or API keys, which that Load would have
 // missed.
-func (s *Syncer) loadAfter(ctx context.Context, w checkpoint) error {
-	if s.history.loadedSince <= w.revision {
+func (s *Syncer) loadAfter(ctx context.Context, since checkpoint) error {
+	if s.history.loadedSince <= since.revision {
 		return nil // the last Load covered this range
 	}
-	c, err := load(ctx, s.cfg.Registry, w.revision)
+	c, err := load(ctx, s.cfg.Registry, since.revision)
 	if err != nil {
-		return fmt.Errorf("load changes after revision %d: %w", w.revision, err)
+		return fmt.Errorf("load changes after revision %d: %w", since.revision, err)
 	}
 	if c.Full {
-		s.announceReset(ctx, w.revision > 0, c.Revision)
+		s.announceReset(ctx, since.revision > 0, c.Revision)
 	}
 	s.publish(ctx, &c)
 	return nil
@@ -117,18 +117,18 @@ var errTooManyAuditEntries = errors.New("too many audit entries share one timest
 
 // hasCheckpoint searches the audit log for the checkpoint's change. Every change to a tenant,
 // consumer or API key is audited, and entries are never deleted.
-func hasCheckpoint(ctx context.Context, r registry.Registry, w checkpoint) (bool, error) {
-	if w.revision == 0 {
+func hasCheckpoint(ctx context.Context, r registry.Registry, want checkpoint) (bool, error) {
+	if want.revision == 0 {
 		return true, nil
 	}
-	q := registry.AuditQuery{Scope: registry.Platform(), From: w.at, Until: w.at + 1, Limit: registry.PageMax}
+	q := registry.AuditQuery{Scope: registry.Platform(), From: want.at, Until: want.at + 1, Limit: registry.PageMax}
 	for range checkpointPagesMax {
 		page, err := r.Audit(ctx, q)
 		if err != nil {
 			return false, fmt.Errorf("search the audit log for a change: %w", err)
 		}
 		for i := range page.Entries {
-			if e := &page.Entries[i]; e.Change == w.change && e.Revision == w.revision {
+			if e := &page.Entries[i]; e.Change == want.change && e.Revision == want.revision {
 				return true, nil
 			}
 		}

@@ -61,13 +61,13 @@ func (s registryStore) expiredNotes(ctx context.Context) (keys [][]byte, err err
 	return keys, err
 }
 
-func (s registryStore) eachNote(ctx context.Context, prefix string, do func(key []byte, n *registry.Note) bool) error {
-	return s.eachNoteFrom(ctx, nil, prefix, do)
+func (s registryStore) eachNote(ctx context.Context, prefix string, visit func(key []byte, n *registry.Note) bool) error {
+	return s.eachNoteFrom(ctx, nil, prefix, visit)
 }
 
 // eachNoteFrom visits the notes whose names have the prefix, until the callback returns false. It
 // starts at the given key, or at the first such note if that key is nil.
-func (s registryStore) eachNoteFrom(ctx context.Context, from []byte, prefix string, do func(key []byte, n *registry.Note) bool) error {
+func (s registryStore) eachNoteFrom(ctx context.Context, from []byte, prefix string, visit func(key []byte, n *registry.Note) bool) error {
 	lower := namedKey(tagNote, prefix)
 	upper := successor(lower)
 	if from != nil {
@@ -75,7 +75,7 @@ func (s registryStore) eachNoteFrom(ctx context.Context, from []byte, prefix str
 	}
 	return s.each(ctx, lower, upper, func(key, payload []byte) (bool, error) {
 		n, err := readNote(key, payload)
-		return err == nil && do(key, &n), err
+		return err == nil && visit(key, &n), err
 	})
 }
 

@@ -23,14 +23,14 @@ type batchMethod[I any] struct {
 
 // runBatch encrypts the items' results, calls the wrapped store and decrypts the returned records.
 // Items that sealAll fails are not sent to the store.
-func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I]) ([]storage.Found, error) {
+func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMethod[I]) ([]storage.Found, error) {
 	send, stored, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, binding) {
-		c, b := k.completion(&items[i])
-		return k.key(&items[i]), c, b
+		c, b := method.completion(&items[i])
+		return method.key(&items[i]), c, b
 	})
 	someFailed := out != nil
 	if someFailed { // the wrapped store sees only part of the batch, so validate all of it here
-		if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *k.key(&items[i]) }); err != nil {
+		if err := storage.CheckBatch(len(items), func(i int) claim.Key { return *method.key(&items[i]) }); err != nil {
 			return nil, err
 		}
 	}
@@ -39,14 +39,14 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I])
 		sent = make([]I, len(send))
 		for j, i := range send {
 			if sent[j] = items[i]; stored[i] != nil {
-				sent[j] = k.withCompletion(items[i], stored[i])
+				sent[j] = method.withCompletion(items[i], stored[i])
 			}
 		}
 	}
 	if len(sent) == 0 && len(items) > 0 {
 		return out, nil
 	}
-	found, err := k.call(ctx, sent)
+	found, err := method.call(ctx, sent)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, k batchMethod[I])
 			i = send[j]
 			out[i] = found[j]
 		}
-		c, _ := k.completion(&items[i])
+		c, _ := method.completion(&items[i])
 		var w *claim.Completion
 		if stored != nil {
 			w = stored[i]

@@ -139,7 +139,7 @@ type flight struct {
 
 // do runs the callback, or waits for the one already running for the same key. ctx bounds only that
 // wait, so the callback needs its own timeout.
-func (s *singleflight[K]) do(ctx context.Context, key K, run func() error) error {
+func (s *singleflight[K]) do(ctx context.Context, key K, fn func() error) error {
 	s.mu.Lock()
 	if s.inFlight == nil {
 		s.inFlight = map[K]*flight{}
@@ -162,6 +162,6 @@ func (s *singleflight[K]) do(ctx context.Context, key K, run func() error) error
 		s.mu.Unlock()
 		close(call.done)
 	}()
-	call.err = run()
+	call.err = fn()
 	return call.err
 }

@@ -59,13 +59,13 @@ var slideCases = []testCase{
 // slideWithDuplicates checks that regular duplicates keep a record alive for three retention
 // periods with few writes, and that it expires once they stop.
 func slideWithDuplicates(e *env) {
-	const each, retentions = 20, 3 // enough duplicates per period that not all of them cause a write
+	const perRetention, retentions = 20, 3 // enough duplicates per period that not all of them cause a write
 	done := e.mustApply(e.transition(complete(e.granted(request("a", 1)), result("one"))))
 	fixed := e.mustApply(e.transition(complete(e.granted(request("fixed", 1)), result("two"))))
 	again, plain := request("a", 2), request("fixed", 2)
 	again.Sliding = true
-	for range each*retentions - 1 {
-		e.clock.Advance(testRetention / each)
+	for range perRetention*retentions - 1 {
+		e.clock.Advance(testRetention / perRetention)
 		answers, err := Claim(e.Context(), e.store, []claim.Request{again, plain})
 		if err != nil || answers[0].Decision != claim.Duplicate || !answers[0].Completion.Same(done.Completion) {
 			e.Fatalf("answered %+v, error %v", answers, err)
@@ -75,8 +75,8 @@ func slideWithDuplicates(e *env) {
 		}
 	}
 	rec := e.get(done.Key)[0].Record
-	if writes := rec.Version - done.Version; writes < retentions || writes > each*retentions/2 {
-		e.Fatalf("%d writes for %d duplicates", writes, each*retentions)
+	if writes := rec.Version - done.Version; writes < retentions || writes > perRetention*retentions/2 {
+		e.Fatalf("%d writes for %d duplicates", writes, perRetention*retentions)
 	}
 	e.goTo(rec.ExpiresAt)
 	answers, err := Claim(e.Context(), e.store, []claim.Request{again})

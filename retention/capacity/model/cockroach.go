@@ -81,12 +81,12 @@ type Cluster struct {
 func (c *Cockroach) Cluster(cores, bytes float64, copies, vCPUsPerNode int) (Cluster, error) {
 	vCPUsPerNode = cmp.Or(vCPUsPerNode, int(c.VCPUsRecommended.Value))
 	copies = cmp.Or(copies, size.CockroachReplication)
-	var f settingErrors
-	f.within("cores", cores, 0, coresMax)
-	f.within("bytes", bytes, 0, 1e18)
-	f.within("copies", float64(copies), 1, 15)
-	f.within("vcpus_per_node", float64(vCPUsPerNode), c.VCPUsLeast.Value, c.VCPUsMost.Value)
-	if err := f.err(); err != nil {
+	var errs settingErrors
+	errs.within("cores", cores, 0, coresMax)
+	errs.within("bytes", bytes, 0, 1e18)
+	errs.within("copies", float64(copies), 1, 15)
+	errs.within("vcpus_per_node", float64(vCPUsPerNode), c.VCPUsLeast.Value, c.VCPUsMost.Value)
+	if err := errs.err(); err != nil {
 		return Cluster{}, err
 	}
 	per := float64(vCPUsPerNode)

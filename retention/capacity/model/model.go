@@ -47,18 +47,18 @@ type Point struct {
 // Check validates points. Its error joins one *size.SettingError per invalid field, with a name
 // such as points[2].rate.
 func Check(points []Point) error {
-	var f settingErrors
-	f.require(len(points) <= pointsMax, "points", "found %d points; the limit is %d", len(points), pointsMax)
-	if f != nil {
-		return f.err()
+	var errs settingErrors
+	errs.require(len(points) <= pointsMax, "points", "found %d points; the limit is %d", len(points), pointsMax)
+	if errs != nil {
+		return errs.err()
 	}
 	for i := range points {
-		points[i].check(&f, fmt.Sprintf("points[%d].", i))
+		points[i].check(&errs, fmt.Sprintf("points[%d].", i))
 	}
-	return f.err()
+	return errs.err()
 }
 
-func (p *Point) check(f *settingErrors, at string) {
+func (p *Point) check(errs *settingErrors, at string) {
 	for _, v := range []struct {
 		name  string
 		value float64
@@ -71,11 +71,11 @@ func (p *Point) check(f *settingErrors, at string) {
 		{"calls", p.Calls, rateMax},
 		{"syncs", p.Syncs, rateMax},
 	} {
-		f.measured(at+v.name, v.value, v.most)
+		errs.measured(at+v.name, v.value, v.most)
 	}
-	f.require(p.P50 >= 0 && p.P50 <= latencyMax, at+"p50", "%v is not within 0-%v", p.P50, latencyMax)
-	f.require(p.P99 >= 0 && p.P99 <= latencyMax, at+"p99", "%v is not within 0-%v", p.P99, latencyMax)
-	f.require(p.P99 >= p.P50, at+"p99", "%v is less than p50, %v", p.P99, p.P50)
+	errs.require(p.P50 >= 0 && p.P50 <= latencyMax, at+"p50", "%v is not within 0-%v", p.P50, latencyMax)
+	errs.require(p.P99 >= 0 && p.P99 <= latencyMax, at+"p99", "%v is not within 0-%v", p.P99, latencyMax)
+	errs.require(p.P99 >= p.P50, at+"p99", "%v is less than p50, %v", p.P99, p.P50)
 }
 
 type settingErrors []error

@@ -89,29 +89,29 @@ type Prediction struct {
 // that margin with one point per level, and one in six with three points.
 func Predict(points []Point, a Assumption) (Prediction, error) {
 	a.Utilisation, a.Spread = cmp.Or(a.Utilisation, UtilisationDefault), cmp.Or(a.Spread, SpreadDefault)
-	var f settingErrors
-	f.require(a.Cores >= positiveMin && a.Cores <= coresMax, "cores", "%v is not within %v-%d", a.Cores, positiveMin, coresMax)
-	f.require(a.Utilisation > 0 && a.Utilisation <= 1, "utilisation", "%v must be above 0 and at most 1", a.Utilisation)
-	f.require(a.Spread > 0 && a.Spread < 1, "spread", "%v must be above 0 and below 1", a.Spread)
-	f.measured("claims_per_batch_max", a.ClaimsPerBatchMax, rateMax)
+	var errs settingErrors
+	errs.require(a.Cores >= positiveMin && a.Cores <= coresMax, "cores", "%v is not within %v-%d", a.Cores, positiveMin, coresMax)
+	errs.require(a.Utilisation > 0 && a.Utilisation <= 1, "utilisation", "%v must be above 0 and at most 1", a.Utilisation)
+	errs.require(a.Spread > 0 && a.Spread < 1, "spread", "%v must be above 0 and below 1", a.Spread)
+	errs.measured("claims_per_batch_max", a.ClaimsPerBatchMax, rateMax)
 	cost, err := FitCost(points, a.Idle, a.By)
 	if err != nil {
-		f = append(f, err)
+		errs = append(errs, err)
 	}
-	if f != nil {
-		return Prediction{}, f.err()
+	if errs != nil {
+		return Prediction{}, errs.err()
 	}
 	a.By = cost.By
 	p := Prediction{Assumption: a, Cost: cost}
-	f.require(p.spare() > 0, "cores", "%.3f cores × %.2f utilisation is less than the %.3f cores that an idle server uses",
+	errs.require(p.spare() > 0, "cores", "%.3f cores × %.2f utilisation is less than the %.3f cores that an idle server uses",
 		a.Cores, a.Utilisation, cost.Idle)
 	if a.By != BatchNone {
 		p.Gather = fitGather(points, a.By)
-		f.require(a.ClaimsPerBatchMax == 0 || a.ClaimsPerBatchMax >= p.Gather.Most, "claims_per_batch_max",
+		errs.require(a.ClaimsPerBatchMax == 0 || a.ClaimsPerBatchMax >= p.Gather.Most, "claims_per_batch_max",
 			"%v is less than the measured %.1f", a.ClaimsPerBatchMax, p.Gather.Most)
 	}
-	if f != nil {
-		return Prediction{}, f.err()
+	if errs != nil {
+		return Prediction{}, errs.err()
 	}
 	p.solve()
 	p.interval()

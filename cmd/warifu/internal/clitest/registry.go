@@ -20,13 +20,13 @@ type BootstrapKey struct {
 
 // WantBootstrapped checks that the registry has n platform admin keys, each with an audit entry,
 // and that the given key is the newest.
-func WantBootstrapped(t *testing.T, rows registry.Registry, n int, created BootstrapKey, reason string) {
+func WantBootstrapped(t *testing.T, reg registry.Registry, n int, created BootstrapKey, reason string) {
 	t.Helper()
-	all, err := rows.Load(t.Context(), 0)
+	all, err := reg.Load(t.Context(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, err := rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 10})
+	log, err := reg.Audit(t.Context(), registry.AuditQuery{Scope: registry.Platform(), Limit: 10})
 	if err != nil {
 		t.Fatal(err)
 	}

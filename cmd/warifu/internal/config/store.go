@@ -34,28 +34,28 @@ const memoryLimitMin = 128 << 20
 
 // validateStore checks the store settings and sets c.target.
 func (c *Config) validateStore() error {
-	p := validationErrors{c.resolveTarget()}
+	errs := validationErrors{c.resolveTarget()}
 	for key, n := range map[string]int32{"store_conns": c.Conns, "store_sweep_conns": c.SweepConns} {
 		if n < 1 || n > connsMax {
-			p.addf(key, "must be between 1 and %d, not %d", connsMax, n)
+			errs.addf(key, "must be between 1 and %d, not %d", connsMax, n)
 		}
 	}
-	p.between("store_timeout", c.StoreTimeout, storeTimeoutMin, storeTimeoutMax)
-	p.between("store_connect_timeout", c.ConnectTimeout, storeTimeoutMin, storeTimeoutMax)
-	p.between("store_acquire_timeout", c.AcquireTimeout, storeTimeoutMin, storeTimeoutMax)
-	p.between("store_lock_timeout", c.LockTimeout, storeTimeoutMin, storeTimeoutMax)
+	errs.between("store_timeout", c.StoreTimeout, storeTimeoutMin, storeTimeoutMax)
+	errs.between("store_connect_timeout", c.ConnectTimeout, storeTimeoutMin, storeTimeoutMax)
+	errs.between("store_acquire_timeout", c.AcquireTimeout, storeTimeoutMin, storeTimeoutMax)
+	errs.between("store_lock_timeout", c.LockTimeout, storeTimeoutMin, storeTimeoutMax)
 	if c.Isolation != "" {
-		p.choose("store_isolation", &c.Isolation, string(sqlstore.ReadCommitted), string(sqlstore.Serializable))
+		errs.choose("store_isolation", &c.Isolation, string(sqlstore.ReadCommitted), string(sqlstore.Serializable))
 	}
-	p.choose("on_history_loss", &c.OnHistoryLoss, HistoryLossAlert, HistoryLossMark)
-	p.choose("filter", &c.Filter, FilterOn, FilterOff)
+	errs.choose("on_history_loss", &c.OnHistoryLoss, HistoryLossAlert, HistoryLossMark)
+	errs.choose("filter", &c.Filter, FilterOn, FilterOff)
 	if c.FilterMemory < filterMemoryMin || c.FilterMemory > filterMemoryMax {
-		p.addf("filter_memory", "must be between 1 MiB and 64 GiB, not %s", input.FormatSize(float64(c.FilterMemory)))
+		errs.addf("filter_memory", "must be between 1 MiB and 64 GiB, not %s", input.FormatSize(float64(c.FilterMemory)))
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < memoryLimitMin {
-		p.addf("memory_limit", "must be 0 or at least 128 MiB, not %s", input.FormatSize(float64(c.MemoryLimit)))
+		errs.addf("memory_limit", "must be 0 or at least 128 MiB, not %s", input.FormatSize(float64(c.MemoryLimit)))
 	}
-	return errors.Join(p...)
+	return errors.Join(errs...)
 }
 
 // Target returns the store selected by the settings "data", "store" and "store_file".

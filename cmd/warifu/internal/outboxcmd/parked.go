@@ -93,7 +93,7 @@ undone, so it needs --yes. Select events by ID, with --topic or with --all.`,
 
 type change func(box *outbox.Outbox, ctx context.Context, db sqltx.Tx, id string) error
 
-func bindChange(sys *system.System, cmd *cobra.Command, done string, apply change, confirmed *bool) *cobra.Command {
+func bindChange(sys *system.System, cmd *cobra.Command, pastTense string, apply change, confirmed *bool) *cobra.Command {
 	var s session
 	all := cmd.Flags().Bool("all", false, "select all parked events")
 	cmd.Args = func(cmd *cobra.Command, ids []string) error {
@@ -113,8 +113,8 @@ func bindChange(sys *system.System, cmd *cobra.Command, done string, apply chang
 			return exit.With(exit.Declined, fmt.Errorf("the selected events (%d) would never be published; pass --yes to confirm; nothing was changed", len(ids)))
 		}
 		changed, err := s.change(ctx, ids, apply)
-		return errors.Join(err, s.out.Write(sys.Stdout, map[string]any{done: changed}, func(w io.Writer) {
-			output.Row(w, fmt.Sprintf("%s %d of %d", done, len(changed), len(ids)))
+		return errors.Join(err, s.out.Write(sys.Stdout, map[string]any{pastTense: changed}, func(w io.Writer) {
+			output.Row(w, fmt.Sprintf("%s %d of %d", pastTense, len(changed), len(ids)))
 		}))
 	})
 }
