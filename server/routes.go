@@ -22,8 +22,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// methods returns the scope and priority of each core procedure. A procedure without an entry is
-// not served.
+// methods returns the required API key scope and the overload priority of each core RPC. An RPC
+// without an entry is not served.
 func methods() interceptor.Methods {
 	reflection := &interceptor.Method{Name: "ServerReflectionInfo"}
 	return interceptor.Methods{
@@ -100,7 +100,8 @@ func (s *Server) register(cfg *Config) error {
 	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
 	s.registerServices(cfg)
 	grpcreflect.Register(s.connect)
-	// This handler sends unknown methods through the interceptors, where RequestID rejects them.
+	// Setting a handler makes unknown methods pass through the interceptors, where the RequestID
+	// interceptor rejects them.
 	s.connect.SetUnknownHandler(func(context.Context, connect.Spec, connect.ServerStream) error { return nil })
 	for spec := range s.connect.Specs() {
 		if table[spec.Procedure] == nil {
@@ -135,7 +136,8 @@ func (s *Server) registerServices(cfg *Config) {
 	}))
 }
 
-// outerInterceptors returns the start of the chain, up to and including authentication.
+// outerInterceptors returns the first interceptors that a call passes, up to and including
+// authentication.
 func (s *Server) outerInterceptors(cfg *Config, table interceptor.Methods) (chain []connect.ServerInterceptor, err error) {
 	if s.meter, err = interceptor.NewMeter(cfg.Registry, table, cfg.Clock, cfg.Tracer != nil); err != nil {
 		return nil, fmt.Errorf("register metrics: %w", err)

@@ -4,17 +4,17 @@
 // During an outage, the breaker lets claims apply their failure policy immediately instead of
 // waiting for a timeout.
 //
-// The breaker counts round trips, so a batch counts once. It opens when at least two have failed
-// and almost none has had a response for one second. While open, it rejects claims without sending
-// them, except for an occasional probe. The first response closes it.
+// The breaker counts round trips, so a batch counts once. It opens once almost all round trips
+// have been failing for one second, with at least two failures. While open, it rejects claims
+// without sending them, except for an occasional probe. The first response closes it.
 //
 // Call [Breaker.Admit] before queueing a claim, so that it does not wait behind a hanging probe.
 // Call [Breaker.Begin] just before sending, to reject claims that were queued before the breaker
 // opened. Use [Breaker.Always] for calls that must be sent in any state, such as completions. Their
 // responses also close the breaker.
 //
-// End every round trip with [RoundTrip.Answered], [RoundTrip.Silent] or [RoundTrip.Left]. Any
-// response counts as answered, including a rejection or an overload error.
+// End every round trip with [RoundTrip.Answered], [RoundTrip.Silent] (no response) or
+// [RoundTrip.Left] (the caller gave up). Any response counts as answered, even an error.
 package breaker
 
 import (

@@ -41,7 +41,7 @@ func (s *Stream) callUnary(ctx context.Context, batch []Arrival) {
 	}
 }
 
-// callBatch claims all arrivals with one RPC and completes the granted ones with another.
+// callBatch claims a batch of events with one RPC and completes the granted ones with another.
 func (s *Stream) callBatch(ctx context.Context, batch []Arrival) {
 	results := make([]claimResult, len(batch))
 	m := &warifuv1.BatchClaimRequest{Items: make([]*warifuv1.ClaimRequest, len(batch))}
@@ -135,7 +135,8 @@ func (s *Stream) completion(a *claimResult, attempt string) *warifuv1.CompleteRe
 // counts as both a failed claim and a guarantee violation.
 const codeWrongEvent = "answer about another"
 
-// fromResponse fills in a from an RPC response, after checking that the response matches the request.
+// fromResponse fills in the result from an RPC response, after checking that the response matches
+// the request.
 func (r *claimResult) fromResponse(req *warifuv1.ClaimRequest, m *warifuv1.ClaimResponse) {
 	c := &r.claim
 	if m.GetEventId() != req.GetEventId() || m.GetConsumer() != req.GetConsumer() {

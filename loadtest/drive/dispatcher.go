@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// dispatcher queues up to backlogMax arrivals and sends them in batches of up to batchMax. It
-// starts up to workersMax goroutines on demand, which exit when the queue is empty.
+// dispatcher sends arrivals, the event deliveries that the load test schedules. It queues up to
+// backlogMax of them and sends them in batches of up to batchMax. It starts up to workersMax
+// goroutines on demand, which exit when the queue is empty.
 type dispatcher struct {
 	workersMax, batchMax, backlogMax int
 	send                             func([]Arrival)
@@ -35,7 +36,6 @@ func (d *dispatcher) push(due []Arrival) (dropped []Arrival) {
 	return due[fits:]
 }
 
-// work sends batches until the queue is empty.
 func (d *dispatcher) work() {
 	var batch []Arrival
 	for {
@@ -68,8 +68,8 @@ func (d *dispatcher) next(batch []Arrival) []Arrival {
 	return batch
 }
 
-// dropBacklog removes and returns the queued arrivals at the end of a stage. It leaves one batch per
-// worker, because the workers may be only briefly busy.
+// dropBacklog removes and returns the queued arrivals when a stage of the load test ends. It leaves
+// one batch per worker in the queue, because a queue that short need not mean overload.
 func (d *dispatcher) dropBacklog() []Arrival {
 	d.mu.Lock()
 	defer d.mu.Unlock()

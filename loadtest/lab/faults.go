@@ -11,7 +11,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// validateScenario returns an error for each part of the scenario that a lab does not support.
+// validateScenario returns an error for each part of the scenario that cannot run in a lab, the set
+// of local servers that the load test starts itself.
 func validateScenario(s *scenario.Scenario) error {
 	var errs []error
 	for i := range s.Streams {
@@ -33,7 +34,8 @@ func validateScenario(s *scenario.Scenario) error {
 	return errors.Join(errs...)
 }
 
-// faultGapMin is the minimum time between two faults on one process, which lets it restart.
+// faultGapMin is the minimum time between two injected faults on one process, so that the process
+// can restart.
 const faultGapMin = 2 * time.Second
 
 const targetDatabase = -1
@@ -85,12 +87,12 @@ func injectFor(ctx context.Context, duration time.Duration, begin, end func() er
 	return end()
 }
 
-// setSyncDelay adds a delay to each of the store's syncs.
+// setSyncDelay adds a delay to each of the store's disk syncs.
 func (l *Lab) setSyncDelay(ctx context.Context, delay time.Duration) error {
 	if l.database != nil {
 		return l.database.setSyncDelay(ctx, delay)
 	}
-	// Replace the file atomically, because a sync may read it at any time.
+	// The embedded store reads the delay from this file when it syncs, so replace it atomically.
 	next := l.delayFile() + ".new"
 	if err := os.WriteFile(next, []byte(delay.String()), 0o600); err != nil {
 		return fmt.Errorf("slow the disk: %w", err)

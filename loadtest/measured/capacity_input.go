@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// stageDurationMin is the length below which a stage is ignored.
+// stageDurationMin is the duration below which a stage (one phase of the load test) is ignored.
 const stageDurationMin = 100 * time.Millisecond
 
 // ErrNotEnough means that a report has too little data for a capacity plan.
@@ -55,8 +55,9 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 	return m.Measurement, nil
 }
 
-// setKnee copies the knee (the highest sustainable rate) from the report. If the server kept up
-// with the whole ramp, the knee is only a lower bound, which a faster stage can raise.
+// setKnee copies the knee, the highest sustainable rate, from the report. The load test finds it
+// with a ramp of increasing rates. If the server kept up with the whole ramp, the knee is only a
+// lower bound, and setKnee raises it to the highest rate that any stage sustained.
 func (b builder) setKnee(r *report.Report) {
 	if r.Knee == nil {
 		return
@@ -146,14 +147,14 @@ func (b builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
 	for i := range points {
 		points[i].ServerCPU += points[i].Rate * s.Costs.ServerCPUAfter / float64(all.Answered)
 	}
-	// Implausible points would distort the fit.
+	// Implausible points would distort the CPU cost model that is fitted to them.
 	if len(points) == 0 || model.Check(points) != nil {
 		return
 	}
 	b.Points, b.Levels = append(b.Points, points...), append(b.Levels, levelOf(s, &all))
 	t.answered += float64(all.Answered)
 	t.completed += float64(all.Completed)
-	// A takeover is a second grant for the same record.
+	// Count new records. A takeover is a grant that creates none.
 	t.fresh += max(0, float64(all.Decisions[decisionGranted]-all.Takeovers))
 }
 

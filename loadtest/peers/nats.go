@@ -55,8 +55,8 @@ func NATSProgram(ctx context.Context, dir string) (string, error) {
 	return program, nil
 }
 
-// install writes the binary atomically. Later runs would reuse a truncated file, and a running
-// binary cannot be overwritten in place.
+// install writes the binary to a temporary file and renames it. Writing in place could leave a
+// truncated file that later runs would reuse, and fails while the binary is running.
 func install(program string, data []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(program), "nats-install-")
 	if err != nil {

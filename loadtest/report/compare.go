@@ -2,8 +2,8 @@ package report
 
 import "fmt"
 
-// ToleranceDefault is the relative change that counts as noise. Two runs of one build differ by
-// about this much on an idle machine.
+// ToleranceDefault is the relative change that counts as noise. Two load test runs of the same
+// build differ by about this much on an idle machine.
 const ToleranceDefault = 0.10
 
 // Trend classifies a change between two runs.
@@ -20,8 +20,9 @@ const (
 // Quantity names a compared metric.
 type Quantity string
 
-// Quantities of a stage. CPU time is per answered claim. Errors and unstarted are fractions of all
-// arrivals.
+// The quantities compared for each stage (phase) of a load test. CPU time is per answered claim.
+// QuantityErrors and QuantityUnstarted are the fractions of all scheduled events that failed and
+// that were never sent.
 const (
 	QuantityAchieved     Quantity = "achieved"
 	QuantityIntendedP50  Quantity = "intended_p50"
@@ -31,11 +32,13 @@ const (
 	QuantityGeneratorCPU Quantity = "generator_cpu_us"
 	QuantityErrors       Quantity = "errors"
 	QuantityUnstarted    Quantity = "unstarted"
-	// QuantityKnee, the highest sustained rate, applies to the whole run.
+	// QuantityKnee is the knee, the highest rate that the server sustained. It applies to the whole
+	// run.
 	QuantityKnee Quantity = "knee"
 )
 
-// Change is one quantity in both runs. Times are seconds, CPU is microseconds.
+// Change is one quantity in the baseline run A and the compared run B. Latencies are in seconds,
+// and CPU times in microseconds.
 type Change struct {
 	Quantity Quantity `json:"quantity"`
 	A        float64  `json:"a"`
@@ -56,8 +59,8 @@ type StageChange struct {
 	Name   string `json:"name"`
 	Step   int    `json:"step,omitempty"`
 	WarmUp bool   `json:"warm_up,omitempty"`
-	// Apart is true if the runs offered different rates in this stage, as two ramps can. The
-	// results are then not comparable.
+	// Apart is true if the runs sent different rates in this stage, so that the results are not
+	// comparable. That can happen in a ramp, a stage whose rate rises in steps.
 	Apart   bool     `json:"apart,omitempty"`
 	Changes []Change `json:"changes"`
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// recordIntervals adds an interval to the report every second until ctx is done. It omits the final partial
-// second, which would look like a drop in throughput.
+// recordIntervals adds each second's statistics to the load test's report until ctx is done. It
+// omits the final partial second, which would look like a drop in throughput.
 func (r *Run) recordIntervals(ctx context.Context) {
 	ticker := time.NewTicker(reportInterval)
 	defer ticker.Stop()

@@ -5,8 +5,9 @@ import (
 	"math"
 )
 
-// If the predicted CPU saturation rate exceeds the measured rate by more than kneeGapMax times, the
-// load test probably hit another bottleneck.
+// kneeGapMax is the largest plausible ratio between the rate that would saturate the CPUs and the
+// knee, the highest rate that the load test sustained. Above it, the load test probably hit a
+// bottleneck other than CPU.
 const kneeGapMax = 1.5
 
 func (p *planner) warn() {

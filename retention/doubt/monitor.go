@@ -3,13 +3,14 @@
 // monitor marks such records, so that operators can count, list and alert on them. Claim decisions
 // do not wait for it, since they depend only on the record and store time.
 //
-// Every server has a Monitor. A server that acquires a shard's registry lease scans that shard
-// until the server stops; see rounds.go. Two servers on one shard are harmless, because the store
-// rechecks each record before marking it.
+// Every server has a Monitor. The records are divided into shards. A server takes charge of a shard
+// by acquiring a lease on it in the registry, and scans it until the server stops. Two servers on
+// one shard are harmless, because the store rechecks each record before marking it.
 //
-// Marked claims are counted in one finding per consumer, logged with a keyed hash of the event ID,
-// and sent to the webhook at least once; see outbox.go. A failing finding or webhook receiver does
-// not block marking.
+// Marked claims are counted in one finding per consumer, and logged with a keyed hash of the event
+// ID. If the operator has configured a webhook, they are sent to it at least once, through an
+// outbox in the registry. Marking continues even if writing the finding or calling the webhook
+// fails.
 package doubt
 
 import (
@@ -135,7 +136,7 @@ type Monitor struct {
 		sync.Mutex
 		counters Counters
 		lags     []lagSample
-		finished []deliveryResult // deliveries whose outbox slots are not cleared yet
+		finished []deliveryResult // finished webhook deliveries that are still in the outbox
 	}
 }
 

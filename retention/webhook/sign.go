@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// The secret lengths that Standard Webhooks allows.
+// The secret lengths that the Standard Webhooks specification allows.
 const (
 	SecretBytesMin = 24
 	SecretBytesMax = 64

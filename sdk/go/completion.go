@@ -36,7 +36,8 @@ func (c *preparedCompletion) fill(m *warifuv1.Completion, omit bool) {
 	}
 }
 
-// dropBody replaces the body with its digest, by which the server recognizes a resend.
+// dropBody replaces the body with its SHA-256. The server uses the hash to recognize a resent
+// completion.
 func (c *preparedCompletion) dropBody() {
 	if len(c.Body) > 0 {
 		sum := sha256.Sum256(c.Body)
@@ -50,8 +51,8 @@ func (c *preparedCompletion) detach() {
 }
 
 // sanitizeCompletion returns the completion to store. The side effect has already happened, so an
-// invalid completion is reduced to its outcome and returned with an error. The client validates it
-// because no server is available during an unprotected run.
+// invalid completion must still be stored: it is reduced to its outcome and returned with an error.
+// Validation cannot be left to the server, which is unavailable during an unprotected run.
 func sanitizeCompletion(done *Completion) (preparedCompletion, *Error) {
 	field, limit := violatedLimit(done)
 	if field == "" {
@@ -109,7 +110,8 @@ func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 	m.Result = append(m.Result[:0], c.Body...)
 }
 
-// storedOmitting returns the completion as stored, without its body if omitted gives a reason.
+// storedOmitting converts the completion to a Stored. It drops the body unless the argument is
+// NotOmitted.
 func (c *Completion) storedOmitting(omitted Omission) Stored {
 	s := c.stored()
 	if omitted != NotOmitted {

@@ -11,8 +11,8 @@ import (
 
 const jsonType = "application/json"
 
-// unencodableKey marks, in the metadata, a completion whose result could not be
-// written as JSON.
+// unencodableKey is the metadata key that flags a completion whose result could not be encoded as
+// JSON.
 const unencodableKey = "warifu-unencodable"
 
 // ErrNoResult matches a [*ResultError]. The event is completed and must not be
@@ -95,7 +95,6 @@ func encodeJSON(v any) (body []byte, err error) {
 	return json.Marshal(v)
 }
 
-// decode unmarshals the stored body, or returns a ResultError.
 func (s *Stored) decode(into any) error {
 	err := s.readable()
 	if err == nil {

@@ -7,6 +7,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
+// A completion is pending from the end of its handler until the server acknowledges it. If
+// Client.Do returns before that, the client retains the completion and resends it in the
+// background.
+
 // Bounds on the completions that are retained after Do has returned.
 const (
 	pendingAgeMax = 24 * time.Hour
@@ -32,7 +36,7 @@ func newPendingCompletion(g *Grant, done *preparedCompletion) *pendingCompletion
 	return p
 }
 
-// free recycles a completion that remove or retain has taken out of the table.
+// free returns p to the pool. It must no longer be in a pendingTable.
 func (p *pendingCompletion) free() {
 	*p = pendingCompletion{}
 	pendingCompletions.Put(p)

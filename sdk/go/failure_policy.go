@@ -8,8 +8,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// decide gets the decision for a claim: from the journal if the event has an unreconciled run,
-// otherwise from the server, and from the failure policy if the server cannot decide.
+// decide gets the decision for a claim. If this client ran the event while failing open and has not
+// reconciled that run yet, its journal decides. Otherwise the server does, or the fail-open or
+// fail-closed policy if the server cannot.
 func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	entry := c.policies.use(e.Consumer)
 	policy := c.policies.current(entry)
@@ -18,7 +19,8 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 		return nil
 	}
 	if policy.OnUnavailable == FailOpen {
-		// If the client would not run the event, the server must not journal a run either.
+		// If this client would refuse to run the event unprotected, ask the server to fail closed
+		// too. It would otherwise journal a run that never happens.
 		s.failClosed = s.failClosed || c.knownLocally(e, s.attemptID, policy) || c.mustFailClosed(e, &s) || c.unprotected.unwritable.Load()
 	}
 	err := c.requestClaim(ctx, e, s, record, result)
@@ -54,7 +56,8 @@ func (c *Client) applyFailurePolicy(
 	closed := policy.OnUnavailable == FailClosed
 	switch {
 	case claimErr == nil && closed && (c.policies.clientPolicy == FailClosed || policy.Version != ""):
-		// The server ignored on_unavailable or has a different policy. The stricter one wins.
+		// The server failed open, but this client's policy is to fail closed. The stricter one
+		// wins.
 		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
 	case claimErr == nil:
 		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}
@@ -76,9 +79,9 @@ func (c *Client) failOpen(
 	if result, ok := c.decideLocally(e, s.attemptID, policy); ok {
 		return result, nil
 	}
-	if active := c.unprotected.find(runKey{keyOf(e.Consumer, e.ID), s.attemptID}); active != nil { // a repeated claim
+	if active := c.unprotected.find(runKey{keyOf(e.Consumer, e.ID), s.attemptID}); active != nil { // this attempt already has a run
 		if record != nil {
-			return Claim{Decision: Unprotected}, nil // the first caller ends the run
+			return Claim{Decision: Unprotected}, nil // the call that started the run will end it
 		}
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
 	}
@@ -102,7 +105,8 @@ func (c *Client) failOpen(
 	if record == nil {
 		return Claim{Decision: Unprotected, Grant: active.grant()}, nil
 	}
-	// Record does not reveal whether the side effect happens, so the outcome is unknown.
+	// This is Client.Record, which claims and completes in one call. Its caller never reports
+	// whether the side effect happened, so end the run with an unknown outcome.
 	g := active.grant()
 	c.endRunUnknown(&g)
 	return Claim{Decision: Unprotected}, nil
@@ -122,15 +126,16 @@ func (c *Client) failClosed(e *Event, s claimSettings, record *warifuv1.Completi
 	return Claim{}, err
 }
 
-// mustFailClosed reports whether the client has run the event or recently saw it denied.
+// mustFailClosed reports whether the event must not run unprotected, because this client has
+// already run it or the server recently declined to grant it.
 func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
 	_, _, denied := c.denied.Held(keyOf(e.Consumer, e.ID), time.Now())
 	return denied || s.alreadyRan || c.pending.find(e) != nil
 }
 
-// fetchOmittedResult repeats a duplicate's claim unbatched, because its body did not fit in the
-// batch response. It returns partial if that fails, and a grant if the record has expired or been
-// forgotten meanwhile.
+// fetchOmittedResult repeats a duplicate's claim unbatched, because the stored result did not fit
+// in the batch response. If that fails, it returns the original decision without the result. It
+// returns a grant if the record has meanwhile expired or been removed by an operator.
 func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, partial Claim) Claim {
 	s.failClosed = true // the event is completed, so it must not fail open
 	full, err := c.claimUnbatched(ctx, e, s, record)

@@ -21,7 +21,7 @@ const (
 	// policyIdle is how long an unused policy stays cached. It is long, so that a rarely used
 	// consumer still has its policy during an outage.
 	policyIdle = time.Hour
-	// refreshJitter is the largest fraction of its interval by which a refresh starts early.
+	// refreshJitter is how early a policy refresh may start, as a fraction of the refresh interval.
 	refreshJitter = 0.25
 	// policyBackoffMin is the first delay after a failed fetch. It doubles up to refreshDefault.
 	policyBackoffMin = time.Second
@@ -72,7 +72,7 @@ func (p *policyCache) use(consumer string) *policyEntry {
 	if !ok {
 		return p.add(consumer)
 	}
-	if !entry.used.Load() { // skipping the store avoids cache-line contention
+	if !entry.used.Load() { // writing only on a change avoids cache-line contention
 		entry.used.Store(true)
 	}
 	return entry
@@ -128,8 +128,9 @@ func (p *policyCache) refreshLoop(consumer string, entry *policyEntry) {
 	}
 }
 
-// refresh fetches the policy and returns the delay before the next fetch. A transient error keeps
-// the last known policy. A denial replaces it with the fallback.
+// refresh fetches the policy and returns the delay before the next fetch. After a transient error,
+// it keeps the last known policy. If the server rejects the request, it switches to the client's
+// fallback policy.
 func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration {
 	policy, after, err := p.fetch(p.ctx, consumer)
 	if err == nil {
@@ -151,7 +152,8 @@ func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration
 	return refreshDelay(wait, rand.Float64())
 }
 
-// refreshDelay shortens d by 12.5-25%, so that the response arrives within d.
+// refreshDelay shortens the refresh interval d by 12.5-25%, so that the new policy arrives before d
+// has passed.
 func refreshDelay(d time.Duration, jitter float64) time.Duration {
 	return d - time.Duration(float64(d)*refreshJitter*(1+jitter)/2)
 }
@@ -179,7 +181,8 @@ func (p *policyCache) fetch(ctx context.Context, consumer string) (Policy, time.
 	return policy, after, nil
 }
 
-// get waits for the first fetch. Once that has finished, get ignores ctx.
+// get returns a consumer's policy, waiting for its first fetch if necessary. A cached policy is
+// returned even if ctx is done.
 func (p *policyCache) get(ctx context.Context, consumer string) (Policy, *Error) {
 	entry := p.use(consumer)
 	if entry == nil {
@@ -209,8 +212,9 @@ func (p *policyCache) awaitingPolicy(entry *policyEntry) bool {
 	return last.policy.Version == "" && (last.err == nil || last.err.indeterminate())
 }
 
-// currentAfterFetch is like current, but a FailOpen client first waits for the initial fetch. That
-// fetch runs concurrently with the first claim and may still return FAIL_CLOSED.
+// currentAfterFetch returns the policy in effect. A client configured to fail open first waits for
+// the initial fetch, which runs concurrently with the first claim and may reveal that the consumer
+// must fail closed.
 func (p *policyCache) currentAfterFetch(ctx context.Context, entry *policyEntry) *Policy {
 	if entry != nil && p.clientPolicy == FailOpen {
 		select {
@@ -221,7 +225,8 @@ func (p *policyCache) currentAfterFetch(ctx context.Context, entry *policyEntry)
 	return p.current(entry)
 }
 
-// current returns the policy in effect for an entry, which may be nil. Do not modify it.
+// current returns the policy in effect, which the caller must not modify. A nil entry stands for a
+// consumer that is not cached.
 func (p *policyCache) current(entry *policyEntry) *Policy {
 	if entry == nil {
 		return &p.uncached

@@ -14,20 +14,25 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
+// A completion is pending if its handler has finished but the server has not acknowledged it, for
+// example during an outage. The client keeps resending it, because the event could otherwise be
+// granted again.
+
 const (
-	// resendInterval is short because another client can take an event over as soon as
-	// the server is back. Half of it is jitter.
+	// resendInterval is the longest normal pause between resends; half of it is random. It is short
+	// because another client can take an event over as soon as the server is back.
 	resendInterval = time.Second
 	// resendBatch bounds the completions that are resent together. During an outage, only one is
 	// sent at a time.
 	resendBatch = 256
-	// releaseBatch is smaller because releases are not batched into one request.
+	// releaseBatch bounds the releases that are resent together. It is smaller because each needs
+	// its own request.
 	releaseBatch = 16
 )
 
-// resender delivers pending completions: in the background, ahead of a redelivery,
-// and on Close. The server accepts a late completion until the next grant. A second
-// resender delivers failed releases, whose entries have an empty completion.
+// resender delivers pending completions: in the background, before a redelivery of the event is
+// claimed, and on Close. The server accepts a late completion until it grants the event again. The
+// client has a second resender for failed releases, which it queues as empty completions.
 type resender struct {
 	pendingTable
 	client *Client
@@ -60,7 +65,7 @@ func (r *resender) enqueue(p *pendingCompletion) {
 	if start {
 		r.loop.Go(func() {
 			if backoff.Sleep(r.ctx, resendInterval/2) == nil {
-				_ = r.resend(r.ctx, false) // close reports what remains
+				_ = r.resend(r.ctx, false) // resender.close reports any undelivered completions
 			}
 		})
 	}
@@ -101,8 +106,8 @@ func (r *resender) send(ctx context.Context, p *pendingCompletion) *Error {
 	return err
 }
 
-// resend delivers retained completions until none is left or ctx is done. If closing is set, it
-// gives up on errors that need an operator, such as a revoked API key.
+// resend delivers the queued completions until none is left or ctx is done. While the client is
+// closing, it gives up on errors that need an operator, such as a revoked API key.
 func (r *resender) resend(ctx context.Context, closing bool) *Error {
 	n, batch := resendBatch, resendBatch
 	if r.releasing {
@@ -146,7 +151,8 @@ func (r *resender) round(ctx context.Context, entries []*pendingCompletion) *Err
 	return errs[0]
 }
 
-// close resends for at most timeout and reports what remains.
+// close makes a last, time-limited effort to resend, and returns an error that lists the
+// completions still pending.
 func (r *resender) close(timeout time.Duration) error {
 	r.stop()
 	r.loop.Wait()

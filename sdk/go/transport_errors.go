@@ -15,9 +15,9 @@ import (
 
 var errProtocol = errors.New("unsupported protocol version")
 
-// isOutage reports whether an error is an outage: the server is unreachable, or it
-// reports that its store is. Only an outage fails open or opens the circuit breaker.
-// Every other reason is a refusal, including those that a newer server adds.
+// isOutage reports whether the server is unreachable or reports that its store is unavailable. Only
+// these errors make the client fail open or open its circuit breaker. No other error reason counts
+// as an outage, including any that a newer server adds.
 func isOutage(e *Error) bool {
 	return errors.Is(e.kind, ErrUnavailable) &&
 		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
@@ -28,7 +28,7 @@ func fromRPCError(op string, err error) *Error {
 	e := &Error{Op: op, cause: err}
 	ce, ok := errors.AsType[*connect.Error](err)
 	if !ok {
-		e.setKind(false, ErrReply) // connect wraps every transport failure, so the response was invalid
+		e.setKind(false, ErrReply) // the Connect library wraps all transport failures, so the response was invalid
 		return e
 	}
 	e.Code, e.Message, e.cause = ce.Code().String(), ce.Message(), ce.Unwrap()
@@ -68,7 +68,6 @@ func readDetail(e *Error, info *warifuv1.ErrorInfo, d *connect.ErrorDetail) {
 	}
 }
 
-// fromItemError turns the error of one item of a batch into an Error.
 func fromItemError(op string, item *warifuv1.ItemError) *Error {
 	e := &Error{Op: op, Code: item.GetCode(), Message: item.GetMessage()}
 	var code connect.Code
@@ -91,8 +90,9 @@ func (e *Error) setInfo(info *warifuv1.ErrorInfo, code connect.Code) {
 	e.setKind(classify(info.GetReason(), code))
 }
 
-// setKind sets the sentinel and whether to retry. Completions are also retried after internal
-// errors and invalid responses, because their side effect has already happened.
+// setKind sets the sentinel error that e matches, such as ErrInvalid, and whether to retry.
+// Completions are also retried after internal errors and invalid responses, because losing one
+// could make its handler run again.
 func (e *Error) setKind(retryable bool, kind error) {
 	e.kind = kind
 	e.retryable = retryable || e.Op == opComplete && (errors.Is(kind, ErrInternal) || errors.Is(kind, ErrReply))

@@ -10,8 +10,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// claimBuffer holds one claim response and its submessages. It is part of a pooled call, so
-// decoding into it allocates no messages.
+// claimBuffer holds one protobuf claim response and all its submessages. Each call in a batch owns
+// one, and calls are reused through a pool, so decoding a response allocates no messages.
 type claimBuffer struct {
 	result    warifuv1.BatchClaimResult
 	claim     warifuv1.BatchClaimResult_Claim

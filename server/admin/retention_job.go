@@ -16,6 +16,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A retention job applies a consumer's changed retention to its existing records, one step (a page
+// of records) at a time. The server that holds the lease for these jobs runs each in turns of up to
+// retainTurn, and saves its progress in the registry.
+
 const (
 	retainKind = "consumer.apply_retention"
 	// retainDelay postpones a new job until all servers use the new policy (5 s), so that the job
@@ -23,7 +27,8 @@ const (
 	retainDelay        = 10 * time.Second
 	retainPollInterval = 5 * time.Second
 	retainTurn         = 30 * time.Second
-	// retainSaveInterval bounds both the work lost in a crash and the time to notice a pause.
+	// retainSaveInterval is how often a job saves its progress. Saving is also how it notices that
+	// an operator has paused it.
 	retainSaveInterval = 5 * time.Second
 	// A job sleeps between steps to yield to traffic, and longer while the server is busy.
 	retainPause, retainPauseBusy = 20 * time.Millisecond, 500 * time.Millisecond
@@ -121,8 +126,8 @@ func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 	}
 }
 
-// betweenSteps renews the lease and saves progress when due, and then sleeps. over is true if the
-// turn has run out or the lease was lost.
+// betweenSteps renews the lease and saves progress when due, and then sleeps. It returns true if
+// the job must stop, because its turn has run out or the lease was lost.
 func (r *retentionRun) betweenSteps(ctx context.Context) (over bool, err error) {
 	now := r.cfg.Clock()
 	over = now.Sub(r.began) >= retainTurn
@@ -191,7 +196,8 @@ func window(c *registry.Consumer) time.Duration {
 	return cmp.Or(c.Window, claim.WindowDefault)
 }
 
-// retainJob builds a job. id is the change ID, so a retried request cannot add a second job.
+// retainJob builds a retention job. Its ID is the request's change ID, which stays the same on a
+// retry, so a retried request cannot add a second job.
 func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
 	j := registry.Job{ID: id, Tenant: c.Tenant, Kind: retainKind, State: registry.JobPending}
 	(&retainParams{Consumer: c.Name, Window: window(c), Retention: tenant.EffectiveRetention(c)}).encodeInto(&j)

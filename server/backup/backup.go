@@ -35,7 +35,8 @@ const (
 var (
 	// ErrRunning means that a backup is in progress. Nothing was changed.
 	ErrRunning = errors.New("a backup is in progress; wait for it to finish")
-	// ErrNamed means that the name, which is a timestamp in seconds, is taken. Retry in a second.
+	// ErrNamed means that the new backup's name, a timestamp in seconds, is taken. Retry in a
+	// second.
 	ErrNamed = errors.New("another backup started in the same second; retry in a second")
 	// ErrRoom means that the disk is too full. Delete backups or add space.
 	ErrRoom = errors.New("not enough disk space for a backup")
@@ -48,8 +49,9 @@ type Made struct {
 	Name string
 	// Whole means that the backup is complete. Of, Files and Bytes are set only then.
 	Whole bool
-	// Unended means that the backup has no manifest yet. If neither flag is set, the manifest is
-	// corrupt or from another version, and the backup is never deleted automatically.
+	// Unended means that the backup lacks its manifest, the file that is written last. If neither
+	// Whole nor Unended is set, the manifest is corrupt or from another version, and the backup is
+	// never deleted automatically.
 	Unended bool
 	// Of is the store time of the backup. It contains every write acknowledged before then.
 	Of    time.Time

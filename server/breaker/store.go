@@ -15,8 +15,9 @@ type watchedStore struct {
 	b *Breaker
 }
 
-// Watch wraps store so that the breaker observes its writes. While the breaker is open, InsertOrGet
-// returns ErrAway, except for probes.
+// Watch wraps store so that the circuit breaker observes its writes. While the breaker is open,
+// InsertOrGet fails at once with ErrAway, except for occasional calls that probe whether the store
+// is back.
 func (b *Breaker) Watch(store storage.Store) storage.Store { return &watchedStore{store, b} }
 
 // InsertOrGet implements storage.Store.
@@ -33,8 +34,8 @@ func (w *watchedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([
 	return write(ctx, t, reqs, w.Store.InsertOrGet)
 }
 
-// Replace implements storage.Store. It is never refused, because it finishes an admitted claim or
-// applies an operator's decision.
+// Replace implements storage.Store. The breaker never blocks it, because it either finishes a claim
+// that the breaker already let through or applies an operator's decision.
 func (w *watchedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return write(ctx, w.b.Always(), swaps, w.Store.Replace)
 }
@@ -44,7 +45,7 @@ func (w *watchedStore) Transition(ctx context.Context, ts []claim.Transition) ([
 	return write(ctx, w.b.Always(), ts, w.Store.Transition)
 }
 
-// write calls do and reports the result to the breaker.
+// write runs a store call and tells the breaker whether the store responded.
 func write[Q any](ctx context.Context, t breaker.RoundTrip, qs []Q, do func(context.Context, []Q) ([]storage.Found, error)) ([]storage.Found, error) {
 	found, err := do(ctx, qs)
 	if responded(found, err) {

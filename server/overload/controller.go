@@ -5,24 +5,32 @@ import (
 	"time"
 )
 
+// The server limits how many calls use the store at once, and each running call occupies one slot.
+// The limit is adjusted after every sampling window by comparing latency with a baseline, the
+// estimated latency of an unloaded store. Each kind of call (priority class and batch size) has its
+// own baseline. A call is dropped if it got a slot but then timed out or was rejected.
+
 const (
-	// limitStart is high enough for group commits, and low enough not to swamp a slow store.
+	// limitStart is the initial limit. It is high enough for the store to commit calls in groups,
+	// and low enough not to swamp a slow store.
 	limitStart = 64
 	// limitMin admits enough calls to detect that the store has recovered.
 	limitMin = 8
 	// tolerance is the ratio of latency to baseline that indicates overload. With group commits, a
 	// store at peak throughput already takes up to three times its unloaded latency.
 	tolerance = 4.0
-	// baselineMin is a floor for baselines. It hides the difference between a duplicate, which only
-	// reads, and a grant, which waits for the disk.
+	// baselineMin is a floor for baselines. Without it, a period of duplicates, which only read,
+	// would lower the baseline so far that grants, which wait for the disk, would look like
+	// overload.
 	baselineMin = 4 * time.Millisecond
-	// gradientMin is the smallest factor that high latency applies to the limit in one window.
-	// dropFactor is the factor for too many dropped calls.
+	// High latency multiplies the limit by a factor of at least gradientMin per window. Too many
+	// dropped calls multiply it by dropFactor.
 	gradientMin = 0.5
 	dropFactor  = 0.7
 	// The limit shrinks if more than 1/dropShare of a window's calls are dropped.
 	dropShare = 10
-	// smoothing is the fraction of the distance to its target that the limit moves per window.
+	// smoothing is how far the limit moves toward its newly computed target in each window, as a
+	// fraction.
 	smoothing = 0.5
 	// baselineDrift is the time constant with which a baseline rises under light load.
 	baselineDrift = 3 * time.Minute
@@ -68,8 +76,8 @@ func (c *Controller) Median(class Class) time.Duration { return c.median[class] 
 // Overload returns the smoothed ratio of offered to admitted calls, from 1 to 32.
 func (c *Controller) Overload() float64 { return c.overload }
 
-// Queue returns how many queued calls can be served within wait. To absorb bursts, it is at least
-// half the limit.
+// Queue returns how many calls may queue for a slot: as many as can be served in the given time. To
+// absorb bursts, it is at least half the limit.
 func (c *Controller) Queue(wait time.Duration) int {
 	if c.typical == 0 {
 		return int(c.ceiling)
@@ -78,7 +86,7 @@ func (c *Controller) Queue(wait time.Duration) int {
 	return int(min(max(served, c.limit/2, 1), c.ceiling))
 }
 
-// Admitted records that a call got a slot. working is the number of slots in use.
+// Admitted records that a call got a slot. Its argument is the number of slots in use.
 func (c *Controller) Admitted(working int) {
 	c.admitted++
 	c.peak = max(c.peak, working)
@@ -151,10 +159,12 @@ func (c *Controller) updateBaselines(elapsed time.Duration) float64 {
 	return c.samples.median(func(s sample) float64 { return float64(s.latency) / c.expected(s.kind) })
 }
 
-// nextBaseline returns the baseline after a window with median m. The baseline falls immediately,
-// but rises only when load cannot be the cause, so that a long overload does not become normal. It
-// rises slowly while half the slots are free. At the minimum limit it jumps to m/2, which corrects
-// a wrong baseline within seconds. A first median under load may be inflated, so it is halved.
+// nextBaseline returns the baseline after a window with median latency m. The baseline falls
+// immediately. It rises only when load cannot explain the latency, so that a long overload never
+// counts as normal: slowly while more than half the slots are free, and straight to m/2 when the
+// limit is at its minimum. That jump corrects a baseline that is too low within seconds.
+//
+// If the very first median is measured under load, it may be inflated, so it is halved.
 func (c *Controller) nextBaseline(baseline, m, elapsed time.Duration) time.Duration {
 	switch {
 	case baseline == 0 && c.halfUsed():

@@ -1,9 +1,10 @@
 package overload
 
-// Class is a call's priority. Higher classes get slots first, and the zero value is shed first.
+// Class is a call's priority under overload. Higher classes are admitted first, and the lowest is
+// rejected first.
 type Class uint8
 
-// The classes, lowest first. Sweeps have none, because they throttle themselves.
+// The classes, lowest first. Sweeps have no class, because they throttle themselves.
 const (
 	Console Class = iota // operator requests, which are easy to retry
 	Read                 // lookups and policy reads
@@ -28,5 +29,6 @@ func (c Class) String() string {
 	return "unknown"
 }
 
-// unreserved returns the part of limit n that is not reserved for Finish, at least 1.
+// unreserved returns the part of limit n that is open to every class, at least 1. The rest is
+// reserved for Finish calls.
 func unreserved(n int) int { return max(1, n-n/finishShare) }

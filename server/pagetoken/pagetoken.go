@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// CharsMax limits the length of a token, which is decoded before its MAC is checked. It fits a
-	// cursor that holds a consumer name and an event ID.
+	// CharsMax limits the length of a token, to bound the decoding done before its MAC is checked.
+	// The limit leaves room for a cursor with a consumer name and an event ID.
 	CharsMax = 4096
 	macBytes = 16
 	// SizeMax is the largest page size.

@@ -11,19 +11,25 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A ledger holds one tenant's usage counters, and is stored in a job row of the registry. Every
+// server periodically merges a batch of its usage changes into the ledger. The counters can drift,
+// so an audit corrects them by recounting the tenant's records in the store.
+
 const (
-	// ledgerState is the job state of ledger rows. Purges, sweeps and restore marks do not query
-	// this state, so they do not load every tenant's ledger.
+	// ledgerState is the job state of ledger rows. Code that lists real jobs, such as purges and
+	// sweeps, never asks for this state, and so does not load every tenant's ledger.
 	ledgerState    = registry.JobCancelled
 	ledgerBytesMax = registry.DocumentMax - 1<<10 // leaves room for the job's own fields
 	receiptsMax    = 64
 	// slot is the precision of the timestamps of changes and of audit cutoffs.
 	slot = claim.Time(time.Second / time.Microsecond)
-	// clockStepMax is how far ahead of the clock a ledger may be before it is reset.
+	// clockStepMax is how far in the future a ledger's timestamps may be. Beyond that, the clock
+	// must have stepped back, and the ledger is reset.
 	clockStepMax = time.Minute
 )
 
-// ledgerID differs from JobID, so servers of earlier releases leave the row alone.
+// ledgerID returns the ID of a tenant's ledger row. It differs from JobID, the row in which servers
+// of earlier releases store usage, so those servers do not overwrite the ledger.
 func ledgerID(tenant claim.TenantID) registry.ID { return deriveID("ledger", tenant) }
 
 // ledger is a tenant's usage counters, stored as the params of a registry job row.
@@ -44,9 +50,9 @@ type ledger struct {
 // receipt identifies a merged batch by its writer's ID and a random number.
 type receipt [2]uint32
 
-// audit is a recount in progress. It takes the records that were first claimed before
-// Cutoff from the store, and later ones from the servers' changes. Each record is
-// therefore counted once, however long the audit takes.
+// audit is a recount in progress. It counts the records first claimed before Cutoff by scanning the
+// store, and later records from the changes that servers merge. Each record is therefore counted
+// once, however long the audit takes.
 type audit struct {
 	Cutoff claim.Time `json:"cutoff_us"`
 	Cursor []byte     `json:"cursor,omitempty"`
@@ -54,8 +60,8 @@ type audit struct {
 	Counts histogram  `json:"counts"`
 }
 
-// decodeLedger reads a row's params. It returns an empty ledger, which gets an urgent
-// audit, if they are unreadable or date from before the clock stepped back.
+// decodeLedger parses a row's params. If they are unreadable or were written before the clock
+// stepped back, it returns an empty ledger, which triggers an urgent audit.
 func decodeLedger(params []byte, now claim.Time) ledger {
 	var l ledger
 	err := json.Unmarshal(params, &l)
@@ -91,7 +97,7 @@ func (l *ledger) encode(now claim.Time) ([]byte, error) {
 
 func (l *ledger) has(r receipt) bool { return slices.Contains(l.Receipts, r) }
 
-// merge adds a server's changes. epoch converts their times to the store's clock.
+// merge adds a server's changes. Their times are offsets from epoch, which is in store time.
 func (l *ledger) merge(b *batch, epoch, now claim.Time) {
 	for i := range b.changes {
 		c := &b.changes[i]
@@ -112,7 +118,7 @@ func (l *ledger) merge(b *batch, epoch, now claim.Time) {
 	l.Receipts = l.Receipts[max(len(l.Receipts)-receiptsMax, 0):]
 }
 
-// beginAudit starts an audit. Its cutoff is after from and after every merged change.
+// beginAudit starts an audit whose cutoff is later than both notBefore and every merged change.
 func (l *ledger) beginAudit(from, now claim.Time) {
 	l.Audit = &audit{Cutoff: (max(from, l.Latest)/slot + 1) * slot, Saved: now, Counts: histogram{}}
 }
@@ -137,7 +143,8 @@ func (l *ledger) best(now claim.Time) histogram {
 	return l.Counts
 }
 
-// addTally adds the records of one step that were first claimed before cutoff.
+// addTally adds one page of an audit's store scan. It counts only the records first claimed before
+// cutoff.
 func (h histogram) addTally(t *storage.Tallied, cutoff claim.Time) {
 	if t.Records == nil { // a store that reports only sums
 		for name, c := range t.Counts {

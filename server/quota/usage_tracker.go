@@ -19,8 +19,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// LeaseName is the registry lease under which servers of earlier releases recount
-// all records. Census only reads it, to learn when the last of them has stopped.
+// Census tracks usage for quotas. Each server periodically merges its usage changes into a tenant's
+// ledger, a registry row of shared counters. An audit corrects a ledger by recounting the tenant's
+// records in steps. It is urgent if the ledger is known to be wrong.
+
+// LeaseName is the registry lease that servers of earlier releases hold while they recount all
+// records. Census only reads it, to learn when the last such server has stopped.
 const LeaseName = "census"
 
 // Defaults of CensusConfig.
@@ -28,15 +32,15 @@ const (
 	// IntervalDefault is the shortest time between two routine audits of a tenant, and
 	// the time between two reads of all ledgers.
 	IntervalDefault = 5 * time.Minute
-	// LookDefault is how often a server checks findings, recounts the unfinished claims
-	// of an active tenant, and retries an audit.
+	// LookDefault is how often a server checks for nearly full quotas, recounts the unfinished
+	// claims of an active tenant, and retries an audit.
 	LookDefault = 30 * time.Second
 	// PauseDefault is the shortest delay between two steps of an urgent audit.
 	PauseDefault = 10 * time.Millisecond
 )
 
 const (
-	tick         = time.Second      // period of the background loops, unless Look is shorter
+	tick         = time.Second      // period of the background loops, at most CensusConfig.Look
 	syncPeriod   = 5 * time.Second  // between two merges of a tenant's changes
 	callTimeout  = 15 * time.Second // for one store or registry call
 	stopTimeout  = 3 * time.Second  // for one operation during shutdown
@@ -81,9 +85,9 @@ type CensusConfig struct {
 	Rand func() float64
 }
 
-// Census keeps the usage in Quotas current. On every server it merges the counters
-// with the stored ledgers, counts unfinished claims and raises findings at
-// FindingPercent of a quota. On one server at a time it audits the records.
+// Census keeps the usage in Quotas current. On every server it updates the ledgers, counts
+// unfinished claims, and raises a finding when usage reaches FindingPercent of a quota. Audits run
+// on one server at a time.
 type Census struct {
 	cfg     CensusConfig
 	writer  uint32 // identifies this process in ledgers
@@ -179,7 +183,7 @@ func (c *Census) failed(ctx context.Context, action string, err error) bool {
 	return err != nil
 }
 
-// sleep waits for about d, at most Look, and reports whether ctx is still live.
+// sleep waits for about min(d, cfg.Look), and reports whether ctx is still live.
 func (c *Census) sleep(ctx context.Context, d time.Duration) bool {
 	return backoff.Sleep(ctx, c.jitter(d)) == nil
 }
@@ -209,7 +213,7 @@ func (c *Census) readClock(ctx context.Context) error {
 		var round struct {
 			Began claim.Time `json:"began_us"`
 		}
-		_ = json.Unmarshal(l.Cursor, &round) // there is no cursor during the first round
+		_ = json.Unmarshal(l.Cursor, &round) // empty during the old server's first recount
 		c.legacy.Store(int64(max(l.Until, round.Began)))
 	}
 	return nil

@@ -5,11 +5,13 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// Delta is a change in usage. A negative Live counts leases that ended.
+// Delta is a change in a tenant's usage. Live counts unexpired leases, and is negative when leases
+// end.
 type Delta struct{ Live, Keys, Bytes, InDoubt int64 }
 
-// Note counts a change made outside the claim path, by the lease monitor or an operator. Its keys
-// and bytes count until the next audit.
+// Note counts a usage change that a background job or an operator made. The change has no expiry
+// time, so its keys and bytes stay counted until the next audit, the periodic recount of the
+// tenant's records.
 func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -26,9 +28,11 @@ func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 	}
 }
 
-// NoteClaim counts the usage that a granted claim adds. A resent grant is recognized by its shorter
-// lease. A resent one-shot claim is not, and counts twice until it expires or is audited. NoteClaim
-// rarely allocates.
+// NoteClaim counts the usage that a granted claim adds. It rarely allocates.
+//
+// It skips a resent claim, which it recognizes because less than the requested lease remains. A
+// one-shot claim, which claims and completes in one call, has no lease. If resent, it counts twice
+// until the record expires or the next audit.
 func (q *Quotas) NoteClaim(tenant claim.TenantID, r *claim.Request, a *claim.Answer) {
 	if a.Decision != claim.Granted || !a.Recorded && a.Lease < r.Lease {
 		return
@@ -51,8 +55,8 @@ func (q *Quotas) NoteClaim(tenant claim.TenantID, r *claim.Request, a *claim.Ans
 	}
 }
 
-// NoteTransition updates usage after a successful completion or release. A resend counts twice
-// until it expires or is audited. NoteTransition rarely allocates.
+// NoteTransition updates usage after a successful completion or release. A resent request counts
+// twice until the record expires or the next audit. NoteTransition rarely allocates.
 func (q *Quotas) NoteTransition(tenant claim.TenantID, t *claim.Transition, r *claim.Reply) {
 	if r.Status != claim.OK || t.Kind == claim.Extend {
 		return

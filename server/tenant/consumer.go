@@ -29,18 +29,19 @@ const retentionPerWindow = 2
 type ConsumerConfig struct {
 	// Name is 1-128 characters of [A-Za-z0-9._/-].
 	Name string
-	// Window is how long after the first delivery the upstream can still
-	// redeliver, its dead-letter redrive included: 1 s-400 d, 24 h when 0.
+	// Window is the redelivery window, including dead-letter redrives. It ranges from 1 s to 400
+	// days, and defaults to 24 h.
 	Window time.Duration
 	// Retention is how long a record is kept. It is at least Window, and defaults to twice Window.
 	Retention time.Duration
 	// LeaseDefault applies to claims that request no lease. It ranges from 1 s to LeaseMax, and
 	// defaults to the shorter of 30 s and LeaseMax.
 	LeaseDefault time.Duration
-	// LeaseMax is the longest lease that a claim may request: 1 s-24 h, 24 h when 0.
+	// LeaseMax is the longest lease that a claim may request. It ranges from 1 s to the default of
+	// 24 h.
 	LeaseMax time.Duration
-	// HoldMax limits a grant's total duration, including extensions: at least LeaseMax, 24 h when
-	// 0.
+	// HoldMax limits a grant's total duration, including extensions. It is at least LeaseMax, and
+	// defaults to 24 h.
 	HoldMax time.Duration
 	// Hold leaves a claim in doubt when its lease expires, instead of granting the next claim.
 	Hold bool
@@ -51,11 +52,13 @@ type ConsumerConfig struct {
 	// AcceptHoldFailOpen permits Hold together with FailOpen. They conflict, because Hold avoids
 	// duplicates and FailOpen risks them.
 	AcceptHoldFailOpen bool
-	// ResultBytesMax is 0-512 KiB, 256 KiB when 0.
+	// ResultBytesMax limits the size of a stored result. It is at most 512 KiB, and defaults to 256
+	// KiB.
 	ResultBytesMax int
 	// DigestRequired refuses claims without a digest.
 	DigestRequired bool
-	// AcceptNoCommonScheme treats digests with no scheme in common as a match.
+	// AcceptNoCommonScheme accepts a claim whose digests cannot be compared with the stored ones,
+	// because they were computed by different schemes.
 	AcceptNoCommonScheme bool
 	// Sliding restarts a completed record's retention at each duplicate, to a precision of
 	// Retention/16.
@@ -68,9 +71,9 @@ type ConsumerConfig struct {
 	// Labels are metadata for clients and affect no decision. Up to 16 distinct labels are allowed,
 	// each 1-63 characters of [a-z0-9._-] starting with a letter or digit.
 	Labels []string
-	// RetentionRaisedAt and RetentionRaisedFrom record the last retention increase in a
-	// configuration file. Set both or neither. The TOO_OLD check needs them, because records that
-	// expired under the old retention do not come back.
+	// RetentionRaisedAt and RetentionRaisedFrom let a configuration file state when the retention
+	// was last increased, and its previous value. Set both or neither. The TOO_OLD check needs
+	// them, because records that expired under the old retention do not come back.
 	RetentionRaisedAt   time.Time
 	RetentionRaisedFrom time.Duration
 	// Raises lists earlier retention increases, in any order.
@@ -81,7 +84,7 @@ type ConsumerConfig struct {
 type Consumer struct {
 	// Policy is the part that is stored in each record.
 	Policy claim.Policy
-	// LeaseDefault and LeaseMax are for claims and extensions.
+	// LeaseDefault and LeaseMax apply to both claims and lease extensions.
 	LeaseDefault, LeaseMax time.Duration
 	OnUnavailable          OnUnavailable
 	DigestRequired         bool
@@ -91,7 +94,8 @@ type Consumer struct {
 	EventTimeRequired      bool
 	// Labels are sorted.
 	Labels []string
-	// History determines which event times are TOO_OLD.
+	// History holds the current and past retentions, which determine the event times that are
+	// TOO_OLD.
 	History claim.History
 	// RestoreOpen is true after a restore from a backup, until an operator accepts the data loss.
 	RestoreOpen bool

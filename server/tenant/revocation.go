@@ -8,9 +8,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// revocations retains every key revocation, key expiry and tenant deletion that this process has
-// seen. The API never reverses these, so a row that does comes from a registry that lost history.
-// Revisions and versions are not compared, because such a registry reuses them.
+// revocations keeps revoked API keys from working again when a database restore or failover rolls
+// the registry back. It remembers every key revocation, key expiry and tenant deletion that this
+// process has loaded. The API never undoes these, so a row that undoes one reveals a rollback.
+// Revision and version numbers cannot reveal it, because a rolled-back registry reuses them.
 //
 // It holds at most one entry per key and tenant, and is safe for concurrent use.
 type revocations struct {
@@ -18,15 +19,17 @@ type revocations struct {
 	keys    map[string]keyEnd
 	tenants map[claim.TenantID]tenantSeen
 	deleted map[tenantIdentity]claim.Time
-	// unwritten holds the keys whose revocation the registry lacks. A key stays until a Load shows
-	// it as revoked, because a write-back can be lost too.
+	// unwritten holds the keys whose revocation the registry has lost and that must be written
+	// back. A key stays here until Registry.Load shows it as revoked, because that write can be
+	// lost too.
 	unwritten map[string]struct{}
 }
 
 // keyEnd is when a key was revoked and when it expires; 0 means never.
 type keyEnd struct{ revoked, expires claim.Time }
 
-// tenantIdentity includes the creation time because a rollback frees tenant IDs.
+// tenantIdentity identifies a tenant. It includes the creation time, because after a rollback a new
+// tenant can get the ID of a lost one.
 type tenantIdentity struct {
 	id      claim.TenantID
 	created claim.Time
@@ -49,18 +52,19 @@ func newRevocations() *revocations {
 type enforced struct {
 	registry.Changes
 	writeBack bool // the registry lacks a revocation
-	reload    bool // a tenant is withheld until the next full Load
+	reload    bool // a tenant is hidden until all rows are loaded again
 }
 
-// enforce records the revocations in c and applies earlier ones to a copy of it.
+// enforce remembers the revocations in the loaded rows c. It returns a copy of c with all
+// remembered revocations applied.
 func (r *revocations) enforce(c *registry.Changes) enforced {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := enforced{Changes: *c}
 	out.Tenants, out.Keys = slices.Clone(c.Tenants), slices.Clone(c.Keys)
 	for i := range out.Tenants {
-		// The row comes from a restored registry. Hide it until a full Load, or it would inherit
-		// the keys that were cached before the restore.
+		// A tenant row that contradicts the previous one reveals a rollback. Hide it until all rows
+		// are reloaded, or it would inherit the API keys that were cached for its ID before.
 		if row := &out.Tenants[i]; r.recordTenant(row) && !c.Full {
 			row.Deleted, out.reload = true, true
 		}
@@ -84,7 +88,8 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 	return out
 }
 
-// recordTenant reports whether the row contradicts the previous one with its ID.
+// recordTenant remembers the row, and reports whether it contradicts the previous row with its ID:
+// it is a different tenant, or is no longer deleted.
 func (r *revocations) recordTenant(row *registry.Tenant) (contradicts bool) {
 	now := tenantSeen{
 		tenantIdentity: tenantIdentity{row.ID, row.Created},
@@ -99,9 +104,10 @@ func (r *revocations) recordTenant(row *registry.Tenant) (contradicts bool) {
 	return known && before != now
 }
 
-// recordKey returns the key's earliest known revocation and expiry. If the registry lost a tenant's
-// deletion, the keys it had then are revoked. The tenant is not deleted again, because a purge is
-// irreversible and the restore may have been meant to recover it.
+// recordKey remembers and returns the key's earliest known revocation and expiry. If a rollback
+// undid its tenant's deletion, a key from before that deletion counts as revoked. The tenant is not
+// deleted again, because that would destroy its data for good, and the restore may have been meant
+// to recover it.
 func (r *revocations) recordKey(row *registry.Key) keyEnd {
 	end := r.keys[row.ID]
 	end.revoked, end.expires = earliest(end.revoked, row.Revoked), earliest(end.expires, row.Expires)
@@ -124,7 +130,8 @@ func (r *revocations) end(keyID string) keyEnd {
 	return r.keys[keyID]
 }
 
-// apply shortens the row's validity to e and reports whether that changed it.
+// apply sets the row's revocation and expiry from e where e is stricter, and reports whether the
+// row changed.
 func (e keyEnd) apply(row *registry.Key) bool {
 	expires := earliest(e.expires, row.Expires)
 	if row.Deleted || row.Revoked != 0 || e.revoked == 0 && expires == row.Expires {
@@ -134,7 +141,7 @@ func (e keyEnd) apply(row *registry.Key) bool {
 	return true
 }
 
-// earliest treats 0 as never.
+// earliest returns the earlier of two times, where 0 means never.
 func earliest(a, b claim.Time) claim.Time {
 	if a == 0 || b != 0 && b < a {
 		return b

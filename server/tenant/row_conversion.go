@@ -21,8 +21,8 @@ func EffectiveRetention(row *registry.Consumer) time.Duration {
 	return c.withDefaults().Retention
 }
 
-// PolicyVersion returns the policy version that clients see for row under the restore state r. It
-// returns "" if the row is invalid.
+// PolicyVersion returns the policy version that clients see for row, or "" if the row is invalid.
+// The version also depends on r, because a restore from a backup changes how claims are decided.
 func PolicyVersion(row *registry.Consumer, r Restored) string {
 	c, errs := rowConsumer(row)
 	if len(errs) > 0 {

@@ -5,8 +5,9 @@ import "time"
 // Decision is the result of a claim.
 type Decision uint8
 
-// The decisions. The API returns AttemptEnded as an error: the request's own attempt was released
-// or forgotten. Decide never returns Unprotected. Servers and clients use it when they fail open.
+// The decisions. AttemptEnded means that the requesting attempt has released its grant, or that an
+// operator made Warifu forget the event. The API returns it as an error. Unprotected never comes
+// from Decide: servers and clients use it when they fail open.
 const (
 	Undecided Decision = iota
 	Granted
@@ -33,8 +34,8 @@ type Request struct {
 	Attempt   AttemptID
 	Digests   []Digest
 	EventTime Time // 0: not given
-	// InsertBefore is the instant from which an absent key is TOO_OLD; see
-	// History.InsertBefore. Never when no event time is given.
+	// InsertBefore is the time from which the claim gets TOO_OLD if the event has no record; see
+	// History.InsertBefore. Without an event time, it is the constant Never.
 	InsertBefore Time
 	// Restored is the time of a backup restore that may have lost this event's completion, or 0. A
 	// record that has not been granted or released since then yields TOO_OLD instead of a new
@@ -55,10 +56,11 @@ type Request struct {
 	Caller Caller
 }
 
-// Answer is a decision and its details.
+// Answer is a decision and its details. A field labeled with a decision applies only to that
+// decision.
 type Answer struct {
 	Decision   Decision
-	Recorded   bool // GRANTED: the outcome given with the claim is stored
+	Recorded   bool // GRANTED: the one-shot claim's completion is stored
 	OwnAttempt bool // DUPLICATE: completed by the requesting attempt
 	Takeover   Takeover
 	Attempt    uint32
@@ -71,9 +73,12 @@ type Answer struct {
 	Completion *Completion   // DUPLICATE
 }
 
-// Step is the result of Decide: a final Answer, a Swap or an Insert. After either write, the caller
-// decides again on the record that the store returns. A Slide swap is the exception: its Answer is
-// already final, and deciding again only updates the expiry.
+// Step is the result of Decide: a final Answer, an Insert of a new record, or a Swap, which is a
+// compare-and-swap of the existing one. After either write, the caller calls Decide again with the
+// record that the store returns.
+//
+// The exception is a Slide swap, which extends the expiry for a duplicate. Its Answer is already
+// final, and deciding again only updates the reported expiry.
 type Step struct {
 	Answer Answer
 	Swap   Swap // Kind is NoSwap if there is none
@@ -141,8 +146,8 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 }
 
 // regrant grants an unfinished record again, unless it is unchanged since a backup restore, which
-// may have lost its completion. The swap's version check covers the timestamps read here, so
-// drivers need no knowledge of restores.
+// may have lost its completion. The swap fails if the record changes after this check, so store
+// drivers need not repeat the check.
 func regrant(kind SwapKind, rec *Record, r *Request) Step {
 	if r.Restored != 0 && max(rec.GrantedAt, rec.EndedAt) <= r.Restored {
 		return finalStep(Answer{Decision: TooOld})

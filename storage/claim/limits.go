@@ -27,7 +27,8 @@ const (
 	// SkewMax bounds how far event times may be ahead of the store's clock.
 	SkewMax = 5 * time.Minute
 	// SweepGrace is how long expired records are kept before they may be deleted. It exceeds the
-	// tolerated clock error plus the longest delay of a statement.
+	// tolerated clock error plus the longest delay of a database statement, so no delayed request
+	// can still regard a deleted record as unexpired.
 	SweepGrace = time.Hour
 )
 

@@ -2,13 +2,15 @@ package claim
 
 import "slices"
 
-// The limits of one record's history. Older entries make room for new ones.
+// The limits of a record's history, its list of attempts and operator actions. The oldest entries
+// are dropped first.
 const (
 	TimelineEntriesMax = 32
 	HistoryBytesMax    = 4 << 10
 )
 
-// AttemptStatus says how an attempt ended. The values are stored.
+// AttemptStatus says how an attempt ended. The numeric values are persisted, so they must not
+// change.
 type AttemptStatus uint8
 
 // The statuses of an attempt.
@@ -36,7 +38,8 @@ type Timeline struct {
 type Entry struct {
 	At    Time
 	Fence Fence
-	// Verb is ResolveComplete, ResolveRetry or Forget, or NoSwap for an attempt.
+	// Verb is the operator's action: ResolveComplete, ResolveRetry or Forget. It is the zero value,
+	// NoSwap, if the entry is an attempt.
 	Verb SwapKind
 
 	// These describe an attempt.
@@ -67,7 +70,7 @@ func (r *Record) Timeline(now Time) Timeline {
 	case i < 0:
 		t.Entries = append(t.Entries, latest)
 	case r.State == Completed && t.Entries[len(t.Entries)-1].Verb != ResolveComplete:
-		t.Entries[i] = latest // the worker completed after an operator's retry
+		t.Entries[i] = latest // the worker completed late, after an operator had allowed a retry
 	}
 	return t
 }
@@ -88,12 +91,12 @@ func (r *Record) attemptEnd(now Time) (AttemptStatus, Time) {
 	return StatusSucceeded, r.EndedAt
 }
 
-// historyAfterGrant returns the history of rec once req has replaced its attempt.
+// historyAfterGrant returns the encoded history of rec after the event is granted to req.
 func historyAfterGrant(rec *Record, req *Request) []byte {
 	if rec.History == nil && req.Caller == (Caller{}) {
 		return nil // without caller information, no history is kept
 	}
-	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // only an ended attempt is replaced
+	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // as of time Never, the old attempt has ended
 }
 
 // historyAfterVerb returns the history of rec once an operator has acted on it.

@@ -5,7 +5,7 @@ import "time"
 // TransitionKind is an operation that a worker performs on its grant.
 type TransitionKind uint8
 
-// The transitions of an owner.
+// The kinds of transition.
 const (
 	Complete TransitionKind = iota + 1
 	Extend
@@ -54,7 +54,9 @@ func (t *Transition) Apply(cur *Record, now Time) (next Record, changed bool, re
 	return t.ApplyDated(cur, now, now)
 }
 
-// ApplyDated is Apply for a write that is dated at or after now.
+// ApplyDated is like Apply, with two times. It checks leases against now, but computes new
+// timestamps from the parameter dated. That time is later only while the store is unsure whether to
+// trust a clock jump, and using it ensures that nothing expires early.
 func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, changed bool, reply Reply) {
 	if !cur.Owner(t.Attempt, t.Fence) {
 		return Record{}, false, t.stale(cur, now)
@@ -70,8 +72,8 @@ func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, chan
 	return Record{}, false, t.stale(cur, now)
 }
 
-// Explain returns the reply for a transition that the store did not apply. again means that the
-// record has since changed so that the transition would apply, and the caller should retry.
+// Explain returns the reply for a transition that the store did not apply. It also reports whether
+// the caller should retry, because the record has since changed so that the transition would apply.
 func (t *Transition) Explain(cur *Record, now Time) (reply Reply, again bool) {
 	_, changed, reply := t.Apply(cur, now)
 	return reply, changed
@@ -116,7 +118,7 @@ func (t *Transition) extend(cur *Record, now, dated Time) (Record, bool, Reply) 
 		return Record{}, false, t.stale(cur, now)
 	}
 	next := *cur
-	if dated > now { // HoldUntil may have been set before the clock jumped
+	if dated > now { // the limit on lease extensions may have been set before the clock jumped
 		next.HoldUntil = max(cur.HoldUntil, dated.Add(cur.Policy.HoldMax))
 	}
 	next.LeaseUntil = max(cur.LeaseUntil, min(dated.Add(t.Lease), next.HoldUntil))

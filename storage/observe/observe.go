@@ -35,7 +35,8 @@ type Config struct {
 	Tracer trace.TracerProvider
 }
 
-// Store is an instrumented storage.Store. It is safe for concurrent use.
+// Store is an instrumented storage.Store. It is safe for concurrent use. For each operation it
+// counts the items requested or scanned, and the items applied (written or deleted).
 type Store struct {
 	storage.Store
 	clock  func() time.Time

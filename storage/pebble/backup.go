@@ -20,9 +20,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A backup is a directory with the engine's files and a manifest of their sizes and SHA-256 sums.
-// It needs no log, because Backup flushes first. It has no identity file, so it cannot be opened
-// without Restore, which advances the clock and the fencing tokens.
+// A backup is a directory with the files of the Pebble engine and a manifest of their sizes and
+// SHA-256 sums. It needs no write-ahead log, because Backup first flushes all writes to the engine.
+//
+// A backup lacks the identity file that marks a directory as a store, so it cannot be opened
+// directly. It must go through Restore, which advances store time and the fencing tokens.
 const (
 	// ManifestName is the manifest file. It is written last, so it marks a backup as complete.
 	ManifestName   = "BACKUP"
@@ -38,7 +40,7 @@ type Manifest struct {
 	Format int `json:"format"`
 	// Store is the store's format version.
 	Store int `json:"store_format"`
-	// Of is the store time of the backup. It contains every write acknowledged before then.
+	// Of is the store time of the backup, which contains every write acknowledged before then.
 	Of claim.Time `json:"of_us"`
 	// Files lists the engine's files, sorted by name.
 	Files []ManifestFile `json:"files"`
@@ -69,10 +71,10 @@ func (m *Manifest) sum() uint32 {
 }
 
 // Backup writes an online backup into dir, which must not exist. If dir is on the store's disk, the
-// tables are hard links, so copy the backup elsewhere to survive a disk failure.
+// SSTables are hard links, so copy the backup elsewhere to survive a disk failure.
 //
-// Backup reads every file once to checksum it. To protect traffic, it reads at most rate bytes per
-// second (0 = unlimited). After an error, the caller should delete dir.
+// Backup reads every file once to checksum it. To leave disk bandwidth for claims, rate limits
+// these reads, in bytes per second (0 = unlimited). After an error, the caller should delete dir.
 func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
@@ -178,10 +180,11 @@ func checksumFile(ctx context.Context, fs vfs.FS, path string, rate int64) (file
 	return file, f.Sync()
 }
 
-// checksumBufferBytes is large, so that the delay after each read exceeds the timer's error.
+// checksumBufferBytes is large, so that the throttling sleep after each read is long enough for the
+// timer to be accurate.
 const checksumBufferBytes = 1 << 20
 
-// throttledReader reads at most rate bytes per second (0 = unlimited).
+// throttledReader limits reading to a rate in bytes per second (0 = unlimited).
 type throttledReader struct {
 	from io.Reader
 	rate int64

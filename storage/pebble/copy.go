@@ -11,13 +11,15 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// copyStore implements transfer.Store.
+// copyStore implements transfer.Store, the source or destination of `warifu store copy`. The
+// command saves its progress in the store as an opaque value called the mark. It also locks the
+// store, so that no server starts on it.
 type copyStore struct{ registryStore }
 
 // OpenCopy opens or creates the source or destination of a store copy. Unlike Open, it accepts a
 // store that a copy has locked.
 func OpenCopy(cfg Config) (transfer.Store, error) {
-	cfg.copying, cfg.NoFilter = true, true // the next server builds the filter
+	cfg.copying, cfg.NoFilter = true, true // the next server to open the store builds the Bloom filter
 	s, err := Open(cfg)
 	if err != nil {
 		return nil, err
@@ -104,8 +106,9 @@ func (s copyStore) Mark(ctx context.Context) (mark []byte, locked bool, err erro
 	return mark, id.Format < 0, err
 }
 
-// SetMark implements transfer.Store. The copy lock is in the identity file and cannot change
-// atomically with the mark, so SetMark locks before the write and unlocks after it.
+// SetMark implements transfer.Store. The lock is kept in a separate file and cannot change
+// atomically with the mark. SetMark therefore locks before it writes the mark, and unlocks only
+// afterwards.
 func (s copyStore) SetMark(ctx context.Context, was, next []byte, locked bool) error {
 	end, err := s.begin(ctx)
 	if err != nil {
@@ -144,7 +147,7 @@ func (s copyStore) expectMark(was []byte) error {
 	return err
 }
 
-// commitMark durably commits the copy's progress mark and the writes that fill adds.
+// commitMark durably commits the mark together with the writes that the callback adds.
 func (s copyStore) commitMark(ctx context.Context, mark []byte, fill func(*builder)) error {
 	wait, err := s.write(ctx, func(b *builder) {
 		fill(b)
@@ -173,8 +176,8 @@ func (s copyStore) Clock(context.Context) (transfer.Clock, error) {
 	return transfer.Clock{Now: now, Fence: max(s.mu.floor, claim.Fence(now))}, nil
 }
 
-// Advance implements transfer.Store. The commit persists store time and the ceiling on fencing
-// tokens, from which the next server continues.
+// Advance implements transfer.Store. It persists the given store time and fencing token as
+// minimums, so that neither goes backward when a server opens this store.
 func (s copyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	end, err := s.begin(ctx)
 	if err != nil {

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	filterBitsPerKey = 10 // with filterHashes: 0.96 % false positives when full
+	filterBitsPerKey = 10 // gives the Bloom filter 0.96 % false positives when full
 	filterHashes     = 6
-	// One in auditEvery negatives is checked against the store, to detect a corrupt filter.
+	// One in auditEvery of the filter's "not present" answers is audited: it is checked against the
+	// store, to detect a corrupt filter.
 	auditEvery = 1024
 	// rebuildRetry is how long to wait after a rebuild that failed.
 	rebuildRetry = 10 * time.Second
@@ -28,7 +29,7 @@ const (
 //
 //   - The filter is used only after a full scan has built it.
 //   - Every key is added before its record is written.
-//   - During a rebuild, writes add their keys to both the old and the new generation.
+//   - During a rebuild, writes add their keys to both the old and the new bit array (generation).
 //
 // Keys are hashed with Store.seed, so that clients cannot craft collisions.
 type filter struct {
@@ -152,8 +153,8 @@ func (s *Store) auditFailed(ks *keyset) error {
 	return fmt.Errorf("filter audit: %w", storage.KeySeen(storage.ErrUnavailable))
 }
 
-// runFilter builds the filter, and rebuilds it when it is full or fails an audit. If the filter is
-// off, it only loads the lease index.
+// runFilter builds the filter, and rebuilds it when it is full or fails an audit. It also loads the
+// in-memory index of leases, even if the filter is off.
 func (s *Store) runFilter(ctx context.Context) error {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
@@ -226,15 +227,17 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 	return nil
 }
 
-// filterCapacity returns the capacity for a store with this many keys. Each rebuild reads every
-// key, so a small filter grows fourfold. A large one gets 2 bytes per stored key.
+// filterCapacity returns how many keys to size a new filter for, given the number stored. Each
+// rebuild reads every key, so a small filter gets room for 4 times as many. To save memory, a large
+// one gets room for 1.6 times as many, which is 2 bytes per stored key.
 func filterCapacity(keys int64) int64 {
 	const small = 16 << 20 // keys; their filter takes 20 MiB
 	return max(keys*8/5, min(keys*4, small))
 }
 
-// estimateRecords estimates the record count from table properties, which include uncompacted
-// versions. An overestimate wastes memory, and an underestimate costs a second scan.
+// estimateRecords estimates the record count from SSTable statistics, which also count old versions
+// that are not compacted yet. An overestimate wastes filter memory, and an underestimate costs a
+// second scan.
 func (s *Store) estimateRecords() (n int64) {
 	levels, err := s.db.SSTables(pebble.WithProperties())
 	if err != nil {

@@ -17,10 +17,12 @@ import (
 // identityName is the file that marks a store as fully created and records its format.
 const identityName = "STORE"
 
-// identityFormat is the layout of keys, records and log that this binary writes.
+// identityFormat is the version of the on-disk format (keys, records and log) that this binary
+// writes.
 const identityFormat = 3
 
-// identityFormatMin is the oldest format that this binary opens. Its records have no history.
+// identityFormatMin is the oldest format that this binary opens. In that format, records do not
+// include their event's history.
 const identityFormatMin = 2
 
 type identity struct {
@@ -46,7 +48,8 @@ func (s *Store) readIdentity() (exists bool, err error) {
 	if err := json.Unmarshal(data, &id); err != nil || id.Sum != id.sum() {
 		return false, s.corruptOnOpen("its identity file cannot be read")
 	}
-	// A store copy locks the store by negating its format, which older releases also reject.
+	// `warifu store copy` locks a store by negating its format number. That also keeps out older
+	// releases, which see an unsupported format.
 	if id.Format < 0 {
 		if !s.cfg.copying {
 			return false, fmt.Errorf("open store: %w", storage.ErrCopyLock)
@@ -97,9 +100,9 @@ func (s *Store) storeIdentity(id identity) error {
 	return nil
 }
 
-// upgradeFormat must precede every write that may add a history to a record, so that
-// older binaries reject the store instead of reporting corrupt records. A store that
-// is only opened, as for a backup, keeps its format.
+// upgradeFormat raises the format in the identity file to identityFormat. It must precede every
+// write that may add a history to a record, so that older binaries reject the store instead of
+// reporting corrupt records. A store that is only opened, as for a backup, keeps its format.
 func (s *Store) upgradeFormat() error {
 	if !s.oldFormat.Load() {
 		return nil
@@ -111,7 +114,7 @@ func (s *Store) upgradeFormat() error {
 	}
 	id, err := s.storedIdentity()
 	if err == nil {
-		id.Format = identityFormat * cmp.Compare(id.Format, 0) // keep the sign, which is the copy lock
+		id.Format = identityFormat * cmp.Compare(id.Format, 0) // keep the sign, since a negative format locks the store
 		err = s.storeIdentity(id)
 	}
 	if err != nil {

@@ -9,13 +9,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The first byte of a key gives its type. The comments show the rest of the key → the value.
+// The first byte of a key gives its type. The comments below have the form "rest of the key →
+// value".
 const (
 	registryPrefix = 'a' // see registry_keys.go
 	recordPrefix   = 'r' // tenant, consumer, 0, event ID → record
 	bodyPrefix     = 'b' // same as the record key → result body larger than inlineBodyMax
 	expiryPrefix   = 'x' // expiry bucket, sequence number, part → record keys
-	metaPrefix     = 'm' // nothing → engineMeta; for longer keys see unfinished_index.go
+	metaPrefix     = 'm' // (empty) → engineMeta; unfinished_index.go defines longer keys with this prefix
 )
 
 // inlineBodyMax is the largest result body stored inside its record. Larger bodies are stored under
@@ -42,7 +43,6 @@ func appendRecordKey(dst []byte, k *claim.Key) []byte {
 	return append(dst, k.EventID...)
 }
 
-// parseRecordKey is the inverse of appendRecordKey.
 func parseRecordKey(key []byte) (claim.Key, error) {
 	if len(key) < recordKeyPrefixLen {
 		return claim.Key{}, errBadKey
@@ -55,22 +55,23 @@ func parseRecordKey(key []byte) (claim.Key, error) {
 	return claim.Key{Tenant: tenant, Consumer: string(consumer), EventID: string(eventID)}, nil
 }
 
-// appendBodyKey returns the key of the body that belongs to a record key.
 func appendBodyKey(dst, recordKey []byte) []byte {
 	dst = append(dst, bodyPrefix)
 	return append(dst, recordKey[1:]...)
 }
 
-// bucketWidth is the resolution of the expiry index, in microseconds. Records that are flushed
-// together and expire in the same bucket share an entry, which saves one key per claim.
+// bucketWidth is the length of an expiry bucket, in microseconds. The expiry index lists records by
+// the bucket in which they expire. Records that are flushed from memory together share one index
+// entry per bucket, which avoids an index key for every claim.
 const bucketWidth = 1_000_000
 
 func bucketOf(expires claim.Time) int64 { return int64(expires) / bucketWidth }
 
 const expiryKeyLen = 1 + 8 + 8 + 4
 
-// expiryKey returns the key of an expiry index entry. seq is the last commit of the flushed
-// memtable, and part numbers that flush's entries within the bucket.
+// expiryKey returns the key of an expiry index entry. seq identifies the flush that writes it, by
+// the sequence number of its last commit. If the flush needs several entries for one bucket, they
+// differ in their part number.
 func expiryKey(bucket int64, seq uint64, part uint32) []byte {
 	key := make([]byte, 0, expiryKeyLen)
 	key = append(key, expiryPrefix)

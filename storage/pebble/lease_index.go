@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lease is an entry of the lease index.
+// lease is an entry of leaseIndex: a record's key and the time at which its lease expires.
 type lease struct {
 	until claim.Time
 	key   string // encoded record key
@@ -25,11 +25,12 @@ func compareLeases(a, b lease) int {
 	return cmp.Or(cmp.Compare(a.until, b.until), cmp.Compare(a.key, b.key))
 }
 
-// leaseIndex orders by expiry the leases that would leave their records in doubt. It exists only in
-// memory, and loadLeases rebuilds it at startup. Store.mu guards it.
+// leaseIndex lists the leases whose expiry would put their records in doubt, ordered by expiry. It
+// exists only in memory, and loadLeases rebuilds it at startup. Store.mu guards it.
 //
-// A write during that rebuild can leave a stale entry, so Lapsed checks each entry against its
-// record. Removing a stale entry is safe, because no new lease expires in the past.
+// A write during that rebuild can leave a stale entry, so Store.Lapsed checks each expired entry
+// against its record and removes the stale ones. That cannot remove a new lease by mistake, because
+// a new lease expires in the future.
 type leaseIndex struct {
 	byExpiry *btreemap.BTreeMap[lease, struct{}]
 	loaded   bool // the index includes leases from before Open
@@ -64,8 +65,8 @@ type leaseChange struct {
 	removed bool
 }
 
-// trackLease records the index changes for a write. old is nil for an insert, and rec is nil for a
-// deletion.
+// trackLease adds to the commit being built the index changes for replacing the record old with
+// rec. For an insert, old is nil. For a deletion, rec is nil.
 func (b *builder) trackLease(key []byte, rec, old *claim.Record) {
 	was, is := old != nil && old.EndsInDoubt(), rec != nil && rec.EndsInDoubt()
 	if was && is && old.LeaseUntil == rec.LeaseUntil {
@@ -205,7 +206,8 @@ func (s *Store) lapsed(after lease, limit int, now claim.Time) (storage.Lapses, 
 	return out, nil
 }
 
-// leaseRecord decodes x's record from value, or reads it from the engine if value is nil.
+// leaseRecord returns the record of index entry x. It decodes the given value, which comes from a
+// memtable, or reads the record from Pebble if that is nil.
 func (s *Store) leaseRecord(x lease, value []byte) (rec claim.Record, err error) {
 	key, err := parseRecordKey([]byte(x.key))
 	if err != nil {

@@ -7,9 +7,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// failedAfterReads builds the result of a call that failed partway. If the call had already found a
-// record or rejected an item, it returns per-item errors. Keys that exist are marked with
-// storage.KeySeen, so that their claims do not fail open. reqs is nil for Get.
+// failedAfterReads builds the result of a batch of claims or reads that failed partway. reqs is nil
+// for reads. If the batch had already found a record or rejected an item, the result has an error
+// for each item instead of one for the whole call.
+//
+// The error of a key that has a record is wrapped in storage.KeySeen. That stops its claim from
+// failing open, which would run a known event again.
 func failedAfterReads(found []storage.Found, reqs []claim.Request, err error) ([]storage.Found, error) {
 	perItem := false
 	for i := range found {

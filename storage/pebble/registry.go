@@ -16,9 +16,10 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// registryStore implements registry.Registry. It shares the log and the memtables with claims,
-// because a direct write to the engine would be lost silently if the engine's manifest were
-// truncated. A writer holds Store.registryLock from its first read until it commits.
+// registryStore implements registry.Registry. Like claims, its writes go through the store's own
+// write-ahead log and memtables before they reach the Pebble engine. A direct write to the engine
+// would be lost silently if the engine's manifest were truncated. A writer holds Store.registryLock
+// from its first read until it commits.
 type registryStore struct{ *Store }
 
 var _ registry.Registry = registryStore{}
@@ -31,7 +32,7 @@ func (s registryStore) begin(ctx context.Context) (end func(), err error) {
 	return s.acquire(ctx, s.registryLock)
 }
 
-// acquire calls enter and takes lock. Calling end releases both.
+// acquire keeps the store from closing and takes the given lock. The returned function undoes both.
 func (s *Store) acquire(ctx context.Context, lock chan struct{}) (end func(), err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err
@@ -96,8 +97,8 @@ func (s registryStore) each(ctx context.Context, lower, upper []byte, do func(ke
 	return nil
 }
 
-// write commits the operations that fill adds, if any. The caller holds the registry lock. The
-// returned function waits until the commit is durable.
+// write commits the operations that the callback adds to the builder, if any. The caller holds the
+// registry lock. The returned function waits until the commit is durable.
 func (s registryStore) write(ctx context.Context, fill func(*builder)) (wait func() error, err error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err
@@ -110,7 +111,7 @@ func (s registryStore) write(ctx context.Context, fill func(*builder)) (wait fun
 	return func() error { return s.waitDurable(ctx, c) }, nil
 }
 
-// set puts a registry value.
+// set adds an operation that stores a registry value.
 func (b *builder) set(key, payload []byte) {
 	start := len(b.ops)
 	b.ops = append(beginOp(b.ops, opBody, 0, key), withChecksum(key, payload)...)
@@ -189,8 +190,8 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 	return applied, nil
 }
 
-// commitChange plans and commits p under the registry lock. It returns a function that waits for
-// durability, so that the caller can wait without the lock.
+// commitChange checks p against the current rows and commits it, under the registry lock. It
+// returns a function that waits for durability, so that the caller can wait without the lock.
 func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (registry.Applied, func() error, error) {
 	end, err := s.begin(ctx)
 	if err != nil {
@@ -204,7 +205,8 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	next, done, err := p.Plan(w)
 	switch {
 	case err != nil:
-		// The rejection depends on the rows that were read, so they must be durable.
+		// The change was rejected because of the rows just read. Report that only once a crash
+		// cannot lose them.
 		return registry.Applied{}, nil, errors.Join(s.waitDurable(ctx, s.latestCommit(nil)), err)
 	case done != nil:
 		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
@@ -282,7 +284,7 @@ func putChange(b *builder, p *registry.Prepared, w *registry.World, next []regis
 			b.delete(labelKey(o.Ref.Kind, o.Label))
 		}
 	}
-	for i := range next { // after the deletions, because a row may take over a freed label
+	for i := range next { // after the deletions, because a row may take a label (unique name) that another gave up
 		putRow(b, &next[i])
 	}
 	for i := range p.Audit {

@@ -10,13 +10,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// scanChunk is how many keys a scan adds to the filter each time it takes Store.mu.
+// scanChunk is how many keys are added to a Bloom filter per acquisition of Store.mu.
 const scanChunk = 256
 
-// scanPauseEvery is the number of keys between pauses, about half a millisecond of work.
+// scanPauseEvery is how many keys a scan reads before it sleeps briefly, about half a millisecond
+// of work.
 const scanPauseEvery = 4 * scanChunk
 
-// readKeys adds every stored key to next and returns how many there are.
+// readKeys adds every stored key to the Bloom filter being built, and returns the number of keys.
 func (s *Store) readKeys(ctx context.Context, next *blockedBloom) (count int64, err error) {
 	hashes := make([]uint64, 0, scanChunk)
 	add := func() {
@@ -38,7 +39,8 @@ func (s *Store) readKeys(ctx context.Context, next *blockedBloom) (count int64, 
 	return count, err
 }
 
-// scanRecords calls each with every encoded record. This also detects latent corruption.
+// scanRecords passes every encoded record to the callback. Reading them all also uncovers
+// corruption in rarely read data.
 func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) error) (err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
@@ -56,7 +58,7 @@ func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) er
 			}
 		}
 		if n%scanPauseEvery == 0 {
-			time.Sleep(pauseDuration) // see pacer
+			time.Sleep(pauseDuration) // with few cores, a scan that never blocks would delay requests
 		}
 		if err := each(v.key, v.value); err != nil {
 			return err

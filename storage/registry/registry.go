@@ -1,6 +1,7 @@
 // Package registry defines the storage interface for an installation's metadata: tenants,
-// consumers, API keys, the audit log, findings, jobs, leases for background work, and expiring
-// notes. The data is small and changes rarely. Each driver stores it alongside the claims.
+// consumers, API keys, the audit log, findings, jobs, leases for background work, and notes
+// (named documents that expire). The data is small and changes rarely. Each store driver keeps it
+// alongside the claims.
 //
 // # Revisions
 //
@@ -11,9 +12,9 @@
 //
 // # Shared rules
 //
-// Prepared.Plan is a pure function that checks versions, unique names and tenant IDs. A driver
-// reads the rows that Prepared.Reads lists, calls Plan and writes the result, while excluding other
-// writers.
+// All drivers check versions, unique names and tenant IDs with one pure function, Prepared.Plan.
+// To apply a change, a driver reads the rows that Prepared.Reads lists, calls Plan and writes the
+// result, while excluding other writers.
 //
 // # Versions and tombstones
 //
@@ -30,8 +31,8 @@
 //
 // # Rows are documents
 //
-// Drivers index and check only the fields of Stored. The rest of a row is JSON. Unknown fields are
-// preserved, so that an older release can update rows that a newer one wrote.
+// Drivers index and check only the fields of type Stored. The rest of a row is JSON. Unknown fields
+// are preserved, so that an older release can update rows that a newer one wrote.
 //
 // # Unreadable rows
 //
@@ -70,8 +71,8 @@ type Revision int64
 // Registry stores the metadata. Implementations are safe for concurrent use. When a call succeeds,
 // its writes and the data that its result depends on are durable.
 type Registry interface {
-	// Load returns a consistent snapshot of the tenants, consumers and keys that changed after
-	// since. If nothing changed, it costs one read.
+	// Load returns a consistent snapshot of the tenants, consumers and keys that changed after the
+	// given revision. If nothing changed, it costs one read.
 	Load(ctx context.Context, since Revision) (Changes, error)
 
 	// Apply applies a Change atomically. A resend with the same ID returns the original result,
@@ -90,9 +91,9 @@ type Registry interface {
 	// Used returns the last recorded use of each key.
 	Used(ctx context.Context, keys []string) (map[string]claim.Time, error)
 
-	// Lease acquires or renews the named lease for ttl. owner must be unique to the process. A
+	// Lease acquires or renews the named lease for ttl. The owner must be unique to the process. A
 	// renewal keeps the fence, and an acquisition increases it. If another owner has the lease,
-	// held is false and l is that owner's lease.
+	// Lease returns that owner's lease and false.
 	Lease(ctx context.Context, name, owner string, ttl time.Duration) (l Lease, held bool, err error)
 	// SaveCursor stores the progress of the work under a lease. If fence is stale, it stores
 	// nothing and returns false.
@@ -116,9 +117,10 @@ type Registry interface {
 	// RenewNote extends a live note to at least ttl from now, and returns it. It does not revive an
 	// expired or deleted note.
 	RenewNote(ctx context.Context, name string, ttl time.Duration) (n Note, live bool, err error)
-	// SwapNote sets a live note's document to doc if it equals was, and extends the note to at
-	// least ttl from now. It also succeeds if the document already equals doc, so it can be
-	// retried. Otherwise it changes nothing and returns false.
+	// SwapNote is a compare-and-swap on a live note's document, with was as the expected value and
+	// doc as the new one. It extends the note to at least ttl from now. It also succeeds if the
+	// document already equals doc, so it can be retried. Otherwise it changes nothing and returns
+	// false.
 	SwapNote(ctx context.Context, name string, was, doc []byte, ttl time.Duration) (swapped bool, err error)
 	// DropNote deletes a note, if it is there.
 	DropNote(ctx context.Context, name string) error
@@ -130,8 +132,8 @@ type Registry interface {
 type Changes struct {
 	// Revision is the argument for the next Load.
 	Revision Revision
-	// Full means that these are all rows, and the caller must discard any others. It is set if
-	// since was 0, or was ahead of the store because of a restore.
+	// Full means that these are all rows, and the caller must discard any others. It is set if the
+	// revision passed to Load was 0, or was ahead of the store's because of a restore.
 	Full bool
 	// LastTenant is the largest tenant ID that was ever used. A new tenant's
 	// must be larger.
@@ -182,7 +184,7 @@ type ConflictError struct{ Ref Ref }
 // Error implements error.
 func (c *ConflictError) Error() string { return c.Ref.String() + ": " + ErrConflict.Error() }
 
-// Is makes a ConflictError an ErrConflict.
+// Is makes the error match ErrConflict.
 func (c *ConflictError) Is(target error) bool { return target == ErrConflict }
 
 // InvalidError names an invalid field and the rule that it breaks.
@@ -191,5 +193,5 @@ type InvalidError struct{ Field, Rule string }
 // Error implements error.
 func (i *InvalidError) Error() string { return ErrInvalid.Error() + ": " + i.Field + " " + i.Rule }
 
-// Is makes an InvalidError an ErrInvalid.
+// Is makes the error match ErrInvalid.
 func (i *InvalidError) Is(target error) bool { return target == ErrInvalid }

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// ID identifies a change, a finding or a job.
+// ID identifies a finding, a job or a change (one atomic write to the registry).
 type ID [16]byte
 
 // NewID returns a random ID.
@@ -19,7 +19,7 @@ func NewID() (id ID) {
 	return id
 }
 
-// String is 32 hexadecimal digits.
+// String returns the ID as 32 hexadecimal digits.
 func (i ID) String() string { return hex.EncodeToString(i[:]) }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -49,7 +49,7 @@ func fromHex(dst, text []byte) error {
 // back unchanged.
 type Head struct {
 	Version  int64      `json:"-"` // starts at 1 and increases with every write
-	Revision Revision   `json:"-"` // revision of the last write
+	Revision Revision   `json:"-"` // the registry-wide change counter at the last write
 	Change   ID         `json:"-"` // change ID of the last write
 	Created  claim.Time `json:"-"`
 	Updated  claim.Time `json:"-"`
@@ -76,7 +76,7 @@ type Tenant struct {
 	ID    claim.TenantID `json:"id"`
 	Name  string         `json:"name"` // unique among tenants that are not deleted
 	State TenantState    `json:"state"`
-	// StrictConsumers: claims of consumers that were not declared are refused.
+	// StrictConsumers rejects the claims of consumers that were not declared.
 	StrictConsumers bool `json:"strict_consumers,omitempty"`
 	Limits
 	Note string `json:"note,omitempty"`
@@ -84,9 +84,9 @@ type Tenant struct {
 	DataKeys []DataKey `json:"data_keys,omitempty"`
 }
 
-// DataKey is a key that encrypts results. New results use the row's last key that is not shredded
-// (destroyed). A shredded key remains as a tombstone, to distinguish destroyed results from
-// temporarily unreadable ones.
+// DataKey is a key that encrypts results. Tenant and consumer rows hold a list of them, and new
+// results use the last one that is not shredded (destroyed). A shredded key remains as a tombstone,
+// to distinguish destroyed results from temporarily unreadable ones.
 type DataKey struct {
 	ID uint32 `json:"id"` // unique in its row, and never 0
 	// Wrapped is the key, encrypted with the key-encryption key named KEK. It is empty after
@@ -174,8 +174,8 @@ type Consumer struct {
 	// GrantTooOld grants events that are older than the retention, instead of returning TOO_OLD.
 	GrantTooOld bool `json:"grant_too_old,omitempty"`
 
-	// Retired means that the declaration was removed. The row remains for its retention history and
-	// its shredded keys.
+	// Retired means that the consumer is no longer declared. The row remains for its retention
+	// history and its shredded keys.
 	Retired bool `json:"retired,omitempty"`
 
 	Note string `json:"note,omitempty"`
@@ -283,8 +283,8 @@ type Job struct {
 	Error  string          `json:"error,omitempty"`
 }
 
-// Lease assigns background work to one process. It only avoids wasted effort: the work's writes are
-// guarded, so an overlap of two holders is safe.
+// Lease assigns background work to one process. It only avoids wasted effort: the work uses
+// conditional writes, so it is safe for two holders to overlap.
 type Lease struct {
 	Name   string
 	Owner  string // "" if released

@@ -12,8 +12,9 @@ import (
 	"fmt"
 )
 
-// KEK is a key-encryption key. It wraps data keys, and is kept outside the store. Implementations
-// must be safe for concurrent use and honour context cancellation.
+// KEK is a key-encryption key. It wraps (encrypts) the data keys that encrypt stored results, and
+// is kept outside the store. Implementations must be safe for concurrent use and honour context
+// cancellation.
 type KEK interface {
 	// ID is stored with each wrapped key. It must be unique, with 1–64 characters from
 	// [A-Za-z0-9._/-].
@@ -55,8 +56,8 @@ type LocalKEK struct {
 
 var _ KEK = (*LocalKEK)(nil)
 
-// NewLocalKEK returns a KEK for a 32-byte key. It rejects a key of identical bytes as a
-// placeholder.
+// NewLocalKEK returns a KEK for a 32-byte key. It rejects a key whose bytes are all the same, since
+// that is probably a placeholder.
 func NewLocalKEK(id string, key []byte) (*LocalKEK, error) {
 	if len(key) != kekLen || bytes.Count(key, key[:1]) == kekLen {
 		return nil, fmt.Errorf("key-encryption key %q: %w", id, ErrKEK)

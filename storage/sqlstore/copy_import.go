@@ -24,7 +24,8 @@ var (
 	sqlWriteActivity = copyStatement("write_activity")
 )
 
-// Import implements transfer.Store with one transaction.
+// Import implements transfer.Store. In one transaction, it writes a batch of rows for `warifu store
+// copy` and updates the copy's saved progress.
 func (s CopyStore) Import(ctx context.Context, b *transfer.Batch, was, next []byte) error {
 	return s.swapMark(ctx, was, next, func(ctx context.Context, tx pgx.Tx) error {
 		if inserts := registryInserts(b); len(inserts) > 0 {
@@ -93,7 +94,8 @@ func (s CopyStore) writeRecords(ctx context.Context, tx pgx.Tx, records []claim.
 	return s.send(ctx, tx, []query{{sql: sqlWriteResults, args: append(k.subset(cs.positions).columns(), fences, cs.bodies)}})
 }
 
-// recordColumns returns the parameters of write_claims that precede the completion columns.
+// recordColumns returns one array per column of the claims table, in the order that sqlInsertClaims
+// and sqlCopyClaims expect. The caller appends the completion and history columns.
 func recordColumns(k *keyArrays, records []claim.Record) []any {
 	rows := make([]*claim.Record, len(records))
 	for pos, i := range k.order {
@@ -132,11 +134,13 @@ func column[T any](records []*claim.Record, field func(*claim.Record) T) []T {
 	return out
 }
 
-// copyHeader is the signature of binary COPY data, with no flags and no extension.
+// copyHeader starts PostgreSQL's binary COPY format: the signature, no flags and no header
+// extension.
 const copyHeader = "PGCOPY\n\xff\r\n\x00" + "\x00\x00\x00\x00" + "\x00\x00\x00\x00"
 
-// binaryRows transposes arrays of n elements into binary COPY data. A field there
-// has the same form as an array's element: a size, then that many bytes.
+// binaryRows converts column arrays of n elements each into n rows of binary COPY data. It reuses
+// the arrays' binary encoding, because COPY fields and array elements are both a length followed by
+// that many bytes.
 func binaryRows(n int, arrays []any) []byte {
 	be := binary.BigEndian
 	columns, size := make([][]byte, len(arrays)), len(copyHeader)+2*n+2

@@ -14,7 +14,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lossesMax bounds the losses that wait for AcknowledgeLoss. More are only logged.
+// A PostgreSQL failover or restart can lose commits that were already acknowledged, so completed
+// events could be granted again. To detect such a loss, the store remembers the WAL position (LSN)
+// and transaction IDs of its latest commits, and verifies that each new primary has them. A
+// timeline is PostgreSQL's number for a branch of the WAL, and changes at every failover.
+
+// lossesMax bounds the detected losses that are kept until AcknowledgeLoss. Further ones are only
+// logged.
 const lossesMax = 16
 
 var (
@@ -30,7 +36,7 @@ func serverChanged(err error) bool {
 // HistoryLoss reports that PostgreSQL came back from a failover or a restart
 // without commits that it had acknowledged to this store.
 type HistoryLoss struct {
-	// ID is the same on all stores that saw the same failover.
+	// ID is the same on all Warifu servers that saw the same failover.
 	ID string
 	// Confirmed is false if the new primary no longer shows where its timeline
 	// began. A loss can then be neither proved nor excluded.
@@ -63,7 +69,7 @@ func (s *Store) AcknowledgeLoss(loss HistoryLoss) {
 
 // walWrite is an acknowledged transaction. Its commit record lies after lsn.
 type walWrite struct {
-	xid, lsn int64 // 0: it wrote nothing
+	xid, lsn int64 // 0 if the transaction wrote nothing
 	at       claim.Time
 }
 
@@ -83,7 +89,7 @@ type walState struct {
 	lsn          int64
 	recoveredLSN int64      // where recovery ended; 0 after a clean start
 	recoveredAt  claim.Time // the last commit that recovery replayed
-	missing      int64      // acknowledged transactions that are not committed there
+	missing      int64      // number of acknowledged transactions that this primary lacks
 }
 
 // lostSince compares a new primary with what its predecessor acknowledged.
@@ -109,22 +115,24 @@ type walTracker struct {
 	mu struct {
 		sync.Mutex
 		walPosition
-		// xids is a ring buffer of the latest transaction IDs, with one slot per connection. Only
-		// these transactions can have commit records beyond lsn.
+		// xids is a ring buffer of the latest transaction IDs, as long as the number of
+		// connections. These transactions may have committed beyond lsn, so they are verified by ID
+		// instead.
 		xids   []int64
 		losses []HistoryLoss
 	}
 }
 
-// current returns the verified server, and whether a loss is unacknowledged.
+// current returns the start time of the last verified primary, and whether a loss awaits
+// AcknowledgeLoss.
 func (wt *walTracker) current() (server claim.Time, lost bool) {
 	wt.mu.Lock()
 	defer wt.mu.Unlock()
 	return wt.mu.server, len(wt.mu.losses) > 0
 }
 
-// acknowledge records a commit. It reports false for a late response from a
-// replaced server, because the verification did not cover that commit.
+// acknowledge records a commit. It returns false if the commit's response arrived late from a
+// primary that has been replaced, because the new primary was never checked for that commit.
 func (wt *walTracker) acknowledge(server claim.Time, w walWrite) bool {
 	m := &wt.mu
 	m.Lock()
@@ -136,8 +144,8 @@ func (wt *walTracker) acknowledge(server claim.Time, w walWrite) bool {
 	return server == m.server
 }
 
-// sqlWALState needs no privileges, and returns no row on a standby.
-// pg_xact_status fails for IDs that are not assigned yet.
+// sqlWALState reads a walState. It needs no privileges, and returns no row on a standby. The CASE
+// is needed because pg_xact_status fails for transaction IDs that are not assigned yet.
 var sqlWALState = sqlText{postgres: `SELECT
   pg_postmaster_start_time(), now(), left(pg_walfile_name(pg_current_wal_insert_lsn()), 8),
   (pg_current_wal_insert_lsn() - '0/0')::INT8, (pg_last_wal_replay_lsn() - '0/0')::INT8, pg_last_xact_replay_timestamp(),
@@ -145,8 +153,8 @@ var sqlWALState = sqlText{postgres: `SELECT
    WHERE CASE WHEN x.id >= pg_snapshot_xmax(pg_current_snapshot()) THEN true ELSE pg_xact_status(x.id) <> 'committed' END)
 WHERE NOT pg_is_in_recovery()`}
 
-// verifyHistory makes the server behind conn the current one, after checking
-// that it has what its predecessor acknowledged.
+// verifyHistory accepts the server behind conn as the current primary. It records a loss if that
+// server lacks commits that the previous primary acknowledged.
 func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 	m := &s.wal.mu
 	m.Lock()

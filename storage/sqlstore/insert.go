@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// InsertOrGet implements storage.Store in one round trip, plus one for out-of-line bodies.
+// InsertOrGet implements storage.Store. It takes one round trip, plus one if it must fetch large
+// results, which are kept in a separate table.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	return runBatch(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrGet)
 }
@@ -29,7 +30,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	}
 	for n := range rereadsMax {
 		if err := send(ctx, k, f, reqs); err != nil {
-			if n > 0 { // an earlier round has stored or found the other keys
+			if n > 0 { // an earlier try stored or found some keys, so the claims must not fail open
 				err = storage.KeySeen(fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err}))
 			}
 			return nil, err
@@ -37,7 +38,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		if !needsReinsert(f, reqs) {
 			break
 		}
-		send = s.insert // unlike the others, it sees rows that were committed while it waited
+		send = s.insert // unlike the faster variants, this one sees rows that were committed concurrently
 	}
 	s.failUnexplainedAbsent(f, reqs)
 	s.failIfBehind(f, func(i int) bool { return f.items[i].Record.AttemptID == reqs[i].Attempt })
@@ -60,9 +61,9 @@ func (s *Store) insert(ctx context.Context, k *keyArrays, f *batchResults, reqs 
 	})
 }
 
-// needsReinsert reports whether a key is absent although its event is not too old. Either a sweep
-// deleted it between the insert and the read, insertUniform missed a concurrent commit, or
-// insertOptimistic hit a conflict.
+// needsReinsert reports whether a key still has no record, although only a TOO_OLD event should be
+// left without one. Either a sweep deleted the record between the insert and the read,
+// insertUniform missed a concurrent commit, or insertOptimistic hit a conflict.
 func needsReinsert(f *batchResults, reqs []claim.Request) bool {
 	for i := range f.items {
 		if f.items[i].Record.State == claim.Absent && !tooOld(&f.items[i], &reqs[i]) {
@@ -72,12 +73,13 @@ func needsReinsert(f *batchResults, reqs []claim.Request) bool {
 	return false
 }
 
-// tooOld reports whether the database's time explains an absent record. An item
-// without a time was not read at all.
+// tooOld reports whether the event was too old to insert, by the database's clock. A zero Now means
+// that the item was not read at all.
 func tooOld(it *storage.Found, r *claim.Request) bool { return it.Now != 0 && it.Now >= r.InsertBefore }
 
-// failUnexplainedAbsent fails the absent items that must not be reported as too old: keys that kept
-// vanishing, and events that are too old only according to a suspect clock.
+// failUnexplainedAbsent sets an error on items without a record that the caller would wrongly
+// report as TOO_OLD. These are keys that every try failed to insert or find, and events that are
+// too old only by a clock that may have jumped.
 func (s *Store) failUnexplainedAbsent(f *batchResults, reqs []claim.Request) {
 	suspect := s.time.Suspect()
 	for i := range f.items {

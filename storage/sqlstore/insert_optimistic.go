@@ -7,6 +7,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// An optimistic insert is a plain INSERT without conflict handling. It is cheaper than the normal
+// statement, but fails as a whole if any event already has a record. After such a conflict, the
+// store uses the normal statement for a while.
+
 const (
 	// optimisticBatchMin is the smallest batch that is inserted optimistically. For fewer claims, a
 	// wasted round trip costs more than the cheaper statement saves. A single claim is the
@@ -40,8 +44,8 @@ func (b *optimisticBackoff) allow() bool {
 	return false
 }
 
-// record takes the result of an optimistic insert. Each conflict doubles the backoff. The backoff
-// resets after as many successful batches as it was long.
+// record updates the backoff with the result of an optimistic insert. Each conflict doubles the
+// backoff. A backoff of n batches is reset after n consecutive successes.
 func (b *optimisticBackoff) record(succeeded bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,9 +59,9 @@ func (b *optimisticBackoff) record(succeeded bool) {
 	}
 }
 
-// insertOptimistic inserts a uniform batch on the assumption that every key is new and no event is
-// too old. If that is wrong, it leaves all items absent in f and the caller retries with insert.
-// The retry recognizes rows that were inserted here by their attempt IDs.
+// insertOptimistic inserts claims that share the same settings, on the assumption that every key is
+// new and no event is too old. If that is wrong, it sets no results, and the caller retries with
+// the normal statement. The retry recognizes any rows that were inserted here by their attempt IDs.
 func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
 	sql, args := sqlInsertFresh, uniformArgs(k, reqs)
 	if len(reqs) == 1 {
@@ -70,7 +74,7 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResu
 	)
 	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
 		rd = s.newRecordReader(k, t.bounds, f)
-		inserted = 0 // insert_one may return no row
+		inserted = 0 // sqlInsertOne may return no row
 		return []query{{
 			sql: sql, args: clockArgs(t.bounds, args...),
 			row: func(r row) error {

@@ -23,18 +23,18 @@ const (
 
 var poolNames = [...]string{"warifu", "warifu-sweep", "warifu-probe", "warifu-activity", "warifu-maintenance"}
 
-// migrationLockTimeout bounds a migration's wait for a lock on PostgreSQL, where
-// all other statements queue behind it.
+// migrationLockTimeout bounds a migration's wait for a table lock. On PostgreSQL, all other
+// statements on that table queue behind the waiting migration.
 const migrationLockTimeout = "5s"
 
-// offSpellings are PostgreSQL's spellings of off.
+// offSpellings are the values that turn a boolean PostgreSQL setting off.
 var offSpellings = []string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"}
 
 // session holds the settings that a connection needs, whatever the defaults of
 // its role or database are.
 type session struct {
 	startup map[string]string // always sent at startup: the URL's parameters, and settings that PgBouncer tracks
-	pinned  map[string]string // sent at startup, or in each transaction behind a pooler
+	pinned  map[string]string // sent at startup; behind a pooler such as PgBouncer, set in each transaction instead
 }
 
 func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (session, error) {
@@ -59,7 +59,8 @@ func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (se
 		return s, nil
 	}
 	force("default_transaction_isolation", string(d.isolation(c.Isolation)))
-	// The client times out first. This stops a statement that the client has abandoned.
+	// This is a second longer than the client's timeout, so it only stops statements that the
+	// client has abandoned.
 	set("statement_timeout", millis(c.timeout(use)+time.Second))
 	set("lock_timeout", millis(c.LockTimeout))
 	set("idle_in_transaction_session_timeout", idleInTransactionLimit)
@@ -73,20 +74,20 @@ func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (se
 		return s, fmt.Errorf("sqlstore: %w: synchronous_commit=off can lose acknowledged writes; turn it on", ErrMismatch)
 	}
 	force("client_min_messages", "warning") // PostgreSQL reports a commit that missed the standbys as a warning
-	// A client that vanishes within a pipeline holds its locks until the
-	// server notices; no statement timeout covers that.
+	// A client that vanishes between pipelined statements holds its locks until the server notices.
+	// No statement timeout covers that case, so use TCP keepalives.
 	set("tcp_keepalives_idle", "5")
 	set("tcp_keepalives_interval", "3")
 	set("tcp_keepalives_count", "3")
 	set("tcp_user_timeout", "15000")
-	// The statements are lookups by key. The statistics of a new table favour a
-	// full scan, which at SERIALIZABLE conflicts with every writer.
+	// Force index scans, since the store looks rows up by key. On a new table the planner would
+	// favour a full scan, which at SERIALIZABLE conflicts with every writer.
 	set("enable_seqscan", "off")
 	set("enable_hashjoin", "off")
 	set("enable_mergejoin", "off")
-	set("enable_bitmapscan", "off") // it does not mark dead index entries, so it visits them again
+	set("enable_bitmapscan", "off") // bitmap scans do not mark dead index entries, so they keep revisiting them
 	set("plan_cache_mode", "force_generic_plan")
-	set("jit", "off") // a lookup finishes before its code is compiled
+	set("jit", "off") // compiling would take longer than the lookup itself
 	return s, nil
 }
 
@@ -110,7 +111,7 @@ func (s session) setLocal() query {
 	const sql = "SELECT count(set_config(name, value, true)) FROM unnest($1::TEXT[], $2::TEXT[]) AS s (name, value)"
 	var names, values []string
 	for name, value := range s.pinned {
-		if !strings.HasPrefix(name, "tcp_") { // the backend's socket belongs to the pooler
+		if !strings.HasPrefix(name, "tcp_") { // these would affect the pooler's socket, not this client's
 			names, values = append(names, name), append(values, value)
 		}
 	}

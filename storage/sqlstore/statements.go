@@ -140,13 +140,15 @@ func fileText(name string) (string, error) {
 	return strings.TrimSpace(strings.Join(body, "")), nil
 }
 
-// shardJoin is a join on the first column of the primary key.
+// shardJoin matches a join condition on the shard column, which is the first column of the primary
+// key.
 var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 
-// forceKeyLookup rewrites shard joins so that PostgreSQL must look up each key. With a plain
-// equality it may choose a merge join over the whole index while the statistics show an empty
-// table, and it keeps that plan as the table grows. CockroachDB needs the equality for its lookups,
-// and has a separate setting against full scans.
+// forceKeyLookup rewrites "a.shard = b.shard" as "= ANY (ARRAY[...])", which forces PostgreSQL to
+// look up each row by its key. With a plain equality, PostgreSQL may plan a merge join over the
+// whole index while the table is empty, and keep that plan as the table grows. CockroachDB's
+// statements are not rewritten: it needs the equality for its lookups, and has a setting that
+// prevents full scans.
 func forceKeyLookup(sql string) string {
 	return shardJoin.ReplaceAllString(sql, "$1.shard = ANY (ARRAY[$2.shard])")
 }

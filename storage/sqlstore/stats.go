@@ -24,7 +24,8 @@ type PoolStats struct {
 	Made int64
 }
 
-// PoolStats returns the state of each pool but the readiness probe's, without a query.
+// PoolStats returns the state of the connection pools, except the one for readiness probes. It does
+// not query the database.
 func (s *Store) PoolStats() []PoolStats {
 	out := make([]PoolStats, 0, 3)
 	for _, p := range []struct {

@@ -12,19 +12,20 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// restartsMax bounds CockroachDB's immediate restarts, which keep their locks. After that,
-// Store.retry backs off and starts a new transaction.
+// restartsMax bounds how often a CockroachDB transaction is restarted in place after a conflict.
+// After that, Store.retry backs off and starts a new transaction.
 const restartsMax = 5
 
 // errRestart imitates a serialization failure, so that the transaction is retried.
 var errRestart error = &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "the data changed after it was read"}
 
-// serializableTx is required because Go code decides based on several reads.
+// serializableTx selects serializable isolation, because these transactions decide what to write
+// from several reads, which must stay valid until the commit.
 var serializableTx = pgx.TxOptions{IsoLevel: pgx.Serializable, AccessMode: pgx.ReadWrite}
 
-// cockroachTx runs transactions under the restart savepoint, whose release is
-// the commit. CockroachDB keeps the locks of a transaction that it restarts, so
-// these restarts make progress without a pause.
+// cockroachTx runs fn with CockroachDB's retry protocol: a conflict rolls back to a savepoint, and
+// releasing the savepoint commits. A restarted transaction keeps its locks, so it makes progress
+// without a backoff.
 func cockroachTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	bounded := crdb.WithMaxRetries(ctx, restartsMax)
 	return crdbpgx.ExecuteTx(bounded, conn, serializableTx, func(tx pgx.Tx) error {
@@ -56,9 +57,10 @@ func postgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context
 	return err
 }
 
-// transact runs fn in an interactive transaction, with the retries and replication checks of exec.
-// fn must reset its results on each call, and they are valid only after the commit. If fn returns
-// an abortError, transact rolls back and returns the wrapped error.
+// transact runs fn in a transaction of several round trips. Like Store.exec, it retries transient
+// failures and checks replication. Because of the retries, fn must reset its results on each call,
+// and they are valid only after the commit. If fn returns an abortError, transact rolls back and
+// returns the wrapped error.
 func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, pgx.Tx) error) error {
 	runTx := postgresTx
 	if s.dialect == Cockroach {
@@ -72,8 +74,8 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 		if !errors.As(err, &abort) {
 			return t.finish(ctx, err)
 		}
-		// An abort such as "already applied" depends on the data read, so confirm that it is
-		// durable.
+		// An abort such as "already applied" depends on the data that fn read, so confirm that a
+		// failover cannot lose that data.
 		if err := t.run(ctx, reads); err != nil {
 			return err
 		}
@@ -83,7 +85,9 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 	return errors.Join(err, aborted)
 }
 
-// guarded wraps fn with the pooler settings and sqlGuard, as txn.run does for a pipeline.
+// guarded adds two steps to fn. Before it, the session settings are applied if the connection goes
+// through a pooler. After it, on PostgreSQL, sqlGuard checks that the server has not restarted or
+// failed over.
 func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Context, pgx.Tx) error {
 	return func(ctx context.Context, tx pgx.Tx) error {
 		if behindPooler(tx.Conn()) {

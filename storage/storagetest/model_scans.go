@@ -69,7 +69,8 @@ func (m *Model) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 	return out, err
 }
 
-// tenantStep calls do with each record of a step, under the mutex.
+// tenantStep passes one page of a tenant's records to the callback, under the mutex. It returns the
+// cursor of the next page and the store time.
 func (m *Model) tenantStep(ctx context.Context, action string, step storage.TenantStep, do func(claim.Record, claim.Time)) ([]byte, claim.Time, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,7 +107,8 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 	return nil, now, nil
 }
 
-// Lapsed implements storage.Store. It returns the shard's overdue records by lease expiry.
+// Lapsed implements storage.Store. It returns one shard's overdue records, whose leases expired
+// without a completion, in order of lease expiry.
 func (m *Model) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -88,7 +88,7 @@ func (e *env) purgeStep(step storage.TenantStep) storage.Purged {
 	return purged
 }
 
-// purge runs a purge to its end and returns the number of deleted records.
+// purge deletes all of a tenant's records, one step (page) at a time, and returns their number.
 func (e *env) purge(step storage.TenantStep, betweenSteps func()) (deleted int) {
 	e.Helper()
 	for range pagesMax {

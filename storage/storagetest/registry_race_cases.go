@@ -14,7 +14,6 @@ const (
 	raceWriters = 4
 )
 
-// runConcurrently runs f on n goroutines and waits for them.
 func runConcurrently(n int, f func(i int)) {
 	var wg sync.WaitGroup
 	start := make(chan struct{})

@@ -126,7 +126,7 @@ func (e *registryEnv) toState(t registry.Tenant, s registry.TenantState) registr
 	return t
 }
 
-// dropTenant marks tenant 7 as deleted and then deletes its row.
+// dropTenant marks the test tenant, whose ID is 7, as deleted and then deletes its row.
 func (e *registryEnv) dropTenant() {
 	e.Helper()
 	t := e.toState(e.load(0).Tenants[0], registry.TenantDeleted)

@@ -30,7 +30,7 @@ type inode struct {
 	synced []byte // durable contents
 }
 
-const sectorBytes = 16 // small, so that a crash can split even small frames
+const sectorBytes = 16 // small, so that a crash can tear even small writes
 
 // New returns an empty file system.
 func New() *FS { return &FS{visible: map[string]*inode{}, durable: map[string]*inode{}} }

@@ -9,13 +9,17 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// markerLease is short, so that after a crash it expires no later than the event's lease.
+// A message that is suspected of crashing the worker gets an isolated run, during which no other
+// handler runs. To tell whether that run crashes too, the worker holds a grant on a marker, an
+// auxiliary event that it releases after the run. Only a crash leaves the marker unreleased.
+
+// markerLease is short, so that after a crash it has expired by the time the real event can be
+// granted again.
 const markerLease = time.Second
 
-// markIsolatedRun claims a marker, an auxiliary event that unmark releases after the run. If the
-// marker's previous lease expired, the previous isolated run crashed. The event's own lease cannot
-// show that, because it also expires after a handler error. If the claim fails, the run proceeds
-// without a marker.
+// markIsolatedRun claims the event's marker, and returns a function that releases it. It reports a
+// crash if the marker's previous lease expired. The event's own lease cannot show that, because it
+// also expires after a handler error. If the claim fails, the run proceeds without a marker.
 func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func()) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
@@ -27,6 +31,6 @@ func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event
 	return c.Grant.Takeover == warifu.LeaseLapsed, func() {
 		call, cancel := context.WithTimeout(context.WithoutCancel(ctx), bookkeepingTimeout)
 		defer cancel()
-		_ = client.Release(call, c.Grant) // at worst, the message is parked or dead-lettered one crash too early
+		_ = client.Release(call, c.Grant) // at worst, this run is later counted as a crash
 	}
 }

@@ -13,10 +13,15 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// A job handles one delivery. To park or dead-letter its message, it publishes a copy with extra
+// headers, such as the reason and the identity (the original event ID and digests). If the copy is
+// too large, it tries fewer headers. A job gives up when the consumer stops or the broker takes the
+// message back.
+
 var errDeliveryLimit = errors.New("the message is close to the broker's delivery limit")
 
-// nearLimit reports whether a redelivered message has at most one delivery left. The margin is
-// needed because prefetching can use up a delivery that the loop never sees.
+// nearLimit reports whether a redelivered message has at most one delivery left before the broker's
+// limit. The margin is needed because prefetching can use up a delivery that is never handled.
 func nearLimit(count, limit int) bool { return limit > 0 && count > 1 && count >= limit-1 }
 
 func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
@@ -25,7 +30,7 @@ func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
 func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) bool {
 	headers := j.copyHeaders(reason, cause)
 	if errors.Is(cause, errIdentityLost) {
-		headers[HeaderIdentity] = "lost" // deliberately invalid, so that a replay does not trust the copy's ID
+		headers[HeaderIdentity] = "lost" // invalid, so that a dead-letter replay does not use the copy's message ID instead
 	}
 	if !j.store(ctx, work, headers) {
 		return false
@@ -67,7 +72,7 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 		reason = ReasonCrashed
 	case reason != ReasonInDoubt:
 	case j.Parked && j.Message.Header(HeaderRetryAt) == "":
-		// The due-time header did not fit on this copy, so wait for the delay here.
+		// HeaderRetryAt did not fit on this parked copy, so wait out the parking delay here.
 		if !j.wait(ctx, j.cfg.ParkDelay, nil) {
 			return context.Canceled
 		}
@@ -114,8 +119,8 @@ func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	return j.Message.Topic == j.settings.Topic && j.portable() && (reason != ReasonCrashed || len(headers) > 0)
 }
 
-// forward publishes the first copy that fits, and retries until the broker confirms it.
-// It fails with ErrTooLarge, or because the job must give up.
+// forward publishes a copy with the first header set that fits, and retries until the broker
+// confirms it. It fails if no set fits (ErrTooLarge) or the job must give up.
 func (j *job) forward(ctx, work context.Context, to Destination, variants []map[string]string) error {
 	for size, failures := 0, 0; !j.revoked(); {
 		err := j.call(work, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, variants[size]) })

@@ -53,7 +53,7 @@ const (
 	schemeBytesMax = 64
 	// schemesMax is the server's limit for the digests of one event.
 	schemesMax = 8
-	// pointersMax bounds the pointers of one scheme.
+	// pointersMax bounds the JSON pointers with which one scheme selects fields.
 	pointersMax = 256
 )
 
@@ -64,9 +64,9 @@ type Config struct {
 	Schema string
 	// Version is the version of the schema and the field selection. It must be at least 1.
 	Version int
-	// Include lists JSON pointers (RFC 6901) to the values to hash. A document that
-	// lacks one of them is rejected. Enclosing objects count only through the selected
-	// values. If Include and Optional are both empty, the whole document is hashed.
+	// Include lists JSON pointers (RFC 6901) to the values to hash. A document that lacks one of
+	// them is rejected. Other members of the enclosing objects are not hashed. If Include and
+	// Optional are both empty, the whole document is hashed.
 	Include []string
 	// Optional is like Include, for values that may be absent. A document that has no
 	// value from either list is rejected.

@@ -9,11 +9,13 @@ import (
 	"time"
 )
 
-// errInterrupted wraps ErrAbortHandler, which is how idemgin recognizes it.
+// errInterrupted is the cause with which a watchdog cancels a handler. It wraps
+// http.ErrAbortHandler so that the Gin adapter, idemgin, can recognize it.
 var errInterrupted = fmt.Errorf("idemhttp: the stream did not end after its client had gone: %w", http.ErrAbortHandler)
 
-// watchdog interrupts a stream that continues for too long without its client. The handler
-// cannot see the disconnect, so an endless stream would otherwise hold its key forever.
+// watchdog interrupts a handler that keeps streaming its response for too long after the client has
+// gone. The middleware hides disconnects from handlers, so an endless stream would otherwise keep
+// its idempotency key in progress forever.
 type watchdog struct {
 	limit        time.Duration
 	cancel       context.CancelCauseFunc // cancels the handler's context
@@ -23,7 +25,8 @@ type watchdog struct {
 	running      sync.WaitGroup
 }
 
-// start is called when streaming begins. dropped closes if the client is too slow.
+// start is called when streaming begins. The channel closes if the middleware drops the client for
+// reading too slowly, which counts as a disconnect.
 func (w *watchdog) start(dropped <-chan struct{}) {
 	w.running.Go(func() {
 		select {

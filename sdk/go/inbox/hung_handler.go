@@ -9,11 +9,13 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// revokeAfter is how long a cancelled handler has to return before it loses its connection.
+// revokeAfter is how long a cancelled handler has to return before its database connection is taken
+// away.
 const revokeAfter = 250 * time.Millisecond
 
-// supervise returns a handler that calls revoke if it is still running revokeAfter after
-// its context is done. It starts no goroutine or timer before the cancellation.
+// supervise wraps a handler. If the handler has not returned within revokeAfter of its context
+// being cancelled, the wrapper calls the revoke callback. It starts no goroutine or timer before
+// the cancellation.
 func supervise(handler Handler, revoke func()) Handler {
 	return func(ctx context.Context) (_ warifu.Completion, err error) {
 		returned, revoked := make(chan struct{}), make(chan bool, 1)

@@ -23,10 +23,11 @@ type record struct {
 	metadata string
 }
 
-// insert adds a record without an outcome and returns its time, or sql.ErrNoRows if one exists.
+// insert adds a record without an outcome and returns its timestamp. It returns sql.ErrNoRows if
+// the event already has a record.
 func (a *applyCall) insert(ctx context.Context, digests string) (time.Time, error) {
 	args := []any{a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()}
-	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite shares this process's clock
+	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite runs in this process, so it has no separate clock to check
 		args = append(args, time.Now().Add(-clockTolerance))
 	}
 	var now dbTime
@@ -46,8 +47,8 @@ func (a *applyCall) get(ctx context.Context) (record, error) {
 	return r, err
 }
 
-// lock makes the commit of tx wait for the synchronous standby. It returns
-// sql.ErrNoRows if the record is missing.
+// lock locks the record's row. PostgreSQL logs a row lock as a write, so the commit of tx then
+// waits for the synchronous standby. It returns sql.ErrNoRows if the record is missing.
 func (a *applyCall) lock(ctx context.Context, tx sqltx.Tx) error {
 	var one int
 	return tx.QueryRow(ctx, a.statements.lock, a.key).Scan(&one)
@@ -76,7 +77,7 @@ func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
 	return warifu.Result{Stored: r.stored, Replayed: true, Accepted: true}, nil
 }
 
-// complete stores the outcome in the record of this transaction.
+// complete stores the outcome in the record that this transaction inserted.
 func (a *applyCall) complete(ctx context.Context, done *warifu.Completion) (warifu.Stored, error) {
 	s := warifu.Stored{Outcome: done.Outcome, Body: done.Body, ContentType: done.ContentType, Metadata: done.Metadata}
 	s.Outcome = cmp.Or(s.Outcome, warifu.Succeeded)

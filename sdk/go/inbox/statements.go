@@ -50,7 +50,7 @@ type statements struct {
 	insert, get, complete string
 	sweep, clock          string
 	sweepScan, lock       string // "" on SQLite
-	poison                string // "" on SQLite; see commitGuard
+	poison                string // fails on purpose, so that the transaction cannot commit; "" on SQLite
 }
 
 func newStatements(d sqltx.Dialect, tableName string) statements {

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// The states of an event.
+// The states of an event in the outbox table. A parked event is not retried until an operator acts.
 const (
 	stateWaiting = iota
 	stateSent
@@ -19,8 +19,8 @@ const (
 // errorBytesMax bounds the stored text of a publish error.
 const errorBytesMax = 1 << 10
 
-// publishResult is the result of one attempt to publish a message. queries/mark.sql reads its JSON
-// form.
+// publishResult is the result of one attempt to publish a message. It is passed as JSON to
+// queries/mark.sql, which updates the event's row.
 type publishResult struct {
 	ID    string `json:"id"`
 	State int    `json:"state"`
@@ -43,8 +43,8 @@ func (p retryPolicy) resultOf(m *Message, err error, sinceSent time.Duration, ra
 	}
 	result := publishResult{ID: m.ID, State: stateWaiting, Error: sanitizeError(err.Error())}
 	previousDelay := backoff.EqualJitter(p.delayMin, p.delayMax, m.Attempt-2, 0)
-	// If the broker has accepted nothing since the previous attempt, the credentials may be wrong,
-	// so ErrForbidden does not park the event.
+	// If the broker has accepted no message at all since the previous attempt, ErrForbidden points
+	// to wrong credentials rather than to this event. Keep retrying instead of parking it.
 	allForbidden := errors.Is(err, ErrForbidden) && sinceSent > previousDelay
 	if m.Attempt >= p.attemptsMax && !allForbidden || errors.Is(err, ErrPoison) {
 		result.State = stateParked

@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// prepare reads the database's settings, and creates the slot rows that a schema-only dump
-// or a TRUNCATE left out.
+// prepare reads the database's settings and checks the leases table. Relays share the outbox by
+// leasing partitions of it, called slots, each of which has a row in that table. prepare recreates
+// rows that a schema-only dump or a TRUNCATE left out.
 func (r *Relay) prepare(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
@@ -27,7 +28,7 @@ func (r *Relay) prepare(ctx context.Context) error {
 	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // the size only improves query plans
 		r.tableBytes.Store(size)
 	}
-	if leases > slots { // one row per slot, plus the sweep lease
+	if leases > slots { // all present: one row per slot, plus one for the sweep's lease
 		return nil
 	}
 	if err := r.exec(ctx, r.sql.createSlots); err != nil {
@@ -37,14 +38,13 @@ func (r *Relay) prepare(ctx context.Context) error {
 	return nil
 }
 
-// withSizeClass changes a statement's text whenever the table has grown fourfold, so that the driver
-// prepares it again. PostgreSQL would keep the full scan that it planned for a tiny table
-// until the next ANALYZE.
+// withSizeClass prefixes a statement with a comment that changes whenever the outbox table has
+// grown fourfold, so that the driver prepares it again. Otherwise PostgreSQL would keep the full
+// scan that it planned for a tiny table until the next ANALYZE.
 func (r *Relay) withSizeClass(statement string) string {
 	return fmt.Sprintf("-- size class %d\n%s", bits.Len64(r.tableBytes.Load())/2, statement)
 }
 
-// listParam encodes a list parameter.
 func (r *Relay) listParam(values []string) string {
 	if r.cfg.DB.Dialect() != sqltx.DialectSQLite {
 		return tables.Array(values)
@@ -53,8 +53,8 @@ func (r *Relay) listParam(values []string) string {
 	return string(text)
 }
 
-// readCommitted runs a step at READ COMMITTED. At SERIALIZABLE, CockroachDB would block it
-// behind every open transaction that has written an event.
+// readCommitted runs the callback's queries at READ COMMITTED. At SERIALIZABLE, CockroachDB would
+// block them behind every open transaction that has written an event.
 func (r *Relay) readCommitted(ctx context.Context, step replication.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
@@ -85,7 +85,6 @@ func (r *Relay) confirmReplication(ctx context.Context, batch []Message) error {
 	})
 }
 
-// queryRows runs a statement and calls scan for each row.
 func (r *Relay) queryRows(ctx context.Context, scan func(sqltx.Rows) error, statement string, args ...any) error {
 	return r.readCommitted(ctx, func(ctx context.Context, tx sqltx.Tx) error {
 		rows, err := tx.Query(ctx, r.withSizeClass(statement), args...)

@@ -134,8 +134,9 @@ export class Client implements Doer, AsyncDisposable {
 
   /**
    * Stores the outcome of a granted attempt. Once it resolves, the outcome is durable and every later claim returns
-   * it. STALE and RESULT_CONFLICT mean that it was not stored. Resending the same completion is always safe, and can
-   * also help after INTERNAL and REPLY. Unlike `do`, it stops resending when it throws.
+   * it. The error kinds STALE and RESULT_CONFLICT mean that it was not stored. Resending the same completion is always
+   * safe, and can also help after an INTERNAL or REPLY (invalid response) error. Unlike `do`, this method does not keep
+   * resending in the background after it throws.
    *
    * For an unprotected grant, it records in the journal that the effect finished and does not call the server. You
    * can do this only once. UNAVAILABLE then means that the journal write failed, so the run stays recorded as one
@@ -153,8 +154,8 @@ export class Client implements Doer, AsyncDisposable {
 
   /**
    * Extends a live lease to `leaseMs` from now, or by the consumer's default lease. Returns the grant with its new
-   * expiry, which is never earlier than before and never exceeds the consumer's maximum hold time. STALE means that
-   * the lease has expired or another attempt owns the event.
+   * expiry, which is never earlier than before and stays within the consumer's limit on a grant's total duration.
+   * STALE means that the lease has expired or another attempt owns the event.
    */
   extend(grant: ProtectedGrant, options?: CallOptions & { readonly leaseMs?: number }): Promise<ProtectedGrant> {
     return this.#gate.call("extend", options, (scope) => this.#claims.extend(scope, grant, options?.leaseMs));
@@ -232,7 +233,7 @@ export class Client implements Doer, AsyncDisposable {
     return this.close();
   }
 
-  /** Returns the operations that `do` needs. They have separate scopes, but all are traced under the span of `call`. */
+  /** Returns the operations that `do` needs. Each has its own deadline and signal, but all are traced under the `do` span. */
   #doContext(call: Scope, generatedId: boolean): DoContext {
     const span = spanOf(call);
     return {

@@ -27,7 +27,7 @@ type conditions struct {
 	journal      journal.Stats
 }
 
-// alerts returns the most severe alert first.
+// alerts returns the active alerts, most severe first.
 func (c *conditions) alerts() (alerts []*warifuv1.Alert) {
 	add := func(kind warifuv1.AlertKind, at time.Time, message string) {
 		a := &warifuv1.Alert{Kind: kind, Message: message}
@@ -67,7 +67,8 @@ func (c *conditions) alerts() (alerts []*warifuv1.Alert) {
 	return alerts
 }
 
-// storeMessage omits the error's text, which can name hosts and paths.
+// storeMessage returns the alert text for a store error. It omits the error's own text, which can
+// name hosts and paths.
 func storeMessage(err error) string {
 	if errors.Is(err, storage.ErrFull) {
 		return "The store's disk is full, so new claims are rejected. Follow docs/runbooks/disk-full.md."

@@ -15,7 +15,7 @@ import (
 
 const (
 	monthLayout = "2006-01"
-	// usagePageSize bounds the store calls of a page: one for each tenant.
+	// usagePageSize is the number of tenants per page. Each costs one store call.
 	usagePageSize = 100
 )
 

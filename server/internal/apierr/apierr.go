@@ -1,5 +1,5 @@
-// Package apierr maps errors of the store, the arbiter and the tenant directory
-// to API errors. Its one table also decides which errors may fail open.
+// Package apierr maps the server's internal errors, such as those of the store, to API errors. The
+// same table decides which errors allow a claim to fail open.
 package apierr
 
 import (
@@ -19,19 +19,20 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// row maps a sentinel error to a reason. Package fault derives the code and retry delay from the
-// reason.
+// row maps a sentinel error to the API's error reason. Package fault derives the status code and
+// retry delay from that reason.
 type row struct {
 	sentinel error
 	reason   warifuv1.Reason
-	// outage is the result of IsOutage.
+	// outage is true if the error allows a claim to fail open.
 	outage  bool
 	message string
 }
 
-// rows is searched in order, because an error may match several sentinels. The first five rule out
-// an outage. They can occur together with ErrUnknown, so their messages do not promise that nothing
-// was applied.
+// rows is the error table. An error may match several sentinels, and the first match wins. The
+// first five rows are on top because they must never count as an outage, even if the error also
+// matches storage.ErrUnknown (outcome unknown). Since it may, their messages do not promise that
+// nothing was applied.
 var rows = []row{
 	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
 		"the store is low on disk space and is rejecting new claims"},
@@ -71,7 +72,6 @@ var rows = []row{
 		"the client canceled the request; nothing was applied"},
 }
 
-// errorRow returns the first row that matches err.
 func errorRow(err error) (row, bool) {
 	for i := range rows {
 		if errors.Is(err, rows[i].sentinel) {
@@ -146,7 +146,8 @@ func NoteFailure(call *interceptor.Call, err error) {
 	}
 }
 
-// ErrAttemptEnded rejects a claim that reuses a released or forgotten attempt.
+// ErrAttemptEnded rejects a claim whose attempt has already released its grant, or whose event an
+// operator has since told Warifu to forget.
 var ErrAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,
 	"this attempt was released or forgotten; claim with a new attempt ID")
 
@@ -154,11 +155,13 @@ var ErrAttemptEnded = fault.New(warifuv1.Reason_REASON_ATTEMPT_ENDED,
 var ErrRestored = fault.New(warifuv1.Reason_REASON_RESTORED,
 	"the store was restored from a backup and may have lost this event's record; nothing was applied; retry later or send event_time")
 
-// ErrRestoredBehind rejects a grant after a restore onto a clock that is behind.
+// ErrRestoredBehind withholds a grant because the store was restored from a backup while its clock
+// was set too early.
 var ErrRestoredBehind = fault.New(warifuv1.Reason_REASON_RESTORED,
 	"the store was restored with a clock that is behind; nothing was applied; an operator must correct the clock and mark the restore again")
 
-// Conflict describes the record that was found instead of the expected one.
+// Conflict returns the API error for an operator's action on a record that is missing or not in the
+// expected state.
 func Conflict(f *storage.Found) *fault.Fault {
 	if f.Record.State == claim.Absent || f.Record.Expired(f.Now) {
 		return fault.New(warifuv1.Reason_REASON_NOT_FOUND, "this event has no record; nothing was changed")

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// breakerArbiter fails claims immediately, as unavailable, while the circuit breaker is open.
+// breakerArbiter puts a circuit breaker in front of the arbiter, which decides claims against the
+// store. While the breaker is open, claims fail immediately as unavailable.
 type breakerArbiter struct {
 	*arbiter.Arbiter
 	breaker *breaker.Breaker
@@ -40,7 +41,9 @@ func (a breakerArbiter) Claim(ctx context.Context, rs []claim.Request) []arbiter
 	return answers
 }
 
-// ClaimWait skips the wait if the claim is the breaker's probe, which must measure only the store.
+// ClaimWait decides a claim that may wait for another attempt to finish. If the breaker picks the
+// claim to probe the store, it does not wait, because a probe must measure only the store's
+// response.
 func (a breakerArbiter) ClaimWait(ctx context.Context, r claim.Request, wait time.Duration, onQuery func()) arbiter.Answered {
 	switch p := a.breaker.Admit(1); {
 	case p.Refused:
@@ -52,10 +55,11 @@ func (a breakerArbiter) ClaimWait(ctx context.Context, r claim.Request, wait tim
 	return a.Arbiter.ClaimWait(ctx, r, wait, onQuery)
 }
 
-// Limit returns the concurrency limiter as an interceptor. While the circuit
-// breaker is open, claims need no slot: they are served from memory and the
-// journal, and would otherwise be shed behind completions that wait for the
-// store. They still count against the in-flight limit.
+// Limit returns the concurrency limiter as an interceptor. A call normally needs one of the
+// limiter's slots to run. While the circuit breaker is open, claims are exempt, because they are
+// served from memory and the journal. They would otherwise be rejected while completions that wait
+// for the store occupy every slot. They still count against the separate cap on all in-flight
+// calls.
 func (s *Service) Limit() connect.ServerInterceptor {
 	limited := interceptor.Limit(s.cfg.Limiter)
 	return func(next connect.ServerFunc) connect.ServerFunc {
@@ -72,7 +76,8 @@ func (s *Service) Limit() connect.ServerInterceptor {
 }
 
 // skipsStore reports whether a call avoids the store while the breaker is open. Claims do, unless
-// their tenant is so close to a quota that their keys must be read first.
+// their tenant is close to a quota: the quota check then reads the store to see which events are
+// new.
 func (s *Service) skipsStore(call *interceptor.Call, spec connect.Spec) bool {
 	t := call.Principal.Tenant
 	if call.Method.Class != overload.Claim || s.cfg.Quotas == nil || t == nil {

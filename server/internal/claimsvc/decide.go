@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// decide checks the tenant's quotas and decides the claims that they admit.
+// decide rejects the claims that exceed the tenant's quotas and returns decisions for the rest.
 func (s *Service) decide(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
 	s.withholdGrants(rs)
 	rejected := s.checkQuotas(ctx, cs, rs)
@@ -35,7 +35,8 @@ func (s *Service) decide(ctx context.Context, cs *callState, call *interceptor.C
 	return out
 }
 
-// decideAdmitted sends claims to the arbiter and applies the failure policy to the results.
+// decideAdmitted sends claims to the arbiter, the layer that decides them against the store. If the
+// store is unavailable, it applies each consumer's fail-open or fail-closed policy.
 func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *interceptor.Call, rs []claim.Request) []arbiter.Answered {
 	var answers []arbiter.Answered
 	if len(rs) == 1 {
@@ -49,8 +50,8 @@ func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *inter
 	return answers
 }
 
-// decideWithWait is like decide for one claim that may wait. It calls onQuery before each store
-// query.
+// decideWithWait is like decide, for one claim that may wait for another attempt to finish. It
+// calls onQuery before each store query.
 func (s *Service) decideWithWait(
 	ctx context.Context, cs *callState, call *interceptor.Call, r claim.Request, wait time.Duration, onQuery func(),
 ) arbiter.Answered {

@@ -24,7 +24,7 @@ var (
 
 type reconcileResult struct {
 	settlement claim.Settlement
-	record     claim.Record // the record before any write
+	record     claim.Record // the event's record before reconciliation changed it
 	now        claim.Time
 	finding    string
 	err        error
@@ -33,11 +33,11 @@ type reconcileResult struct {
 // Failed reports whether the item has an error.
 func (r *reconcileResult) Failed() bool { return r.err != nil }
 
-// Reconcile records runs that happened without a grant during an outage. An invalid item does not
-// fail the others.
+// Reconcile records handler runs that happened without a grant during an outage. Each item of the
+// request is one run. An invalid item does not fail the others.
 //
-// The rate limit applies, because the client's journal keeps rejected items. Storage quotas do not,
-// because an unrecorded event would run again.
+// The rate limit applies: the client keeps rejected items in its journal and sends them again.
+// Storage quotas do not apply, because an event that stayed unrecorded would run again.
 func (s *Service) Reconcile(ctx context.Context, m *warifuv1.ReconcileRequest) (*warifuv1.ReconcileResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	items := m.GetItems()

@@ -8,15 +8,21 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The delivery log counts the claims of each event by decision, so that operators can see
+// duplicates, rejections and takeovers. It is stored apart from the event's claim record. A
+// periodic cleanup removes the log entries once that record has expired.
+
 const (
-	// Cleanup rereads an event's record at its expected expiry, after a delay within these bounds.
-	// The maximum detects a shortened retention.
+	// Cleanup rereads an event's record when it is expected to expire, but waits at least
+	// recheckMin and at most recheckMax. The maximum catches records that expire early because the
+	// retention was shortened.
 	recheckMin = time.Minute
 	recheckMax = 24 * time.Hour
 	// callMax exceeds the duration of any call. A claim is timestamped when its call starts, so it
 	// can find a record created up to this much later.
 	callMax = time.Minute
-	// fencesMax bounds the takeovers that an event remembers to recognize a resend.
+	// fencesMax is how many fencing tokens an event remembers, so that a resent takeover is not
+	// counted twice.
 	fencesMax = 8
 )
 
@@ -31,8 +37,8 @@ type Entry struct {
 	EventTime   claim.Time   // from the latest claim
 }
 
-// class separates problems from routine redeliveries. Each class has its own
-// limits, so that no amount of duplicates displaces a problem.
+// class separates problems, such as a digest mismatch, from routine redeliveries. The log limits
+// the size of each class separately, so that no amount of duplicates displaces a problem.
 type class uint8
 
 const (
@@ -80,9 +86,12 @@ type event struct {
 	due           claim.Time    // when cleanup visits the event
 }
 
-// isSameRecord reports whether found is still the unexpired record that a logged claim saw. seen is the
-// claim's time by this server's clock, and expires is the record's expiry as then known. A record
-// that was forgotten and claimed again counts as the same, because it keeps its history.
+// isSameRecord reports whether the record just read from the store is unexpired and is the one that
+// a logged claim saw, rather than a later record with the same event ID. The parameter seen is that
+// claim's time by this server's clock, and expires is the record's expiry as known then.
+//
+// If an operator made Warifu forget the event and it was claimed again, the record counts as the
+// same, because it keeps its history.
 func isSameRecord(found *storage.Found, seen, expires, now claim.Time) bool {
 	r := &found.Record
 	if r.State == claim.Absent || r.Expired(found.Now) {
@@ -100,7 +109,7 @@ func isSameRecord(found *storage.Found, seen, expires, now claim.Time) bool {
 func earliestExpiry(found *storage.Found) claim.Time {
 	r := &found.Record
 	if r.Effective(found.Now) == claim.InDoubt {
-		// Resolving the record keeps it for at least another window.
+		// Once an operator resolves the record, it is kept for at least another redelivery window.
 		return max(r.ExpiresAt, found.Now.Add(r.Policy.Window))
 	}
 	return r.ExpiresAt
@@ -129,7 +138,7 @@ func (e *event) prune(found *storage.Found, now claim.Time) {
 	e.entries = slices.DeleteFunc(e.entries, func(x Entry) bool { return x.Decision != claim.TooOld })
 }
 
-// add merges a delta into a pruned event, unless the delta has expired.
+// add merges a delta into the event, unless the delta has expired. Call prune first.
 func (e *event) add(d *delta, found *storage.Found, now claim.Time) {
 	known := claim.Never
 	if reportsExpiry(d.Decision) {
@@ -163,8 +172,8 @@ func (e *event) add(d *delta, found *storage.Found, now claim.Time) {
 	}
 }
 
-// schedule sets the time of the next cleanup. It keeps an earlier time that has not passed yet,
-// which avoids rewriting the index.
+// schedule sets the time of the event's next cleanup. It keeps an earlier time that has not passed
+// yet, because events are indexed by that time and a change costs an index write.
 func (e *event) schedule(now claim.Time) {
 	due := now.Add(recheckMax)
 	for _, expires := range []claim.Time{e.recordExpires, e.tooOldExpires} {
@@ -177,7 +186,8 @@ func (e *event) schedule(now claim.Time) {
 	}
 }
 
-// rank returns the event's class and the time of its latest entry of that class.
+// rank returns the most severe class among the event's entries, and the time of the latest claim in
+// that class.
 func (e *event) rank() (class, claim.Time) {
 	var last [classes]claim.Time
 	c := routine

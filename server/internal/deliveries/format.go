@@ -11,14 +11,15 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// A tenant's rows. A name is an event ID, NUL and a consumer, and a time is 8 bytes,
-// big-endian. Every value starts with the format version.
+// The row keys of a tenant's delivery log, which counts each event's claims by decision. Below, a
+// name is an event ID, NUL and a consumer, and a time is 8 bytes, big-endian. A problem is a
+// MISMATCH, TOO_OLD, IN_DOUBT or takeover. Every value starts with the format version.
 //
-//	dh              the head, which guards every write
-//	de name         an event
+//	dh              the header row (head), which every write must compare-and-set
+//	de name         an event's counts
 //	dp time name    index of the events with problems, by their latest problem
 //	dr time name    index of the other events, by their latest claim
-//	dx time name    index of all events, by when cleanup is due
+//	dx time name    index of all events, by when to check them for expiry
 const (
 	headKey     = "dh"
 	eventPrefix = "de"
@@ -50,7 +51,6 @@ func parseIndexKey(key string) (claim.Time, eventKey) {
 	return claim.Time(t), eventKey{eventID, consumer} //nolint:gosec // indexKey wrote it from an int64
 }
 
-// indexKeys returns the keys of the event's index rows.
 func (e *event) indexKeys(k eventKey) []string {
 	if len(e.entries) == 0 {
 		return nil
@@ -122,22 +122,23 @@ const writersMax = 64
 // head is a tenant's header row. Every write updates it with a compare-and-set.
 type head struct {
 	revision     int64          // grows with every write
-	events       [classes]int64 // the number of rows in each class's index
+	events       [classes]int64 // the number of rows in the dp and dr indexes
 	droppedUntil claim.Time
 	writers      []writer // oldest write first
 }
 
-// writer is the revision at which a server process last added deltas.
+// writer holds the revision at which a server last added counts. After a write with an unknown
+// outcome, it tells the server whether that write was applied.
 type writer struct{ id, revision int64 }
 
-// recordWriter records that the server adds deltas with the current revision.
+// recordWriter notes that the given server adds counts in the current revision.
 func (h *head) recordWriter(id int64) {
 	h.writers = slices.DeleteFunc(h.writers, func(w writer) bool { return w.id == id })
 	h.writers = append(h.writers[max(0, len(h.writers)+1-writersMax):], writer{id, h.revision})
 }
 
-// wroteSince reports whether server id has added deltas at the given revision or later. known is
-// false if its entry may have been evicted from writers.
+// wroteSince reports whether the given server has added counts at or after the revision. The second
+// result is false if that is unknown, because the server may have been evicted from h.writers.
 func (h *head) wroteSince(id, revision int64) (wrote, known bool) {
 	for _, w := range h.writers {
 		if w.id == id {

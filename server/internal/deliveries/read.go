@@ -11,12 +11,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// This file queries the delivery log. For each event and consumer, the log has one row with an
+// entry per decision, which counts the claims that got that decision. An index orders these rows by
+// time. Entries expire with the event's claim record, so queries also read that record.
+
 const (
-	// recordsPerRead bounds memory, because records are read with their results.
+	// recordsPerRead is how many claim records are read at once. It is small because they include
+	// their results, which can be large.
 	recordsPerRead = 60
 	// findConsumersMax bounds the consumers of one Find.
 	findConsumersMax = 1000
-	// Problems reads up to scanMax index rows and up to loadMax events.
+	// Log.Problems reads up to scanMax index rows and up to loadMax events.
 	scanMax = problemEventsMax
 	loadMax = 1000
 )
@@ -29,8 +34,8 @@ type Found struct {
 	DroppedUntil claim.Time
 }
 
-// Find returns the entries of an event ID for the consumers from first to last.
-// An empty last means that there is no upper bound.
+// Find returns the entries of an event ID for the consumer names in the range [first, last]. An
+// empty upper bound means no limit.
 func (l *Log) Find(ctx context.Context, tenant claim.TenantID, eventID, first, last string) (Found, error) {
 	start := eventKey{eventID: eventID}.row()
 	r := activity.Range{Tenant: tenant, From: start + first, To: start + last + "\x00", Limit: findConsumersMax + 1}
@@ -41,7 +46,7 @@ func (l *Log) Find(ctx context.Context, tenant claim.TenantID, eventID, first, l
 	if err != nil {
 		return Found{}, err
 	}
-	h, _, err := l.readHead(ctx, tenant) // read last, so that droppedUntil covers any evicted rows
+	h, _, err := l.readHead(ctx, tenant) // after the rows, so that DroppedUntil covers any dropped meanwhile
 	if err != nil {
 		return Found{}, err
 	}
@@ -68,14 +73,15 @@ func (l *Log) Find(ctx context.Context, tenant claim.TenantID, eventID, first, l
 	return found, nil
 }
 
-// Problem is an entry with the decision Mismatch, TooOld, Doubtful or Granted.
+// Problem is an entry that may need attention. Its decision is Mismatch, TooOld, Doubtful
+// (IN_DOUBT) or Granted, which here means a takeover.
 type Problem struct {
 	EventID string
 	Entry
 }
 
-// Problems returns up to limit of a tenant's problems, newest first, for the consumers
-// that include accepts. The limit is from 1 to activity.RowsMax.
+// Problems returns a tenant's problems, newest first. The callback selects the consumers to
+// include. The limit on results must be from 1 to activity.RowsMax.
 func (l *Log) Problems(ctx context.Context, tenant claim.TenantID, limit int, include func(consumer string) bool) ([]Problem, error) {
 	prefix := classPrefix[problem]
 	r := activity.Range{Tenant: tenant, From: prefix, To: indexEnd(prefix), Limit: limit, Reverse: true}
@@ -87,7 +93,7 @@ func (l *Log) Problems(ctx context.Context, tenant claim.TenantID, limit int, in
 			return nil, err
 		}
 		var keys []eventKey
-		var reached claim.Time // no unread event has a later problem
+		var reached claim.Time // time of the last index row read; the unread rows are no newer
 		read := 0
 		for ; read < len(rows) && len(keys) < limit; read++ {
 			var k eventKey
@@ -105,7 +111,7 @@ func (l *Log) Problems(ctx context.Context, tenant claim.TenantID, limit int, in
 			break
 		}
 		scanned += read
-		if len(keys) < limit { // the filter hides rows, so read larger pages
+		if len(keys) < limit { // some rows were filtered out, so read larger pages
 			r.Limit = min(4*r.Limit, activity.RowsMax)
 		}
 	}
@@ -114,7 +120,7 @@ func (l *Log) Problems(ctx context.Context, tenant claim.TenantID, limit int, in
 
 func newest(problems []Problem, limit int) []Problem {
 	slices.SortFunc(problems, func(a, b Problem) int {
-		// Ties follow the index, which is read in reverse.
+		// Break ties in the order in which the index is read, which is descending.
 		return cmp.Or(cmp.Compare(b.Last, a.Last), cmp.Compare(b.EventID, a.EventID),
 			cmp.Compare(b.Consumer, a.Consumer), cmp.Compare(a.Decision, b.Decision))
 	})
@@ -165,8 +171,9 @@ func (l *Log) readValues(ctx context.Context, tenant claim.TenantID, keys []even
 	return l.cfg.Activity.Get(ctx, tenant, rows)
 }
 
-// prune removes expired entries from events. It reads and returns the record of each event that
-// refers to one or is listed in extra.
+// prune removes expired entries from the events, by reading the claim records that the entries
+// refer to. It returns those records, and also the records of any events listed in the extra
+// argument.
 func (l *Log) prune(
 	ctx context.Context, tenant claim.TenantID, events map[eventKey]*event, extra []eventKey, now claim.Time,
 ) (map[eventKey]*storage.Found, error) {

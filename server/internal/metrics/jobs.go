@@ -55,8 +55,8 @@ func RegisterSweeps(registry prometheus.Registerer, sw *sweep.Sweeper) error {
 	)
 }
 
-// RegisterRedeliveries registers the redelivery totals. PlanRetention has the
-// figures per consumer.
+// RegisterRedeliveries registers metrics for the redeliveries of all consumers together. The
+// PlanRetention RPC reports them per consumer.
 func RegisterRedeliveries(to prometheus.Registerer, m *redelivery.Meter) error {
 	counter := func(name, help string, read func(redelivery.Stats) int64) error {
 		return to.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read(m.Stats())) }))

@@ -22,7 +22,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Config holds the dependencies of a Service. Each is required unless marked.
+// Config holds the dependencies of a Service. Each is required unless marked optional.
 type Config struct {
 	Name      string // this server's display name
 	Directory *tenant.Directory

@@ -15,6 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Each server counts traffic in memory, and periodically flushes this backlog by adding it to rows
+// that all servers share. Every write is a compare-and-set on the tenant's guard row. That row also
+// lists the recent flushes, so a retried flush is not counted twice.
+
 const (
 	flushInterval = 2 * time.Second
 	// flushTimeout bounds the store calls of one interval.
@@ -62,8 +66,8 @@ func (r *Recorder) drain(ctx context.Context) error {
 	return errors.Join(fmt.Errorf("%d tenants have unstored counts", len(r.backlog.queue)), err)
 }
 
-// flush stores the backlog of the installation and of up to n tenants. It returns
-// the first error.
+// flush stores the installation-wide counts and those of up to n tenants. It returns the first
+// error.
 func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 	r.collect()
 	defer r.backlog.compact()
@@ -81,7 +85,8 @@ func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 	return group.Wait()
 }
 
-// store adds p.sealed to the tenant's rows. It skips the write if an earlier try succeeded.
+// store adds the counts of one flush, p.sealed, to the tenant's rows. It skips the write if an
+// earlier try succeeded.
 func (r *Recorder) store(ctx context.Context, p *pending) error {
 	id, deltas := flushID{r.writer, p.flush}, downsample(p.sealed)
 	keys := slices.Sorted(maps.Keys(deltas))
@@ -103,7 +108,8 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 	})
 }
 
-// downsample sums per-minute counts into the rows of every tier, by row key.
+// downsample sums per-minute counts into the rows of every time resolution (tier). The result is
+// indexed by row key.
 func downsample(minutes map[minute]Rollup) map[string]Rollup {
 	rows := map[string]Rollup{}
 	for m, rollup := range minutes {
@@ -123,8 +129,9 @@ func downsample(minutes map[minute]Rollup) map[string]Rollup {
 	return rows
 }
 
-// update is a read-modify-write of a tenant's rows. change builds the write from the guard row and
-// the values of keys, or returns false to skip it. update retries after a concurrent write.
+// update is a read-modify-write of a tenant's rows, retried after a concurrent write. The callback
+// receives the guard row and the current value of each key. It returns the batch to write, or false
+// to write nothing.
 func (r *Recorder) update(ctx context.Context, id claim.TenantID, keys []string, change func(*guard, [][]byte) (activity.Batch, bool)) error {
 	keys = append([]string{guardKey}, keys...)
 	for range writeTriesMax {

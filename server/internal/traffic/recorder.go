@@ -1,9 +1,10 @@
 // Package traffic stores claim counts by tenant, consumer and decision.
 //
-// Recorder.Add counts in memory. Every two seconds, Recorder.Run moves those counts to a backlog
-// and adds part of the backlog to the store. All servers add to the same rows, one per tenant,
-// resolution (tier) and time interval (step), so a report reads one row per step. The pseudo-tenant
-// activity.Installation holds the same counts by tenant.
+// Recorder.Add counts in memory. Every two seconds, Recorder.Run flushes: it moves those counts to
+// a backlog and adds part of the backlog to the store. All servers add to the same rows, one per
+// tenant, resolution (tier) and time interval (step), so a report reads one row per step. The rows
+// of the pseudo-tenant activity.Installation cover all tenants, and break the counts down by tenant
+// instead of by consumer.
 package traffic
 
 import (
@@ -21,7 +22,7 @@ import (
 // Limits on the consumer names that Add tracks between two flushes.
 const (
 	shardCount          = 16
-	shardCellsMax       = 8192 // undeclared names may fill half
+	shardCellsMax       = 8192 // counters per shard; undeclared consumers may use half
 	tenantUndeclaredMax = 200
 )
 
@@ -37,7 +38,7 @@ type Config struct {
 // concurrent use.
 type Recorder struct {
 	cfg    Config
-	writer string // identifies this process in guard rows
+	writer string // identifies this process in the store, so that a retried flush counts once
 	shards [shardCount]shard
 
 	// Only Run uses these.
@@ -88,16 +89,18 @@ func (r *Recorder) Add(id claim.TenantID, consumer string, d claim.Decision, n i
 	s.mu.Unlock()
 }
 
-// AddReconciled counts n unprotected runs that a client reported afterwards. They
-// are not claims, so only FailOpen reports them.
+// AddReconciled counts n unprotected runs that a client reported after an outage. They are not
+// claims, so they appear only in the result of Recorder.FailOpen.
 func (r *Recorder) AddReconciled(n int, now claim.Time) {
 	r.Add(activity.Installation, reconciledName, claim.Unprotected, n, now)
 }
 
-// reconciledName is the only name in the installation's rollups that is not a tenant ID.
+// reconciledName is the name under which AddReconciled counts, in the rows of
+// activity.Installation. The other names there are tenant IDs.
 const reconciledName = "reconciled"
 
-// insert returns the counts of a new cell, or those of Overflow if it does not fit.
+// insert adds a cell and returns its counts. If a limit is reached, it returns the counts of the
+// catch-all name Overflow instead.
 func (s *shard) insert(key cell, declared bool) *Counts {
 	if s.cells == nil {
 		s.cells, s.undeclared = map[cell]*Counts{}, map[claim.TenantID]int{}
@@ -140,7 +143,7 @@ func Declared(t *tenant.Tenant, consumer string) bool {
 	return declared
 }
 
-// limits bounds the names in one of a tenant's rows, so that the row fits
+// limits returns how many names one of a tenant's rows may hold, so that the row fits in
 // activity.ValueBytesMax.
 func (r *Recorder) limits(id claim.TenantID) Limits {
 	l := Limits{Declared: 200, Undeclared: 50, IsDeclared: func(name string) bool { return r.declared(id, name) }}

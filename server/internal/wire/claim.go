@@ -63,7 +63,8 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 }
 
 // claimAttempt parses the attempt ID, or generates a missing one. Under HOLD the client must supply
-// it, because a lost response would otherwise leave the event in doubt.
+// it. Otherwise it could not recover its grant after a lost response, and the lease would expire
+// and leave the event in doubt.
 func (v *Validator) claimAttempt(text string, r *claim.Request) *fault.Fault {
 	if text == "" {
 		if v.consumer.Policy.Hold {
@@ -124,7 +125,7 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 			return fault.Invalid("event_time", limitTimeRequired)
 		}
 		if v.consumer.RestoreOpen {
-			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // no new grants until an operator accepts the restore
+			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // no new grants until an operator accepts a backup restore's data loss
 		}
 		return nil
 	}
@@ -145,13 +146,14 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 	return nil
 }
 
-// inFuture reports whether t is more than skew ahead of both this server and the store.
+// inFuture reports whether t is more than skew ahead of both this server's clock and the store's.
 func (v *Validator) inFuture(t claim.Time, skew time.Duration) bool {
 	return t > v.Now.Add(skew) && (v.StoreTime == nil || t > v.StoreTime.LastTime().Latest().Add(skew))
 }
 
-// futureFault rejects a time in the future. If the store's clock is suspect, it returns a retryable
-// error instead of a validation error, because clients dead-letter invalid events.
+// futureFault returns the error for a time in the future. If the store's clock has jumped, the time
+// may be correct, so the error is retryable. A validation error would make clients dead-letter the
+// event.
 func (v *Validator) futureFault(field, limit string) *fault.Fault {
 	if v.StoreTime != nil && v.StoreTime.LastTime().Suspect() {
 		return fault.New(warifuv1.Reason_REASON_CLOCK_SUSPECT, field+" seems to be in the future, but the store's clock is not trusted; retry later")

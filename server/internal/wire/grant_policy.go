@@ -10,16 +10,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// grants holds the records needed to validate a request against the policy of its original grant,
-// which may differ from the current one. A first validation collects the keys. If there are any,
-// the caller reads them in one store call and validates again.
+// grants holds stored records for request validation. A consumer's policy can change after a grant,
+// and requests for that grant remain valid under the old policy, which is in the record.
+//
+// Validation therefore takes up to two passes. The first collects the keys of the records that it
+// needs. If there are any, the caller reads them in one store call and validates again.
 type grants struct {
 	wanted []claim.Key
 	found  map[claim.Key]storage.Found // nil until read
 }
 
-// lookup returns the record of key. Before SetGrants, it adds key to wanted and returns an absent
-// record.
+// lookup returns the record of key. In the first pass, it only adds the key to g.wanted and returns
+// an absent record.
 func (g *grants) lookup(key claim.Key) storage.Found {
 	if g.found == nil {
 		g.wanted = append(g.wanted, key)
@@ -43,8 +45,9 @@ func (v *Validator) SetGrants(found []storage.Found, err error) {
 	}
 }
 
-// resultLimit is the limit for completing key with a result of the given size:
-// the larger of the consumer's and the one stored with the grant.
+// resultLimit returns the size limit for a completion's result: the larger of the consumer's
+// current limit and the one stored with the grant. It looks up the record only if the given size
+// requires that.
 func (v *Validator) resultLimit(key claim.Key, size int) (int32, *fault.Fault) {
 	limit := v.consumer.Policy.ResultBytesMax
 	if size <= int(limit) || size > claim.ResultBytesMax {

@@ -21,7 +21,7 @@ import (
 // ProtocolVersion is sent in the responses of ClaimService. Clients reject any other value.
 const ProtocolVersion = 1
 
-// Limit descriptions that the services also use in validation errors.
+// Descriptions of field limits, for the validation errors of this package and of the RPC services.
 var (
 	LimitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
 	LimitPrefix   = fmt.Sprintf("at most %d bytes of UTF-8 without NUL, and used together with consumer", claim.EventIDBytesMax)
@@ -56,14 +56,14 @@ type Validator struct {
 	// StoreTime, if set, provides a second clock for checking times that appear to be in the
 	// future.
 	StoreTime storetime.Keeper
-	// PostGrant marks a call about an earlier grant. It is accepted even for a
-	// consumer that a strict tenant no longer declares: rejecting it would only
-	// cause duplicates.
+	// PostGrant marks a call about an earlier grant, such as a completion. Such a call is accepted
+	// even if the tenant requires declared consumers and this one is no longer declared. Rejecting
+	// it would only make the event run again.
 	PostGrant bool
 
 	name     string
 	consumer *tenant.Consumer
-	closed   map[claim.AttemptID]struct{} // see FailsClosed
+	closed   map[claim.AttemptID]struct{} // attempts that asked to fail closed although their consumer fails open
 	grants   grants
 }
 

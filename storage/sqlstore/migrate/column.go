@@ -10,10 +10,13 @@ import (
 
 var addColumn = regexp.MustCompile(`^ALTER TABLE ([a-z0-9_]+) ADD COLUMN\s`)
 
-// addColumnBlock takes a table name and an ALTER TABLE statement that needs an exclusive lock.
-// Other statements queue behind the lock request, so each try gives up before their lock timeout.
-// That wait is too short to cancel an autovacuum. The initial LOCK TABLE cancels it instead, and
-// blocks neither reads nor writes.
+// addColumnBlock adds a column without stalling traffic. Its format arguments are a table name and
+// an ALTER TABLE statement.
+//
+// ALTER TABLE needs an exclusive lock, and all other statements queue behind it while it waits.
+// Each try therefore gives up after 50 ms, before those statements time out. A running autovacuum
+// yields only to a longer wait, so the block first evicts it with a weaker LOCK TABLE, which blocks
+// neither reads nor writes.
 const addColumnBlock = `DO $migration$
 BEGIN
   LOCK TABLE %[1]s IN SHARE UPDATE EXCLUSIVE MODE;
@@ -29,8 +32,8 @@ BEGIN
   END LOOP;
 END $migration$`
 
-// addsColumn reports whether the step adds a column on PostgreSQL. CockroachDB
-// does that without blocking.
+// addsColumn reports whether the step adds a column on PostgreSQL. CockroachDB adds columns without
+// blocking, so it does not need addColumnBlock.
 func (s Step) addsColumn() bool { return s.dialect == Postgres && addColumn.MatchString(s.SQL) }
 
 // statement returns the SQL to send for the step.
@@ -41,7 +44,8 @@ func (s Step) statement() string {
 	return fmt.Sprintf(addColumnBlock, addColumn.FindStringSubmatch(s.SQL)[1], s.SQL)
 }
 
-// addColumn waits up to WaitMax for the transactions that use the step's table.
+// addColumn runs a step that adds a column. It retries for up to WaitMax while other transactions
+// hold locks on the table.
 func (m *Migrator) addColumn(ctx context.Context, s Step) error {
 	const lockNotAvailable = "55P03"
 	timeout := time.NewTimer(m.cfg.WaitMax)

@@ -21,17 +21,19 @@ var readStepsSQL string
 // undefinedTable is the SQLSTATE for a table that does not exist.
 const undefinedTable = "42P01"
 
-// Status is a database's migration state.
+// Status is a database's migration state. A migration is a numbered SQL file, and a step is one of
+// its statements.
 type Status struct {
 	Version   int64     // the newest fully applied migration, or 0
 	Known     int64     // the newest migration in this binary
 	Pending   []Step    // steps that are not applied yet
 	Newer     bool      // the database has steps that this binary does not know
-	Holder    string    // the current holder of the migration lease, or ""
+	Holder    string    // the process whose lease allows it to migrate, or ""
 	HeldUntil time.Time // when that lease expires
 }
 
-// Status reads the migration state. The result is also valid if the error is ErrChanged.
+// Status reads the migration state. If an applied migration has since been edited, it returns a
+// valid result together with ErrChanged.
 func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	found, err := m.readState(ctx)
 	if err != nil && !errors.Is(err, ErrChanged) {
@@ -47,8 +49,8 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	return s, nil
 }
 
-// Check returns ErrOld if the schema's version is below need. A newer schema passes, because
-// migrations are backward compatible. It needs only the privilege to read warifu_schema.
+// Check returns ErrOld if the schema is older than the given version. A newer schema passes,
+// because migrations are backward compatible. Check needs only the privilege to read warifu_schema.
 func Check(ctx context.Context, db DB, need int64) error {
 	var cur schemaRow
 	err := retry(ctx, "read", func() (err error) {
@@ -83,8 +85,9 @@ type schemaState struct {
 	newer   bool
 }
 
-// readState reads the row before the applied steps, so that they include every step that the row
-// counts. The result is also valid if the error is ErrChanged.
+// readState reads the schema row first and the list of applied steps second. Even during a
+// concurrent migration, the list then includes every step that the row reports as applied. The
+// result is also valid if the error is ErrChanged.
 func (m *Migrator) readState(ctx context.Context) (schemaState, error) {
 	var cur schemaRow
 	var ran []Step
@@ -136,8 +139,8 @@ func (m *Migrator) compare(at position, ran []Step) error {
 	return nil
 }
 
-// readRow returns the zero row for an empty database. A negative version means that a store copy
-// has locked the database, and every release refuses to serve or migrate it.
+// readRow returns the zero row for an empty database. A negative version means that `warifu store
+// copy` has locked the database. Every Warifu release refuses to serve or migrate such a database.
 func readRow(ctx context.Context, db DB) (schemaRow, error) {
 	rows, err := db.Query(ctx, readRowSQL)
 	if err == nil {

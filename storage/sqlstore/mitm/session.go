@@ -11,8 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// session pairs a client connection with a database connection. The serve goroutine reads from the
-// client, and the pump goroutine from the database.
+// session is one connection through the fault-injecting PostgreSQL proxy. It pairs a client
+// connection with a database connection. The serve goroutine reads from the client, and the pump
+// goroutine from the database.
 type session struct {
 	proxy      *Proxy
 	number     int
@@ -28,7 +29,7 @@ type session struct {
 	}
 	server     net.Conn
 	fromServer *bufio.Reader
-	startup    *pgproto3.StartupMessage // as it was forwarded
+	startup    *pgproto3.StartupMessage // as forwarded to the database
 
 	// Only serve uses these.
 	names  names
@@ -63,7 +64,8 @@ func (s *session) close() {
 // closeQuietly ignores the error, because the connection is being abandoned.
 func closeQuietly(c net.Conn) { _ = c.Close() }
 
-// serve handles trips after the handshake, until either side disconnects.
+// serve handles the client's round trips (trips) after the handshake, until either side
+// disconnects.
 func (s *session) serve() {
 	var pumping sync.WaitGroup
 	pumping.Go(s.pump)
@@ -134,7 +136,6 @@ func (s *session) flush(t *trip) error {
 	return nil
 }
 
-// write sends bytes to the client.
 func (s *session) write(b []byte) error {
 	s.out.Lock()
 	defer s.out.Unlock()
@@ -147,8 +148,8 @@ func (s *session) write(b []byte) error {
 	return nil
 }
 
-// expectReply starts collecting a reply. If a Flush already started one, it only updates the
-// options.
+// expectReply starts collecting the database's reply to the current trip. If a Flush message from
+// the client has already started that, it only updates the reply's options.
 func (s *session) expectReply(stream, replay bool) (*reply, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

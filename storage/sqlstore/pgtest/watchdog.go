@@ -9,18 +9,20 @@ import (
 	"time"
 )
 
-// watchdogTimeout covers the script's two ten-second waits and the removal of the directory.
+// watchdogTimeout gives watchdog.sh time for its two ten-second waits and for removing PostgreSQL's
+// data directory.
 const watchdogTimeout = 60 * time.Second
 
 //go:embed watchdog.sh
 var watchdogScript string
 
-// watchdog is a process that stops the server and removes its directory when a pipe closes. The
-// kernel closes the pipe however this process exits. A parent-death signal is not enough: it misses
-// paused children, fires when the starting thread exits, and leaves the directory behind.
+// watchdog is a process that stops the PostgreSQL server and removes its directory when a pipe from
+// the test process closes. The kernel closes the pipe no matter how the test process exits. Linux's
+// parent-death signal is not enough: it misses paused children, fires when the starting thread
+// exits, and leaves the directory behind.
 //
-// The watchdog runs as the server's user, because root in a container may be unable to read the
-// working directories of other users' processes.
+// The watchdog finds the server's processes by their working directory. It runs as the server's
+// user, because root in a container may be unable to read that for other users' processes.
 type watchdog struct {
 	pipe   io.Closer
 	cmd    *exec.Cmd
@@ -43,7 +45,7 @@ func startWatchdog(ctx context.Context, data string, p programs, owner account) 
 	w.pipe = pipe
 	go func() {
 		defer close(w.exited)
-		_ = w.cmd.Wait() // Close finishes the cleanup if the script fails
+		_ = w.cmd.Wait() // Server.Close finishes the cleanup if the script fails
 	}()
 	return w, nil
 }

@@ -1,4 +1,4 @@
-// Package testseed gives randomized tests a seed that can be replayed.
+// Package testseed gives randomized tests a seed with which a failure can be reproduced.
 package testseed
 
 import (
@@ -17,8 +17,8 @@ type T interface {
 	Fatalf(format string, args ...any)
 }
 
-// New returns the value of WARIFU_TEST_SEED, or a random seed if it is unset.
-// It logs the assignment that replays the run.
+// New returns the value of WARIFU_TEST_SEED, or a random seed if it is unset. It logs
+// "WARIFU_TEST_SEED=<seed>", so that the run can be repeated.
 func New(t T) uint64 {
 	t.Helper()
 	seed := rand.Uint64()

@@ -43,7 +43,8 @@ type restoreCommand struct {
 	api warifuv1connect.PlatformAdminServiceClient
 }
 
-// currentMark connects and returns the restore mark, or nil if there is none.
+// currentMark connects to the server and returns the restore mark, which records that the store was
+// restored from a backup. It returns nil if there is none.
 func (c *restoreCommand) currentMark(ctx context.Context) (*warifuv1.Restore, error) {
 	if err := c.out.Validate(); err != nil {
 		return nil, err

@@ -51,7 +51,6 @@ func (t *tenantFlags) bind(cmd *cobra.Command) {
 	}
 }
 
-// anySet reports whether the user set any of the flags.
 func (t *tenantFlags) anySet() bool {
 	names := []string{"strict", "note"}
 	for _, q := range quotaFields(&t.quotas) {

@@ -24,13 +24,13 @@ const (
 	retryAfterMax = 2 * time.Second
 )
 
-// Call sends a request and retries it while the server is unavailable. Use it for
-// reads and for changes that carry a change ID. Its error has an exit code.
+// Call sends a request and retries it while the server is unavailable. Use it for reads, and for
+// writes that carry a change ID, by which the server deduplicates them. Its error has an exit code.
 func Call[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
 	return callWithRetry(ctx, f, do, request, func(error) bool { return true })
 }
 
-// CallOnce is like Call for a change without an ID. It retries only if nothing was applied.
+// CallOnce is like Call for a write without a change ID. It retries only if nothing was applied.
 func CallOnce[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
 	return callWithRetry(ctx, f, do, request, notApplied)
 }
@@ -78,7 +78,6 @@ func notApplied(err error) bool {
 	return errorInfo(err).GetNotApplied()
 }
 
-// retryAfter returns the retry delay that the server requested, up to retryAfterMax.
 func retryAfter(err error) time.Duration {
 	return min(errorInfo(err).GetRetryAfter().AsDuration(), retryAfterMax)
 }

@@ -17,8 +17,9 @@ var flagTypes = map[string]reflect.Type{
 	"uint": reflect.TypeFor[uint](), "uint32": reflect.TypeFor[uint32](), "uint64": reflect.TypeFor[uint64](),
 }
 
-// UseSharedParsers makes every number and duration flag of cmd and its subcommands
-// accept the same forms as files do. A number with "bytes" in its name is a size.
+// UseSharedParsers makes every number and duration flag of cmd and its subcommands accept the same
+// syntax as configuration files. A numeric flag with "bytes" in its name accepts a size, such as
+// 10GiB.
 func UseSharedParsers(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		t, ok := flagTypes[f.Value.Type()]
@@ -56,7 +57,8 @@ func (v parsedValue) Type() string {
 	return v.Value.Type()
 }
 
-// ShowType sets the type that help shows for string flags that their command parses.
+// ShowType overrides the type name that --help shows for the given flags. Use it for string flags
+// whose values the command parses itself.
 func ShowType(flags *pflag.FlagSet, typeName string, names ...string) {
 	for _, name := range names {
 		f := flags.Lookup(name)

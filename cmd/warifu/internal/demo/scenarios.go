@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// scenarios each play once at startup, with consecutive order numbers.
+// scenarios are the demo's scripted example events. Each runs once at startup, on its own shop
+// order.
 var scenarios = []struct {
 	description string
 	play        func(*Demo, context.Context, order) error

@@ -14,7 +14,7 @@ const (
 	adviceBehind       = "correct the clock, or run 'warifu clock repair' against the server if it is right"
 )
 
-// checkServerStoreTime reports a suspect clock from the body of /readyz?verbose.
+// checkServerStoreTime reports any clock problem listed in a server's response to /readyz?verbose.
 func checkServerStoreTime(ready string) []finding {
 	switch {
 	case strings.Contains(ready, "[!] clock behind"):
@@ -26,7 +26,8 @@ func checkServerStoreTime(ready string) []finding {
 	return nil
 }
 
-// checkStoredTime compares the last commit of a stopped embedded store with now.
+// checkStoredTime checks that this machine's clock is not behind the last write of a stopped
+// embedded store.
 func checkStoredTime(dir string, now time.Time) finding {
 	last, err := pebble.StoredTime(dir)
 	if err != nil {

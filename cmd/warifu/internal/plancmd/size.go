@@ -75,7 +75,8 @@ func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
 // formatFigure prints every digit of v, without an exponent.
 func formatFigure(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
-// scaled returns a size with a unit, or "" for other figures and for less than 1 KiB.
+// scaled formats a byte count with a unit such as GiB. It returns "" if f is not a byte count or is
+// below 1 KiB.
 func scaled(f *warifuv1.PlanFigure) string {
 	if f.GetUnit() != "B" || f.GetValue() < 1024 {
 		return ""

@@ -28,12 +28,12 @@ type Config struct {
 
 	// Dial connects to the upstream. The default is TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// UpstreamTimeout and MaxInFlight have the same defaults as their flags.
+	// UpstreamTimeout and MaxInFlight default to the constants above.
 	UpstreamTimeout time.Duration
 	MaxInFlight     int
 }
 
-// DefaultRoute returns the route that the command uses if only --consumer is set.
+// DefaultRoute returns the route that `warifu proxy` uses if only --consumer is set.
 func DefaultRoute(consumer string) Route {
 	return Route{Path: "/", Consumer: consumer, PrincipalHeader: defaultPrincipalHeader, MaxRequestBytes: defaultMaxRequestBytes}
 }

@@ -52,7 +52,7 @@ type Route struct {
 
 const routesBytesMax = 1 << 20
 
-// loadRoutes returns the file's routes, followed by defaults for every other path.
+// loadRoutes returns the file's routes, followed by a catch-all route with the default settings.
 func loadRoutes(file string, defaults *Route) ([]Route, error) {
 	last := *defaults
 	last.Path = "/"
@@ -198,7 +198,8 @@ func (r *Route) principal() (func(*http.Request) (string, error), error) {
 		return nil, fmt.Errorf("the principal header %q is not a header name", name)
 	}
 	return func(request *http.Request) (string, error) {
-		// Reject a repeated header, since the service might authenticate a different value.
+		// Reject a repeated header, since the upstream service might authenticate a different value
+		// than the proxy uses.
 		if values := request.Header.Values(name); len(values) == 1 && values[0] != "" {
 			return values[0], nil
 		}

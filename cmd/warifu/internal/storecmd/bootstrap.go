@@ -25,7 +25,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// bootstrapActor is the audit log's actor, since no API key exists yet.
+// bootstrapActor is recorded in the audit log as the creator of the first key. The log normally
+// names an API key, but none exists yet.
 const bootstrapActor = "bootstrap"
 
 const (

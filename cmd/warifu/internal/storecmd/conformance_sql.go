@@ -25,7 +25,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// scratchDB is a database that the suite may fill and empty.
+// scratchDB is a database that the test suite of `warifu conformance` may fill and empty.
 type scratchDB struct {
 	target config.Target
 	cfg    sqlstore.Config
@@ -34,7 +34,8 @@ type scratchDB struct {
 	keepRegistry bool
 }
 
-// Each case opens a new pool, so pools are small and timeouts are generous.
+// Each test case opens a new connection pool, so pools are small. The timeouts allow for a slow
+// database.
 const (
 	scratchConns   = 4
 	scratchTimeout = time.Minute
@@ -78,7 +79,8 @@ func scratchConfig(t config.Target, isolation string) sqlstore.Config {
 	}
 }
 
-// run continues after failed cases, and stops at any other error.
+// run runs the parts of the suite in order. It continues after failed test cases, and stops at any
+// other error.
 func (s *scratchDB) run(ctx context.Context, w io.Writer, d sqlstore.Dialect) error {
 	if s.keepRegistry {
 		err := storagetest.RunCases(ctx, w, s.open)

@@ -17,9 +17,11 @@ import (
 )
 
 const (
-	// copyTimeout bounds one batch with its retries.
+	// copyTimeout is how long `warifu store copy` may take for one batch of rows, including
+	// retries.
 	copyTimeout = 2 * time.Minute
-	// A copy reads each block once, so a larger cache would not help.
+	// Memory settings for an embedded store. Copying reads each block once, so a larger cache would
+	// not help.
 	copyCacheBytes    = 8 << 20
 	copyMemTableBytes = 32 << 20
 )
@@ -32,11 +34,11 @@ type CopyRole int
 const (
 	CopySource CopyRole = iota
 	CopyTarget          // an embedded store is created if it is missing
-	CopyLock            // the caller only reads or changes the copy's progress mark and lock
+	CopyLock            // only to read or change a copy's saved progress and its lock on the store
 )
 
-// OpenCopy opens a store for 'warifu store', even if a copy has locked it. The
-// caller closes it.
+// OpenCopy opens a store for the `warifu store` commands, even if a copy has locked it to keep
+// servers out. The caller closes it.
 func OpenCopy(ctx context.Context, sys *system.System, t config.Target, role CopyRole) (transfer.Store, error) {
 	if t.IsSQL() {
 		return openSQLCopy(ctx, t, role)

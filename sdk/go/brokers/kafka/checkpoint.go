@@ -7,16 +7,19 @@ import (
 	"strings"
 )
 
+// Records can finish out of order, but Kafka commits only one offset per partition. The adapter
+// commits the first unfinished offset, and describes which later records are finished in the
+// commit's metadata string. The partition's next owner skips those records, so their output is not
+// produced twice.
+
 const (
 	checkpointPrefix = "warifu1:"
 	// checkpointBytesMax keeps the metadata below the broker's default offset.metadata.max.bytes of 4,096.
 	checkpointBytesMax = 3000
 )
 
-// checkpoint is a partition's progress: every record before next is finished, except the offsets in
-// open. The first unfinished offset is committed, and the rest goes into that commit's metadata.
-// Records after an unfinished one can thus be committed with their output, and the partition's next
-// owner skips them.
+// checkpoint is a partition's progress. Every record below offset c.next is finished, except those
+// listed in c.open.
 type checkpoint struct {
 	open []int64 // ascending
 	next int64
@@ -38,7 +41,8 @@ func (c checkpoint) equal(other checkpoint) bool {
 	return c.next == other.next && slices.Equal(c.open, other.open)
 }
 
-// metadata encodes the differences between the offsets, so finishing a record never lengthens it.
+// metadata encodes the checkpoint for an offset commit. It stores each offset as the difference
+// from the previous one, so finishing a record never makes the string longer.
 func (c checkpoint) metadata() string {
 	if len(c.open) == 0 {
 		return ""
@@ -51,7 +55,8 @@ func (c checkpoint) metadata() string {
 	return checkpointPrefix + base64.RawStdEncoding.EncodeToString(data)
 }
 
-// parseCheckpoint ignores metadata that is foreign, corrupt or from before an offset reset.
+// parseCheckpoint decodes a committed offset and its metadata. It ignores metadata that another
+// program wrote, that is corrupt, or that predates a reset of the offset.
 func parseCheckpoint(offset int64, metadata string) checkpoint {
 	plain := checkpoint{next: max(offset, 0)}
 	text, ours := strings.CutPrefix(metadata, checkpointPrefix)

@@ -11,17 +11,19 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// ReasonOutputLost marks the dead letter of a completed event whose [Output] records
-// are not in its stored result, for example because they exceed the result size limit.
+// ReasonOutputLost is the dead-letter reason for a completed event whose outgoing Kafka records
+// (see [Output]) are missing from its stored result, for example because they exceed the result
+// size limit.
 const ReasonOutputLost consumer.Reason = "OUTPUT_LOST"
 
-// ReasonOutputRejected marks the dead letter of a completed event with an [Output] record that
-// Kafka rejects, for example for its size. A replay produces the records from the stored result.
+// ReasonOutputRejected is the dead-letter reason for a completed event with an outgoing record that
+// Kafka rejects, for example for its size. Replaying the dead letter produces the records from the
+// stored result.
 const ReasonOutputRejected consumer.Reason = "OUTPUT_REJECTED"
 
 const outputContentType = "application/vnd.warifu.kafka-output.v1+json"
 
-// storedRecord is an element of the stored JSON array.
+// storedRecord is an outgoing Kafka record. The event's result is a JSON array of these.
 type storedRecord struct {
 	Topic   string         `json:"topic"`
 	Key     []byte         `json:"key"`

@@ -13,7 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// chunkBytesMax keeps a partition's batch below the broker's default size limit.
+// chunkBytesMax is how many bytes of records are sent together. It keeps each partition's batch
+// below the broker's default size limit.
 const chunkBytesMax = 768 << 10
 
 // outgoing is a record to produce.
@@ -23,8 +24,9 @@ type outgoing struct {
 	err    error                  // why Kafka rejected it or its topic
 }
 
-// fallbackCodecs returns the codecs to try if a forwarded copy is too large. The original may have
-// met the size limit only because its producer compressed it.
+// fallbackCodecs returns the compression codecs to try if the parked or dead-lettered copy of a
+// record is too large. The original may have met the size limit only because its producer
+// compressed it.
 func fallbackCodecs(original *kgo.Record) []kgo.CompressionCodec {
 	codecs := []kgo.CompressionCodec{kgo.GzipCompression().WithLevel(gzip.BestCompression)}
 	switch original.Attrs.CompressionType() {
@@ -67,7 +69,8 @@ func (w *writer) Compress(dst *bytes.Buffer, src []byte, flags ...kgo.CompressFl
 	return src, kgo.CodecNone
 }
 
-// write sets err on the rejected records. It returns an error if the outcome of any is unknown.
+// write produces the records, and sets the err field of each one that Kafka rejects. It returns an
+// error if the outcome of any record is unknown.
 func (w *writer) write(ctx context.Context, records []*outgoing) error {
 	first, size := 0, 0
 	denied := map[string]error{}
@@ -95,7 +98,8 @@ func (w *writer) write(ctx context.Context, records []*outgoing) error {
 	return nil
 }
 
-// bisect resends rejected records in halves, because the broker rejects whole batches.
+// bisect sends records and narrows down which ones Kafka rejects. One bad record fails its whole
+// batch, so bisect resends the failed records in halves.
 func (w *writer) bisect(ctx context.Context, records []*outgoing) error {
 	if err := w.send(ctx, records); err != nil {
 		return err
@@ -155,8 +159,8 @@ func rejectsTopic(err error) bool {
 	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.UnknownTopicOrPartition)
 }
 
-// produce is ProduceSync, except that it returns when ctx ends. The client cannot cancel
-// an idempotent request that it has sent.
+// produce is like kgo.Client.ProduceSync, but returns as soon as ctx ends. ProduceSync would keep
+// waiting, because the client cannot cancel an idempotent request that it has sent.
 func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) []error {
 	return startProducing(ctx, client, records)()
 }

@@ -9,12 +9,14 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// receivedFrameMax is RabbitMQ's default limit for a whole message.
+// receivedFrameMax is the size up to which received AMQP frames are accepted. It equals RabbitMQ's
+// default limit for a whole message.
 const receivedFrameMax = 16 << 20
 
-// acceptLargeFrames raises the client's unexported limit on received frames, if this version has
-// that field. RabbitMQ exceeds frame_max when it adds its headers to a message near that limit. The
-// client would disconnect on every delivery of the message, which stops the whole queue.
+// acceptLargeFrames raises the AMQP library's unexported limit on received frames, if the library
+// still has that field. RabbitMQ can exceed the negotiated frame_max when it adds its own headers
+// to a message. The library would then disconnect on every delivery of that message, which stops
+// the whole queue.
 func acceptLargeFrames(conn *amqp.Connection) {
 	field := reflect.ValueOf(conn).Elem().FieldByName("maxFrameSize")
 	if field.IsValid() && field.Type() == reflect.TypeFor[atomic.Uint32]() {
@@ -24,8 +26,8 @@ func acceptLargeFrames(conn *amqp.Connection) {
 	}
 }
 
-// checkFrame rejects a message whose properties do not fit in one frame. The broker
-// would close the whole connection.
+// checkFrame rejects a message whose properties do not fit in one frame. Publishing it would make
+// the broker close the whole connection.
 func checkFrame(conn *amqp.Connection, p *amqp.Publishing) error {
 	return checkFrameSize(conn, frameSize(p))
 }
@@ -37,7 +39,8 @@ func checkFrameSize(conn *amqp.Connection, size int) error {
 	return nil
 }
 
-// frameSize returns the size of a message's content header frame. The client does not export its encoder.
+// frameSize computes the size of a message's content header frame, since the AMQP library does not
+// export its encoder.
 func frameSize(p *amqp.Publishing) int {
 	size := 14 // the class, weight, body size and flags; RabbitMQ does not count the framing
 	for _, text := range []string{p.ContentType, p.ContentEncoding, p.CorrelationId, p.ReplyTo, p.Expiration, p.MessageId, p.Type, p.UserId, p.AppId} {
@@ -55,7 +58,7 @@ func frameSize(p *amqp.Publishing) int {
 	return size
 }
 
-// fieldSize excludes the field's type tag.
+// fieldSize returns the encoded size of a header value, without its type tag.
 func fieldSize(value any) int {
 	size := 4 // a length, or a 32-bit number
 	switch v := value.(type) {

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// script is the test handler. Each request's X-Script header controls its behaviour.
+// script is the handler behind the idempotency middleware in its conformance tests. Each request's
+// X-Script header tells it what to do.
 type script struct {
 	mu    sync.Mutex
 	runs  map[string]int
@@ -36,7 +37,8 @@ type instructions struct {
 	Repeat int `json:"repeat"`
 	// Declare sets Content-Length.
 	Declare bool `json:"declare"`
-	// Gate names a gate to wait at before responding, or after the flush if Flush is set.
+	// Gate names a barrier at which the handler waits until the test opens it. It waits before
+	// responding, or after the flush if Flush is set.
 	Gate    string `json:"gate"`
 	Release bool   `json:"release"`
 	Fail    bool   `json:"fail"`
@@ -67,7 +69,8 @@ func parseInstructions(header http.Header) (instructions, error) {
 	return o, nil
 }
 
-// serve responds, or returns the status of an error to raise.
+// serve writes the scripted response and returns 0, or returns an HTTP status for the caller to
+// raise as an error.
 func (h *script) serve(w http.ResponseWriter, r *http.Request) int {
 	o, err := parseInstructions(r.Header)
 	body, readErr := io.ReadAll(r.Body)
@@ -134,7 +137,7 @@ func (h *script) write(w http.ResponseWriter, o *instructions, parts []string, f
 	}
 }
 
-// deliver is the handler of the receiver.
+// deliver is the scripted handler for webhook deliveries.
 func (h *script) deliver(_ context.Context, d idemhttp.Delivery) error {
 	o, err := parseInstructions(d.Header)
 	if err != nil {

@@ -14,14 +14,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// Middleware runs the rest of the chain under m.
+// Middleware adapts m to Gin. It deduplicates the handlers that follow it in the chain.
 //
-// Register middleware that renders c.Errors after this one, so that its response is
-// stored. If it comes first, the client still gets its response, but the outcome counts
-// as unknown and the key follows the consumer's policy.
+// If you have middleware that turns c.Errors into a response, register it after this one, so that
+// the error response is stored. Otherwise the client still gets the error response, but the outcome
+// counts as unknown, and the consumer's policy for expired leases decides whether a retry may run.
 //
-// Config.Principal receives the request, so put the account in the request's context.
-// Pass c.Request.Context() to idemhttp.Grant, Release and Fail.
+// idemhttp.Config.Principal identifies the caller from the http.Request alone, so put the
+// authenticated account in the request's context. Pass c.Request.Context() to idemhttp.Grant,
+// Release and Fail.
 func Middleware(m *idemhttp.Middleware) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		request, writer := c.Request, c.Writer

@@ -1,5 +1,5 @@
-// Package attempts counts the unfinished runs of an inbox event. A crash rolls back the
-// event's own record, so the count is a separate row of the inbox table.
+// Package attempts counts how often a handler started on an inbox event without finishing. A crash
+// rolls back the event's own record, so the count is a separate row of the inbox table.
 package attempts
 
 import (
@@ -14,7 +14,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// suffix is appended to the consumer name. No event's consumer can contain "#".
+// suffix is appended to the consumer name in the row that holds a count. A real consumer name
+// cannot contain "#", so that row never collides with an event's record.
 const suffix = "#attempts"
 
 //go:embed queries
@@ -42,7 +43,8 @@ func add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, 
 	}
 	defer func() { _ = begun.Rollback(ctx) }() // does nothing after the commit
 	tx, cfg, key := begun.Tx, in.Config(), tables.InboxKey(in.Tenant(), consumer, id)
-	// An attempt is counted before the inbox validates its ID, so the ID may not be valid text.
+	// An attempt is counted before the inbox validates the event ID, so the ID may not be valid
+	// text.
 	text := strings.ToValidUTF8(strings.ReplaceAll(id, "\x00", "\uFFFD"), "\uFFFD")
 	err = tx.QueryRow(ctx, statement("add", tx.Dialect(), cfg.Table),
 		key, in.Tenant(), consumer, text, strconv.Itoa(delta), cfg.Retention.Microseconds()).Scan(&count)

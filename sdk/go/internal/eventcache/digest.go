@@ -11,7 +11,8 @@ type Digest struct {
 // digest is the cache's immutable copy of a Digest.
 type digest struct{ scheme, value string }
 
-// Agree compares digests by the same rule as Get.
+// Agree reports whether two sets of digests describe the same content, by the rule that cache
+// lookups use.
 func Agree(a, b []Digest, acceptNoCommonScheme bool) bool {
 	_, kept := copyKey(Key{}, a)
 	return agree(kept, b, acceptNoCommonScheme)

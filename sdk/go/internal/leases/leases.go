@@ -12,7 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/eventcache"
 )
 
-// KeysMax is a Table's capacity. A shard can fill up slightly before the table does.
+// KeysMax is a Table's capacity. Keys are spread over fixed-size shards, so Add can fail slightly
+// before that.
 const KeysMax = shards * shardKeysMax
 
 const (
@@ -41,7 +42,7 @@ type shard struct {
 	}
 }
 
-// A lease with a zero until never expires.
+// lease is an attempt's hold on an event. A zero time means that it never expires.
 type lease struct {
 	attempt string
 	until   time.Time
@@ -57,8 +58,9 @@ func New(clock func() time.Time) (*Table, error) {
 	return &Table{clock: clock, seed: maphash.MakeSeed()}, nil
 }
 
-// Add creates or updates attempt's lease on k. A zero until lasts until Drop. The strings are not
-// copied. Add returns false if another attempt holds k or the table is full.
+// Add creates or updates an attempt's lease on k. With a zero expiry time, the lease lasts until
+// Drop. The strings are not copied. Add returns false if another attempt holds k or the table is
+// full.
 func (t *Table) Add(k Key, attempt string, until time.Time) bool {
 	now := t.clock()
 	s := t.shard(k)

@@ -8,11 +8,12 @@
 //
 // # Guarantees
 //
-// If the journal has a path, then after a crash at any moment:
+// The client calls Begin before a run. Afterwards it calls Ran with the completion, or voids the
+// run if it had no effect. If the journal is on disk, then after a crash at any moment:
 //
-//   - A run whose Begin succeeded is pending, unless it was reconciled or voided.
-//   - If its Ran succeeded, it is pending with its completion.
-//   - If its Ran failed, it is pending with or without its completion.
+//   - If Begin succeeded, the run is still in the journal, unless it was reconciled or voided.
+//   - If the call to Ran succeeded, the run has its completion.
+//   - If the call to Ran failed, the run may or may not have its completion.
 //
 // A reconciled or voided run can reappear if its removal was not yet durable. The server identifies
 // runs by attempt ID, so reconciling one twice is harmless.
@@ -20,7 +21,7 @@
 // # Storage
 //
 // All unreconciled runs are held in memory, up to BytesMax, and logged through package filelog.
-// That log can delete only its oldest files, so one long run would retain all later ones. When the
+// That log can delete only its oldest files, so one long run would keep all later files. When the
 // log reaches twice BytesMax, compaction copies the oldest live runs to its end. The log never
 // exceeds three times BytesMax plus 4 MiB. Its files contain unencrypted event IDs and results, and
 // only their owner can read them.
@@ -58,7 +59,7 @@ const (
 	BytesMin = 64 << 10
 	// endReserveBytes is reserved for each run's end record. A larger result needs free space.
 	endReserveBytes = 1 << 10
-	// endTimeout bounds how long the end of a run waits for the disk.
+	// endTimeout bounds the wait for a run's end record to reach the disk.
 	endTimeout = 10 * time.Second
 )
 

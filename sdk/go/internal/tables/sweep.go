@@ -12,10 +12,12 @@ import (
 // Key is the Go type of a TEXT or BYTEA primary key.
 type Key interface{ string | []byte }
 
-// Sweep deletes at most limit rows older than age and returns their number. The statement scan(age,
-// limit) lists keys, and remove(age, keys) deletes them. A single statement could cause a full
-// table scan: on CockroachDB if it used a subquery, and on PostgreSQL if it used a join. SQLite
-// runs only remove(age, limit).
+// Sweep deletes one batch of rows older than the given age, and returns how many it deleted.
+//
+// It runs two statements. scanSQL takes (age, limit) and lists keys, and deleteSQL takes (age,
+// keys) and deletes them. A single statement could cause a full table scan: on CockroachDB if it
+// used a subquery, and on PostgreSQL if it used a join. SQLite runs only deleteSQL, with (age,
+// limit).
 func Sweep[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (int64, error) {
 	_, deleted, err := SweepBatch[K](ctx, db, scan, remove, age, limit)
 	return deleted, err

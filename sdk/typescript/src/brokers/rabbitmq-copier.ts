@@ -1,4 +1,4 @@
-/** Publishes the parked and dead-lettered copies of the RabbitMQ adapter. */
+/** Parks and dead-letters RabbitMQ messages by publishing a copy to another queue. */
 
 import { Duplex } from "node:stream";
 import type { ChannelModel, ConfirmChannel, Message, Options } from "amqplib";
@@ -8,7 +8,7 @@ import { encodedEntries, frameOverhead, headersOf, isTable, tableOffset } from "
 
 type Extra = Readonly<Record<string, string>>;
 
-/** A quorum queue's number of earlier deliveries. */
+/** The header in which a quorum queue counts a message's earlier deliveries. */
 export const countHeader = "x-delivery-count";
 /** The bytes reserved in a copy's frame. The broker adds x-delivery-count and x-death without checking the frame size. */
 const brokerHeadersSize = 1024;
@@ -21,14 +21,17 @@ export function hasCode(error: unknown, code: number): error is Error {
   return error instanceof Error && "code" in error && error.code === code;
 }
 
-/** During a resource alarm or an outage, amqplib leaves the socket half open, which would keep the process alive. */
+/**
+ * Closes a connection and destroys its socket. During an outage or a RabbitMQ resource alarm (low memory or disk),
+ * amqplib leaves the socket half open, which would keep the process alive.
+ */
 export async function disconnect(model: ChannelModel): Promise<void> {
   await within(closeTimeoutMs, () => model.close()).catch(ignore);
   const connection: unknown = model.connection;
   if (isTable(connection) && connection["stream"] instanceof Duplex) connection["stream"].destroy(new Error("closed"));
 }
 
-/** Publishes on a separate connection, because a resource alarm blocks every connection that publishes. */
+/** Publishes copies on a separate connection from the consumer's, because a resource alarm blocks every publishing connection. */
 export class Copier {
   #connection: Promise<ChannelModel> | undefined;
 
@@ -39,7 +42,7 @@ export class Copier {
     const channel = (await (await this.#connect()).createConfirmChannel()).on("error", ignore);
     try {
       await new Promise<void>((resolve, reject) => {
-        // RabbitMQ also confirms an unroutable message, after it has returned it.
+        // RabbitMQ returns an unroutable message and then confirms it anyway, so the confirmation alone proves nothing.
         channel.on("return", () => reject(new Error(`queue "${queue}" does not exist`)));
         channel.on("error", reject);
         send(channel, queue, original, extra, (cause) => {
@@ -73,11 +76,11 @@ export class Copier {
 
 function send(channel: ConfirmChannel, queue: string, original: Message, extra: Extra, confirm: (error: unknown) => void): void {
   const { properties, content } = original;
-  // CC would route the copy to more queues. The count belongs to the source queue.
+  // Drop CC, which would route the copy to more queues, and the delivery count, which applies only to the source queue.
   const inherits = (name: string): boolean => name !== "CC" && name !== countHeader && !isCopyHeader(name) && !Object.hasOwn(extra, name);
   const options: Options.Publish = { ...properties, headers: extra, persistent: true, mandatory: true };
   delete options.expiration; // the copy must not expire
-  delete options.userId; // it must match the publishing user
+  delete options.userId; // RabbitMQ rejects a user ID other than the publisher's
   const entries = properties.headers === undefined ? Buffer.alloc(0) : encodedEntries(properties.headers, inherits);
   const output = outputOf(channel);
   if (entries === undefined || output === undefined) {
@@ -86,8 +89,8 @@ function send(channel: ConfirmChannel, queue: string, original: Message, extra: 
     return;
   }
   const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
-  // RabbitMQ's limit excludes the frame overhead. A copy without extra headers may use those bytes, as the original
-  // could.
+  // A copy without extra headers must fit whenever the original did. It therefore reserves nothing, and may exceed
+  // frameMax by the frame overhead, which RabbitMQ does not count.
   const reserve = Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead;
   output.write(addEntries(frames, entries, output.frameMax - reserve));
 }

@@ -1,7 +1,7 @@
 /**
- * Reads AMQP headers exactly. amqplib decodes every number to a double. That merges 64-bit IDs
- * above 2^53, and a copy would store the rounded value. It has no option for this, so the
- * adapter decodes the header table again from the frame.
+ * Reads AMQP headers without losing precision. amqplib always decodes numbers to doubles, so different 64-bit IDs above
+ * 2^53 can become equal, and a parked or dead-lettered copy of the message would store the rounded value. This module
+ * therefore decodes the header table again from the raw frame.
  */
 
 import { isUtf8 } from "node:buffer";
@@ -16,17 +16,17 @@ export interface Headers {
 }
 
 const headerFrame = 2;
-/** The type, channel, size and end marker of a frame. */
+/** The bytes that a frame spends on its type, channel, size and end marker. */
 export const frameOverhead = 8;
 const propertyFlagsOffset = 19;
 /** The flags of content-type and content-encoding, which precede the headers. */
 const leadingProperties = [0x8000, 0x4000];
 const depthMax = 64;
 
-/** The typed form of each table that `readExactly` has seen. */
+/** Maps each header table that this module decoded to its `Headers.typed` form. */
 const typedTables = new WeakMap<object, Table>();
 
-/** The bytes of the same tables. */
+/** Maps the same tables to their raw bytes. */
 const encodedTables = new WeakMap<object, Buffer>();
 
 export function isTable(value: unknown): value is Table {
@@ -34,14 +34,14 @@ export function isTable(value: unknown): value is Table {
 }
 
 /**
- * Makes one amqplib connection deliver integers beyond 2^53 as decimal strings. It uses the
- * connection's private frame reader. If that changes, `headersOf` omits such integers.
+ * Makes one amqplib connection deliver integers beyond 2^53 as decimal strings, by patching its private frame reader.
+ * If amqplib's internals change, this does nothing, and `headersOf` omits such integers.
  */
 export function readExactly(connection: unknown): void {
   if (!isTable(connection)) return;
   const { recvFrame, unparsed } = connection;
   if (typeof recvFrame !== "function" || !isTable(unparsed)) return;
-  // recvFrame calls itself after each socket read, so one call starts with the whole frame.
+  // recvFrame calls itself after each socket read, so one of its calls begins with the whole frame in `unparsed`.
   connection["recvFrame"] = (): unknown => {
     const { bytes } = unparsed;
     const frame: unknown = recvFrame.call(connection);
@@ -82,7 +82,7 @@ export function encodedEntries(table: Table, select: (name: string) => boolean):
   return bytes && new Reader(bytes, 0).entries(select);
 }
 
-/** Converts a delivery's headers. `text` omits any that may be rounded, so that it cannot become an ID. */
+/** Converts a delivery's headers. `text` omits values that amqplib may have rounded, so that they are never used as event IDs. */
 export function headersOf(table: Table = {}): Headers {
   const typed = typedTables.get(table);
   const exact = Object.entries(table).filter(([, value]) => typed !== undefined || isExact(value, 0));
@@ -101,7 +101,7 @@ export function text(value: unknown): string {
   return JSON.stringify(value, (_, inner: unknown) => (typeof inner === "bigint" ? inner.toString() : inner));
 }
 
-/** `plain` is what amqplib decodes, except for large integers. */
+/** A decoded value. `plain` is as amqplib decodes it, but with large integers as strings. `typed` is as in `Headers`. */
 interface Field<T = unknown> {
   readonly plain: T;
   readonly typed: T;

@@ -1,4 +1,8 @@
-/** Runs one attempt at a message. It takes a handler slot, isolates a crash suspect and applies the timeout. */
+/**
+ * Runs one attempt at a message for the consumer loop. It waits for one of the `concurrency` handler slots and applies
+ * the handler timeout. A message that is suspected of crashing the worker runs alone, so that another crash can be
+ * blamed on it.
+ */
 
 import { onAbort } from "../runtime/abort.js";
 import { after, deadline } from "../runtime/clock.js";
@@ -11,7 +15,7 @@ import type { Job } from "./job.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
-/** How long a cancelled handler has to return before the loop abandons it. */
+/** How long a cancelled handler has to return. After that, the loop abandons it: it stops waiting and frees the slot. */
 export const cancelGraceMs = 3000;
 /** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks. */
 const startGraceMs = 10_000;
@@ -39,8 +43,9 @@ export class AttemptRunner implements Supervisor {
   }
 
   /**
-   * Returns undefined if the job must give up. Revocation does not abort a running handler: its lease
-   * protects the event, and an interruption would leave it in doubt.
+   * Runs the handler. Returns undefined if the attempt is given up, because the loop stops or the broker takes the
+   * message back. The latter does not abort a running handler: its lease protects the event, and an interruption would
+   * leave it in doubt.
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
     const { job } = this;
@@ -54,8 +59,8 @@ export class AttemptRunner implements Supervisor {
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
       let handling: Promise<Attempt> | undefined;
       const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
-      // After the drain times out, still wait for a built-in handler, which has a time limit and may be storing a
-      // completion. A custom handler could hang.
+      // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Keep waiting for one
+      // that runs under `supervise`, which has a time limit and may be storing a completion.
       return (await unlessAborted(wrapped, abandon.signal)) ?? (this.#supervised ? await handling : undefined);
     } finally {
       job.inHandler = false;
@@ -68,8 +73,8 @@ export class AttemptRunner implements Supervisor {
     const { job } = this;
     if (job.ran) return grant;
     if (job.lapsed === undefined && !grant.unprotected) {
-      // From the third attempt on, assume that a lease expired. The loop releases a suspect's grant, and the next grant
-      // then reports RELEASED instead of LEASE_LAPSED.
+      // From the third attempt on, assume that an earlier lease expired. The grant may not say so: the loop releases
+      // the grant of a suspected message, and the next grant then reports RELEASED instead of LEASE_LAPSED.
       job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
       job.suspicion = suspectGrant(grant, job.quarantined());
     }
@@ -143,7 +148,8 @@ export class AttemptRunner implements Supervisor {
   }
 
   #admit(): boolean {
-    // A replay dead-letters the message again, because parking it would crash the regular workers.
+    // During a dead-letter replay, dead-letter the message again. If it were parked, it would crash the regular
+    // workers.
     if (this.job.from === "deadLetter" && this.suspicion === "crashedOften") this.job.suspicion = "crashedParked";
     this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
     return !this.declined;

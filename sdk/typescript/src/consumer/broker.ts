@@ -1,4 +1,8 @@
-/** The interfaces that a broker adapter implements. Adapters contain no retry or deduplication policy. */
+/**
+ * The interfaces that a broker adapter implements. The consumer loop (`run`) calls them, and contains all retry and
+ * deduplication policy. The loop reads messages from a source queue or topic. To park or dead-letter a message, it
+ * publishes a copy to the parking or dead-letter destination.
+ */
 
 import { brand } from "../runtime/dual-package.js";
 
@@ -45,7 +49,7 @@ export class TooLargeError extends Error {
 }
 brand(TooLargeError, "TooLargeError");
 
-/** Thrown by `fetch` after the last dead letter of a replay. Deliveries keep working until `close`. */
+/** Thrown by `fetch` when a dead-letter replay has no more messages. Deliveries already fetched stay usable until `close`. */
 export class EndOfReplayError extends Error {
   override readonly name = "EndOfReplayError";
 }
@@ -82,8 +86,8 @@ export interface Warning {
 }
 
 /**
- * A setting that can lose parked or dead-lettered copies. It is separate from `Warning`, whose codes programs switch
- * over.
+ * A setting that can lose parked or dead-lettered copies. It is a separate type because adding codes to `Warning` would
+ * break programs that switch over them exhaustively.
  */
 export interface CopyWarning {
   /** DEAD_LETTERS_EXPIRE or FEWER_REPLICAS. Later versions may add codes. */
@@ -146,7 +150,7 @@ export interface Delivery {
   };
   /** Removes the message. */
   ack(): Promise<void> | void;
-  /** Returns the message to the broker when the loop stops. Without it, closing the session does. */
+  /** Returns the message to the broker when the loop stops. If an adapter omits this, closing the session must return it. */
   release?(): Promise<void> | void;
   /**
    * Publishes a copy with these extra headers, which replace any of the same name. It drops the original's other headers
@@ -155,7 +159,7 @@ export interface Delivery {
   forward(to: Destination, headers: Readonly<Record<string, string>>): Promise<void>;
 }
 
-/** The source and the two destinations of a consumer. */
+/** The queue or topic names of a consumer's source and two destinations. */
 export type Names = Readonly<Record<Origin, string>>;
 
 /** Returns the name that a subscription reads. */

@@ -1,4 +1,7 @@
-/** The handler's circuit breaker. */
+/**
+ * A circuit breaker for the consumer's handler. When several events fail in a row, a dependency is probably down, so
+ * the circuit opens: the consumer loop pauses, and runs only one message at a time as a probe until one succeeds.
+ */
 
 import { isUnavailable } from "./handler.js";
 import type { Settings } from "./options.js";
@@ -8,11 +11,11 @@ import { Semaphore } from "./wait.js";
 /** How many events must fail, with no success between them, to pause the loop. */
 const outageEvents = 3;
 /**
- * The default limit of a pause is this many retry delays for each failed event. Many failures are probably an outage,
- * but a few can be poison messages on a quiet queue.
+ * By default, a pause lasts at most `pausePerEvent * retryDelayMs` for each failed event. Many failed events probably
+ * mean an outage, but a few may just be poison messages on a quiet queue.
  */
 const pausePerEvent = 60;
-/** The probe interval, in retry delays, when a probe is costly or unlikely to succeed. */
+/** The interval between probes, as a multiple of `retryDelayMs`, when a probe is costly or unlikely to succeed. */
 const slowProbe = 5;
 
 /** The state of an open circuit. */
@@ -24,9 +27,9 @@ export interface Pause {
   cause: unknown;
 }
 
-/** One message's failure history. */
+/** One message's failure history. A streak is a numbered period in which no message succeeds. */
 export interface History {
-  /** The logical time at which its first failed attempt started. Before any failure, the time at which it became ready. */
+  /** When its first failed attempt started, by `Circuit.now`. Before any failure, when it became ready to run. */
   start: number;
   firstStreak?: number;
   /** The last failure streak that counted this message. */
@@ -36,11 +39,11 @@ export interface History {
 }
 
 /**
- * An outage and a run of poison messages look the same until an event succeeds, so an open
- * circuit probes with both held and new messages.
+ * Decides when to pause and resume. An outage and a series of poison messages look the same until an event succeeds, so
+ * the probes include new messages as well as those that have failed.
  */
 export class Circuit {
-  /** Held by the job that probes next. */
+  /** A lock that lets one message probe at a time. */
   readonly turn = new Semaphore(1);
   pause: Pause | undefined;
   #clock = 0;
@@ -74,7 +77,8 @@ export class Circuit {
     const unavailable = isUnavailable(cause);
     if (maxPauseMs === 0 && !unavailable) return true;
     history.firstStreak ??= this.#streak;
-    // A handler that timed out was already failing while others succeeded.
+    // Whether the message kept failing after another one succeeded. A timeout counts, because the handler hung
+    // meanwhile.
     const outlasted = history.firstStreak !== this.#streak || cause instanceof HandlerTimeoutError;
     history.atFault = history.start <= this.#healthyAt && outlasted;
     if (!history.atFault && history.streak !== this.#streak && !this.#first.includes(id)) {

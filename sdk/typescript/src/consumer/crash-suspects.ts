@@ -1,4 +1,7 @@
-/** Shares the crash suspicion level between duplicate deliveries of one event. */
+/**
+ * Remembers which events are suspected of crashing the worker, so that duplicate deliveries share the suspicion. As
+ * crashes repeat, the consumer loop first runs a message in isolation, then parks it, and finally dead-letters it.
+ */
 
 import { settleTimeMs, stronger, type Suspicion } from "./crash.js";
 
@@ -6,7 +9,7 @@ const suspectsMax = 1024;
 
 interface SuspectRecord {
   readonly suspicion: Suspicion;
-  /** When the loop saw the expired crash marker, in Unix milliseconds. It is 0 for an inbox. */
+  /** When the loop learned that an isolated run of the event had crashed, in Unix milliseconds. It is 0 for an inbox. */
   readonly lapsedAt: number;
 }
 
@@ -15,13 +18,13 @@ interface Suspect {
   readonly quarantined: boolean;
   /** When the message was parked, in Unix milliseconds, or 0 if that is unknown. */
   readonly parkedAt: number;
-  /** True for `withService`, and false for an inbox. */
+  /** True if the handler is deduplicated by a Warifu server, and false if by an inbox. */
   readonly leased: boolean;
 }
 
 /**
- * The events that this loop has isolated, parked or dead-lettered because of crashes. Only the first delivery of an
- * event sees its expired lease, so without this table a duplicate would crash the worker again.
+ * The events that this loop has isolated, parked or dead-lettered because of crashes. A crash shows as an expired
+ * lease, which only the next delivery sees. Without this table, a later duplicate would crash the worker again.
  */
 export class Suspects {
   readonly #byId = new Map<string, SuspectRecord>();
@@ -52,6 +55,7 @@ export class Suspects {
 
 function inherited(known: SuspectRecord, { suspicion, quarantined, parkedAt }: Suspect): Suspicion {
   if (!quarantined || known.suspicion === "crashedParked") return known.suspicion;
-  // A copy that was parked before the proven crash is dead-lettered. One that was parked afterwards gets one more run.
+  // Dead-letter a message that was already parked when the isolated crash was detected. One parked later gets one more
+  // run.
   return parkedAt > 0 && parkedAt < known.lapsedAt ? "crashedParked" : suspicion;
 }

@@ -1,6 +1,6 @@
 /**
- * Finds a message that kills the process. A crash interrupts every running event, so the loop reruns each one alone,
- * while no other handler runs.
+ * Identifies a message whose handler kills the process. A crash interrupts every running handler, so any of their
+ * messages could be the cause. The consumer loop therefore reruns each one alone, while no other handler runs.
  */
 
 import type { ProtectedGrant } from "../api/event.js";
@@ -21,15 +21,16 @@ export function stronger(a: Suspicion, b: Suspicion): Suspicion {
   return ascending.indexOf(a) > ascending.indexOf(b) ? a : b;
 }
 
-/** The isolation limit after one crash. It is short because the message is usually not the cause. */
+/** How long a message may keep other handlers waiting after its first crash. It is short: the message is rarely the cause. */
 export const briefIsolationMs = 5000;
 export const fullIsolationMs = 30_000;
-/** Lets the broker store acknowledgements before a likely crash. */
+/** How long the broker gets to persist acknowledgements before the loop runs a message that is likely to crash. */
 export const settleTimeMs = 1000;
 const parkAtCrashes = 3;
 /**
- * Without a delivery count, an inbox treats the first messages after a start as possible
- * redeliveries: up to this many handler runs per slot, and this many deliveries.
+ * If the broker does not count deliveries, an inbox consumer assumes that its first messages after startup may be
+ * redeliveries from a crash. That lasts for `earlyRuns * concurrency` handler runs, or at most `earlyDeliveries`
+ * deliveries.
  */
 export const earlyRuns = 4;
 export const earlyDeliveries = 10_000;
@@ -43,7 +44,10 @@ export function suspectGrant({ takeover, attempt }: ProtectedGrant, quarantined:
   return attempt > 2 ? "crashedAgain" : "crashedOnce";
 }
 
-/** Returns an inbox event's suspicion level. Unless the attempt runs alone, `unfinished` includes running duplicates. */
+/**
+ * Returns an inbox event's suspicion level, given how many of its attempts started but did not finish. That count
+ * proves crashes only if this attempt runs alone. Otherwise it may include duplicates that are still running.
+ */
 export function suspectCount(unfinished: number, quarantined: boolean, alone: boolean): Suspicion {
   if (unfinished === 0) return "unsuspected";
   if (alone && quarantined && unfinished > parkAtCrashes) return "crashedParked";

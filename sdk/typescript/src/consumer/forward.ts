@@ -1,4 +1,7 @@
-/** Parks and dead-letters messages. The functions return true once the copy is stored, and false if the job gave up. */
+/**
+ * Parks and dead-letters a message by publishing a copy with extra headers. A `Job` is the handling of one delivery.
+ * The functions return true once the broker has stored the copy, and false if the job gave up, for example at shutdown.
+ */
 
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders, type Destination, TooLargeError } from "./broker.js";
@@ -14,7 +17,8 @@ type Headers = Record<string, string>;
 
 export async function deadLetter(job: Job, reason: Reason, cause: unknown): Promise<boolean> {
   const headers = headersOf(job, reason, cause);
-  // "lost" is deliberately not a valid identity, so a replay cannot mistake the copy's ID for the original's.
+  // The identity header normally holds the original event ID. "lost" is deliberately invalid there, so that a
+  // dead-letter replay does not fall back to the copy's own message ID.
   if (cause instanceof IdentityLostError) headers[copyHeaders.identity] = "lost";
   if (!(await store(job, headers))) return false;
   job.loop.stats.deadLettered++;
@@ -22,7 +26,7 @@ export async function deadLetter(job: Job, reason: Reason, cause: unknown): Prom
   return true;
 }
 
-/** Moves a dead letter to the end of its queue, since not every broker can skip a message. */
+/** Skips a message during a dead-letter replay by moving it to the end of its queue, since not every broker can skip in place. */
 export async function requeueDeadLetter(job: Job): Promise<boolean> {
   const headers = Object.values(copyHeaders).map((name) => [name, job.header(name)] as const);
   if (!(await store(job, Object.fromEntries(headers.filter(([, value]) => value !== ""))))) return false;
@@ -109,7 +113,7 @@ function shrink(full: Headers): Headers[] {
   return [only((name) => name !== copyHeaders.error), only((name) => name === copyHeaders.reason), {}];
 }
 
-/** Whether a parked copy with only these headers is handled as the original was. */
+/** Whether a parked copy with only these headers would still be processed the same way as the original message. */
 async function canPark({ loop, message, identity }: Job, headers: Headers, reason: string | undefined): Promise<boolean> {
   if (copyHeaders.identity in headers) return true;
   if (reason === "CRASHED" && !(copyHeaders.reason in headers)) return false;

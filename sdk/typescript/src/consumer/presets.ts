@@ -10,7 +10,8 @@ import { checkId, headerOf, type IdSource } from "./id.js";
 import { openCloudEvent, type Opened, openEventBridge, openSns } from "./presets-formats.js";
 
 /**
- * Reads a standard message format. Its `id`, `digests` and `time` fit the consumer's options of the same names.
+ * Reads a standard format that wraps a payload in metadata. Pass its `id`, `digests` and `time` as the consumer options
+ * of the same names.
  *
  * Do not change the IDs of an existing consumer, because its events would run again. To change its digest, see
  * `migrationDigests`.
@@ -31,9 +32,9 @@ export interface Envelope {
    */
   readonly digests: (message: Message) => Promise<readonly Digest[]>;
   /**
-   * Returns both the envelope's digest and the loop's default one. If a consumer has records with the default digest,
-   * use it for one retention period before you switch to `digests`. Otherwise the duplicates of those records are
-   * dead-lettered as MISMATCH.
+   * Returns both the envelope's digest and the default digest of the raw body. If a consumer has records with the
+   * default digest, use this function for one retention period before you switch to `digests`. Otherwise the duplicates
+   * of those records are dead-lettered as MISMATCH.
    */
   readonly migrationDigests: (message: Message) => Promise<readonly Digest[]>;
   /** Returns the envelope's time, if it has one. */
@@ -41,9 +42,9 @@ export interface Envelope {
 }
 
 /**
- * Reads CloudEvents in structured JSON mode or binary mode, also inside an SNS notification. The ID is
- * `key(source, id)`, hashed if it exceeds 512 bytes. The digest covers source, type, subject and data. Both are the
- * same in either mode.
+ * Reads CloudEvents in structured JSON mode or binary mode, also inside an SNS notification. The event ID joins the
+ * `source` and `id` attributes with `digest.key`, and is hashed if it exceeds 512 bytes. The digest covers source,
+ * type, subject and data. Neither the ID nor the digest depends on the mode.
  */
 export function cloudEvents(): Envelope {
   return envelope("cloudevents-sha256.v1", openCloudEvent);
@@ -74,7 +75,8 @@ export function headerTime(name: string): (message: Message) => Date | undefined
 function envelope(scheme: string, open: (message: Message) => Opened): Envelope {
   const digests = async (message: Message): Promise<Digest[]> => {
     const { attributes, inner } = open(message);
-    // Not key(), which rejects the lone surrogates that the Go SDK reads as U+FFFD.
+    // Length-prefix each attribute. `digest.key` would reject lone surrogates, which must become U+FFFD as in the Go
+    // SDK.
     const head = utf8(attributes.map((value) => `${utf8(value).length}:${value}`).join(""));
     const payload = canonicalPayload(inner.body);
     const content = new Uint8Array(head.length + payload.length);

@@ -1,4 +1,4 @@
-/** Takes one job from its fetch to its acknowledgement or release. */
+/** Runs a job, the consumer loop's handling of one delivery, until the message is acknowledged or returned to the broker. */
 
 import { ConfigError, TooLargeError } from "./broker.js";
 import { atLimit, nearLimit } from "./decide.js";
@@ -13,7 +13,7 @@ import { blockAfterMs } from "./watchdog.js";
 
 const deliveryLimit = "the message is close to the broker's delivery limit";
 
-/** Processes a job while keeping its message alive, and then acknowledges or releases the message. It never rejects. */
+/** Processes a job while sending the broker keep-alives, then acknowledges or releases the message. It never rejects. */
 export async function settle(job: Job): Promise<void> {
   const { delivery, loop } = job;
   const { keepAlive } = delivery;
@@ -32,8 +32,8 @@ export async function settle(job: Job): Promise<void> {
 }
 
 /**
- * Returns whether the message may be acknowledged. It gives up only when the loop stops or the
- * delivery is revoked. Both also stop the jobs queued behind it, so none overtakes this one.
+ * Processes the message and returns whether it may be acknowledged. It gives up only when the loop stops or the broker
+ * takes the message back. Both also stop the later messages that wait for this one, so their order is preserved.
  */
 async function advance(job: Job): Promise<boolean> {
   const { loop, message, delivery } = job;
@@ -66,14 +66,14 @@ async function advance(job: Job): Promise<boolean> {
 }
 
 /**
- * Reports whether the message may be parked. An uncertain event ID forbids it, because the new copy's ID would be
- * trusted.
+ * Reports whether the message may be parked, which publishes a copy of it. That is forbidden if its event ID is
+ * uncertain, because the loop trusts the event ID in a parked copy.
  */
 function mayCopy({ from, identity }: Job): boolean {
   return from !== "deadLetter" && identity.needsRecord !== true && !(identity.cause instanceof IdentityLostError);
 }
 
-/** Waits for earlier messages with the same order key, so that copies stay in order. It gives up if they are stuck. */
+/** Waits a limited time for earlier messages with the same order key, so that messages are parked or requeued in order. */
 async function awaitTurnBriefly({ place, loop, delivery }: Job): Promise<void> {
   if (place.turn) await sleepUnless(blockAfterMs, [place.turn.signal, loop.abort.signal, delivery.revoked]);
 }

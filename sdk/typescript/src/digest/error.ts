@@ -2,6 +2,7 @@ import { utf8 } from "../encoding/text.js";
 
 /**
  * Why a document cannot be digested. All SDKs use the same kinds, which the cases in `sdk/vectors` define.
+ * A scheme is the configuration that selects, by JSON pointers, which values of a document to hash.
  *
  * - SYNTAX: the input is not exactly one JSON text (RFC 8259).
  * - UTF8: the input is not valid UTF-8. Parsers would replace the invalid bytes with U+FFFD.
@@ -62,7 +63,7 @@ export class DigestError extends Error {
   readonly pointer: string;
   /** The UTF-8 byte offset at which parsing stopped, or undefined if the whole document was parsed. */
   readonly offset: number | undefined;
-  /** The scheme in a set that rejected the document, or undefined if there was only one scheme. */
+  /** If several schemes were applied to the document, the name of the one that rejected it. Otherwise undefined. */
   readonly scheme: string | undefined;
 
   constructor(facts: DigestErrorFacts) {

@@ -1,7 +1,7 @@
 /**
- * Completions that the server has not acknowledged. They are resent in the background, before a new claim for the same
- * event, and on `close`. The server accepts a late completion until the next grant. `AbandonedAttempts` uses a second
- * instance, with empty completions, to resend failed releases.
+ * Completions that the server has not acknowledged. They are resent in background rounds, before a new claim for the
+ * same event, and on `close`. The server accepts a late completion until it grants the event again. The client uses a
+ * second instance to resend failed releases, which it queues as empty completions.
  */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
@@ -24,14 +24,14 @@ const delayMs = 500;
 const delayMaxMs = 8000;
 /** The maximum number of completions in one round. During an outage, a round sends only one. */
 const batchMax = 256;
-/** The limit for releases is lower, because they are not batched. */
+/** The maximum number of releases in one round. It is lower because each release needs its own request. */
 const releaseBatchMax = 16;
 
 interface Entry {
   readonly grant: ProtectedGrant;
   readonly prepared: PreparedCompletion;
   readonly expiresMs: number;
-  /** The memory counted towards `bytesMax`. It is 0 while `do` itself is still sending the completion. */
+  /** The memory counted towards `bytesMax`. It is 0 while `client.do` itself is still sending the completion. */
   readonly bytes: number;
 }
 
@@ -67,7 +67,7 @@ export class PendingCompletions {
     this.#put({ grant, prepared, expiresMs: Infinity, bytes: 0 });
   }
 
-  /** Removes the entry for the grant's key and returns true, unless that entry belongs to a later grant. */
+  /** Removes the entry for the grant's event and returns true, unless that entry belongs to a later grant. */
   remove(grant: ProtectedGrant): boolean {
     const key = eventKey(grant.consumer, grant.eventId);
     const old = this.#entries.get(key);
@@ -95,8 +95,8 @@ export class PendingCompletions {
   }
 
   /**
-   * Decides a claim without granting an event whose completion is pending. It sends that completion first, and then
-   * calls `decide(true)`, which must not fail open.
+   * Wraps a claim so that an event whose completion is pending does not run again. The callback `decide` sends the
+   * claim. If a completion is pending, that is sent first, and the callback receives true, which forbids failing open.
    */
   async claim(scope: Scope, event: WarifuEvent, decide: (known: boolean) => Promise<Try<Claim>>): Promise<Try<Claim>> {
     let entry = this.find(event);
@@ -112,8 +112,8 @@ export class PendingCompletions {
   }
 
   /**
-   * Returns the pending completion under the claim's new grant, if the old lease expired while the claim was in flight.
-   * Only the new grant can record it.
+   * Handles a claim that was granted although a completion is pending, because the old lease expired while the claim
+   * was in flight. Only the new grant can now record that completion, so this returns its entry with the new grant.
    */
   #takenOver(event: WarifuEvent, claim: Try<Claim>): Entry | undefined {
     if (claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded) return undefined;
@@ -137,7 +137,7 @@ export class PendingCompletions {
     return f;
   }
 
-  /** Delivers until nothing is left or the scope ends. When closing, it does not wait for an operator to correct a rejection. */
+  /** Resends until nothing is left or `scope` is cancelled. When closing, it gives up on errors that need an operator. */
   async #resend(scope: Scope, closing: boolean): Promise<Failure | undefined> {
     const [first, limit] = this.#releasing ? [1, releaseBatchMax] : [batchMax, batchMax];
     for (let n = first; this.#bytes > 0; ) {
@@ -163,7 +163,7 @@ export class PendingCompletions {
     return batch;
   }
 
-  /** Returns a failure if the completion is still pending. */
+  /** Sends one completion. Returns a failure if it is still pending. */
   async #deliver(scope: Scope, { grant, prepared, expiresMs }: Entry): Promise<Failure | undefined> {
     if (leaseClock() >= expiresMs) {
       this.#drop(grant, "it was pending too long");

@@ -1,6 +1,7 @@
 /**
- * Buffers a response body until it is stored. A body that exceeds the limit or is flushed is streamed instead. Its end
- * is still withheld, so that the client cannot have a complete response before it is stored.
+ * Holds back an HTTP response body until Warifu has stored it for replay. If the body exceeds the size limit or the
+ * handler flushes it, it is streamed to the client instead. Its end is still withheld, so that the client never has a
+ * complete response before it is stored.
  */
 
 import { Sha256 } from "../encoding/sha256.js";
@@ -53,13 +54,13 @@ export class BodyBuffer {
     return this.declared < 0 || this.size === this.declared;
   }
 
-  /** Call it after the handler has ended the response. */
+  /** Returns the response to store. Call it after the handler has ended the response. */
   response(status: number, headers: CapturedResponse["headers"]): CapturedResponse {
     const tooLarge = this.#sum === undefined ? undefined : { size: this.size, sha256: this.#sum.end() };
     return { status, headers, body: concat(this.#parts), tooLarge, streaming: this.streaming, interrupted: this.#interrupted };
   }
 
-  /** Drops the body, because a partial one must not be replayed as if it were whole. */
+  /** Marks the response as cut short. This drops the body, because a partial one must not be replayed as if it were whole. */
   interrupt(): void {
     this.#interrupted = true;
     this.#dropIfUnstorable();
@@ -85,7 +86,7 @@ export function declaredLength(line: string): number {
   return /^\d{1,15}$/.test(line) ? Number(line) : -1;
 }
 
-/** Media types whose readers act on each record as it arrives. */
+/** Whether this is a streaming media type, whose clients act on each item as it arrives. */
 export function isStreamType(contentType: string): boolean {
   return /^(text\/event-stream|application\/(x-)?(ndjson|jsonl|jsonlines|json-seq|stream\+json))\s*(;|$)/i.test(contentType);
 }

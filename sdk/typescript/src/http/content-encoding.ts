@@ -5,19 +5,19 @@ import { readStream } from "./read-stream.js";
 import type { RequestView } from "./key.js";
 import type { Replay } from "./stored-response.js";
 
-/** Bounds a replay that is decompressed. A larger one is sent as stored. */
+/** The largest decompressed size of a replayed response. A larger one is sent compressed, as it was stored. */
 const decodedBytesMax = 16 << 20;
 
-/** These describe the encoded bytes of a body. */
+/** The headers that describe the compressed bytes of a body, and so are dropped when it is decompressed. */
 const encodedHeaders = ["Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-Md5", "Etag"];
 
-/** Reduces Accept-Encoding to the codings that a replay can decode, in every SDK. */
+/** Reduces Accept-Encoding to the encodings that every Warifu SDK can decompress when it replays the response. */
 export function restrictEncodings(offered: string): string {
   const kept = offered.split(",").map((item) => item.trim()).filter((item) => /^(gzip|deflate|identity)\s*(;|$)/i.test(item));
   return kept.join(", ") || "identity";
 }
 
-/** A missing header means identity only, as servers treat it. */
+/** Whether an Accept-Encoding value allows the encoding. Like most servers, it treats a missing header as "no compression". */
 function accepts(acceptEncoding: string, coding: string): boolean {
   const items = acceptEncoding.toLowerCase().split(",").map((item) => item.split(";").map((part) => part.trim()));
   const match = items.find(([name]) => name === coding) ?? items.find(([name]) => name === "*");

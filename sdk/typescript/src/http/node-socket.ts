@@ -2,9 +2,9 @@ import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 
 /**
- * Postpones the app's `socket.destroy()` until an ended response has been sent. Express calls it
- * when a handler throws after responding. Without the middleware the response would be on its
- * way by then. Call the returned function just before sending.
+ * Postpones the app's `socket.destroy()` until the response has been sent. Express destroys the socket when a handler
+ * throws after responding. That would lose the response, which the idempotency middleware holds back until it is
+ * stored. Call the returned function just before sending.
  */
 export function deferDestroy(response: ServerResponse): () => void {
   const { socket } = response;
@@ -25,7 +25,10 @@ export function deferDestroy(response: ServerResponse): () => void {
   };
 }
 
-/** Express destroys the socket when a handler fails midway. A socket that is already closed emits no event for that. */
+/**
+ * Calls `listener` when the app destroys the socket, as Express does if a handler fails in the middle of a response. It
+ * wraps `destroy`, because a socket that the client has already closed emits no further event.
+ */
 export function onLateDestroy(socket: Socket, listener: () => void): void {
   const destroy = socket.destroy.bind(socket);
   socket.destroy = (error) => {
@@ -41,7 +44,7 @@ export function disconnectSignal(response: ServerResponse): AbortSignal {
     client.abort(new Error("client disconnected"));
   };
   response.once("close", abort); // also emitted after a normal end
-  const request: Partial<ServerResponse["req"]> = response.req; // Lambda adapters give it no socket
+  const request: Partial<ServerResponse["req"]> = response.req; // under AWS Lambda adapters, a request has no socket
   if (response.destroyed || request.socket?.destroyed === true) abort();
   return client.signal;
 }

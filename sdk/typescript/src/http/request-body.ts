@@ -1,4 +1,4 @@
-/** The result of reading a request body, and the problem response for each failure. */
+/** The result of reading a request body, and the HTTP error response (problem details) for each way that it can fail. */
 
 import type { Settings } from "./options.js";
 import { type Problem, problems } from "./problem.js";
@@ -10,7 +10,10 @@ export type BodyRead =
 
 export type ReadFailure = "TOO_LARGE" | "BROKEN" | "READ_BEFORE";
 
-/** Such a request must fail. Otherwise all requests without their bodies would have the same fingerprint. */
+/**
+ * The error for a body that other middleware has already consumed. The request must fail, because without the body,
+ * different requests that reuse an idempotency key would look identical.
+ */
 const bodyReadBefore =
   "warifu: a body parser consumed the request before the idempotency middleware. Mount the middleware first, or keep " +
   "the bytes: NestFactory.create(AppModule, { rawBody: true }) in NestJS, or " +
@@ -23,7 +26,7 @@ export function logFailure(s: Settings, p: Problem, error: unknown): void {
   logger.warn("warifu: request failed", { problem: p.slug, consumer: s.consumer, error });
 }
 
-/** READ_BEFORE is a setup error, so its explanation goes to the log instead of the client. */
+/** Returns the response for a failed read. READ_BEFORE is a setup error, so it is explained in the log, not to the client. */
 export function problemForBody(s: Settings, failure: ReadFailure): { readonly problem: Problem; readonly detail: string } {
   if (failure === "TOO_LARGE") return { problem: problems.bodyTooLarge, detail: `the limit is ${String(s.requestBytesMax)} bytes` };
   if (failure === "BROKEN") return { problem: problems.bodyInvalid, detail: "the body is incomplete" };

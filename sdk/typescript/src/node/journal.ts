@@ -9,11 +9,11 @@ import { FormatError, extentsOf, frameOf, headerBytes, headerOf, newNonce, scan 
 import { lock } from "./journal-lock.js";
 
 const fileName = "runs.journal";
-/** A write takes no more changes once it exceeds this size. */
+/** Queued changes are appended to the journal file in groups, one frame per group. A group ends once it exceeds this size. */
 const groupBytesMax = 1 << 20;
-/** A file without live entries is rewritten once it exceeds this size. */
+/** Once all entries are removed, the file is emptied if it is larger than this. */
 const emptyBytesMax = 64 << 10;
-/** Keeps lengths within the format's 32-bit fields. */
+/** The largest allowed `bytesMax` option. It keeps lengths within the file format's 32-bit fields. */
 const bytesMaxLimit = 1 << 30;
 
 /**
@@ -180,7 +180,7 @@ class FileJournal implements Journal {
       await file.write(frame, this.#size);
     } catch (e) {
       if (!noSpace(e)) throw e;
-      await file.truncate(this.#size).catch(() => undefined); // the next write replaces any remainder
+      await file.truncate(this.#size).catch(() => undefined); // if this fails, the next write overwrites the partial frame
       throw journalError("FULL", "the disk is full", e);
     }
     await file.sync();
@@ -253,8 +253,9 @@ class FileJournal implements Journal {
   }
 
   /**
-   * Appends an empty frame, so that corruption of the last write is not mistaken for a torn write. If no entries
-   * remain, it empties the file instead, to erase the reconciled runs.
+   * Appends an empty frame on close. Opening discards a damaged last frame as an interrupted write, so real entries
+   * must not be last, or their corruption would go unnoticed. If no entries remain, it empties the file instead, to
+   * erase the reconciled runs.
    */
   async #finalize(): Promise<void> {
     try {

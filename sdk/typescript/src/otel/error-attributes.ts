@@ -3,14 +3,14 @@
 import { WarifuError } from "../api/error.js";
 import { isCode } from "../transport/rpc-error.js";
 
-/** Checks the name, because a program may load this package both as an ES module and with `require`. */
+/** Compares the error's name, because `instanceof` fails if this package is loaded both as an ES module and with `require`. */
 export function isWarifuError(error: unknown): error is WarifuError {
   return error instanceof Error && error.name === "WarifuError";
 }
 
 /**
- * Returns the `error.type` attribute. An unknown reason is a number, which is safe. An unknown code could be any text,
- * so it becomes "other".
+ * Returns the `error.type` attribute: the server's error reason, or else the RPC status code. An unknown reason is a
+ * number, so it cannot leak data. An unknown code could be any text, so it becomes "other".
  */
 export function typeOf({ reason, code }: WarifuError): string {
   return reason || (isCode(code) ? code : "other");

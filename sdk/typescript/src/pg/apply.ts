@@ -1,4 +1,4 @@
-/** Applies an event inside an open transaction. */
+/** Runs an event's handler and writes its inbox record, both inside an open transaction. */
 
 import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
 import { RejectError, RetryableError, consumeMark, findMark } from "../do/handler-error.js";
@@ -63,7 +63,7 @@ export interface ApplyCall<C> {
   readonly signal: AbortSignal;
 }
 
-/** Bounds the tries when a record is deleted between the insert and the read. */
+/** How often to try inserting the record. Another try is needed if a conflicting record is deleted before it can be read. */
 const insertTries = 3;
 
 /** Validates the arguments before any statement runs. */
@@ -78,7 +78,7 @@ export async function checkTransaction(tx: TransactionClient, query: QueryFn): P
   throw new TypeError("inbox: apply requires a connection with an open transaction, not a pool or an idle connection");
 }
 
-/** Uses the driver's status, then CockroachDB's session variable, and a savepoint where neither exists. */
+/** Asks the driver. If it cannot tell, asks CockroachDB's session variable, and failing that, tries to set a savepoint. */
 async function isInTransaction(tx: TransactionClient, query: QueryFn): Promise<boolean> {
   if (tx.getTransactionStatus?.() === "T") return true;
   // This also waits for a queued BEGIN, and throws in a failed transaction.
@@ -110,7 +110,7 @@ export async function applyEvent<C>(a: ApplyCall<C>): Promise<InboxResult> {
     if (result !== undefined) return result;
     const { rows } = await a.query(a.settings.statements.get, [key]);
     if (rows.length === 0) continue;
-    // The record may be visible without being replicated.
+    // The record may not be replicated yet. Locking it makes this transaction's commit wait until the standby has it.
     if (noteStandby(a, rows[0]) && (await a.query(a.settings.statements.lock, [key])).rows.length === 0) continue;
     return replay(rows[0], a.event);
   }
@@ -152,12 +152,15 @@ function insert<C>({ settings, tenant, event }: ApplyCall<C>, key: Uint8Array, q
   return query(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, retention, earliest]);
 }
 
-/** Puts the event in doubt if the handler ended the transaction unnoticed, such as on the connection that `tx` wraps. */
+/**
+ * Puts the event in doubt, by inserting a record without an outcome, if the handler ended the transaction. The proxy
+ * `tx` blocks COMMIT and ROLLBACK, but a handler can still send them on the underlying connection.
+ */
 async function markInDoubtIfTxEnded<C>(a: ApplyCall<C>, key: Uint8Array, began: Date): Promise<void> {
   const query: QueryFn = (text, values) => withTimeout(a.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
   if (!a.ended()) {
     if (a.tx.getTransactionStatus !== undefined || a.signal.aborted) return;
-    // The database's time is constant within a transaction.
+    // now() is constant within a transaction, so a different time means that the transaction has ended.
     const now = await query(a.settings.statements.clock).then(({ rows }) => dateOf(rowReader(rows[0])("now_ms")), () => began);
     if (now.getTime() === began.getTime()) return;
     await query("ROLLBACK"); // the handler may have begun another transaction
@@ -182,7 +185,7 @@ async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promi
   }
   const stored = storedOf(done, maxBody, now);
   const { rowCount } = await a.query(statements.complete, [key, ...completionValues(stored)]);
-  check(); // a query that the handler did not await may have used `tx` again by now
+  check(); // throws if a query that the handler did not await has misused `tx` in the meantime
   if (rowCount !== 1) {
     throw new Error(
       "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint",
@@ -192,8 +195,8 @@ async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promi
 }
 
 /**
- * Returns the handler's completion or rejection. Any other error is rethrown after `consumeMark`, so that a Warifu
- * error inside it is not read as a decision about this event.
+ * Returns the handler's completion or rejection, and rethrows any other error. A `reject` or `retryable` mark on that
+ * error applies only to this event, so `consumeMark` hides it from enclosing handlers.
  */
 async function callHandler<C>(a: ApplyCall<C>, tx: C): Promise<Completion> {
   try {

@@ -1,11 +1,12 @@
 /**
- * Counts the unfinished runs of an event for the consumer loop. A crash rolls back the event's own record, so the
- * count is a separate row. This file imports none of the inbox's code, so the loop does not bundle it.
+ * Counts how often a handler started on an inbox event without finishing, so that the consumer loop can detect events
+ * that crash the worker. A crash rolls back the event's own record, so the count is a separate row. This file does not
+ * import the inbox, so that bundling the consumer loop does not pull it in.
  */
 
 import type { ConnectionPool } from "./driver.js";
 
-/** A registered symbol, so that it works across copies of the package and survives `{ ...inbox }`. */
+/** The key of an inbox's counting method. A registered symbol works across copies of the package and survives `{ ...inbox }`. */
 export const attemptCounter: unique symbol = Symbol.for("warifu.attemptCounter");
 
 export interface CountsAttempts {

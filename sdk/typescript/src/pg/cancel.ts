@@ -1,4 +1,4 @@
-/** PostgreSQL notices a closed connection only between statements, so a running one must be cancelled. */
+/** Cancels a running statement. Closing its connection is not enough: PostgreSQL notices that only between statements. */
 
 import { withTimeout } from "./deadline.js";
 
@@ -20,10 +20,10 @@ interface Cancellable {
 
 const cancelTimeoutMs = 2000;
 
-/** Sends a cancel request to the client's server, which needs no pool connection. It does nothing for other drivers. */
+/** Sends a cancel request over a new connection outside the pool. It does nothing for drivers other than node-postgres. */
 export async function cancelStatement(client: object): Promise<void> {
   const { connection, host, port, processID, secretKey }: Cancellable = client;
-  // The peer's address, because the host name may resolve to several servers.
+  // Connect to the socket's remote address, because the host name may resolve to several servers.
   const target = host?.startsWith("/") === true ? `${host}/.s.PGSQL.${String(port)}` : connection?.stream?.remotePort;
   if (connection?.cancel === undefined || target === undefined) return;
   // A connection with `cancel` is node-postgres's, whose constructor needs no arguments.

@@ -26,8 +26,8 @@ SELECT digests, outcome::TEXT AS outcome, omitted::TEXT AS omitted, content_type
 FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
 
 /**
- * A row lock writes WAL, so the commit waits until the synchronous standby has the record.
- * This lock mode conflicts only with deletion.
+ * Locks an existing record. A row lock writes WAL, so the commit then waits until the synchronous standby has the
+ * record. This lock mode conflicts only with deletion.
  */
 export const lock = `\
 SELECT 1 FROM warifu_inbox WHERE key_hash = $1::BYTEA FOR KEY SHARE`;
@@ -46,13 +46,16 @@ DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA AND outcome = 0`;
 export const poison = `\
 SELECT CAST('the handler of an event failed: roll this transaction back' AS INT8)`;
 
-/** The savepoint between the record's insert and the handler. A nested `apply` shadows it until that call returns. */
+/**
+ * Statements for the savepoint that is set after the record's insert and before the handler runs. Nested inbox calls
+ * can reuse its name, which always refers to the innermost savepoint.
+ */
 export const savepoint = {
   set: "SAVEPOINT warifu_inbox_effect",
   undo: "ROLLBACK TO SAVEPOINT warifu_inbox_effect",
   /** Keeps savepoints from accumulating in a transaction with many events. */
   release: "RELEASE SAVEPOINT warifu_inbox_effect",
-  /** Fails outside of a transaction on PostgreSQL. CockroachDB may only warn. */
+  /** Checks that a transaction is open: PostgreSQL rejects a savepoint outside of one. CockroachDB may only warn. */
   check: "SAVEPOINT warifu_check",
   checked: "RELEASE SAVEPOINT warifu_check",
 } as const;
@@ -71,13 +74,16 @@ WHERE i.expires_at <= now() - $1::INT8 * INTERVAL '1 microsecond' AND i.outcome 
 ORDER BY i.expires_at
 LIMIT $2::INT8`;
 
-/** Repeats the scan's condition, because a key may have a new record by now. */
+/** Deletes the keys that `sweepScan` found. It checks the expiry again, because a key may have a new record by now. */
 export const sweep = `\
 DELETE FROM warifu_inbox
 WHERE key_hash = ANY ($2::BYTEA[])
   AND expires_at <= now() - $1::INT8 * INTERVAL '1 microsecond' AND outcome > 0`;
 
-/** Adds to an attempt count, which is kept in `metadata`. The row has an outcome so that the sweep deletes it. */
+/**
+ * Adds to an event's count of unfinished attempts, which is kept in the `metadata` column of a separate row. That row
+ * gets a dummy outcome, because the sweep deletes only rows that have one.
+ */
 export const countAdd = `\
 INSERT INTO warifu_inbox AS i (
   key_hash, tenant, consumer, event_id, digests,

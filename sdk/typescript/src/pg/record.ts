@@ -4,7 +4,7 @@ import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Store
 import { isBytes, utf8 } from "../encoding/text.js";
 import { digestsMatch, decodeMap, encodeMap } from "./columns.js";
 
-/** Indexed by the stored number, which matches the Go SDK's. 0 is a record without an outcome. */
+/** The outcomes, indexed by the number stored in the row, as in the Go SDK. 0 is a record without an outcome. */
 const outcomes: readonly (Outcome | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];
 const omissions: readonly Omission[] = [
   "NONE",
@@ -95,7 +95,7 @@ export function storedOf(c: Completion, maxBody: number, completedAt: Date): Sto
   };
 }
 
-/** The parameters of `complete` after the key. */
+/** Returns a completion as SQL parameters, in the order of the UPDATE that stores it. The caller prepends the row's key. */
 export function completionValues(s: Stored): unknown[] {
   const metadata = Object.entries(s.metadata);
   return [

@@ -8,10 +8,10 @@ import { sweepGraceMs, microseconds, sweepBatchMax, isCountUpTo } from "./config
 import { invalid } from "./validate.js";
 import { dateOf, rowReader } from "./record.js";
 
-/** If the database's clock gains more than this on the local one between batches, sweeping stops for `pauseAfterJumpMs`. */
+/** Sweeping pauses for `pauseAfterJumpMs` if the database's clock jumps ahead by more than this between two batches. */
 const clockJumpMaxMs = 3_600_000;
 const pauseAfterJumpMs = 600_000;
-/** A batch that is faster than this may grow. */
+/** If deleting a batch takes less time than this, the next batch is larger. */
 const batchTargetMs = 200;
 /** Lets other writers run between batches. */
 const batchPauseMs = 20;
@@ -28,7 +28,7 @@ async function databaseMs(s: Settings, db: Queryable): Promise<number> {
   return dateOf(rowReader(rows[0])("now_ms")).getTime();
 }
 
-/** Deletes records that have expired by both clocks. `aheadMs` is how far the database's clock is ahead. */
+/** Deletes records that have expired by both the database's clock and the local one. The former leads by `aheadMs`. */
 async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<Swept> {
   const age = microseconds(sweepGraceMs + Math.max(0, aheadMs));
   const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);
@@ -59,7 +59,7 @@ interface Swept {
 /** Deletes one batch. */
 type Sweep = (limit: number) => Promise<Swept>;
 
-/** Runs until the backlog is empty, or a concurrent sweeper deletes a whole batch first. */
+/** Deletes batches until no expired records remain, or a concurrent sweeper has already deleted a whole batch. */
 async function sweepBacklog(s: Settings, sweep: Sweep, signal: AbortSignal): Promise<void> {
   for (let limit = s.sweepBatch; ; ) {
     throwIfAborted(signal);
@@ -91,7 +91,8 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
   const jumps = new ClockJumpDetector();
   return async (limit) => {
     const nowMs = await databaseMs(s, db);
-    // Not leaseClock: it follows jumps of the wall clock, and would hide a jump that the database shares.
+    // Compare with the monotonic clock. The wall clock could jump together with the database's, which would hide the
+    // jump.
     const waitMs = jumps.observe(nowMs, performance.now());
     if (waitMs > 0) {
       throw new Error(`inbox: the database's clock jumped ahead; sweeping is paused for ${String(Math.ceil(waitMs / 1000))} s`);

@@ -1,4 +1,4 @@
-/** Validates events and completions. The limits match the server's, so a consumer can switch between the two. */
+/** Validates the inbox's events and completions. The limits match the server's, so a consumer can use either inbox or server. */
 
 import { WarifuError } from "../api/error.js";
 import type { Completion, WarifuEvent } from "../api/event.js";
@@ -49,7 +49,7 @@ export function isTooOld(eventTime: Date | undefined, nowMs: number, retentionMs
   return age === "old";
 }
 
-/** Classifies an event time by one clock. */
+/** Classifies an event time relative to `nowMs`. */
 export function ageOf(eventTime: Date | undefined, nowMs: number, retentionMs: number): "old" | "current" | "future" {
   if (eventTime === undefined) return "current";
   if (eventTime.getTime() > nowMs + eventTimeSkewMaxMs) return "future";

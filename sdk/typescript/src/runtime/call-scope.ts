@@ -10,7 +10,7 @@ import { deadline, leaseClock } from "./clock.js";
 export interface Scope {
   /** Aborts when the caller cancels or the deadline passes. */
   readonly signal: AbortSignal | undefined;
-  /** In milliseconds of `leaseClock()`; Infinity when there is none. */
+  /** When the call times out, in milliseconds on the `leaseClock()` timeline, or Infinity if it has no timeout. */
   readonly deadline: number;
   close(): void;
 }

@@ -30,7 +30,7 @@ export class Failure {
   cause: unknown;
   /** Whether the call may be resent unchanged. */
   retryable = false;
-  /** The fraction of the backoff to wait, in [0,1). All calls of a batch get the same value. */
+  /** The random fraction of the retry backoff to wait, in [0,1). The calls of a batch share it, so they retry together. */
   jitter = 0;
 
   constructor(
@@ -52,8 +52,8 @@ export class Failure {
   }
 
   /**
-   * Whether the server is unreachable, or reports that its store is. Only an outage fails open or opens the circuit
-   * breaker.
+   * Whether the server is unreachable or reports that its store is unavailable. Only these failures make the client
+   * fail open or open its circuit breaker.
    */
   get isOutage(): boolean {
     return this.kind === "UNAVAILABLE" && outageReasons.has(this.reason);
@@ -62,7 +62,7 @@ export class Failure {
 
 const indeterminateKinds: ReadonlySet<ErrorKind> = new Set(["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"]);
 
-/** Every other reason counts as a rejection, including those that a newer server adds. */
+/** The error reasons that mean an outage; "" is an error without a reason. Reasons that a newer server adds do not count. */
 const outageReasons: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OUTCOME_UNKNOWN"]);
 
 /** Returns the failure of a call that certainly changed nothing. */
@@ -135,15 +135,15 @@ function classify(f: Failure, info: ErrorInfo | undefined, code: CodeName | ""):
     if (info.retryAfter !== undefined) f.retryAfterMs = Math.ceil(msOf(info.retryAfter));
   }
   [f.retryable, f.kind] = byReason.get(f.reason) ?? byCode.get(code) ?? [false, "REPLY"];
-  // A lost completion repeats an effect, so completions are also retried after internal errors and invalid responses.
+  // If a completion is lost, the handler may run again. So also retry it after internal errors and invalid responses.
   if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.retryable = true;
 }
 
 type Classification = readonly [retryable: boolean, kind: ErrorKind];
 
 /**
- * Maps the server's reasons to error kinds. NOT_FOUND, ALREADY_EXISTS and CONFLICT come only from the admin API. The
- * UNAVAILABLE reasons without "!" last too long for a retry to help.
+ * Lists the server's error reasons for each error kind. A "!" suffix marks a reason as retryable. The other UNAVAILABLE
+ * reasons last too long for a retry to help. NOT_FOUND, ALREADY_EXISTS and CONFLICT come only from the admin API.
  */
 const byReason = parseTable({
   INVALID: "INVALID_FIELD INVALID_PAGE_TOKEN NOT_FOUND ALREADY_EXISTS CONFLICT",
@@ -157,7 +157,7 @@ const byReason = parseTable({
   INTERNAL: "INTERNAL",
 });
 
-/** Maps the codes of errors without a reason, which come from a proxy or the network. */
+/** Lists the RPC status codes for each error kind. It classifies errors without a reason, from a proxy or the network. */
 const byCode = parseTable({
   UNAVAILABLE: "unavailable! deadline_exceeded! canceled! aborted!",
   OVERLOADED: "resource_exhausted!",

@@ -10,12 +10,12 @@ export interface History {
 
 const skewMax: Micros = 300_000_000;
 
-/** Returns how far in the future an event time may be: half of the retention beyond the window, up to five minutes. */
+/** Returns how far in the future an event time may be: (retention - redelivery window) / 2, but at most five minutes. */
 export function skewOf(window: Micros, retention: Micros): Micros {
   return Math.max(0, Math.min(skewMax, Math.floor((retention - window) / 2)));
 }
 
-/** The instant from which an absent key with this event time is TOO_OLD. */
+/** Returns the time from which a claim with this event time gets TOO_OLD if the event has no record. */
 export function insertBefore(history: History, eventTime: Micros | undefined, skew: Micros): Micros {
   if (eventTime === undefined) return never;
   const earliest = eventTime - skew;

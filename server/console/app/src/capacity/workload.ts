@@ -23,8 +23,8 @@ const resultSizes = [0, 64, 256, 1024, 4096, 16_384, 65_536, 262_144];
 const cores = [1, 2, 4, 8, 16, 32, 64];
 
 /**
- * The positions of the planner's controls. Most are indexes into the lists above; toPlanRequest converts them to
- * values.
+ * The positions of the capacity planner's controls. Most are indexes into the lists above; toPlanRequest converts them
+ * to values.
  */
 export interface Workload {
   readonly store: number;
@@ -65,7 +65,7 @@ export const sliders: readonly { readonly name: SliderName; readonly max: number
 ];
 
 const at = (list: readonly number[], position: number): number => list[position] ?? list[0] ?? 0;
-/** Lower slider positions are raised to this percentage, because the server rejects a CPU utilization below 5%. */
+/** The lowest CPU utilization to request, in percent. The slider goes lower, but the server rejects values below 5%. */
 const minUtilization = 10;
 
 export const sliderLabels: Readonly<Record<keyof Workload, (w: Workload) => string>> = {

@@ -128,7 +128,7 @@ function Claim({ claimId, children }: { readonly claimId: ClaimId; readonly chil
   );
 }
 
-/** Shown with every GRANTED prediction, because a record does not reveal whether the store was restored. */
+/** A caveat for the prediction that the next claim is GRANTED. A record does not reveal whether the store was restored. */
 const afterRestore = "After a restore from a backup, it may be rejected as RESTORED or TOO_OLD instead.";
 
 function Details({ record, now }: { readonly record: ClaimRecord; readonly now: number }): ReactNode {

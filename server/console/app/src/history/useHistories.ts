@@ -6,7 +6,7 @@ import { useAutoRefresh } from "../app/settings";
 import { useAuth } from "../app/auth-context";
 import { type EventHistory, HistoryService } from "../gen/warifu/v1/history_pb";
 
-/** The server searches 500 consumers per page, so this limit covers 10,000 consumers. */
+/** The most pages to fetch when looking up an event. The server searches 500 consumers per page, so this covers 10,000. */
 export const pagesMax = 20;
 
 interface EventQuery {

@@ -1,4 +1,4 @@
-// Package local runs servers and workers on loopback for the suite and the demo.
+// Package local runs servers and workers on loopback for the broker conformance suite and its demo.
 package local
 
 import (
@@ -26,7 +26,7 @@ const Timeout = 4 * time.Minute
 // Process is a child process that can be killed and started again.
 type Process struct {
 	Args []string
-	Env  []string // added to the parent's, without its WARIFU_ variables
+	Env  []string // added to the parent's environment, minus its WARIFU_ variables
 	Log  string   // the file for its output
 
 	cmd    *exec.Cmd
@@ -127,7 +127,8 @@ var (
 // FreePort returns an unused port below the ephemeral range, so that no outgoing
 // connection takes it while its server restarts.
 func FreePort(ctx context.Context) string {
-	// A child that is forked now would hold the probe's socket until its exec.
+	// Block forks. A child would inherit the test listener below and occupy the port until its
+	// exec.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	var port string
