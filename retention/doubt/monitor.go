@@ -159,18 +159,18 @@ func (m *Monitor) Run(ctx context.Context) error {
 		return errors.New("lease monitor: Run was already called")
 	}
 	defer m.shutdown(ctx)
-	fails := 0
+	failures := 0
 	return leasejob.Run(ctx, m.cfg.Pause, func(ctx context.Context) (time.Duration, error) {
 		switch err := m.scan(ctx); {
 		case ctx.Err() != nil, errors.Is(err, storage.ErrClosed):
 			return 0, err
 		case err == nil:
-			fails = 0
+			failures = 0
 		default:
-			if fails++; fails == logAfter { // warn once per outage
+			if failures++; failures == logAfter { // warn once per outage
 				m.cfg.Logger.WarnContext(ctx, "lease monitor pass failed; will retry", "error", err)
 			}
 		}
-		return max(m.cfg.Period, backoff.Exponential(m.cfg.Period, waitMax, fails)), nil
+		return max(m.cfg.Period, backoff.Exponential(m.cfg.Period, waitMax, failures)), nil
 	})
 }

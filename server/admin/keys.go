@@ -209,11 +209,11 @@ func (a *Admin) callerKey(ctx context.Context, tenantName, id string) (*caller, 
 }
 
 func (a *Admin) readKey(ctx context.Context, tenantID claim.TenantID, id string) (*warifuv1.Key, error) {
-	k, err := a.loadSnapshot(ctx)
+	snap, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if row := k.keys[id]; row != nil && row.Tenant == tenantID {
+	if row := snap.keys[id]; row != nil && row.Tenant == tenantID {
 		return keyMessage(row, 0), nil
 	}
 	return nil, errNoKey

@@ -157,11 +157,11 @@ func (e *outdatedError) Error() string { return e.reason }
 
 // checkPolicyCurrent returns an outdatedError if the job's policy is no longer in effect.
 func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
-	k, err := r.loadSnapshot(ctx)
+	snap, err := r.loadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
-	t, c := k.tenants[r.job.Tenant], k.declared(r.job.Tenant, r.params.Consumer)
+	t, c := snap.tenants[r.job.Tenant], snap.declared(r.job.Tenant, r.params.Consumer)
 	switch {
 	case t == nil || t.State >= registry.TenantDeleting:
 		return &outdatedError{registry.JobCancelled, "the tenant is being deleted"}

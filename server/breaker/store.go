@@ -46,8 +46,8 @@ func (w *watchedStore) Transition(ctx context.Context, ts []claim.Transition) ([
 }
 
 // write runs a store call and tells the breaker whether the store responded.
-func write[Q any](ctx context.Context, t breaker.RoundTrip, qs []Q, do func(context.Context, []Q) ([]storage.Found, error)) ([]storage.Found, error) {
-	found, err := do(ctx, qs)
+func write[Q any](ctx context.Context, t breaker.RoundTrip, qs []Q, call func(context.Context, []Q) ([]storage.Found, error)) ([]storage.Found, error) {
+	found, err := call(ctx, qs)
 	if responded(found, err) {
 		t.Answered()
 	} else {

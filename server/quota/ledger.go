@@ -119,8 +119,8 @@ func (l *ledger) merge(b *batch, epoch, now claim.Time) {
 }
 
 // beginAudit starts an audit whose cutoff is later than both notBefore and every merged change.
-func (l *ledger) beginAudit(from, now claim.Time) {
-	l.Audit = &audit{Cutoff: (max(from, l.Latest)/slot + 1) * slot, Saved: now, Counts: histogram{}}
+func (l *ledger) beginAudit(notBefore, now claim.Time) {
+	l.Audit = &audit{Cutoff: (max(notBefore, l.Latest)/slot + 1) * slot, Saved: now, Counts: histogram{}}
 }
 
 // advanceAudit adds the records counted up to cursor. A nil cursor finishes the audit.

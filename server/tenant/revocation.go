@@ -91,17 +91,17 @@ func (r *revocations) enforce(c *registry.Changes) enforced {
 // recordTenant remembers the row, and reports whether it contradicts the previous row with its ID:
 // it is a different tenant, or is no longer deleted.
 func (r *revocations) recordTenant(row *registry.Tenant) (contradicts bool) {
-	now := tenantSeen{
+	current := tenantSeen{
 		tenantIdentity: tenantIdentity{row.ID, row.Created},
 		deleted:        row.Deleted || row.State == registry.TenantDeleting || row.State == registry.TenantDeleted,
 	}
 	before, known := r.tenants[row.ID]
-	r.tenants[row.ID] = now
-	if now.deleted {
-		r.deleted[now.tenantIdentity] = max(r.deleted[now.tenantIdentity], row.Updated)
+	r.tenants[row.ID] = current
+	if current.deleted {
+		r.deleted[current.tenantIdentity] = max(r.deleted[current.tenantIdentity], row.Updated)
 		return false
 	}
-	return known && before != now
+	return known && before != current
 }
 
 // recordKey remembers and returns the key's earliest known revocation and expiry. If a rollback

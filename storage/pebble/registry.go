@@ -76,7 +76,7 @@ func (s registryStore) read(key []byte) ([]byte, error) {
 
 // each visits the keys and payloads of a range in order, until the callback returns false. The
 // payload is valid only during the callback.
-func (s registryStore) each(ctx context.Context, lower, upper []byte, do func(key, payload []byte) (bool, error)) (err error) {
+func (s registryStore) each(ctx context.Context, lower, upper []byte, visit func(key, payload []byte) (bool, error)) (err error) {
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {
 		return s.wrapError("read the registry", err)
@@ -86,7 +86,7 @@ func (s registryStore) each(ctx context.Context, lower, upper []byte, do func(ke
 		payload, err := checkedPayload(v.key, v.value)
 		if err == nil {
 			var more bool
-			if more, err = do(v.key, payload); err == nil && !more {
+			if more, err = visit(v.key, payload); err == nil && !more {
 				return nil
 			}
 		}

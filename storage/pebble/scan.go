@@ -18,13 +18,13 @@ const scanChunk = 256
 const scanPauseEvery = 4 * scanChunk
 
 // readKeys adds every stored key to the Bloom filter being built, and returns the number of keys.
-func (s *Store) readKeys(ctx context.Context, next *blockedBloom) (count int64, err error) {
+func (s *Store) readKeys(ctx context.Context, filter *blockedBloom) (count int64, err error) {
 	hashes := make([]uint64, 0, scanChunk)
 	add := func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, hash := range hashes {
-			next.add(hash)
+			filter.add(hash)
 		}
 		hashes = hashes[:0]
 	}
@@ -41,7 +41,7 @@ func (s *Store) readKeys(ctx context.Context, next *blockedBloom) (count int64, 
 
 // scanRecords passes every encoded record to the callback. Reading them all also uncovers
 // corruption in rarely read data.
-func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) error) (err error) {
+func (s *Store) scanRecords(ctx context.Context, visit func(key, value []byte) error) (err error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (s *Store) scanRecords(ctx context.Context, each func(key, value []byte) er
 		if n%scanPauseEvery == 0 {
 			time.Sleep(pauseDuration) // with few cores, a scan that never blocks would delay requests
 		}
-		if err := each(v.key, v.value); err != nil {
+		if err := visit(v.key, v.value); err != nil {
 			return err
 		}
 	}
@@ -75,12 +75,12 @@ func (s *Store) interrupted(ctx context.Context) error {
 }
 
 // Scan implements storage.Store.
-func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
+func (s *Store) Scan(ctx context.Context, visit func(claim.Key) error) error {
 	return s.scanRecords(ctx, func(encoded, _ []byte) error {
 		key, err := parseRecordKey(encoded)
 		if err != nil {
 			return s.wrapError("scan", err)
 		}
-		return each(key)
+		return visit(key)
 	})
 }

@@ -20,7 +20,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		return nil, err
 	}
 	key := func(i int) *claim.Key { return &reqs[i].Key }
-	k, f := sortKeys(len(reqs), key), newBatchResults(len(reqs))
+	k, results := sortKeys(len(reqs), key), newBatchResults(len(reqs))
 	send := s.insert
 	if isUniform(reqs) {
 		send = s.insertUniform
@@ -29,25 +29,25 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		}
 	}
 	for n := range rereadsMax {
-		if err := send(ctx, k, f, reqs); err != nil {
+		if err := send(ctx, k, results, reqs); err != nil {
 			if n > 0 { // an earlier try stored or found some keys, so the claims must not fail open
 				err = storage.KeySeen(fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err}))
 			}
 			return nil, err
 		}
-		if !needsReinsert(f, reqs) {
+		if !needsReinsert(results, reqs) {
 			break
 		}
 		send = s.insert // unlike the faster variants, this one sees rows that were committed concurrently
 	}
-	s.failUnexplainedAbsent(f, reqs)
-	s.failIfBehind(f, func(i int) bool { return f.items[i].Record.AttemptID == reqs[i].Attempt })
-	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return reqs[i].Record }, storage.ErrUnknown)
-	return f.items, nil
+	s.failUnexplainedAbsent(results, reqs)
+	s.failIfBehind(results, func(i int) bool { return results.items[i].Record.AttemptID == reqs[i].Attempt })
+	s.fillRecords(ctx, k, results, key, func(i int) *claim.Completion { return reqs[i].Record }, storage.ErrUnknown)
+	return results.items, nil
 }
 
 // insert handles any batch: it inserts the absent keys and then reads all records back.
-func (s *Store) insert(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
+func (s *Store) insert(ctx context.Context, k *keyArrays, results *batchResults, reqs []claim.Request) error {
 	var rs requestArrays
 	var cs completionArrays
 	for p, i := range k.order {
@@ -57,16 +57,16 @@ func (s *Store) insert(ctx context.Context, k *keyArrays, f *batchResults, reqs 
 	rest := slices.Concat(k.args(), rs.args(), cs.args(), []any{historiesOf(k, reqs)})
 	return s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
 		queries := append([]query{{sql: sqlInsert, args: clockArgs(t.bounds, rest...)}}, cs.putBodies(k, t.bounds)...)
-		return append(queries, s.getQuery(k, t.bounds, f))
+		return append(queries, s.getQuery(k, t.bounds, results))
 	})
 }
 
 // needsReinsert reports whether a key still has no record, although only a TOO_OLD event should be
 // left without one. Either a sweep deleted the record between the insert and the read,
 // insertUniform missed a concurrent commit, or insertOptimistic hit a conflict.
-func needsReinsert(f *batchResults, reqs []claim.Request) bool {
-	for i := range f.items {
-		if f.items[i].Record.State == claim.Absent && !tooOld(&f.items[i], &reqs[i]) {
+func needsReinsert(results *batchResults, reqs []claim.Request) bool {
+	for i := range results.items {
+		if results.items[i].Record.State == claim.Absent && !tooOld(&results.items[i], &reqs[i]) {
 			return true
 		}
 	}
@@ -75,21 +75,23 @@ func needsReinsert(f *batchResults, reqs []claim.Request) bool {
 
 // tooOld reports whether the event was too old to insert, by the database's clock. A zero Now means
 // that the item was not read at all.
-func tooOld(it *storage.Found, r *claim.Request) bool { return it.Now != 0 && it.Now >= r.InsertBefore }
+func tooOld(item *storage.Found, r *claim.Request) bool {
+	return item.Now != 0 && item.Now >= r.InsertBefore
+}
 
 // failUnexplainedAbsent sets an error on items without a record that the caller would wrongly
 // report as TOO_OLD. These are keys that every try failed to insert or find, and events that are
 // too old only by a clock that may have jumped.
-func (s *Store) failUnexplainedAbsent(f *batchResults, reqs []claim.Request) {
+func (s *Store) failUnexplainedAbsent(results *batchResults, reqs []claim.Request) {
 	suspect := s.time.Suspect()
-	for i := range f.items {
-		it := &f.items[i]
+	for i := range results.items {
+		item := &results.items[i]
 		switch {
-		case it.Record.State != claim.Absent:
-		case !tooOld(it, &reqs[i]):
-			*it = storage.Found{Err: storage.KeySeen(storage.ErrUnknown)}
+		case item.Record.State != claim.Absent:
+		case !tooOld(item, &reqs[i]):
+			*item = storage.Found{Err: storage.KeySeen(storage.ErrUnknown)}
 		case suspect:
-			*it = storage.Found{Err: storage.ErrClockSuspect}
+			*item = storage.Found{Err: storage.ErrClockSuspect}
 		}
 	}
 }

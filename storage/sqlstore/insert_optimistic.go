@@ -62,7 +62,7 @@ func (b *optimisticBackoff) record(succeeded bool) {
 // insertOptimistic inserts claims that share the same settings, on the assumption that every key is
 // new and no event is too old. If that is wrong, it sets no results, and the caller retries with
 // the normal statement. The retry recognizes any rows that were inserted here by their attempt IDs.
-func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
+func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, results *batchResults, reqs []claim.Request) error {
 	sql, args := sqlInsertFresh, uniformArgs(k, reqs)
 	if len(reqs) == 1 {
 		sql, args = sqlInsertOne, scalars(args)
@@ -73,7 +73,7 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResu
 		rd       *recordReader
 	)
 	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
-		rd = s.newRecordReader(k, t.bounds, f)
+		rd = s.newRecordReader(k, t.bounds, results)
 		inserted = 0 // sqlInsertOne may return no row
 		return []query{{
 			sql: sql, args: clockArgs(t.bounds, args...),
@@ -94,7 +94,7 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, f *batchResu
 	succeeded := inserted == int64(len(reqs))
 	if s.optimistic.record(succeeded); succeeded {
 		for i := range reqs {
-			f.set(i, rd.granted(&reqs[i], fence))
+			results.set(i, rd.granted(&reqs[i], fence))
 		}
 	}
 	return nil

@@ -71,7 +71,7 @@ func (m *Model) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 
 // tenantStep passes one page of a tenant's records to the callback, under the mutex. It returns the
 // cursor of the next page and the store time.
-func (m *Model) tenantStep(ctx context.Context, action string, step storage.TenantStep, do func(claim.Record, claim.Time)) ([]byte, claim.Time, error) {
+func (m *Model) tenantStep(ctx context.Context, action string, step storage.TenantStep, visit func(claim.Record, claim.Time)) ([]byte, claim.Time, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, err := m.begin(ctx)
@@ -85,13 +85,13 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 	if err != nil {
 		return nil, 0, err
 	}
-	begins := len(step.Cursor) == 0
-	if !begins && after.Tenant != step.Tenant {
+	atStart := len(step.Cursor) == 0
+	if !atStart && after.Tenant != step.Tenant {
 		return nil, 0, storage.ErrCursor
 	}
 	scanned := 0
 	for _, key := range m.sorted() {
-		if key.Tenant != step.Tenant || (!begins && compareKeys(key, after) <= 0) {
+		if key.Tenant != step.Tenant || (!atStart && compareKeys(key, after) <= 0) {
 			continue
 		}
 		if action == "tally" && step.Unfinished && m.mu.records[key].State == claim.Completed {
@@ -101,8 +101,8 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 			return encodeCursor(after), now, nil
 		}
 		scanned++
-		after, begins = key, false
-		do(m.mu.records[key], now)
+		after, atStart = key, false
+		visit(m.mu.records[key], now)
 	}
 	return nil, now, nil
 }

@@ -91,9 +91,9 @@ func (a axis) linearTicks(step float64, format func(float64) string) []tick {
 
 func (a axis) logTicks(format func(float64) string) []tick {
 	var ticks []tick
-	each := int(math.Ceil((math.Log10(a.high) - math.Log10(a.low)) / ticksMax))
+	decadesPerTick := int(math.Ceil((math.Log10(a.high) - math.Log10(a.low)) / ticksMax))
 	for n := 0; n <= ticksMax; n++ {
-		v := a.low * math.Pow(10, float64(n*max(each, 1)))
+		v := a.low * math.Pow(10, float64(n*max(decadesPerTick, 1)))
 		if v > a.high*1.001 {
 			break
 		}

@@ -122,16 +122,16 @@ func (j *job) canPark(headers map[string]string, reason Reason) bool {
 // forward publishes a copy with the first header set that fits, and retries until the broker
 // confirms it. It fails if no set fits (ErrTooLarge) or the job must give up.
 func (j *job) forward(ctx, work context.Context, to Destination, variants []map[string]string) error {
-	for size, failures := 0, 0; !j.revoked(); {
-		err := j.call(work, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, variants[size]) })
+	for variant, failures := 0, 0; !j.revoked(); {
+		err := j.call(work, "forward", func(ctx context.Context) error { return j.Receipt.Forward(ctx, to, variants[variant]) })
 		switch {
 		case err == nil:
-			if size > 0 && (to == DeadLetter || !j.Parked) {
-				j.log().WarnContext(work, "warifu: headers were dropped to fit a copy", "kept", len(variants[size]))
+			if variant > 0 && (to == DeadLetter || !j.Parked) {
+				j.log().WarnContext(work, "warifu: headers were dropped to fit a copy", "kept", len(variants[variant]))
 			}
 			return nil
 		case errors.Is(err, ErrTooLarge):
-			if size++; size == len(variants) || to == Parking && !j.canPark(variants[size], Reason(variants[0][HeaderReason])) {
+			if variant++; variant == len(variants) || to == Parking && !j.canPark(variants[variant], Reason(variants[0][HeaderReason])) {
 				return err
 			}
 		default:

@@ -104,13 +104,13 @@ func (m *Migrator) readState(ctx context.Context) (schemaState, error) {
 	if err != nil {
 		return schemaState{}, err
 	}
-	f := schemaState{schemaRow: cur, newer: cur.at.version > m.latestVersion() || cur.at.version == m.latestVersion() && cur.at.statement > 0}
+	state := schemaState{schemaRow: cur, newer: cur.at.version > m.latestVersion() || cur.at.version == m.latestVersion() && cur.at.statement > 0}
 	for _, s := range m.cfg.Steps {
 		if !cur.at.covers(s) {
-			f.pending = append(f.pending, s)
+			state.pending = append(state.pending, s)
 		}
 	}
-	return f, m.compare(cur.at, ran)
+	return state, m.compare(cur.at, ran)
 }
 
 func (m *Migrator) latestVersion() int64 { return m.cfg.Steps[len(m.cfg.Steps)-1].Version }

@@ -69,11 +69,11 @@ func openSQLCopy(ctx context.Context, t config.Target, role CopyRole) (transfer.
 	if err != nil {
 		return nil, t.WrapError("open", err)
 	}
-	side := sqlstore.CopyStore{Store: store}
-	if err := checkCopySchema(ctx, side, t.URL, role); err != nil {
+	copyStore := sqlstore.CopyStore{Store: store}
+	if err := checkCopySchema(ctx, copyStore, t.URL, role); err != nil {
 		return nil, t.WrapError("open", errors.Join(err, store.Close()))
 	}
-	return side, nil
+	return copyStore, nil
 }
 
 func checkCopySchema(ctx context.Context, s sqlstore.CopyStore, url string, role CopyRole) error {

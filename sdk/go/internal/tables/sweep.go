@@ -18,19 +18,19 @@ type Key interface{ string | []byte }
 // keys) and deletes them. A single statement could cause a full table scan: on CockroachDB if it
 // used a subquery, and on PostgreSQL if it used a join. SQLite runs only deleteSQL, with (age,
 // limit).
-func Sweep[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (int64, error) {
-	_, deleted, err := SweepBatch[K](ctx, db, scan, remove, age, limit)
+func Sweep[K Key](ctx context.Context, db sqltx.Tx, scanSQL, deleteSQL string, age time.Duration, limit int) (int64, error) {
+	_, deleted, err := SweepBatch[K](ctx, db, scanSQL, deleteSQL, age, limit)
 	return deleted, err
 }
 
 // SweepBatch is like [Sweep], but also returns how many rows it found. That is more than
 // it deleted if a concurrent sweep deleted some first.
-func SweepBatch[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, age time.Duration, limit int) (found, deleted int64, err error) {
+func SweepBatch[K Key](ctx context.Context, db sqltx.Tx, scanSQL, deleteSQL string, age time.Duration, limit int) (found, deleted int64, err error) {
 	if db.Dialect() == sqltx.DialectSQLite {
-		deleted, err = db.Exec(ctx, remove, age.Microseconds(), int64(limit))
+		deleted, err = db.Exec(ctx, deleteSQL, age.Microseconds(), int64(limit))
 		return deleted, deleted, err
 	}
-	rows, err := db.Query(ctx, scan, age.Microseconds(), int64(limit))
+	rows, err := db.Query(ctx, scanSQL, age.Microseconds(), int64(limit))
 	if err != nil {
 		return 0, 0, err
 	}
@@ -47,7 +47,7 @@ func SweepBatch[K Key](ctx context.Context, db sqltx.Tx, scan, remove string, ag
 	if err := rows.Err(); err != nil || len(keys) == 0 {
 		return 0, 0, err
 	}
-	deleted, err = db.Exec(ctx, remove, age.Microseconds(), Array(keys))
+	deleted, err = db.Exec(ctx, deleteSQL, age.Microseconds(), Array(keys))
 	return int64(len(keys)), deleted, err
 }
 
