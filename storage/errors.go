@@ -38,9 +38,9 @@ var (
 	ErrCursor = errors.New("unknown cursor")
 )
 
-// ErrKeySeen marks a failure that came after a record of the key was read. Such
-// a claim must not fail open. It accompanies another sentinel, which says
-// whether anything was applied.
+// ErrKeySeen marks a failure that came after a record of the key was read. Such a claim must not
+// fail open, because the event is known to have been claimed before. The error also matches one of
+// the sentinels above, which tells whether anything was applied.
 var ErrKeySeen = errors.New("a record for the key was read before the failure")
 
 // KeySeen marks err with ErrKeySeen.
@@ -51,6 +51,6 @@ func KeySeen(err error) error {
 	return fmt.Errorf("%w (%w)", err, ErrKeySeen)
 }
 
-// ErrCopyLock means that a store must not be served: it is the source of a copy,
-// or a target whose copy has not finished.
+// ErrCopyLock means that no server may use the store, because of `warifu store copy`: the store is
+// either the source of a copy, or a target whose copy has not finished.
 var ErrCopyLock = errors.New("the store is the source or the unfinished target of 'warifu store copy'; run 'warifu store status' to see which")

@@ -36,8 +36,8 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// Text converts UTF-16 to UTF-8 and removes a byte order mark. Windows editors and
-// PowerShell redirections write both. Text returns any other data unchanged.
+// Text converts UTF-16 to UTF-8 and removes a byte order mark, so that files from Windows editors
+// and PowerShell redirections can be read. It returns any other data unchanged.
 func Text(data []byte) []byte {
 	order := unicode.LittleEndian
 	switch {
@@ -56,8 +56,9 @@ func Text(data []byte) []byte {
 	return text
 }
 
-// Secret is like Text, but also trims white space. A binary key can start like UTF-16 by chance.
-// Secret skips the conversion if it yields characters that are unlikely in a typed secret.
+// Secret is like Text, but also trims white space. Because a random binary key can look like UTF-16
+// by chance, Secret skips the conversion if it yields characters that are unlikely in a typed
+// secret.
 func Secret(data []byte) string {
 	text := string(Text(data))
 	if !bytes.HasPrefix(data, []byte("\ufeff")) && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x800 }) {

@@ -76,7 +76,8 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	roleSweepAlone:     sweepAlone,
 }
 
-// parallel calls do for 0 to n-1 from several goroutines. It stops at the first error.
+// parallel calls the callback for each index from 0 to n-1, on several goroutines. It stops at the
+// first error.
 func parallel(ctx context.Context, goroutines, n int, do func(i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -100,8 +101,9 @@ func parallel(ctx context.Context, goroutines, n int, do func(i int) error) erro
 // childArgument is the command-line argument that runs this program as a child process.
 const childArgument = "child"
 
-// child reads a job from in, runs it and writes the sample to out. EOF on in cancels the job, so
-// that a child stops when its parent exits.
+// child is the main function of a child process. It reads a job from its input, runs it and writes
+// the measurement to its output. The end of the input cancels the job, so that a child stops when
+// its parent exits.
 func child(ctx context.Context, in io.Reader, out io.Writer) error {
 	lines := bufio.NewReader(in)
 	line, err := lines.ReadBytes('\n')
@@ -210,7 +212,8 @@ func (c *childProcess) stop() error {
 	return closeErr
 }
 
-// withBackground starts run in a goroutine and calls do. It then cancels run and waits for it.
+// withBackground runs the first function in a goroutine while it calls the second. It then cancels
+// the goroutine and waits for it.
 func withBackground(ctx context.Context, run, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)

@@ -18,7 +18,8 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// The multi-tenant installation that the neighbours experiment runs against.
+// The installation for the noisy-neighbor experiment, which measures one tenant's performance while
+// another (noisy) tenant exceeds its quota.
 const (
 	platformTenants   = 1000
 	platformConsumers = 10 // per tenant

@@ -16,10 +16,12 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// connsMax allows for the baseline's pool of 64 connections plus the server's pool.
+// connsMax is PostgreSQL's max_connections. It allows for Warifu's pool plus the 64 connections of
+// the baseline, which deduplicates with a plain table.
 const connsMax = "200"
 
-// postgres is a PostgreSQL server with synchronous commits, shared by all sides of an experiment.
+// postgres is a PostgreSQL server with synchronous commits. It is shared by all the setups (sides)
+// that an experiment compares.
 type postgres struct {
 	server *pgtest.Server
 	url    string
@@ -76,7 +78,8 @@ func (f *fixture) migrate(ctx context.Context, url string) error {
 	return err
 }
 
-// applyMigrations creates this checkout's schema, for jobs that call the driver.
+// applyMigrations creates this checkout's schema, for jobs that use package sqlstore directly
+// instead of a server.
 func applyMigrations(ctx context.Context, url string) error {
 	files, err := fs.Sub(sqlstore.Migrations, "migrations")
 	if err != nil {
@@ -115,9 +118,9 @@ func (p *postgres) count(ctx context.Context, countQuery string) (r rowCounts, e
 	return r, nil
 }
 
-// side returns a side that runs j and then checks the table's new rows against the job's totals.
-// Each measurement starts with a checkpoint, so that all of them pay equally for full-page writes
-// and none flushes another's dirty pages.
+// side returns an experiment side that runs j and then checks the table's new rows against the
+// job's totals. Each measurement starts with a PostgreSQL CHECKPOINT, so that all measurements pay
+// equally for full-page writes and none flushes another's dirty pages.
 func (p *postgres) side(f *fixture, name, countQuery string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		before, err := p.count(ctx, countQuery)
@@ -176,7 +179,6 @@ func checkRows(before, after rowCounts, totals map[string]float64) error {
 	return nil
 }
 
-// execAt runs one statement on a new connection.
 func execAt(ctx context.Context, url, statement string) error {
 	return withConn(ctx, url, func(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, statement); err != nil {
@@ -186,7 +188,6 @@ func execAt(ctx context.Context, url, statement string) error {
 	})
 }
 
-// withConn calls do with a new connection and then closes it.
 func withConn(ctx context.Context, url string, do func(context.Context, *pgx.Conn) error) error {
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {

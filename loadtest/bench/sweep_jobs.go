@@ -39,7 +39,7 @@ func claimsWithoutSweep(ctx context.Context, j *job) (s measure.Sample, err erro
 func claimsDuringSweep(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
 	err = withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
-		began := time.Now() // after the store has opened, or the claim rate is understated
+		began := time.Now() // excludes the time to open the store, which would understate the claim rate
 		rate := func() float64 { return float64(claims.Load()) / time.Since(began).Seconds() }
 		sweeper, err := newSweeper(store, rate)
 		if err != nil {
@@ -67,7 +67,8 @@ func newSweeper(store storeWithRegistry, rate func() float64) (*sweep.Sweeper, e
 	})
 }
 
-// claimThroughArbiter claims new events one at a time, and counts them in claims.
+// claimThroughArbiter claims new events one at a time, and increments the counter for each. It
+// calls the arbiter, the server component that decides claims, without an RPC.
 func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, claims *atomic.Int64) (s measure.Sample, err error) {
 	arb, err := arbiter.New(arbiter.Config{Store: store})
 	if err != nil {
@@ -122,7 +123,8 @@ func sweepAlone(ctx context.Context, j *job) (s measure.Sample, err error) {
 	return s, err
 }
 
-// reclaimSpace vacuums a SQL store, or waits for compactions to halve an embedded store.
+// reclaimSpace vacuums a SQL store, or waits for compactions to halve an embedded store's disk
+// usage.
 func reclaimSpace(ctx context.Context, j *job, store storage.Store, before int64) error {
 	if j.Address != "" {
 		return execAt(ctx, j.Address, "VACUUM claims")

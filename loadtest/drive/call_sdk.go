@@ -75,7 +75,7 @@ var decisionErrors = map[error]warifu.Decision{
 	warifu.ErrInDoubt: warifu.InDoubt, warifu.ErrTooOld: warifu.TooOld,
 }
 
-// fromDo fills in a from a call of Do that did not run the handler.
+// fromDo fills in r from a call of Do that did not run the handler.
 func (r *claimResult) fromDo(res *warifu.Result, err error) {
 	got := warifu.Claim{Decision: warifu.Duplicate, Stored: res.Stored}
 	for sentinel, decision := range decisionErrors {
@@ -96,7 +96,8 @@ func (r *claimResult) fromSDK(got *warifu.Claim, err error) {
 	switch got.Decision {
 	case warifu.Granted:
 		c.Answer, c.Fence, c.Takeover = oracle.Granted, got.Grant.Fence, got.Grant.Takeover == warifu.LeaseLapsed
-		// The oracle needs the ID to distinguish attempts.
+		// The oracle, which checks responses against Warifu's guarantees, identifies attempts by
+		// ID.
 		id, parseErr := uuid.Parse(got.Grant.AttemptID)
 		if parseErr != nil {
 			c.Answer, r.code = oracle.Failed, "no attempt"

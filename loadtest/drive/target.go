@@ -33,8 +33,8 @@ type TargetConfig struct {
 	Through func(http.RoundTripper) http.RoundTripper
 	// Timeout limits each RPC. The default is 10 s.
 	Timeout time.Duration
-	// Connections is the maximum number of idle connections. It defaults to 4,096, like a stream's
-	// in_flight_max setting, so that reconnecting does not distort the results.
+	// Connections is the maximum number of idle connections. The default, 4,096, matches a
+	// scenario's default in_flight_max, so that reconnecting does not distort the results.
 	Connections int
 }
 
@@ -118,7 +118,8 @@ func errorCode(err error) string {
 	return connect.CodeOf(err).String()
 }
 
-// sentinels is ordered by precedence, because an error may match several.
+// sentinels maps the SDK's errors to report codes. An error may match several, and the first match
+// wins.
 var sentinels = []struct {
 	err  error
 	code string

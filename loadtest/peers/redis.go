@@ -53,7 +53,8 @@ func awaitListening(ctx context.Context, p *process.Process, address string) (*p
 }
 
 // RedisClaims returns an operation that runs SET NX with a TTL, and a function that closes the
-// client. Each caller gets a connection, so that concurrent claims can share a sync.
+// client. Each caller gets a connection, so that Redis can cover concurrent claims with one disk
+// sync.
 //
 // Deprecated: Use [RedisDo], which also stores a result.
 func RedisClaims(address string, callers int, key func() string) (measure.Op, func() error) {

@@ -96,7 +96,7 @@ const (
 )
 
 // Settle waits up to 3 seconds for a process to become idle, and returns the CPU seconds that it
-// used meanwhile. cpu must return its cumulative CPU seconds.
+// used meanwhile. The callback must return the process's cumulative CPU seconds.
 func Settle(ctx context.Context, cpu func() (float64, error)) (float64, error) {
 	first, err := cpu()
 	if err != nil {

@@ -69,8 +69,9 @@ func change(q Quantity, a, b float64, higherIsBetter bool, tolerance float64) Ch
 	return c
 }
 
-// kneeChange compares two knees (highest sustainable rates). If one is only a lower bound, the
-// trend is unknown unless that bound exceeds the other run's measured knee.
+// kneeChange compares two runs' highest sustainable rates (knees). If a run never overloaded the
+// server, its knee is only a lower bound. The trend is then unknown, unless that bound exceeds the
+// other run's measured knee.
 func kneeChange(a, b *Knee, tolerance float64) *Change {
 	c := change(QuantityKnee, a.Rate, b.Rate, true, tolerance)
 	if a.Reached() && b.Reached() {
@@ -84,7 +85,6 @@ func kneeChange(a, b *Knee, tolerance float64) *Change {
 	return &c
 }
 
-// trend classifies the change from a to b.
 func trend(a, b float64, higherIsBetter bool, tolerance float64) Trend {
 	switch {
 	case a <= 0 || b <= 0:
@@ -104,8 +104,8 @@ func better(yes bool) Trend {
 	return TrendWorse
 }
 
-// fractionChangeMin is the smallest significant change in a fraction of arrivals. Fractions are compared by
-// difference, because their ratio is unstable near 0.
+// fractionChangeMin is the smallest significant change in the fraction of claims that failed or
+// were never sent. Fractions are compared by difference, because their ratio is unstable near 0.
 const fractionChangeMin = 0.001
 
 func fractionChange(q Quantity, a, b float64) Change {
@@ -133,7 +133,7 @@ func differences(a, b *Report) []string {
 	}
 	compare("scenario", a.Scenario.Name, b.Scenario.Name)
 	described := b.Scenario
-	described.Description = a.Scenario.Description // it does not affect the load
+	described.Description = a.Scenario.Description // ignore the description, which does not affect the load
 	if a.Scenario.Name == b.Scenario.Name && !reflect.DeepEqual(a.Scenario, described) {
 		all = append(all, "the scenarios have the same name but different contents")
 	}

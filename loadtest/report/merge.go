@@ -25,9 +25,10 @@ var ErrParts = errors.New("the reports do not form one complete run")
 // Merge combines the reports of all processes of a run, in any order. It does not modify them, and
 // does not evaluate thresholds.
 //
-// It sums the counts and the generator CPU time, merges the histograms, and takes the server
-// metrics from process 0. Intervals have no histograms, so each of their percentiles is the maximum
-// over all processes, which is an upper bound.
+// It sums the counts and the generator CPU time, merges the latency histograms, and takes the
+// server metrics from process 0. The per-second intervals store percentiles instead of histograms,
+// which cannot be merged exactly. For those, Merge takes the maximum over all processes, an upper
+// bound.
 func Merge(parts []*Report) (*Report, error) {
 	parts = slices.Clone(parts)
 	slices.SortFunc(parts, func(a, b *Report) int { return cmp.Compare(a.Process, b.Process) })

@@ -1,5 +1,8 @@
 // Package report defines the results of a load test, and reads, writes, merges and compares them.
-// An arrival is one scheduled claim. loadtest/README.md defines the other terms.
+//
+// A run is a sequence of stages, in which a load generator sends one or more kinds of traffic
+// (streams). An arrival is one scheduled claim. A ramp is a stage that raises the rate in steps to
+// find the knee, the highest rate that the server sustains.
 package report
 
 import (
@@ -42,7 +45,8 @@ type Report struct {
 	// Knee is nil if the run measured no ramp.
 	Knee *Knee `json:"knee,omitempty"`
 
-	// Violations counts the guarantee violations. ViolationsFirst lists the first [ViolationsKept].
+	// Violations counts the guarantee violations. ViolationsFirst lists the earliest ones, at most
+	// [ViolationsKept].
 	Violations      int64       `json:"violations"`
 	ViolationsFirst []Violation `json:"violations_first,omitempty"`
 

@@ -13,7 +13,8 @@ func (r *Report) Passed() bool {
 	return !r.Interrupted && r.Violations == 0 && len(r.missed()) == 0
 }
 
-// Verdict summarizes the run's guarantees, thresholds and generator headroom.
+// Verdict summarizes whether the run upheld the guarantees, whether it met its thresholds, and
+// whether the load generator kept up.
 func (r *Report) Verdict() string {
 	var parts []string
 	if r.Interrupted {
@@ -59,8 +60,8 @@ func (r *Report) missed() []Threshold {
 	return missed
 }
 
-// Bend describes the knee (the highest sustained rate) in prose. It returns "" if the run measured
-// no ramp.
+// Bend describes in prose the highest rate that the server sustained (the knee). It returns "" if
+// the run had no ramp, a stage that raises the rate in steps.
 func (r *Report) Bend() string {
 	k := r.Knee
 	switch {

@@ -9,14 +9,16 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// snapshot holds the cumulative resource use of the generator and the server.
+// snapshot holds the cumulative resource use of the load generator, the server, and any processes
+// that the load test started itself (the lab).
 type snapshot struct {
 	generator float64
 	server    *scrape.Sample // nil if unknown
 	lab       *LabCosts      // nil if unknown
 }
 
-// scrapeTimeout is short, so that a paused server does not stretch the one-second intervals.
+// scrapeTimeout limits a read of the server's metrics. It is short, so that a paused server does
+// not stretch the report's one-second intervals.
 const scrapeTimeout = reportInterval / 2
 
 func (r *Run) takeSnapshot(ctx context.Context) (s snapshot) {
@@ -58,9 +60,9 @@ func (r *Run) measureIdleCPU(ctx context.Context) *float64 {
 const (
 	settlePollInterval = reportInterval
 	settleTimeout      = 2 * time.Minute
-	settleCores        = 0.05 // the server counts as idle within this many cores of its CPU use before the load
-	// settleIdlePolls is how many consecutive polls must find the server idle. The store flushes its
-	// memtable several seconds after the last write.
+	settleCores        = 0.05 // an idle server uses at most this many cores more than before the load
+	// settleIdlePolls is how many consecutive polls must find the server idle. One is not enough,
+	// because the store flushes its memtable several seconds after the last write.
 	settleIdlePolls = 6
 )
 

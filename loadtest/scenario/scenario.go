@@ -18,8 +18,8 @@ type Scenario struct {
 	Streams []Stream `yaml:"streams" json:"streams"`
 	// Stages run in sequence. At least one is required.
 	Stages []Stage `yaml:"stages" json:"stages"`
-	// Faults are injected at fixed times. They require Lab, because a load test may disrupt only
-	// servers that it started.
+	// Faults are injected at fixed times. They require the Lab field, because a load test may
+	// disrupt only servers that it started.
 	Faults []Fault `yaml:"faults,omitempty" json:"faults,omitempty"`
 	// Lab, if set, makes the load test start its own servers.
 	Lab *Lab `yaml:"lab,omitempty" json:"lab,omitempty"`
@@ -35,11 +35,12 @@ type Call string
 const (
 	// CallSDK uses Claim and Complete of the Go SDK, which batches concurrent calls.
 	CallSDK Call = "sdk"
-	// CallDo uses Do of the Go SDK, which renews the lease while a handler runs for HandlerTime.
+	// CallDo uses Do of the Go SDK, which renews the lease while a handler runs for
+	// Stream.HandlerTime.
 	CallDo Call = "do"
 	// CallUnary sends one RPC per claim, without the SDK.
 	CallUnary Call = "unary"
-	// CallBatch sends up to BatchMax due claims per BatchClaim RPC, without the SDK.
+	// CallBatch sends up to Stream.BatchMax claims per BatchClaim RPC, without the SDK.
 	CallBatch Call = "batch"
 )
 
@@ -48,7 +49,7 @@ type Work string
 
 // Values of Work.
 const (
-	// WorkComplete completes the event with a result of ResultBytes.
+	// WorkComplete completes the event with a result of size Stream.ResultBytes.
 	WorkComplete Work = "complete"
 	// WorkClaim only claims, and lets the lease expire.
 	WorkClaim Work = "claim"
@@ -61,9 +62,9 @@ type Keys string
 const (
 	// KeysFresh uses a new event for each arrival, except for the fraction in Stream.Duplicates.
 	KeysFresh Keys = "fresh"
-	// KeysUniform picks one of Space events with equal probability.
+	// KeysUniform picks from a fixed set of events (of size Stream.Space) with equal probability.
 	KeysUniform Keys = "uniform"
-	// KeysZipf picks one of Space events, the n-th with a weight of 1/n^Exponent.
+	// KeysZipf picks from the same set, but gives the n-th event a weight of 1/n^Stream.Exponent.
 	KeysZipf Keys = "zipf"
 )
 
@@ -120,8 +121,8 @@ type Stream struct {
 	BacklogMax int `yaml:"backlog_max,omitempty" json:"backlog_max,omitempty"`
 	// BatchMax limits the claims per RPC with CallBatch. The default is 256.
 	BatchMax int `yaml:"batch_max,omitempty" json:"batch_max,omitempty"`
-	// Linger is how long CallBatch collects arrivals before it sends them. It adds to the intended
-	// latency. The default is 4 ms.
+	// Linger is how long CallBatch collects arrivals before it sends them. This wait counts toward
+	// the latency measured from a claim's scheduled start. The default is 4 ms.
 	Linger time.Duration `yaml:"linger,omitempty" json:"linger,omitempty"`
 	// Senders limits the concurrent RPCs with CallBatch. The default is 4.
 	Senders int `yaml:"senders,omitempty" json:"senders,omitempty"`
@@ -144,7 +145,8 @@ type Stage struct {
 	Rate float64 `yaml:"rate,omitempty" json:"rate,omitempty"`
 	// OfKnee sets the rate to a multiple of the highest rate that an earlier ramp sustained.
 	OfKnee float64 `yaml:"of_knee,omitempty" json:"of_knee,omitempty"`
-	// Ramp raises the rate in steps of length For, until the server does not keep up.
+	// Ramp raises the rate in steps until the server does not keep up. The For field is then the
+	// duration of each step.
 	Ramp *Ramp `yaml:"ramp,omitempty" json:"ramp,omitempty"`
 	// Settle waits after the stage until the server is idle, to measure deferred work and the disk
 	// usage after compaction.

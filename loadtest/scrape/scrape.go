@@ -21,7 +21,7 @@ type Sample struct {
 	CPU, Memory, Goroutines           float64 // CPU is cumulative seconds, and Memory is resident bytes
 	NetworkIn, NetworkOut             float64 // cumulative bytes
 	Disk, Log, Records, FilterBytes   float64 // Disk includes Log, the size of the write-ahead log
-	Trips, Items, RPCs, Skipped, Read float64 // cumulative; Skipped and Read are reads that the Bloom filter avoided and let through
+	Trips, Items, RPCs, Skipped, Read float64 // cumulative; Skipped counts store reads that the Bloom filter avoided, and Read those it did not
 	// TripSeconds is the total duration of the store calls for claims and completions. Trips counts
 	// those calls, and Items the items in them.
 	TripSeconds float64
@@ -111,7 +111,7 @@ func isClaimOperation(m *dto.Metric) bool {
 	return slices.Contains(claimOperations, labelOf(m, "operation"))
 }
 
-// sum adds up the series of f for which wanted returns true, or all of them if wanted is nil.
+// sum adds up the series of f that the predicate accepts, or all of them if the predicate is nil.
 func sum(f *dto.MetricFamily, wanted func(*dto.Metric) bool) float64 {
 	total := 0.0
 	for _, m := range f.GetMetric() {

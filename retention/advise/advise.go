@@ -2,8 +2,9 @@
 // I/O.
 //
 // A window that is too long wastes space, but one that is too short lets events run twice. One late
-// redelivery is therefore enough to recommend a longer window. A shorter one needs many samples
-// over a full window, and is never below the window that the upstream's settings require, if known.
+// redelivery is therefore enough to recommend a longer window. Recommending a shorter one needs
+// many samples, observed for at least one full window. The result is never below the window
+// required by the settings of the upstream (the broker or webhook sender), if those are known.
 //
 // A redelivery that has no event time and arrives after its record expired looks like a new event,
 // so it cannot be observed.
@@ -112,8 +113,8 @@ func (o *Observation) exceedsWindow() bool {
 	return o.Late > 0 || o.TooOld.Total() > 0 || o.Upstream > o.Window
 }
 
-// lengthen recommends a window that covers every observed delay. It adds no headroom, because
-// retention is twice the window.
+// lengthen recommends a window that covers every observed delay. It adds no headroom, because the
+// recommended retention, twice the window, already provides some.
 func (a *Advice) lengthen(o *Observation) {
 	a.Verdict = Lengthen
 	need := max(o.Window+time.Second, o.Upstream)
@@ -164,7 +165,8 @@ func defaultRetention(w time.Duration) time.Duration {
 	return r.Value
 }
 
-// roundUp rounds d up to a convenient unit for its size. It preserves ordering.
+// roundUp rounds d up to a convenient unit for its size. A longer duration never rounds to less
+// than a shorter one.
 func roundUp(d time.Duration) time.Duration {
 	grain := time.Second
 	switch {

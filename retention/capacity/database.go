@@ -25,8 +25,8 @@ func (p *planner) database() error {
 			"the database's CPU was not measured; run the load test with a dedicated database (lab), or set --database-cpu")
 		return nil
 	}
-	// Each replica of a row is written by a different node, so CPU scales with the copies.
-	// CockroachDB's further overhead has not been measured.
+	// Each replica of a row is written by a different node, so CPU use scales with the number of
+	// replicas (Copies). Any further overhead of CockroachDB has not been measured.
 	cores := p.d.Peak * cpu * float64(max(1, p.d.Copies))
 	p.add("Database", figure("database_cores", cores, unitCores, basis, source, "%.0f claims/s × %.1f µs × %s",
 		p.d.Peak, cpu*1e6, plural(max(1, p.d.Copies), "copy", "copies")))
@@ -72,7 +72,8 @@ func (p *planner) cluster(cores float64) error {
 	return nil
 }
 
-// connections sizes the pools so that they carry the peak with the spare servers down.
+// connections sizes the connection pools so that they can carry the peak load even while the plan's
+// spare servers are down.
 func (p *planner) connections() error {
 	l, basis := p.normalLevel()
 	took := p.d.TripTime

@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A finding is a registry entry for an operator to review. The monitor raises them for claims in
-// doubt and for undelivered webhook messages.
+// The kinds of finding raised by the monitor, which marks claims with expired leases as in doubt
+// and reports them to a webhook.
 const (
 	kindInDoubt = "in_doubt"
 	kindWebhook = "webhook_failed"
@@ -45,9 +45,9 @@ func (k findingKey) id() registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// details is a finding's payload: the number of claims since it was opened, and their earliest and
-// latest lease expiry. Count is approximate. It includes claims that finished just before being
-// marked, and misses the last seconds before a crash.
+// details is a finding's payload: the number of affected claims since the finding was opened, and
+// their earliest and latest lease expiry. Count is approximate. It includes claims that finished
+// just before they would have been marked, and a crash loses the counts of the last few seconds.
 type details struct {
 	Count  int64      `json:"count"`
 	Oldest claim.Time `json:"oldest_us,omitempty"`
@@ -89,8 +89,8 @@ type findingWriter struct {
 	retryAt  time.Time // end of the current findingBackoff
 }
 
-// add adds d to a finding. It opens a new or resolved finding at once, and updates an open one at
-// most every findingUpdateInterval.
+// add adds d to a finding's counts. If the finding is new or was resolved, add stores it as open at
+// once. A finding that is already open is written at most once per findingUpdateInterval.
 func (w *findingWriter) add(ctx context.Context, c findingKey, d details, now time.Time) error {
 	e := w.entries[c]
 	if e == nil {
@@ -125,12 +125,12 @@ func (w *findingWriter) flush(ctx context.Context, now time.Time) error {
 	return w.writeAll(ctx, now, func(e *cachedFinding) bool { return !e.open() || now.Sub(e.writtenAt) >= findingUpdateInterval })
 }
 
-// flushAll writes all pending counts.
 func (w *findingWriter) flushAll(ctx context.Context, now time.Time) error {
 	return w.writeAll(ctx, now, func(*cachedFinding) bool { return true })
 }
 
-// writeAll writes the findings that due selects. It stops at the first registry outage.
+// writeAll writes each finding that has pending counts and for which the callback returns true. It
+// stops at the first registry outage.
 func (w *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
 	var errs []error
 	for c, e := range w.entries {
@@ -211,11 +211,10 @@ func (cf *cachedFinding) setStored(f *registry.Finding) {
 	}
 	cf.Head, cf.state, cf.assignee, cf.written = f.Head, f.State, f.Assignee, details{}
 	if json.Unmarshal(f.Details, &cf.written) != nil {
-		cf.written = details{} // written by another release
+		cf.written = details{} // in the format of another Warifu version
 	}
 }
 
-// find returns the stored finding, or nil.
 func (w *findingWriter) find(ctx context.Context, c findingKey) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax}
 	if c.tenant != 0 {

@@ -14,13 +14,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The outbox makes webhook messages survive a crash. Each shard has a fixed set of slots, stored as
-// registry job rows. The monitor writes a batch to a slot before it marks the claims, and clears
-// the slot after delivery. After a crash, the shard's next holder finishes the marking and resends
-// the claims still in doubt, with the same message IDs.
+// The monitor marks claims as in doubt when their leases expire, and reports them to a webhook. The
+// outbox makes those webhook messages survive a crash.
 //
-// If a tenant has used up its slots (see admit), its claims are still marked, but no messages are
-// sent. A finding counts them.
+// Each shard has a fixed set of slots. A slot is a registry job row that lists a batch of claims.
+// The monitor fills a slot before it marks the claims, and clears it after delivery. After a crash,
+// the next server to monitor the shard finishes the marking and resends the messages for the claims
+// still in doubt, with the same message IDs.
+//
+// If a tenant has used up its share of the slots (see admit), its claims are still marked, but no
+// messages are sent. A finding counts the unsent messages.
 
 const (
 	jobKind = "doubt.webhook"
@@ -48,12 +51,11 @@ type slot struct {
 	registry.Head
 	n       int
 	full    bool           // the stored row is in use
-	offered bool           // Config.Courier has queued the batch
-	batch   []claim.Record // the claims to report, while full
+	offered bool           // the batch is in the delivery queue
+	batch   []claim.Record // the claims to report, while the slot is in use
 	waiting *sync.Map      // IDs of tenants with undelivered messages; delivery goroutines remove them
 }
 
-// freeSlot returns an unused slot, or nil.
 func (o *outbox) freeSlot() *slot {
 	for i := range o.slots {
 		if o.slots[i].n = i; !o.slots[i].full {
@@ -77,7 +79,7 @@ type slotClaim struct {
 	Fence    claim.Fence    `json:"f"`
 }
 
-// encodeSlot encodes the longest prefix of due that fits in a slot.
+// encodeSlot encodes as many of the records as fit in a slot, starting with the first.
 func encodeSlot(shard int, due []claim.Record) (params []byte, fits []claim.Record) {
 	p, size := slotParams{Shard: shard}, 0
 	for i := range due {
@@ -138,7 +140,8 @@ func (sm *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	sm.offer(s)
 }
 
-// offer queues a slot's messages for delivery. If the queue is full, a later scan retries.
+// offer queues a slot's messages for delivery. If the queue is full, the monitor retries during a
+// later scan for expired leases.
 func (sm *shardMonitor) offer(s *slot) {
 	b := webhook.Batch{Messages: make([]webhook.Message, len(s.batch))}
 	waiting := &sync.Map{}
@@ -184,7 +187,7 @@ func (m *Monitor) processDeliveries(ctx context.Context) {
 		}
 		m.logFailure(ctx, "clear the webhook outbox", err)
 		retry := done[i : i+1]
-		if isOutage(err) { // postpone the rest, whose timeouts would delay the scan
+		if isOutage(err) { // the remaining calls would time out too, and delay the scan
 			retry = done[i:]
 		}
 		m.mu.Lock()
@@ -243,8 +246,8 @@ func (m *Monitor) recordUndelivered(ctx context.Context, n int64, reason error) 
 	}
 }
 
-// recoverOutbox reloads the slots after a takeover or a failed write. It finishes marking their
-// claims and resends their messages.
+// recoverOutbox reloads the slots after this server takes over the shard, or after a failed write.
+// It finishes marking their claims and resends their messages.
 func (sm *shardMonitor) recoverOutbox(ctx context.Context) error {
 	if sm.cfg.Courier == nil {
 		sm.outbox.needsRecovery = false
@@ -305,11 +308,12 @@ func (sm *shardMonitor) readSlots(ctx context.Context) (map[registry.ID]*registr
 	return nil, errors.New("read the webhook outbox: too many jobs to scan")
 }
 
-// replaySlot marks the row's claims that still need it, and returns all its claims in doubt.
+// replaySlot finishes marking the claims that a stored slot lists, and returns those of them that
+// are in doubt.
 func (sm *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batch []claim.Record, err error) {
 	var p slotParams
 	if err := json.Unmarshal(row.Params, &p); err != nil || len(p.Claims) == 0 || len(p.Claims) > claim.BatchItemsMax {
-		return nil, nil //nolint:nilerr // skip a row in another release's format
+		return nil, nil //nolint:nilerr // skip a row in the format of another Warifu version
 	}
 	keys, fences := make([]claim.Key, len(p.Claims)), map[claim.Key]claim.Fence{}
 	for i, c := range p.Claims {
@@ -339,7 +343,7 @@ func (sm *shardMonitor) replaySlot(ctx context.Context, row *registry.Job) (batc
 	return append(batch, written...), err
 }
 
-// admit splits due by whether each record's tenant may use another outbox slot. A tenant may do so
+// admit splits the records by whether their tenant may use another outbox slot. A tenant may do so
 // while it occupies fewer slots than are free. One tenant therefore fills at most half of the
 // outbox, and a second tenant half of the rest.
 func (o *outbox) admit(due []claim.Record) (admitted, denied []claim.Record) {

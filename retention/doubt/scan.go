@@ -12,10 +12,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The monitor finds claims whose leases have expired, and marks them as in doubt if their policy
+// requires it. Each shard is monitored by the one server that holds the shard's registry lease. One
+// search through a shard is a round. Frequent rounds cover recent expiries, and a daily full round
+// covers all time.
+
 // acquireInterval is how often a server checks for unowned shards.
 const acquireInterval = leasejob.ShardRenewInterval
 
-// fullWaitMax limits the backoff after a failed full round (see rounds.go).
+// fullWaitMax limits the backoff after a failed full round.
 const fullWaitMax = time.Hour
 
 func leaseName(shard int) string { return fmt.Sprintf("doubt/%d", shard) }
@@ -28,7 +33,7 @@ type shardMonitor struct {
 	progress
 	saved  time.Time // time of the last lease renewal, on the process's clock
 	outbox outbox
-	// After fullFails failures in a row, the full round waits until fullAt.
+	// fullFails counts the full round's consecutive failures, and fullAt is when it may be retried.
 	fullFails int
 	fullAt    time.Time
 }
@@ -73,7 +78,8 @@ func (m *Monitor) scan(ctx context.Context) error {
 
 var errLeaseLost = errors.New("another server has taken over the shard")
 
-// acquireShards acquires unowned shards and records the lag of other servers' shards.
+// acquireShards acquires unowned shards. For metrics, it also records how far behind the other
+// servers are with their shards.
 func (m *Monitor) acquireShards(ctx context.Context) error {
 	stats, err := m.cfg.Store.Stats(ctx)
 	if err != nil {
@@ -129,7 +135,7 @@ func (sm *shardMonitor) renewLease(ctx context.Context) error {
 	if !state.Held {
 		return errLeaseLost
 	}
-	if state.New { // another server may have changed the progress and the outbox
+	if state.New { // the lease was lost for a time, so another server may have worked on the shard
 		sm.progress = decode(state.Cursor, sm.progress[incremental].Mark)
 		sm.outbox.needsRecovery = true // stays set if the recovery below fails
 		if err := sm.recoverOutbox(ctx); err != nil {
@@ -144,7 +150,7 @@ func (sm *shardMonitor) renewLease(ctx context.Context) error {
 	return err
 }
 
-// runRounds advances each round that is due, up to its step limit.
+// runRounds advances each round that is due, up to that round's limit of store calls.
 func (sm *shardMonitor) runRounds(ctx context.Context) error {
 	now := sm.progress[incremental].Mark
 	for k := range roundKinds {
@@ -183,13 +189,14 @@ func (sm *shardMonitor) backOffFull(err error) {
 	sm.fullFails++
 }
 
-// step marks one page of expired leases, and returns the store time of the read.
+// step reads one page of claims with expired leases, and marks those that belong in doubt. It
+// returns the store time of the read.
 func (sm *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, error) {
 	r := &sm.progress[k]
 	query := storage.LapseStep{Shard: sm.shard, Cursor: r.Cursor, Limit: storage.LapseLimitMax, After: r.after(k)}
 	found, err := sm.cfg.Store.Lapsed(ctx, query)
 	if errors.Is(err, storage.ErrCursor) && r.Cursor != nil {
-		query.Cursor, r.Cursor = nil, nil // the cursor is from another release, so restart
+		query.Cursor, r.Cursor = nil, nil // another Warifu version saved the cursor, so restart
 		found, err = sm.cfg.Store.Lapsed(ctx, query)
 	}
 	if err != nil {
@@ -219,7 +226,7 @@ func (m *Monitor) shutdown(ctx context.Context) {
 		if w == nil {
 			continue
 		}
-		if err := ctx.Err(); err != nil { // SaveAndRelease ignores ctx's deadline
+		if err := ctx.Err(); err != nil { // checked here because SaveAndRelease ignores ctx's deadline
 			errs = append(errs, err)
 			break
 		}

@@ -16,7 +16,8 @@ type Registry interface {
 	Unlease(ctx context.Context, name string, fence claim.Fence) error
 }
 
-// Lease is one server's handle on a named registry lease. It is not safe for concurrent use.
+// Lease is one server's handle on a named registry lease, which lets only one server at a time run
+// a background job. It is not safe for concurrent use.
 type Lease struct {
 	Registry       Registry
 	Name           string

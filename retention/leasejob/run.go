@@ -1,9 +1,9 @@
-// Package leasejob runs the background jobs that servers share: sweeps, the lease
-// monitor, tenant purges, retention jobs and the usage audit. Every server calls [Run]
-// for every job, and a [Lease] in the registry decides which server does the work.
+// Package leasejob runs the background jobs that servers share, such as sweeps and the deletion of
+// a tenant's records. Every server calls [Run] for every job, and a [Lease] in the registry decides
+// which server does the work.
 //
-// A lease only prevents duplicate effort. A stalled server can outlive its lease, so
-// a job must stay correct when two servers run it at once.
+// A lease only prevents duplicate effort. A stalled server can outlive its lease, so a job must
+// stay correct when two servers run it at once.
 package leasejob
 
 import (
@@ -15,8 +15,8 @@ import (
 // failures that a later pass can retry, and returns an error only to stop the job.
 type Pass func(context.Context) (delay time.Duration, err error)
 
-// Run alternates between pass and sleep until one of them fails or ctx is done.
-// It returns nil once ctx is done, because errors during shutdown are expected.
+// Run repeatedly runs a pass and sleeps for the delay that it returns, until either fails or ctx is
+// done. It returns nil once ctx is done, because errors during shutdown are expected.
 func Run(ctx context.Context, sleep func(context.Context, time.Duration) error, pass Pass) error {
 	for ctx.Err() == nil {
 		delay, err := pass(ctx)

@@ -22,8 +22,8 @@ func ShardLease(r Registry, name, owner string) *Lease {
 	return &Lease{Registry: r, Name: name, Owner: owner, TTL: ShardTTL, ReleaseTimeout: shardReleaseTimeout}
 }
 
-// ByShard picks the leases of n shards from all and returns them indexed by shard.
-// A shard that was never leased gets the zero Lease.
+// ByShard picks the leases of shards 0 to n-1 from a list of leases, and returns them indexed by
+// shard. A shard that was never leased gets the zero Lease.
 func ByShard(all []registry.Lease, n int, name func(shard int) string) []registry.Lease {
 	byName := map[string]registry.Lease{}
 	for _, l := range all {
@@ -36,13 +36,14 @@ func ByShard(all []registry.Lease, n int, name func(shard int) string) []registr
 	return leases
 }
 
-// HeldByOther reports whether a server other than owner holds l at now.
+// HeldByOther reports whether the lease is unexpired and held by a server other than the given
+// owner.
 func HeldByOther(l *registry.Lease, owner string, now claim.Time) bool {
 	return l.Owner != "" && l.Owner != owner && now < l.Until
 }
 
-// FirstShard returns which of n shards owner tries first. Spreading the starting points
-// keeps servers from competing for the same lease.
+// FirstShard returns the shard, out of n, that the given server tries to lease first. Spreading the
+// starting points keeps servers from competing for the same lease.
 func FirstShard(owner string, n int) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(owner)) // never fails

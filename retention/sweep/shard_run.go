@@ -10,7 +10,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// shardRun is the state of a sweep through one shard while this server holds its lease.
+// shardRun is the state of a sweep through one shard while this server holds the shard's lease.
+//
+// A pass visits every shard that is due. Within a shard, a run walks the expiry index and deletes
+// the expired records, one store call (a step) at a time. A run normally starts where the previous
+// one ended. Once a day, a full scan starts at the head of the index instead.
 type shardRun struct {
 	*pass
 	lease *leasejob.Lease
@@ -21,8 +25,8 @@ type shardRun struct {
 	cursorReset bool
 }
 
-// chooseStart continues the saved run or starts a new one. Only one shard per pass starts its daily
-// scan from the head of the index. If that scan fails, an ordinary run replaces it.
+// chooseStart resumes the shard's unfinished run or starts a new one. Only one shard per pass
+// starts its daily full scan. A full scan that failed is not resumed: an ordinary run replaces it.
 func (r *shardRun) chooseStart() {
 	if r.Cursor == nil {
 		r.Began, r.Run = 0, 0
@@ -30,7 +34,7 @@ func (r *shardRun) chooseStart() {
 	now := r.now.Add(r.cfg.Clock().Sub(r.started))
 	headFailed := r.Error != "" && r.After == 0 && r.From != 0
 	switch {
-	case r.manual, now.Add(overlap) < r.Saved: // a manual pass, or the clock stepped back
+	case r.manual, now.Add(overlap) < r.Saved: // an operator requested the pass, or the clock stepped back
 		r.restart(now, true)
 	case r.Cursor != nil && !headFailed:
 	case r.From != 0 && !r.fullScanStarted && r.headDue(now):
@@ -46,7 +50,8 @@ func (r *shardRun) restart(now claim.Time, head bool) {
 	r.start(now, head)
 }
 
-// runSteps sweeps until nothing is due, turnMax has passed, or an error occurs.
+// runSteps sweeps until no record is due for deletion, the time limit turnMax has passed, or an
+// error occurs.
 func (r *shardRun) runSteps(ctx context.Context) error {
 	r.chooseStart()
 	for {
@@ -86,7 +91,7 @@ func (r *shardRun) load() load {
 func (r *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time.Duration, done bool, err error) {
 	began := r.cfg.Clock()
 	limit := r.pace.limit(rate)
-	if busy { // use the smallest steps that still sustain the rate
+	if busy { // under load, use the smallest steps that still sustain the deletion rate
 		limit = min(limit, max(stepMin, int(rate*stepFast.Seconds())))
 	}
 	swept, err := r.cfg.Store.Sweep(ctx, storage.Sweep{Shard: r.shard, Cursor: r.Cursor, Limit: limit, After: r.After})
@@ -99,7 +104,7 @@ func (r *shardRun) step(ctx context.Context, rate float64, busy bool) (wait time
 		}
 		return wait, swept.Cursor == nil, nil
 	case errors.Is(err, storage.ErrCursor) && r.Cursor != nil && !r.cursorReset:
-		// The cursor is from another release, or from before a restore.
+		// The cursor was saved by another version of Warifu, or before a restore from a backup.
 		r.cursorReset = true
 		r.restart(r.now, true)
 		return 0, false, nil

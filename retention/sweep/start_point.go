@@ -7,27 +7,32 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A run is one sweep through a shard's expiry index, from older to newer expiry times. Deleted
+// records leave tombstones at the head of that index, which are slow to skip, so a run normally
+// starts where the previous one ended.
+
 const (
-	// overlap is the range of expiry times that consecutive runs both scan. It covers the delay
-	// between the store's query and its clock reading.
+	// overlap is the range of expiry times that consecutive runs both scan. The store's query and
+	// its clock reading are not simultaneous, so without an overlap some records could be missed.
 	overlap = 5 * time.Second
 	// headEvery is the interval between full scans, which start at the head of the expiry index.
 	// headRetry is the delay before an unfinished full scan is retried.
 	headEvery, headRetry = 24 * time.Hour, time.Hour
 )
 
-// startPoint tracks where in the expiry index a shard's next run starts. Deleted records leave
-// tombstones at the head of the index, so a run starts where the previous one ended.
+// startPoint tracks where in the expiry index a shard's next run starts.
 //
-// Normal writes never set an expiry before that point, because each keeps the record for at least
-// one more redelivery window. An import or a clock jump can, and a daily full scan finds those
-// records. The zero value starts at the head, so it is safe that earlier releases drop these
-// fields.
+// Normal writes never set an expiry before that point, because every write keeps its record for at
+// least one more redelivery window. An import or a clock jump can, and a daily full scan finds
+// those records.
+//
+// Older Warifu versions drop these fields when they save the progress. That is safe, because the
+// zero value starts at the head.
 type startPoint struct {
 	// After is the expiry at which the current run started, or 0 for a full scan.
 	After claim.Time `json:"after_us,omitempty"`
-	// Reached is the expiry up to which the current run will have deleted every record. It becomes
-	// From when the run ends.
+	// Reached is the expiry up to which the current run will have deleted every record. When the
+	// run ends, it is copied to the From field.
 	Reached claim.Time `json:"reached_us,omitempty"`
 	// From is where the next run starts.
 	From claim.Time `json:"from_us,omitempty"`
@@ -49,8 +54,8 @@ func (p *startPoint) start(now claim.Time, head bool) {
 	}
 }
 
-// advance records a step. The next run revisits records that were due but not deleted, such as
-// locked rows.
+// advance records the result of one Store.Sweep call. It makes the next run revisit records that
+// were due but not deleted, such as locked rows.
 func (p *startPoint) advance(s *storage.Swept, grace time.Duration) {
 	p.Reached = min(p.Reached, max(s.Now.Add(-grace-overlap), 0))
 	if s.Deleted < s.Due {

@@ -82,7 +82,6 @@ func (e Explicit) terms(d *builder) {
 	d.addTerm("declared window", time.Duration(e), "", "as given")
 }
 
-// builder accumulates a Window and its validation errors.
 type builder struct {
 	Window
 	errs []error

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// queueMax bounds the queued calls of one batcher.
+	// queueMax bounds the calls that wait in a batcher's queue for a sender goroutine to send them.
 	queueMax = 1 << 16
 	// batchBytesMax is the API's 1 MiB request limit, less a margin for estimation error.
 	batchBytesMax = 1<<20 - 32<<10
 	// itemOverheadBytes estimates the size of a message without its strings and bodies.
 	itemOverheadBytes = 128
-	// gatherYieldsMax bounds how often a sender yields before it takes a batch.
+	// gatherYieldsMax bounds how often a sender yields the CPU to let more calls join its batch.
 	gatherYieldsMax = 8
 	// holdMax bounds how long a small batch is held back to let it grow. See worthSending.
 	holdMax = 20 * time.Millisecond
@@ -50,9 +50,9 @@ const (
 	callAbandoned
 )
 
-// batcher combines concurrent calls into requests. A sender goroutine takes all queued calls, and
-// the next batch fills while its request is in flight, so a single call never waits. There are few
-// senders, which keeps batches large. They exit when the queue is empty.
+// batcher combines concurrent calls into requests. A sender goroutine sends all queued calls at
+// once, so a lone call is not delayed. The next batch accumulates while that request is in flight.
+// There are few senders, which keeps batches large. They exit when the queue is empty.
 type batcher[I, R any] struct {
 	op       string
 	client   *Client
@@ -90,7 +90,6 @@ func newBatcher[I any, R interface{ GetError() *warifuv1.ItemError }](
 	return b
 }
 
-// get returns an empty call.
 func (b *batcher[I, R]) get() *call[I, R] { return b.pool.Get().(*call[I, R]) }
 
 // put recycles a call. No sender may still refer to it.
@@ -183,9 +182,9 @@ func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
 }
 
 // worthSending reports whether enough calls are queued to start another request: as many as are in
-// flight, or a full batch. Without this rule, two senders split the callers into ever smaller
-// batches, each of which costs a commit. If it returns false, expireHold ends the wait. The caller
-// holds mu.
+// flight, or a full batch. Without this rule, two senders would split the calls into ever smaller
+// batches, each of which costs the server a commit. When it returns false, it schedules expireHold
+// to limit the wait. The caller holds mu.
 func (b *batcher[I, R]) worthSending() bool {
 	if len(b.mu.queue) == 0 || len(b.mu.queue) >= min(b.mu.sent, b.itemsMax) || b.mu.overdue {
 		return true
@@ -197,7 +196,8 @@ func (b *batcher[I, R]) worthSending() bool {
 	return false
 }
 
-// expireHold sends the queue after holdMax, so that a stuck request cannot delay it further.
+// expireHold sends the queued calls after holdMax, so that a stuck request cannot delay them
+// further.
 func (b *batcher[I, R]) expireHold() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -208,7 +208,7 @@ func (b *batcher[I, R]) expireHold() {
 	}
 }
 
-// run is a sender goroutine. It sends batches until take returns none.
+// run is a sender goroutine. It sends batches until there is none to send.
 func (b *batcher[I, R]) run() {
 	var batch []*call[I, R]
 	for {
@@ -245,7 +245,8 @@ func gather(enough int, yield func() (waiting int)) {
 	}
 }
 
-// take returns the next batch, reusing last. After an empty batch, the sender must exit.
+// take returns the next batch, reusing the previous batch's slice. If the batch is empty, the
+// sender must exit.
 func (b *batcher[I, R]) take(last []*call[I, R]) []*call[I, R] {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -260,7 +261,7 @@ func (b *batcher[I, R]) take(last []*call[I, R]) []*call[I, R] {
 	return batch
 }
 
-// fill moves calls from the queue into batch, as far as its bounds allow.
+// fill moves calls from the queue into the batch, up to the item and byte limits.
 func (b *batcher[I, R]) fill(batch []*call[I, R]) []*call[I, R] {
 	taken, bytes := 0, 0
 	for _, c := range b.mu.queue {

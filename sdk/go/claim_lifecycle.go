@@ -23,12 +23,12 @@ func (c *Client) Complete(ctx context.Context, g Grant, done Completion) error {
 	return err.orNil()
 }
 
-// Extend renews an unexpired lease for the given duration from now, or for the
-// consumer's default lease if the duration is 0. It returns the grant with an updated
-// LeaseUntil, which is never earlier than before and never exceeds [Policy.HoldMax].
+// Extend renews an unexpired lease for the given duration from now, or for the consumer's default
+// lease if the duration is 0. It returns the grant with an updated LeaseUntil. That time never
+// moves back, and [Policy.HoldMax] limits how far a grant can be extended in total.
 //
-// Extend returns [ErrStale] if the lease has expired or another attempt owns the
-// event. An unprotected grant has no lease and is returned unchanged.
+// Extend returns [ErrStale] if the lease has expired or another attempt owns the event. An
+// unprotected grant has no lease and is returned unchanged.
 func (c *Client) Extend(ctx context.Context, g Grant, lease time.Duration) (Grant, error) {
 	if !c.gate.enter() {
 		return g, closedError(opExtend)

@@ -48,7 +48,7 @@ type Client struct {
 
 	policies *policyCache
 	breaker  *breaker.Breaker
-	pending  *resender // unacknowledged completions
+	pending  *resender // resends completions that the server has not acknowledged
 	releases *resender
 
 	abandoned abandonedTable
@@ -56,13 +56,13 @@ type Client struct {
 	// State for failing open.
 	completed   *completedCache
 	leases      *leases.Table
-	denied      *leases.Table // keys that the server recently declined to grant
+	denied      *leases.Table // events that the server recently declined to grant
 	unprotected *unprotectedRuns
 	reconciler  *reconciler
 	onResponse  func() // lets the transport notify the reconciler that the server is reachable
 
 	deadlines  deadlines
-	renewers   sync.Pool // *leaseRenewer values whose timer never fired
+	renewers   sync.Pool // reusable *leaseRenewer values, from handlers that needed no renewal
 	budget     *retryBudget
 	hedgeDelay time.Duration
 	gate       *callGate
@@ -106,7 +106,6 @@ func New(url string, opts ...Option) (*Client, error) {
 	return c, nil
 }
 
-// initFailurePolicy creates the circuit breaker and the state for failing open.
 func (c *Client) initFailurePolicy(cfg *config) (err error) {
 	if c.breaker, err = breaker.New(breaker.Config{Clock: time.Now}); err != nil {
 		return err
@@ -144,7 +143,8 @@ func (c *Client) Close() error {
 		c.policies.stop()
 		c.reconciler.stop()
 		c.background.Wait() // batch senders, policy refreshers and the reconciler
-		// Releases come last, because background work may add some. Losing one repeats no effect.
+		// Resend releases only now, because the background work may have queued more. A lost
+		// release cannot make an effect repeat, so it is logged rather than returned as an error.
 		if left, ok := errors.AsType[*UnrecordedError](c.releases.close(c.closeTimeout)); ok {
 			c.log.Warn("warifu: releases were not recorded; their leases will expire", "count", len(left.Grants), "error", left.cause)
 		}

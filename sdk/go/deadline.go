@@ -9,15 +9,15 @@ import (
 // deadlineSlack is how much later than requested a shared deadline may be.
 const deadlineSlack = 20 * time.Millisecond
 
-// deadlines lets concurrent completions share one timer. A context.WithDeadline for
-// each of them would be a tenth of the client's CPU time.
+// deadlines lets concurrent completions share one timer. Calling context.WithDeadline for each of
+// them would take a tenth of the client's CPU time.
 type deadlines struct {
 	mu     sync.Mutex
 	latest *sharedTimer
 }
 
 type sharedTimer struct {
-	context.Context //nolint:containedctx // it is a context
+	context.Context //nolint:containedctx // this type implements context.Context
 	cancel          context.CancelFunc
 	at              time.Time
 	users           int
@@ -26,7 +26,7 @@ type sharedTimer struct {
 // detachedContext has the values of one context, and ends only at a shared deadline.
 type detachedContext struct {
 	*sharedTimer
-	values context.Context //nolint:containedctx // it is a context
+	values context.Context //nolint:containedctx // this type implements context.Context
 }
 
 func (d *detachedContext) Value(key any) any {
@@ -37,8 +37,8 @@ func (d *detachedContext) Value(key any) any {
 	return d.values.Value(key)
 }
 
-// detach returns a context with the values of ctx that ends at, or just after, the
-// deadline. The caller passes it to release.
+// detach returns a context that has the values of ctx but ignores its cancellation, and ends at or
+// just after the deadline. The caller must call d.release when it is done with that context.
 func (d *deadlines) detach(ctx context.Context, deadline time.Time) *detachedContext {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -37,8 +37,8 @@ type Result struct {
 	// Unprotected reports that the claim failed open and the handler ran without a
 	// lease. If Accepted is also set, the run is journaled and will be reconciled.
 	Unprotected bool
-	// ExpiresAt is the record's current expiry time, on the store's clock. It is set
-	// with Accepted, unless the record never expires or the server was unavailable.
+	// ExpiresAt is the record's current expiry time, on the store's clock. It is set whenever
+	// Accepted is true, unless the record never expires or the server was unavailable.
 	ExpiresAt time.Time
 }
 
@@ -142,7 +142,7 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 			c.endRunUnknown(g)
 		}
 	}()
-	if cause := context.Cause(ctx); cause != nil { // canceled during the journal write
+	if cause := context.Cause(ctx); cause != nil { // canceled while the start of the run was being journaled
 		releaseErr := c.release(ctx, g)
 		ended = releaseErr == nil
 		return Result{}, scopeError(errors.Join(cause, releaseErr.orNil()), false)

@@ -15,7 +15,7 @@ import (
 const (
 	// A completion with a body above cachedBodyMax is cached without the body.
 	cachedBodyMax = 64 << 10
-	// These values apply while the consumer's policy is unknown.
+	// Defaults for the policy's Window, HoldMax and lease, while the consumer's policy is unknown.
 	fallbackWindow  = 24 * time.Hour
 	fallbackHoldMax = 24 * time.Hour
 	fallbackLease   = 30 * time.Second
@@ -39,8 +39,8 @@ func newCompletedCache(bytesMax int64) (*completedCache, error) {
 	return &completedCache{keys}, err
 }
 
-// loadJournal tracks the runs that an earlier process left unreconciled, and caches their
-// completions.
+// loadJournal reads the unprotected runs that an earlier process journaled but did not reconcile.
+// It registers them as pending, and caches their completions.
 func (c *Client) loadJournal() {
 	waiting := c.unprotected.journal.Stats().Waiting
 	if waiting == 0 {
@@ -84,7 +84,8 @@ const (
 	metadataOverheadBytes = 64
 )
 
-// find looks up an event. It checks the age again, because the window may have changed since put.
+// find looks up an event. It treats an entry older than the redelivery window as missing, because
+// the window may have been shortened since the entry was cached.
 func (c *completedCache) find(e *Event, p *Policy) (*cachedCompletion, eventcache.Found) {
 	k, found := c.keys.Get(eventcache.Key{Consumer: e.Consumer, EventID: e.ID}, cacheDigests(e.Digests), p.AcceptNoCommonScheme)
 	if found != eventcache.Miss && time.Since(k.completedAt) >= windowOf(p) {
@@ -115,7 +116,6 @@ func cacheDigests(ds []Digest) []eventcache.Digest {
 	return out
 }
 
-// clone returns a deep copy.
 func (s *Stored) clone() Stored {
 	clone := *s
 	clone.Body, clone.ContentType, clone.Metadata = bytes.Clone(s.Body), strings.Clone(s.ContentType), maps.Clone(s.Metadata)

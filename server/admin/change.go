@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// apply makes up to applyTriesMax attempts. The delay starts at applyBackoff and doubles.
+	// A registry write is tried up to applyTriesMax times. The delay between tries starts at
+	// applyBackoff and doubles.
 	applyTriesMax = 4
 	applyBackoff  = 50 * time.Millisecond
 )
@@ -29,7 +30,6 @@ const (
 	limitExpectedVersion = "the version that you last read"
 )
 
-// validateChange checks a request's reason, expected version and change ID.
 func validateChange(c *warifuv1.Change, versionRequired bool) error {
 	if n := len(c.GetReason()); n == 0 || n > registry.TextBytesMax {
 		return fault.Invalid("change.reason", limitReason)
@@ -67,7 +67,8 @@ func (w *caller) changeID(m changeRequest) registry.ID {
 	return registry.ID(h.Sum(nil)[:len(registry.ID{})])
 }
 
-// auditEntry describes a change. before is nil for a creation, and after for a deletion.
+// auditEntry describes a change with the object's old and new values. The old value is nil for a
+// creation, and the new value is nil for a deletion.
 func (w *caller) auditEntry(action, target string, c *warifuv1.Change, before, after proto.Message) registry.AuditEntry {
 	return registry.AuditEntry{
 		Tenant: w.tenantID(), Actor: w.call.Actor(), Action: action, Target: target,

@@ -18,7 +18,8 @@ var (
 	errClockDirection = fault.New(warifuv1.Reason_REASON_PRECONDITION, storetime.ErrDirection.Error())
 )
 
-// clockService implements ClockService.
+// clockService implements ClockService. When the store's clock jumps, store time does not jump with
+// it. This service shows an operator the difference, and lets them accept the clock's new time.
 type clockService struct{ *Admin }
 
 // GetClock compares store time with the store's clock.
@@ -75,7 +76,7 @@ func (s *clockService) setStoreTime(ctx context.Context, m changeRequest, back b
 		err = s.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.auditEntry(action, "clock", c, clockMessage(before), nil)}})
 	}
 	if err == nil {
-		err = set(ctx) // even if the clock is trusted, to finish an interrupted repair
+		err = set(ctx) // even if both times already agree, to finish an interrupted repair
 	}
 	switch {
 	case errors.Is(err, storetime.ErrDirection):

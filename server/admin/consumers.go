@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// raiseAllowance postdates a retention increase, because servers keep using the old retention
-	// until they reload. It far exceeds the 5 s reload time plus clock skew.
+	// raiseAllowance is how long after a retention increase the new value is assumed to be in
+	// effect everywhere. Servers keep using the old retention until they reload their cache. The
+	// allowance far exceeds the 5 s reload time plus clock skew.
 	raiseAllowance = 5 * time.Minute
 	// These per-tenant limits exist because every server caches all consumers and keys.
 	consumersMax = 10_000
@@ -38,7 +39,7 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.tenantID()][m.GetName()] // may be retired by DeleteConsumer
+	before := w.consumers[w.tenantID()][m.GetName()] // may be a deleted consumer, whose row stays and is marked as retired
 	count := len(w.consumers[w.tenantID()])
 	if before != nil {
 		count = 0 // an update adds no row, so the limit does not apply
@@ -80,8 +81,8 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c}, err)
 }
 
-// parsePolicy builds a consumer row from the request. It keeps the retention history and unknown
-// fields of the existing row, before, which may be nil.
+// parsePolicy builds a consumer row from the request. If the consumer already has a row, the new
+// one keeps its history of retention increases and any fields unknown to this version.
 func (a *Admin) parsePolicy(m *warifuv1.PutConsumerRequest, before *registry.Consumer) (registry.Consumer, error) {
 	if !tenant.ValidConsumer(m.GetName()) {
 		return registry.Consumer{}, fault.Invalid("name", limitConsumer)
@@ -150,7 +151,8 @@ func parsePolicyEnums(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error 
 	return nil
 }
 
-// previousRetention returns the retention of before, or the default if before is nil.
+// previousRetention returns the retention in a consumer's existing row, or the default if it has no
+// row.
 func previousRetention(before *registry.Consumer) time.Duration {
 	if before == nil {
 		before = &registry.Consumer{}
@@ -253,8 +255,9 @@ func (s *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsu
 }
 
 // DeleteConsumer undeclares a consumer. Its row is marked as retired and reset to the default
-// policy. The row keeps its retention history and data keys, so expired events are not mistaken for
-// new ones and shredded results stay unreadable.
+// policy. The row keeps its retention history, so that expired events are not mistaken for new
+// ones. It also keeps its list of encryption keys, so that results whose keys were destroyed stay
+// unreadable.
 func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteConsumerRequest) (*warifuv1.DeleteConsumerResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err

@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// snapshotCache holds the latest snapshot. Every request refreshes it, so administrators never see
-// stale data. If nothing has changed, a refresh reads only one row.
+// snapshotCache caches the registry's tenants, consumers and API keys. Every admin request
+// refreshes it, so administrators never see stale data. If nothing has changed, a refresh reads
+// only one row.
 type snapshotCache struct {
 	lock     chan struct{} // a cancellable mutex that guards the other fields
 	revision registry.Revision
@@ -28,7 +29,6 @@ type snapshot struct {
 	lastTenant claim.TenantID
 }
 
-// loadSnapshot refreshes the cache and returns the current snapshot.
 func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
 	r := &a.cache
 	select {
@@ -84,8 +84,8 @@ func (s *snapshot) merged(c *registry.Changes) snapshot {
 	return out
 }
 
-// dropUnreadable removes rows whose stored version is unreadable, because the cached copy is out of
-// date.
+// dropUnreadable removes the rows that have changed in the registry but cannot be decoded. Keeping
+// their cached copies would show outdated data.
 func (s *snapshot) dropUnreadable(errs []registry.Fault) {
 	for _, f := range errs {
 		switch f.Ref.Kind {
@@ -113,7 +113,8 @@ func put[K comparable, R any](rows map[K]*R, at K, row *R, deleted bool) {
 	rows[at] = row
 }
 
-// consumersOf returns a tenant's consumers after a name, in order.
+// consumersOf returns a tenant's consumers whose names have the prefix, sorted by name. For paging,
+// it skips names up to and including `after`.
 func (s *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*registry.Consumer {
 	var out []*registry.Consumer
 	for _, c := range s.consumers[id] {
@@ -125,7 +126,7 @@ func (s *snapshot) consumersOf(id claim.TenantID, prefix, after string) []*regis
 	return out
 }
 
-// declared returns a consumer, or nil if it is missing or retired.
+// declared returns a consumer, or nil if it was never declared or has been deleted (retired).
 func (s *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
 	if c := s.consumers[id][name]; c != nil && !c.Retired {
 		return c
@@ -133,7 +134,8 @@ func (s *snapshot) declared(id claim.TenantID, name string) *registry.Consumer {
 	return nil
 }
 
-// keysOf returns a tenant's keys after an ID, in order. Tenant 0 is the platform.
+// keysOf returns a tenant's API keys whose IDs are greater than `after`, sorted by ID. Tenant 0 is
+// the platform.
 func (s *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	var out []*registry.Key
 	for _, key := range s.keys {
@@ -145,7 +147,7 @@ func (s *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	return out
 }
 
-// tenantsAfter returns tenants after an ID, in order.
+// tenantsAfter returns the tenants whose IDs are greater than the given one, sorted by ID.
 func (s *snapshot) tenantsAfter(after claim.TenantID) []*registry.Tenant {
 	var out []*registry.Tenant
 	for _, t := range s.tenants {

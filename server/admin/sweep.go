@@ -15,7 +15,6 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// sweepService serves warifu.v1.RetentionAdminService.
 type sweepService struct{ *Admin }
 
 // Time limits for RunSweep and PreviewSweep, which must return before the RPC deadline.
@@ -26,7 +25,6 @@ const (
 
 var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")
 
-// sweepCaller resolves the caller and checks that sweeping is enabled.
 func (ss *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
 	w, err := ss.resolveCaller(ctx, "")
 	if err == nil && ss.cfg.Sweeper == nil {
@@ -67,9 +65,9 @@ func (ss *sweepService) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweep
 	return &warifuv1.ResumeSweepResponse{Sweeps: s}, err
 }
 
-// pauseOrResume validates the request and calls apply, unless sweeps are already in the requested
-// state. Resuming requires the pause's version, so that an operator cannot lift a newer pause by
-// accident.
+// pauseOrResume validates the request and calls the callback, unless sweeps are already in the
+// requested state. A request to resume must carry the version number of the current pause, so that
+// an operator cannot lift a newer pause by accident.
 func (ss *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
 	if err := validateChange(c, resume); err != nil {
 		return nil, err

@@ -9,7 +9,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// none terminates a chain.
+// Sender goroutines combine the requests of concurrent calls into batches for the store. The store
+// accepts each key only once per batch, so only the first request for a key is sent. A request that
+// cannot be answered from the store's response is retried in a later batch (the next pass). Q is
+// the request type, and A the result type.
+
+// none is the item index that ends a linked list of items.
 const none int32 = -1
 
 // item is one request in a batch. Items with the same key form a linked list, called a chain, whose
@@ -94,7 +99,7 @@ func (b *batch[Q, A]) groupByKey() {
 	b.lane.count.folded.Add(int64(n - len(b.heads)))
 }
 
-// resetTable clears a table of at least twice n slots, a power of two.
+// resetTable empties the hash table and sizes it for n items: a power of two, at least 2n slots.
 func (b *batch[Q, A]) resetTable(n int) {
 	size := 1 << bits.Len(uint(2*n-1))
 	if cap(b.slots) < size {
@@ -174,8 +179,9 @@ func (b *batch[Q, A]) deliver() {
 	b.calls = kept
 }
 
-// lostRace leaves item i unfinished, so that it is retried. After lostRacesMax retries of its call,
-// the item fails and the rest of its chain continues.
+// lostRace handles an item whose conditional write failed because another writer changed the record
+// first. It leaves the item unfinished, so that it is retried. After lostRacesMax such retries of
+// its call, the item fails, but the rest of its chain continues.
 func (b *batch[Q, A]) lostRace(i int32) {
 	c := b.items[i].call
 	if c.lostThisPass = true; c.lostRaces < lostRacesMax {

@@ -12,8 +12,8 @@ import (
 var (
 	// ErrOverloaded means that the queue is full. Retry later.
 	ErrOverloaded = errors.New("too many requests are queued; nothing was applied; retry later")
-	// ErrNotSent means that the caller's context ended while it was queued or waiting for a key.
-	// The returned error also wraps the context's error.
+	// ErrNotSent means that the caller's context ended while its request was queued, or waiting for
+	// another attempt to finish the event. The returned error also wraps the context's error.
 	ErrNotSent = errors.New("the caller canceled before the request reached the store; nothing was applied")
 )
 
@@ -32,8 +32,9 @@ func (l *lane[Q, A]) checkResponse(method string, sent, returned int, err error)
 	return nil
 }
 
-// classify passes storage sentinels through, and converts other errors to fallbackErr. It does not
-// wrap those, so that a store timeout is not mistaken for the caller's own.
+// classify returns the known errors of package storage unchanged, and reports any other error as
+// l.fallbackErr. It keeps only the text of such an error, so that errors.Is cannot mistake the
+// store's context timeout for the caller's.
 func (l *lane[Q, A]) classify(err error) error {
 	for _, sentinel := range []error{
 		storage.ErrUnavailable, storage.ErrUnknown, storage.ErrFull, storage.ErrClockSuspect,

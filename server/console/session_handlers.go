@@ -19,7 +19,8 @@ const (
 	cookieName = "__Host-warifu-session"
 	// keyBytesMax bounds the body of a sign-in request.
 	keyBytesMax = 4 << 10
-	// activeHeader is set by the app if the user was active within the last minute.
+	// activeHeader is set by the console's browser app if the user was active within the last
+	// minute.
 	activeHeader = "Warifu-There"
 )
 
@@ -30,7 +31,7 @@ type identity struct {
 	Tenant   string   `json:"tenant"`
 	Platform bool     `json:"platform"`
 	Scopes   []string `json:"scopes"`
-	// Prefix limits the key to consumers whose names start with it.
+	// Prefix limits the user's API key to consumers whose names have this prefix.
 	Prefix      string    `json:"consumerPrefix"`
 	Role        string    `json:"role"`
 	ExpiresAt   time.Time `json:"expiresAt"`
@@ -53,7 +54,8 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// getSession returns the user's identity, and rotates the token when that is due.
+// getSession returns the user's identity. It also replaces (rotates) the session token in the
+// cookie once the token is old enough.
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	t, s, err := c.current(r)
 	if err != nil {
@@ -113,8 +115,8 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// startSession creates a session and sets its cookie. It ends the session named by previous, if
-// any.
+// startSession creates a session and sets its cookie. It also ends the browser's previous session,
+// if the caller passes that session's name.
 func (c *Console) startSession(w http.ResponseWriter, r *http.Request, h sessionRecord, previous string) (cachedSession, error) {
 	s, cookie, err := c.sessions.create(r.Context(), h, c.Clock())
 	if err != nil {

@@ -13,9 +13,10 @@ import (
 	"github.com/warifu/warifu/server/quota"
 )
 
-// Quota enforces each tenant's request rate and its share of the concurrency limit. Calls that
-// finish granted work are charged but never rejected. Platform admin keys are exempt. Quota must
-// precede Limit, so that queued calls count against the tenant's share.
+// Quota enforces each tenant's request rate and its share of the server's concurrency limit. Calls
+// that finish granted work, such as Complete, count toward both limits but are never rejected.
+// Platform admin keys are exempt. Quota must run before the Limit interceptor, so that calls
+// waiting in Limit's queue count against the tenant's share.
 func Quota(q *quota.Quotas, defaults quota.Limits, l *Limiter) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {

@@ -39,7 +39,8 @@ const (
 	bodyBytesMax = EntriesMax * entryBytesMax
 )
 
-// validate rejects an entry that has no attempt ID or could not be decoded again.
+// validate rejects an entry that has no attempt ID, or a field whose length the decoder would not
+// accept.
 func (e *Entry) validate() error {
 	var errs []error
 	checkLength := func(field string, got, minLen, maxLen int) {
@@ -62,7 +63,8 @@ func (e *Entry) validate() error {
 	return errors.Join(errs...)
 }
 
-// encode converts entries to a log batch. Entries without a time get now.
+// encode converts entries to one batch for the journal's log file. Entries without a time get the
+// given current time.
 func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 	if len(entries) > EntriesMax {
 		return filelog.Batch{}, fmt.Errorf("%w: %d entries exceed the limit of %d", ErrInvalid, len(entries), EntriesMax)
@@ -83,8 +85,8 @@ func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 	return b, nil
 }
 
-// decodeEntries decodes a batch. The log has verified its checksum, so an error means that it was
-// written in another format.
+// decodeEntries decodes a batch. Package filelog has already verified the checksum, so an error
+// means that the batch was written in another format.
 func decodeEntries(body []byte, count int) ([]Entry, error) {
 	f := filelog.NewFields(body)
 	out := make([]Entry, 0, count)
@@ -97,7 +99,6 @@ func decodeEntries(body []byte, count int) ([]Entry, error) {
 	return out, nil
 }
 
-// oldestTime is the earliest time in a batch.
 func oldestTime(body []byte, count int) (int64, error) {
 	entries, err := decodeEntries(body, count)
 	at := filelog.Never
@@ -107,7 +108,7 @@ func oldestTime(body []byte, count int) (int64, error) {
 	return at, err
 }
 
-// appendEntry encodes e with the timestamp at.
+// appendEntry encodes e, with the given timestamp in place of e.Time.
 func appendEntry(b []byte, e *Entry, at claim.Time) []byte {
 	b = binary.AppendVarint(b, int64(at))
 	b = binary.AppendVarint(b, int64(e.Key.Tenant))
@@ -123,7 +124,6 @@ func appendEntry(b []byte, e *Entry, at claim.Time) []byte {
 	return filelog.AppendText(b, e.RequestID)
 }
 
-// readEntry is the inverse of appendEntry.
 func readEntry(f *filelog.Fields) (e Entry) {
 	e.Time = claim.Time(f.Number())
 	e.Key.Tenant = claim.TenantID(f.Number())

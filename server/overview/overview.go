@@ -17,10 +17,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// StepDefault is the default sampling interval, at which a Series covers one hour.
+// StepDefault is the default length of a step, the interval between two samples. With this default,
+// a Series covers one hour.
 const StepDefault = 30 * time.Second
 
-// Config of a Meter. All but Logger and Step are required.
+// Config configures a Meter, which collects the statistics. Only Logger and Step are optional.
 type Config struct {
 	// Gatherer supplies the server's metrics, which are sampled after each step.
 	Gatherer prometheus.Gatherer
@@ -103,14 +104,16 @@ func (m *Meter) step() {
 		if t == nil {
 			continue
 		}
-		// Free the slot of a tenant that was idle for the whole ring. A concurrent Add may be lost.
+		// Stop tracking a tenant that had no claims in any retained step. A claim that is counted
+		// at this very moment may be lost.
 		if t.ring.push(t.snapshot()); t.ring.idle() {
 			m.tenants[i].CompareAndSwap(t, nil)
 		}
 	}
 }
 
-// Tenant returns a tenant's claim counts, or false if the table has no slot for the tenant.
+// Tenant returns a tenant's claim counts, or false if the Meter's fixed-size table has no room to
+// track the tenant.
 func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
 	t, counted := m.lookup(id, false)
 	if t == nil {
@@ -132,7 +135,8 @@ func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, now []Figure) {
 	return s, p50, p99, k.mu.figures
 }
 
-// series requires mu, so that all parts of a response cover the same steps.
+// series copies the counts of the retained steps. The caller holds mu, so that all parts of its
+// response cover the same steps.
 func (k *sampler) series(t *counters) Series {
 	s := Series{Until: k.mu.until, Step: k.Step}
 	for i, c := range t.ring.series() {
@@ -173,8 +177,9 @@ func figures(families []*dto.MetricFamily) []Figure {
 	return all
 }
 
-// isBreakerClosedGauge identifies the one breaker gauge that figures skips. Exactly one state's
-// gauge is 1, so the others add up to 1 only if the breaker is open or half open.
+// isBreakerClosedGauge reports whether m is the gauge of the circuit breaker's "closed" state. Each
+// state has a gauge, which is 1 while the breaker is in that state. Skipping "closed" makes their
+// sum 1 if the breaker is open or half open, and 0 otherwise.
 func isBreakerClosedGauge(f *dto.MetricFamily, m *dto.Metric) bool {
 	return f.GetName() == breakerFamily && slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool {
 		return l.GetName() == "state" && l.GetValue() == "closed"

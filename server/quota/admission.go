@@ -8,14 +8,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Retry delays for rejected claims. Leases end quickly, but other usage falls only when records
-// expire or an operator acts.
+// Retry delays for claims rejected by the lease quota, and by the other quotas. Leases end quickly,
+// but other usage falls only when records expire or an operator acts.
 const (
 	leasesRetry = 5 * time.Second
 	levelsRetry = time.Minute
 )
 
-// Reader reads records by key, and must accept repeated keys. *arbiter.Arbiter implements it.
+// Reader reads records by key. It must accept a list that contains the same key twice.
 type Reader interface {
 	Lookup(ctx context.Context, keys []claim.Key) ([]storage.Found, error)
 }
@@ -27,7 +27,8 @@ type Standing struct {
 	tight  bool
 }
 
-// Standing checks whether want more grants fit in a tenant's quotas. It does not allocate.
+// Standing checks whether the given number of further grants fits in a tenant's quotas. It does not
+// allocate.
 func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -35,8 +36,9 @@ func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 	return q.standing(e, now, l, int64(want))
 }
 
-// standing is Standing with e's lock held. It checks a cheap upper bound first, and subtracts
-// expired records and leases only if that bound exceeds a quota.
+// standing implements Standing; the caller holds e's lock. It first checks a cheap upper bound on
+// the usage, which still includes expired records and leases. It subtracts those only if the bound
+// exceeds a quota.
 func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Standing {
 	if !l.hasLevelQuota() {
 		return Standing{}
@@ -62,17 +64,18 @@ func (l *Limits) tight(used Counts, n int64) bool {
 		l.Bytes > 0 && used.Bytes >= l.Bytes || l.InDoubt > 0 && used.InDoubt >= l.InDoubt
 }
 
-// Tight reports whether granting all the claims would exceed a quota. If so, the caller must pass
-// them through Screen.
+// Tight reports whether the grants that Quotas.Standing was asked about would exceed a quota. If
+// so, the caller must pass the claims through Screen.
 func (s *Standing) Tight() bool { return s.tight }
 
-// Screen reads the claims' records and returns, for each claim, nil if it may proceed, an Exceeded,
-// or the read error. Claims that would not be granted always proceed. The others proceed in order
-// until a quota is full.
+// Screen reads the claims' records and returns one value per claim: nil if it may proceed, an
+// Exceeded error, or the read error. Claims that would not be granted, such as duplicates, always
+// proceed. The others proceed in order until a quota is full.
 //
-// A quota applies only to grants that add to it. The key and byte quotas apply to absent, expired
-// and forgotten keys. The lease quota applies to all grants except one-shot claims. The in-doubt
-// quota applies to grants whose policy can leave them in doubt.
+// A quota applies only to grants that add to it. The key and byte quotas apply if the record is
+// absent, has expired or was erased by an operator. The lease quota applies unless the claim also
+// completes the event in the same call. The in-doubt quota applies to grants whose policy can leave
+// them in doubt.
 func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []claim.Request) []error {
 	errs := make([]error, len(reqs))
 	keys := make([]claim.Key, len(reqs))
@@ -103,7 +106,8 @@ func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []cla
 // grantCost lists the quotas that a claim counts against.
 type grantCost struct{ key, lease, doubt bool }
 
-// costOf predicts a claim's cost by running the state machine on the stored record.
+// costOf predicts which quotas a claim would use, by deciding it against the stored record without
+// writing anything.
 func costOf(rec *claim.Record, r *claim.Request, now claim.Time) grantCost {
 	doubtful := func(p *claim.Policy) bool { return p.Hold || p.AttemptsMax > 0 }
 	step := claim.Decide(rec, r, now)

@@ -14,12 +14,14 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Timing of a Syncer. With the defaults, a change takes effect within 4 s: one LoadTimeout for a
-// Load that just missed it, and one for the next Load.
+// Timing of a Syncer, which polls Registry.Load to keep the server's cache of tenants and API keys
+// current. With the defaults, a change takes effect within 4 s: one LoadTimeout for a Load that
+// just missed the change, and one for the next Load.
 const (
 	// IntervalDefault is the time between the starts of two Loads.
 	IntervalDefault = time.Second
-	// IntervalMax keeps revocation within 5 s.
+	// IntervalMax is the longest interval at which a revoked API key still stops working within 5
+	// s.
 	IntervalMax = 2 * time.Second
 	// LoadTimeout limits a Load. It doubles after each timeout, up to LoadTimeoutMax, because a
 	// full Load of a large installation can take longer.
@@ -27,11 +29,11 @@ const (
 	LoadTimeoutMax = time.Minute
 	// jitter varies the interval by ±10 %, so that servers do not load at the same time.
 	jitter = 0.2
-	// AgeMaxMin is the smallest AgeMax. It keeps one slow or failed Load from making the cache
-	// stale.
+	// AgeMaxMin is the smallest allowed SyncConfig.AgeMax. It keeps one slow or failed Load from
+	// making the cache count as stale.
 	AgeMaxMin = 10 * time.Second
-	// historyInterval is the longest time between two checks for a restored registry. A failed
-	// Load, which is typical during a restore, triggers an earlier check.
+	// historyInterval is the longest time between two checks of whether the registry was restored
+	// from a backup. A failed Load, which is typical during a restore, triggers an earlier check.
 	historyInterval = 30 * time.Second
 	// historyTimeout limits that check, so that changes still take effect within 5 s.
 	historyTimeout = time.Second
@@ -63,10 +65,10 @@ type SyncConfig struct {
 	AgeMax time.Duration
 	// Rand returns values in [0, 1) for jitter. Default: rand.Float64.
 	Rand func() float64
-	// OnChange receives each Load's result before requests see it. The result holds all rows if
-	// Full is set, and otherwise changed and deleted rows, possibly repeated. A restore causes two
-	// Full calls, the first one empty. Calls are sequential and block the update. OnChange must not
-	// modify its argument.
+	// OnChange receives each Load's result before requests see it. The result holds all rows if its
+	// Full field is set, and otherwise changed and deleted rows, possibly repeated. After a
+	// restore, OnChange is called twice with Full set, first with no rows. Calls are sequential and
+	// block the cache update. OnChange must not modify its argument.
 	OnChange func(*registry.Changes)
 	// Logger receives invalid rows and failed Loads. It may be nil.
 	Logger *slog.Logger
@@ -74,20 +76,20 @@ type SyncConfig struct {
 	Clock func() time.Time
 }
 
-// Syncer keeps a Directory up to date by polling Registry.Load, and stores when keys were last
-// used. Create one with NewSyncer. It is safe for concurrent use.
+// Syncer keeps a Directory up to date by polling Registry.Load, and records when each API key was
+// last used. Create one with NewSyncer. It is safe for concurrent use.
 //
 // A failed Load leaves the cache unchanged. Keys therefore keep working during a store outage, even
 // if they are revoked meanwhile. AgeMax can limit that time.
 //
-// A Syncer detects a restore from a backup and drops the rows that the backup lacks. Revocations
-// are the exception: they stay in effect and are written back.
+// A Syncer detects a restore from a backup and drops the cached rows that the backup lacks. Key
+// revocations are the exception: they stay in effect and are written back to the registry.
 type Syncer struct {
 	cfg         SyncConfig
 	rows        *Rows
 	createdAt   time.Time
 	wake        chan struct{}
-	lostChanges chan checkpoint // detected restores that await a finding
+	lostChanges chan checkpoint // detected restores that are not yet reported as findings
 
 	revocations  *revocations
 	writeBackDue chan struct{}
@@ -109,7 +111,7 @@ type Syncer struct {
 	failing       bool
 	notified      bool // OnChange has received its first Load
 	history       historyState
-	marksRevision registry.Revision // the revision at which restore marks were last read
+	marksRevision registry.Revision // the registry's revision at the last call of ReadMarks
 }
 
 // NewSyncer checks the configuration and starts nothing.
@@ -249,8 +251,9 @@ func (s *Syncer) load(ctx context.Context, began time.Time) error {
 	return nil
 }
 
-// loadWithMarks loads changed rows and the restore marks. The marks are nil if the revision is
-// unchanged. It reads them second, so they are at least as new as the returned revision.
+// loadWithMarks loads the changed rows and the restore marks, with which operators declare that the
+// store was restored from a backup. It reads the marks after the rows, so they are at least as new
+// as the returned revision. If the revision is unchanged, it returns nil marks.
 func (s *Syncer) loadWithMarks(ctx context.Context, since registry.Revision) (registry.Changes, *Marks, error) {
 	c, err := load(ctx, s.cfg.Registry, since)
 	if err != nil || !c.Full && c.Revision == s.marksRevision {

@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Rows builds Tables from registry rows and configured tenants. It rebuilds only the entries that
-// changed, so revoking a key costs little more than a map copy.
+// Rows builds Tables, the immutable snapshots in which requests look up tenants, consumers and API
+// keys. It combines registry rows with the tenants of the configuration file. It rebuilds only the
+// entries that changed, so revoking a key costs little more than a map copy.
 //
 // An invalid or unreadable row is excluded until it is corrected, even if an earlier version was
 // valid. Claims for such a consumer fail with ErrFaultyConsumer, and such a tenant or key cannot
@@ -19,14 +20,14 @@ import (
 //
 // Rows is safe for concurrent use.
 type Rows struct {
-	base struct { // without the restore state applied
+	base struct { // the policies before any adjustment for a restore from a backup
 		configured *Table
 		fallback   *Consumer // the default policy of registry tenants
 	}
 	mu struct {
 		sync.Mutex
 		restored   Restored
-		configured *Table // base.configured with restored applied
+		configured *Table // base.configured, adjusted for the restore
 		revision   registry.Revision
 		newest     checkpoint // the latest change to any loaded row
 		tenants    map[claim.TenantID]*tenantRows
@@ -42,7 +43,7 @@ type Rows struct {
 
 // tenantRows collects one tenant's rows, which may arrive in any order.
 type tenantRows struct {
-	bare      *Tenant // without consumers; nil if the row is missing or invalid
+	bare      *Tenant // the tenant without its consumers; nil if its row is missing or invalid
 	consumers map[string]*Consumer
 	keys      map[string]struct{}
 }
@@ -71,7 +72,7 @@ func NewRows(configured *Table) (*Rows, error) {
 	return r, nil
 }
 
-// Revision returns the revision to pass to the next Load.
+// Revision returns the revision to pass to the next Registry.Load.
 func (r *Rows) Revision() registry.Revision {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +131,8 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 	return allErrs
 }
 
-// Restore sets the restore state, which the next Table applies to all policies.
+// Restore records whether and when the store was restored from a backup. The next table adjusts all
+// policies accordingly, because the store may have lost records.
 func (r *Rows) Restore(at Restored) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -293,7 +295,7 @@ func (r *Rows) rebuildTenants(t *Table) {
 	for id := range r.mu.dirtyTenants {
 		rows := r.mu.tenants[id]
 		for key := range rows.keys {
-			r.mu.dirtyKeys[key] = struct{}{} // each key's principal points to the old Tenant
+			r.mu.dirtyKeys[key] = struct{}{} // rebuild the key too, since its entry points to the old Tenant
 		}
 		if rows.bare == nil {
 			if len(rows.consumers)+len(rows.keys) == 0 {

@@ -45,13 +45,15 @@ type Config struct {
 	Capacity int
 	// FalsePositives is the target false-positive rate, strictly between 0 and 1.
 	FalsePositives float64
-	// MemoryMaxBytes bounds the filter's memory, half for each of its two generations. If the
-	// stored keys do not fit in one generation, the filter is bypassed.
+	// MemoryMaxBytes bounds the filter's memory. The filter consists of two Bloom filters
+	// (generations), which get half each. When the newer one is full, an empty one replaces the
+	// older. If the stored keys do not fit in one generation, the filter is bypassed.
 	MemoryMaxBytes int64
 	// TenantShareMax is the fraction of the capacity, in (0, 1], that one tenant may use. Its
 	// further keys are not added, so it cannot saturate the filter. Default: 1.
 	TenantShareMax float64
-	// RetryAfter is the delay after a failed scan. It doubles with each failure, up to an hour.
+	// RetryAfter is the delay after a failure of the store scan that first fills the filter. It
+	// doubles with each failure, up to an hour.
 	RetryAfter time.Duration
 
 	// Filter, if set, replaces the built-in filter, and the store is not scanned.
@@ -118,8 +120,8 @@ func New(c Config) (*Store, error) {
 	return s, nil
 }
 
-// Run builds the filter from a paced scan and keeps it from saturating. While the
-// stored keys do not fit in its memory, the filter is bypassed. Run returns when
+// Run fills the filter from a rate-limited scan of the store, and then replaces generations as they
+// fill up. While the stored keys do not fit in its memory, the filter is bypassed. Run returns when
 // ctx ends.
 func (s *Store) Run(ctx context.Context) error {
 	if s.builtin == nil {
@@ -163,7 +165,8 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return out, nil
 }
 
-// partition returns the indexes of the requests that the filter has not seen, and may have seen.
+// partition splits the requests' indexes into those whose keys the filter has not seen and those
+// whose keys it may have seen.
 func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
 	for i := range reqs {
 		if s.filter.MaybeHas(reqs[i].Key) {
@@ -177,7 +180,8 @@ func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
 	return unseen, maybe
 }
 
-// read reads the requests at indexes into out, and returns the indexes of absent keys.
+// read fetches the records for the requests at the given indexes, and stores them at the same
+// indexes of the output slice. It returns the indexes of the keys that have no record.
 func (s *Store) read(ctx context.Context, reqs []claim.Request, indexes []int, out []storage.Found) (absent []int, err error) {
 	keys := make([]claim.Key, len(indexes))
 	for j, i := range indexes {
@@ -213,8 +217,9 @@ func (s *Store) insertSome(ctx context.Context, reqs []claim.Request, indexes []
 	}
 }
 
-// insertAll inserts reqs and then adds their keys to the filter. In this order, a key that a
-// concurrent rebuild's scan misses still reaches the new generation.
+// insertAll inserts reqs and only then adds their keys to the filter. The order matters while a
+// scan is filling a new filter: a key that is inserted too late for the scan is still added to that
+// filter here.
 func (s *Store) insertAll(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	found, err := s.Store.InsertOrGet(ctx, reqs)
 	if err != nil {

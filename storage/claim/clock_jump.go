@@ -2,19 +2,22 @@ package claim
 
 import "time"
 
-// After its clock jumps ahead, a store does not know whether the old or the new time is right. It
-// checks guards against the earlier time (now) and timestamps writes with the later one (dated), so
-// that no lease or record expires early. Normally the two are equal.
+// After its clock jumps ahead, a store does not know whether the old or the new time is right, so
+// it uses both. It decides what has expired by the earlier time, the parameter `now`. It computes
+// new timestamps and deadlines from the later time, the parameter `dated`. Whichever is right, no
+// lease or record expires early. Without a jump the two are equal.
 
-// FreshDated is Fresh for a write that is dated at or after now.
+// FreshDated returns the record for an event's first claim, like Fresh. Its timestamps come from
+// the later time, and its fencing token from the earlier one.
 func FreshDated(r *Request, now, dated Time, floor Fence) Record {
 	rec := Fresh(r, dated, floor)
 	rec.Fence = max(Fence(now), floor)
 	return rec
 }
 
-// extendExpiryDated is extendExpiry for a write timestamped with dated. If dated is later than now,
-// it also restarts the retention, because the first claim may predate the jump.
+// extendExpiryDated extends the record's expiry for a write at the later time. If the two times
+// differ, it also restarts the retention period, which may have begun before the jump and would
+// otherwise be cut short by it.
 func (r *Record) extendExpiryDated(now, dated Time) {
 	r.extendExpiry(dated)
 	if dated > now {
@@ -26,7 +29,7 @@ func (r *Record) extendExpiryDated(now, dated Time) {
 // unless the lease was granted while the clock was ahead.
 func (r *Record) postdated(now Time) time.Duration {
 	longest := r.Policy.HoldMax
-	if r.LeaseUntil == r.HoldUntil { // the lease itself may exceed HoldMax
+	if r.LeaseUntil == r.HoldUntil { // a first lease may be longer than HoldMax, which only limits renewals
 		longest = max(longest, LeaseMax)
 	}
 	if excess := r.HoldUntil.Sub(now.Add(longest)); excess > SkewMax && r.Live(now.Add(excess)) {
@@ -35,13 +38,14 @@ func (r *Record) postdated(now Time) time.Duration {
 	return 0
 }
 
-// leaseLeft is how long the owner can rely on its lease, even after a Redate.
+// leaseLeft returns how long the lease's owner can rely on it. It excludes any excess from a clock
+// jump, because redate may remove that.
 func (r *Record) leaseLeft(now Time) time.Duration {
 	return r.LeaseUntil.Sub(now) - r.postdated(now)
 }
 
-// redate restarts a postdated lease at now, so that a crashed worker does not
-// block its key for the length of the jump.
+// redate shortens a lease that was granted while the clock was ahead, so that a crashed worker does
+// not block its event for the length of the jump.
 func (r *Record) redate(now Time) {
 	excess := r.postdated(now)
 	r.LeaseUntil, r.HoldUntil = r.LeaseUntil.Add(-excess), r.HoldUntil.Add(-excess)

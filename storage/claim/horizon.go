@@ -2,8 +2,12 @@ package claim
 
 import "time"
 
-// History is a consumer's retention and the past events that limit how far back its records are
-// complete. It determines the Horizon, and is unrelated to Record.History.
+// An event without a record is either new, or so old that its record is gone. Its event time tells
+// the two apart. The horizon is the latest event time for which a record may be gone. An event
+// without a record that is not newer than the horizon is TOO_OLD.
+
+// History holds the inputs of the horizon: a consumer's retention, its past increases, and the last
+// restore from a backup. It is unrelated to Record.History.
 type History struct {
 	Retention time.Duration
 	// Raises lists the increases of the retention, in any order. An increase does not bring back
@@ -20,14 +24,16 @@ type Raise struct {
 	From time.Duration
 }
 
-// Skew returns how far an event time may be ahead of the store's clock: SkewMax, capped at half of
-// retention minus window. A larger skew could reject a redelivery within the window as too old.
+// Skew returns how far an event time may be ahead of the store's clock: SkewMax, but at most
+// (retention-window)/2. The TOO_OLD check treats every event as older by this much, so a larger
+// skew could reject a redelivery that is still within the window.
 func Skew(window, retention time.Duration) time.Duration {
 	return max(0, min(SkewMax, (retention-window)/2))
 }
 
 // Horizon returns the latest event time for which a record may have existed and been deleted or
-// lost. Every raise counts, because a record keeps the retention that it was claimed under.
+// lost. It considers every earlier, shorter retention too, because a record keeps the retention
+// that it was claimed under.
 func (h History) Horizon(now Time) Time {
 	horizon := now.Add(-h.Retention)
 	for _, r := range h.Raises {
@@ -38,9 +44,9 @@ func (h History) Horizon(now Time) Time {
 	return max(horizon, h.Restored)
 }
 
-// InsertBefore is the instant from which an absent key with this event time is
-// TOO_OLD: eventTime <= Horizon(now)+skew exactly when now >= InsertBefore.
-// Stores check it in the statement that inserts. Never when no time is given.
+// InsertBefore returns the deadline for creating a record with this event time. From then on, the
+// event time minus the skew is no later than the horizon, so the event is TOO_OLD. Stores check the
+// deadline in their insert statement. It is Never for an event without a time.
 func (h History) InsertBefore(eventTime Time, skew time.Duration) Time {
 	if eventTime == 0 {
 		return Never
@@ -57,8 +63,8 @@ func (h History) InsertBefore(eventTime Time, skew time.Duration) Time {
 	return earliest.Add(retention)
 }
 
-// MayBeLost reports whether the event may have been handled before the last restore, given that the
-// producer's clock may be up to skew ahead.
+// MayBeLost reports whether the event may have been handled before the last restore, allowing for a
+// producer whose clock is ahead by the given skew.
 func (h History) MayBeLost(eventTime Time, skew time.Duration) bool {
 	return eventTime.Add(-skew) <= h.Restored
 }

@@ -13,11 +13,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// fenceReserve is how far ahead of the clock the ceiling on fencing tokens is set. A restarted
-// store continues from the ceiling, so it never reuses a token, even an unacknowledged one.
+// A write has two phases. Under Store.mu, its operations go into the memtable, where other calls
+// see them at once. A background goroutine, the syncer, then appends them to the write-ahead log
+// and syncs it. The call responds only after that sync.
+
+// Fencing tokens are derived from the clock, and each commit persists a ceiling above all tokens
+// issued so far. A restarted store continues from that ceiling, so it never reuses a token, even an
+// unacknowledged one. fenceReserve is how far ahead of the clock the ceiling is set.
 const fenceReserve = time.Minute
 
-// frameOpsMax bounds the bytes of operations when several commits share a log frame.
+// frameOpsMax bounds the size in bytes up to which several commits are combined in one log record
+// (a frame).
 const frameOpsMax = 4 << 20
 
 const pooledOpsBytesMax = 4 << 20
@@ -25,7 +31,7 @@ const pooledOpsBytesMax = 4 << 20
 // commit is the atomic write of one call.
 type commit struct {
 	meta
-	ops  []byte        // recycled by the syncer once logged
+	ops  []byte        // the encoded operations; the syncer recycles the buffer once they are logged
 	done chan struct{} // closed when the log write has been synced or has failed
 	err  error         // set before done is closed
 }
@@ -51,8 +57,8 @@ func newBuilder(now claim.Time) *builder {
 
 func (b *builder) discard() { builders.Put(b) }
 
-// put writes rec under key, replacing old, which is nil for a new key. A separately stored body is
-// not rewritten if the completion is unchanged.
+// put writes rec under key. The old record is nil for a new key. A large result body is stored
+// under a separate key, and is not rewritten if the completion is unchanged.
 func (b *builder) put(key []byte, rec, old *claim.Record, oldSeparateBody bool) {
 	keepBody := oldSeparateBody && rec.Completion == old.Completion
 	separateBody := keepBody || rec.Completion != nil && len(rec.Completion.Body) > inlineBodyMax
@@ -143,7 +149,7 @@ func (s *Store) unlockAndCommit(ctx context.Context, b *builder) *commit {
 	return c
 }
 
-// publish is apply without the queueing.
+// publish makes b's writes visible and recycles b, but does not queue them for the log.
 func (s *Store) publish(b *builder) *commit {
 	defer builders.Put(b)
 	if len(b.ops) == 0 && !b.forced {
@@ -231,7 +237,7 @@ type syncer struct {
 	mu struct {
 		sync.Mutex
 		queue   []*commit
-		busy    bool // the goroutine or an inline caller is writing the log
+		busy    bool // the log is being written, by the syncer's goroutine or by syncInline
 		stopped bool
 	}
 }
@@ -251,8 +257,8 @@ func (y *syncer) buffer() []byte {
 	return nil
 }
 
-// enqueue queues c. With tryInline and an idle log, it instead reserves the log
-// and returns true, and the caller must call syncInline.
+// enqueue queues c for the syncer's goroutine. If tryInline is set and the log is idle, it instead
+// reserves the log and returns true. The caller must then write c itself with syncInline.
 func (y *syncer) enqueue(c *commit, tryInline bool) (inline bool) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
@@ -285,7 +291,7 @@ func (y *syncer) run() {
 	var group []*commit
 	for range y.wake {
 		y.mu.Lock()
-		if y.mu.busy { // an inline sync is running, and its release wakes this loop again
+		if y.mu.busy { // syncInline is running, and will wake this loop when it is done
 			y.mu.Unlock()
 			continue
 		}

@@ -12,7 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
-// Export implements transfer.Store. The cursor is the last key read.
+// Export implements transfer.Store. It passes the registry and then the records to the callback in
+// batches, for a copy to another store. The cursor is the last Pebble key already exported.
 func (s copyStore) Export(ctx context.Context, cursor []byte, each func(*transfer.Batch) error) error {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
@@ -51,7 +52,7 @@ func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, each fu
 	}
 }
 
-// nextBatch reads until a batch is full or the view ends.
+// nextBatch reads from v until a batch is full or v has no more keys.
 func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 	b := &transfer.Batch{}
 	for size := 0; size < transfer.BatchBytes && b.Len() < transfer.BatchItems && v.next(); size += len(v.value) {
@@ -74,7 +75,8 @@ func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 	return b, nil
 }
 
-// exportRecord decodes a record. It returns the size of the body if that is stored separately.
+// exportRecord decodes a record. If its result body is stored under a separate key, exportRecord
+// loads that too and returns its size.
 func (s copyStore) exportRecord(rec *claim.Record, encoded, value []byte) (int, error) {
 	key, err := parseRecordKey(encoded)
 	if err != nil {
@@ -90,7 +92,7 @@ func (s copyStore) exportRecord(rec *claim.Record, encoded, value []byte) (int, 
 	return len(rec.Completion.Body), err
 }
 
-// exportRegistry adds the item under a registry key to b.
+// exportRegistry decodes one key-value pair of the registry and adds it to b.
 func exportRegistry(b *transfer.Batch, key, value []byte) error {
 	payload, err := checkedPayload(key, value)
 	if err != nil {
@@ -142,7 +144,7 @@ func (s copyStore) fractionBefore(key []byte) float64 {
 	before, err := s.db.EstimateDiskUsage(recordLower, key)
 	all, errAll := s.db.EstimateDiskUsage(recordLower, recordUpper)
 	if err != nil || errAll != nil || all == 0 {
-		return 0 // it is only shown as progress
+		return 0 // harmless, because the estimate is only shown as progress
 	}
 	return min(float64(before)/float64(all), 1)
 }

@@ -10,10 +10,12 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// view iterates over a snapshot of a key range, merging the memtables with the engine.
+// view iterates over a snapshot of a key range. Recent writes are in the store's own memtables, as
+// unsorted chunks of encoded operations, and older ones are in Pebble. A view merges the two. It
+// sorts the memtables' keys lazily, a limited number (a window) at a time.
 type view struct {
 	chunks [][]byte
-	memory []op     // a window of the newest operations in chunks, sorted
+	memory []op     // the current window: the newest operation on each of its keys, sorted
 	window int      // the size of the next window
 	rest   keyRange // range left for later windows
 	more   bool     // there is another window
@@ -47,8 +49,8 @@ func (s *Store) view(ctx context.Context, lower, upper []byte) (*view, error) {
 	return s.orderedView(ctx, lower, upper, false)
 }
 
-// orderedView snapshots the memtables before it opens the engine's iterator, so a concurrent flush
-// cannot hide a key.
+// orderedView returns a view in either direction. It snapshots the memtables before it opens
+// Pebble's iterator. In the opposite order, a key that is flushed in between would be in neither.
 func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bool) (*view, error) {
 	s.mu.Lock()
 	chunks := s.mu.memtables.snapshot(lower, upper)
@@ -66,15 +68,15 @@ func (s *Store) orderedView(ctx context.Context, lower, upper []byte, reverse bo
 	return v, nil
 }
 
-// Memtables are unsorted, and most views read only one page. A view therefore sorts a growing
-// window of keys at a time. Each window costs one pass over the memtables.
+// The first window is small, because most views read only one page. Later windows grow quickly,
+// because each costs one pass over the memtables.
 const (
 	windowMin    = 2048
 	windowGrowth = 16
 )
 
-// newestOps returns, in span's order, the newest operation on each of its first limit keys. If span
-// has more keys, rest is the remaining range.
+// newestOps builds a window: the newest operation on each of the range's first keys, up to the
+// limit, in the range's order. If the range has more keys, it also returns the remaining range.
 func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRange, more bool) {
 	type numbered struct {
 		raw, key []byte
@@ -83,7 +85,7 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 	var all []numbered
 	rest = span
 	trim := func() {
-		slices.SortFunc(all, func(a, b numbered) int { // raw extends to the end of its chunk, so shorter means newer
+		slices.SortFunc(all, func(a, b numbered) int { // newest first per key; raw runs to the end of its chunk, so shorter is newer
 			return cmp.Or(span.compare(a.key, b.key), cmp.Compare(b.chunk, a.chunk), cmp.Compare(len(a.raw), len(b.raw)))
 		})
 		if all = slices.CompactFunc(all, func(a, b numbered) bool { return bytes.Equal(a.key, b.key) }); len(all) <= limit {
@@ -97,7 +99,7 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 		all, more = all[:limit], true
 	}
 	each := slices.All(chunks)
-	if span.reverse { // keys tend to grow, so this narrows the range soonest
+	if span.reverse { // newer chunks tend to have larger keys, so this finds the window's keys soonest
 		each = slices.Backward(chunks)
 	}
 	for n, chunk := range each {
@@ -126,7 +128,7 @@ func (v *view) next() bool {
 			v.memory, v.rest, v.more = newestOps(v.chunks, v.rest, v.window)
 			v.window *= windowGrowth
 		}
-		order := 1 // the engine's key comes first
+		order := 1 // positive if Pebble's key comes first, negative if the memtables' does
 		switch {
 		case len(v.memory) == 0 && !v.valid:
 			return false

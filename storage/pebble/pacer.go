@@ -11,25 +11,29 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// Memtable flushes and compactions are long stretches of CPU work. On a machine with few cores, a
+// goroutine that never blocks can make others wait for its 10 ms time slice. A request passes
+// between goroutines about six times, and could wait each time. This file therefore makes that
+// background work sleep briefly and often, unless it is falling behind.
+
 const (
 	// Flushes and compactions sleep for pauseDuration after every pauseEvery bytes, which is about
 	// half a millisecond of work.
 	pauseDuration = time.Millisecond
 	pauseEvery    = 128 << 10
-	// They pause less often once L0 has busySublevels, and not at all from unpacedSublevels. Both
-	// are well below sublevelsMax, at which flushes block.
+	// The number of sublevels in Pebble's level 0 (L0) measures the compaction backlog. Pauses
+	// become rarer when it reaches busySublevels, and stop at unpacedSublevels. Both are well below
+	// sublevelsMax, at which flushes block.
 	busySublevels    = 12
 	busyPauseEvery   = 4 * pauseEvery
 	unpacedSublevels = 18
 	// Pauses also stop if a memtable fills within fastFillInterval, as all cores are then busy.
 	fastFillInterval = time.Second
-	// backgroundWrites is the engine's write category for compactions. Flushes use it too.
+	// backgroundWrites is Pebble's write category for compactions. Flushes use it too.
 	backgroundWrites vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// pacer is a file system that adds short pauses to background table writes, unless they are falling
-// behind. With few cores, a goroutine that never blocks can delay each goroutine handoff by a 10 ms
-// time slice, and a request takes about six handoffs.
+// pacer is a file system that adds the pauses to the writes of flushes and compactions.
 type pacer struct {
 	vfs.FS
 	fillingFast atomic.Bool  // the last memtable filled within fastFillInterval
@@ -38,7 +42,8 @@ type pacer struct {
 	lastFreeze  time.Time    // guarded by Store.mu
 }
 
-// onFreeze records that a memtable was frozen, and how many await a flush. Store.mu is held.
+// onFreeze records that a memtable was closed to writes (frozen), and how many memtables await a
+// flush. Store.mu is held.
 func (p *pacer) onFreeze(waiting int, now time.Time) {
 	p.fillingFast.Store(now.Sub(p.lastFreeze) < fastFillInterval)
 	p.backlogged.Store(waiting > 1)
@@ -67,13 +72,13 @@ func (p *pacer) Create(name string, category vfs.DiskWriteCategory) (vfs.File, e
 	return &pacedFile{File: f, pacer: p, buf: buf}, nil
 }
 
-// tableBuffers batch the engine's block-sized writes. A system call per block would take half of a
-// compaction's CPU time.
+// tableBuffers holds buffers that combine Pebble's block-sized writes to an SSTable. A system call
+// per block would take half of a compaction's CPU time.
 var tableBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, tableBufferBytes) }}
 
 const tableBufferBytes = 256 << 10
 
-// pacedFile is a table that one goroutine writes from start to end.
+// pacedFile is an SSTable file that one goroutine writes from start to end.
 type pacedFile struct {
 	vfs.File
 	pacer   *pacer

@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	// compressBytesMin is the smallest body that is worth the frame overhead and CPU time.
+	// compressBytesMin is the smallest result body that is worth zstd's framing overhead and CPU
+	// time.
 	compressBytesMin = 512
 	// compressedPercentMax is the largest compressed size that is kept, relative to the original.
 	compressedPercentMax = 90
-	// zstdWorkers bounds concurrency in each direction, because every worker retains its buffers.
+	// zstdWorkers bounds concurrent compressions, and separately decompressions, because every zstd
+	// worker retains its buffers.
 	zstdWorkers = 4
 )
 

@@ -16,11 +16,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// KeysMax bounds the live keys of one row. The other half of registry.DataKeysMax is for
-// tombstones.
+// Results are encrypted with data keys. These are stored in the registry row of a tenant or
+// consumer, each encrypted with a key-encryption key (KEK). Shredding a data key erases its secret,
+// which makes its results unreadable, and leaves a tombstone in the row.
+
+// KeysMax bounds the live (not shredded) keys in one row. It is half of the row's capacity, which
+// leaves room for tombstones.
 const KeysMax = registry.DataKeysMax / 2
 
-// shredRows bounds the consumers that one change shreds, to stay within registry.ChangeBytesMax.
+// shredRows bounds the number of consumers whose keys are shredded in one registry change, so that
+// the change stays within registry.ChangeBytesMax.
 const shredRows = 50
 
 var (
@@ -108,7 +113,7 @@ func (r *Ring) addKey(ctx context.Context, o owner, audit registry.AuditEntry) (
 	}
 	id := keyIDForChange(audit.Change)
 	if indexOf(keys, id) >= 0 {
-		return id, nil // an earlier send of this change created it
+		return id, nil // this is a retry, and the first try created the key
 	}
 	keys, err := makeRoom(keys)
 	if err != nil {
@@ -139,9 +144,11 @@ func makeRoom(keys []registry.DataKey) ([]registry.DataKey, error) {
 	return pruneTombstones(keys, registry.DataKeysMax-1)
 }
 
-// pruneTombstones returns a copy of keys, reduced to n by dropping the oldest tombstones. That is
-// safe, because a missing key also counts as shredded. A consumer's tombstones for tenant keys
-// (empty KEK) must stay, or its results under those keys would become readable again.
+// pruneTombstones returns a copy of keys, reduced to n entries by dropping the oldest tombstones.
+// That is safe, because a missing key also counts as shredded.
+//
+// Tombstones with an empty KEK must stay. Each bars one consumer from a key that is still live in
+// its tenant's row, so dropping it would make that consumer's results readable again.
 func pruneTombstones(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
 	keys = slices.Clone(keys)
 	for len(keys) > n {
@@ -160,7 +167,6 @@ func keyIDForChange(change registry.ID) uint32 {
 	return max(1, binary.BigEndian.Uint32(sum[:]))
 }
 
-// withAuditDefaults fills in a missing action, actor and change ID.
 func withAuditDefaults(audit registry.AuditEntry, action string) registry.AuditEntry {
 	if audit.Action == "" {
 		audit.Action = action
@@ -174,8 +180,8 @@ func withAuditDefaults(audit registry.AuditEntry, action string) registry.AuditE
 	return audit
 }
 
-// writeKeys stores a row's keys and refreshes the cache. version is the row's expected version, or
-// 0 for the one in t.
+// writeKeys stores a row's keys and refreshes the cache. The write fails unless the stored row has
+// the given version. Pass 0 to use the version in the cache snapshot t.
 func (r *Ring) writeKeys(ctx context.Context, t *snapshot, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
 	c := registry.Change{ID: audit.Change}
 	if err := t.appendWrite(&c, o, keys, audit, version); err != nil {

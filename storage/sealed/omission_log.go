@@ -9,8 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// NoticeEvery is the minimum interval between log messages about omitted results with the same
-// cause. Stats counts every occurrence.
+// NoticeEvery is the minimum interval between log messages about results that were omitted because
+// they could not be encrypted or decrypted. It applies to each cause separately. Stats still counts
+// every omitted result.
 const NoticeEvery = time.Minute
 
 // cause is the reason why a result's body was omitted.

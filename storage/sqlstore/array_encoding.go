@@ -10,12 +10,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// array is a parameter that encodes itself in PostgreSQL's binary format. pgx's encoding allocates
-// for every element, and each claim adds an element to a dozen arrays.
+// array is a query parameter that encodes itself in PostgreSQL's binary array format. It bypasses
+// pgx's encoding, which allocates for every element. That cost matters because each claim adds an
+// element to a dozen arrays.
 type array interface {
 	// element is the OID of the type of the elements.
 	element() uint32
-	// appendTo appends the encoded array. pgx sends a nil slice as NULL without calling it.
+	// appendTo appends the encoded array. For a nil slice, pgx sends NULL and skips this method.
 	appendTo(buf []byte) []byte
 }
 
@@ -27,7 +28,7 @@ type (
 	texts      []string
 	byteas     [][]byte // nil is NULL
 	uuids      [][16]byte
-	timestamps []claim.Time // Never is NULL
+	timestamps []claim.Time // claim.Never is NULL
 	intervals  []time.Duration
 )
 
@@ -49,7 +50,8 @@ const (
 	null = ^uint32(0)
 )
 
-// appendHead appends the header of n elements which have about size bytes each.
+// appendHead appends the header of an array of n elements, and reserves space for elements of the
+// given size in bytes.
 func appendHead(buf []byte, oid uint32, n, size int, nulls bool) []byte {
 	be := binary.BigEndian
 	buf = slices.Grow(buf, arrayHead+n*(sizeLen+size))

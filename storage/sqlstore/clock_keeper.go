@@ -10,13 +10,17 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// clockAction is what syncClock does with a suspect clock.
+// Store time normally follows the database's clock. If that clock jumps, store time does not jump
+// with it, and the clock is called suspect. An operator can then accept the clock's new time, by
+// confirming a forward jump or repairing a backward one.
+
+// clockAction selects whether txn.syncClock accepts the time of a suspect clock.
 type clockAction uint8
 
 const (
 	followClock  clockAction = iota
-	confirmClock             // accept it if it is ahead
-	repairClock              // accept it if it is behind
+	confirmClock             // accept a clock that is ahead of store time
+	repairClock              // accept a clock that is behind store time
 )
 
 var _ storetime.Keeper = (*Store)(nil)
@@ -73,8 +77,9 @@ func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
 
 func (s *Store) clockBehind() bool { return s.time.Ahead() < 0 }
 
-// checkNotBehind rejects a call while the clock is behind store time. It reads the clock again
-// first, because the jump may have been undone, or repaired by another server.
+// checkNotBehind rejects a call while the clock is behind store time. Before rejecting, it reads
+// the clock again: since the last reading, the clock may have been set forward again, or an
+// operator may have repaired the jump through another server.
 func (s *Store) checkNotBehind(ctx context.Context) error {
 	if !s.clockBehind() {
 		return nil
@@ -85,8 +90,9 @@ func (s *Store) checkNotBehind(ctx context.Context) error {
 	return nil
 }
 
-// failIfBehind fails a batch's items if the call found the clock behind. It spares the items that
-// keep selects, because a caller must learn of its own committed write.
+// failIfBehind fails a batch's items if the latest clock reading is behind store time. Items for
+// which the callback returns true keep their results, because a client must learn of its own
+// committed write.
 func (s *Store) failIfBehind(f *batchResults, keep func(item int) bool) {
 	if !s.clockBehind() {
 		return

@@ -12,21 +12,25 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
+// A PostgreSQL restart or failover can lose recent commits, and with them claims that were already
+// granted. To detect or prevent that, every transaction ends with a guard statement, sqlGuard.
+
 // serverChangedSetting names a setting that does not exist. sqlGuard reads it to abort the
 // transaction, and the name explains the error in the database's log.
 const serverChangedSetting = "warifu.retrying_after_restart_or_failover"
 
 // sqlGuard is the last statement of every PostgreSQL transaction. It does three things:
 //
-// It aborts if the server's start time is not $1, because a restarted or promoted server must first
-// be checked for lost commits.
+// It aborts if the database server's start time differs from $1, the last one seen. A restarted or
+// promoted server must be checked for lost commits before it is used.
 //
-// It returns the ID and WAL position of a transaction that wrote.
+// If the transaction wrote anything, it returns the transaction's ID and WAL position, for use in
+// that check.
 //
 // If $2 is true, it makes even a read-only commit wait for the synchronous standbys. The
-// transaction may have read a commit whose replication wait was cancelled, and which exists only on
-// the primary. WAL is replicated in order, so once this commit reaches the standbys, the data that
-// it read has too.
+// transaction may have read data that exists only on the primary, because its writer's wait for the
+// standbys was canceled. WAL is replicated in order, so once this commit reaches the standbys, the
+// data that it read has too.
 var sqlGuard = sqlText{postgres: `SELECT
   CASE WHEN pg_postmaster_start_time() <> $1::TIMESTAMPTZ THEN current_setting('` + serverChangedSetting + `') END,
   CASE WHEN $2::BOOL AND current_setting('synchronous_standby_names') <> '' THEN pg_logical_emit_message(true, 'warifu', '') IS NULL END,
@@ -37,9 +41,9 @@ var sqlCommit = sqlText{postgres: "COMMIT"}
 
 var errNotReplicated = errors.New("the commit did not reach the synchronous standbys")
 
-// noteMissedReplication flags a connection whose wait for standbys was
-// cancelled. PostgreSQL reports that commit as a success with a warning. The
-// routine's name does not depend on the message language.
+// noteMissedReplication flags a connection whose commit stopped waiting for the standbys.
+// PostgreSQL reports such a commit as a success with a warning. The warning is recognized by the C
+// function that raised it, because its text may be translated.
 func noteMissedReplication(pg *pgconn.PgConn, n *pgconn.Notice) {
 	if n.Routine == "SyncRepWaitForLSN" {
 		pg.CustomData()[flagNotReplicated] = true
@@ -51,9 +55,9 @@ type txn struct {
 	s         *Store
 	pool      *pool
 	conn      *pgxpool.Conn
-	server    claim.Time // start time of the verified database server; 0 if failover detection is off
+	server    claim.Time // start time of the database server last checked for lost commits; 0 if that check is off
 	write     walWrite
-	bounds    storetime.Bounds // limits on the database time that the statements use; set by exec
+	bounds    storetime.Bounds // the range within which the statements trust the database's clock; set by exec
 	ambiguous bool             // an earlier try may have committed
 }
 
@@ -77,8 +81,9 @@ func (t *txn) guard(kind txKind) query {
 	}}
 }
 
-// finish converts the database's result for a guarded transaction to the store's. A successful
-// commit becomes an error if it missed the standbys or came from a replaced server.
+// finish takes the database's error, if any, for a transaction that ended with sqlGuard, and
+// returns the error for the store to report. Even a successful commit becomes an error if it did
+// not reach the standbys, or ran on a database server that has since been replaced.
 func (t *txn) finish(ctx context.Context, err error) error {
 	pg := t.conn.Conn().PgConn()
 	missed := pg.CustomData()[flagNotReplicated] != nil

@@ -16,7 +16,7 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) (names [
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	from, _, _ := strings.Cut(validPrefix(q.From), "\x00") // the part that TEXT can hold
+	from, _, _ := strings.Cut(validPrefix(q.From), "\x00") // SQL TEXT cannot hold invalid UTF-8 or NUL
 	for len(names) < q.Limit {
 		name, err := s.nextConsumer(ctx, q.Tenant, from)
 		if err != nil {
@@ -28,12 +28,13 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) (names [
 		if name >= q.From {
 			names = append(names, name)
 		}
-		from = name + "\x01" // the next possible text
+		from = name + "\x01" // the smallest TEXT value that sorts after name
 	}
 	return names, nil
 }
 
-// nextConsumer returns the first name at or after from, or "" if there is none.
+// nextConsumer returns the tenant's first consumer name that sorts at or after the given text, or
+// "" if there is none.
 func (s *Store) nextConsumer(ctx context.Context, tenant claim.TenantID, from string) (name string, err error) {
 	if err := s.enter(ctx); err != nil {
 		return "", err

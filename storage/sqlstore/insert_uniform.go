@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// isUniform reports whether the requests share a tenant, consumer, lease and policy, and none is a
-// one-shot claim.
+// isUniform reports whether the requests share a tenant, consumer, lease and policy, and none of
+// them also stores a completion. Such a batch can be inserted with a cheaper statement.
 func isUniform(reqs []claim.Request) bool {
 	first := &reqs[0]
 	for i := range reqs {
@@ -30,19 +30,18 @@ func isUniform(reqs []claim.Request) bool {
 // insertUniform inserts a uniform batch with one statement. It does not read inserted records back,
 // but rebuilds them from the request and the time that the statement returns.
 //
-// The statement cannot see a key that another transaction committed after it started. Such a key is
-// left absent in f, and the caller retries.
+// The statement returns no row for a key that another transaction commits while it runs. That key's
+// result in f stays empty, and the caller retries.
 func (s *Store) insertUniform(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
 	args := append(uniformArgs(k, reqs), k.position)
 	return s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
-		clear(f.items) // discard the previous try's results, so that a key without a row stays absent
+		clear(f.items) // exec may retry, so discard the results of a failed try
 		clear(f.outOfLine)
 		rd := &uniformReader{recordReader: s.newRecordReader(k, t.bounds, f), reqs: reqs}
 		return []query{{sql: sqlInsertAlike, args: clockArgs(t.bounds, args...), row: rd.row}}
 	})
 }
 
-// uniformReader reads the rows of insertUniform.
 type uniformReader struct {
 	*recordReader
 	reqs []claim.Request
@@ -63,8 +62,8 @@ func (rd *uniformReader) row(r row) error {
 	return errRow
 }
 
-// itemOf returns the item with the given event ID. Rows normally arrive in the order sent, but SQL
-// does not guarantee it.
+// itemOf returns the index of the request with the given event ID. It must search, because SQL does
+// not guarantee that rows arrive in the order sent, although they normally do.
 func (rd *uniformReader) itemOf(event []byte) (item int, ok bool) {
 	for range rd.k.event {
 		p := rd.next
@@ -119,7 +118,8 @@ func uniformArgs(k *keyArrays, reqs []claim.Request) []any {
 	}
 }
 
-// historiesOf encodes the initial history of each request, in one shared buffer.
+// historiesOf encodes, for each request, the first entry of its record's attempt history. The
+// entries share one buffer.
 func historiesOf(k *keyArrays, reqs []claim.Request) byteas {
 	const typicalBytes = 64
 	out, buf := make(byteas, len(reqs)), make([]byte, 0, typicalBytes*len(reqs))

@@ -8,9 +8,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Purge implements storage.Store. One round trip finds where each span ends, and a second deletes
-// those key ranges, so no list of keys is transferred. Records written to a range in between are
-// deleted too.
+// Purge implements storage.Store. Each call deletes part of a tenant's records: one key range (a
+// span) in each of several shards. One round trip finds where each span ends, and a second deletes
+// the spans, so no list of keys is transferred. Records written to a span between the two round
+// trips are deleted too.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
 	if err := step.Check("purge"); err != nil {
 		return storage.Purged{}, err
@@ -29,7 +30,8 @@ func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Pur
 	}
 	var out storage.Purged
 	out.Cursor = cursorAfterShard(purgeCursor, parts[len(parts)-1].shard, step.Tenant)
-	// Resume in the first unfinished shard. Later steps visit the following shards again.
+	// The next call resumes in the first shard that may have records left. The shards after it are
+	// then visited again.
 	if i := slices.IndexFunc(ends, func(end *claim.Key) bool { return end != nil }); i >= 0 {
 		out.Cursor = cursorAfterKey(purgeCursor, parts[i].shard, *ends[i])
 	}
@@ -61,8 +63,8 @@ func (s *Store) spanEnds(ctx context.Context, parts []span) ([]*claim.Key, error
 	return ends, err
 }
 
-// rangeArgs returns the parameters for the range from the span's start through end. A nil end means
-// the end of the shard.
+// rangeArgs returns the SQL parameters for the range from the span's start through the given key. A
+// nil key means the end of the shard.
 func (s *span) rangeArgs(end *claim.Key) []any {
 	if end == nil {
 		end = &claim.Key{Consumer: maxText}
@@ -70,7 +72,8 @@ func (s *span) rangeArgs(end *claim.Key) []any {
 	return []any{s.shard, int64(s.after.Tenant), s.after.Consumer, s.after.EventID, end.Consumer, end.EventID}
 }
 
-// deleteSpans atomically deletes the spans' records and bodies, and returns the number of records.
+// deleteSpans atomically deletes the spans' records and their result bodies, and returns the number
+// of records.
 func (s *Store) deleteSpans(ctx context.Context, parts []span, ends []*claim.Key) (deleted int, err error) {
 	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
 		deleted = 0

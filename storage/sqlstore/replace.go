@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// swapKinds is the order in which the groups of a call are sent.
+// swapKinds lists the kinds of swap, a compare-and-swap update of one record. Replace groups its
+// swaps by kind, and sends the groups in this order.
 var swapKinds = []claim.SwapKind{
 	claim.BeginAnew, claim.TakeOver, claim.Renew, claim.RecordOwn,
 	claim.PutInDoubt, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide,
@@ -45,8 +46,8 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 	return f.items, nil
 }
 
-// swapOutcomeKnown reports whether rec shows the outcome of sw after an ambiguous commit: the
-// record is either unchanged or in the state that the swap produces.
+// swapOutcomeKnown is used when it is unknown whether a commit succeeded. It reports whether the
+// reread record settles that, by being either unchanged or in the state that the swap produces.
 func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 	if rec.Fence == sw.Fence && rec.Version == sw.Version {
 		return true
@@ -62,11 +63,11 @@ func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 		return rec.Fence == sw.Fence && rec.State == claim.Released
 	case claim.Forget:
 		return rec.Fence == sw.Fence && rec.State == claim.Forgotten
-	case claim.Slide: // the duplicate's decision is valid whether or not the expiry moved
+	case claim.Slide: // only extends the expiry, so the caller can return DUPLICATE either way
 		return rec.Fence == sw.Fence && rec.State == claim.Completed
 	case claim.Retain:
 		return rec.Fence == sw.Fence && rec.Policy.Window == sw.Window && rec.Policy.Retention == sw.Retention
-	case claim.NoSwap, claim.Redate: // the caller decides again either way
+	case claim.NoSwap, claim.Redate: // the caller reevaluates the record whether or not the swap applied
 	}
 	return true
 }
@@ -82,7 +83,6 @@ type swapArrays struct {
 	requests       requestArrays
 }
 
-// swapGroup collects the swaps of one kind.
 func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, suspect bool) updateGroup {
 	var g updateGroup
 	var a swapArrays
@@ -117,7 +117,6 @@ func swapCompletion(sw *claim.Swap) *claim.Completion {
 	return nil
 }
 
-// setStatement sets the group's SQL and parameters.
 func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 	g.args = []any{a.fence, a.version}
 	completed := g.cs.args()

@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Sweep implements storage.Store. It examines only records whose grace period has passed.
+// Sweep implements storage.Store. Each call (a step) deletes one page of a shard's due records. A
+// record is due once it has been expired for a grace period, Config.SweepGrace.
 func (s *Store) Sweep(ctx context.Context, sw storage.Sweep) (storage.Swept, error) {
 	if sw.Shard < 0 || sw.Shard >= shards {
 		return storage.Swept{}, fmt.Errorf("sweep: shard %d does not exist; the shard count is %d", sw.Shard, shards)
@@ -63,7 +64,7 @@ func (st *sweepStep) args() []any {
 	return []any{st.shard, timestamp(st.cutoff), timestamp(st.after.expiry), int64(k.Tenant), k.Consumer, k.EventID, int64(st.limit)}
 }
 
-// oldest reads the earliest expiry whose grace has not passed.
+// oldest reads the earliest expiry among the records that have expired but are not yet due.
 func (st *sweepStep) oldest() query {
 	return query{sql: sqlSweepOldest, args: []any{st.shard, timestamp(st.cutoff), timestamp(st.out.Now)}, row: func(r row) error {
 		st.out.OldestExpired = r.time()
@@ -71,7 +72,8 @@ func (st *sweepStep) oldest() query {
 	}}
 }
 
-// setCandidates records n candidates, and sets the cursor if they filled the step.
+// setCandidates records that the step found n due records. If n reached the limit, more may follow,
+// so it sets the cursor for the next step.
 func (st *sweepStep) setCandidates(n int, first claim.Time, last cursorPos) {
 	st.out.Looked, st.out.Due, st.out.OldestDue = n, n, first
 	if n == st.limit {
@@ -83,7 +85,7 @@ func readPosition(r *row) cursorPos {
 	return cursorPos{expiry: r.time(), key: claim.Key{Tenant: claim.TenantID(r.int8()), Consumer: r.text(), EventID: r.text()}}
 }
 
-// sweepRange finds and deletes in one PostgreSQL statement.
+// sweepRange finds and deletes the due records in one PostgreSQL statement.
 func (s *Store) sweepRange(ctx context.Context, st *sweepStep) error {
 	del := query{sql: sqlSweepDelete, args: append(st.args(), timestamp(st.out.Now)), row: func(r row) error {
 		due, deleted, first := r.int8(), r.int8(), r.time()
@@ -97,8 +99,8 @@ func (s *Store) sweepRange(ctx context.Context, st *sweepStep) error {
 	})
 }
 
-// candidates reads the keys that are due. On CockroachDB it uses a historical read to avoid
-// conflicts.
+// candidates reads the keys of the due records. On CockroachDB it uses a historical read (AS OF
+// SYSTEM TIME), to avoid conflicts with concurrent writes.
 func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []cursorPos, err error) {
 	scan := query{sql: sqlSweepScan, args: st.args(), row: func(r row) error {
 		seen = append(seen, readPosition(&r))
@@ -123,8 +125,9 @@ func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []cursorPos
 	return seen, nil
 }
 
-// sweepKeys reads candidates on CockroachDB. A second round trip deletes the ones that are still
-// due, with their bodies. It leaves locked rows to a later sweep.
+// sweepKeys performs a step on CockroachDB. One round trip reads the keys of the due records. A
+// second deletes those that are still due, with their result bodies. Locked rows are left to a
+// later sweep.
 func (s *Store) sweepKeys(ctx context.Context, st *sweepStep) error {
 	seen, err := s.candidates(ctx, st)
 	if err != nil || len(seen) == 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// Tally implements storage.Store.
+// Tally implements storage.Store. Each call (a step) counts one page of a tenant's records.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if err := step.Check("tally"); err != nil {
 		return storage.Tallied{}, err
@@ -17,7 +17,7 @@ func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 		return storage.Tallied{}, err
 	}
 	defer s.leave()
-	// Effective states depend on the time, so read the clock first.
+	// A record's state depends on whether it or its lease has expired, so read the clock first.
 	now, err := s.readClock(ctx)
 	if err != nil {
 		return storage.Tallied{}, err
@@ -40,7 +40,9 @@ type sizedRecord struct {
 	bytes int64
 }
 
-// tallyAll counts the step's spans, and stops after the first one that reaches its limit.
+// tallyAll counts records in every state. It reads one key range from each of several shards. If a
+// range reaches its row limit, counting stops there, and the cursor resumes after that range's last
+// row.
 func (s *Store) tallyAll(ctx context.Context, step storage.TenantStep, out *storage.Tallied) error {
 	parts, err := spans(tallyCursor, step)
 	if err != nil {
@@ -86,8 +88,9 @@ func (s *span) tally(found *[]sizedRecord) query {
 	}
 }
 
-// tallyUnfinished counts from the partial indexes: all leases in the first step, and
-// one page of the records in doubt in each.
+// tallyUnfinished counts only the records that are leased or in doubt, which have partial indexes.
+// Every step counts one page of the records in doubt. The first step also counts all leased
+// records.
 func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, out *storage.Tallied) error {
 	at, err := decodeCursor(unfinishedCursor, step.Cursor)
 	if err != nil || len(step.Cursor) > 0 && at.key.Tenant != step.Tenant {
@@ -112,7 +115,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 		},
 	}
 	err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
-		clear(out.Counts) // discard the previous try's counts
+		clear(out.Counts) // exec may retry, so discard the counts of a failed try
 		if doubts = 0; len(step.Cursor) > 0 {
 			return []query{inDoubt}
 		}

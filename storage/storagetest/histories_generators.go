@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Random histories use few keys and attempts, so that operations often conflict.
+// A history is a random sequence of store operations. Histories use few keys and attempt IDs, so
+// that operations often conflict.
 var (
 	historyTenants   = []claim.TenantID{1, 256}
 	historyConsumers = []string{"c", "c/e"}
@@ -46,7 +47,7 @@ func drawKeys(t *rapid.T) []claim.Key {
 	return rapid.SliceOfNDistinct(rapid.SampledFrom(historyKeys()), 1, 4, rapid.ID).Draw(t, "keys")
 }
 
-// pick draws a stored key if there is one, preferring records that satisfy interesting.
+// pick draws a stored key if there is one, preferring records that satisfy the predicate.
 func (h *script) pick(t *rapid.T, interesting func(*claim.Record) bool) claim.Key {
 	var stored, preferred []claim.Key
 	for _, rec := range h.stores.peek(historyKeys()...) {

@@ -1,6 +1,6 @@
 // Package storagetest tests storage drivers. It has an in-memory reference model, a conformance
-// suite, random histories that compare stores with the model, and decorators that count calls and
-// inject faults.
+// suite, random operation sequences (histories) that compare stores with the model, and decorators
+// that count calls and inject faults.
 //
 // The suite is not in _test files, because `warifu conformance` runs it too.
 package storagetest
@@ -43,7 +43,8 @@ type Model struct {
 
 var _ storage.Store = (*Model)(nil)
 
-// NewModel returns an empty model that uses clock. Sweeps keep expired records for grace.
+// NewModel returns an empty model that uses the given clock. Sweeps delete a record only after it
+// has been expired for the grace period.
 func NewModel(clock func() time.Time, grace time.Duration) *Model {
 	m := &Model{clock: clock, grace: grace}
 	m.mu.records = map[claim.Key]claim.Record{}
@@ -105,8 +106,9 @@ func (m *Model) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		})
 }
 
-// perKey implements a batch call. It validates the batch, reads the time once and calls do with
-// each item's record. do returns the resulting record and the value for Found.Applied.
+// perKey implements a batch call. It validates the batch, reads the time once and passes each item
+// and its record to the last callback, which returns the resulting record and the value for
+// Found.Applied.
 func perKey[I any](ctx context.Context, m *Model, items []I, key func(*I) claim.Key,
 	do func(*I, claim.Record, claim.Time) (claim.Record, bool),
 ) ([]storage.Found, error) {
@@ -187,8 +189,8 @@ func (m *Model) Sweep(ctx context.Context, s storage.Sweep) (storage.Swept, erro
 	return out, nil
 }
 
-// List implements storage.Store. It filters by effective state, so an expired lease under HOLD is
-// listed as in doubt even before the lease monitor updates it.
+// List implements storage.Store. It filters by each record's state as of now, so an expired lease
+// under HOLD is listed as in doubt even before the stored state is updated.
 func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -242,8 +244,7 @@ func WithoutBody(rec claim.Record) claim.Record {
 	return rec
 }
 
-// Scan implements storage.Store. each is called without the lock, so it may
-// call the store.
+// Scan implements storage.Store. The callback runs without the lock, so it may call the store.
 func (m *Model) Scan(ctx context.Context, each func(claim.Key) error) error {
 	m.mu.Lock()
 	_, err := m.begin(ctx)
@@ -312,7 +313,6 @@ func shardOf(k claim.Key) int {
 	return int(h.Sum32() % modelShards)
 }
 
-// cursorTag begins every cursor of the model.
 const cursorTag = "model:"
 
 func encodeCursor(k claim.Key) []byte {

@@ -83,7 +83,7 @@ var registryApplyCases = []registryCase{
 				e.Fatalf("%+v follows %+v, %v", b, a, err)
 			}
 			a = b
-			e.Registry = e.Reopen(e.T) // like another server, which never saw the later time
+			e.Registry = e.Reopen(e.T) // acts like another server, which never saw the time before the clock stepped back
 		}
 	}},
 	{"apply/sent-again-it-is-made-once", func(e *registryEnv) {
@@ -354,7 +354,7 @@ func registryInvalid(e *registryEnv) {
 		c.Jobs = append(c.Jobs, registry.Put(aJob(n+1)))
 	}
 	c.Audit = slices.Repeat(c.Audit, registry.ChangeAuditMax)
-	e.apply(c) // at the limit
+	e.apply(c) // a change with exactly the maximum rows and audit entries is valid
 	used := map[string]claim.Time{}
 	for n := range registry.SeenMax + 1 {
 		used[id(n).String()] = 1

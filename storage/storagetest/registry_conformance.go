@@ -54,7 +54,8 @@ func RunRegistry(t *testing.T, open RegistryOpener) {
 	}
 }
 
-// RunRegistryCases runs the suite outside `go test`, as RunCases does.
+// RunRegistryCases runs the registry conformance suite outside `go test`, one case at a time, and
+// writes the results to w.
 func RunRegistryCases(ctx context.Context, w io.Writer, open RegistryOpener) error {
 	var cases []testCase
 	for _, c := range allRegistryCases() {
@@ -65,7 +66,6 @@ func RunRegistryCases(ctx context.Context, w io.Writer, open RegistryOpener) err
 	return runSerially(ctx, w, "registry", cases)
 }
 
-// registryEnv is the fixture of one registry test case.
 type registryEnv struct {
 	T
 	RegistryHandle
@@ -89,7 +89,6 @@ func (e *registryEnv) change() registry.Change {
 	return registry.Change{ID: id(e.changes), Audit: []registry.AuditEntry{{Actor: "key-1", Action: "test", Tenant: 7}}}
 }
 
-// apply calls Apply, which must succeed.
 func (e *registryEnv) apply(c registry.Change) registry.Applied {
 	e.Helper()
 	a, err := e.Apply(e.Context(), c)
@@ -198,7 +197,8 @@ func asJSON(v any) string {
 	return string(b)
 }
 
-// deepEqual also compares error fields structurally, which is safe as the same code creates them.
+// deepEqual is reflect.DeepEqual for two values of one type. It compares error fields by structure
+// too, which is safe here because the same code creates the errors in both values.
 func deepEqual[R any](a, b R) bool { return reflect.DeepEqual(a, b) }
 
 func wantEqual[R any](e *registryEnv, got, want R) {

@@ -105,7 +105,8 @@ func (m *RegistryModel) world(change registry.ID) *registry.World {
 	return w
 }
 
-// Backup takes a snapshot of everything but the notes, and returns a function that restores it.
+// Backup takes a snapshot of everything but the notes (small documents with a TTL), and returns a
+// function that restores it.
 func (m *RegistryModel) Backup() (restore func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,6 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// These cases test notes, the registry's small named documents that expire after a TTL.
+
 // putNote calls PutNote and returns the note that should now be stored.
 func (e *registryEnv) putNote(name, doc string, ttl time.Duration) registry.Note {
 	e.Helper()

@@ -5,12 +5,13 @@ import (
 	"errors"
 )
 
-// ErrDirection rejects the confirmation of a clock that is behind store time, and
-// the repair of one that is ahead.
+// ErrDirection means that an operator chose the wrong correction for a clock jump: ConfirmTime for
+// a clock that is behind store time, or RepairTime for one that is ahead.
 var ErrDirection = errors.New("the clock jumped the other way; confirm a clock that is ahead, and repair one that is behind")
 
-// Keeper is a store whose time an operator can inspect and correct. ConfirmTime and
-// RepairTime are durable, apply to all servers, and leave a trusted clock as it is.
+// Keeper is a store whose time an operator can inspect and correct. When the store's clock jumps,
+// store time does not jump with it. ConfirmTime and RepairTime accept the clock's new time. Both
+// are durable, apply to all servers, and leave store time unchanged if the clock has not jumped.
 type Keeper interface {
 	// LastTime is an estimate of ReadTime that needs no I/O.
 	LastTime() Reading

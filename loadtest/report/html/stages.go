@@ -55,7 +55,6 @@ func streamsTable(r *report.Report) *table {
 	return t
 }
 
-// latencyCurveSection plots latency against throughput.
 func latencyCurveSection(r *report.Report) section {
 	s := section{ID: "curve", Title: "Latency by throughput", Lead: r.Bend()}
 	steps := measuredStages(r)
@@ -111,7 +110,6 @@ func measuredStages(r *report.Report) []*report.Stage {
 	return all
 }
 
-// costsSection shows each stage's resource use per claim.
 func costsSection(r *report.Report) section {
 	s := section{ID: "costs", Title: "Cost per claim", Lead: "Costs are per answered claim. They include its completion and background work during the stage. A dash means not measured."}
 	t := &table{Caption: "By stage", Words: 1, Head: []string{

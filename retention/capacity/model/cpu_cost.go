@@ -23,18 +23,21 @@ const (
 // would overestimate the CPU at high load.
 type Cost struct {
 	By Batch `json:"by"`
-	// Idle is in cores. Claim and Batch are core-seconds each. None is negative.
+	// Idle is in cores, Claim in core-seconds per claim, and Batch in core-seconds per batch. None
+	// is negative.
 	Idle  float64 `json:"idle"`
 	Claim float64 `json:"claim"`
 	Batch float64 `json:"batch"`
-	// Standard errors. They are 0 unless Determined, and for coefficients that were not fitted.
+	// The standard errors of the coefficients. All are 0 if Determined is false. The error of a
+	// coefficient that was not fitted is also 0.
 	IdleError  float64 `json:"idle_error"`
 	ClaimError float64 `json:"claim_error"`
 	BatchError float64 `json:"batch_error"`
 	// Residuals are measured minus predicted cores, in input order.
 	Residuals []float64 `json:"residuals"`
 	Spread    float64   `json:"spread"`
-	// Freedom is the degrees of freedom. Determined is true if it is positive.
+	// Freedom is the degrees of freedom. Determined is true if Freedom is positive, so that the
+	// standard errors can be estimated.
 	Freedom    int  `json:"freedom"`
 	Determined bool `json:"determined"`
 	// Split is true if the fit separates the claim cost from the batch cost. That needs points with
@@ -44,11 +47,14 @@ type Cost struct {
 	covariance [][]float64 // in the order Idle, Claim, Batch; nil if unknown
 }
 
-// FitCost fits the model by non-negative least squares.
+// FitCost fits the model to measurements by non-negative least squares.
 //
-// idle is the measured idle CPU in cores. If nil, it is fitted when there are three points or an
-// idle point, and is otherwise 0. An empty by selects calls if they were measured, then syncs, then
-// none.
+// The idle argument is the measured CPU use without load, in cores. If it is nil, FitCost fits that
+// value too, provided there are at least three points or one with a rate of 0. Otherwise it assumes
+// 0.
+//
+// If the kind of batch is empty, FitCost uses BatchCalls if the points count calls, else BatchSyncs
+// if they count syncs, else BatchNone.
 func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	var f settingErrors
 	if idle != nil {
@@ -165,7 +171,7 @@ type Gather struct {
 	Most float64 `json:"most"`
 }
 
-// fitGather requires at least one point with batch data.
+// fitGather fits the batch size model. It requires at least one point with batch data.
 func fitGather(points []Point, by Batch) Gather {
 	var rate, per, ones []float64
 	var g Gather

@@ -19,17 +19,19 @@ type USL struct {
 	Lambda float64 `json:"lambda"`
 	Sigma  float64 `json:"sigma"`
 	Kappa  float64 `json:"kappa"`
-	// Standard errors. They are 0 unless Determined, and for coefficients fixed at 0.
+	// The standard errors of the coefficients. All are 0 if Determined is false. The error of a
+	// coefficient that the fit fixed at 0 is also 0.
 	LambdaError float64 `json:"lambda_error"`
 	SigmaError  float64 `json:"sigma_error"`
 	KappaError  float64 `json:"kappa_error"`
 	// Residuals are measured minus predicted throughput, in input order. Spread is their standard
-	// deviation, or 0 unless Determined.
+	// deviation, or 0 if Determined is false.
 	Residuals []float64 `json:"residuals"`
 	Spread    float64   `json:"spread"`
 	// R2 is the share of X's variance that the law explains. It may be negative.
 	R2 float64 `json:"r2"`
-	// Freedom is the degrees of freedom. Determined is true if errors could be estimated.
+	// Freedom is the degrees of freedom. Determined is true if the standard errors could be
+	// estimated.
 	Freedom    int  `json:"freedom"`
 	Determined bool `json:"determined"`
 	// Peak is the throughput maximum. It is nil if κ = 0.
@@ -99,7 +101,8 @@ func checkLoads(loads []Load) error {
 // theta holds the coefficients λ, σ and κ.
 type theta [3]float64
 
-// uslEstimate is one iterate of the search. free lists the indexes in theta that may vary.
+// uslEstimate is a candidate fit during the search. Its free field lists the indexes of the
+// coefficients that may vary.
 type uslEstimate struct {
 	theta     theta
 	free      []int
@@ -126,7 +129,8 @@ func linearised(loads []Load) theta {
 	return theta{1 / f.coef[0], f.coef[1] / f.coef[0], f.coef[2] / f.coef[0]}
 }
 
-// descend iterates to convergence, with the coefficients not in free fixed at 0.
+// descend improves an estimate until it converges. It varies only the free coefficients, and fixes
+// the others at 0.
 func descend(loads []Load, from theta, free []int) uslEstimate {
 	var start theta
 	for _, i := range free {
@@ -150,7 +154,9 @@ func descend(loads []Load, from theta, free []int) uslEstimate {
 	return at
 }
 
-// step solves (JᵀJ + damp·diag)·δ = Jᵀr and moves by δ. small is true if δ is negligible.
+// step takes one Levenberg-Marquardt step. It solves (JᵀJ + damp·diag(JᵀJ))·δ = Jᵀr, where J is the
+// Jacobian and r the residuals, and adds δ to the coefficients. It also reports whether δ is
+// negligible.
 func (e *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small bool) {
 	// Damping is equivalent to one extra least-squares row per coefficient.
 	rows := len(e.residuals)

@@ -18,7 +18,7 @@ func Exponential(base, limit time.Duration, n int) time.Duration {
 	return backoff.Exponential(base, limit, n)
 }
 
-// Jitter maps random, a value in [0,1), linearly to a delay between from and to.
+// Jitter maps a random value in [0,1) linearly to a delay between the two given durations.
 func Jitter(from, to time.Duration, random float64) time.Duration {
 	return backoff.Jitter(from, to, random)
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// bookkeepingTimeout bounds a late completion, a call for a crash marker, or a change to an attempt
-// count.
+// bookkeepingTimeout bounds the auxiliary calls around a handler: completing an event whose handler
+// finished late, and recording attempts in order to detect messages that crash the worker.
 const bookkeepingTimeout = 5 * time.Second
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it.
 type Handler interface {
-	// Policy returns the consumer's policy. The loop does not connect to the broker
-	// while it returns an error, unless the returned policy fails open.
+	// Policy returns the consumer's policy. As long as Policy returns an error, the consumer loop
+	// does not connect to the broker, unless the policy returned with the error fails open.
 	Policy(ctx context.Context, name string) (warifu.Policy, error)
 	// Handle must return soon after ctx ends.
 	Handle(ctx context.Context, e warifu.Event, m *Message) Attempt
@@ -99,8 +99,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled error
 	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// The parked copy has lost its event ID. The error is not Retryable, because after a
-			// release a redelivery would be attempt 2 and pass this check.
+			// This message was parked, so its event must have been claimed before. Attempt 1 means
+			// that the message no longer yields its original event ID. The error is not Retryable:
+			// that would release the claim, and a redelivery would pass this check as attempt 2.
 			return warifu.Completion{}, errIdentityLost
 		}
 		if !a.admitGrant(ctx, &g) {
@@ -173,10 +174,11 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 		return h.run(ctx, a, &e, m)
 	}
 	if _, busy := a.job.counting.LoadOrStore(e.ID, true); busy {
-		return Attempt{Err: warifu.ErrInProgress} // otherwise the running duplicate would count as a crash
+		return Attempt{Err: warifu.ErrInProgress} // otherwise the attempt that is still running would look like a crash
 	}
 	defer a.job.counting.Delete(e.ID)
-	// A crash rolls back the event's record, so the count has its own transaction.
+	// Count the attempt while it runs, so that a leftover count reveals a crash. The count needs a
+	// separate transaction, because a crash rolls back the handler's.
 	count, err := h.addAttempts(ctx, &e, 1)
 	if err != nil {
 		return h.run(ctx, a, &e, m) // run reports the error if the database is down

@@ -6,15 +6,16 @@ import (
 )
 
 const (
-	// guardGrace is how long the loop waits to see a usable ID before it dead-letters the first
-	// messages without one.
+	// guardGrace is how long a starting consumer waits for a message with a usable event ID before
+	// it dead-letters messages without one.
 	guardGrace = 5 * time.Second
-	// The defaults of Config.MaxMissingIDs.
+	// The defaults of Config.MaxMissingIDs, before and after the first usable event ID.
 	missingAtStartMax = 3
 	missingLaterMax   = 100
 )
 
-// idGuard keeps a wrong ID source from dead-lettering a whole queue.
+// idGuard stops the consumer after too many consecutive messages without a usable event ID. A
+// consumer that looks for the ID in the wrong place would otherwise dead-letter its whole queue.
 type idGuard struct {
 	limit int
 	seen  chan struct{} // closed by the first usable message

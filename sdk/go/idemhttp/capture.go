@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// capture is the ResponseWriter that the handler receives. It buffers the response until it is
-// stored. If the body exceeds the limit or the handler flushes, it streams the response and
-// withholds only its end (see forward).
+// capture is the ResponseWriter that the handler receives. It buffers the response until Warifu has
+// stored it. If the body exceeds bodyBytesMax or the handler flushes, capture streams the response
+// instead and withholds only its end (see forward).
 //
 // It implements neither Unwrap nor Hijack, because a response written directly to the connection
 // could not be replayed.
@@ -27,11 +27,11 @@ import (
 // writing from another goroutine.
 type capture struct {
 	w            http.ResponseWriter
-	out          *sender                         // makes every call to w that can block the handler
+	out          *sender                         // performs the calls to w that a slow client could block
 	outerHeader  http.Header                     // w's headers before the handler started
 	addHeaders   func(h http.Header, status int) // adds the middleware's headers
 	bodyBytesMax int
-	gin          ginWriter // w, if it is Gin's
+	gin          ginWriter // the same as w under the Gin framework, otherwise nil
 	watch        *watchdog
 
 	mu struct {
@@ -46,8 +46,8 @@ type capture struct {
 		declared  int64 // Content-Length that was sent, or -1
 		lastByte  []byte
 		closed    bool
-		direct    bool // after close: writes go straight to w; see passThrough
-		late      bool // such a write has happened
+		direct    bool // the capture is closed, and writes go straight to w
+		late      bool // a write went straight to w
 	}
 }
 
@@ -88,8 +88,9 @@ func (c *capture) WriteHeader(status int) {
 	}
 }
 
-// Write buffers or streams p. It succeeds after a client disconnect, until the watchdog fires, so
-// that the response can be stored for the client's retry.
+// Write buffers or streams p. It keeps succeeding after the client disconnects, so that the
+// response can be stored for the client's retry. It fails once the watchdog has interrupted the
+// handler for running too long without a client.
 func (c *capture) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -213,7 +214,6 @@ func (c *capture) EnableFullDuplex() error {
 	return http.NewResponseController(c.w).EnableFullDuplex()
 }
 
-// capturedResponse is the handler's finished response.
 type capturedResponse struct {
 	status    int // 200 when the handler wrote nothing
 	written   bool
@@ -248,8 +248,8 @@ func (c *capture) close() capturedResponse {
 	return r
 }
 
-// awaitWrites reports whether the client was dropped for being slow. If so, it first waits for the
-// abandoned write to return.
+// awaitWrites reports whether the client was dropped for reading too slowly. If so, it first waits
+// for the write that was blocked on that client to return.
 func (c *capture) awaitWrites() (dropped bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -285,7 +285,7 @@ func (c *capture) send() {
 		if len(c.mu.lastByte) > 0 {
 			_, _ = c.w.Write(c.mu.lastByte)
 		}
-		replaceHeader(c.w.Header(), c.mu.header) // trailers
+		replaceHeader(c.w.Header(), c.mu.header) // headers set after the body are sent as trailers
 		return
 	}
 	status := cmp.Or(c.mu.status, http.StatusOK)
@@ -313,7 +313,6 @@ func hasTrailers(h http.Header) bool {
 	return false
 }
 
-// writeResponse writes a complete response with its Content-Length.
 func writeResponse(w http.ResponseWriter, status int, body []byte) {
 	if !bodyAllowed(status) {
 		w.Header().Del("Content-Length")

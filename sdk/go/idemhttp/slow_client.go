@@ -10,15 +10,16 @@ import (
 
 const (
 	slowClientTimeoutDefault = 150 * time.Second
-	// The time limit for one chunk is a tenth of the timeout or stallMin, whichever is longer.
+	// A response is written in chunks. The time limit for one chunk is a tenth of the slow-client
+	// timeout or stallMin, whichever is longer.
 	stallDivisor = 10
 	stallMin     = 15 * time.Second
 	chunkBytes   = 32 << 10
 )
 
-// sender writes to the client while the handler runs. It drops a client that holds the
-// handler up for too long, so that the response can still be finished and stored.
-// The capture's lock guards it.
+// sender writes to the client while the handler runs. It drops a client that holds the handler up
+// for too long, so that the response can still be finished and stored. The write that was blocked
+// on that client is abandoned. Callers hold capture.mu.
 type sender struct {
 	w        http.ResponseWriter
 	stallMax time.Duration // the limit for one write
@@ -47,8 +48,8 @@ func (s *sender) write(p []byte) {
 	}
 }
 
-// do reports whether send returned in time. It uses a goroutine because other middleware
-// often wraps the writer in one that has no deadlines.
+// do runs one write and reports whether it returned in time. It times the write in a goroutine,
+// because other middleware often wraps the ResponseWriter in one that does not support deadlines.
 func (s *sender) do(send func()) bool {
 	if s.dropped {
 		return false
@@ -81,7 +82,7 @@ func (s *sender) do(send func()) bool {
 // close waits for an abandoned write, which must not outlive the request.
 func (s *sender) close() {
 	if s.dropped {
-		failWrites(s.w) // the handler may have moved the deadline
+		failWrites(s.w) // again, because the handler may have set a new write deadline
 		s.writing.Wait()
 	}
 }

@@ -14,9 +14,10 @@ import (
 // undoTimeout bounds the cleanup after a handler failure, which ignores the caller's cancellation.
 const undoTimeout = 5 * time.Second
 
-// commitGuard ensures that none of a failed event's writes are stored, even if the caller commits.
-// On SQLite it uses a savepoint. On other databases that would cost two round trips per event, so
-// after a failure it runs the poison statement, which always fails and aborts the transaction.
+// commitGuard ensures that a failed handler's writes are not stored, even if the application goes
+// on to commit the transaction. On SQLite it uses a savepoint. On other databases that would cost
+// two round trips per event. There, after a failure, it runs a "poison" statement that always fails
+// and so aborts the transaction.
 type commitGuard struct {
 	savepoint
 	poison string
@@ -46,10 +47,10 @@ func (g commitGuard) undo(ctx context.Context) error {
 	case isTxAborted(err):
 		return nil
 	case g.tx.Transaction():
-		// The statement did not reach the database, most likely because the handler left rows open.
-		// A full rollback is the last resort, because it also removes any savepoint that the caller
-		// could retry from.
-		_ = g.tx.Abort(ctx) // after an error, the transaction or its connection has ended too
+		// The poison statement did not reach the database, most likely because the handler left a
+		// result set open. Roll back the whole transaction. This is a last resort, because it also
+		// removes any savepoint that the caller could retry from.
+		_ = g.tx.Abort(ctx) // even if this fails, the transaction or its connection has ended
 		return nil
 	default:
 		return fmt.Errorf("could not abort the transaction; roll it back and do not commit: %w", err)

@@ -6,8 +6,9 @@ import (
 	"github.com/warifu/warifu/sdk/go"
 )
 
-// handlerError wraps an error that the handler returned. Sentinel errors inside it may come from a
-// call for another event, so they must not be read as decisions about this one.
+// handlerError wraps an error that the handler returned. The handler may itself have claimed
+// another event, so a wrapped error such as ErrInDoubt must not be read as a decision about the
+// event being handled.
 type handlerError struct {
 	cause     error
 	retryable bool // the result of IsRetryable

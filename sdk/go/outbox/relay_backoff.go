@@ -10,8 +10,14 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// The relay reads events from the outbox table and publishes them in order for each key, so an
+// event that cannot be published blocks the later ones with its key. Keys are hashed into
+// partitions called slots. This file makes the relay skip failing topics and blocked slots for a
+// while.
+
 const (
-	// suspendedMax bounds the suspended topics. With that many, the whole relay backs off.
+	// suspendedMax bounds the number of topics that are skipped (suspended) at once. At that limit,
+	// the whole relay backs off.
 	suspendedMax = 64
 	// recheckEvery is how soon a busy relay returns to a blocked slot.
 	recheckEvery = time.Second
@@ -37,8 +43,8 @@ type suspension struct {
 	until    time.Time
 }
 
-// record takes the results of one call of Publish. It returns the topics that accepted a
-// message, and the time since any topic did.
+// record suspends or resumes topics according to the results of one call of Publish. It returns the
+// topics that accepted a message, and the time since any topic last accepted one.
 func (b *topicBreaker) record(wave []Message, errs []error, start, now time.Time) (accepted map[string]bool, sinceSent time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -57,14 +63,14 @@ func (b *topicBreaker) record(wave []Message, errs []error, start, now time.Time
 		case errors.Is(err, ErrUnavailable):
 			delay = max(delay, backoff.EqualJitter(b.delayMin, pauseMax, s.failures, rand.Float64()))
 			b.suspend(topic, suspension{s.failures + 1, now.Add(delay)}, now)
-		case errors.Is(err, ErrForbidden), errors.Is(err, ErrNoTopic): // each event has its own backoff
+		case errors.Is(err, ErrForbidden), errors.Is(err, ErrNoTopic): // the delay need not grow, because each event also backs off
 			b.suspend(topic, suspension{until: now.Add(delay)}, now)
 		}
 	}
 	return accepted, now.Sub(b.mu.lastSent)
 }
 
-// The caller of suspend holds b.mu.
+// suspend records a topic's suspension. The caller holds b.mu.
 func (b *topicBreaker) suspend(topic string, s suspension, now time.Time) {
 	if b.mu.failed == nil {
 		b.mu.failed = map[string]suspension{}

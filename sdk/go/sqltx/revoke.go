@@ -14,11 +14,13 @@ import (
 // cancelTimeout bounds a PostgreSQL cancel request.
 const cancelTimeout = 2 * time.Second
 
-// BeginRevocable is like [DB.Begin], but also returns a function that takes the transaction
-// away from a goroutine that may still be using Native. revoke closes the connection, which
-// rolls back the transaction and fails its later statements, and frees its slot in the pool.
-// Call it at most once, after ctx is done, and let it return before you call Rollback.
-// Package inbox lists the limits of each driver under "Hung handlers".
+// BeginRevocable is like [DB.Begin], but also returns a function that takes the transaction away
+// from a goroutine that may still be using it through tx.Native. That function, revoke, closes the
+// connection. This rolls back the transaction, fails its later statements, and frees the
+// connection's slot in the pool.
+//
+// Call revoke at most once, after ctx is done, and let it return before you call Rollback. Package
+// inbox lists the limits of each driver under "Hung handlers".
 func (db DB[T]) BeginRevocable(ctx context.Context) (tx Begun[T], revoke func(), err error) {
 	begin := db.begin
 	if db.beginPinned != nil {
@@ -28,7 +30,7 @@ func (db DB[T]) BeginRevocable(ctx context.Context) (tx Begun[T], revoke func(),
 	return tx, func() { tx.revoke(context.WithoutCancel(ctx)) }, err
 }
 
-// withRelease returns b with release called after the commit and after the rollback.
+// withRelease returns a copy of b that calls the given function after each commit or rollback.
 func (b Begun[T]) withRelease(release func()) Begun[T] {
 	then := func(end func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -61,10 +63,12 @@ type pooledConn[T any] interface {
 	Release()
 }
 
-// pinPgx returns a function that begins a transaction on an explicitly acquired connection, because
-// only that connection's Hijack method frees a pool slot without a data race. It returns nil unless
-// pool is a *pgxpool.Pool: a wrapper's own Begin may prepare the transaction, and must not be
-// bypassed.
+// pinPgx returns a function that acquires a connection from the pool and begins a transaction on
+// it. Revoking needs the acquired connection, because its Hijack method is the only way to free a
+// pool slot without a data race.
+//
+// pinPgx returns nil unless pool is exactly a *pgxpool.Pool. A type that wraps a pool may set up
+// the transaction in its own Begin method, which must not be bypassed.
 func pinPgx[T any](pool any, wrap func(T, error) (Begun[T], error)) func(context.Context) (Begun[T], error) {
 	if t := reflect.TypeOf(pool); t == nil || t.Kind() != reflect.Pointer ||
 		t.Elem().PkgPath() != "github.com/jackc/pgx/v5/pgxpool" || t.Elem().Name() != "Pool" {
@@ -90,8 +94,9 @@ func pinPgx[T any](pool any, wrap func(T, error) (Begun[T], error)) func(context
 	}
 }
 
-// pinSQL begins on a reserved connection. database/sql rolls back when ctx is done, but it
-// first waits for a running statement, which only the driver's connection can interrupt.
+// pinSQL begins a transaction on a reserved connection, so that revoke can reach the driver's
+// connection and interrupt a running statement. On its own, database/sql rolls back when ctx is
+// done, but only after that statement has finished.
 func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx], error) {
 	conn, err := db.Conn(ctx)
 	if err != nil {
@@ -106,7 +111,7 @@ func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx
 	begun, err := beginSQL(ctx, conn.BeginTx, opts)
 	if err != nil {
 		release()
-		if errors.Is(err, driver.ErrBadConn) { // only the pool retries on a new connection
+		if errors.Is(err, driver.ErrBadConn) { // unlike conn.BeginTx, db.BeginTx retries on a new connection
 			return beginSQL(ctx, db.BeginTx, opts)
 		}
 		return Begun[*sql.Tx]{}, err

@@ -17,7 +17,7 @@ type Policy struct {
 	// AcceptHoldFailOpen allows Hold together with FailOpen. The combination is
 	// otherwise rejected as contradictory.
 	AcceptHoldFailOpen bool
-	// AttemptsMax puts an event in doubt if the lease of this attempt, or a later one, expires.
+	// AttemptsMax is the number of attempts after which an expired lease puts the event in doubt.
 	AttemptsMax uint32
 	// Window is how long the event source may redeliver an event. Retention is how
 	// long the server keeps records.
@@ -31,8 +31,8 @@ type Policy struct {
 	ResultBytesMax int
 	// DigestRequired rejects claims without a digest.
 	DigestRequired bool
-	// AcceptNoCommonScheme treats digests with no scheme in common as a match instead
-	// of a mismatch.
+	// AcceptNoCommonScheme treats a claim's digests as matching the stored ones if they share no
+	// hashing scheme. By default that is a mismatch.
 	AcceptNoCommonScheme bool
 	// EventTimeRequired rejects claims without an event time.
 	EventTimeRequired bool
@@ -72,7 +72,6 @@ func (s *Server) Consumer(name string, p Policy) {
 	s.dir.Swap(s.table())
 }
 
-// table builds the tenant table from the current configuration.
 func (s *Server) table() *tenant.Table {
 	s.t.Helper()
 	table, err := tenant.NewTable([]tenant.Config{s.mu.config})

@@ -1,6 +1,6 @@
-// Command run prints the Go SDK's result for each digest, number, key and message
-// vector in a directory, and for extra documents on standard input, one JSON line each.
-// An SDK in another language must produce the same bytes.
+// Command run feeds the test vectors in a directory to the Go SDK's digest package, along with
+// extra documents from standard input. It prints each result as one JSON line. An SDK in another
+// language must produce the same bytes.
 //
 //	go run ./sdk/vectors/run sdk/vectors < documents.json
 package main
@@ -52,7 +52,6 @@ type file struct {
 	Raw       []document        `json:"raw"`
 }
 
-// line is the output for one case.
 type line map[string]any
 
 func main() {

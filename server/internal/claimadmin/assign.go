@@ -42,7 +42,8 @@ type assignment struct {
 
 func assignmentPrefix(id claim.TenantID) string { return registry.TenantNotes(id) + "assigned/" }
 
-// assignmentName hashes the key, because note names restrict length and characters.
+// assignmentName returns the name of an event's note. It hashes the consumer and event ID, because
+// note names are limited in length and character set.
 func assignmentName(k *claim.Key) string {
 	sum := sha256.Sum256([]byte(k.Consumer + "\x00" + k.EventID))
 	return assignmentPrefix(k.Tenant) + base64.RawURLEncoding.EncodeToString(sum[:])
@@ -80,7 +81,8 @@ func (s *Service) AssignClaim(ctx context.Context, m *warifuv1.AssignClaimReques
 	return &warifuv1.AssignClaimResponse{}, s.assign(ctx, actor, &key, &found[0], m)
 }
 
-// checkAssignmentLimit rejects a new assignment if ListAssignments could not return them all.
+// checkAssignmentLimit rejects a new assignment if the tenant already has as many as
+// ListAssignments can return.
 func (s *Service) checkAssignmentLimit(ctx context.Context, k *claim.Key) error {
 	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(k.Tenant))
 	if err != nil {
@@ -149,8 +151,8 @@ func (s *Service) ListAssignments(ctx context.Context, m *warifuv1.ListAssignmen
 	return res, nil
 }
 
-// unassign deletes the assignments of resolved claims. A failure is harmless, because an assignment
-// applies to one fencing token and expires.
+// unassign deletes the assignments of resolved claims. A failure is harmless: a leftover assignment
+// eventually expires, and its fencing token keeps it from applying to a later attempt.
 func (s *Service) unassign(ctx context.Context, actor *wire.Actor, decided []claim.Key) {
 	all, err := s.cfg.Registry.Notes(ctx, assignmentPrefix(actor.Tenant.ID))
 	if err == nil {

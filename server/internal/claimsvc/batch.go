@@ -29,7 +29,9 @@ type batch[M, Q any, A interface{ Failed() bool }] struct {
 	// respond writes the response to item i, or returns its error.
 	respond func(i int, q *Q, a *A) *fault.Fault
 	fail    func(i int, f *fault.Fault)
-	// needsRevalidation is optional. See Service.readGrants.
+	// needsRevalidation, if set, runs after validation. An item that violates the current policy
+	// may still be valid under the policy of its earlier grant. The function loads the records of
+	// such items, and returns true if the batch must be validated again.
 	needsRevalidation func() bool
 }
 
@@ -44,7 +46,6 @@ func (s *scratch[Q]) reset() {
 	s.requests, s.index = s.requests[:0], s.index[:0]
 }
 
-// run serves the valid items and fails the others.
 func (b *batch[M, Q, A]) run(items []M) {
 	r, _ := b.scratchPool.Get().(*scratch[Q])
 	if r == nil {
@@ -62,7 +63,8 @@ func (b *batch[M, Q, A]) run(items []M) {
 	if len(r.requests) > 0 {
 		answers := b.execute(r.requests)
 		for v, i := range r.index {
-			// After a failure, the arbiter may still be reading the requests.
+			// A failed item, such as one that timed out, may still be in use by the goroutine that
+			// calls the store. The requests must then not return to the pool.
 			reusable = reusable && !answers[v].Failed()
 			if f := b.respond(i, &r.requests[v], &answers[v]); f != nil {
 				b.fail(i, f)

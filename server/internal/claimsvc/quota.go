@@ -36,7 +36,6 @@ func (s *Service) checkQuotas(ctx context.Context, cs *callState, rs []claim.Req
 
 func (s *Service) limits(t *tenant.Tenant) quota.Limits { return s.cfg.QuotaDefaults.Resolve(t.Limits) }
 
-// recordUsage adds new grants to the tenant's usage.
 func (s *Service) recordUsage(cs *callState, rs []claim.Request, answers []arbiter.Answered) {
 	if s.cfg.Quotas == nil {
 		return

@@ -12,16 +12,20 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// After an outage, clients report their unprotected runs with the Reconcile RPC. This file records
+// findings for the runs that need an operator's attention.
+
 // openFindingsMax is the number of a tenant's open findings at which Reconcile stops adding more,
-// since operators could not review them. Responses and metrics still report every outcome, and a
-// later resend can add the finding.
+// since operators could not review them. Responses and metrics still report every run's outcome. A
+// skipped finding can be added later if the client reports the run again.
 const openFindingsMax = registry.PageMax
 
 // findingPagesMax limits the scan for open findings.
 const findingPagesMax = 10
 
 // raiseFindings stores a finding for each run that needs an operator's attention. A resent run gets
-// the same finding ID. If the write fails, the item fails so that the client resends it.
+// the same finding ID. If the finding cannot be stored, the run's result is an error, so that the
+// client resends the run.
 func (s *Service) raiseFindings(ctx context.Context, cs *callState, rs []wire.Run, out []*reconcileResult) {
 	if s.cfg.Registry == nil {
 		return
@@ -60,8 +64,8 @@ func (s *Service) raiseFindings(ctx context.Context, cs *callState, rs []wire.Ru
 	}
 }
 
-// findingIDs returns up to openFindingsMax of a tenant's newest findings, optionally filtered by
-// state.
+// findingIDs returns the IDs of a tenant's newest findings, at most openFindingsMax, optionally
+// filtered by state.
 func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, states ...registry.FindingState) (map[string]bool, error) {
 	ids := map[string]bool{}
 	q := registry.FindingQuery{Scope: registry.Of(tenantID), States: states, Limit: openFindingsMax}
@@ -84,8 +88,8 @@ func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, state
 // storeFindings inserts the findings that do not exist yet. noTenantRow means that the tenant is
 // defined in the configuration file or is being deleted, so it cannot have findings.
 //
-// A conflict identifies only one existing row. To avoid a retry per finding, the first conflict
-// triggers a listing of the existing ones.
+// If some findings already exist, the insert fails with a conflict that names only one of them. To
+// avoid one retry for each, storeFindings lists the existing findings after the first conflict.
 func (s *Service) storeFindings(ctx context.Context, found []registry.Finding) (noTenantRow bool, err error) {
 	listed := false
 	for len(found) > 0 {

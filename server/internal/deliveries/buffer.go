@@ -10,8 +10,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Limits on the buffered deltas, applied separately to problems and routine redeliveries. A tenant
-// can always buffer bufferReserved deltas, even if other tenants have used up bufferMax.
+// An event's repeated deliveries are counted in memory, and flushed to the store in batches. A
+// delta is the unflushed count for one event and decision. Deltas have two classes: routine ones
+// (DUPLICATE and IN_PROGRESS) and problems (all others, such as MISMATCH or a takeover).
+
+// Limits on the buffered deltas, applied separately to each class. A tenant can always buffer
+// bufferReserved deltas, even if other tenants have used up bufferMax.
 const (
 	bufferReserved  = 64
 	bufferTenantMax = 2000
@@ -23,7 +27,7 @@ const (
 	tooOldKeepMax = 30 * 24 * time.Hour
 )
 
-// buffer holds the deltas, which are per-event delivery counts, until they are flushed.
+// buffer holds the deltas until they are flushed.
 type buffer struct {
 	mu      sync.Mutex
 	tenants map[claim.TenantID]*tenantBuffer
@@ -36,7 +40,7 @@ type tenantBuffer struct {
 	open         map[deltaKey]*delta // the queued deltas that later claims are added to
 	droppedUntil claim.Time
 	batch        *batch // dequeued, but not yet confirmed as stored
-	turn         int64  // round of the latest flush; the lowest goes first
+	turn         int64  // buffer.turns at the tenant's latest flush; the lowest is flushed first
 }
 
 type deltaKey struct {
@@ -53,11 +57,14 @@ type batch struct {
 	tenant       claim.TenantID
 	deltas       []*delta
 	droppedUntil claim.Time
-	// revision is the head row's revision in the first try whose outcome was unknown, or 0.
+	// revision is the revision of the tenant's stored counts in the first try whose outcome was
+	// unknown, or 0. A retry uses it to find out whether that try succeeded.
 	revision int64
 }
 
-// expiry computes delta.expires for a decision.
+// expiry returns the time until which later claims may join a delta. That is the record's expiry if
+// the decision reports it, and otherwise a short time (callMax). A TOO_OLD claim has no record, so
+// its delta gets a retention of its own.
 func expiry(r *claim.Request, a *claim.Answer, now claim.Time) claim.Time {
 	switch {
 	case a.Decision == claim.TooOld:
@@ -84,7 +91,7 @@ func (b *buffer) add(r *claim.Request, a *claim.Answer, now claim.Time) {
 	}
 	d := t.open[key]
 	if d != nil && a.Decision == claim.Granted {
-		return // a resend of the takeover
+		return // the client resent a claim whose takeover is already counted
 	}
 	// After d.expires, the event may have a new record, so the claim starts a new delta.
 	if d == nil || (now >= d.expires && expires != d.expires) {
@@ -116,8 +123,9 @@ func (b *buffer) add(r *claim.Request, a *claim.Answer, now claim.Time) {
 	}
 }
 
-// take returns a batch for each of the tenants that have waited longest, with a fair
-// share of flushDeltasMax. It returns a batch again until done is called for it.
+// take returns one batch for each of the tenants that have waited longest for a flush. The batches
+// share a budget of flushDeltasMax deltas. Later calls return the same batch for a tenant until
+// buffer.done is called for it.
 func (b *buffer) take() []*batch {
 	b.mu.Lock()
 	defer b.mu.Unlock()

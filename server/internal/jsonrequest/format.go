@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// format describes the JSON form of a value.
+// format describes how a protobuf field's value must be written in JSON, for error messages.
 type format struct {
-	sample proto.Message // a well-known type with the same JSON form
+	sample proto.Message // a well-known protobuf type that accepts the same JSON, used to test values
 	rule   string
 }
 

@@ -14,20 +14,22 @@ import (
 	"github.com/warifu/warifu/api/stream"
 )
 
-// responseBytesKept is the largest response buffer that a stream holds on to.
+// responseBytesKept is the largest response buffer that a connection keeps for its next call.
 const responseBytesKept = 64 << 10
 
-// conn is one stream. One goroutine reads a call, runs it and writes the response.
+// conn is a stream: a long-lived client connection that carries one RPC after another. One
+// goroutine reads a call, runs it and writes the response.
 type conn struct {
 	cfg  *Config
 	peer string
 	in   *bufio.Reader
 	out  bytes.Buffer
 
-	// mu orders the deadlines that serve sets with those that drain sets.
+	// mu keeps the serve method from overwriting a socket deadline that the drain method has set
+	// for a shutdown.
 	mu struct {
 		sync.Mutex
-		socket   net.Conn // written once, before serve
+		socket   net.Conn // set once, before the first call is served
 		idle     bool
 		draining bool
 		closing  bool
@@ -49,7 +51,7 @@ func (c *conn) drain(closing bool) {
 	c.mu.draining, c.mu.closing = true, c.mu.closing || closing
 	switch {
 	case c.mu.idle:
-		_ = c.mu.socket.SetReadDeadline(after(0)) // fails only on a closed socket, which also wakes serve
+		_ = c.mu.socket.SetReadDeadline(after(0)) // wakes the idle read; fails only on a closed socket, which does so too
 	case closing && c.mu.socket != nil:
 		_ = c.mu.socket.SetDeadline(after(closeTimeout)) // fails only on a closed socket
 	}
@@ -97,8 +99,9 @@ func (c *conn) serve(ctx context.Context) {
 	_ = c.write(c.out.Bytes()) // the client may have closed the stream
 }
 
-// serveCall reports whether the stream can carry another call. A failed call ends
-// it, which sends the client back to HTTP, where rate limits are cheaper to enforce.
+// serveCall serves one call, and reports whether the stream can carry another. A failed call ends
+// the stream. The client then falls back to ordinary HTTP requests, on which rate limits are
+// cheaper to enforce.
 func (c *conn) serveCall(ctx context.Context) bool {
 	info := &connect.CallInfo{PeerAddr: c.peer, Protocol: connect.ProtocolNameConnect, Codec: connect.CodecNameProto}
 	procedure, timeout, size, err := c.readHeader(info.RequestHeader())
@@ -125,7 +128,8 @@ func (c *conn) serveCall(ctx context.Context) bool {
 	return err == nil
 }
 
-// readHeader reads a call up to the payload of its message, whose size it returns.
+// readHeader reads a call's Header frame and the prefix of its Message frame. It returns the size
+// of the message, which is still unread.
 func (c *conn) readHeader(header *connect.Header) (procedure string, timeout time.Duration, size int, err error) {
 	if size, err = c.expect(stream.Header, c.cfg.HeaderBytesMax); err != nil {
 		return "", 0, 0, err

@@ -8,15 +8,19 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
+// Each server process (a writer) periodically flushes its claim counts by adding them to a tenant's
+// stored traffic rows. Every flush also updates one extra row, the guard, so that concurrent or
+// retried flushes neither lose counts nor add them twice.
+
 const (
 	guardKey = "t/guard"
-	// guardWritersMax limits the writers that a guard remembers. A retry can count twice only if
-	// this many other processes wrote since the first try.
+	// guardWritersMax limits the writers that a guard remembers. A retried flush can be counted
+	// twice only if this many other writers have flushed since its first try.
 	guardWritersMax = 128
 )
 
-// guard is the row that serializes all writes to a tenant's traffic rows. It holds
-// the latest flush of each writer, which makes retries idempotent.
+// guard is the decoded guard row. Its revision serializes all writes to the tenant's traffic rows.
+// It lists each writer's latest flush, so a retry can tell that its flush is already stored.
 type guard struct {
 	revision int64
 	flushes  []flushID // most recent first
@@ -27,13 +31,13 @@ type flushID struct {
 	number int64
 }
 
-// record replaces the writer's previous flush.
+// record stores id as its writer's latest flush.
 func (g *guard) record(id flushID) {
 	others := slices.DeleteFunc(g.flushes, func(f flushID) bool { return f.writer == id.writer })
 	g.flushes = append([]flushID{id}, others[:min(len(others), guardWritersMax-1)]...)
 }
 
-// nextRow returns the row of the next revision.
+// nextRow encodes the guard with its revision incremented.
 func (g *guard) nextRow() activity.Row {
 	b := binary.AppendUvarint([]byte{formatVersion}, uint64(g.revision)+1) //nolint:gosec // never negative
 	for _, f := range g.flushes {
@@ -43,7 +47,7 @@ func (g *guard) nextRow() activity.Row {
 	return activity.Row{Key: guardKey, Value: b}
 }
 
-// decodeGuard returns an empty guard after an error.
+// decodeGuard decodes a guard row. The guard is empty if the row is missing or unreadable.
 func decodeGuard(value []byte) (guard, error) {
 	if value == nil {
 		return guard{}, nil

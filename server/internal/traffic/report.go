@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Report is the stored traffic of a range that ends now.
+// Report holds the stored claim counts for a time range that ends now, by interval (Steps) and by
+// consumer or tenant name (Names).
 type Report struct {
 	Start, End time.Time
 	Step       time.Duration
@@ -17,8 +18,8 @@ type Report struct {
 	Names      Rollup
 }
 
-// Report returns a tenant's traffic by consumer, for the names that include accepts.
-// It covers at least span, which must be between RangeMin and RangeMax.
+// Report returns a tenant's traffic by consumer, for the consumer names that the callback accepts.
+// It covers at least the given duration, which must be between RangeMin and RangeMax.
 func (r *Recorder) Report(ctx context.Context, id claim.TenantID, span time.Duration, include func(name string) bool) (*Report, error) {
 	t, now := tierFor(span), r.cfg.Clock()
 	report := &Report{Start: now.Add(-span).Truncate(t.step), End: now, Step: t.step, Names: Rollup{}}
@@ -46,8 +47,8 @@ func (r *Recorder) Report(ctx context.Context, id claim.TenantID, span time.Dura
 	return report, nil
 }
 
-// InstallationReport returns the traffic of all tenants by tenant name. Deleted
-// tenants are part of Overflow.
+// InstallationReport returns the traffic of all tenants by tenant name. Deleted tenants are counted
+// under the catch-all name Overflow.
 func (r *Recorder) InstallationReport(ctx context.Context, span time.Duration) (*Report, error) {
 	report, err := r.Report(ctx, activity.Installation, span, func(name string) bool { return name != reconciledName })
 	if err != nil {
@@ -67,7 +68,7 @@ func (r *Recorder) InstallationReport(ctx context.Context, span time.Duration) (
 	return report, nil
 }
 
-// Month returns a tenant's totals for the calendar month, in UTC, that contains at.
+// Month returns a tenant's totals for the calendar month, in UTC, that contains the given time.
 func (r *Recorder) Month(ctx context.Context, id claim.TenantID, at time.Time) (Counts, error) {
 	key := monthTier.key(at)
 	values, err := r.cfg.Store.Get(ctx, id, []string{key})
@@ -80,11 +81,11 @@ func (r *Recorder) Month(ctx context.Context, id claim.TenantID, at time.Time) (
 // FailOpen is the recent fail-open activity of all servers.
 type FailOpen struct {
 	Unprotected int64     // claims for which a server returned UNPROTECTED
-	Reconciled  int64     // runs that clients reported afterwards
+	Reconciled  int64     // unprotected runs that clients reported after an outage
 	Last        time.Time // start of the latest interval with an unprotected claim or a reported run
 }
 
-// FailOpen returns the stored fail-open activity of the last span.
+// FailOpen returns the stored fail-open activity for the given duration up to now.
 func (r *Recorder) FailOpen(ctx context.Context, span time.Duration) (FailOpen, error) {
 	report, err := r.Report(ctx, activity.Installation, span, func(string) bool { return true })
 	if err != nil {

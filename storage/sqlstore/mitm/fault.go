@@ -7,23 +7,28 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// Kind is a type of injected fault.
+// Kind is a type of fault that the proxy injects between a PostgreSQL client and the database. A
+// fault applies to one round trip (a trip): the client's messages up to the point where it waits
+// for ReadyForQuery.
 type Kind int
 
-// The kinds of fault. An executed trip has run up to ReadyForQuery, including any implicit commit.
+// The kinds of fault. To "execute" a trip means to let the database run all of it, including any
+// implicit commit.
 const (
 	// Pass forwards the trip and its reply.
 	Pass Kind = iota
-	// Refuse forwards nothing and returns Fault.Code. To match the client's view, a refused COMMIT
-	// or ROLLBACK rolls the transaction back, and any other statement leaves it aborted.
+	// Refuse does not forward the trip, and returns the error Fault.Code. An open transaction ends
+	// up as the client would expect after that error: rolled back if the trip was a COMMIT or
+	// ROLLBACK, and otherwise aborted.
 	Refuse
 	// RefuseAtSync imitates a failed commit: it relays a pipeline's rows and command tags, then
 	// rolls back and returns Fault.Code. A real error is relayed unchanged, and a COMMIT in
 	// mid-pipeline is not undone. For a simple Query, or a pipeline that ends with COMMIT or
 	// ROLLBACK, it acts like Refuse.
 	RefuseAtSync
-	// Lose executes the trip, but returns Fault.Code instead of the reply. Commits remain. A
-	// transaction that is left open is aborted, to match the client's view.
+	// Lose executes the trip, but returns Fault.Code instead of the reply. Anything that the trip
+	// committed stays committed. A transaction that is still open is aborted, as the client would
+	// expect after an error.
 	Lose
 	// LoseAtSync is Lose, but everything except ReadyForQuery reaches the
 	// client before Fault.Code does.
@@ -32,13 +37,12 @@ const (
 	DropBefore
 	// DropAfter executes the trip and breaks the connection without a reply.
 	DropAfter
-	// DropMidRow executes the trip, sends the reply up to half of the bytes of
-	// the first DataRow and breaks the connection. Without a DataRow it is
-	// half of the first message.
+	// DropMidRow executes the trip and breaks the connection halfway through the reply's first
+	// DataRow. If the reply has no DataRow, it does so halfway through the first message.
 	DropMidRow
 	// Late executes the trip only after the client has disconnected, and drops the client's later
 	// messages. It then closes the database connection, which rolls back an open transaction.
-	// Proxy.Late waits for it.
+	// Proxy.Late waits until this has happened.
 	Late
 	// Twice forwards the trip and its reply, then repeats the trip in the same session and discards
 	// that reply. The client's next trip and Proxy.Late wait for the repeat. If it fails inside a
@@ -77,7 +81,7 @@ type Fault struct {
 	Message string
 }
 
-// String is for the names of subtests: "lose 40003".
+// String returns a name for a subtest, such as "lose 40003".
 func (f Fault) String() string {
 	if f.Code == "" {
 		return f.Kind.String()

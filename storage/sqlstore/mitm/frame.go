@@ -11,12 +11,12 @@ import (
 // Buffer limits per connection.
 const (
 	frameBytesMax   = 64 << 20
-	startupBytesMax = 10_000 // the server's own limit
+	startupBytesMax = 10_000 // the same limit as PostgreSQL's
 	tripBytesMax    = 64 << 20
 	replyBytesMax   = 64 << 20
 )
 
-// The message types that the proxy handles. A letter's meaning depends on the direction.
+// The PostgreSQL message types that the proxy handles. A letter's meaning depends on the direction.
 const (
 	toServerBind         = 'B'
 	toServerClose        = 'C'
@@ -82,7 +82,8 @@ func encode(messages ...message) []byte {
 	return out
 }
 
-// Codes in the first message of a connection, in place of a version.
+// Special request codes that a connection's first message can carry in place of the protocol
+// version.
 const (
 	codeCancel = 80877102
 	codeSSL    = 80877103

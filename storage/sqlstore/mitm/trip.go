@@ -9,12 +9,12 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// Trip describes one round trip: a client's messages until it waits for ReadyForQuery. Its slices
-// must not be modified.
+// Trip describes one round trip through the proxy: a PostgreSQL client's messages until it waits
+// for ReadyForQuery. Its slices must not be modified.
 type Trip struct {
-	// Conn numbers the client's connections from 0; Reset leaves it alone.
+	// Conn numbers the client's connections from 0. Proxy.Reset does not restart the numbering.
 	Conn int
-	// Index numbers the trips of all connections since Reset, from 0.
+	// Index numbers the trips of all connections since the last Proxy.Reset, from 0.
 	Index int
 	// SQL lists the executed statements as the client sent them. It is empty if the trip only
 	// prepares or closes. A simple Query is always one entry. A statement whose Parse the proxy did
@@ -27,34 +27,34 @@ type Trip struct {
 	InTransaction bool
 }
 
-// trip is a Trip with its raw messages and execution state.
+// trip is a Trip with its raw messages and execution state. The proxy can rewrite SQL before
+// forwarding it, and can send a trip twice to simulate a duplicated request.
 type trip struct {
 	Trip
-	raw     []byte // everything up to the end of the trip, rewritten
+	raw     []byte // the trip's messages, with rewritten SQL
 	sent    int    // bytes of raw that a Flush has forwarded already
 	simple  bool   // ended by Query or FunctionCall, not by Sync
 	names   []nameChange
 	needs   []*statement // statements that this trip uses and earlier trips prepared
-	replay  bool         // a second delivery: COPY data is part of raw
-	record  bool         // append COPY data to raw, for a later replay
+	replay  bool         // this is the second send, so raw includes any COPY data
+	record  bool         // append COPY data to raw, for a second send
 	rewrite func(string) string
 }
 
-// statement is a prepared statement.
 type statement struct {
 	sql   string
-	parse []byte // the Parse message, rewritten
+	parse []byte // the Parse message, with rewritten SQL
 }
 
-// nameChange is a Parse, or a Close if statement is nil. The database acknowledges each one, in
-// order.
+// nameChange records that a trip prepares a named statement (Parse) or, if the statement field is
+// nil, closes it (Close). The database acknowledges each change, in order.
 type nameChange struct {
 	name      string
 	statement *statement
 }
 
-// portalClosed stands for the Close of a portal among nameChanges. No statement
-// can have this name: names end at their first zero byte.
+// portalClosed is the name in a nameChange that closes a portal instead of a statement. No
+// statement can have this name, because names end at their first zero byte.
 const portalClosed = "\x00"
 
 // names are the prepared statements and portals of a connection.
@@ -63,7 +63,7 @@ type names struct {
 	portals    map[string]string // SQL by portal name; stale entries are harmless
 }
 
-// confirm applies the leading changes that the database has acknowledged.
+// confirm applies a trip's changes in order, as many as the database has acknowledged.
 func (n *names) confirm(changes []nameChange, confirmed int) {
 	for _, c := range changes[:min(confirmed, len(changes))] {
 		if c.statement != nil {
@@ -174,7 +174,8 @@ func (t *trip) addClose(f frame) error {
 		t.names = append(t.names, nameChange{name: m.Name})
 		return nil
 	}
-	// Closing a portal is also acknowledged, so it needs an entry to keep the count aligned.
+	// The database also acknowledges closing a portal, so add an entry to keep t.names aligned with
+	// the acknowledgments.
 	t.names = append(t.names, nameChange{name: portalClosed})
 	return nil
 }

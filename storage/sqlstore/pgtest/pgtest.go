@@ -50,9 +50,9 @@ type Config struct {
 	// reservedSettings are rejected.
 	Settings map[string]string
 
-	// Dir is the parent of the temporary directory. The default is os.TempDir. Under root the
-	// server runs as the user postgres or nobody, which must be able to enter Dir. That rules out
-	// T.TempDir.
+	// Dir is the parent of the server's temporary directory. The default is os.TempDir. If the
+	// caller is root, the server runs as the user "postgres" or "nobody", which must be able to
+	// enter Dir. That rules out testing.T.TempDir, which only its owner can enter.
 	Dir string
 }
 
@@ -69,7 +69,7 @@ type Server struct {
 	freePort func(context.Context) (int, error) // tests override it to return ports in use
 	watchdog *watchdog
 	names    atomic.Int64 // schemas and databases created so far
-	database string       // the database in URL
+	database string       // the database name that the URL method uses
 	external *url.URL     // set by Attach
 
 	mu struct {
@@ -120,7 +120,8 @@ func (s *Server) Close() error {
 	}
 	ended := s.shutdownLocked(syscall.SIGQUIT)
 	released := s.watchdog.release()
-	// The watchdog cannot remove the directory itself if root owns its parent.
+	// The watchdog, a helper process that cleans up if this one is killed, cannot remove the
+	// directory if root owns its parent. So remove it here too.
 	s.mu.err = errors.Join(ended, released, os.RemoveAll(s.dir))
 	if s.mu.err != nil {
 		s.mu.err = fmt.Errorf("close PostgreSQL server: %w", s.mu.err)
@@ -128,7 +129,7 @@ func (s *Server) Close() error {
 	return s.mu.err
 }
 
-// prepare creates the directory, and starts the watchdog before any server process exists.
+// prepare creates the server's directory, and starts the watchdog before any server process exists.
 func prepare(ctx context.Context, cfg Config) (*Server, error) {
 	if runtime.GOOS != "linux" {
 		return nil, fmt.Errorf("processes are found through /proc, which %s does not have", runtime.GOOS)

@@ -46,8 +46,8 @@ func (s *Server) RequireStandby(ctx context.Context) error {
 	if s.external != nil {
 		return fmt.Errorf("require a standby: %w", ErrAttached)
 	}
-	// The checkpointer publishes the setting to backends, so the checkpoint
-	// proves that it is in effect.
+	// PostgreSQL's checkpointer process applies this setting for all sessions. Once it has served
+	// the CHECKPOINT, the setting is therefore in effect.
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()", "CHECKPOINT"} {
 		if err := s.execIn(ctx, role, sql); err != nil {
 			return fmt.Errorf("require a standby: %w", err)
@@ -79,7 +79,8 @@ func await(ctx context.Context, url, condition string) error {
 	})
 }
 
-// poll runs try on new connections until it reports true, for at most readyWait.
+// poll calls the callback, each time with a new connection, until it returns true or readyWait has
+// passed.
 func poll(ctx context.Context, url, what string, try func(context.Context, *pgx.Conn) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()

@@ -103,7 +103,6 @@ func (c *backupsCommand) create(ctx context.Context, noWait bool) error {
 	return client.PrintMessage(c.sys, &c.out, b, func(w io.Writer) { printBackup(w, b) })
 }
 
-// wait polls until the backup completes or fails.
 func (c *backupsCommand) wait(ctx context.Context, name string) (*warifuv1.Backup, error) {
 	for {
 		all, err := c.list(ctx)

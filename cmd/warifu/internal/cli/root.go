@@ -1,7 +1,6 @@
-// Package cli assembles the command tree and runs it. Its tests run whole
-// command lines in process, against a fake API where they need a server. They
-// cover admincmd, client and plancmd too, which saves linking a test binary for
-// each.
+// Package cli assembles the command tree and runs it. Its tests run whole command lines in process,
+// against a fake API where they need a server. They also cover the packages admincmd, client and
+// plancmd, which saves linking a test binary for each package.
 package cli
 
 import (
@@ -106,7 +105,8 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		storecmd.BackupCommand(sys), storecmd.ConformanceCommand(sys), storecmd.JournalCommand(sys), storecmd.MigrateCommand(sys),
 		storecmd.StoreCommand(sys),
 
-		// withSubcommand adds an offline subcommand to a command that otherwise calls a server.
+		// These commands call a server, but get one subcommand that works on the store or its
+		// backups directly.
 		withSubcommand(admincmd.BackupsCommand(sys), storecmd.BackupsVerifyCommand(sys)),
 		withSubcommand(admincmd.DataKeysCommand(sys), storecmd.DataKeysRewrapCommand(sys)),
 		withSubcommand(admincmd.KeysCommand(sys), storecmd.KeysBootstrapCommand(sys)),

@@ -49,7 +49,7 @@ type Config struct {
 	backupConfig    `yaml:",inline"`
 
 	raw    layer  // the settings before parsing
-	target Target // the store that data, store and store_file select
+	target Target // the store selected by the Data, Store and StoreFile settings
 }
 
 // Load reads and validates the configuration, and reports all errors together.

@@ -16,7 +16,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// fileBytesMax is checked before parsing, which needs about 100 times the file's size.
+// fileBytesMax limits the configuration file, because parsing it takes about 100 times its size in
+// memory.
 const fileBytesMax = 4 << 20
 
 // value is an unparsed setting.
@@ -35,7 +36,7 @@ func (v value) isSet() bool {
 	return v.source != "" && v.node.ShortTag() != "!!null" && (v.node.Kind != yaml.ScalarNode || v.node.Value != "")
 }
 
-// layer maps setting keys to their values.
+// layer maps setting keys to their values from one source, such as the file or the flags.
 type layer map[string]value
 
 // decode parses each value into c. Its errors say where a value came from.
@@ -73,7 +74,8 @@ func readLayers(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting
 		return nil, err
 	}
 	for _, l := range []layer{fromFile, fromEnvironment, fromFlags} {
-		// store and store_file are one setting: either overrides both.
+		// store and store_file are alternatives, so setting either one clears the other's value
+		// from earlier layers.
 		switch store, file := l["store"].isSet(), l["store_file"].isSet(); {
 		case store && file:
 			return nil, errors.New("store and store_file are both set; set only one")
@@ -104,7 +106,7 @@ func readFile(path string) (layer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	lines := map[string]int{} // lacks keys that come from a YAML merge (<<)
+	lines := map[string]int{} // line number by key, except for keys from a YAML merge (<<)
 	for pair := range slices.Chunk(root.Content, 2) {
 		lines[pair[0].Value] = pair[0].Line
 	}
@@ -118,7 +120,8 @@ func readFile(path string) (layer, error) {
 	return values, nil
 }
 
-// otherVariables are not server settings. Clients read them, or `once` sets them.
+// otherVariables lists the valid WARIFU_* variables that are not server settings. Client commands
+// read them, or `warifu once` sets them.
 var otherVariables = []string{
 	"WARIFU_URL", "WARIFU_API_KEY", "WARIFU_API_KEY_FILE", "WARIFU_CONFIG", "WARIFU_CONTEXT",
 	"WARIFU_CONSUMER", "WARIFU_EVENT_ID", "WARIFU_ATTEMPT", "WARIFU_ATTEMPT_ID", "WARIFU_FENCE",

@@ -67,7 +67,7 @@ func (c *Config) print(w io.Writer) error {
 		values[key] = plain
 	}
 	if !c.raw["data"].isSet() && (c.Store != "" || c.StoreFile != "") {
-		delete(values, "data") // its default would conflict with the store
+		delete(values, "data") // a file that sets both data and store would be rejected
 	}
 	return output.WriteYAML(w, masked(values))
 }

@@ -46,8 +46,8 @@ type components struct {
 	admin        *server.Platform
 }
 
-// openComponents creates the components without starting them. Until the syncer's first load, the
-// tenant cache holds only the tenants of the configuration file.
+// openComponents creates the components without starting them. Until the syncer first reads the
+// registry, the tenant cache holds only the tenants of the configuration file.
 func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (*components, error) {
 	p := &components{directory: tenant.NewDirectory(configured), store: store.Store}
 	owner := "server-" + uuid.NewString()
@@ -116,7 +116,6 @@ func (d *daemon) openQuotas(p *components, store *stores.Store, owner string) (e
 	return err
 }
 
-// close closes the journal and unlocks the backup directory.
 func (c *components) close() error {
 	var errs []error
 	if c.journal != nil {
@@ -132,7 +131,6 @@ func (c *components) close() error {
 	return errors.Join(errs...)
 }
 
-// start launches the background loops.
 func (c *components) start(loop *workers.Group) {
 	loop.Start("directory", c.syncer.Run)
 	loop.Start("lease monitor", c.leaseMonitor.Run)
@@ -148,7 +146,8 @@ func (c *components) start(loop *workers.Group) {
 	}
 }
 
-// afterTenantsLoad delays a loop that needs the tenants and their policies.
+// afterTenantsLoad wraps a background loop so that it starts only once the tenants and their
+// policies are loaded.
 func (c *components) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for c.syncer.Ready() != nil {

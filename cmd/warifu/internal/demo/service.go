@@ -28,14 +28,14 @@ func newOrder(id string) order { return order{id: id, quantity: 1 + rand.IntN(5)
 
 func orderID(n int) string { return "order-" + strconv.Itoa(n) }
 
-// service is a group of workers that share a consumer and an API key. It calls the
-// API directly, because the SDK would renew the lease of a worker that must crash.
+// service is a group of simulated workers that share a consumer and an API key. It calls the API
+// directly, because the demo simulates crashes by letting leases expire, and the SDK would renew
+// them.
 type service struct {
 	name, consumer string
 	api            warifuv1connect.ClaimServiceClient
 }
 
-// workers is the number of workers in each service.
 const workers = 3
 
 func (s service) request(o order, worker int) *warifuv1.ClaimRequest {
@@ -83,7 +83,6 @@ func (s service) process(ctx context.Context, o order, worker int, work time.Dur
 	return nil
 }
 
-// succeed processes an order with a short, successful handler.
 func (s service) succeed(ctx context.Context, o order, worker int) error {
 	return s.process(ctx, o, worker, between(20*time.Millisecond, 300*time.Millisecond), warifuv1.Outcome_OUTCOME_SUCCEEDED)
 }

@@ -134,8 +134,9 @@ func (d *doctor) runChecks(ctx context.Context) ([]finding, error) {
 	return append(findings, more...), err
 }
 
-// clockSkewMax is the clock difference above which doctor warns, because the server rejects event
-// times too far in the future. It allows for the Date header's one-second precision.
+// clockSkewMax is the difference between this machine's clock and the server's above which doctor
+// warns. Skew matters because the server rejects event times too far in its future. The server's
+// time comes from the HTTP Date header, so the limit allows for one-second precision.
 const clockSkewMax = 5 * time.Second
 
 // checkHealth runs the checks that need no API key, and reports whether the server is up.
@@ -175,7 +176,6 @@ func checkClockSkew(date time.Time, before, after time.Time) finding {
 	return finding{"clock", statusOK, fmt.Sprintf("within %v of the server's clock", clockSkewMax)}
 }
 
-// checkAPI runs the checks that need the API key.
 func (d *doctor) checkAPI(ctx context.Context) []finding {
 	api, err := d.client.Claims()
 	if err != nil {
@@ -187,7 +187,7 @@ func (d *doctor) checkAPI(ctx context.Context) []finding {
 	switch {
 	case connect.CodeOf(err) == connect.CodePermissionDenied: // the key is valid but lacks this permission
 		accepted = "accepted, but not permitted to claim events of " + doctorConsumer
-	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // ignore a strict tenant's rejection of doctorConsumer
+	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // a usage error only means that the tenant rejects undeclared consumers
 		return []finding{{"api key", statusFail, err.Error()}}
 	}
 	findings := []finding{

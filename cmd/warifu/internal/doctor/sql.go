@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
 )
 
-// databaseSkewMax is the clock difference above which doctor warns. It is not a failure, because
-// leases and expiry use only the database's clock.
+// databaseSkewMax is the difference between this machine's clock and the database's above which
+// doctor warns. It only warns, because leases and expiry use the database's clock alone.
 const databaseSkewMax = time.Second
 
 func (d *doctor) checkStore(ctx context.Context) ([]finding, error) {
@@ -88,7 +88,6 @@ func checkDialect(info sqlstore.Inspection) []finding {
 	return []finding{dialect, version}
 }
 
-// checkSettings checks the isolation level, the encoding and write access.
 func checkSettings(info sqlstore.Inspection) []finding {
 	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", info.Isolation)}
 	if info.Isolation != info.Wanted {

@@ -15,7 +15,6 @@ import (
 	loadreport "github.com/warifu/warifu/loadtest/report"
 )
 
-// compareFlags are the flags of `warifu loadtest compare`.
 type compareFlags struct {
 	out       output.Flag
 	tolerance string

@@ -40,7 +40,6 @@ func Command(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// runFlags are the flags of `warifu loadtest run`.
 type runFlags struct {
 	client      client.Flags
 	keys        []string // tenant=file

@@ -23,7 +23,6 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// prepareFlags are the flags of `warifu loadtest prepare`.
 type prepareFlags struct {
 	sys       *system.System
 	client    client.Flags
@@ -118,8 +117,8 @@ func planTenants(s *scenario.Scenario) []tenantPlan {
 	return all
 }
 
-// findMissing records which tenants and consumers are missing. It checks all of them for conflicts
-// before any is created.
+// findMissing records which tenants and consumers are missing. It fails, before anything is
+// created, if an existing tenant is inactive or an existing consumer lacks the "loadtest" label.
 func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error {
 	var errs []error
 	for i := range all {
@@ -154,7 +153,6 @@ func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error 
 	return system.PrepareKeyDir(f.dir)
 }
 
-// createMissing creates the tenant, its consumers and its API key, skipping any that exist.
 func (f *prepareFlags) createMissing(ctx context.Context, t *tenantPlan) error {
 	if t.absent {
 		_, err := client.Call(ctx, &f.client, f.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
@@ -201,7 +199,6 @@ func (f *prepareFlags) change() *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.reason, ChangeId: uuid.NewString()}
 }
 
-// printSummary lists the created objects and the command that runs the scenario.
 func (f *prepareFlags) printSummary(s *scenario.Scenario, file string, all []tenantPlan) error {
 	tw := tabwriter.NewWriter(f.sys.Stdout, 0, 0, 2, ' ', 0)
 	for i := range all {

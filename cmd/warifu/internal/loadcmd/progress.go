@@ -134,7 +134,6 @@ func (d *progressDisplay) cores(now *loadreport.Usage) string {
 	return fmt.Sprintf("%.2f", (now.CPU-before.CPU)/(now.At-before.At).Seconds())
 }
 
-// stageFraction returns the elapsed fraction of the current stage.
 func (d *progressDisplay) stageFraction(p *loadrun.Progress) float64 {
 	for i := range d.scenario.Stages {
 		if s := &d.scenario.Stages[i]; s.Name == p.Stage && s.For > 0 {

@@ -33,8 +33,8 @@ docs/retention.md.`,
 	return cmd
 }
 
-// planWindow adds the shared flags and action to a `plan window` subcommand. An existing cmd.RunE
-// runs first, to finish building m.
+// planWindow adds the shared flags to a `plan window` subcommand, and makes it print the plan for
+// the request m. An existing cmd.RunE runs first, to finish building m.
 func planWindow(sys *system.System, cmd *cobra.Command, m *warifuv1.PlanWindowRequest) *cobra.Command {
 	var out output.Flag
 	out.Bind(cmd)

@@ -19,7 +19,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
-// Headers that only the proxy may send to the service.
+// Headers that only the proxy may send to the upstream service, the application behind it.
 const (
 	headerFence       = "Warifu-Fence"
 	headerUnprotected = "Warifu-Unprotected"
@@ -27,8 +27,9 @@ const (
 
 const (
 	dialTimeout = 5 * time.Second
-	// idleTimeout is below the keep-alive timeout of common servers (Gunicorn's is 2 s). If
-	// the service closes a connection just as the proxy reuses it, the outcome is unknown.
+	// idleTimeout is below the keep-alive timeout of common servers (Gunicorn's is 2 s), so that
+	// the proxy closes an idle connection first. If the service closed it just as the proxy reused
+	// it, the request's outcome would be unknown.
 	idleTimeout  = time.Second
 	maxIdleConns = 1024
 	bufferBytes  = 32 << 10
@@ -85,8 +86,8 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	defer f.onClose(cancel)()
 	r = r.WithContext(ctx)
-	// Allow only WebSocket upgrades without an idempotency key. Others, such as h2c, would open a
-	// tunnel that bypasses the routes.
+	// Allow an upgrade only to WebSocket, and only without an idempotency key. Others, such as h2c,
+	// would open a tunnel through which requests bypass deduplication.
 	if upgrade := r.Header.Get("Upgrade"); upgrade != "" && (keyed || !strings.EqualFold(upgrade, "websocket")) {
 		r.Header = r.Header.Clone()
 		r.Header.Del("Upgrade")
@@ -94,9 +95,10 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.proxy.ServeHTTP(w, r)
 }
 
-// detachWhenConnected returns a context that a lost lease cancels only until the request has a
-// connection. Cancelling later would not stop the service. It would only lose a response that
-// Warifu still accepts as a late completion.
+// detachWhenConnected takes a context that is canceled when the lease is lost. It returns one that
+// follows that cancellation only until the request gets a connection. Canceling later would not
+// stop the service. It would only lose the response, which Warifu can still store after the lease
+// has expired.
 func detachWhenConnected(leased context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(leased))
 	if leased.Err() != nil {
@@ -130,8 +132,9 @@ func rewrite(r *httputil.ProxyRequest, upstream *url.URL) {
 	} else if keyed {
 		h.Set(headerFence, strconv.FormatInt(grant.Fence, 10))
 	}
-	// The transport resends a request that has one of these headers if a reused connection
-	// fails. It looks them up by their canonical names, so lower case prevents that.
+	// When a reused connection fails, http.Transport resends requests that have one of these
+	// headers, which could run them twice. It looks the headers up by their canonical names, so
+	// lower case hides them from it.
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, ok := h[name]; ok {
 			delete(h, name)
@@ -140,7 +143,8 @@ func rewrite(r *httputil.ProxyRequest, upstream *url.URL) {
 	}
 }
 
-// stripReserved also removes spellings with "_", which WSGI and Rack read as the same name.
+// stripReserved removes the headers that only the proxy may send. That includes spellings with "_"
+// for "-", which WSGI and Rack read as the same name.
 func stripReserved(h http.Header) {
 	for name := range h {
 		if dashed := strings.ReplaceAll(name, "_", "-"); strings.EqualFold(dashed, headerFence) || strings.EqualFold(dashed, headerUnprotected) {
@@ -162,8 +166,9 @@ func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err err
 	}))
 	_, keyed := idemhttp.Grant(r.Context())
 	if keyed && r.Body != nil {
-		// The body is already in memory. In this form the transport writes it together with
-		// the header, and can move to a new connection if it could write nothing.
+		// The middleware has already buffered the body, so copying it is cheap. Given a
+		// bytes.Reader and GetBody, the transport writes the body together with the headers, and
+		// can switch to a new connection if it could write nothing.
 		body := make([]byte, r.ContentLength)
 		if _, err := io.ReadFull(r.Body, body); err != nil {
 			return nil, errors.Join(errNotSent, err)
@@ -190,7 +195,7 @@ func (f *forwarder) fail(w http.ResponseWriter, r *http.Request, err error) {
 		idemhttp.Release(ctx)
 		unreachable.write(w)
 	case idemhttp.Fail(ctx, err):
-		return // the middleware logs it and responds with outcome-unknown
+		return // the idemhttp middleware logs the error and tells the client that the outcome is unknown
 	default:
 		failed.write(w)
 	}

@@ -48,7 +48,6 @@ Only one process can open an embedded store, so stop its server first.`,
 	return cmd
 }
 
-// settleReport is what `warifu journal settle` prints.
 type settleReport struct {
 	Files    int64            `json:"files"`
 	Findings int64            `json:"findings"`
@@ -99,11 +98,11 @@ func (jc *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, 
 	if err != nil {
 		return settleReport{}, err
 	}
-	rows.Merge(&known) // an invalid row falls back to strict digest matching
+	rows.Merge(&known) // errors are ignored: a consumer with an invalid row just gets strict digest matching
 	table := rows.Table()
 	s, err := settle.New(settle.Config{
 		Journal: j, Store: store, Registry: store.Registry, Lenient: stores.Lenient(func() *tenant.Table { return table }),
-		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // skips the clients' grace period
+		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // do not wait for clients to report their own runs
 	})
 	if err != nil {
 		return settleReport{}, err

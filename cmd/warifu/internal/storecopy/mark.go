@@ -10,10 +10,12 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// State is a store's role and progress in its latest copy. The values are persisted.
+// State is a store's role and progress in its latest copy, the operation that transfers all data
+// from a source store to a target store. The values are persisted.
 type State string
 
-// The states. A store is locked while it is Sending, Sent or Receiving.
+// The states. Sending and Sent apply to a source, and Receiving and Received to a target. A
+// store is locked while it is Sending, Sent or Receiving.
 const (
 	Unmarked  State = ""
 	Sending   State = "sending"
@@ -26,18 +28,18 @@ const (
 // Mark is the record that a store keeps of its latest copy.
 type Mark struct {
 	State State     `json:"state"`
-	ID    string    `json:"id"`   // the same in source and target
-	Peer  string    `json:"peer"` // the other store, without passwords
+	ID    string    `json:"id"`   // identifies the copy; the same in source and target
+	Peer  string    `json:"peer"` // the other store's location, without passwords
 	Began time.Time `json:"began"`
 
-	// The fields below are set only in the target. Each process sets a random Run, which makes any
-	// earlier process's next write fail.
+	// The fields below are set only in the target. Each process that starts or resumes the copy
+	// stores a new random value in Run, which makes any earlier process's next write fail.
 	Run     string `json:"run,omitempty"`
 	Cursor  []byte `json:"cursor,omitempty"`
 	Records int64  `json:"records,omitempty"`
 }
 
-// Reasons why a copy cannot proceed. Each comes with exit.Precondition.
+// Reasons why a copy cannot proceed. Each is returned with the exit code exit.Precondition.
 var (
 	ErrSourceLocked   = errors.New("the source belongs to another copy")
 	ErrUnfinished     = errors.New("the store is the unfinished target of a copy")
@@ -51,7 +53,7 @@ func preconditionError(reason error, format string, args ...any) error {
 	return exit.With(exit.Precondition, fmt.Errorf("%w: %s", reason, fmt.Sprintf(format, args...)))
 }
 
-// step is the point in the copy from which a run continues.
+// step is the phase at which the command picks up a copy that may have been interrupted.
 type step int
 
 const (
@@ -78,7 +80,7 @@ func nextStep(source, target Mark) (step, error) {
 	return start, nil
 }
 
-// Status reads the store's mark, and whether it is locked against servers.
+// Status reads the store's mark, and whether the store is locked so that no server can use it.
 func (s *Store) Status(ctx context.Context) (m Mark, locked bool, err error) {
 	if s.mark, locked, err = s.Mark(ctx); err == nil && len(s.mark) > 0 {
 		err = json.Unmarshal(s.mark, &m)
@@ -103,8 +105,8 @@ func (s *Store) swapMark(m Mark, write func(was, next []byte) error) error {
 	return s.wrap("write to", err)
 }
 
-// Reopen unlocks a store, after confirm has accepted its mark. The copy cannot
-// be resumed afterwards. A target that holds part of a copy is never unlocked.
+// Reopen unlocks a store if the confirm callback, which receives the store's mark, returns nil. The
+// copy cannot be resumed afterwards. A target that holds part of a copy is never unlocked.
 func (s *Store) Reopen(ctx context.Context, confirm func(Mark) error) error {
 	m, locked, err := s.Status(ctx)
 	if err != nil || !locked {

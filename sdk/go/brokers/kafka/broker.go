@@ -18,14 +18,16 @@ import (
 // Config names the topic and the consumer group.
 type Config struct {
 	Topic, Group string
-	// DeadLetter and Parking default to "TOPIC.GROUP.dead" and "TOPIC.GROUP.parked".
-	// Both must exist. The group Group + ".parked" reads Parking, and Group + ".dead" replays DeadLetter.
+	// DeadLetter and Parking are topics that must exist. They default to "TOPIC.GROUP.dead" and
+	// "TOPIC.GROUP.parked". The adapter reads them with two extra consumer groups, "GROUP.dead"
+	// (only during a dead-letter replay) and "GROUP.parked".
 	DeadLetter, Parking string
 	// OrderByPartition runs a partition's records one at a time. By default only
 	// records with the same key do.
 	OrderByPartition bool
-	// TransactionalID commits offsets, parked and dead-lettered records, and [Output] records
-	// atomically. Each running worker needs a different ID.
+	// TransactionalID, if set, makes the adapter use Kafka transactions to commit offsets, parked
+	// and dead-lettered records, and [Output] records atomically. Each running worker needs a
+	// different ID.
 	TransactionalID string
 	// Logger reports [Output] records that cannot be produced. Default: slog.Default().
 	Logger *slog.Logger
@@ -52,8 +54,9 @@ type broker struct {
 	cfg    Config
 	opts   []kgo.Opt
 	topics adapter.Names
-	// prefixOnly is set once the broker has rejected a commit's metadata as too large. Checkpoints
-	// then stop at the first unfinished record, so they need no metadata.
+	// A commit's metadata can record which later records are already finished. prefixOnly is set
+	// once Kafka has rejected that metadata as too large. Commits then carry only the offset of the
+	// first unfinished record.
 	prefixOnly atomic.Bool
 }
 

@@ -15,14 +15,18 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// Besides its main Kafka consumer group, a consumer has two more. The parking group reads parked
+// messages, and has members while any worker runs. The replay group reads the dead-letter topic,
+// and has members only during a dead-letter replay.
+
 const (
 	parkedSuffix, deadSuffix = ".parked", ".dead"
 	backupInterval           = 10 * time.Minute
 )
 
-// backUpReplay copies the dead-letter replay group's offsets to the parking group, which has
-// members while any worker runs. Kafka drops the offsets of a group that has been empty for a week,
-// even if they are committed again. A replay would then repeat old events.
+// backUpReplay copies the replay group's offsets to the parking group. Kafka drops the offsets of a
+// group that has had no members for a week, even if they are committed again. Without the backup,
+// the next replay would then repeat old events.
 func (s *session) backUpReplay(ctx context.Context) error {
 	member, generation := s.client.GroupMetadata()
 	if generation <= 0 {
@@ -46,7 +50,8 @@ func (s *session) backUpReplay(ctx context.Context) error {
 	return backoff.Sleep(ctx, backupInterval)
 }
 
-// replayed returns the progress in the dead-letter topic: the replay group's, or else its backup.
+// replayed returns how far each partition of the dead-letter topic has been replayed. It uses the
+// replay group's offset if there is one, and otherwise the backup.
 func (b *broker) replayed(ctx context.Context, client *kgo.Client) (map[int32]checkpoint, error) {
 	merged := map[int32]checkpoint{}
 	for _, group := range []string{b.cfg.Group + parkedSuffix, b.cfg.Group + deadSuffix} {
@@ -64,7 +69,8 @@ func (b *broker) replayed(ctx context.Context, client *kgo.Client) (map[int32]ch
 	return merged, nil
 }
 
-// checkpoints omits the partitions that have no committed offset.
+// checkpoints returns the committed progress in each of the topic's partitions. It omits partitions
+// that have no committed offset.
 func checkpoints(resp *kmsg.OffsetFetchResponse, topic string) map[int32]checkpoint {
 	found := map[int32]checkpoint{}
 	for _, t := range resp.Topics {
@@ -77,7 +83,8 @@ func checkpoints(resp *kmsg.OffsetFetchResponse, topic string) map[int32]checkpo
 	return found
 }
 
-// restore starts a replay's partitions at their checkpoints, which may come from the backup.
+// restore makes a replay start each partition at its committed offset, which may come from the
+// backup.
 func (s *session) restore(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

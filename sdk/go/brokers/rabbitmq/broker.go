@@ -28,9 +28,9 @@ type Config struct {
 	Queue string
 	// DeadLetter and Parking default to Queue + ".dead" and Queue + ".parked".
 	DeadLetter, Parking string
-	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot
-	// read. The loop parks a message before it reaches the limit. A negative value means
-	// no limit. Default: 5.
+	// DeliveryLimit is the lowest delivery limit of the three queues. You must supply it, because
+	// AMQP offers no way to read it. The consumer parks a message before it reaches the limit. A
+	// negative value means no limit. Default: 5.
 	DeliveryLimit int
 }
 
@@ -48,7 +48,8 @@ type broker struct {
 	access adapter.Access
 }
 
-// Inspect reports no window, because AMQP cannot read a queue's TTL or delivery limit.
+// Inspect checks that the queues exist and are accessible. It reports no redelivery window, because
+// AMQP offers no way to read a queue's TTL or delivery limit.
 func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	if b.dial == nil || b.queues.Source == "" {
 		return consumer.Settings{}, consumer.ConfigError("rabbitmq: Dial and Queue are required")
@@ -77,7 +78,8 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	return consumer.Settings{Replay: true}, errors.Join(append(errs, checkWrite(conn))...)
 }
 
-// probeTimeout lets a worker start during a resource alarm, which blocks publishing.
+// probeTimeout limits checkWrite, so that a worker can start even while a RabbitMQ memory or disk
+// alarm blocks publishing.
 const probeTimeout = 3 * time.Second
 
 // checkWrite tests the write permission by publishing an unroutable message. It ignores publish
@@ -90,7 +92,7 @@ func checkWrite(conn *amqp.Connection) error {
 	}
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	_ = ch.Publish("", "", false, false, amqp.Publishing{}) // a denial is reported through NotifyClose
-	_ = ch.Qos(1, 0, false)                                 // waits for the broker
+	_ = ch.Qos(1, 0, false)                                 // a round trip, so that the broker has handled the publish
 	_ = ch.Close()
 	if cause := <-closed; cause != nil && isDenied(cause) {
 		return consumer.ConfigError(`the user needs the write permission on exchange "amq.default" to publish copies: %w`, cause)
@@ -98,13 +100,15 @@ func checkWrite(conn *amqp.Connection) error {
 	return nil
 }
 
-// isDenied excludes transient conditions with the same codes: a dropped socket, another client's
-// exclusive consumer and a connection limit.
+// isDenied reports whether RabbitMQ denied a permission. It excludes transient conditions that have
+// the same error codes: a dropped socket, another client's exclusive consumer and a connection
+// limit.
 func isDenied(err error) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
 	return ok && e.Server && (e.Code == amqp.AccessRefused || e.Code == amqp.NotAllowed) &&
 		!strings.Contains(e.Reason, "exclusive use") && !strings.Contains(e.Reason, "connection limit")
 }
 
-// disconnect also unblocks the client's calls, which take no context.
+// disconnect closes the connection. That also unblocks calls of the AMQP client, which take no
+// context.
 func disconnect(conn *amqp.Connection) { _ = conn.CloseDeadline(time.Now().Add(2 * time.Second)) }

@@ -35,7 +35,8 @@ func (p *Publisher) Publish(ctx context.Context, messages []outbox.Message) []er
 	if _, err := p.conn.get(); err != nil { // one dial for all topics
 		return slices.Repeat([]error{adapter.Unavailable(err)}, len(messages))
 	}
-	// A forbidden routing key closes its channel, which would lose the confirmations of other keys.
+	// Each topic gets its own channel. RabbitMQ closes a channel that publishes to a forbidden
+	// routing key, which on a shared channel would lose the other topics' confirmations.
 	return adapter.PublishByTopic(messages, func(batch []outbox.Message) []error { return p.publish(ctx, batch) })
 }
 
@@ -105,7 +106,8 @@ func (c *connection) close() {
 // shortStringMax is AMQP's limit for a message ID or a header name, in bytes.
 const shortStringMax = 255
 
-// checkHeaders rejects a message that would close the connection, and so look like an outage.
+// checkHeaders rejects a message whose headers exceed AMQP's limits. Sending it would close the
+// connection, which would look like an outage.
 func checkHeaders(conn *amqp.Connection, p *amqp.Publishing) error {
 	for name := range p.Headers {
 		if len(name) > shortStringMax {

@@ -13,10 +13,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// replay delivers the dead letters up to the stream's last entry at its start.
+// replay is a session that delivers the entries of the dead-letter stream. It ends after the entry
+// that was the newest when the replay started.
 type replay struct {
 	*session
-	last  []uint64 // nil if the stream was empty
+	last  []uint64 // that entry's parsed ID; nil if the stream was empty
 	ended bool
 }
 
@@ -37,7 +38,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	}
 	var errs []error
 	empty, scanning := true, r.nextScan.IsZero()
-	if !scanning { // scan only once for entries that earlier replays left pending
+	if !scanning { // one scan for entries that earlier replays left pending is enough, so postpone the next
 		r.nextScan = time.Now().Add(time.Hour)
 	}
 	err := r.session.Fetch(ctx, limit, func(d consumer.Delivery) {
@@ -47,7 +48,8 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 			r.ended = true
 			errs = append(errs, d.Receipt.Release(ctx))
 		case d.Message.Header(consumer.HeaderReason) == string(ReasonTrimmed):
-			// It has nothing to replay, and stays in the stream for the operator.
+			// This dead letter only reports a message that was trimmed from the source stream, so
+			// there is nothing to replay. It stays in the dead-letter stream for the operator.
 			errs = append(errs, r.client.XAck(ctx, r.stream, r.group, d.Position).Err())
 		default:
 			deliver(d)

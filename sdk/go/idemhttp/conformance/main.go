@@ -1,10 +1,12 @@
-// Command conformance serves the cases of sdk/vectors/http.json through one Go framework.
-// The TypeScript tests drive it, and every other implementation, over HTTP.
+// Command conformance runs a test server for the cases of sdk/vectors/http.json, using the idemhttp
+// middleware in one Go web framework. The TypeScript tests send the same HTTP requests to it and to
+// every other implementation of the middleware.
 //
 // Usage: conformance [go | echo | echo5 | gin | upstream]
 //
-// "upstream" is the handler alone, for `warifu proxy`. The others read WARIFU_URL and
-// WARIFU_API_KEY. The command prints its URL and serves until its standard input closes.
+// "upstream" serves the handler without the middleware, to run behind `warifu proxy`. The others
+// read WARIFU_URL and WARIFU_API_KEY. The command prints its URL and serves until its standard
+// input closes.
 package main
 
 import (

@@ -9,13 +9,14 @@ import (
 	"github.com/gin-gonic/gin"
 )
 
-// captured is the handler's writer. It sends every write to idemhttp's capture, and
-// delays the status until the first write, as Gin's own writer does.
+// captured is the writer that a Gin handler receives. It sends every write to the capture, the
+// writer with which package idemhttp records a response. It delays the status until the first
+// write, as Gin's own writer does.
 type captured struct {
 	gin.ResponseWriter // the outer writer, for Pusher and the initial status
 
 	capture http.ResponseWriter
-	stopped chan bool // closed when idemhttp stops the stream
+	stopped chan bool // closed when idemhttp interrupts a streaming handler
 	status  int       // 0 until set
 	size    int       // -1 until the status is committed
 }
@@ -66,8 +67,8 @@ func (w *captured) Flush() {
 	_ = http.NewResponseController(w.capture).Flush() // a disconnected client must not stop the handler
 }
 
-// CloseNotify does not fire on a disconnect. Context.Stream would otherwise stop, and the
-// partial response would be stored.
+// CloseNotify deliberately ignores a client disconnect. Otherwise Gin's Context.Stream would stop,
+// and the partial response would be stored.
 func (w *captured) CloseNotify() <-chan bool { return w.stopped }
 
 // Hijack fails, because a hijacked connection has no response to replay.
@@ -75,8 +76,8 @@ func (w *captured) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return nil, nil, http.ErrNotSupported
 }
 
-// output is the writer that idemhttp sends to. It lets outer middleware that renders c.Errors
-// replace or extend the response.
+// output is the writer through which idemhttp sends the final response. It lets outer middleware
+// that renders gin.Context.Errors replace or extend that response.
 type output struct {
 	http.ResponseWriter
 

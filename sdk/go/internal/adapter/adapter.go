@@ -16,10 +16,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// Names are the source and the two destinations of a consumer.
+// Names holds a consumer's queue or topic names: the source that it reads, and the two destinations
+// to which it forwards dead letters and parked messages.
 type Names struct{ Source, DeadLetter, Parking string }
 
-// From returns the name that a subscription reads.
+// From returns the queue or topic that a subscription reads.
 func (n Names) From(s consumer.Subscription) string {
 	switch {
 	case s.DeadLetters:
@@ -46,8 +47,9 @@ func (n Names) Check() error {
 	return nil
 }
 
-// Headers returns an outbox message's headers with its event ID, order key and time. It adds
-// the content type for brokers that have no field for it.
+// Headers returns an outbox message's headers plus headers for its event ID, time and order key
+// (messages with the same key are handled in order). For a broker that has no content type field,
+// set contentType to add that as a header too.
 func Headers(m *outbox.Message, contentType bool) map[string]string {
 	headers := make(map[string]string, len(m.Headers)+4)
 	maps.Copy(headers, m.Headers)
@@ -64,8 +66,8 @@ func Headers(m *outbox.Message, contentType bool) map[string]string {
 	return headers
 }
 
-// headerSafe percent-encodes an order key that NATS would alter or SQS would reject. A collision
-// with another key is harmless, because it only serializes their messages.
+// headerSafe percent-encodes an order key that NATS would alter or SQS would reject. The result may
+// equal another key. That is harmless: the messages of both keys are then handled one at a time.
 func headerSafe(key string) string {
 	invalid := func(r rune) bool { return unicode.IsControl(r) || r == 0xFFFE || r == 0xFFFF }
 	if strings.TrimSpace(key) != key || strings.ContainsFunc(key, invalid) {
@@ -74,7 +76,7 @@ func headerSafe(key string) string {
 	return key
 }
 
-// TextHeaders converts typed AMQP headers.
+// TextHeaders converts typed AMQP header values to strings.
 func TextHeaders(typed map[string]any) map[string]string {
 	headers := make(map[string]string, len(typed))
 	for name, value := range typed {
@@ -94,16 +96,17 @@ func Text(value any) string {
 		return v
 	case []byte:
 		return string(v)
-	case time.Time: // an ID must not depend on the worker's time zone
+	case time.Time: // the header may become an event ID, which must not depend on the time zone
 		return v.UTC().String()
 	}
 	return fmt.Sprint(value)
 }
 
-// TooLarge marks a forwarding error that fewer headers can fix.
+// TooLarge marks a forwarding error as a size rejection, so a retry with fewer headers may succeed.
 func TooLarge(err error) error { return fmt.Errorf("%w: %w", consumer.ErrTooLarge, err) }
 
-// Unavailable marks a publishing error as a broker outage, so the relay counts no attempt.
+// Unavailable marks a publishing error as a broker outage, which the outbox relay does not count
+// toward the message's attempt limit.
 func Unavailable(err error) error { return fmt.Errorf("%w: %w", outbox.ErrUnavailable, err) }
 
 // Poison marks a publishing error as permanent.
@@ -115,7 +118,8 @@ func Forbidden(err error) error { return fmt.Errorf("%w: %w", outbox.ErrForbidde
 // NoTopic marks a publishing error as a missing topic.
 func NoTopic(err error) error { return fmt.Errorf("%w: %w", outbox.ErrNoTopic, err) }
 
-// publishConcurrency bounds the topics in flight, and the messages in flight for each.
+// publishConcurrency bounds both the topics published to at once and the messages in flight per
+// topic.
 const publishConcurrency = 32
 
 // PublishEach publishes messages concurrently and returns their errors in order.

@@ -7,7 +7,11 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// state is a run's lifecycle stage.
+// The journal is an append-only log. Each unprotected run has a begin record, an end record if its
+// handler finished, and a forget record once the run is no longer needed. To free space, compaction
+// copies the runs that are still needed to the end of the log, and trimming deletes its start. This
+// file holds the in-memory index of those runs.
+
 type state uint8
 
 const (
@@ -15,7 +19,7 @@ const (
 	open
 	ending  // the end record is being written
 	waiting // ended, but not yet reconciled
-	removed // voided or reconciled, or Begin failed
+	removed // the run had no effect, was reconciled, or could not be journaled
 )
 
 // item is the in-memory state of one run.
@@ -23,12 +27,13 @@ type item struct {
 	id    uint64
 	state state
 	entry Entry
-	// at is the log position of the run's begin record, or a lower bound until it is written.
+	// at is the log position of the run's begin record. Until that record is written, it is a lower
+	// bound.
 	at   filelog.Cursor
-	size int64 // bytes counted against BytesMax
+	size int64 // bytes counted against the journal's size limit
 }
 
-// items is the in-memory index of runs, sorted by ID, which is the order of Begin.
+// items is the in-memory index of runs, sorted by ID, which is the order in which they began.
 type items struct {
 	list    []*item
 	removed int // number of removed items still in list
@@ -41,7 +46,6 @@ type eventKey struct{ consumer, eventID string }
 
 func (it *item) key() eventKey { return eventKey{it.entry.Consumer, it.entry.EventID} }
 
-// finish sets an item's completion.
 func (s *items) finish(it *item, c *Completion) {
 	if s.finished == nil {
 		s.finished = map[eventKey][]*item{}
@@ -82,7 +86,8 @@ func (s *items) remove(it *item) {
 	}
 }
 
-// oldest returns the first log position that is still needed, but at most limit.
+// oldest returns the first log position that is still needed, or the given limit if that is
+// earlier.
 func (s *items) oldest(limit filelog.Cursor) filelog.Cursor {
 	for _, it := range s.list {
 		if it.state != removed {
@@ -92,8 +97,9 @@ func (s *items) oldest(limit filelog.Cursor) filelog.Cursor {
 	return limit
 }
 
-// replay applies the next batch of log records. Compaction can leave two copies of a run, and
-// trimming can leave the end record of a reconciled run without its begin record.
+// replay applies the next batch of log records to the index while the journal is being opened. It
+// must tolerate two copies of a run, left by compaction, and an end record whose begin record was
+// trimmed.
 func (s *items) replay(body []byte, count int, first filelog.Cursor) error {
 	f := filelog.NewFields(body)
 	for i := range count {
@@ -134,7 +140,8 @@ func (s *items) replayBegun(id uint64, r Run, at filelog.Cursor) {
 	s.lastID = max(s.lastID, id)
 }
 
-// replayEnded sets a run's completion. If Ran was retried, the last record wins.
+// replayEnded sets a run's completion. If a retried write left several end records, the last one
+// wins.
 func (s *items) replayEnded(id uint64, c *Completion) {
 	s.lastID = max(s.lastID, id)
 	it := s.find(id)

@@ -2,7 +2,7 @@
 
 import type * as Kafka from "@platformatic/kafka";
 
-/** The client's module, which is loaded on first use. */
+/** The `@platformatic/kafka` module, which is loaded on first use. */
 export type Library = typeof Kafka;
 
 interface Requests {
@@ -20,7 +20,7 @@ type Arguments<Name extends keyof Requests> = Parameters<Requests[Name]> extends
 type Response<Name extends keyof Requests> = Awaited<ReturnType<Requests[Name]>>;
 export type TopicMetadata = Response<"Metadata">["topics"][number];
 
-/** Sends single requests over a client's connections, in the newest version that both sides know. */
+/** Sends single requests over a client's connections, in the newest protocol version that client and broker support. */
 export class Requester {
   constructor(
     private readonly library: Library,
@@ -36,7 +36,10 @@ export class Requester {
     return api.async(connection, ...args);
   }
 
-  /** Unlike the client's `metadata`, this leaves the errors of single topics and partitions in the result. */
+  /**
+   * Fetches topic metadata. Unlike the client's `metadata` method, it returns per-topic and per-partition errors as
+   * data.
+   */
   async topics(names: readonly string[]): Promise<Map<string, TopicMetadata>> {
     const { topics } = await this.send("any", "Metadata", [...names], false, true).catch((error: unknown) => {
       // A ResponseError carries the whole response; other errors have none.

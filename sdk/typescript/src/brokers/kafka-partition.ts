@@ -39,7 +39,7 @@ export class Partition {
   committed: bigint;
   readonly #buffered: { readonly record: KafkaRecord; readonly codec: number; readonly bytes: number }[] = [];
   #bufferedBytes = 0;
-  /** The offsets of delivered records, in ascending order. */
+  /** The offsets of the records that are delivered but not yet finished (settled), in ascending order. */
   readonly #unsettled = new Set<bigint>();
 
   constructor(
@@ -47,7 +47,7 @@ export class Partition {
     readonly index: number,
     /** The next offset to fetch. */
     public position: bigint,
-    /** A replay stops before this offset. */
+    /** A dead-letter replay stops before this offset. */
     private readonly end = 1n << 63n,
   ) {
     this.committed = position;
@@ -61,13 +61,16 @@ export class Partition {
     return this.position >= this.end && this.#buffered.length === 0;
   }
 
-  /** The first unfinished offset. It skips transaction markers, because otherwise the lag would never reach 0. */
+  /**
+   * The offset to commit: that of the first unfinished record, or the fetch position if there is none. The fetch
+   * position is past any trailing transaction markers, which would otherwise keep the consumer's lag above 0.
+   */
   get commit(): bigint {
     const [first] = this.#unsettled;
     return first ?? this.#buffered[0]?.record.offset ?? this.position;
   }
 
-  /** Buffers the committed records of a response. */
+  /** Buffers the records of a fetch response, except those of aborted transactions. */
   add({ records: batches = [], abortedTransactions }: Fetched): void {
     const pending = [...abortedTransactions].sort((a, b) => Number(a.firstOffset - b.firstOffset));
     const aborting = new Set<bigint>();
@@ -102,7 +105,7 @@ export class Partition {
   }
 }
 
-/** Copies a record, because one that waits would keep its whole fetch response in memory. */
+/** Copies a record's buffers. They are slices of the fetch response, so a slow record would keep all of it in memory. */
 function detach(record: KafkaRecord): KafkaRecord {
   const copy = (data: Buffer | null): Buffer | null => data && Buffer.from(data);
   const headers = record.headers.map(([name, value]) => [copy(name), copy(value)] as const);

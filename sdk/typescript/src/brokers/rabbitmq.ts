@@ -22,14 +22,14 @@ export interface RabbitMQOptions {
   /** Default: the queue's name with ".parked". */
   readonly parking?: string;
   /**
-   * The lowest delivery limit of the three queues, which AMQP cannot read. The loop parks a message before it
-   * reaches the limit. A negative value means no limit. Default: 5.
+   * The lowest delivery limit of the three queues. You must supply it, because AMQP offers no way to read it. The
+   * consumer parks a message before it reaches the limit. A negative value means no limit. Default: 5.
    */
   readonly deliveryLimit?: number;
 }
 
 const notFound = 404;
-/** Lets a worker start during a resource alarm, which blocks publishing. */
+/** Limits `checkWrite`, so that a worker can start even while a RabbitMQ memory or disk alarm blocks publishing. */
 const probeTimeoutMs = 3000;
 const connectTimeoutMs = 30_000;
 const ignore = (): undefined => undefined;
@@ -74,7 +74,7 @@ export function rabbitmq(connect: () => Promise<ChannelModel>, options: RabbitMQ
   };
 }
 
-/** By default, amqplib waits for the handshake without a limit. */
+/** Opens a connection with a timeout, because by default amqplib waits for the handshake forever. */
 async function dial(connect: () => Promise<ChannelModel>): Promise<ChannelModel> {
   // An unhandled "error" event would end the process. The failed call reports the error too.
   const opening = connect().then((connection) => connection.on("error", ignore));
@@ -109,7 +109,7 @@ async function checkWrite(open: () => Promise<ChannelModel>): Promise<void> {
   }
 }
 
-/** Matches text, because amqplib gives handshake errors no code. */
+/** Rethrows a refused login as a `ConfigError`. It matches the message, because amqplib gives handshake errors no code. */
 function failLogin(cause: unknown): never {
   if (!(cause instanceof Error && /server: 403|Expected ConnectionOpenOk/.test(cause.message))) throw cause;
   throw new ConfigError("the broker refused the connection; check the user, its password and its permissions on the virtual host", { cause });

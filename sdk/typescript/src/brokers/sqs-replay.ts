@@ -1,4 +1,8 @@
-/** Delivers the dead letters that were sent before a replay started. */
+/**
+ * Replays an SQS dead-letter queue: it delivers the messages that were sent before the replay started. SQS has no
+ * overall order, so the replay also receives newer messages. It leaves those invisible, and releases them when it
+ * closes.
+ */
 
 import type { SQSClient } from "@aws-sdk/client-sqs";
 import { sleep } from "../runtime/clock.js";
@@ -8,21 +12,21 @@ import { delivery, describe, hide, probeReceipts, type Queue, receive } from "./
 
 /** How long the queue must be empty for a replay to end. */
 const replayWaitSeconds = 3;
-/** These bound the receipt handles that a replay keeps and releases. Other messages return after their visibility timeout. */
+/** Limits on how many newer messages are released, and for how long. The rest reappear after their visibility timeout. */
 const newerMax = 10_000;
 const releaseMaxMs = 5000;
 
 export async function openReplay(client: SQSClient, names: Names, waitSeconds: number, stop: AbortSignal): Promise<Session> {
-  // After this wait, SQS's time in whole seconds is later than every existing dead letter.
+  // The replay's start time comes from SQS, in whole seconds. Wait, so that it is later than every existing dead
+  // letter.
   await sleep(1000, stop);
   const queue = await describe(client, names.deadLetter);
   await probeReceipts(queue).catch(failStart);
   return new Replay(queue, names, Math.min(waitSeconds, replayWaitSeconds), stop);
 }
 
-/** A queue has no overall order, so a replay reads past newer messages, which stay hidden until it closes. */
 class Replay implements Session {
-  /** Receipt handles by message ID. */
+  /** The receipt handles of the newer messages, by message ID. */
   readonly #newer = new Map<string | undefined, string | undefined>();
   /** The number of consecutive messages that were sent after the replay started. */
   #streak = 0;
@@ -38,7 +42,7 @@ class Replay implements Session {
 
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<void> {
     if (this.#ended) throw new EndOfReplayError();
-    // A held message hides the rest of its FIFO group.
+    // In a FIFO queue, an unfinished message hides the rest of its group, so an empty response does not mean the end.
     const hidden = this.#held > 0 && this.queue.url.endsWith(".fifo");
     const messages = await receive(this.queue, limit, this.waitSeconds, this.stop).catch(failStart);
     for (const raw of messages) {

@@ -1,4 +1,4 @@
-/** The loop's decisions, as pure functions. */
+/** Pure functions that decide what the consumer loop does with a message. */
 
 import { backoff } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
@@ -24,7 +24,7 @@ export type Step =
   | { readonly action: "retry" | "pause" | "stop"; readonly cause: unknown }
   | { readonly action: Destination; readonly reason: Reason; readonly cause: unknown };
 
-/** Returns the step after an attempt. `last` is true if a handler failure reaches `maxAttempts`. */
+/** Returns the step after an attempt. `last` is true if this was the last attempt that the `maxAttempts` option allows. */
 export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Step {
   switch (attempt.outcome) {
     case "GRANTED":
@@ -52,22 +52,23 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
 function undecided(event: WarifuEvent, cause: unknown): Step {
   if (!(cause instanceof WarifuError)) return { action: "pause", cause };
   if (cause.kind === "CLOSED") return { action: "stop", cause };
-  // Retry an INVALID error too if the handler has already run, because the next claim finds its completion.
+  // Pause and retry, unless the request was INVALID. Even then a retry helps if the handler has already run, because
+  // the next claim finds its completion.
   if (cause.kind !== "INVALID" || cause.applied || cause.reason === "RESULT_OMITTED") return { action: "pause", cause };
-  // The ID was checked earlier, so only an event time can be the message's fault.
+  // The event ID was validated earlier, so the time is the only field that this message can have made invalid.
   if (event.time !== undefined && cause.field.endsWith("event_time")) return { action: "deadLetter", reason: "INVALID", cause };
   return { action: "stop", cause };
 }
 
-/** Returns the step for a message whose handler did not run because it is a crash suspect. */
+/** Returns the step for a message whose handler was not run because the message may have crashed a worker before. */
 export function decideSuspect(suspicion: Suspicion): Step {
   if (suspicion === "crashedParked") return { action: "deadLetter", reason: "CRASHED", cause: crashedMessage };
   return suspicion === "crashedOften" ? { action: "parking", reason: "CRASHED", cause: crashedMessage } : { action: "isolate" };
 }
 
 /**
- * Checks the delivery limit with one delivery to spare, because a prefetch can use one without the loop seeing the
- * message.
+ * Reports whether a message is about to reach the broker's delivery limit. It keeps one delivery in reserve, because a
+ * prefetch can use one up without the loop ever seeing the message.
  */
 export function nearLimit({ count = 0, limit = 0 }: Delivery): boolean {
   return limit > 0 && count > 1 && count >= limit - 1;
@@ -99,7 +100,8 @@ export function compare(broker: BrokerSettings, kept: { retentionMs: number; win
       message: `the broker can redeliver for ${window} (${broker.window.basis}), but events are retained for ${text(kept.retentionMs)}; raise the consumer's redelivery window to ${window}`,
     });
   }
-  // Resolving an event retains it for at least one more redelivery window.
+  // After an operator resolves an event, its record may last only one more window. The parked message must return
+  // before then.
   if (kept.windowMs < 2 * parkDelayMs) {
     warnings.push({
       code: "PARKING_TOO_LONG",

@@ -1,4 +1,4 @@
-/** The state that the subscriptions of one run or replay share. */
+/** The state that all of a consumer's subscriptions share while it runs or replays dead letters. */
 
 import { sleep } from "../runtime/clock.js";
 import { messageOf } from "../encoding/text.js";
@@ -12,7 +12,7 @@ import type { Replay } from "./replay.js";
 import { Suspects } from "./crash-suspects.js";
 import { Semaphore, within } from "./wait.js";
 
-/** Bounds one keep-alive, acknowledgement, release, copy or close. */
+/** The time limit for one broker operation, such as acknowledging a message or closing a subscription. */
 const brokerTimeoutMs = 15_000;
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -28,12 +28,15 @@ export class Loop {
   readonly abandon = new AbortController();
   readonly isolation = new IsolationLock();
   readonly suspects = new Suspects();
-  /** The IDs of inbox events with a running attempt that is counted for crash detection. */
+  /**
+   * The IDs of the events whose running attempt is counted in the inbox. A leftover count is taken as a sign of a
+   * crash, so a concurrent duplicate must check this set first.
+   */
   readonly counting = new Set<string>();
   readonly handlers: Semaphore;
   readonly guard: IdGuard;
   readonly circuit: Circuit;
-  /** See `BrokerSettings.topic`. */
+  /** The topic of all source messages if they share one, otherwise "". */
   topic = "";
   handlerRuns = 0;
 
@@ -51,12 +54,12 @@ export class Loop {
     return this.stop.signal.aborted;
   }
 
-  /** The number of deliveries whose event has an outcome. */
+  /** The number of deliveries that were either processed or recognized as duplicates. */
   accepted(): number {
     return this.stats.applied + this.stats.duplicates;
   }
 
-  /** Never throws, because timers call it too. */
+  /** Logs a warning. It never throws, because an exception in a timer callback would crash the process. */
   warn(message: string, fields?: Fields): void {
     try {
       this.settings.logger.warn(`warifu: ${message}`, { consumer: this.settings.name, ...fields });
@@ -70,7 +73,7 @@ export class Loop {
     return false;
   }
 
-  /** Backs off after failure `n` of an operation. Returns false if the loop must stop instead. */
+  /** Backs off after an operation's `n`th failure. Returns false if the loop must stop instead. */
   async awaitRetry(operation: string, error: unknown, n: number): Promise<boolean> {
     if (error instanceof ConfigError) this.stop.abort(error);
     if (this.stopped()) return false;
@@ -78,7 +81,10 @@ export class Loop {
     return sleep(delay(pauseDelays, n, Math.random()), this.stop.signal);
   }
 
-  /** Runs one broker operation, and logs and returns its error. A lost operation only causes a redelivery. */
+  /**
+   * Runs one broker operation. An error is logged and returned rather than thrown, since at worst it causes a
+   * redelivery.
+   */
   async call(operation: string, run: () => Promise<void> | void, log: Pick<Loop, "warn"> = this): Promise<CallResult> {
     try {
       await within(brokerTimeoutMs, run);

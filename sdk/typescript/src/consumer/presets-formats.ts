@@ -1,4 +1,7 @@
-/** Parses the envelopes of SNS, EventBridge and CloudEvents. */
+/**
+ * Parses the envelopes of SNS, EventBridge and CloudEvents. A CloudEvent has its attributes either in the message's
+ * headers (binary mode) or in a JSON body (structured mode).
+ */
 
 import { key } from "../digest/key.js";
 import { lookUp, members } from "../http/json-pointer.js";
@@ -44,7 +47,7 @@ class JsonObject {
   }
 }
 
-/** Treats anything but a notification as a raw delivery. */
+/** Unwraps an SNS notification. Any other message is assumed to use SNS raw delivery, which has no envelope. */
 export function openSns(message: Message, body = new JsonObject(message.body)): Opened {
   if (body.text("Type") !== "Notification" || body.text("TopicArn") === "" || !body.isString("Message")) {
     return { id: "", time: "", attributes: [], inner: message };
@@ -75,14 +78,14 @@ export function openEventBridge(message: Message): Opened {
 export function openCloudEvent(message: Message): Opened {
   const [inner, body] = withoutSns(message);
   const binary = binaryAttributes(inner);
-  // A structured event may repeat its attributes as headers. The content type cannot decide, because not every broker
-  // has it among the headers.
+  // A structured event may repeat its attributes as headers, so check the body too. The content type would tell the two
+  // modes apart, but not every broker provides it as a header.
   const structured = binary === undefined || (body.isString("specversion") && ["id", "source"].every((name) => body.text(name) === binary(name)));
   const attribute = structured ? (name: string): string => body.text(name) : binary;
   for (const name of ["specversion", "id", "source", "type"]) {
-    // An ID such as {} would merge events.
+    // Require a string ID. A value such as {} could be the same for different events.
     const value = structured && name === "id" && !body.isString(name) ? "" : attribute(name);
-    // Decoding turns invalid text into U+FFFD, which would merge IDs.
+    // Decoding turns invalid text into U+FFFD, which could make different IDs equal.
     if (value === "" || !wellFormed(value) || value.includes("\uFFFD")) {
       throw new Error(`the message has no valid CloudEvents attribute "${name}"; send one event per message, in binary or structured JSON mode`);
     }
@@ -96,7 +99,10 @@ export function openCloudEvent(message: Message): Opened {
   };
 }
 
-/** Reads the headers of the Kafka, NATS or AMQP binding, if there are any. */
+/**
+ * Returns a reader of the CloudEvents attributes in the headers, or undefined if there are none. The prefix varies by
+ * broker.
+ */
 function binaryAttributes(message: Message): ((name: string) => string) | undefined {
   const prefix = ["ce_", "ce-", "cloudEvents_", "cloudEvents:"].find(
     (p) => headerOf(message, `${p}specversion`) !== "" && headerOf(message, `${p}id`) !== "",

@@ -1,4 +1,4 @@
-/** Waiting primitives of the loop and the adapters. */
+/** Waiting primitives for the consumer loop and the broker adapters. */
 
 import { onAbort } from "../runtime/abort.js";
 import { after, deadline } from "../runtime/clock.js";
@@ -16,7 +16,7 @@ export async function sleepUnless(ms: number, signals: Signals): Promise<void> {
   for (const cleanup of cleanups) cleanup();
 }
 
-/** Resolves to undefined if the signal aborts first. A later rejection of `work` is ignored. */
+/** Waits for `work`, but resolves to undefined if the signal aborts before it settles. A later rejection is ignored. */
 export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   return new Promise((resolve, reject) => {
     if (signal.aborted) resolve(undefined);
@@ -25,7 +25,7 @@ export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal): Promise
   });
 }
 
-/** Bounds a call of a client that takes no signal. The call itself may continue. */
+/** Adds a timeout and an abort signal to a library call that supports neither. The call itself may continue. */
 export async function within<T>(ms: number, call: () => T | Promise<T>, stop?: AbortSignal): Promise<T> {
   const limit = deadline(ms, stop);
   try {
@@ -39,7 +39,7 @@ export async function within<T>(ms: number, call: () => T | Promise<T>, stop?: A
   }
 }
 
-/** Wakes one waiter, which checks its condition before every wait. */
+/** Wakes a single waiter. A notification without a waiter is lost, so check the awaited condition before every `wait`. */
 export class Wakeup {
   #wake: (() => void) | undefined;
 
@@ -63,7 +63,7 @@ export class Semaphore {
     this.#free = size;
   }
 
-  /** Serves waiters in order. Returns false if one of the signals aborts first. */
+  /** Takes a permit, first come, first served. Returns false if one of the signals aborts before a permit is free. */
   acquire(signals: Signals): Promise<boolean> | boolean {
     if (signals.some((signal) => signal?.aborted)) return false;
     if (this.#free > 0) {
@@ -88,7 +88,10 @@ export class Semaphore {
   }
 }
 
-/** Calls `beat` at every interval. The returned function awaits a running beat, which could otherwise undo a release. */
+/**
+ * Calls `beat` at every interval, for example to keep a message reserved at the broker. The returned function stops the
+ * timer and waits for a running beat, which could otherwise reserve the message again after it is released.
+ */
 export function startHeartbeat(intervalMs: number, beat: () => Promise<unknown>): () => Promise<unknown> {
   let running: Promise<unknown> | undefined;
   const timer = setInterval(() => {

@@ -1,4 +1,4 @@
-/** Logs pauses and slow messages. */
+/** Logs slow messages, and the pauses that a consumer takes when its handler keeps failing. */
 
 import { durationText } from "../encoding/text.js";
 import type { Pause } from "./circuit.js";
@@ -7,7 +7,10 @@ import type { Loop } from "./loop.js";
 import type { Window } from "./window.js";
 
 const watchIntervalMs = 1000;
-/** How long messages keep their slots behind a slow one with the same key. */
+/**
+ * A consumer holds a limited number of fetched messages (its window). Once a message has taken this long, the messages
+ * queued behind it with the same order key stop counting toward that limit, so that others can be fetched.
+ */
 export const blockAfterMs = 5000;
 /** The interval between warnings about one message doubles between these bounds. */
 const warnAfterMinMs = 30_000;
@@ -23,7 +26,7 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
       loop.warn("handler pause ended");
       logged = undefined;
     }
-    // A busy loop with some poison messages pauses briefly and often, so skip short pauses.
+    // A busy consumer with some poison messages pauses briefly and often, so log only a pause that spans two ticks.
     if (pause !== logged && pause === previous) {
       loop.warn("paused until the handler succeeds", { error: pause?.cause });
       logged = pause;
@@ -34,7 +37,10 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
   return () => clearInterval(timer);
 }
 
-/** Frees the slots behind slow jobs, and logs the oldest job that is due a warning. */
+/**
+ * Frees the window capacity taken by messages queued behind slow ones, and logs the oldest message that is due a
+ * warning.
+ */
 function inspect(window: Window<Job>, now: number): void {
   let overdue: Job | undefined;
   let oldest = 0;

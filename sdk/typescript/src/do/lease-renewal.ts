@@ -108,7 +108,7 @@ export class LeaseRenewer {
     this.#client.logger.warn("warifu: lease lost", { consumer: this.#current.consumer, error: reason });
   }
 
-  /** Runs the renewal loop. STALE means that the lease is lost. Other failures are retried at the next interval. */
+  /** Runs the renewal loop. A STALE error means that the lease is lost. Other failures are retried at the next interval. */
   async #renew(leftMs: number): Promise<void> {
     const { signal } = this.#renewals;
     let nextMs = renewalDelay(leftMs);
@@ -140,7 +140,7 @@ interface GrantActions {
 }
 
 /**
- * A grant whose lease is renewed in the background. `hold` returns one, for callers that do not use `do`.
+ * A grant whose lease is renewed in the background. `Client.hold` returns one, for callers that do not use `Client.do`.
  *
  * `await using` stops the renewals at the end of the block, but does not complete or release the grant. If you do
  * neither, the effect is unknown, and the consumer's policy applies when the lease expires.
@@ -164,7 +164,7 @@ export class Lease implements AsyncDisposable {
     return this.#renewer.grant;
   }
 
-  /** The fencing token. Have the resources that you write to reject a token lower than the highest that they have seen. */
+  /** The fencing token. Each resource that you write to should reject a token lower than the highest that it has seen. */
   get fence(): bigint {
     return this.#renewer.grant.fence;
   }

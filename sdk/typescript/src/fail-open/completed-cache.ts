@@ -1,22 +1,22 @@
 /**
  * Caches recently completed events, so that a client can detect their duplicates during an outage.
  *
- * Eviction is first in, first out, because most redeliveries arrive soon. Eviction by use would not help, since results
- * are not read until an outage.
+ * Eviction is first in, first out, because most redeliveries arrive soon after the first delivery. LRU eviction would
+ * not help, since the cache is not read until an outage.
  */
 
 import type { Digest, Stored } from "../api/event.js";
 import type { Policy } from "../api/policy.js";
 import { leaseClock } from "../runtime/clock.js";
 
-/** A completion with a larger body is cached without it. */
+/** The largest result body that is cached. A larger completion is cached without its body. */
 const bodyMax = 64 << 10;
 /** The redelivery window to assume while the policy is not loaded. */
 const windowUnknownMs = 24 * 3_600_000;
 /** The maximum number of expired entries that one `put` removes. */
 const sweptMax = 8;
-// V8's memory overhead in bytes, excluding contents. `entryBytes` includes the entry's share of a map that has just
-// grown.
+// V8's memory overhead per object in bytes, excluding contents. `entryBytes` includes the entry's share of the Map's
+// table in the worst case, just after the table has grown.
 const entryBytes = 380;
 const digestBytes = 48;
 const bodyBytes = 240;
@@ -32,7 +32,7 @@ export interface Completed {
   readonly stored: Stored;
   /** The attempt that completed the event, or empty if it is unknown. */
   readonly attemptId: string;
-  /** See `windowOf`. */
+  /** The consumer's redelivery window, after which the entry expires. */
   readonly windowMs: number;
   /** How long ago it was completed. Default: 0. */
   readonly ageMs?: number;
@@ -49,7 +49,7 @@ interface EntryStrings {
   readonly attemptId: string;
   readonly contentType: string;
   readonly metadata: Readonly<Record<string, string>>;
-  /** See `packDigests`. */
+  /** The event's digests, packed into strings by `packDigests`. */
   readonly digests: readonly string[];
 }
 
@@ -61,11 +61,11 @@ interface Entry {
   readonly completedMs: number;
   readonly expiresMs: number;
   readonly bytes: number;
-  /** The next newer entry. The list is needed because a Map scans its deleted entries to find the oldest live one. */
+  /** The next newer entry. This linked list finds the oldest entry at once; a Map would first skip all its deleted ones. */
   next: Entry | undefined;
 }
 
-/** The keys come from `eventKey`. Entries expire lazily, without timers. */
+/** Keyed by consumer and event ID, as joined by `eventKey`. Entries expire lazily, without timers. */
 export class CompletedCache {
   readonly #entries = new Map<string, Entry>();
   #first: Entry | undefined;
@@ -137,7 +137,7 @@ export class CompletedCache {
     for (let n = 0; n < sweptMax && this.#first !== undefined && now >= this.#first.expiresMs; n++) this.#pop();
   }
 
-  /** Appends an entry. An expired entry with the same key stays in the list, and counts, until it reaches the front. */
+  /** Appends an entry. An expired one with the same key stays in the list and in `#bytes` until it reaches the front. */
   #push(e: Entry): void {
     if (this.#last === undefined) this.#first = e;
     else this.#last.next = e;
@@ -157,7 +157,10 @@ export class CompletedCache {
   }
 }
 
-/** Reports whether two digest lists describe the same content. Every common scheme must agree. Two empty lists match. */
+/**
+ * Reports whether two digest lists describe the same content. For every hashing scheme that both lists use, the values
+ * must be equal. Two empty lists match.
+ */
 export function digestsMatch(packed: readonly string[], given: readonly Digest[], acceptNoCommonScheme: boolean): boolean {
   if (packed.length === 0 && given.length === 0) return true;
   let common = false;

@@ -1,4 +1,7 @@
-/** Reconciles the journal in rounds. A round sends one batch of runs and handles the results. */
+/**
+ * Reports the journal's unprotected runs to the server after an outage. A round sends one batch of runs and handles the
+ * results. A pass is a series of rounds that goes through the whole journal once.
+ */
 
 import { type Reconciled, type Settlement, settlementOf } from "../api/settlement.js";
 import { eventKey } from "../encoding/map-key.js";
@@ -20,11 +23,14 @@ export interface RoundResult {
   readonly more: boolean;
   /** Whether the round reconciled at least one run. */
   readonly progressed: boolean;
-  /** The request's failure. At the end of a pass, it is the failure of a run that must be resent. */
+  /** Why the round's request failed or, at the end of a pass, why some run must be resent. */
   readonly failure: Failure | undefined;
 }
 
-/** Scans the journal in order, and starts over at its end. A failed run waits for the next pass, so it blocks no others. */
+/**
+ * Scans the journal in order, and starts over at its end. A run that cannot be reconciled waits for the next pass, so
+ * it blocks no others.
+ */
 export class ReconcilePass {
   /** The number of reconciled runs, by result. */
   readonly counts: Partial<Record<Settlement, number>> = {};
@@ -50,8 +56,8 @@ export class ReconcilePass {
     const runs = limitBytes(this.#unprotected.runs.pending(this.#cursor, this.#batchSize));
     const last = runs.at(-1);
     if (last === undefined) {
-      // A run before the cursor may have ended in the meantime, so only an empty scan from the start proves that none
-      // remain.
+      // The pass skipped runs whose handlers were still running, and those may have ended since. Only an empty scan
+      // from the start proves that no runs remain.
       const step = { more: this.#cursor > 0, progressed: false, failure: this.#lastFailure };
       this.#cursor = 0;
       this.#lastFailure = undefined;
@@ -99,8 +105,8 @@ export class ReconcilePass {
   }
 
   /**
-   * Sends runs and returns the reconciled ones. If the server rejects a run's completion, the run is resent without its
-   * result, because recording the run matters more.
+   * Sends runs and returns the reconciled ones. If the server rejects a run's completion, the run is resent without the
+   * handler's result, because recording that it ran matters more than storing the result.
    */
   async #reconcile(runs: readonly Run[], signal: AbortSignal): Promise<Try<Run[]>> {
     const results = await this.#send(
@@ -212,8 +218,8 @@ function stripRejectedResult(item: ReconcileItem, response: ReconcileResult | un
 }
 
 /**
- * Reports whether a resend can never succeed. A `ran_at` in the server's future becomes valid later. An operator can
- * fix errors about the API key, tenant or consumer.
+ * Reports whether a resend can never succeed. Two kinds of rejection are not permanent: a `ran_at` time ahead of the
+ * server's clock becomes valid later, and an operator can fix errors about the API key, tenant or consumer.
  */
 function permanentlyRejected(f: Failure): boolean {
   return f.kind === "INVALID" ? fieldOf(f) !== "ran_at" : f.kind === "ATTEMPT_ENDED";

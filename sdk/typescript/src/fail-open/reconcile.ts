@@ -43,15 +43,15 @@ export class Reconciler {
     return this.#pass.counts;
   }
 
-  /** Signals that a run is ready, and starts the loop if necessary. */
+  /** Signals that there is a run to reconcile, and starts the loop if necessary. */
   wake(): void {
     this.#woken = true;
-    if (this.#running || this.#runner.closing.signal.aborted) return; // `drain` handles runs during `close`
+    if (this.#running || this.#runner.closing.signal.aborted) return; // a closing client uses `drain` instead
     this.#running = true;
     this.#runner.background(this.#run());
   }
 
-  /** Called when the server responds to any request. */
+  /** Ends an outage backoff early. Called when the server responds to any request. */
   onResponse(): void {
     this.#outageBackoff?.abort();
   }

@@ -19,7 +19,7 @@ export const nodeStatusMax = 999;
 /** The framework-specific inputs of `serveNode`. */
 export interface NodeAdapter {
   readonly response: ServerResponse;
-  /** The framework's objects for this request, any of which a handler may pass to `release` or `fail`. */
+  /** The framework's objects for this request. A handler may pass any of them to the SDK's `release` or `fail` function. */
   readonly requests: readonly object[];
   /** The response headers that outer middleware has set. */
   readonly outerHeaders: HeaderLines;
@@ -40,7 +40,7 @@ function bodyLost(request: IncomingMessage, status: number): boolean {
   return status >= 400 && status < 500 && hasBody(request) && !request.readableEnded;
 }
 
-/** Runs the exchange, and sends its result through the Node.js response. */
+/** Serves one request with deduplication, and writes the handler's response or the middleware's reply to the client. */
 export async function serveNode<R>(exchange: Exchange<R>, adapter: NodeAdapter): Promise<void> {
   if (exchange.alreadyClaimed(adapter.requests)) {
     adapter.begin();
@@ -61,7 +61,7 @@ export async function serveNode<R>(exchange: Exchange<R>, adapter: NodeAdapter):
       if (offered !== undefined) headers["accept-encoding"] = restrictEncodings(offered);
       adapter.begin();
       return captured.then((response) => {
-        if (offered !== undefined) headers["accept-encoding"] = offered; // for outer compression
+        if (offered !== undefined) headers["accept-encoding"] = offered; // restore it for outer compression middleware
         if (capture?.disconnected === true && bodyLost(adapter.response.req, response.status)) {
           run.failed ??= { error: new Error(bodyLostMessage) };
         }

@@ -1,4 +1,4 @@
-/** The error responses that the middleware generates. sdk/go/idemhttp/PROBLEMS.md documents them. */
+/** The middleware's error responses (RFC 9457 problem details). sdk/go/idemhttp/PROBLEMS.md documents them. */
 
 import { WarifuError } from "../api/error.js";
 import type { ErrorKind } from "../api/error.js";
@@ -7,12 +7,12 @@ import { utf8 } from "../encoding/text.js";
 import type { Bytes } from "./bytes.js";
 import { bodyAllowed, type HeaderLines, set } from "./headers.js";
 
-/** The page that describes the types; the default of `problemBase`. */
+/** The page that describes the problem types. It is the default of the `problemBase` option, the prefix of type URIs. */
 export const problemPage = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#";
 
-/** Minimum values of Retry-After. */
+/** The minimum Retry-After for most retryable problems. */
 const retryAfterDefaultMs = 1000;
-/** Longer, because an operator must resolve the event first. */
+/** The minimum Retry-After for an event in doubt. It is longer, because an operator must resolve the event first. */
 const retryAfterInDoubtMs = 60_000;
 
 export interface Problem {
@@ -22,7 +22,7 @@ export interface Problem {
   readonly title: string;
   /** The minimum Retry-After, or 0 if a retry cannot succeed. */
   readonly retryAfterMinMs: number;
-  /** The error type and code in Stripe mode. */
+  /** The error type and code, for when the middleware is set to imitate Stripe's error format. */
   readonly stripeType: string;
   readonly stripeCode: string;
 }
@@ -41,7 +41,7 @@ const request = "invalid_request_error";
 const idempotency = "idempotency_error";
 const api = "api_error";
 
-/** The slugs and statuses are public API. */
+/** All problems that the middleware can report. Their slugs and statuses are public API. */
 export const problems = {
   keyMissing: problem("key-missing", 400, "The request needs an idempotency key.", [request, "idempotency_key_missing"]),
   keyInvalid: problem("key-invalid", 400, "The idempotency key is not valid.", [request, "idempotency_key_invalid"]),
@@ -112,7 +112,7 @@ export function problemForDecision(result: Refusal): ProblemWithDelay {
   return { problem: decisions[result.decision], afterMs };
 }
 
-/** Server-side bugs and misconfiguration, which a retry cannot fix. */
+/** The error kinds that indicate a server-side bug or misconfiguration, which a retry cannot fix. */
 const internalKinds: ReadonlySet<ErrorKind> = new Set([
   "INVALID",
   "UNAUTHENTICATED",

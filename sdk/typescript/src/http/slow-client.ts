@@ -1,4 +1,8 @@
-/** One wait may take a tenth of the timeout, and at least `stallMinMs`, for every `stallBytes` in the queue. */
+/**
+ * A slow client makes the handler wait to write its response. The slow-client timeout limits the sum of those waits,
+ * and these constants limit a single wait. For every `stallBytes` of unsent data, it may last a tenth of the timeout or
+ * `stallMinMs`, whichever is longer.
+ */
 const stallDivisor = 10;
 const stallMinMs = 15_000;
 const stallBytes = 262_144;
@@ -32,7 +36,10 @@ export class SlowClientTimer {
   }
 }
 
-/** How long a stream may continue without its client. An endless stream would otherwise hold its key forever. */
+/**
+ * How long a streamed response may continue after its client has gone. An endless stream would otherwise keep its
+ * idempotency key claimed forever.
+ */
 export function abandonedStreamMs(slowClientTimeoutMs: number): number {
   return 2 * slowClientTimeoutMs;
 }
@@ -40,11 +47,14 @@ export function abandonedStreamMs(slowClientTimeoutMs: number): number {
 const burstBytes = 262_144;
 const partBytesMin = 256;
 
-/** Without a client there is no backpressure, and a source that never waits would block the event loop. */
+/**
+ * Makes a streamed response yield to the event loop regularly after its client has gone. There is no backpressure then,
+ * so a stream that always has data would block the loop.
+ */
 export class Pacer {
   #bytes = 0;
 
-  /** Counts a part, and reports whether to yield to the event loop. */
+  /** Counts a chunk of the response, and reports whether to yield to the event loop. */
   due(bytes: number): boolean {
     this.#bytes += Math.max(bytes, partBytesMin);
     if (this.#bytes < burstBytes) return false;

@@ -11,7 +11,7 @@ const limits = { consumer: 512, event: 512, attempt: 64, digests: 8, scheme: 256
 // The protocol counts a content type in characters, each of up to four bytes.
 const completionLimits = { body: 512 << 10, contentType: 4 * 255, metadata: 16, metadataBytes: 4 << 10, sha256: 32 };
 
-/** Returns when a run was allowed to start, in Unix milliseconds. */
+/** Returns when an unprotected run was allowed to start, in Unix milliseconds. */
 export function runAt(item: ReconcileItem): number {
   const at = item.ranAt;
   return at === undefined ? 0 : Number(at.seconds) * 1000 + Math.floor(at.nanos / 1e6);
@@ -60,12 +60,13 @@ export function withoutResult(c: Partial<Completion>): Completion {
   return { outcome, result: new Uint8Array(), contentType: "", metadata: {}, resultOmitted, resultSha256: new Uint8Array() };
 }
 
-/** The number of levels of `trimCompletion`. */
+/** The number of increasingly strict levels at which `trimCompletion` can shrink a completion. */
 export const trimLevels = 3;
 
 /**
- * Level 0 keeps the whole completion. Level 1 replaces the body with its hash. Level 2 also drops the content type and
- * metadata. Returns undefined if the result exceeds the limits, which level 2 never does.
+ * Shrinks a completion for the journal. Level 0 keeps all of it. Level 1 replaces the body with its hash. Level 2 also
+ * drops the content type and metadata. Returns undefined if it still exceeds the limits, which cannot happen at level
+ * 2.
  */
 export async function trimCompletion(c: Completion, level: number): Promise<Completion | undefined> {
   if (level === 0) return completionWithinLimits(c) ? c : undefined;
@@ -90,7 +91,7 @@ export function storedOf(c: Completion): Stored {
     body: c.result,
     contentType: c.contentType,
     metadata: c.metadata,
-    omitted: c.resultOmitted === ResultOmitted.UNSPECIFIED ? "NONE" : "TOO_LARGE", // the journal has no other reason
+    omitted: c.resultOmitted === ResultOmitted.UNSPECIFIED ? "NONE" : "TOO_LARGE", // only size causes omission here
     completedAt: undefined,
   };
 }

@@ -2,8 +2,11 @@
  * Records unprotected runs in a `Journal`, from their start until they are reconciled.
  *
  * A run is journaled before it starts. Otherwise a crash would leave an effect without a record, and the event would be
- * granted again unnoticed. Starting a run also reserves space for its completion, so a full journal rejects new runs
- * but never loses the end of a started one.
+ * granted again unnoticed. The entry's `evidence` field is MAY_HAVE_RUN at first, and RAN once the handler has
+ * finished.
+ *
+ * Starting a run also reserves space for its completion, so a full journal rejects new runs but never loses the end of
+ * a started one.
  */
 
 import { WarifuError } from "../api/error.js";
@@ -18,7 +21,7 @@ import { abortable, withTimeout } from "./timeout.js";
 const entryBytes = 40;
 /** The bytes reserved for a run's completion. A larger result is kept only if the journal has free space. */
 const completionReserve = 1 << 10;
-/** New runs are rejected while this many removals are waiting to be written. */
+/** New runs are rejected while this many deletions of old entries have yet to be written to the journal. */
 const removalsMax = 1 << 16;
 
 /** One journaled run. Only `RunLog` changes it. */
@@ -37,7 +40,7 @@ interface TrackedRun extends Run {
   state: "beginning" | "open" | "ending" | "waiting" | "gone";
 }
 
-/** See `UnprotectedStats` for the fields. */
+/** The journal's statistics. `open` counts the runs in progress, and `waiting` those that await reconciliation. */
 export interface RunLogStats {
   readonly open: number;
   readonly waiting: number;
@@ -149,7 +152,7 @@ export class RunLog {
       const item = { ...tracked.item, evidence: Evidence.RAN, completion };
       const data = encodeEntry(item);
       const more = Math.max(0, entryBytes + data.length - tracked.bytes);
-      // The last level always fits in the reservation.
+      // At the strictest trim level, a completion always fits in the reserved space.
       if (more > 0 && level < trimLevels - 1 && this.#bytes + more > this.journal.bytesMax) continue;
       this.#resize(tracked, tracked.bytes + more);
       // Decode a copy, because the caller may modify its completion before reconciliation.
@@ -191,7 +194,10 @@ export class RunLog {
     return runs;
   }
 
-  /** Removes reconciled runs. If the write fails, they stop being pending, but may reappear after a restart. */
+  /**
+   * Removes reconciled runs. Even if the write fails, `pending` no longer returns them, but a restart may bring them
+   * back.
+   */
   async remove(runs: readonly Run[]): Promise<void> {
     if (this.#closed) throw closedError();
     for (const run of runs) {

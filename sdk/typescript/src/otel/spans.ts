@@ -1,4 +1,4 @@
-/** The spans of calls and requests. */
+/** Creates OpenTelemetry spans for the client's method calls and for the requests that they send. */
 
 import {
   type Context,

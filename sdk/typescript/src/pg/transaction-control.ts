@@ -1,12 +1,16 @@
 /**
- * Keeps a handler's writes inside the inbox's transaction. After the transaction ends they would commit without a
- * record at every delivery, or join the transaction of the connection's next user.
+ * Keeps a handler's writes inside the inbox's transaction. A write made after that transaction has ended would either
+ * commit without an inbox record, and so repeat at every delivery, or join the transaction of the connection's next
+ * user.
+ *
+ * Two guards prevent this. The connection's `query` method is patched to reject COMMIT and similar statements. The
+ * handler also receives a proxy of the connection, which stops working when the handler ends.
  */
 
 import type { Queryable } from "./driver.js";
 import { controlStatement } from "./transaction-control-sql.js";
 
-/** Shared by the handlers that run on one connection. */
+/** The state of a patched connection, shared by the handlers that run on it. */
 interface Interception {
   handlers: number;
   violation?: Error;
@@ -14,10 +18,10 @@ interface Interception {
 }
 
 const interceptions = new WeakMap<Queryable, Interception>();
-/** The proxies that handlers received, which a nested `apply` passes back. */
+/** Maps each handler's proxy to its connection's state. A handler may pass its proxy to a nested `inbox.apply` call. */
 const handles = new WeakMap<Queryable, Interception>();
 
-/** Methods that cannot reach the database, and that cleanup code may call late. */
+/** Methods that cannot reach the database, and that cleanup code may call after the handler has ended. */
 const harmless: ReadonlySet<PropertyKey> = new Set(["getTransactionStatus", "off", "removeListener"]);
 
 /** The handler tried to end its transaction or to outlive it. */
@@ -31,14 +35,15 @@ export class TransactionControlError extends Error {
 }
 
 /**
- * Runs a handler, and fails it if it tries to end the transaction. That holds even if the handler catches the error,
- * because part of its work would be missing. The returned `check` throws if there has been a violation since.
+ * Runs a handler, and fails it if it tries to end the transaction. It fails even if it catches the resulting error,
+ * because part of its work would be missing. The returned `check` throws if code that the handler left running has
+ * misused the connection since.
  */
 export async function withoutTransactionControl<C extends Queryable, T>(
   tx: C,
   handler: (tx: C) => Promise<T>,
 ): Promise<{ readonly result: T; readonly check: () => void }> {
-  // A nested handler is not counted: the connection must be restored when the outer one ends.
+  // A nested handler is not counted, because the patch must be removed as soon as the outer handler ends.
   const outer = handles.get(tx);
   const state = outer ?? interceptions.get(tx) ?? intercept(tx);
   if (outer === undefined) state.handlers++;
@@ -69,7 +74,7 @@ function handleOf<C extends Queryable>(tx: C, state: Interception, ended: () => 
     if (name === "query" || name === "end") return failQuery(args, error);
     throw error;
   };
-  // A proxy cannot replace a frozen object's own methods.
+  // A proxy cannot replace a frozen object's own methods, so in that case proxy an object that inherits from it.
   const handle: C = new Proxy(Object.isFrozen(tx) ? (Object.create(tx) as C) : tx, {
     get: (_, name) => {
       const value: unknown = Reflect.get(tx, name);
@@ -78,14 +83,15 @@ function handleOf<C extends Queryable>(tx: C, state: Interception, ended: () => 
         apply: (method, _this, args: unknown[]) => call(name, args, () => Reflect.apply(method, tx, args)),
       });
     },
-    // A patch built on this proxy's methods must not reach the connection's owner or its next user.
+    // Ignore assignments to `release` and `end`, and all assignments after the handler has ended. The assigned function
+    // may wrap this proxy's restricted method, which would break the connection for its owner or its next user.
     set: (_, name, value) => ended() || name === "release" || name === "end" || Reflect.set(tx, name, value),
   });
   handles.set(handle, state);
   return handle;
 }
 
-/** Replaces `query` on the connection itself, because a handler of `apply` can use the caller's reference. */
+/** Patches `query` on the connection itself, because a handler may bypass its proxy through another reference to it. */
 function intercept(tx: Queryable): Interception {
   const own = Object.getOwnPropertyDescriptor(tx, "query");
   const query = tx.query.bind(tx);

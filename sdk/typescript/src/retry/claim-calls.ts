@@ -23,7 +23,7 @@ export class ClaimCalls {
   readonly #claims: Batcher<Item, ClaimResponse, Claim>;
 
   readonly #runner: CallRunner;
-  /** Releases a grant that had no effect, and logs a failure. */
+  /** Releases a grant for which no handler ran. If the release fails, it logs the error. */
   readonly releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>;
 
   constructor(runner: CallRunner, releaseUnused: (grant: ProtectedGrant, generatedId: boolean) => Promise<unknown>) {
@@ -43,7 +43,7 @@ export class ClaimCalls {
     });
   }
 
-  /** Sends a claim. A batched response may omit a stored result; see `fetchOmittedResult`. */
+  /** Sends a claim. If it is batched, a stored result may not fit in the response; `fetchOmittedResult` then gets it. */
   requestClaim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
     const item = { event, attempt, record };
     if (attempt.waitMs !== undefined) return this.#claimUnbatched(scope, item);
@@ -51,8 +51,8 @@ export class ClaimCalls {
   }
 
   /**
-   * Sends a claim as a separate request, because a claim that waits would delay its batch. A caller that gives up on
-   * the attempt after a failure must call `withdrawIfUnknown`.
+   * Sends a claim as a separate request, because a claim that waits for another attempt would delay its whole batch. A
+   * caller that gives up on the attempt after a failure must call `withdrawIfUnknown`.
    */
   async #claimUnbatched(scope: Scope, item: Item): Promise<Try<Claim>> {
     const { event, attempt, record } = item;
@@ -70,8 +70,9 @@ export class ClaimCalls {
   }
 
   /**
-   * Repeats a duplicate's claim unbatched, to get a body that did not fit in the batch response. Returns `partial` if
-   * that fails. Returns a grant if the record has expired or was forgotten in the meantime.
+   * Repeats a duplicate's claim unbatched, to get a result body that did not fit in the batch response. If that fails,
+   * returns `partial`, the response without the body. Returns a grant if the record has expired or was deleted in the
+   * meantime.
    */
   async fetchOmittedResult(
     scope: Scope,
@@ -89,7 +90,7 @@ export class ClaimCalls {
     return partial;
   }
 
-  /** Withdraws a failed unbatched claim if the server may have granted it and the retry budget allows another send. */
+  /** After an unbatched claim fails, releases any grant that the server may have made, if the retry budget allows it. */
   withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, f: Failure): void {
     if (attempt.generatedId && record === undefined && !f.notApplied && this.#runner.budget.spend(f)) {
       this.#withdraw(event, attempt);
@@ -97,11 +98,12 @@ export class ClaimCalls {
   }
 
   /**
-   * Resends a claim in the background and releases its grant. A lookup would not be enough, because the original
-   * request could arrive after it. Once the attempt is released, the server rejects that late request.
+   * Withdraws a claim whose outcome is unknown, by resending it in the background and releasing its grant. Looking up
+   * the event would not be enough, because the original request could reach the server after the lookup. Once the
+   * attempt is released, the server rejects that late request.
    */
   #withdraw(event: WarifuEvent, attempt: Attempt): void {
-    // No handler will run, so the server must not journal an unprotected run.
+    // Fail closed: no handler will run, so the server must not journal an unprotected run.
     const item: Item = { event, attempt: { ...attempt, waitMs: undefined, failClosed: true }, record: undefined };
     const work = async (): Promise<void> => {
       const scope = scopeOf({ timeoutMs: releaseTimeoutMs });

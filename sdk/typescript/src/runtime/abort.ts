@@ -1,6 +1,6 @@
 /**
- * Shares one listener among all subscribers to an abort signal. Programs often pass one shutdown signal to every call.
- * Node warns about more than ten listeners, and scans them all whenever one is added.
+ * Shares one listener among all subscribers to an abort signal. Programs often pass one shutdown signal to every call,
+ * and a listener per call would not scale: Node warns about more than ten, and scans them all whenever one is added.
  */
 
 interface Subscribers {

@@ -1,4 +1,4 @@
-/** The lease clock, and timers of any length. */
+/** The clock that measures leases, and timers without the length limit of `setTimeout`. */
 
 import { onAbort } from "./abort.js";
 
@@ -20,7 +20,7 @@ export type Timer = ReturnType<typeof setTimeout> | number;
 export function clockOf(monotonic: () => number, wall: () => number): () => number {
   let offset = 0;
   let lastMonotonic = 0;
-  let aheadMin = Infinity; // the wall clock's smallest lead so far
+  let aheadMin = Infinity; // the smallest difference so far between the wall clock and this clock
   return () => {
     const now = monotonic();
     if (now < lastMonotonic) {
@@ -30,7 +30,7 @@ export function clockOf(monotonic: () => number, wall: () => number): () => numb
     }
     lastMonotonic = now;
     const ahead = wall() - now - offset;
-    // Compare with the smallest lead, so that a short sleep is detected even after the wall clock was set back.
+    // Compare with the smallest difference, so that a short sleep is detected even after the wall clock was set back.
     aheadMin = Math.min(aheadMin, ahead);
     if (ahead - aheadMin > aheadMaxMs) offset += ahead - aheadMin;
     return now + offset;
@@ -121,7 +121,7 @@ export function alarm(untilMs: number, callback: () => void): () => void {
   };
 }
 
-/** A signal that aborts after a timeout. Its creator must call `clear`. */
+/** A signal that aborts after a timeout, or when the caller's own (outer) signal does. Its creator must call `clear`. */
 export interface Deadline {
   readonly signal: AbortSignal;
   /** Reports whether the timeout, and not the outer signal, caused the abort. */

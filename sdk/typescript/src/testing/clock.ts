@@ -3,9 +3,9 @@
 import type { Micros } from "./rules/record.js";
 
 /**
- * The server's clock, which controls lease expiry and record expiry. It starts at the client's time, or at the
- * `start` option, and stays there until you move it. Clients use the process's clock, so a handler notices a lost
- * lease only at its next lease renewal.
+ * The server's clock, which controls lease expiry and record expiry. It starts at the current time, or at the test
+ * server's `start` option, and stays there until you move it. Moving it does not affect the clients' timers, so a
+ * handler notices a lost lease only at its next lease renewal.
  */
 export interface TestClock {
   /** Returns the server's time. */

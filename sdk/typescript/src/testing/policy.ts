@@ -13,7 +13,7 @@ export interface ConsumerPolicy {
   readonly hold?: boolean;
   /** With FAIL_OPEN, claims return UNPROTECTED while the store is unavailable. */
   readonly onUnavailable?: OnUnavailable;
-  /** Allows `hold` together with FAIL_OPEN, although they conflict. */
+  /** Allows `hold` together with FAIL_OPEN, although failing open risks the repeated effect that `hold` prevents. */
   readonly acceptHoldFailOpen?: boolean;
   /** The number of attempts after which lease expiry puts an event in doubt. 0 means unlimited. */
   readonly attemptsMax?: number;
@@ -33,7 +33,7 @@ export interface ConsumerPolicy {
   readonly resultBytesMax?: number;
   /** Rejects claims without a digest. */
   readonly digestRequired?: boolean;
-  /** Treats digests with no scheme in common as a match. By default they are a mismatch. */
+  /** Treats a claim's digests as matching the stored ones if they share no hashing scheme. The default is a mismatch. */
   readonly acceptNoCommonScheme?: boolean;
   /** Rejects claims without an event time. */
   readonly eventTimeRequired?: boolean;
@@ -65,8 +65,8 @@ const hour = 3600 * second;
 const day = 24 * hour;
 
 /**
- * Fills in the defaults. `before` is the previous policy, because a longer retention applies only from `now` on. Throws
- * a TypeError that lists every broken rule.
+ * Fills in the defaults, and throws a TypeError that lists every broken rule. If the retention is longer than in the
+ * previous policy (`before`), it records when it was raised, because older records keep the shorter retention.
  */
 export function policyOf(p: ConsumerPolicy, declared: boolean, before: ActivePolicy | undefined, now: Micros): ActivePolicy {
   const windowMs = p.windowMs ?? day;

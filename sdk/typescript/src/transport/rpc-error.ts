@@ -112,7 +112,10 @@ function causes(error: unknown): Error[] {
   return found;
 }
 
-/** Picks one error when every address of a host failed. It prefers an error after which the request may have been sent. */
+/**
+ * Picks one error when every address of a host failed. It prefers an error after which the request may have been sent,
+ * so that the request is never wrongly reported as unsent.
+ */
 function preferSent(errors: readonly unknown[]): unknown {
   return errors.find((e) => !(e instanceof Error && isUnsent(e))) ?? errors[0];
 }

@@ -17,8 +17,9 @@ function trackUserActivity(): () => boolean {
 const isUserActive = trackUserActivity();
 
 /**
- * Creates the API transport, which authenticates with the session cookie. It sets the Warifu-There header only while
- * the user is active, so that auto-refresh does not keep an idle session alive.
+ * Creates the API transport, which authenticates with the session cookie. The Warifu-There header tells the server to
+ * extend the session. It is set only while the user is active, so that auto-refresh does not keep an idle session
+ * alive.
  */
 export function consoleTransport(onUnauthenticated: () => void): Transport {
   const sessionInterceptor: Interceptor = (next) => async (request) => {

@@ -36,7 +36,7 @@ interface TileProps {
   readonly label: string;
   readonly value: number | bigint | undefined;
   readonly hint: ReactNode;
-  /** Any value above zero needs attention. */
+  /** Highlights the value as needing attention if it is above zero. */
   readonly alarm?: boolean;
 }
 
@@ -59,7 +59,7 @@ function Tile({ label, value, hint, alarm = false }: TileProps): ReactNode {
 
 interface TilesProps {
   readonly traffic: Traffic;
-  /** Current counts, which ignore the range and the consumer filter. */
+  /** The numbers of active leases and events in doubt right now, regardless of the selected time range and consumer. */
   readonly currentCounts: Standing | undefined;
   /** Whether the user can open the lists of claims. */
   readonly linked: boolean;
@@ -101,7 +101,7 @@ export function Tiles({ traffic, currentCounts, linked }: TilesProps): ReactNode
 
 interface DecisionChartProps {
   readonly traffic: GetTrafficResponse;
-  /** Problems get a second chart, because they are too rare to see beside the other decisions. */
+  /** Shows only the decisions that indicate a problem. They are too rare to see in the chart of all decisions. */
   readonly problemsOnly?: boolean;
 }
 
