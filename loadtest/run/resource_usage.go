@@ -83,16 +83,16 @@ func (r *Run) settle(ctx context.Context) (deferredCPU float64) {
 		case <-ctx.Done():
 			return deferredCPU
 		}
-		now := r.usage(ctx)
-		if now == nil || now.CPU < first.CPU { // the server is down or has restarted
+		current := r.usage(ctx)
+		if current == nil || current.CPU < first.CPU { // the server is down or has restarted
 			return deferredCPU
 		}
-		deferredCPU = max(0, now.CPU-first.CPU-idleCores*(now.At-first.At).Seconds())
-		if idlePolls++; (now.CPU-before.CPU)/(now.At-before.At).Seconds() >= idleCores+settleCores {
+		deferredCPU = max(0, current.CPU-first.CPU-idleCores*(current.At-first.At).Seconds())
+		if idlePolls++; (current.CPU-before.CPU)/(current.At-before.At).Seconds() >= idleCores+settleCores {
 			idlePolls = 0
 		}
-		if before = now; idlePolls == settleIdlePolls {
-			r.report.Settled = append(r.report.Settled, *now)
+		if before = current; idlePolls == settleIdlePolls {
+			r.report.Settled = append(r.report.Settled, *current)
 			break
 		}
 	}

@@ -91,18 +91,18 @@ type findingWriter struct {
 
 // add adds d to a finding's counts. If the finding is new or was resolved, add stores it as open at
 // once. A finding that is already open is written at most once per findingUpdateInterval.
-func (w *findingWriter) add(ctx context.Context, c findingKey, d details, now time.Time) error {
-	e := w.entries[c]
+func (w *findingWriter) add(ctx context.Context, key findingKey, d details, now time.Time) error {
+	e := w.entries[key]
 	if e == nil {
 		w.evict()
 		e = &cachedFinding{}
-		w.entries[c] = e
+		w.entries[key] = e
 	}
 	e.pending = e.pending.plus(d)
 	if e.open() && now.Sub(e.writtenAt) < findingUpdateInterval || now.Before(w.retryAt) {
 		return nil
 	}
-	return w.write(ctx, c, e, now)
+	return w.write(ctx, key, e, now)
 }
 
 // evict drops findings without pending counts if the cache is full. They are reread on demand.
@@ -110,9 +110,9 @@ func (w *findingWriter) evict() {
 	if len(w.entries) < cachedFindingsMax {
 		return
 	}
-	for c, e := range w.entries {
+	for key, e := range w.entries {
 		if e.pending == (details{}) {
-			delete(w.entries, c)
+			delete(w.entries, key)
 		}
 	}
 }
@@ -133,11 +133,11 @@ func (w *findingWriter) flushAll(ctx context.Context, now time.Time) error {
 // stops at the first registry outage.
 func (w *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
 	var errs []error
-	for c, e := range w.entries {
+	for key, e := range w.entries {
 		if e.pending == (details{}) || !due(e) {
 			continue
 		}
-		err := w.write(ctx, c, e, now)
+		err := w.write(ctx, key, e, now)
 		if errs = append(errs, err); isOutage(err) {
 			break
 		}
@@ -150,8 +150,8 @@ func isOutage(err error) bool {
 }
 
 // write calls upsert, and starts the backoff if the registry is unavailable.
-func (w *findingWriter) write(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
-	err := w.upsert(ctx, c, e, now)
+func (w *findingWriter) write(ctx context.Context, key findingKey, e *cachedFinding, now time.Time) error {
+	err := w.upsert(ctx, key, e, now)
 	if isOutage(err) {
 		w.retryAt = w.clock().Add(findingBackoff)
 	}
@@ -159,10 +159,10 @@ func (w *findingWriter) write(ctx context.Context, c findingKey, e *cachedFindin
 }
 
 // upsert creates, reopens or updates a finding. It drops the finding of a deleted tenant.
-func (w *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFinding, now time.Time) error {
+func (w *findingWriter) upsert(ctx context.Context, key findingKey, e *cachedFinding, now time.Time) error {
 	var err error
 	for range findingTriesMax {
-		row, next := e.row(c)
+		row, next := e.row(key)
 		_, err = leasejob.Apply(ctx, w.registry, w.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
@@ -170,18 +170,18 @@ func (w *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFindi
 			e.state, e.assignee, e.written, e.pending, e.writtenAt = row.State, row.Assignee, next, details{}, now
 			return nil
 		case errors.Is(err, registry.ErrInvalid): // the row is unreadable and blocks writes until deleted
-			delete(w.entries, c)
+			delete(w.entries, key)
 			return fmt.Errorf("write a finding: %w", err)
 		case !errors.Is(err, registry.ErrConflict):
 			return fmt.Errorf("write a finding: %w", err)
 		}
 		known := e.Version
-		found, err := w.find(ctx, c)
+		found, err := w.find(ctx, key)
 		if err != nil {
 			return err
 		}
 		if found == nil && known == 0 { // the tenant no longer exists
-			delete(w.entries, c)
+			delete(w.entries, key)
 			return nil
 		}
 		e.setStored(found)
@@ -190,8 +190,8 @@ func (w *findingWriter) upsert(ctx context.Context, c findingKey, e *cachedFindi
 }
 
 // row returns the finding to write, and its details including the pending counts.
-func (cf *cachedFinding) row(c findingKey) (registry.Finding, details) {
-	f := registry.Finding{Head: cf.Head, ID: c.id(), Tenant: c.tenant, Kind: c.kind, Consumer: c.consumer, State: registry.FindingOpen}
+func (cf *cachedFinding) row(key findingKey) (registry.Finding, details) {
+	f := registry.Finding{Head: cf.Head, ID: key.id(), Tenant: key.tenant, Kind: key.kind, Consumer: key.consumer, State: registry.FindingOpen}
 	next := cf.pending
 	if cf.open() {
 		f.State, f.Assignee, next = cf.state, cf.assignee, cf.written.plus(cf.pending)
@@ -215,10 +215,10 @@ func (cf *cachedFinding) setStored(f *registry.Finding) {
 	}
 }
 
-func (w *findingWriter) find(ctx context.Context, c findingKey) (*registry.Finding, error) {
+func (w *findingWriter) find(ctx context.Context, key findingKey) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax}
-	if c.tenant != 0 {
-		q.Scope = registry.Of(c.tenant)
+	if key.tenant != 0 {
+		q.Scope = registry.Of(key.tenant)
 	}
 	for range findingPagesMax {
 		page, err := w.registry.Findings(ctx, q)
@@ -226,7 +226,7 @@ func (w *findingWriter) find(ctx context.Context, c findingKey) (*registry.Findi
 			return nil, fmt.Errorf("look up a finding: %w", err)
 		}
 		for i := range page.Findings {
-			if page.Findings[i].ID == c.id() {
+			if page.Findings[i].ID == key.id() {
 				return &page.Findings[i], nil
 			}
 		}

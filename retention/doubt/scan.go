@@ -158,14 +158,14 @@ func (sm *shardMonitor) runRounds(ctx context.Context) error {
 			continue
 		}
 		for range schedules[k].steps {
-			step, err := sm.step(ctx, k)
+			readAt, err := sm.step(ctx, k)
 			if k == full {
 				sm.backOffFull(err)
 			}
 			if err != nil {
 				return err
 			}
-			if now = step; sm.progress[k].Cursor == nil {
+			if now = readAt; sm.progress[k].Cursor == nil {
 				break
 			}
 			if sm.cfg.Clock().Sub(sm.saved) >= leasejob.ShardRenewInterval {

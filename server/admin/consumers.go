@@ -114,10 +114,10 @@ func (a *Admin) parsePolicy(m *warifuv1.PutConsumerRequest, before *registry.Con
 		}
 		*d.to = d.from.AsDuration()
 	}
-	switch now := tenant.EffectiveRetention(&row); {
-	case now > retentionMax:
+	switch retention := tenant.EffectiveRetention(&row); {
+	case retention > retentionMax:
 		return row, fault.Invalid("policy.retention", fmt.Sprintf("at most %v", retentionMax))
-	case now > old:
+	case retention > old:
 		return row, a.recordRetentionRaise(&row, old)
 	}
 	return row, nil
@@ -186,10 +186,10 @@ func policyChangeNotes(before, row *registry.Consumer) []string {
 		return nil
 	}
 	var out []string
-	if old, now := tenant.EffectiveRetention(before), tenant.EffectiveRetention(row); now < old {
-		out = append(out, fmt.Sprintf("retention is shortened from %v to %v for new records; existing records keep their retention, and events older than %v that have no record are TOO_OLD", old, now, now))
-	} else if now > old {
-		out = append(out, fmt.Sprintf("retention is raised from %v to %v for new records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD", old, now))
+	if old, retention := tenant.EffectiveRetention(before), tenant.EffectiveRetention(row); retention < old {
+		out = append(out, fmt.Sprintf("retention is shortened from %v to %v for new records; existing records keep their retention, and events older than %v that have no record are TOO_OLD", old, retention, retention))
+	} else if retention > old {
+		out = append(out, fmt.Sprintf("retention is raised from %v to %v for new records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD", old, retention))
 	}
 	if before.Hold != row.Hold {
 		out = append(out, "the new on_lease_loss setting applies to new grants; existing grants keep the old setting")
@@ -300,8 +300,8 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 // windowChangeNotes reports how many observed redeliveries would have missed a consumer's new
 // window. Unavailable statistics produce a note and do not block the change.
 func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Consumer) []string {
-	now := window(row)
-	if a.cfg.Redeliveries == nil || before == nil || before.Retired || now == window(before) {
+	newWindow := window(row)
+	if a.cfg.Redeliveries == nil || before == nil || before.Retired || newWindow == window(before) {
 		return nil
 	}
 	seen, err := a.cfg.Redeliveries.Observed(ctx, row.Tenant, row.Name)
@@ -313,11 +313,11 @@ func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Con
 	if total == 0 {
 		return nil
 	}
-	least, most := seen.Ages.Beyond(now)
+	least, most := seen.Ages.Beyond(newWindow)
 	count := fmt.Sprint(most)
 	if least != most {
 		count = fmt.Sprintf("%d to %d", least, most)
 	}
 	return []string{fmt.Sprintf("of %d redeliveries observed since %s, %s would have arrived after the new window of %v",
-		total, seen.Since.Std().Format("2006-01-02"), count, now)}
+		total, seen.Since.Std().Format("2006-01-02"), count, newWindow)}
 }

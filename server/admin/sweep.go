@@ -76,18 +76,18 @@ func (ss *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, r
 	if err != nil {
 		return nil, err
 	}
-	now, err := ss.status(ctx)
+	current, err := ss.status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	paused := now.GetPause() != nil
+	paused := current.GetPause() != nil
 	if paused && (resume || c.GetExpectedVersion() != 0) || !paused && !resume {
-		if err := checkVersion(c, now.GetVersion()); err != nil {
+		if err := checkVersion(c, current.GetVersion()); err != nil {
 			return nil, err
 		}
 	}
 	if paused != resume || c.GetDryRun() {
-		return now, nil
+		return current, nil
 	}
 	if err := apply(w.auditEntry("", "sweep", c, nil, nil)); err != nil {
 		return nil, writeFault(err)

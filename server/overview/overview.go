@@ -126,7 +126,7 @@ func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
 
 // Server returns the counts of all tenants, the latency percentiles in seconds, and the latest
 // metrics.
-func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, now []Figure) {
+func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, latest []Figure) {
 	k := &m.sampler
 	k.mu.Lock()
 	defer k.mu.Unlock()

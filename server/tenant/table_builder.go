@@ -104,7 +104,7 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 	}
 	r.mu.newest = r.mu.newest.orLatest(c)
 	var allErrs []error
-	note := func(ref registry.Ref, errs ...error) {
+	recordErrors := func(ref registry.Ref, errs ...error) {
 		delete(r.mu.invalid, ref)
 		if err := errors.Join(errs...); err != nil {
 			r.mu.invalid[ref] = struct{}{}
@@ -113,19 +113,19 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 	}
 	for i := range c.Tenants {
 		row := &c.Tenants[i]
-		note(registry.TenantRef(row.ID), r.mergeTenant(row))
+		recordErrors(registry.TenantRef(row.ID), r.mergeTenant(row))
 	}
 	for i := range c.Consumers {
 		row := &c.Consumers[i]
-		note(registry.ConsumerRef(row.Tenant, row.Name), r.mergeConsumer(row)...)
+		recordErrors(registry.ConsumerRef(row.Tenant, row.Name), r.mergeConsumer(row)...)
 	}
 	for i := range c.Keys {
 		row := &c.Keys[i]
-		note(registry.Ref{Kind: registry.KindKey, Name: row.ID}, r.mergeKey(row)...)
+		recordErrors(registry.Ref{Kind: registry.KindKey, Name: row.ID}, r.mergeKey(row)...)
 	}
 	for i := range c.Unreadable {
 		row := &c.Unreadable[i]
-		note(row.Ref, row.Err)
+		recordErrors(row.Ref, row.Err)
 		r.mergeUnreadable(row)
 	}
 	return allErrs

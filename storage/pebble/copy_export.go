@@ -14,7 +14,7 @@ import (
 
 // Export implements transfer.Store. It passes the registry and then the records to the callback in
 // batches, for a copy to another store. The cursor is the last Pebble key already exported.
-func (s copyStore) Export(ctx context.Context, cursor []byte, each func(*transfer.Batch) error) error {
+func (s copyStore) Export(ctx context.Context, cursor []byte, visit func(*transfer.Batch) error) error {
 	if err := s.enter(ctx, 0); err != nil {
 		return err
 	}
@@ -27,14 +27,14 @@ func (s copyStore) Export(ctx context.Context, cursor []byte, each func(*transfe
 		if bytes.Compare(cursor, lower) >= 0 {
 			lower = append(bytes.Clone(cursor), 0)
 		}
-		if err := s.exportRange(ctx, lower, upper, each); err != nil {
+		if err := s.exportRange(ctx, lower, upper, visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, each func(*transfer.Batch) error) (err error) {
+func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, visit func(*transfer.Batch) error) (err error) {
 	v, err := s.view(ctx, lower, upper)
 	if err != nil {
 		return s.wrapError("export", err)
@@ -46,7 +46,7 @@ func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, each fu
 			return err
 		}
 		b.Cursor, b.Fraction = bytes.Clone(v.key), s.fractionBefore(v.key)
-		if err := each(b); err != nil {
+		if err := visit(b); err != nil {
 			return err
 		}
 	}

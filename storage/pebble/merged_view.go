@@ -98,11 +98,11 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 		}
 		all, more = all[:limit], true
 	}
-	each := slices.All(chunks)
+	ordered := slices.All(chunks)
 	if span.reverse { // newer chunks tend to have larger keys, so this finds the window's keys soonest
-		each = slices.Backward(chunks)
+		ordered = slices.Backward(chunks)
 	}
-	for n, chunk := range each {
+	for n, chunk := range ordered {
 		for o, ok := parseOp(chunk); ok; o, ok = parseOp(chunk) {
 			if o.kind != opDeleteRange && span.contains(o.key) {
 				if all = append(all, numbered{chunk, o.key, n}); len(all) > 2*limit {

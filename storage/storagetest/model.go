@@ -245,7 +245,7 @@ func WithoutBody(rec claim.Record) claim.Record {
 }
 
 // Scan implements storage.Store. The callback runs without the lock, so it may call the store.
-func (m *Model) Scan(ctx context.Context, each func(claim.Key) error) error {
+func (m *Model) Scan(ctx context.Context, visit func(claim.Key) error) error {
 	m.mu.Lock()
 	_, err := m.begin(ctx)
 	keys := m.sorted()
@@ -257,7 +257,7 @@ func (m *Model) Scan(ctx context.Context, each func(claim.Key) error) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := each(key); err != nil {
+		if err := visit(key); err != nil {
 			return err
 		}
 	}

@@ -331,9 +331,9 @@ func replaceHeader(to, from http.Header) {
 
 // changedHeaders returns the headers that the handler added or changed. The others come from outer
 // middleware, which sets them again on a replay.
-func changedHeaders(before, now http.Header) http.Header {
+func changedHeaders(before, current http.Header) http.Header {
 	h := http.Header{}
-	for name, values := range now {
+	for name, values := range current {
 		if !strings.HasPrefix(name, http.TrailerPrefix) && !slices.Equal(before[name], values) {
 			h[name] = values
 		}

@@ -45,18 +45,18 @@ type suspension struct {
 
 // record suspends or resumes topics according to the results of one call of Publish. It returns the
 // topics that accepted a message, and the time since any topic last accepted one.
-func (b *topicBreaker) record(wave []Message, errs []error, start, now time.Time) (accepted map[string]bool, sinceSent time.Duration) {
+func (b *topicBreaker) record(messages []Message, errs []error, start, now time.Time) (accepted map[string]bool, sinceSent time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	accepted = map[string]bool{}
 	for i, err := range errs {
 		if err == nil {
-			accepted[wave[i].Topic], b.mu.lastSent = true, now
-			delete(b.mu.failed, wave[i].Topic)
+			accepted[messages[i].Topic], b.mu.lastSent = true, now
+			delete(b.mu.failed, messages[i].Topic)
 		}
 	}
 	for i, err := range errs {
-		topic := wave[i].Topic
+		topic := messages[i].Topic
 		s, delay := b.mu.failed[topic], cooldown(now.Sub(start))
 		switch {
 		case accepted[topic], s.until.After(now):

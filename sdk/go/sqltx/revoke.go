@@ -45,8 +45,8 @@ func (b Begun[T]) withRelease(release func()) Begun[T] {
 // disconnect closes a *pgconn.PgConn, using only methods that are safe during a statement. It
 // cancels the statement first, because PostgreSQL does not notice a closed socket until the
 // statement ends.
-func disconnect(ctx context.Context, wire any) {
-	if c, ok := wire.(interface {
+func disconnect(ctx context.Context, driverConn any) {
+	if c, ok := driverConn.(interface {
 		CancelRequest(ctx context.Context) error
 		Conn() net.Conn
 	}); ok {
@@ -102,9 +102,9 @@ func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx
 	if err != nil {
 		return Begun[*sql.Tx]{}, cmp.Or(ctx.Err(), err)
 	}
-	var wire any
+	var driverConn any
 	_ = conn.Raw(func(inner any) error { // fails only on a closed connection
-		wire = pgConn(inner)
+		driverConn = pgConn(inner)
 		return nil
 	})
 	release := func() { _ = conn.Close() }
@@ -117,7 +117,7 @@ func pinSQL(ctx context.Context, db *sql.DB, opts *sql.TxOptions) (Begun[*sql.Tx
 		return Begun[*sql.Tx]{}, err
 	}
 	begun.revoke = func(ctx context.Context) {
-		disconnect(ctx, wire)
+		disconnect(ctx, driverConn)
 		release()
 	}
 	return begun.withRelease(release), nil
