@@ -33,7 +33,8 @@ const (
 	// InFlightDefault is the default limit on concurrent calls, each of which can hold a 1 MiB
 	// body. Waiting long polls do not count.
 	InFlightDefault = 1024
-	// CallTimeoutDefault allows for the longest wait and the store calls around it.
+	// CallTimeoutDefault allows for a claim's longest wait for another attempt's lease, plus the
+	// store calls before and after it.
 	CallTimeoutDefault = claim.WaitMax + 10*time.Second
 )
 
@@ -42,8 +43,8 @@ const (
 type Config struct {
 	// Store keeps the claims. The server does not close it.
 	Store storage.Store
-	// StoreTime is the driver behind Store. Without it, ClockService fails, and event
-	// times are compared with Clock alone.
+	// StoreTime gives access to the store's clock; pass the storage driver that Store wraps. If it
+	// is nil, ClockService RPCs fail, and event times are compared with Clock alone.
 	StoreTime storetime.Keeper
 	// Directory holds tenants, credentials and policies.
 	Directory *tenant.Directory
@@ -87,15 +88,16 @@ type Config struct {
 	Console bool
 	// Docs serves the documentation at PublicPath + "/docs/", without authentication.
 	Docs bool
-	// Streams lets the Go SDK upgrade connections and send its batches on them. Such
-	// calls pass the interceptors, but not HTTP middleware around Handler.
+	// Streams lets the Go SDK upgrade an HTTP connection to a persistent stream for its batch
+	// calls. Such calls pass through the interceptors, but not through HTTP middleware around
+	// Server.Handler.
 	Streams bool
 	// PublicPath is the URL prefix under which a reverse proxy exposes the server, such as
 	// "/warifu". Requests are served with or without it.
 	PublicPath string
 	// SignOn enables single sign-on for the console if it is not nil.
 	SignOn *console.SignOn
-	// Arbiter tunes batching. New sets its Store field.
+	// Arbiter tunes how concurrent claims are batched into store calls. New sets its Store field.
 	Arbiter arbiter.Config
 }
 
@@ -106,8 +108,8 @@ type Platform struct {
 	// Activity stores traffic counts, duplicates and rejections. If nil, they stay in
 	// this server's memory.
 	Activity activity.Store
-	// Consumers lets ExplainEvent find records of undeclared consumers. If nil, it
-	// searches only the declared ones.
+	// Consumers lets the ExplainEvent RPC search every consumer that has records. If nil, it
+	// searches only the consumers that are declared with a policy.
 	Consumers storage.ConsumerIndex
 	// Refresh reloads this server's tenant and key cache, normally through a tenant.Syncer.
 	Refresh func(context.Context) error
@@ -125,7 +127,8 @@ type Platform struct {
 	Configured func(name string) bool
 	// Backups enables online backups if it is not nil.
 	Backups *backup.Keeper
-	// SweepPeriod is the delay between sweeps of a shard. The default is sweep.PeriodDefault.
+	// SweepPeriod is the delay between sweeps of each part (shard) of the store. The default is
+	// sweep.PeriodDefault.
 	SweepPeriod time.Duration
 }
 

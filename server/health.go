@@ -128,8 +128,9 @@ func (s *Server) writeChecks(w http.ResponseWriter, r *http.Request, ok bool, ch
 	writeHealth(w, ok, text.String())
 }
 
-// clockLine reports a jump of the store's clock to `warifu doctor`. A jump does not fail readiness,
-// because clients would then fail open and operators could not reach the server to repair it.
+// clockLine returns the line of /readyz?verbose that reports a jump of the store's clock, for
+// `warifu doctor` to read. A jump does not fail readiness: load balancers would drop the server, so
+// clients would fail open and operators could not reach it to repair the clock.
 func (s *Server) clockLine() string {
 	if s.storeTime == nil {
 		return ""

@@ -72,8 +72,8 @@ func (s *Server) newHandler(cfg *Config) (http.Handler, error) {
 	)
 	mux.Handle(grpchealth.NewHandler(grpcHealth{s},
 		connectv1.WithReadMaxBytes(healthBytesMax), connectv1.WithCompression("gzip", nil, nil)))
-	// Patterns have no method: one with a method would conflict with the
-	// subtrees that Mount registers.
+	// These patterns do not start with "GET", because ServeMux would report a conflict with the
+	// subtrees that connecthttp.Mount registers.
 	mux.Handle("/livez", getOnly(s.livez))
 	mux.Handle("/readyz", getOnly(s.readyz))
 	mux.Handle("/startupz", getOnly(s.startupz))
@@ -138,7 +138,7 @@ func withPathPrefix(public string, next http.Handler) http.Handler {
 	})
 }
 
-// withEarlyReject adds interceptor.Gate if quotas are enabled.
+// withEarlyReject rejects rate-limited calls before their body is read, if quotas are enabled.
 func (s *Server) withEarlyReject(next http.Handler) http.Handler {
 	if s.quotas == nil {
 		return next

@@ -5,22 +5,22 @@ import (
 	"github.com/warifu/warifu/server/internal/plansvc"
 )
 
-// PlanError is the error of PlanWindow and PlanSize. Its Settings field lists
-// the invalid settings, at least one.
+// PlanError is the error that PlanWindow and PlanSize return for an invalid request. Its Settings
+// field lists one or more invalid request fields.
 type PlanError = plansvc.PlanError
 
 // PlanSetting is the path of an invalid request field (Field) and how to
 // correct it (Why).
 type PlanSetting = plansvc.PlanSetting
 
-// PlanWindow computes the response to a PlanWindow request without a server.
-// Its error is a *PlanError.
+// PlanWindow calculates a redelivery window from a broker's settings, like the RPC of that name but
+// without a server. Its error is a *PlanError.
 func PlanWindow(m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {
 	return plansvc.Window(m)
 }
 
-// PlanSize computes the response to a PlanSize request without a server. Its
-// error is a *PlanError.
+// PlanSize estimates the storage that a workload needs, like the RPC of that name but without a
+// server. Its error is a *PlanError.
 func PlanSize(m *warifuv1.PlanSizeRequest) (*warifuv1.PlanSizeResponse, error) {
 	return plansvc.Size(m)
 }

@@ -4,9 +4,9 @@ import "context"
 
 type inlineKey struct{}
 
-// AllowInline lets an idle store write to disk on the caller's goroutine, which saves a handoff.
-// Such a call may not return promptly when ctx is done, so use it only if the remote client
-// enforces the deadline.
+// AllowInline returns a context that lets an idle store write to disk on the caller's goroutine,
+// instead of handing the write to a background one. Such a write may not return promptly when ctx
+// is done, so use this only when serving a remote client that enforces its own deadline.
 func AllowInline(ctx context.Context) context.Context {
 	return context.WithValue(ctx, inlineKey{}, true)
 }

@@ -31,9 +31,9 @@ func Exponential(base, limit time.Duration, n int) time.Duration {
 	return base << n
 }
 
-// Jitter maps random, a value in [0,1), linearly to a delay: 0 gives from, and
-// values near 1 approach to, which may be less than from. The caller supplies
-// random so that tests can fix it.
+// Jitter interpolates linearly between two delays. A random value of 0 gives the first, and values
+// near 1 approach the second, which may be the smaller one. The caller supplies the value, in
+// [0,1), so that tests can control it.
 func Jitter(from, to time.Duration, random float64) time.Duration {
 	return from + time.Duration(random*float64(to-from))
 }

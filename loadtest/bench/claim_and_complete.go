@@ -10,8 +10,12 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// withCooldown pauses after each measurement, so that the server's pending flushes and compactions
-// do not slow the next one. Their CPU time counts as deferred work.
+// These benchmarks claim and complete each event, and compare Warifu with do-it-yourself
+// deduplication. Each contender is a "side". Sides are measured in rounds, of which the first is a
+// warm-up.
+
+// withCooldown pauses after each measurement of a side, so that the server's pending flushes and
+// compactions do not slow the next one. Their CPU time is added to Sample.ServerCPUAfter.
 func (f *fixture) withCooldown(side ratio.Side, t *target) ratio.Side {
 	return afterEach(side, func(ctx context.Context, s *measure.Sample) error {
 		before, err := t.cpu()
@@ -37,7 +41,7 @@ func callersText(n int) string {
 	return fmt.Sprintf("%d callers", n)
 }
 
-// againstRedis compares the whole job (claim and complete) on the embedded store with Redis.
+// againstRedis compares Warifu's embedded store with Redis.
 func againstRedis(callers int, budget float64) builder {
 	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		ours, err := f.startWarifu(ctx)
@@ -53,8 +57,9 @@ func againstRedis(callers int, budget float64) builder {
 	}
 }
 
-// longWarmUpSide is like side, but with a longer warm-up round. A new embedded store allocates its
-// write-ahead log during the first seconds of traffic, and reuses that space afterwards.
+// longWarmUpSide returns a side whose warm-up round is six times as long as usual. A new embedded
+// store allocates its write-ahead log during the first seconds of traffic, and reuses that space
+// afterwards.
 func (f *fixture) longWarmUpSide(name string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		if j.Seconds = f.opts.seconds; round == 0 {
@@ -78,7 +83,7 @@ func (f *fixture) startWithPlainTable(ctx context.Context) (*postgres, *target, 
 	return db, ours, db.exec(ctx, peers.PostgresDoSchema)
 }
 
-// againstTable compares the whole job on PostgreSQL with a plain table.
+// againstTable compares Warifu on PostgreSQL with the plain table.
 func againstTable(callers int, budget float64) builder {
 	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 		db, ours, err := f.startWithPlainTable(ctx)

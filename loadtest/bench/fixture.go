@@ -18,7 +18,8 @@ import (
 	"github.com/warifu/warifu/loadtest/process"
 )
 
-// fixture holds one experiment's data directory and the processes that it has started.
+// fixture holds the data directory of one benchmark experiment, and the processes that it has
+// started.
 type fixture struct {
 	name            string
 	dir             string
@@ -26,8 +27,8 @@ type fixture struct {
 	program         string         // the warifu binary
 	pprofURLs       map[int]string // pprof base URL by server PID
 	postgresVersion string         // set once a database was started
-	cleanups        []func() error // close calls them in reverse order
-	preloads        *preloads      // shared by all experiments
+	cleanups        []func() error // run in reverse order by fixture.close
+	preloads        *preloads      // stores filled with records in advance, shared by all experiments
 }
 
 // subdir creates a subdirectory and returns its path. A failure surfaces when the path is used.
@@ -52,7 +53,7 @@ func (f *fixture) close() error {
 	return errors.Join(append(errs, os.RemoveAll(f.dir))...)
 }
 
-// target is a server that jobs talk to.
+// target is a server under test.
 type target struct {
 	url, key    string
 	metrics     string // base URL of /metrics
@@ -132,7 +133,7 @@ func (f *fixture) cli(ctx context.Context, env []string, args ...string) ([]byte
 	return out, nil
 }
 
-// startEmpty runs serveEmpty in a child process.
+// startEmpty starts a baseline server, whose handler does no work, in a child process.
 func (f *fixture) startEmpty(ctx context.Context) (*target, error) {
 	c, err := startChild(ctx, &job{Role: roleEmpty})
 	if err != nil {
@@ -173,7 +174,7 @@ func (o *options) program(ctx context.Context, dir string) (string, error) {
 	return program, nil
 }
 
-// fetchProfile saves a CPU profile of a server, starting at about the end of the warm-up.
+// fetchProfile waits for the benchmark's warm-up to end, and then saves a CPU profile of a server.
 func fetchProfile(ctx context.Context, base string, seconds float64, file string) error {
 	if err := backoff.Sleep(ctx, warmMax); err != nil {
 		return err

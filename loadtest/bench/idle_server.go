@@ -31,7 +31,7 @@ const databaseReads = `SELECT
   ((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::FLOAT8,
   (SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0)) FROM pg_statio_user_tables)::FLOAT8`
 
-// readCounters returns the counters of store l, and those of its server unless t is nil.
+// readCounters returns a store's counters, including those of its server process if t is not nil.
 func readCounters(ctx context.Context, l *preloadedStore, t *target) (counters, error) {
 	c := counters{}
 	if l.url != "" {
@@ -63,7 +63,7 @@ type idleServer struct {
 	before    counters // before the server starts
 	started   counters // after the startup scan that builds the Bloom filter
 	afterIdle counters // at the end of the idle period
-	ready     float64  // 1 if the Bloom filter was built before the idle period; otherwise its scan may be counted
+	ready     float64  // 1 if that scan ended before the idle period; if 0, the idle counts may include it
 }
 
 // idleServerReads measures how much data servers without traffic read, during startup and per minute
@@ -87,8 +87,8 @@ func idleServerReads(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 	return e, nil
 }
 
-// vacuum removes the dead rows that preloading left. Autovacuum would otherwise read the whole
-// table while the server's reads are counted.
+// vacuum removes the dead rows left from filling the store. Autovacuum would otherwise read the
+// whole table while the server's reads are counted.
 func (s *preloadedStore) vacuum(ctx context.Context) error {
 	if s.url == "" {
 		return nil

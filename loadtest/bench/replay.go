@@ -45,7 +45,7 @@ func replays(ctx context.Context, f *fixture, ours *target, side func(string, jo
 	return versus(f.name, side("replays, 256 callers", j), side("fresh claims, 256 callers", ours.job("sdk-claim", callersSDK)), 1), nil
 }
 
-// sdkPrepare completes the job's events, for sdkReplay to claim again.
+// sdkPrepare is the benchmark's setup. It completes j.Keys events for sdkReplay to claim again.
 func sdkPrepare(ctx context.Context, j *job) (s measure.Sample, err error) {
 	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
 	if err != nil {

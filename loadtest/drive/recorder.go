@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// Arrival is a scheduled claim of event N. Due is relative to the start of the run.
+// Arrival is a claim of event number N that the load generator is scheduled to send. Due is
+// relative to the start of the load test.
 type Arrival struct {
 	N   uint64
 	Due time.Duration
@@ -22,14 +23,15 @@ type claimResult struct {
 	code  string // error code, if the claim failed
 }
 
-// Second holds the counts and latencies of one reporting interval.
+// Second holds the counts and latencies of one reporting interval. Intended latency is measured
+// from when a claim was due, and Service latency from when it was sent.
 type Second struct {
 	report.Tally
 	Intended, Service latency.Histogram
 }
 
-// recorder accumulates one stream's results for the current stage and the current interval. It is
-// safe for concurrent use.
+// recorder accumulates the results of one traffic stream, both for the current stage (phase) of the
+// load test and for the current reporting interval. It is safe for concurrent use.
 type recorder struct {
 	mu       sync.Mutex
 	stageEnd time.Duration // later responses do not count toward Tally.InTime

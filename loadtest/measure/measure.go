@@ -30,7 +30,8 @@ type Plan struct {
 	DatabasePID int
 }
 
-// Op performs one or more operations and returns their number. caller ranges from 0 to Callers-1.
+// Op performs one or more operations and returns their number. It receives the index of the calling
+// goroutine, from 0 to Plan.Callers-1.
 type Op func(ctx context.Context, caller int) (n int, err error)
 
 // Sample is the result of one measurement window.
@@ -156,7 +157,7 @@ func (l *loop) window(ctx context.Context) (Sample, error) {
 	}, err
 }
 
-// cpuTimes holds cumulative CPU seconds. server includes database.
+// cpuTimes holds cumulative CPU seconds. The server's figure includes the database's.
 type cpuTimes struct{ client, server, database float64 }
 
 func (l *loop) cpu() (s cpuTimes, err error) {

@@ -20,12 +20,13 @@ func levelOf(s *report.Stage, all *report.Stream) capacity.Level {
 	return l
 }
 
-// windowsPerStage is the number of data points per stage. Several points let the fit estimate its error.
+// windowsPerStage is how many data points each load test stage contributes to the capacity model.
+// With several points, the model's regression can estimate its own error.
 const windowsPerStage = 3
 
-// stagePoints splits a stage into windows between metric scrapes and returns a data point for each. With
-// too few scrapes, it returns one point for the whole stage. Point.Calls counts both claim and
-// completion RPCs.
+// stagePoints splits a stage into time windows, bounded by scrapes of the server's metrics, and
+// returns a data point for each. With too few scrapes, it returns one point for the whole stage.
+// Point.Calls counts both claim and completion RPCs.
 func stagePoints(s *report.Stage, all *report.Stream, usage []report.Usage) []model.Point {
 	var within []report.Usage
 	end := s.From + time.Duration(s.Seconds*float64(time.Second))

@@ -1,6 +1,6 @@
-// Package oracle checks a load test's responses for guarantee violations: two winners for one
-// event, a fencing token that did not increase, a grant after an acknowledged completion, or a
-// replay that differs from the stored result.
+// Package oracle checks a load test's responses for guarantee violations: two attempts that both
+// hold one event, a fencing token that did not increase, a grant after an acknowledged completion,
+// or a replay that differs from the stored result.
 //
 // The checks depend on real-time order. A call that was sent after another one returned must see
 // its effect, but overlapping calls may be applied in either order. The oracle therefore records
@@ -52,8 +52,8 @@ type Completion struct {
 // event is the observed history of one event.
 type event struct {
 	fence          int64         // highest fencing token granted, or 0
-	attempt        [16]byte      // the attempt that holds fence
-	grantedAt      time.Duration // when the grant of fence was received
+	attempt        [16]byte      // the attempt that got that grant
+	grantedAt      time.Duration // when that grant was received
 	leaseEnd       time.Duration // earliest possible expiry of that grant's lease
 	completedAt    time.Duration // when a response first showed the event as completed, or 0
 	completedFence int64         // fencing token of the acknowledged completion, or 0
@@ -74,7 +74,8 @@ type Violation struct {
 	What  string
 }
 
-// Event numbers are dense, so events are stored in chunks to avoid an allocation per event.
+// The load test numbers its events consecutively, so they are stored in arrays (chunks), which
+// avoids an allocation per event.
 const (
 	chunkLen    = 1024
 	lockStripes = 16
@@ -83,10 +84,11 @@ const (
 type chunk struct {
 	locks   [lockStripes]sync.Mutex
 	events  [chunkLen]event
-	settled bool // written with all locks held
+	settled bool // dropped by Oracle.Settle; written with all locks held
 }
 
-// Oracle tracks the events of one stream. It is safe for concurrent use.
+// Oracle tracks the events of one of the load test's traffic streams. It is safe for concurrent
+// use.
 type Oracle struct {
 	result func(n uint64, fence int64) []byte
 
@@ -95,8 +97,8 @@ type Oracle struct {
 	lowest uint64 // a missing chunk below this index was dropped by Settle
 }
 
-// New returns an oracle. result must deterministically return the result that the attempt with the
-// given fencing token stores for event n.
+// New returns an oracle. The given function must deterministically return the result that an
+// attempt stores, from the event's number and the attempt's fencing token.
 func New(result func(n uint64, fence int64) []byte) *Oracle {
 	return &Oracle{result: result, chunks: map[uint64]*chunk{}}
 }
@@ -216,8 +218,8 @@ func (o *Oracle) Settle(n uint64, onNoWinner func(n uint64)) {
 	}
 }
 
-// settle marks the chunk as dropped and returns the indexes of its events without a winner. Unless
-// force is set, it does nothing while claims are in flight.
+// settle marks the chunk as dropped and returns the indexes of its events that were claimed but
+// never granted. Unless force is true, it does nothing while claims are in flight.
 func (c *chunk) settle(force bool) (noWinner []uint64, settled bool) {
 	for i := range c.locks {
 		c.locks[i].Lock()

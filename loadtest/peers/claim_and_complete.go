@@ -13,8 +13,8 @@ import (
 // Handler does the work of an event and returns its result.
 type Handler func() []byte
 
-// Do deduplicates one new event: it claims the event, calls handle and stores
-// the result. It fails if the event was seen before.
+// Do is do-it-yourself deduplication, a baseline for Warifu's benchmarks. It claims a new event,
+// calls the handler and stores the result. It fails if the event was seen before.
 type Do func(ctx context.Context, consumer, id string, digest []byte, handle Handler) error
 
 // ErrSeen is returned by a Do for an event that is already stored.
@@ -67,9 +67,9 @@ VALUES ($1, $2, $3, false, now() + INTERVAL '48 hours') ON CONFLICT DO NOTHING`
 	postgresDoConns = 64
 )
 
-// PostgresDo claims with one INSERT and completes with one UPDATE, each in its
-// own transaction, through a pool of 64 connections. It opens one for each of
-// the callers in advance. The second result closes the pool.
+// PostgresDo claims with one INSERT and completes with one UPDATE, each in its own transaction,
+// through a pool of 64 connections. It opens one connection per concurrent caller in advance. The
+// second result closes the pool.
 func PostgresDo(ctx context.Context, url string, callers int) (Do, func(), error) {
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {

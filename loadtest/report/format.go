@@ -98,7 +98,8 @@ func Names(counts map[string]int64) []string {
 	return names
 }
 
-// Title returns the stage's name, followed by the step number in a ramp.
+// Title returns the name of a load test stage. If the stage raises its rate in steps, the step
+// number follows.
 func (s *Stage) Title() string {
 	if s.Step == 0 {
 		return s.Name

@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/api/input"
 )
 
-// bytesMax limits the size of a report file. At about 600 bytes per second, it allows for a run of
-// five days.
+// bytesMax limits the size of a report file. A report grows by about 600 bytes per second of load,
+// so this allows for a five-day test.
 const bytesMax = 256 << 20
 
 // Errors that Read returns.

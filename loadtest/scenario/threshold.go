@@ -13,6 +13,9 @@ import (
 	"github.com/warifu/warifu/api/input"
 )
 
+// A load test runs in stages (periods of time), and its traffic consists of named streams. An arrival
+// is one claim that the load generator is scheduled to send.
+
 // Metric names the value that a threshold limits.
 type Metric string
 
@@ -31,7 +34,7 @@ const (
 	MetricServiceP99   Metric = "service_p99"
 	MetricServerCPU    Metric = "server_cpu_us"    // the server's CPU microseconds per claim
 	MetricGeneratorCPU Metric = "generator_cpu_us" // the generator's CPU microseconds per claim
-	MetricRecovery     Metric = "recovery"         // longest time from the end of a fault until the server keeps up
+	MetricRecovery     Metric = "recovery"         // longest time from the end of an injected fault until the server keeps up with the load
 	MetricUnprotected  Metric = "unprotected"      // answered UNPROTECTED ÷ arrivals
 )
 
@@ -40,7 +43,8 @@ var (
 	durationMetrics = []Metric{MetricIntendedP50, MetricIntendedP90, MetricIntendedP99, MetricIntendedP999, MetricServiceP50, MetricServiceP99, MetricRecovery}
 	fractionMetrics = []Metric{MetricAchieved, MetricErrors, MetricUnstarted, MetricUnprotected}
 	numberMetrics   = []Metric{MetricViolations, MetricRate, MetricServerCPU, MetricGeneratorCPU}
-	// wholeRunMetrics accept neither a stage nor a stream. cpuMetrics accept no stream.
+	// wholeRunMetrics cannot be restricted to a stage or a stream. cpuMetrics cannot be restricted
+	// to a stream.
 	wholeRunMetrics = []Metric{MetricViolations, MetricRecovery}
 	cpuMetrics      = []Metric{MetricServerCPU, MetricGeneratorCPU}
 )

@@ -9,16 +9,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Counters are the values of the warifu_in_doubt_* metrics.
+// Counters are the values of the warifu_in_doubt_* metrics. They describe the Monitor, which scans
+// for expired leases and marks their claims as in doubt. The scan is split into shards, which the
+// servers divide among themselves.
 type Counters struct {
 	Put      int64 // claims that this process marked as in doubt
-	Looked   int64 // candidates examined
-	Failures int64 // failed scans, finding writes and outbox writes
+	Looked   int64 // records that the scans examined
+	Failures int64 // failures to scan, to write a finding or to queue a webhook message
 	Untold   int64 // claims whose webhook message was dropped
 	// Lag is an upper bound on how long an expired HOLD lease has gone unmarked. It is the maximum
-	// over all shards, based on the progress that this process last read.
+	// over all shards, based on each shard's scan position when this process last read it.
 	Lag    time.Duration
-	Shards int // shards that this process holds
+	Shards int // shards that this process scans
 	// ClockSuspect is true while marking is suspended after a clock jump.
 	ClockSuspect bool
 }
@@ -26,7 +28,7 @@ type Counters struct {
 // lagSample is a shard's last observed lag.
 type lagSample struct {
 	lag time.Duration
-	at  time.Time // by the process's clock
+	at  time.Time // when it was observed, by the process's clock
 }
 
 // Counters returns the current metric values without doing I/O.

@@ -7,6 +7,10 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
+// The sweep works through each shard of the store in steps. A step is one store call, which examines a
+// batch of possibly expired records ("candidates"). This file chooses the size of the steps and the
+// delay between them.
+
 const (
 	// keepUpFactor is the ratio of sweep rate to expiry rate. It exceeds 1 so that a backlog
 	// shrinks.
@@ -24,7 +28,8 @@ const (
 	stepFast, stepSlow = 50 * time.Millisecond, 250 * time.Millisecond
 	// waitMax limits the delay between steps, so that the sweep notices load changes.
 	waitMax = time.Second
-	// lateMax limits pace.late, and thus the burst of steps after a delay.
+	// lateMax limits how much lost time the sweep makes up for, and thus the burst of steps after a
+	// stall.
 	lateMax = time.Second
 	// The delay after a failed step doubles from backoffMin to backoffMax. After failsMax
 	// consecutive failures, the shard is skipped until the next pass.
@@ -34,7 +39,7 @@ const (
 
 // load holds the inputs to the sweep rate.
 type load struct {
-	expiring float64       // keys that expire or are claimed per second; 0 if unknown
+	expiring float64       // estimated keys that expire per second; 0 if unknown
 	lag      time.Duration // how long the oldest deletable key has been waiting
 	stored   int64         // total keys; negative if unknown
 	window   time.Duration // time allowed to clear any backlog
@@ -54,8 +59,8 @@ func (l *load) backlog() float64 {
 }
 
 // rate returns how many candidates to examine per second. Normally that is the expiry rate plus a
-// part of the backlog. A busy server sweeps just fast enough to clear the backlog in one window, so
-// the backlog levels off at one window's worth of keys.
+// part of the backlog. A busy server sweeps only fast enough to clear the current backlog within
+// l.window, so the backlog levels off at the number of keys that expire in that time.
 func (l *load) rate() float64 {
 	if l.busy {
 		return max(min(l.backlog()/l.window.Seconds(), l.expiring+clearingMax), rateMin)
@@ -73,7 +78,8 @@ type pace struct {
 	late time.Duration
 }
 
-// limit returns the next step's size, capped at one second's worth to keep low rates even.
+// limit returns the next step's size. It is capped at one second's worth of candidates, so that a
+// low rate does not run in bursts.
 func (p pace) limit(rate float64) int {
 	return min(max(p.size, stepMin), max(stepMin, int(rate)))
 }
@@ -93,8 +99,8 @@ func (p pace) succeeded(n int, took time.Duration, rate float64) (next pace, wai
 	return p, min(max(wait, 0), waitMax)
 }
 
-// failed returns the new pace and the delay after a failed step. more is false if the caller should
-// stop retrying the shard.
+// failed returns the new pace and the delay after a failed step. It returns false if the caller
+// should stop retrying the shard.
 func (p pace) failed() (next pace, wait time.Duration, more bool) {
 	p.size = max(p.size/2, stepMin)
 	wait = backoff.Exponential(backoffMin, backoffMax, p.fails)

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// Bounds of a Courier.
+// Limits of a Courier, which delivers batches of webhook messages. It works in rounds, each of
+// which tries every undelivered message once.
 const (
 	// QueueMax limits the batches that are queued or being delivered.
 	QueueMax = 1024
@@ -213,8 +214,9 @@ func (c *Courier) deliver(ctx context.Context, group int64, pending []Message) (
 	return done, true
 }
 
-// round tries each message once. It returns the undelivered messages and the receiver's Retry-After
-// delay. Untried messages come first, so that messages that always fail cannot starve them.
+// round tries each message once, but stops after failsMax consecutive failures. It returns the
+// undelivered messages and the receiver's Retry-After delay. Untried messages come first in the
+// result, so that messages that always fail cannot starve them.
 func (c *Courier) round(ctx context.Context, messages []Message) (pending []Message, wait time.Duration, last error) {
 	fails := 0
 	for i, m := range messages {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// RabbitMQ describes a queue and any dead-letter queues that feed back into it.
+// RabbitMQ holds the settings from which a redelivery window is calculated, for a queue and any
+// dead-letter queues that feed back into it.
 type RabbitMQ struct {
 	// Classic selects a classic queue, which has no delivery limit, instead of a quorum queue.
 	Classic bool
@@ -26,8 +27,8 @@ type RabbitMQ struct {
 	// DeadLetterTTLs are the TTLs of the delay or parking queues that a dead letter passes through
 	// before it returns.
 	DeadLetterTTLs []time.Duration
-	// Cycles is how many dead-letter cycles the consumer allows, counted with x-death. Required
-	// with DeadLetterTTLs.
+	// Cycles is how many times the consumer lets a message go through those queues and return, as
+	// counted by the x-death header. Required with DeadLetterTTLs.
 	Cycles int
 }
 
@@ -101,7 +102,8 @@ func (r RabbitMQ) check(d *builder) {
 	}
 }
 
-// addQueueTerms adds the time in the main queue, which a message passes through Cycles+1 times.
+// addQueueTerms adds to the window the time spent in the main queue, which a message passes through
+// Cycles+1 times.
 func (r RabbitMQ) addQueueTerms(d *builder) {
 	n := r.Cycles + 1
 	limit := r.DeliveryLimit

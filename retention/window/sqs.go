@@ -2,7 +2,8 @@ package window
 
 import "time"
 
-// SQS describes an Amazon SQS queue and its dead-letter queue.
+// SQS describes an Amazon SQS queue and its dead-letter queue. The redelivery window is calculated
+// from these settings, as a sum of named durations ("terms").
 type SQS struct {
 	// VisibilityTimeout includes any extensions by consumers. It defaults to 30 s, as in SQS, and
 	// is at most 12 h.
@@ -16,7 +17,8 @@ type SQS struct {
 	// DLQRetention is the dead-letter queue's MessageRetentionPeriod. 0 means that dead letters are
 	// never redriven or consumed.
 	DLQRetention time.Duration
-	// Redrives is the most times that one message is redriven. Default: 1.
+	// Redrives is the most times that one message is moved back from the dead-letter queue.
+	// Default: 1.
 	Redrives int
 	// LongestWait is the longest time that a visible message waits for a consumer, including
 	// backlogs and outages. If it is 0 (unknown), MaxReceives does not bound the window.
@@ -71,7 +73,8 @@ func (s SQS) check(d *builder) {
 	}
 }
 
-// addQueueTerms adds and returns the time that a message can spend in the source queue.
+// addQueueTerms adds a term for the time that a message can spend in the source queue, and returns
+// that time.
 func (s SQS) addQueueTerms(d *builder) time.Duration {
 	const age, receives = "queue retention", "receives"
 	ageWhy := "SQS deletes a message this long after it was sent, regardless of its receive count"
@@ -104,8 +107,8 @@ func (s SQS) addQueueTerms(d *builder) time.Duration {
 	return s.MessageRetention
 }
 
-// addRedriveTerms adds the time up to the last redrive. Each redrive resets the message's age, so
-// it can spend another queueTime in the source queue.
+// addRedriveTerms adds terms for the time up to the last redrive. Each redrive resets the message's
+// age, so it can spend another queueTime in the source queue.
 func (s SQS) addRedriveTerms(d *builder, queueTime time.Duration) {
 	if s.DLQRetention == 0 {
 		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")

@@ -31,9 +31,10 @@ const (
 	webhookFactorMax      = 1000
 	webhookAttemptsMax    = 1000
 
-	// The specification that many senders' retry schedules follow.
+	// webhookAt is cited in the calculation as the specification that many senders' retry schedules
+	// follow.
 	webhookAt = "https://www.standardwebhooks.com/"
-	// An example that documents its delays and timeouts.
+	// webhookExampleAt is cited as an example of a sender that documents its delays and timeouts.
 	webhookExampleAt = "https://docs.svix.com/retries"
 )
 
@@ -84,7 +85,7 @@ func (w Webhook) delays() []time.Duration {
 	out := make([]time.Duration, w.Attempts-1)
 	next := float64(w.Initial)
 	for i := range out {
-		// Compare as floats, because next may overflow a Duration.
+		// Compare as floats, because the uncapped delay may overflow a Duration.
 		out[i] = most
 		if next < float64(most) {
 			out[i] = time.Duration(next)

@@ -8,6 +8,10 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// Client.Do sends a completion in rounds, each of which is one call with its usual retries. If no
+// round gets a definite answer, the completion goes to Client.pending, which resends it in the
+// background.
+
 const (
 	// completeTimeout is the minimum time allowed for a completion, even after lease expiry.
 	completeTimeout = 10 * time.Second
@@ -16,9 +20,9 @@ const (
 	completeBackoffMax = 8 * time.Second
 )
 
-// completeWithinLease retries a handler's completion, as losing it would repeat the side effect
-// or put the event in doubt. A round is one call with its usual retries. Rounds continue after
-// indeterminate errors until the lease expires. The resender then takes over.
+// completeWithinLease sends a handler's completion, and starts new rounds until it gets a definite
+// answer or the lease expires. Losing the completion would repeat the effect or put the event in
+// doubt.
 func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
 	deadline := time.Now().Add(completeTimeout)
 	if until.After(deadline) {
@@ -47,11 +51,11 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 		c.pending.remove(p)
 	} else {
 		c.pending.enqueue(p)
-		unknown = true // the resender may still deliver it
+		unknown = true // a background resend may still deliver it
 	}
 	p.free()
 	if err != nil {
-		if unknown && err.State == StateUnknown { // a definite response would include the state
+		if unknown && err.State == StateUnknown { // a definite answer would include the record's state
 			err.NotApplied = false
 		}
 		return result, err
@@ -60,7 +64,7 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 }
 
 // awaitRound backs off until another round is justified: the lease is about to expire, another call
-// has succeeded, or the retry budget pays for it. It returns false if time runs out.
+// has succeeded, or the client's retry budget allows one. It returns false if time runs out.
 func (c *Client) awaitRound(ctx context.Context, failed *Error, round *int, until time.Time) bool {
 	successes := c.budget.successCount()
 	for {
@@ -84,7 +88,8 @@ func nextRoundDelay(round int, jitter float64, retryAfter, left time.Duration) (
 	return wait, wait < left
 }
 
-// prepareCompletion sanitizes done and logs a violation, since Do may return a different error.
+// prepareCompletion replaces an invalid completion with one that omits the result. It logs the
+// validation error as well as returning it, because Do may end up returning a different error.
 func (c *Client) prepareCompletion(ctx context.Context, g *Grant, done *Completion) (preparedCompletion, *Error) {
 	d, invalid := sanitizeCompletion(done)
 	if invalid != nil {

@@ -17,7 +17,8 @@ const (
 	renewJitter  = 0.2
 	// renewIntervalMin prevents a busy loop when the lease cannot be extended further.
 	renewIntervalMin = 100 * time.Millisecond
-	// A handler is canceled a tenth of the lease before expiry, but at most marginMax before.
+	// If the lease cannot be renewed, the handler is canceled shortly before it expires. The margin
+	// is a tenth of the lease, and at most marginMax.
 	marginDivisor = 10
 	marginMax     = time.Second
 )
@@ -25,7 +26,8 @@ const (
 // leaseRenewer renews a lease while its handler runs, one request at a time, and cancels the
 // handler's context if the lease is lost. A timer detects expiry even if a renewal hangs.
 //
-// The same timer starts the renewal loop. Most handlers return before then and need no goroutine.
+// The same timer starts the renewal loop when the first renewal is due. Most handlers return before
+// then and need no goroutine.
 type leaseRenewer struct {
 	client *Client
 	grant  Grant
@@ -43,7 +45,7 @@ type leaseRenewer struct {
 		cancelRenewals  context.CancelFunc // nil until the renewal loop starts
 		renewalsStopped bool
 		stopped         bool
-		fired           bool // a timer goroutine may still refer to the renewer
+		fired           bool // the timer has fired, so its goroutine may still use this struct
 		lost            error
 	}
 }
@@ -88,8 +90,8 @@ func (r *leaseRenewer) stop() time.Time {
 	return until
 }
 
-// free stops the renewer and recycles it with its timer. The handler's context is not recycled,
-// because the handler may have kept it.
+// free stops the renewer and returns it, with its timer, to the client's pool. The handler's
+// context is not reused, because the handler may have kept it.
 func (r *leaseRenewer) free() {
 	r.stop()
 	r.mu.Lock()
@@ -144,8 +146,9 @@ func (r *leaseRenewer) onTimer() {
 	}
 }
 
-// rearm sets the timer to the lease's expiry. It returns a context if the caller must start the
-// renewal loop. It registers that loop while holding mu, so stop cannot miss it.
+// rearm sets the timer to just before the lease's expiry. It returns a context if the caller must
+// start the renewal loop. It adds that loop to r.renewing under the lock, so that r.stop always
+// waits for it.
 func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,8 +167,8 @@ func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
 	return renewCtx, false
 }
 
-// renew extends the lease until ctx is done or the server reports it as stale. After any other
-// error it continues on the usual schedule.
+// renew extends the lease until ctx is done or the server reports that this attempt no longer holds
+// it. After any other error it continues on the usual schedule.
 func (r *leaseRenewer) renew(ctx context.Context) {
 	g := r.grant
 	for again := true; again; again = backoff.Sleep(ctx, nextRenewal(time.Until(g.LeaseUntil))) == nil {

@@ -107,10 +107,10 @@ type Error struct {
 	// State is the event's state, if the response included it (ErrStale,
 	// ErrResultConflict).
 	State State
-	// OnUnavailable is the failure policy that applied to a claim that returned
-	// ErrUnavailable. It is FailClosed even for a FAIL_OPEN consumer if the journal is
-	// full, the server rejected the claim, or the client already knows the event. It
-	// is FailOpen only if the caller's context was done.
+	// OnUnavailable is the failure policy that applied to a claim that returned ErrUnavailable. It
+	// is FailClosed even for a FAIL_OPEN consumer if the journal is full, the server rejected the
+	// claim, or the client has seen the event before. FailOpen means that the claim would have
+	// failed open, but the caller's context was done.
 	OnUnavailable FailurePolicy
 	// NotApplied reports that no try of this call changed anything. If it is false,
 	// the outcome is unknown and the error matches ErrOutcomeUnknown.
@@ -132,7 +132,7 @@ func (e *Error) Error() string {
 			b.WriteString(": " + part)
 		}
 	}
-	// The server's own message already states the quota, or the field and its limit.
+	// Add the field and its limit, unless this is a quota error or e.Message already states them.
 	if e.Field != "" && !errors.Is(e.kind, ErrQuotaExceeded) && !strings.HasPrefix(e.Message, e.Field+": ") {
 		fmt.Fprintf(&b, ": field %s must be %s", e.Field, e.Limit)
 	}

@@ -13,12 +13,13 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
-// unprotectedRuns tracks fail-open runs from their start until they are reconciled.
+// unprotectedRuns tracks the handlers that run while failing open, from their start until they are
+// reconciled with the server. A run is "open" until its outcome is in the journal.
 type unprotectedRuns struct {
 	journal *runjournal.Journal
 	path    string
-	// unwritable is set while the journal is full or broken. Claims then ask the server to fail
-	// closed too.
+	// unwritable is set while the journal is full or broken. The client then fails closed, and its
+	// claims ask the server to do the same.
 	unwritable atomic.Bool
 	// unreconciled counts started runs that are neither released nor reconciled.
 	unreconciled atomic.Int64
@@ -139,7 +140,7 @@ func (u *unprotectedRuns) openGrants() []Grant {
 	return gs
 }
 
-// endRun ends a run by calling write to journal its outcome. If that fails, the run stays open.
+// endRun ends a run, using the callback to journal its outcome. If that fails, the run stays open.
 func (c *Client) endRun(op string, g *Grant, write func(*openRun) error) *Error {
 	r := c.unprotected.take(g)
 	if r == nil {

@@ -78,17 +78,17 @@ func WithWorker(name string) Option {
 	return optionFunc(func(c *config) { c.worker = name })
 }
 
-// WithHTTPClient sets the HTTP client. It should not follow redirects, and should
-// keep at least [Batching.Senders] idle connections per host. The caller is
-// responsible for closing its connections. Every call then goes through h, and the
-// client does not upgrade connections, which lowers its peak throughput.
+// WithHTTPClient sets the HTTP client. It should not follow redirects, and should keep at least
+// [Batching.Senders] idle connections per host. The caller is responsible for closing its
+// connections. Every call then goes through h as a plain HTTP request. That lowers peak throughput,
+// because by default batches travel on persistent streams.
 //
-// After a request times out, the client closes h's silent and idle connections to the
-// server. This works if h passes each request's context on to an *http.Transport.
+// After a request times out, the client closes those of h's connections to the server that are idle
+// or unresponsive. This works if h passes each request's context on to an *http.Transport.
 //
-// By default, the client uses a copy of http.DefaultTransport if that is an
-// *http.Transport. If your program replaces http.DefaultTransport with a wrapper,
-// for example for tracing, the wrapper is used only if you pass it here.
+// By default, the client uses a copy of http.DefaultTransport if that is an *http.Transport. If
+// your program replaces http.DefaultTransport with a wrapper, for example for tracing, the wrapper
+// is used only if you pass it here.
 func WithHTTPClient(h *http.Client) Option {
 	return optionFunc(func(c *config) { c.http = h })
 }
@@ -99,19 +99,19 @@ func WithTransport(t connect.Transport) Option {
 	return optionFunc(func(c *config) { c.transport = t })
 }
 
-// RetryPolicy configures how the client retries a call after a transient failure.
-// Retries reuse the attempt ID. Calls that the server rejects, for example as
-// invalid or unauthorized, are not retried.
+// RetryPolicy configures how the client retries a call after a transient failure. Retries reuse the
+// attempt ID. Calls that the server rejects, for example as invalid or unauthorized, are not
+// retried.
 //
-// All calls of a client share a retry budget, so that a 30 s outage causes at most
-// 1.2 sends per call on average. The budget counts calls, not batched requests. A
-// retry costs one token, or two after a timeout, and a success earns 0.1 tokens. A
-// mostly idle client has 10 tokens. A busy client has one for every ten calls that
-// succeeded in the last 10 s. Completions have an extra reserve of half that size.
+// All calls of a client share a retry budget (a token bucket), so that a 30 s outage causes at most
+// 1.2 sends per call on average. Each call in a batch counts separately. A retry costs one token,
+// or two after a timeout, and a success earns 0.1 tokens. A mostly idle client has 10 tokens. A
+// busy client has one for every ten calls that succeeded in the last 10 s. Completions have an
+// extra reserve of half that size.
 //
-// When the budget is empty, [Client.Do] still resends a completion shortly before the
-// lease expires, and whenever another call shows that the server has recovered. After
-// the lease expires, the client probes with one pending completion every 0.5-1 s.
+// When the budget is empty, [Client.Do] still resends a completion shortly before the lease
+// expires, and whenever another call shows that the server has recovered. After the lease expires,
+// the client resends one pending completion every 0.5-1 s to detect recovery.
 type RetryPolicy struct {
 	// Tries is the maximum number of times a call is sent, from 1 to 10. The default is 3.
 	Tries int
@@ -126,9 +126,9 @@ func WithRetry(p RetryPolicy) Option {
 	return optionFunc(func(c *config) { c.retry = p })
 }
 
-// WithTimeout sets the timeout for each try of a call. The caller's context limits
-// the call as a whole. The default is 5 s. A frozen server costs one try, so keep the
-// timeout below a third of the lease.
+// WithTimeout sets the timeout for each try of a call. The caller's context limits the call as a
+// whole. The default is 5 s. Keep it below a third of the lease, so that a call to an unresponsive
+// server can be retried before the lease expires.
 func WithTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) { c.timeout = d })
 }
@@ -140,10 +140,10 @@ func WithLogger(l *slog.Logger) Option {
 	return optionFunc(func(c *config) { c.logger = l })
 }
 
-// Batching configures how concurrent calls are combined into requests. A call is
-// sent immediately if no request of its kind is in flight. Calls that arrive
-// meanwhile share the next request. They wait up to 20 ms even if a sender is free,
-// unless as many calls are waiting as are in flight.
+// Batching configures how concurrent calls are combined into requests. A call is sent immediately
+// if no request of its kind is in flight. Calls that arrive meanwhile share the next request. Even
+// if Senders allows another request, they wait up to 20 ms for the batch to grow, or until as many
+// calls are waiting as are in flight.
 type Batching struct {
 	// ItemsMax is the maximum number of calls per request, from 1 to 500. The default is 500.
 	ItemsMax int
@@ -157,14 +157,14 @@ func WithBatching(b Batching) Option {
 	return optionFunc(func(c *config) { c.batching = b })
 }
 
-// WithFailurePolicy sets the client's own failure policy. The default is [AsDeclared].
+// WithFailurePolicy sets what this client does during an outage. The default, [AsDeclared], follows
+// each consumer's policy.
 //
-// With [FailClosed], claims fail closed regardless of the consumer's policy. The
-// client sends this setting with each claim, so the server does not fail open or
-// journal a run for it either.
+// With [FailClosed], claims fail closed regardless of the consumer's policy. The client sends this
+// setting with each claim, so the server does not fail open or journal a run for it either.
 //
-// With [FailOpen], claims also fail open for consumers whose policy the client has
-// not been able to fetch. Consumers known to be FAIL_CLOSED still fail closed.
+// With [FailOpen], claims also fail open for consumers whose policy the client has not been able to
+// fetch. Consumers known to be FAIL_CLOSED still fail closed.
 func WithFailurePolicy(p FailurePolicy) Option {
 	return optionFunc(func(c *config) { c.failure = p })
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// requestClaim sends a claim to the server, with retries. It is batched unless it waits.
+// requestClaim sends a claim to the server, with retries. A claim that may wait for another attempt
+// to finish is sent alone, and all others are batched.
 func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) (err *Error) {
 	if s.wait != 0 {
 		*result, err = c.claimUnbatched(ctx, e, s, record)
@@ -21,7 +22,7 @@ func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, re
 	call.item.fill(e, &s, record)
 	call.bytes = sizeOfClaim(e, &s, record)
 	if err := c.claims.do(ctx, call); err != nil {
-		return err // a sender may still hold the call, so it is not recycled
+		return err // the call is not returned to its pool, because the batcher may still be using it
 	}
 	*result, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	call.item.reset()
@@ -35,8 +36,8 @@ type completeResult struct {
 	expiresAt time.Time // on the store's clock
 }
 
-// requestComplete sends a completion with retries, without its body if omit is set. A failed call
-// is not recycled, because a sender may still hold it.
+// requestComplete sends a completion with retries, and leaves out its body if omitBody is true. A
+// failed call is not returned to its pool, because the batcher may still be using it.
 func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCompletion, omit bool) (completeResult, *Error) {
 	if err := checkGrant(opComplete, g); err != nil {
 		return completeResult{}, err
@@ -74,9 +75,9 @@ func (b *batcher[I, R]) do(ctx context.Context, c *call[I, R]) *Error {
 	})
 }
 
-// withRetries calls send until it succeeds or may not be retried. If any try had an unknown
-// outcome, so does the returned error. If the server rejects a claim and is unreachable for the
-// retry, withRetries returns the rejection, so that the claim does not fail open.
+// withRetries calls the function until it succeeds or its error must not be retried. If any try had
+// an unknown outcome, so does the returned error. If the server rejects a claim and is unreachable
+// for the retry, withRetries returns the rejection, so that the claim does not fail open.
 func (c *Client) withRetries(ctx context.Context, send func(last bool) *Error) *Error {
 	unknown := false
 	var received *Error // the server's latest reply

@@ -15,7 +15,7 @@ import (
 
 const tracerName = "github.com/warifu/warifu/sdk/go"
 
-// linksMax bounds the links of one request, as tracing libraries do by default.
+// linksMax bounds the span links of one batched request. It is OpenTelemetry's default limit.
 const linksMax = 128
 
 // WithTracerProvider enables OpenTelemetry tracing. The client creates a span for each
@@ -52,7 +52,7 @@ func (c *Client) startSpan(ctx context.Context, op, consumer string) (context.Co
 	return ctx, span{s}
 }
 
-// startRequestSpan starts the span of a batched request. items are the spans of its calls.
+// startRequestSpan starts the span of a batched request, given the spans of the calls in it.
 func (c *Client) startRequestSpan(ctx context.Context, op string, items []trace.SpanContext) (context.Context, span) {
 	parent, links := parentAndLinks(items)
 	ctx, s := c.tracer.Start(trace.ContextWithSpanContext(ctx, parent), "warifu send "+op,
@@ -62,7 +62,7 @@ func (c *Client) startRequestSpan(ctx context.Context, op string, items []trace.
 }
 
 // parentAndLinks picks the first sampled span as the parent and links the other sampled ones. If
-// none is sampled, an unsampled parent passes that decision on to the server.
+// none is sampled, it picks an unsampled one, which tells the server not to sample either.
 func parentAndLinks(items []trace.SpanContext) (parent trace.SpanContext, links []trace.Link) {
 	for _, sc := range items {
 		switch {
@@ -98,14 +98,15 @@ func (s span) endCall(err *Error) {
 	s.End()
 }
 
-// recordDo records the result of Do. endDo ends the span, because it also runs after a panic.
+// recordDo records the result of Client.Do. Ending the span is left to endDo, which also runs after
+// a panic.
 func (s span) recordDo(r *Result, err error) {
 	if s.Span == nil {
 		return
 	}
 	s.SetAttributes(attribute.Bool("warifu.applied", r.Applied), attribute.Bool("warifu.replayed", r.Replayed),
 		attribute.Bool("warifu.accepted", r.Accepted), attribute.Bool("warifu.unprotected", r.Unprotected))
-	switch e, ownCall := err.(*Error); { //nolint:errorlint // an *Error wrapped by the handler concerns another event
+	switch e, ownCall := err.(*Error); { //nolint:errorlint // a wrapped *Error comes from a call that the handler made, not from this Do
 	case err == nil || r.Accepted:
 	case ownCall:
 		s.fail(e)

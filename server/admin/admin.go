@@ -43,7 +43,8 @@ type Config struct {
 	Records  Records
 	// StoreTime serves ClockService. It may be nil.
 	StoreTime storetime.Keeper
-	// Activity is purged with a tenant. It may be nil.
+	// Activity holds traffic counts and event history, which are deleted with their tenant. It may
+	// be nil.
 	Activity activity.Store
 	// Refresh reloads this server's tenant and key cache after a change. If it fails, the next
 	// periodic reload picks up the change.
@@ -51,11 +52,13 @@ type Config struct {
 	// Quotas reports usage and may be nil. QuotaDefaults apply where a tenant sets no limit.
 	Quotas        *quota.Quotas
 	QuotaDefaults quota.Limits
-	// DataKeys is nil if results are not encrypted. Rotation and shredding then fail.
+	// DataKeys is nil if results are not encrypted. Requests to rotate or destroy encryption keys
+	// then fail.
 	DataKeys DataKeys
 	// Tokens encodes and verifies page tokens.
 	Tokens *pagetoken.Sealer
-	// Owner identifies this process in leases and must be unique.
+	// Owner uniquely identifies this process in the registry leases that assign background jobs to
+	// servers.
 	Owner string
 	Clock func() time.Time
 	// Pause waits, or returns the context's error.
@@ -66,11 +69,14 @@ type Config struct {
 	Sweeper *sweep.Sweeper
 	// Backups is nil if backups are disabled.
 	Backups *backup.Keeper
-	// Restored returns the restore mark in effect, which affects policy versions. It may be nil.
+	// Restored reports whether the store was restored from a backup, which affects the policy
+	// versions shown to callers. It may be nil.
 	Restored func() tenant.Restored
-	// Busy reports whether the server is under load, which slows retention jobs. It may be nil.
+	// Busy reports whether the server is under load, in which case retention jobs slow down. It may
+	// be nil.
 	Busy func() bool
-	// Reserved is the largest tenant ID assigned outside the registry. New tenants get larger IDs.
+	// Reserved is the largest tenant ID in the configuration file. Tenants created through the API
+	// get larger IDs.
 	Reserved claim.TenantID
 	// Configured reports whether the configuration file defines a tenant with this name, which
 	// would hide a registry tenant. It may be nil.

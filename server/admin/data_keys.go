@@ -56,8 +56,9 @@ type dataKeyRequest interface {
 	GetConsumer() string
 }
 
-// prepareDataKeyChange validates the request and builds its audit entry. The entry has no before or
-// after state, so key material never reaches the log.
+// prepareDataKeyChange validates a request to rotate or destroy encryption keys, and builds its
+// audit entry. Unlike other entries, this one omits the old and new values, so that key material
+// never reaches the audit log.
 func (s *tenantService) prepareDataKeyChange(ctx context.Context, action string, m dataKeyRequest, versionRequired bool) (registry.AuditEntry, *caller, error) {
 	var none registry.AuditEntry
 	if err := validateChange(m.GetChange(), versionRequired); err != nil {

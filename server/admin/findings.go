@@ -47,10 +47,12 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	return res, nil
 }
 
-// filteredPagesMax bounds the pages that one call of a filtered list reads.
+// filteredPagesMax bounds the registry pages that one request reads to find entries that match its
+// filters.
 const filteredPagesMax = 8
 
-// findingMatches applies the request's filters. A kind that ends in a dot is a prefix.
+// findingMatches applies the request's filters. A requested kind that ends in a dot, such as
+// "reconcile.", matches as a prefix.
 func findingMatches(m *warifuv1.ListFindingsRequest, f *registry.Finding) bool {
 	kind := m.GetKind() == "" || f.Kind == m.GetKind() || strings.HasSuffix(m.GetKind(), ".") && strings.HasPrefix(f.Kind, m.GetKind())
 	return kind && (m.GetConsumer() == "" || f.Consumer == m.GetConsumer())

@@ -14,13 +14,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// retentionService serves warifu.v1.RetentionService.
+// retentionService serves warifu.v1.RetentionService. Changing a consumer's retention affects only
+// new records. This service previews and controls the background job that applies it to existing
+// ones.
 type retentionService struct{ *Admin }
 
 const (
 	// previewSteps limits the store calls for one page of a preview.
 	previewSteps = 10
-	// updateTriesMax limits attempts at an update that conflicts with the job's progress saves.
+	// updateTriesMax limits the tries to pause, resume or cancel a job. The write conflicts if the
+	// job saves its progress at the same time.
 	updateTriesMax = 4
 	limitJobAction = "RETENTION_JOB_ACTION_PAUSE, _RESUME or _CANCEL"
 )
@@ -70,8 +73,9 @@ func (a *Admin) previewRetention(ctx context.Context, row *registry.Consumer, cu
 }
 
 // ApplyRetention starts a job that applies the current policy to existing records. It also rewrites
-// the consumer's row at the expected version. This ensures that the policy is the previewed one,
-// and that only one of two concurrent requests starts a job.
+// the consumer's registry row unchanged, conditional on the version that the caller sent. This
+// ensures that the policy is the one that the caller previewed, and that only one of two concurrent
+// requests starts a job.
 func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.ApplyRetentionRequest) (*warifuv1.ApplyRetentionResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
@@ -165,7 +169,8 @@ func (s *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.U
 	}
 	for try := 1; ; try++ {
 		job, err := s.updateRetention(ctx, w, m)
-		// The job saved its progress concurrently. Retry, unless the caller expects a version.
+		// A conflict means that the job saved its progress concurrently. Retry, unless the request
+		// is conditional on a specific version of the job.
 		if errors.Is(err, registry.ErrConflict) && m.GetChange().GetExpectedVersion() == 0 && try < updateTriesMax {
 			continue
 		}

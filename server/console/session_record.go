@@ -12,14 +12,15 @@ import (
 
 const (
 	// rotateEvery is the age at which a session's token is replaced. The old token stays valid
-	// until the browser uses the new one, so a lost response does not end the session. It then
-	// stays valid for rotateGrace, for calls in flight. If the new token is unused after
-	// rotateGrace, the server issues another.
+	// until the browser uses the new one, so a lost response does not end the session. After that
+	// first use, the old token works for another rotateGrace, for calls in flight. If the new token
+	// is still unused rotateGrace after it was issued, the server issues another.
 	rotateEvery = time.Hour
 	rotateGrace = time.Minute
 )
 
-// sessionRecord is the stored form of a session. It uses store time, because server clocks differ.
+// sessionRecord is a console session as stored in a registry.Note, a small document with an expiry.
+// It uses store time, because server clocks differ.
 type sessionRecord struct {
 	KeyID string `json:"key"`
 	// Group and Person identify an OpenID Connect user. They are empty after a sign-in with an API
@@ -54,12 +55,12 @@ func (r *sessionRecord) rotationDue(now claim.Time) bool {
 	return now.Sub(r.Issued) >= rotateEvery && (r.Next == nil || now.Sub(r.Offered) >= rotateGrace)
 }
 
-// cachedSession is this server's copy of a session. Its own fields use the local clock.
+// cachedSession is this server's copy of a session. Its time.Time fields use the local clock.
 type cachedSession struct {
 	sessionRecord
 	doc            []byte        // the stored encoding, for compare-and-swap
 	clockOffset    time.Duration // store time minus local time
-	expires        time.Time     // the earlier of the idle and absolute expiry
+	expires        time.Time     // the idle timeout or absoluteExpiry, whichever comes first
 	absoluteExpiry time.Time
 
 	loadedAt  time.Time // last successful load

@@ -17,9 +17,10 @@ import (
 
 const signOnTimeout = 10 * time.Minute
 
-// signOnState describes a sign-on in progress. It is kept in an encrypted cookie, so servers store
-// nothing and any of them can handle the callback. The provider prevents replays by accepting each
-// code only once (RFC 6749, section 4.1.2).
+// signOnState describes an OpenID Connect sign-on in progress. It is kept in an encrypted cookie,
+// so servers store nothing and any of them can handle the identity provider's callback. A callback
+// cannot be reused, because the provider accepts each authorization code only once (RFC 6749,
+// section 4.1.2).
 type signOnState struct {
 	State    string    `json:"state"`
 	Nonce    string    `json:"nonce"`

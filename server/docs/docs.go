@@ -142,7 +142,7 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	name, inside := strings.CutPrefix(r.URL.Path, Path)
 	switch f := s.files[name]; {
-	case !inside: // Path without its slash
+	case !inside: // "/docs" without the trailing slash
 		http.Redirect(w, r, s.base, http.StatusMovedPermanently)
 	case name == searchPage:
 		s.search(w, r)

@@ -25,7 +25,7 @@ var (
 			"granted attempts can still be completed, extended or released")
 )
 
-// Authenticate identifies the caller by bearer key or session (see WithSession), using only memory.
+// Authenticate identifies the caller by API key or console session (see WithSession), without I/O.
 // All invalid keys get the same error, whether they are missing, malformed, revoked, expired or
 // belong to a deleted tenant. An address that sends many invalid keys gets a throttling error
 // instead, but its valid keys still work.
@@ -33,7 +33,7 @@ var (
 // It then rejects the call if the key lacks the method's scope, if the method needs a tenant and
 // the key has none, or if a suspended tenant starts new work.
 //
-// failures is an optional Throttle that counts invalid keys. The default is NewThrottle(0).
+// The optional Throttle counts invalid keys by address. The default is NewThrottle(0).
 func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerInterceptor {
 	throttle := NewThrottle(0)
 	if len(failures) > 0 {
@@ -60,8 +60,8 @@ func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerIn
 	}
 }
 
-// Still repeats authentication and authorization for a call that has been waiting. It returns nil
-// if the call is still allowed.
+// Still repeats authentication and authorization during a long poll, in case the key was revoked
+// meanwhile. It returns nil if the call is still allowed.
 func Still(dir *tenant.Directory, call *Call, now time.Time) *fault.Fault {
 	principal, ok := dir.Current(call.Principal.KeyID, now)
 	if !ok {
@@ -81,8 +81,8 @@ func authorize(m *Method, p *tenant.Principal) *fault.Fault {
 	return nil
 }
 
-// permissionDenied explains why p may not call m. It reports the wrong kind of key first,
-// because no added scope would fix it.
+// permissionDenied explains why p may not call m. A key of the wrong kind (tenant or platform) is
+// reported in preference to a missing scope, because adding the scope would not help.
 func permissionDenied(m *Method, p *tenant.Principal) *fault.Fault {
 	var message string
 	switch {

@@ -14,10 +14,12 @@ import (
 	"github.com/warifu/warifu/server/overload"
 )
 
-// Limiter applies an overload.Limiter to RPCs. See that package for permits and slots.
+// Limiter applies an overload.Limiter to RPCs. A call holds a permit for its whole duration, and
+// also a slot while its handler runs and may use the store. Both are limited in number.
 type Limiter struct {
 	*overload.Limiter
-	// overloadErrors is preallocated, and indexed by retry delay in units of retryStep.
+	// overloadErrors holds a preallocated OVERLOADED error for each retry delay, in units of
+	// retryStep.
 	overloadErrors [overload.RetryAfterMax/retryStep + 1]*fault.Fault
 	tooLateError   *fault.Fault
 	streams        atomic.Int64
@@ -28,9 +30,9 @@ const streamsMax = 16
 
 const retryStep = 50 * time.Millisecond
 
-// NewLimiter returns a limiter for maxInFlight concurrent calls, from 1 to overload.CeilingMax. The
-// limit on calls that use the store adapts to its latency. A fifth of both limits is reserved for
-// calls that finish granted work.
+// NewLimiter returns a limiter with maxInFlight permits, from 1 to overload.CeilingMax. The number
+// of slots adapts to the store's latency. A fifth of each is reserved for calls that finish granted
+// work, such as completions.
 func NewLimiter(maxInFlight int) (*Limiter, error) {
 	return newLimiter(overload.Config{
 		Ceiling: maxInFlight,
@@ -132,7 +134,7 @@ func (s *slotStream) Send(msg any) error {
 	return s.ServerStream.Send(msg)
 }
 
-// outcome classifies the call for the adaptive limit.
+// outcome classifies the finished call for the algorithm that adjusts the number of slots.
 func (s *slotStream) outcome(err error) overload.Outcome {
 	switch {
 	case !s.usedStore:
@@ -145,8 +147,9 @@ func (s *slotStream) outcome(err error) overload.Outcome {
 	return overload.Answered
 }
 
-// outcomeOf classifies an error. An unavailable store usually fails fast, so it lowers the limit
-// only if the call was also slow.
+// outcomeOf classifies a failed call. Dropped lowers the number of slots, and Silent has no effect.
+// Abandoned lowers it only if the call was also slow: an unavailable store usually fails fast,
+// which is no sign of overload.
 func outcomeOf(r warifuv1.Reason) overload.Outcome {
 	switch r {
 	case warifuv1.Reason_REASON_OVERLOADED, warifuv1.Reason_REASON_OUTCOME_UNKNOWN:

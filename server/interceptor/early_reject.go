@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	// HoldMax is how long Gate delays a rejection, and equals the minimum retry_after. It slows a
-	// tight retry loop to ten calls per second.
+	// HoldMax is how long Gate delays its rejection of a rate-limited call. It equals the minimum
+	// retry_after, and slows a tight retry loop to ten calls per second.
 	HoldMax = quotaRetryMin
-	// delayedMax limits the delayed calls, and further ones are rejected immediately. It is under
-	// half the streams of an HTTP/2 connection, which tenants behind a proxy may share.
+	// delayedMax limits how many calls are delayed at once; further ones are rejected immediately.
+	// It is under half the streams of an HTTP/2 connection, so that delayed calls cannot block
+	// other tenants that share the connection through a proxy.
 	delayedMax = 100
-	// delayedPerTenantMax keeps one tenant from taking every delay slot. Other tenants would then
+	// delayedPerTenantMax keeps one tenant from using all of delayedMax. Other tenants would then
 	// be rejected without a delay, which would also reveal that tenant's load to them.
 	delayedPerTenantMax = delayedMax / 2
 )
@@ -34,17 +35,18 @@ type GateConfig struct {
 	Defaults  quota.Limits
 	Meter     *Meter
 	Clock     func() time.Time
-	// Single lists the procedures that always carry exactly one item.
+	// Single lists the RPCs that are not batches, so that their item count is known without the
+	// body.
 	Single []string
 }
 
 // Gate rejects calls over a tenant's rate limit from their headers alone, without decoding, tracing
-// or logging them. It returns the same error as the Quota interceptor. It checks only tenants that
-// were rate limited in the last second, so other tenants are unaffected and each limited tenant is
-// still logged about once a second.
+// or logging them. It checks only tenants that the Quota interceptor rate limited in the last
+// second, and returns the same error. About once a second, a limited tenant's call therefore still
+// reaches that interceptor and is logged.
 //
-// The rejection is delayed by HoldMax, and is sent even if the limit has recovered by then.
-// Otherwise all delayed calls would be decoded only to compete for one token.
+// The rejection is delayed by HoldMax, and is sent even if the tenant is back under its limit by
+// then. Otherwise all delayed calls would be decoded, although the limit might admit only one.
 func Gate(cfg GateConfig, next http.Handler) http.Handler {
 	return &earlyRejecter{
 		GateConfig: cfg, next: next, ids: newIDGenerator(),
@@ -93,7 +95,8 @@ func (e *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.Te
 	return p.Tenant.ID, e.Quotas.Peek(p.Tenant.ID, &limits, slices.Contains(e.Single, r.URL.Path))
 }
 
-// delay waits for HoldMax or until the client disconnects, unless no delay slot is free.
+// delay waits for HoldMax or until the client disconnects. It returns at once if too many calls are
+// already delayed.
 func (e *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
 	if !e.delayed.acquire(tenantID) {
 		return

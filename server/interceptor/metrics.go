@@ -17,7 +17,8 @@ import (
 // codesMax is one more than the largest Connect code.
 const codesMax = int(connect.CodeUnauthenticated) + 1
 
-// durationBuckets is in seconds, and ranges from a memory read to the longest wait.
+// durationBuckets are the latency histogram's bounds in seconds, from a memory read to the longest
+// long poll.
 var durationBuckets = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 45}
 
 // Meter records RPC counts, RPC latency and quota rejections. It resolves all label values in
@@ -82,7 +83,8 @@ func (m *Meter) Intercept(next connect.ServerFunc) connect.ServerFunc {
 	}
 }
 
-// recordEarlyReject records a call that Gate rejected before it reached Intercept.
+// recordEarlyReject records a call that the rate-limiting HTTP middleware, Gate, rejected before it
+// reached Intercept.
 func (m *Meter) recordEarlyReject(method *Method, f *fault.Fault, elapsed time.Duration) {
 	metrics := m.methods[method]
 	metrics.latency.Observe(elapsed.Seconds())

@@ -18,9 +18,9 @@ const RequestIDHeader = "X-Request-Id"
 
 const requestIDCharsMax = 64
 
-// RequestID creates the Call, so it must precede the other interceptors. It echoes the client's
-// request ID, or generates one if that is missing or invalid. It converts every error to a Connect
-// error that carries the ID.
+// RequestID creates the per-request state (Call) that the other interceptors use, so it must come
+// first. It echoes the client's request ID, or generates one if that is missing or invalid. It
+// converts every error to a Connect error that carries the ID.
 func RequestID(methods Methods, clock func() time.Time) connect.ServerInterceptor {
 	ids := newIDGenerator()
 	return func(next connect.ServerFunc) connect.ServerFunc {

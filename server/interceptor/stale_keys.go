@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// staleRetryAfter is short, because a retry may reach a server with a current cache.
+// staleRetryAfter is the retry delay when this server's API key cache is stale. It is short,
+// because a retry may reach another server.
 const staleRetryAfter = time.Second
 
 var errStale = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,

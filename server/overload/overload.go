@@ -1,5 +1,5 @@
-// Package overload sheds load when the store is saturated. It keeps goodput flat by rejecting
-// excess calls early, before they have changed anything.
+// Package overload sheds load when the store is saturated. It keeps useful throughput steady by
+// rejecting excess calls early, before they have changed anything.
 //
 // A call needs a permit before its body is read, and a slot before it uses the store. The number of
 // permits is fixed and bounds memory. The number of slots adapts to latency (see Controller). The
@@ -12,8 +12,9 @@
 //	… call the store …
 //	t.Done(overload.Answered, items)                       // then send the response
 //
-// Calls queue for slots by class, and the highest class is served first. A fifth of the permits and
-// slots is reserved for Finish, so lower classes cannot starve it.
+// Calls queue for slots by priority class. The highest class, Finish, is for completing, extending
+// and releasing grants. It is served first, and a fifth of the permits and slots is reserved for
+// it, so that lower classes cannot starve it.
 //
 // The package does not depend on any transport, store or metrics library.
 package overload
@@ -30,20 +31,20 @@ import (
 
 // Limits and defaults.
 const (
-	// QueueWaitDefault is short, so that rejections are fast. A longer queue would only add
-	// latency.
+	// QueueWaitDefault is how long a call may wait for a slot. It is short, so that rejections are
+	// fast. A longer wait would only add latency.
 	QueueWaitDefault = 50 * time.Millisecond
 	// QueueWaitMax is the largest Config.QueueWait.
 	QueueWaitMax = time.Second
-	// finishWaitFactor multiplies the queue timeout for Finish. A slow store frees slots only as
-	// whole batches end, and a rejected completion may cause a duplicate.
+	// finishWaitFactor lets Finish calls wait that many times longer, because a rejected completion
+	// may cause a duplicate, and a slow store frees slots only when a whole batch ends.
 	finishWaitFactor = 10
 	// CeilingMax is the largest Config.Ceiling.
 	CeilingMax = 1 << 20
 	// 1/finishShare of the permits and slots is reserved for Finish.
 	finishShare = 5
-	// Console calls may hold 1/consoleShare of the slots, because a list reads far more than a
-	// claim.
+	// Calls of the Console class may hold at most 1/consoleShare of the slots, because listing
+	// records reads far more data than a claim does.
 	consoleShare = 4
 	// The mean retry delay is retryUnit times the ratio of offered to admitted calls. Each delay is
 	// clamped between retryMin and RetryAfterMax.
@@ -109,9 +110,9 @@ type Limiter struct {
 	inFlight atomic.Int64 // permits in use
 	slots    atomic.Int64 // copy of the controller's limit, for lock-free reads
 	queueMax atomic.Int64 // current queue length limit per class
-	dense    atomic.Bool  // only one call in denseStep is timed
-	rejected atomic.Int64 // rejections in the current window
-	overload atomic.Int64 // Controller.Overload times 1000
+	dense    atomic.Bool  // traffic is heavy, so latency is sampled for only one call in denseStep
+	rejected atomic.Int64 // rejections in the Controller's current measurement interval
+	overload atomic.Int64 // ratio of offered to admitted calls, times 1000
 	classes  [Classes]counters
 
 	mu struct {
@@ -125,7 +126,8 @@ type Limiter struct {
 	}
 }
 
-// counters holds the statistics of one class. Writes need mu, except to shed. Reads do not.
+// counters holds the statistics of one class. Reads need no lock. Writes hold Limiter.mu, except
+// writes to counters.shed.
 type counters struct {
 	queued, admitted, shed atomic.Int64
 }
@@ -152,7 +154,7 @@ func (l *Limiter) RetryAfter() time.Duration {
 	return min(max(after, retryMin), RetryAfterMax)
 }
 
-// InFlight returns the number of permits in use. Parked calls hold none.
+// InFlight returns the number of permits in use. A long poll holds none while it waits.
 func (l *Limiter) InFlight() int64 { return l.inFlight.Load() }
 
 // Queued returns the number of calls of class c that are waiting for a slot.

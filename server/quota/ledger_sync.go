@@ -12,20 +12,24 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A ledger holds one tenant's usage counters. It is stored in the registry, in the form of a job row.
+// Each server collects usage changes in memory, and its Census merges them into the ledgers in
+// batches.
+
 const (
-	syncTenantsMax = 500 // per syncPeriod
+	syncTenantsMax = 500 // tenants synced per syncPeriod
 	syncRowsMax    = 25  // ledgers per registry change, to fit registry.ChangeBytesMax
 	conflictsMax   = 5   // attempts at a conflicting write
 )
 
-// row is a mutable copy of a tenant's ledger (its stored usage counters) and the job that holds it.
+// row is a mutable copy of a tenant's ledger, with the registry row that stores it.
 type row struct {
 	job registry.Job
 	ledger
 }
 
-// syncLoop periodically merges this server's usage changes into the ledgers, and loads those of
-// other servers.
+// syncLoop periodically merges this server's usage changes into the ledgers, and reloads the
+// ledgers to see other servers' changes.
 func (c *Census) syncLoop(ctx context.Context) {
 	q := c.cfg.Quotas
 	checked, loaded := q.monotonic(), q.monotonic()
@@ -52,7 +56,7 @@ func (c *Census) syncLoop(ctx context.Context) {
 
 // flushAll merges all changes of all tenants.
 func (c *Census) flushAll(ctx context.Context) error {
-	for range 2 { // the first pass resends an unconfirmed batch, and the second sends the pending changes
+	for range 2 { // twice, because a tenant's first sync may only resend an earlier, unconfirmed batch
 		dirty := mostUrgent(c.cfg.Quotas, math.MaxInt, func(e *entry) (float64, bool) {
 			return float64(len(e.mu.counters.pending.changes)), e.mu.counters.dirty()
 		})
@@ -73,7 +77,7 @@ func (c *Census) flushAll(ctx context.Context) error {
 func (c *Census) sync(ctx context.Context, tenants []claim.TenantID) error {
 	for chunk := range slices.Chunk(tenants, syncRowsMax) {
 		err := c.merge(ctx, chunk)
-		if errors.Is(err, registry.ErrConflict) { // one tenant must not hold up the others
+		if errors.Is(err, registry.ErrConflict) { // retry singly, so that one tenant's conflict does not block the others
 			for i := range chunk {
 				if err = retryConflicts(func() error { return c.merge(ctx, chunk[i:i+1]) }); err != nil {
 					break
@@ -130,7 +134,7 @@ func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) 
 		}
 	})
 	if err == nil && (c.cfg.Quotas.epoch.Load() == 0 || job.Updated > c.now().Add(tick)) {
-		err = c.readClock(ctx) // the estimate of store time is missing or behind
+		err = c.readClock(ctx) // this server's estimate of store time is missing, or is earlier than the row's last update
 	}
 	if err != nil {
 		return nil, err
@@ -139,7 +143,7 @@ func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) 
 	return &row{job, decodeLedger(job.Params, c.now())}, nil
 }
 
-// write stores and caches ledgers, unless one has changed since it was read.
+// write stores and caches ledgers atomically. It fails if any has changed since it was read.
 func (c *Census) write(ctx context.Context, rows ...*row) (err error) {
 	if len(rows) == 0 {
 		return nil
@@ -173,7 +177,7 @@ func (c *Census) adopt(job *registry.Job, read time.Duration) {
 	e.mu.counters.adopt(&l, read, q.storeTime(0))
 }
 
-// load reads the clock and all ledgers, and deletes those of tenants that are gone.
+// load reads the store's clock and all ledgers, and deletes the ledgers of tenants that are gone.
 func (c *Census) load(ctx context.Context) error {
 	if err := c.readClock(ctx); err != nil {
 		return err
@@ -210,13 +214,13 @@ func (c *Census) load(ctx context.Context) error {
 func (c *Census) remove(ctx context.Context, reason string, rows ...registry.Write[registry.Job]) {
 	entry := registry.AuditEntry{Actor: "warifu", Action: "usage.delete", Target: fmt.Sprintf("%d usage rows", len(rows)), Reason: reason}
 	_, err := callWithTimeout(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Jobs: rows, Audit: []registry.AuditEntry{entry}})
-	if !errors.Is(err, registry.ErrConflict) { // another server was faster
+	if !errors.Is(err, registry.ErrConflict) { // a conflict means that another server got there first
 		c.failed(ctx, "delete usage rows", err)
 	}
 }
 
 // obsoleteAfter is the age at which an unused row is deleted. Such a row is an unknown tenant's
-// ledger, or a report written by an earlier release.
+// ledger, or holds usage in the format of an earlier release.
 const obsoleteAfter = 24 * time.Hour
 
 // jobs visits every usage row that is in the given job state.
@@ -233,7 +237,7 @@ func (c *Census) jobs(ctx context.Context, scope registry.Scope, state registry.
 			}
 		}
 		for i := range page.Unreadable {
-			// A ledger can be recounted, so an unreadable one is deleted.
+			// Delete an unreadable ledger. It is rebuilt by counting the tenant's records.
 			if f := &page.Unreadable[i]; f.Ref.Name == ledgerID(f.Tenant).String() {
 				c.remove(ctx, "the row is unreadable", registry.Delete(registry.Job{Head: f.Head, ID: ledgerID(f.Tenant), Tenant: f.Tenant}))
 			}

@@ -14,6 +14,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A tenant's usage is kept as counters in the registry, which each server caches. The background job
+// Census syncs them, and occasionally corrects them by counting the tenant's records (an "audit").
+
 // JobKind is the kind of the registry rows that hold usage.
 const JobKind = "usage"
 
@@ -38,8 +41,8 @@ type Consumer struct {
 	Counts
 }
 
-// Report is a tenant's usage by consumer. Began and Ended are the time at which the
-// stored counters were read.
+// Report is a tenant's usage by consumer. Began and Ended both hold the time at which the stored
+// counters were read.
 type Report struct {
 	Began claim.Time `json:"began_us"`
 	Ended claim.Time `json:"ended_us"`
@@ -51,21 +54,22 @@ type Report struct {
 
 // Usage is this server's current view of a tenant's usage.
 type Usage struct {
-	// Counts leave out expired records. Lapsed comes from the last audit.
+	// Counts leave out expired records. Counts.Lapsed, the number of expired leases, is as of the
+	// last audit.
 	Counts
 	// Report is nil until the tenant's first audit has finished.
 	Report *Report
 	// Age is how long ago the stored counters were read; 0 without a Report.
 	Age time.Duration
-	// RequestsPerSecond and ItemsPerSecond were admitted or charged by this
-	// process, over the last RateWindow.
+	// RequestsPerSecond and ItemsPerSecond are the traffic that this process counted against the
+	// tenant's rate limits, averaged over the last RateWindow.
 	RequestsPerSecond, ItemsPerSecond float64
 	// Limits are the limits passed to Quotas.Usage.
 	Limits Limits
 }
 
-// Usage returns a tenant's cached usage, with l as its limits. It does no I/O, but makes Census
-// update the tenant within seconds.
+// Usage returns a tenant's cached usage, with l as its limits. It does no I/O, but prompts Census
+// to refresh the cache within seconds.
 func (q *Quotas) Usage(tenant claim.TenantID, l *Limits) Usage {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -81,9 +85,9 @@ func (q *Quotas) Usage(tenant claim.TenantID, l *Limits) Usage {
 	return u
 }
 
-// Refresh reads a tenant's stored counters and counts its unfinished claims, so that
-// the next Usage is current. It does not repeat a slow count at once, and does nothing
-// without a Census.
+// Refresh reads a tenant's stored counters and counts its unfinished claims, so that the next Usage
+// is current. It skips the count if the previous one was both slow and recent. It does nothing if
+// there is no Census.
 func (q *Quotas) Refresh(ctx context.Context, tenant claim.TenantID) error {
 	c := q.census.Load()
 	if c == nil {
@@ -115,10 +119,11 @@ func (q *Quotas) used(e *entry, now time.Duration) Counts {
 	return c
 }
 
-// report names the largest consumers and sums up the others. It modifies lines.
+// report merges two maps by consumer name: the usage counters and the counts of unfinished claims.
+// It lists the largest consumers and sums up the others. It modifies the first map.
 func report(lines, unfinished map[string]Counts) *Report {
 	for name, c := range lines {
-		c.InDoubt = 0 // unfinished has a more recent count
+		c.InDoubt = 0 // replaced below by a more recent count
 		lines[name] = c
 	}
 	for name, c := range unfinished {
@@ -140,7 +145,8 @@ func report(lines, unfinished map[string]Counts) *Report {
 	return r
 }
 
-// largest returns the named consumers, those with the most bytes first.
+// largest returns the consumer names, those with the most bytes first. It omits the catch-all entry
+// for other consumers.
 func largest(lines map[string]Counts) []string {
 	names := slices.SortedFunc(maps.Keys(lines), func(a, b string) int {
 		return cmp.Or(cmp.Compare(lines[b].Bytes, lines[a].Bytes), cmp.Compare(a, b))

@@ -15,11 +15,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A tenant's stored usage counters (its "ledger") can drift. An audit corrects them by recounting the
+// records claimed before a cutoff time, one page ("step") at a time. Routine audits are periodic and
+// slow. Urgent ones are faster, and run when a ledger is known to be wrong.
+
 const (
 	auditLease = "usage-audit"
 	leaseTTL   = 2 * time.Minute
-	// routineStepDelay follows each step of a routine audit. It limits all servers together
-	// to 30,000 records a minute.
+	// routineStepDelay is the pause after each step of a routine audit. Only one server audits at a
+	// time, so this limits the installation to 30,000 records a minute.
 	routineStepDelay = 2 * time.Second
 	// After each step, an urgent audit sleeps urgentDelayFactor times the step's duration.
 	urgentDelayFactor = 3
@@ -27,12 +31,12 @@ const (
 	// turnMax is how long one tenant is audited before the progress is saved and
 	// another tenant gets a turn.
 	turnMax = 30 * time.Second
-	// commitDelay postpones counting until claims made just before audit.Cutoff have committed.
+	// commitDelay postpones counting until claims made just before the cutoff have committed.
 	commitDelay = 200 * time.Millisecond
 	// auditConsumersMax limits the consumers that an audit counts separately in memory.
 	auditConsumersMax = 10 * ConsumersMax
-	// Servers of earlier releases recount every IntervalDefault. After legacyQuiet without a
-	// recount, they are assumed to have stopped.
+	// Servers of earlier releases do not update ledgers, but store a full recount every
+	// IntervalDefault. After legacyQuiet without such a recount, they are assumed to have stopped.
 	legacyQuiet = 3 * IntervalDefault
 )
 
@@ -45,8 +49,8 @@ const (
 	urgent // the counters are known to be wrong
 )
 
-// wrongUntil returns the time up to which a ledger is known to have missed changes. Servers of
-// earlier releases do not update ledgers, and legacy is when one was last active.
+// wrongUntil returns the time up to which a ledger is known to have missed changes. legacySeenAt is
+// when a server of an earlier release was last active, or 0.
 func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
 	if stopped := legacy.Add(legacyQuiet); legacy != 0 && stopped <= now {
 		return max(l.Recount, stopped)
@@ -54,13 +58,14 @@ func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
 	return l.Recount
 }
 
-// auditor corrects each tenant's ledger, its stored usage counters, by recounting the records. Its
-// lease only avoids duplicate work, because a ledger accepts each range of records once.
+// auditor runs the audits, on the server that holds a registry lease. The lease only avoids
+// duplicate work: two auditors would not double-count, because auditor.save stores each range of
+// records once.
 type auditor struct {
 	*Census
 	lease   leasejob.Lease
 	renewAt time.Duration // on the monotonic clock; 0 while the lease is not held
-	round   claim.Time    // a cycle is complete once every tenant is audited after this time
+	round   claim.Time    // a round, counted in the metrics, ends once every tenant is audited after this time
 	retryAt map[claim.TenantID]time.Duration
 }
 
@@ -176,8 +181,8 @@ func (a *auditor) release(ctx context.Context) {
 	}
 }
 
-// auditTenant starts or continues a tenant's audit, and saves its progress even after an error.
-// from is a lower bound on the cutoff of a new audit.
+// auditTenant starts or continues a tenant's audit, and saves its progress even after an error. A
+// new audit's cutoff is no earlier than minCutoff.
 func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from claim.Time) error {
 	var r *row
 	err := retryConflicts(func() (err error) {
@@ -207,7 +212,7 @@ func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from c
 		defer cancel()
 	}
 	return errors.Join(err, a.save(ctx, r, func(l *ledger) {
-		if errors.Is(err, storage.ErrCursor) { // the ledger was copied from another store
+		if errors.Is(err, storage.ErrCursor) { // the saved cursor was copied from another store, so start over
 			l.Audit = nil
 			return
 		}

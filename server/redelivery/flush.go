@@ -13,6 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A Meter counts in memory how late each consumer's redeliveries arrive. A flush adds the counts since
+// the previous flush ("deltas") to the registry. There, a tenant's statistics are spread over a few
+// rows ("shards"), with one entry per consumer.
+
 // Run flushes the counts to the registry periodically, and once more when ctx is done. It logs
 // failures and continues. Call it once.
 func (m *Meter) Run(ctx context.Context) error {
@@ -98,7 +102,8 @@ func markFlushed(deltas []*delta) {
 	}
 }
 
-// buildChange merges deltas into a tenant's rows. It returns the write and the updated entries.
+// buildChange merges deltas into a tenant's rows. It returns the registry change, the updated
+// entries, and how many entries were evicted to make room.
 func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow, deltas []*delta) (c registry.Change, entries map[*delta]*entry, evicted int) {
 	c.ID, entries = registry.NewID(), map[*delta]*entry{}
 	now, changed := claim.FromTime(m.cfg.Clock()), map[registry.ID]shardRow{}
@@ -107,7 +112,7 @@ func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow
 		row := rows[id]
 		e, out, ok := row.add(d, now)
 		if evicted += out; ok {
-			copied := *e // a later add may move the entry
+			copied := *e // a later row.add may invalidate the pointer
 			entries[d] = &copied
 		}
 		rows[id], changed[id] = row, row

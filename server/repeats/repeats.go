@@ -25,7 +25,7 @@ const (
 	ways = 16
 )
 
-// Decisions is the number of decisions.
+// Decisions is the number of claim.Decision values.
 const Decisions = int(claim.AttemptEnded) + 1
 
 // Repeat holds the redelivery counts of one event.
@@ -128,7 +128,8 @@ func (m *Meter) Of(k *claim.Key, now claim.Time) (Repeat, bool) {
 	return e.Repeat, true
 }
 
-// Top returns up to limit events, most repeated first. The filter include must not call the Meter.
+// Top returns the most repeated events that pass the filter function, in descending order and up to
+// the limit. The filter runs under a lock, so it must not call the Meter.
 func (m *Meter) Top(limit int, now claim.Time, include func(*claim.Key) bool) (top []Repeat) {
 	for i := range m.sets {
 		top = m.sets[i].collect(top, now, include)

@@ -1,13 +1,13 @@
 // Package settle reconciles a server's fail-open journal with the store after an outage, and raises
-// findings for the runs that need an operator's attention.
+// findings for the unprotected runs that need an operator's attention.
 //
 // It never writes claims. A journal entry does not prove that the handler ran, and an event that
-// never ran must be granted on redelivery. A client that knows the outcome calls Reconcile within
-// Config.Grace, and a run that is recorded that way raises no finding.
+// never ran must be granted on redelivery. Instead, clients have Config.Grace to report their
+// outcomes through the Reconcile RPC. A run that is recorded that way raises no finding.
 //
 // An outage can produce millions of entries, so findings are aggregated. There is at most one per
-// journal file, consumer and kind, with counts and sample events. A run that a retry recorded in
-// two files is counted in both.
+// journal file, consumer and kind, with counts and sample events. If a retried claim was journaled
+// in two files, its run is counted in both.
 //
 // Reconciliation is idempotent. A file is rotated first, so its contents cannot change. Each
 // consumer's results are one audited registry.Change, whose ID is derived from the file and the
@@ -60,8 +60,8 @@ type Config struct {
 	Journal  *journal.Journal
 	Store    Store
 	Registry Registry
-	// Lenient reports whether a consumer accepts digests that have no scheme in common with the
-	// stored ones. Nil means that no consumer does.
+	// Lenient reports whether a consumer accepts a claim whose digests cannot be compared with the
+	// stored ones, because they use different hash schemes. Nil means that no consumer does.
 	Lenient func(tenant claim.TenantID, consumer string) bool
 	Clock   func() time.Time
 	// Pause waits, or returns the context's error.
@@ -169,7 +169,8 @@ func (s *Settler) Once(ctx context.Context) (files int, err error) {
 	return files, ctx.Err()
 }
 
-// nextFile returns the oldest file if it is due, or nil. It first rotates a file that is active.
+// nextFile returns the oldest journal file if it is due, or nil. If that file is still being
+// written, it rotates the journal first.
 func (s *Settler) nextFile() (*journal.Front, error) {
 	for range 2 {
 		f, err := s.cfg.Journal.Front()
@@ -262,7 +263,7 @@ func firstItemError(found []storage.Found, want int) error {
 	return nil
 }
 
-// withRetries retries call, unless it fails with a conflict or a validation error.
+// withRetries runs the function and retries its errors, except conflicts and validation errors.
 func (s *Settler) withRetries(ctx context.Context, call func(context.Context) error) error {
 	for try := 1; ; try++ {
 		callCtx, cancel := context.WithTimeout(ctx, callTimeout)

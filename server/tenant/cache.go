@@ -24,8 +24,7 @@ type Principal struct {
 	Stored bool
 }
 
-// Consumer reports whether the key may access the named consumer. Callers treat false like a
-// missing scope.
+// Consumer reports whether the key may access the named consumer. If not, callers deny permission.
 func (p *Principal) Consumer(name string) bool { return strings.HasPrefix(name, p.ConsumerPrefix) }
 
 // TenantName returns the tenant's name, or "" for a platform admin key.
@@ -36,7 +35,8 @@ func (p *Principal) TenantName() string {
 	return p.Tenant.Name
 }
 
-// Directory is the tenant and key cache. It holds the current Table and is safe for concurrent use.
+// Directory caches tenants and API keys as an immutable snapshot, a Table. It is safe for
+// concurrent use.
 type Directory struct {
 	table atomic.Pointer[Table]
 }
@@ -88,7 +88,7 @@ func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 	return &c.principal, true
 }
 
-// Secret derives a secret from a key's stored hash. Each value of use yields a different one. It
+// Secret derives a secret from an API key's stored hash, a different one for each purpose. It
 // returns false for an unknown key, and does not check revocation or expiry.
 func (d *Directory) Secret(keyID, use string) ([]byte, bool) {
 	c, known := d.table.Load().keys[keyID]
@@ -99,8 +99,9 @@ func (d *Directory) Secret(keyID, use string) ([]byte, bool) {
 	return secret, err == nil // HKDF fails only for much longer outputs
 }
 
-// Used returns the last-use times to pass to Registry.Seen. It includes a registry key only if its
-// time has advanced by registry.SeenGrain since Used last returned it. Calls must not overlap.
+// Used returns when API keys were last used, by key ID, for storing with Registry.Seen. It includes
+// only keys from the registry whose time has advanced by registry.SeenGrain since Used last
+// returned them. Calls must not overlap.
 func (d *Directory) Used() map[string]claim.Time {
 	used := map[string]claim.Time{}
 	for id, c := range d.table.Load().keys {

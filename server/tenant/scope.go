@@ -15,7 +15,7 @@ const (
 	ScopeAdminPlatform                   // manage all tenants; only for platform admin keys
 	scopeEnd
 
-	// ScopeDefault applies to configured keys that list no scopes.
+	// ScopeDefault applies to keys in the configuration file that list no scopes.
 	ScopeDefault = ScopeClaim | ScopeRead
 	scopesKnown  = scopeEnd - 1
 )
@@ -24,7 +24,7 @@ const (
 // not change.
 var scopeNames = [...]string{"claim", "read", "resolve", "admin:tenant", "admin:platform"}
 
-// Has reports whether s contains all of want.
+// Has reports whether s contains all the given scopes.
 func (s Scope) Has(want Scope) bool { return s&want == want }
 
 // Names returns the names of the scopes in s, in a fixed order. Bits that have

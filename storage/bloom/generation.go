@@ -13,16 +13,18 @@ import (
 )
 
 const (
-	// filterShards reduces lock contention. The library's filters are not safe for concurrent use.
+	// filterShards is the number of separately locked parts of a filter. A bits.BloomFilter is not
+	// safe for concurrent use, and a single lock would be contended.
 	filterShards = 64
 	// memoryMin is the smallest memory limit that gives every shard a useful size.
 	memoryMin = 64 << 10
 )
 
-// generation is one sharded Bloom filter. Its random seed stops clients from crafting collisions.
+// generation is one sharded Bloom filter. Keys cannot be removed from it, so it is eventually
+// replaced by a new generation. Its random seed stops clients from crafting collisions.
 type generation struct {
 	seed      maphash.Seed
-	capacity  int64 // keys for which the false positive rate holds
+	capacity  int64 // number of keys up to which the false positive rate holds
 	tenantMax int64 // limit on the keys of one tenant
 	bytes     int64
 
@@ -36,7 +38,7 @@ type shard struct {
 	filter *bits.BloomFilter
 }
 
-// keysWithin returns the largest capacity whose generation fits in bytes.
+// keysWithin returns the largest capacity of a generation that fits in the given memory.
 func keysWithin(bytes int64, falsePositives float64) int64 {
 	usable := float64(bytes)*8 - filterShards // each shard rounds up by at most one bit
 	return max(1, int64(usable*math.Ln2*math.Ln2/-math.Log(falsePositives)))
@@ -85,8 +87,8 @@ func (g *generation) maybeHas(k claim.Key) bool {
 func (g *generation) isFull() bool { return g.keys.Load() >= g.capacity }
 
 // add adds k and reports whether it was new. To bound the false-positive rate, it ignores keys
-// beyond the tenant's limit or 9/8 of the capacity. The extra eighth is for keys that arrive during
-// a rotation.
+// beyond the tenant's limit or 9/8 of the capacity. The extra eighth is for keys that arrive while
+// a full generation is being replaced.
 func (g *generation) add(k claim.Key) bool {
 	tenant := g.tenant(k.Tenant)
 	if tenant.Load() >= g.tenantMax || g.keys.Load() > g.capacity+g.capacity/8 {

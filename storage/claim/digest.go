@@ -2,7 +2,8 @@ package claim
 
 import "bytes"
 
-// Digest is a fingerprint of an event's content under a named scheme.
+// Digest is a hash of an event's content. Scheme names the method that computed it, and only
+// digests of the same scheme can be compared. A claim may carry several, with different schemes.
 type Digest struct {
 	Scheme string
 	Value  []byte
@@ -41,8 +42,9 @@ func Compare(stored, given []Digest) Agreement {
 	return NoCommon
 }
 
-// union adds the new schemes of given to stored, up to DigestsMax. A takeover uses it when the sets
-// agree, so that clients can migrate to a new scheme by sending both for one retention period.
+// union returns the stored digests plus those given digests whose scheme is new, up to DigestsMax.
+// A takeover stores the union if the sets agree. Clients can thus migrate to a new scheme by
+// sending both the old and the new digest for one retention period.
 func union(stored, given []Digest) []Digest {
 	out := stored
 	for i := range given {

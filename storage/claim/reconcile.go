@@ -19,8 +19,9 @@ const (
 
 // Run is an attempt that was, or may have been, run unprotected.
 type Run struct {
-	// Claim is the request that the attempt would have sent. Its InsertBefore is when the run
-	// becomes too old to record. With Ran, its Record must hold the run's result: see RanAlone.
+	// Claim is the request that the attempt would have sent. Claim.InsertBefore is when the run
+	// becomes too old to record. If Evidence is Ran, Claim.Record must hold the run's result,
+	// marked by Completion.RanAlone.
 	Claim    Request
 	Evidence Evidence
 }
@@ -35,7 +36,7 @@ const (
 	RunUnchanged            // the record already reflects the run
 	RunRecorded             // there was no record, and a completed one is now stored
 	RanTwice                // another attempt completed the same content
-	RunConflict             // the run's digest differs from that of a completed record or of its own attempt
+	RunConflict             // the digests differ, and the record is completed or belongs to the run's attempt
 	MayRunTwice             // the record belongs to another attempt, so both may run or have run
 	CannotTell              // there is no record, but the run is so old that one may have expired
 	RunUnknown              // there is no record, and the run may or may not have happened
@@ -53,8 +54,9 @@ func (s Settlement) String() string { return enumName(settlementNames[:], uint8(
 // Doubtful reports whether the settlement needs an operator's attention.
 func (s Settlement) Doubtful() bool { return s >= RanTwice }
 
-// Reckoning is a settlement and at most one write that it requires: an insert of the run's claim, a
-// swap, or a completion. If the write's guard fails, call Reconcile again.
+// Reckoning is a settlement and the write that it requires, if any: an insert of the run's claim, a
+// replacement of the record (Swap), or a completion. Writes are conditional. If one is not applied
+// because the record has changed, call Reconcile again.
 type Reckoning struct {
 	Settlement Settlement
 	Insert     bool
@@ -67,9 +69,9 @@ func (r *Reckoning) Writes() bool {
 	return r.Insert || r.Swap.Kind != NoSwap || r.Complete != nil
 }
 
-// Reconcile compares the run with its key's record, which is zero if absent. After the returned
-// write is applied, the same run yields RunUnchanged. As in Decide, another attempt's expired
-// record counts as absent.
+// Reconcile compares the run with the event's record, which is zero if absent. After the returned
+// write is applied, the same run yields RunUnchanged. As for a normal claim, another attempt's
+// expired record counts as absent.
 func (r *Run) Reconcile(rec *Record, now Time) Reckoning {
 	own := rec.State != Absent && rec.AttemptID == r.Claim.Attempt
 	switch {
@@ -105,7 +107,8 @@ func (r *Run) reconcileAbsent(rec *Record, now Time) Reckoning {
 	return Reckoning{Settlement: RunRecorded, Swap: beginAnew(rec, &r.Claim, now)}
 }
 
-// reconcileOwn handles an attempt that the store granted, but whose response was lost.
+// reconcileOwn handles a record that belongs to the run's own attempt. That happens if the store
+// granted the claim, but the response was lost and the worker failed open.
 func (r *Run) reconcileOwn(rec *Record) Reckoning {
 	if r.Evidence != Ran {
 		return Reckoning{Settlement: RunUnchanged}
@@ -132,8 +135,8 @@ func (r *Run) Applied(rec *Record) bool {
 // duplicates and claim lists can recognize it. Its value is the time of the run.
 const UnprotectedSince = "warifu.unprotected_at"
 
-// RanAlone returns a copy of c that is marked with UnprotectedSince. The mark may exceed
-// MetadataMax by one entry.
+// RanAlone returns a copy of c with an UnprotectedSince entry in its metadata. The entry is added
+// even if the metadata already has MetadataMax entries.
 func (c Completion) RanAlone(at Time) *Completion {
 	mark := Pair{Name: UnprotectedSince, Value: at.Std().Format(time.RFC3339)}
 	c.Metadata = slices.DeleteFunc(slices.Clone(c.Metadata), func(p Pair) bool { return p.Name == mark.Name })

@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Activity rows lie at the end of the registry's key range and use its checksums. Older binaries
-// therefore preserve and verify them.
+// activityLower is the lowest key of the activity rows, which hold traffic counts and event
+// history. These rows lie at the end of the registry's key range and use its checksum format, so
+// that older releases that do not know them still preserve and verify them.
 var activityLower = namedKey(tagActivity, "")
 
 // activityKeyPrefixLen is the length of an activity key's prefix and tenant.
@@ -142,8 +143,8 @@ func (s activityStore) Purge(ctx context.Context, tenant claim.TenantID) (delete
 	return deleted, nil
 }
 
-// commitBuilt applies b under Store.mu. Callers fill b beforehand, so that encoding does not block
-// claims.
+// commitBuilt commits the writes in b under Store.mu. Callers encode them beforehand, so that
+// encoding does not block claims.
 func (s activityStore) commitBuilt(ctx context.Context, b *builder) error {
 	if err := s.lockToWrite(ctx); err != nil {
 		b.discard()

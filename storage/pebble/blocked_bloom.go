@@ -5,7 +5,8 @@ import (
 	"runtime"
 )
 
-// A block is one CPU cache line. All bits of a key are in the same block.
+// The Bloom filter is divided into blocks of one CPU cache line. All bits of a key are in the same
+// block.
 const (
 	blockWords = 8
 	blockBits  = blockWords * 64
@@ -13,9 +14,9 @@ const (
 	blockShift = 9
 )
 
-// blockedBloom is a blocked Bloom filter. A lookup costs one cache miss. A standard filter costs
-// one per hash function, about 7% of the server's CPU time. In exchange, the false-positive rate is
-// 0.96% instead of 0.84%, at 10 bits per key and 6 hashes.
+// blockedBloom is a blocked Bloom filter, in which a lookup costs one cache miss. A standard filter
+// costs one per hash function, which would take about 7% of the server's CPU time. The price is a
+// false-positive rate of 0.96% instead of 0.84%, at 10 bits per key and 6 hashes.
 type blockedBloom struct{ blocks [][blockWords]uint64 }
 
 func newBlockedBloom(n uint64) *blockedBloom {
@@ -24,7 +25,8 @@ func newBlockedBloom(n uint64) *blockedBloom {
 
 func (b *blockedBloom) bitCount() uint64 { return uint64(len(b.blocks)) * blockBits }
 
-// locate returns the block for hash, and the bit positions to probe, blockShift bits each.
+// locate returns the block for a hash, and the key's bit positions in it, packed into one integer
+// at blockShift bits each.
 func (b *blockedBloom) locate(hash uint64) (block *[blockWords]uint64, probes uint64) {
 	at, _ := bits.Mul64(hash, uint64(len(b.blocks)))
 	// Keys in one block share their upper hash bits, so remix the hash for the probes.

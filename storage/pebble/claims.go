@@ -32,7 +32,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 		}
 		c = s.unlockAndCommit(ctx, s.insertAbsent(ks, reqs, found, at))
 	}
-	for i := range found { // even after an error, because failedAfterReads needs the records
+	for i := range found { // decode even after an error, so that the failure can report which keys have records
 		if _, err := s.decodeLoaded(ks, i, reqs[i].Key, &found[i].Record); err != nil {
 			return failedAfterReads(found, reqs, err)
 		}
@@ -46,7 +46,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return withTime(at, found), nil
 }
 
-// withTime sets the time of each item that has not failed.
+// withTime sets Found.Now, the store time, for each item that has not failed.
 func withTime(at storetime.Reading, found []storage.Found) []storage.Found {
 	for i := range found {
 		if f := &found[i]; f.Err == nil {
@@ -63,7 +63,7 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 		if len(ks.values[i]) > 0 {
 			continue
 		}
-		s.filter.add(ks.hashes[i]) // a filter rebuild may have started since the lookup
+		s.filter.add(ks.hashes[i]) // add it again, in case a rebuild of the Bloom filter started since the lookup
 		s.insert(b, ks.key(i), &reqs[i], &found[i], at)
 	}
 	absent := 0
@@ -129,7 +129,7 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 	return s.change(ctx, len(ts), func(i int) *claim.Key { return &ts[i].Key },
 		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
 			next, changed, _ := ts[i].ApplyDated(cur, at.Now, at.Latest())
-			if at.Behind() && !changed && ts[i].Kind == claim.Extend { // the lease may only seem to have expired
+			if at.Behind() && !changed && ts[i].Kind == claim.Extend { // after the clock jumped back, store time cannot prove that the lease expired
 				return claim.Record{}, false, storage.ErrClockSuspect
 			}
 			return next, changed, nil
@@ -148,7 +148,8 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		})
 }
 
-// change atomically reads each record, applies rule to it, and writes the result if it changed.
+// change atomically reads n records, passes each to the update function, and writes back those that
+// it changed.
 func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 	rule func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error),
 ) ([]storage.Found, error) {
@@ -195,7 +196,7 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 		case err != nil:
 			*f = storage.Found{Err: err}
 		case changed:
-			if next.Completion != f.Record.Completion { // never drop a body that was already acknowledged
+			if next.Completion != f.Record.Completion { // only a new completion: a stored body was already acknowledged
 				s.dropBodyIfFull(&next)
 			}
 			b.put(ks.key(i), &next, &f.Record, separateBody)

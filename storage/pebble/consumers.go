@@ -14,11 +14,13 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// consumerCounts counts the records per consumer in one memtable. A memtable is unsorted, so
-// listing its consumers would otherwise take a full scan.
+// consumerCounts counts the records per consumer in one memtable, a buffer of writes that are not
+// yet flushed to Pebble ("the engine"). A memtable is unsorted, so listing its consumers would
+// otherwise take a full scan.
 type consumerCounts struct {
 	tenants map[claim.TenantID]map[string]*int
-	// prefix and count cache the last consumer, because consecutive records usually share it.
+	// The key prefix and counter of the last consumer seen, cached because consecutive records
+	// usually have the same consumer.
 	prefix []byte
 	count  *int
 }
@@ -52,8 +54,9 @@ func (c *consumerCounts) counter(tenant claim.TenantID, name []byte) *int {
 
 var _ storage.ConsumerIndex = (*Store)(nil)
 
-// Consumers implements storage.ConsumerIndex. A consumer whose last record was
-// deleted during that record's flush is listed until the flush ends.
+// Consumers implements storage.ConsumerIndex, which lists the consumers that have records. If a
+// consumer's last record is deleted while it is being flushed, the consumer stays listed until the
+// flush ends.
 func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) ([]string, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
@@ -62,7 +65,7 @@ func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) ([]strin
 		return nil, err
 	}
 	defer s.closeMu.RUnlock()
-	names := s.memoryConsumers(q) // before the engine, so that a concurrent flush hides nothing
+	names := s.memoryConsumers(q) // memtables first, or a record flushed between the two reads would be missed
 	flushed, err := s.engineConsumers(ctx, q)
 	if err != nil {
 		return nil, s.wrapError("list consumers", err)
@@ -84,7 +87,8 @@ func (s *Store) memoryConsumers(q storage.ConsumerQuery) (names []string) {
 	return names
 }
 
-// engineConsumers seeks from each consumer to the next.
+// engineConsumers lists the consumers that have flushed records. It seeks from each consumer to the
+// next, instead of scanning their records.
 func (s *Store) engineConsumers(ctx context.Context, q storage.ConsumerQuery) (names []string, err error) {
 	tenant := binary.BigEndian.AppendUint64([]byte{recordPrefix}, uint64(q.Tenant))
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{LowerBound: tenant, UpperBound: successor(tenant)})
@@ -108,9 +112,10 @@ func (s *Store) engineConsumers(ctx context.Context, q storage.ConsumerQuery) (n
 	return names, nil
 }
 
-// hasRecord reports whether the engine has a key under prefix that no memtable deletes. The
+// hasRecord reports whether the engine has a key under prefix that no memtable has deleted. The
 // iterator must be at the prefix's first key. If that key is deleted, the search runs backwards
-// from the last one, because sweeps delete increasing IDs from the front.
+// from the last key: event IDs often increase over time, so the last keys are the least likely to
+// have been swept.
 func (s *Store) hasRecord(it *pebble.Iterator, prefix []byte) bool {
 	if !s.deletedInMemory(it.Key()) {
 		return true

@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// A memtable allocates memory in chunks of chunkBytes.
+// A memtable buffers recent writes ("operations") until they are flushed to Pebble. It allocates
+// memory in chunks of chunkBytes.
 const (
 	chunkBits  = 20
 	chunkBytes = 1 << chunkBits
@@ -17,28 +18,28 @@ const (
 // ref locates an operation in a memtable, as chunk<<chunkBits | offset.
 type ref uint32
 
-// memtable holds recent writes as encoded operations in append-only chunks, with a hash table of
-// the newest operation on each key. Neither contains pointers for the garbage collector to scan.
-// Keys are sorted only at flush time. Store.mu guards a memtable until it is frozen, but the bytes
-// in a snapshot never change.
+// memtable holds encoded operations in append-only chunks, with a hash table of the newest
+// operation on each key. Neither contains pointers for the garbage collector to scan. Keys are
+// sorted only at flush time. Store.mu guards a memtable until it is frozen for flushing. Operations
+// never change once added, so scans can read them without the lock.
 type memtable struct {
 	seed    maphash.Seed
 	chunks  [][]byte
-	slots   []uint64 // tag<<32 | ref+1, or 0 if empty
+	slots   []uint64 // the hash table: upper 32 hash bits, then ref+1; 0 if empty
 	used    int
 	bytes   int64
 	stale   []ref  // operations superseded by a newer one on the same key
 	shared  []byte // common prefix of all record keys
-	dueMin  int64  // earliest expiry bucket of any opRecordDue
+	dueMin  int64  // earliest expiry time bucket of the records that the flush must add to the expiry index
 	ranges  []op
-	meta    meta          // from the last commit; zero while the memtable is empty
+	meta    meta          // store metadata as of the last commit; zero while the memtable is empty
 	flushed chan struct{} // closed when the flush has finished
 
 	unfinished map[ref]struct{} // current versions of the records that are not COMPLETED
 	registry   []byte           // copy of the registry operations, so that registry scans skip records
-	activity   [][]byte         // slices of chunks that hold activity operations, for the same reason
+	activity   [][]byte         // likewise for traffic counts and event history, as slices of the chunks
 	consumers  consumerCounts
-	inherited  []ref // first operation on each record that may also be in an older table
+	inherited  []ref // first operation on each record that may have an older version outside this memtable
 }
 
 const slotsMin = 1 << 8
@@ -85,7 +86,8 @@ func (m *memtable) add(ops []byte) bool {
 	return true
 }
 
-// appendRun appends a slice of a chunk to runs, or extends the last run if the two are adjacent.
+// appendRun adds part of a chunk to a list of slices. If the part directly follows the last slice
+// in memory, it extends that slice instead.
 func appendRun(runs [][]byte, part []byte) [][]byte {
 	if n := len(runs) - 1; n >= 0 {
 		if last := runs[n]; len(last) < cap(last) && &last[:cap(last)][len(last)] == &part[0] {
@@ -96,8 +98,8 @@ func appendRun(runs [][]byte, part []byte) [][]byte {
 	return append(runs, part)
 }
 
-// track updates unfinished, inherited and consumers for an operation on a record. replaced is the
-// result of insert.
+// track updates m.unfinished, m.inherited and m.consumers for an operation on a record. The last
+// argument is the kind of the previous operation on that key, or 0 if there was none.
 func (m *memtable) track(o *op, r ref, replaced byte) {
 	switch was, is := hasBucket(replaced), hasBucket(o.kind); {
 	case is && !was:
@@ -138,9 +140,11 @@ func (m *memtable) at(r ref) op {
 	return o
 }
 
-// insert makes r, whose bytes are raw, the newest operation on key. It returns the kind of the
-// operation that r replaces, or 0 if there is none. An opRecord that replaces an opRecordDue
-// becomes one too, so that the flush still adds the record to the expiry index.
+// insert makes r, given with its encoded bytes, the newest operation on key. It returns the kind of
+// the operation that r replaces, or 0 if there is none.
+//
+// An opRecordDue writes a record like opRecord, and also has the flush add it to the expiry index.
+// An opRecord that replaces one takes over its kind, so that the index entry is not lost.
 func (m *memtable) insert(key []byte, r ref, raw []byte) (replaced byte) {
 	if m.used >= len(m.slots)/2 {
 		m.grow()
@@ -184,7 +188,7 @@ func (m *memtable) grow() {
 	}
 }
 
-// prefetchSlots reads the first slot of each hash; see blockedBloom.prefetch.
+// prefetchSlots loads each hash's first slot into the CPU cache, so that the cache misses overlap.
 func (m *memtable) prefetchSlots(hashes []uint64) {
 	var sum uint64
 	for _, hash := range hashes {
@@ -193,7 +197,8 @@ func (m *memtable) prefetchSlots(hashes []uint64) {
 	runtime.KeepAlive(sum)
 }
 
-// prefetchOps reads the first cache lines of each operation; see blockedBloom.prefetch.
+// prefetchOps loads the start of each operation into the CPU cache, so that the cache misses
+// overlap.
 func (m *memtable) prefetchOps(items []sortItem) {
 	const line, lines = 64, 8
 	var sum byte

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// memtables holds the writes that are not yet in the engine. The active memtable receives new
-// writes, and the frozen ones await a flush, oldest first. Store.mu guards it.
+// memtables holds the recent writes that have not been flushed to Pebble yet. The active memtable
+// receives new writes, and the frozen ones await a flush, oldest first. Store.mu guards the struct.
 type memtables struct {
 	active *memtable
 	frozen []*memtable
@@ -25,7 +25,8 @@ func (ms *memtables) get(hash uint64, key []byte) (op, bool) {
 	return op{}, false
 }
 
-// dueMin returns the earliest expiry bucket of any record that is not yet in the expiry index.
+// dueMin returns the earliest time bucket in which an unflushed record expires. Such records are
+// not yet in the on-disk expiry index that the sweep reads.
 func (ms *memtables) dueMin() int64 {
 	earliest := ms.active.dueMin
 	for _, m := range ms.frozen {
@@ -37,8 +38,9 @@ func (ms *memtables) dueMin() int64 {
 // all returns the memtables, oldest first.
 func (ms *memtables) all() []*memtable { return append(slices.Clip(ms.frozen), ms.active) }
 
-// snapshot returns the encoded operations of all memtables, oldest first for each key. For a range
-// of registry or activity keys, it omits the other kinds of operations.
+// snapshot returns the encoded operations that a scan of a key range needs, oldest first for each
+// key. It may include operations outside the range. Registry rows and activity rows (traffic counts
+// and event history) have separate lists, so that scanning them skips the operations on claims.
 func (ms *memtables) snapshot(lower, upper []byte) (chunks [][]byte) {
 	for _, m := range ms.all() {
 		if lower[0] != registryPrefix {

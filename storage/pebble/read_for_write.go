@@ -15,6 +15,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A write first loads the current records of its keys into a keyset. Recent writes are in this
+// package's memtables; older ones have been flushed to Pebble ("the engine"). A large result body is
+// stored under a separate key. A Bloom filter saves the read for most new keys, and a sample of the
+// keys that it rules out is read anyway ("audited") to detect a faulty filter.
+
 // loadTries is how many times a write reads the engine without Store.mu. It then reads once more
 // under the lock, so that frequent flushes cannot starve it.
 const loadTries = 3
@@ -77,7 +82,8 @@ func (s *Store) lookUp(ks *keyset) {
 	}
 }
 
-// lookUpFiltered is lookUp for keys that are probably new.
+// lookUpFiltered is like lookUp, but treats keys that the Bloom filter rules out as absent, unless
+// they are audited. It also adds every key to the filter.
 func (s *Store) lookUpFiltered(ks *keyset) error {
 	s.filter.current.prefetch(ks.hashes)
 	s.mu.memtables.active.prefetchSlots(ks.hashes)
@@ -102,8 +108,8 @@ func (s *Store) lookUpFiltered(ks *keyset) error {
 	return nil
 }
 
-// refresh updates ks.values with the writes that occurred during the unlocked read, and checks the
-// filter's audited negatives. Store.mu is held.
+// refresh updates ks.values with the writes that occurred while the engine was read without the
+// lock. It fails if the engine had a record for a key that the filter ruled out. Store.mu is held.
 func (s *Store) refresh(ks *keyset) error {
 	for _, i := range ks.audits {
 		if len(ks.values[i]) > 0 && s.memtableValue(ks.hashes[i], ks.key(i)) == nil {
@@ -139,7 +145,7 @@ func (s *Store) fetch(ctx context.Context, ks *keyset) (err error) {
 	return nil
 }
 
-// loadBodies completes ks.bodies. It reads the engine only for a record that was
+// loadBodies fills in the rest of ks.bodies. It reads the engine only for a record that was
 // rewritten in memory after its body was flushed. Store.mu is held.
 func (s *Store) loadBodies(ks *keyset) (err error) {
 	for i, value := range ks.values {
@@ -161,8 +167,8 @@ func (s *Store) loadBodies(ks *keyset) (err error) {
 	return nil
 }
 
-// decodeLoaded decodes item i, with its body if that was loaded. An absent
-// record leaves rec as it is.
+// decodeLoaded decodes the record of the i-th key into rec, with its body if that was loaded. It
+// leaves rec unchanged if the key has no record.
 func (s *Store) decodeLoaded(ks *keyset, i int, key claim.Key, rec *claim.Record) (separateBody bool, err error) {
 	if len(ks.values[i]) == 0 {
 		return false, nil
@@ -176,7 +182,8 @@ func (s *Store) decodeLoaded(ks *keyset, i int, key claim.Key, rec *claim.Record
 	return separateBody, nil
 }
 
-// readValue returns a copy of the engine's value for key, or deleted if there is none.
+// readValue returns a copy of the engine's value for key, or the empty sentinel `deleted` if there
+// is none.
 func (s *Store) readValue(key []byte) ([]byte, error) {
 	value, closer, err := s.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -196,7 +203,8 @@ func (s *Store) bodyMissing() error {
 	return s.markCorrupt(errors.Join(storage.ErrDamaged, errors.New("a result body is missing")))
 }
 
-// keyset holds the encoded keys of one call, their hashes and the values loaded for them.
+// keyset holds the encoded keys of one call, their hashes and the values loaded for them. An item
+// is a key's index in the call.
 type keyset struct {
 	buf       []byte
 	ends      []int

@@ -17,13 +17,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The original store may have issued more fencing tokens after the backup. Each came from its clock
-// or its floor (minimum token). A restore skips past both, even if the local clock is wrong.
+// A restored store must not reuse the fencing tokens that the original issued after the backup.
+// Each token is based on the store's time in microseconds, or on a stored minimum (the "floor"). A
+// restore therefore raises the floor far above both, which is safe even if the local clock is
+// wrong.
 const (
-	// restoreFloorJump exceeds the amount by which restarts and takeovers raise the floor.
+	// restoreFloorJump is added to the backup's floor. It exceeds what restarts and takeovers can
+	// have added in the original store since.
 	restoreFloorJump = 24 * time.Hour
-	// restoreClockJump exceeds how long a store keeps running after a backup. It is added to the
-	// time rather than the floor, so it does not accumulate over repeated restores.
+	// restoreClockJump is added to the store's time. It exceeds how long the original can have run
+	// after the backup. Unlike an addition to the floor, it does not accumulate over repeated
+	// restores.
 	restoreClockJump = 10 * 365 * 24 * time.Hour
 )
 
@@ -156,8 +160,8 @@ func (r *RestoreConfig) copyFile(from, to string, want *ManifestFile) (err error
 	return nil
 }
 
-// initStore logs a commit that advances store time and fencing tokens, and then writes the identity
-// file.
+// initStore logs a commit that advances store time and fencing tokens. It then writes the file that
+// identifies the directory as a store.
 func (r *RestoreConfig) initStore() error {
 	s := &Store{cfg: Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock}.withDefaults()}
 	if err := s.openDB(true); err != nil {

@@ -15,8 +15,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The write-ahead log is a sequence of preallocated segment files. Each sync appends one frame.
-// Headers and frames are written twice, in separate blocks:
+// The write-ahead log is a sequence of preallocated segment files. Each sync appends one frame,
+// which holds a group of commits and is padded to whole disk blocks. Segment headers and frames are
+// written twice, in separate blocks:
 //
 //	header, header, frame 1, frame 1, frame 2, frame 2, …
 //
@@ -24,14 +25,16 @@ import (
 // writes. Here, the second copy replaces a corrupt one, the size in the header reveals truncation,
 // and a final "seal" frame shows that another segment must follow. Both copies share one write and
 // one sync, and later frames never touch their blocks.
+//
+// A sealed segment is needed until its commits are flushed from the memtables to Pebble.
 const (
 	// sealBytes are kept free at the end of a segment for its last frame.
 	sealBytes = 2 * blockBytes
-	// sealedMax is the number of sealed segments that triggers a flush. Unbatched commits are
-	// mostly padding, so they fill the log long before the memtable.
+	// sealedMax is the number of sealed segments that triggers a flush. Frames with a single commit
+	// are mostly padding, so the log can grow large long before the memtable is full.
 	sealedMax = 2
-	// sparesMax is how many flushed segments are kept for reuse. One flush frees several, and a new
-	// segment must be filled with zeros.
+	// sparesMax is how many flushed segments are kept for reuse, which saves filling new files with
+	// zeros. It allows for all the segments that one flush typically frees.
 	sparesMax = sealedMax + 1
 	// zeroChunk is how many bytes of a new segment are zeroed between syncs. One large sync would
 	// delay commits.
@@ -39,14 +42,15 @@ const (
 	// zeroWrite is the size of each write of zeros. Linux sizes page cache folios by the write that
 	// creates them, and large folios slow down every later sync.
 	zeroWrite = 64 << 10
-	// Segments grow by the factor segmentGrowth, up to the configured size, but only under load.
-	// Load means that operations exceed 1/segmentOpsDivisor of the bytes written, or that half the
-	// segment filled within segmentFastFill. An idle store therefore stays small.
+	// Under load, each new segment is segmentGrowth times as large as the last, up to the
+	// configured size. Load means that payload (not padding) exceeds 1/segmentOpsDivisor of the
+	// bytes written, or that half the segment filled within segmentFastFill. An idle store
+	// therefore stays small.
 	segmentFastFill   = 10 * time.Second
 	segmentGrowth     = 2
 	segmentOpsDivisor = 8
 	segmentBytesMin   = 4 << 20
-	frameBufMax       = 8 << 20 // a larger buffer is not kept
+	frameBufMax       = 8 << 20 // a larger frame buffer is not reused
 	// logSegmentBytesMin has room for headers, seal and a small frame.
 	logSegmentBytesMin = firstFrameOffset + sealBytes + 2*blockBytes
 )
@@ -63,14 +67,14 @@ type segment struct {
 	last uint64   // sequence number of its last commit, once sealed
 }
 
-// wal is the write-ahead log. Only the syncer calls write. mu guards the state that it shares with
-// the flusher.
+// wal is the write-ahead log. Only the goroutine that syncs commits calls wal.write. mu guards the
+// state shared with the goroutine that flushes memtables.
 type wal struct {
 	fs       vfs.FS
 	dir      string
 	sizeMax  int64
 	buf      []byte
-	opsBytes int64                // bytes of operations in the current segment
+	opsBytes int64                // payload bytes in the current segment
 	elapsed  func() time.Duration // Config.Monotonic; may be nil
 	began    time.Duration        // when the current segment was begun
 	next     chan prepared        // delivers the next segment; nil until prepare is called
@@ -91,7 +95,7 @@ type prepared struct {
 	err     error
 }
 
-// takeTries allows for the preallocated segment and two retries.
+// takeTries bounds the tries to obtain the next segment: the preallocated one, then two new ones.
 const takeTries = 3
 
 var errTooSmall = errors.New("the segment is too small for the frame")
@@ -120,8 +124,9 @@ func (w *wal) resetUsage() {
 	}
 }
 
-// busy reports whether the next segment should be larger. It also considers the fill time, because
-// with unbatched commits small segments would force many tiny flushes.
+// busy reports whether the next segment should be larger. The fill time matters too, because
+// single-commit frames carry little payload, yet fill small segments fast and force many tiny
+// flushes.
 func (w *wal) busy() bool {
 	return w.opsBytes > w.mu.cur.off/segmentOpsDivisor || w.elapsed != nil && w.elapsed()-w.began < segmentFastFill
 }
@@ -169,8 +174,8 @@ func (w *wal) append(b []byte) error {
 	return nil
 }
 
-// rotate seals the current segment and switches to one that fits a frame of need bytes. first is
-// the sequence number of the next commit.
+// rotate seals the current segment and switches to one with room for frameBytes. nextSeq is the
+// sequence number of the next commit.
 func (w *wal) rotate(first uint64, need int64) error {
 	p := w.takeNext(need + firstFrameOffset + sealBytes)
 	if p.err != nil {
@@ -194,8 +199,8 @@ func (w *wal) rotate(first uint64, need int64) error {
 	return file.Close()
 }
 
-// takeNext returns the next segment, of at least need bytes. It prepares another if the
-// preallocation failed or was too small.
+// takeNext returns the next segment, of at least minBytes. It prepares another if the preallocation
+// failed or was too small.
 func (w *wal) takeNext(need int64) (p prepared) {
 	for range takeTries {
 		if w.next == nil {
@@ -231,7 +236,8 @@ func (w *wal) prepare(need int64) {
 	}()
 }
 
-// reuse recycles a spare segment, or creates one. A new nonce invalidates the old frames.
+// reuse recycles a spare segment, or creates one. Frames are valid only with the random nonce in
+// their segment's header, so writing a new header invalidates the old frames.
 func (w *wal) reuse(number uint64, size int64) (segment, error) {
 	w.mu.Lock()
 	var spare segment
@@ -292,7 +298,8 @@ func (w *wal) writeHeader(number uint64, size int64) (segment, error) {
 
 func (w *wal) path(number uint64) string { return w.fs.PathJoin(w.dir, segmentName(number)) }
 
-// replayStart returns the segment at which replay must start once commits up to seq are flushed.
+// replayStart returns the first segment that crash recovery must read once commits up to seq are
+// flushed.
 func (w *wal) replayStart(seq uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -304,7 +311,7 @@ func (w *wal) replayStart(seq uint64) uint64 {
 	return w.mu.cur.number
 }
 
-// releaseBefore recycles or deletes the segments numbered below first.
+// releaseBefore recycles or deletes the segments below the given number.
 func (w *wal) releaseBefore(first uint64) error {
 	w.mu.Lock()
 	var obsolete []segment

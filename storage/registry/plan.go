@@ -7,11 +7,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Storage drivers share this code to apply a Change, an atomic set of registry writes. A driver calls
+// Change.Prepare, loads the current rows into a World, and writes the rows that Prepared.Plan returns.
+
 // Prepared is a validated and encoded Change, for use by drivers.
 type Prepared struct {
 	ID     ID
 	writes []write
-	// Audit holds the change's entries, with their Change and N fields set.
+	// Audit holds the change's audit log entries, each with the change's ID and its own index set.
 	Audit []AuditEntry
 	Docs  [][]byte // the encoded Audit entries
 }
@@ -183,7 +186,7 @@ type Next struct {
 	Drop bool    // delete it without a tombstone
 }
 
-// Plan returns the rows to write. If the change was already applied, it returns that result as done
+// Plan returns the rows to write. If the change was already applied, it returns the earlier result
 // instead. The error is a *ConflictError or an *InvalidError.
 func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 	if w.Proof != nil {
@@ -245,7 +248,7 @@ func (p *Prepared) planWrite(v *write, w *World) (Next, error) {
 		n.Drop = !v.Ref.Kind.Loaded()
 	}
 	if unreadable {
-		return n, nil // deleting an unreadable row also discards any data keys in it
+		return n, nil // skip the check that encryption keys are kept, which needs a readable row
 	}
 	return n, KeepsDataKeys(n.Old, &n.Stored)
 }
@@ -261,8 +264,8 @@ func (p *Prepared) guard(v *write, old *Stored, w *World) error {
 	if v.Ref.Kind == KindTenant {
 		return p.guardTenant(v, old, w)
 	}
-	// Rows written for a deleted tenant would survive its purge. Jobs are exempt, because the purge
-	// job itself must outlive the tenant.
+	// Reject writes for a deleted tenant, because its purge is over and would never remove them.
+	// Jobs are exempt, because the purge job itself must outlive the tenant.
 	if v.Tenant == 0 || v.delete || v.Ref.Kind == KindJob {
 		return nil
 	}

@@ -8,19 +8,24 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// decryptFound replaces f's completion with its plaintext. given is the completion that the caller
-// supplied, and stored is the form in which it was sent to the store.
+// An encrypted ("sealed") completion carries its encryption header, including a nonce, in its
+// ContentType. "Digest" here means Completion.Sum, the hash by which a resent completion is
+// recognized.
+
+// decryptFound replaces f's completion with its plaintext. If the call wrote a completion, the last
+// two arguments are its plaintext and the form that was sent to the store. Otherwise they are nil.
 func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, stored *claim.Completion) {
 	rec := &f.Record
 	if f.Err != nil || rec.Completion == nil {
 		return
 	}
-	// InsertOrGet never sets Applied, so recognize this call's insert by its timestamp.
+	// Count a result that this call dropped for lack of an encryption key. InsertOrGet never sets
+	// f.Applied, so its own insert is recognized by the timestamp.
 	if stored != nil && storedWithoutKey(stored) && storedWithoutKey(rec.Completion) && (f.Applied || rec.EndedAt == f.Now) {
 		s.count.unkept.Add(1)
 	}
-	// Reuse the plaintext of this call's own write, so that it cannot fail for lack of a key.
-	// Encrypted content types contain a nonce, so they identify the write.
+	// If the record holds this call's own write, reuse the plaintext, because decrypting could fail
+	// if the key is unavailable. The nonce in ContentType identifies the write.
 	if stored != nil && isSealed(stored.ContentType) && stored.ContentType == rec.Completion.ContentType {
 		plain := *given
 		if plain.Omitted = rec.Completion.Omitted; len(rec.Completion.Body) == 0 {
@@ -33,7 +38,8 @@ func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, store
 }
 
 // openOrOmit decrypts a record's completion. On failure it returns the completion without its body,
-// so that the event still counts as completed. given may be nil.
+// so that the event still counts as completed. The last argument is the caller's own completion, or
+// nil.
 func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.Completion) *claim.Completion {
 	stored := rec.Completion
 	switch {
@@ -85,8 +91,9 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 	return c, err
 }
 
-// omitBody returns a completion whose body and digest are unavailable. A resend cannot be compared
-// with it, so it takes the digest of given, and the owner's resend counts as the same result.
+// omitBody returns a stand-in for a completion whose body and digest cannot be decrypted. If the
+// caller sent a completion, the stand-in takes its digest. The two cannot be compared, and this
+// makes a resend count as the same result instead of a conflict.
 func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
 	c.ContentType, c.Sum, c.Body = originalContentType(c.ContentType), [32]byte{}, nil
@@ -99,8 +106,8 @@ func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Comp
 	return &c
 }
 
-// withoutKey returns the stored form of a completion that cannot be encrypted. It drops the digest
-// too, because a plaintext digest could reveal a short body.
+// withoutKey returns what to store when no encryption key is available: the completion without its
+// body. It drops the digest too, because a short body could be guessed from it.
 func withoutKey(c *claim.Completion) *claim.Completion {
 	w := c.Without(claim.Unreadable)
 	w.ContentType, w.Sum = escape(c.ContentType), [32]byte{}

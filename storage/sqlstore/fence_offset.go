@@ -11,15 +11,20 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// fenceNote is the registry note that holds the fence offset, in decimal.
+// A new record's fencing token ("fence") is the store's time in microseconds plus an offset. Fences
+// therefore keep increasing even if an event's record is deleted and created again.
+
+// fenceNote names the note (a small document in the registry) that holds the offset, in decimal.
 const fenceNote = "store/fence-offset"
 
-// clockFence matches the expression that turns the store's time into a fence.
+// clockFence matches the SQL expression that turns the store's time into a fence.
 var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\)::INT8`)
 
-// fenceOffset is how far fences run ahead of the database's clock. It is zero, except after a clock
-// repair or a copy from a store with larger fences. A fixed minimum fence would not work, because a
-// swept key would get the same fence again. Servers load the offset at startup and in syncClock.
+// fenceOffset is how far fences run ahead of the database's clock. It is zero unless larger fences
+// were already issued: by a clock that was ahead and has been repaired, or by a store whose data
+// was copied here. A fixed minimum fence would not work, because an event would get that same
+// minimum again after its record was deleted. Servers load the offset at startup and in
+// Store.syncClock.
 type fenceOffset struct {
 	micros     int64
 	statements map[string]string // maps each statement that generates fences to its text with the offset added
@@ -56,7 +61,7 @@ func (s *Store) loadFenceOffset(ctx context.Context, t *txn) error {
 	var doc []byte
 	err := s.send(ctx, t.conn, []query{noteQuery(fenceNote, &doc, new(claim.Time))})
 	if sqlState(err) == undefinedTable {
-		return nil // the schema check reports it
+		return nil // the missing table is reported when the schema version is checked
 	}
 	if err != nil {
 		return err
@@ -64,7 +69,8 @@ func (s *Store) loadFenceOffset(ctx context.Context, t *txn) error {
 	return s.raiseFenceOffset(doc)
 }
 
-// raiseFenceOffset adopts the offset in doc if it is larger. Calls must not be concurrent.
+// raiseFenceOffset adopts the offset in doc if it exceeds the current one. Calls must not be
+// concurrent.
 func (s *Store) raiseFenceOffset(doc []byte) error {
 	micros, err := parseFenceOffset(doc)
 	if micros > s.fences.Load().micros {

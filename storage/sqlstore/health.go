@@ -19,7 +19,8 @@ var errReadOnly = errors.New("the database is read-only")
 // ErrEncoding means that the database does not store text as UTF-8.
 var ErrEncoding = errors.New("the database's encoding is not UTF8")
 
-// checkDatabase rejects an unsupported database, and loads the initial clock and fence state.
+// checkDatabase rejects an unsupported database, and loads the initial state for store time and
+// fencing tokens.
 func (s *Store) checkDatabase(ctx context.Context) error {
 	var serverVersion, encoding string
 	err := s.retry(ctx, s.traffic, reads, func(_ context.Context, t *txn) error {
@@ -49,15 +50,17 @@ func (s *Store) checkDatabase(ctx context.Context) error {
 	if err := s.retry(ctx, s.sweeps, readsUnconfirmed, s.readInitialState); err != nil || !s.sharesClock() {
 		return err
 	}
-	// This fails if the schema or a standby is missing. That is safe, because a claim syncs the
-	// clock itself before it returns.
+	// Agree with the other servers on whether the database's clock has jumped. This write fails if
+	// the schema or a synchronous standby is missing. Ignoring that is safe, because a claim then
+	// does the same before it returns.
 	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, followClock) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}
 	return nil
 }
 
-// readInitialState takes the first readings of the database's clock and WAL.
+// readInitialState reads the database's clock and WAL position, as baselines for detecting clock
+// jumps and lost commits.
 func (s *Store) readInitialState(ctx context.Context, t *txn) error {
 	if _, err := t.now(ctx, s.bounds()); err != nil || s.dialect != Postgres {
 		return err

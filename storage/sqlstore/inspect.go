@@ -12,7 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pings is the number of clock samples. The one with the shortest round trip is used.
+// pings is how many times Inspect reads the database's clock. It uses the reading with the shortest
+// round trip.
 const pings = 5
 
 // Inspection describes a database for diagnostics, including settings that Open would reject.
@@ -35,8 +36,8 @@ type Inspection struct {
 
 	Connections Connections
 
-	// Pooled: a connection pooler is in between, so the store applies its
-	// settings in each transaction.
+	// Pooled is true if the connection goes through a pooler such as PgBouncer. The store then
+	// applies its session settings in each transaction.
 	Pooled bool
 	// Durability is zero on CockroachDB, which always commits to a quorum.
 	Durability Durability
@@ -52,8 +53,9 @@ type Connections struct {
 	Server int64 // connections that one Warifu server needs with this configuration
 }
 
-// Inspect connects like a store and reports the database's settings without validating them. now is
-// the caller's clock. It fails only if it cannot connect or query.
+// Inspect connects as Open does and reports the database's settings without validating them. It
+// also compares the database's clock with the given one. It fails only if it cannot connect or
+// query.
 func Inspect(ctx context.Context, c Config, now func() time.Time) (Inspection, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -149,7 +151,7 @@ func withDiagnosticConn(ctx context.Context, c Config, fn func(context.Context, 
 	if err != nil {
 		return err
 	}
-	k.pinned["lock_timeout"] = millis(c.CallTimeout) // nothing here is retried
+	k.pinned["lock_timeout"] = millis(c.CallTimeout) // wait longer for locks than a store does, because diagnostics do not retry
 	conn, err := k.connect(ctx)
 	if errors.Is(err, pgconn.ErrReadOnlyConnection) {
 		k.config.ConnConfig.ValidateConnect = nil

@@ -15,16 +15,16 @@ import (
 
 // Plan is how the database would run one of the store's statements.
 type Plan struct {
-	Statement string // the name of its file
+	Statement string // the name of the statement's SQL file
 	// FullScans are tables and indexes of claims that are read whole. There
 	// should be none.
 	FullScans []string
 	// WideScans are claim indexes that are scanned beyond the requested keys or range. PostgreSQL
-	// prefers that while a table is nearly empty. Later there should be none. CockroachDB's plans
-	// do not show them.
+	// chooses such scans while a table is nearly empty; once it has grown, there should be none.
+	// CockroachDB's plans do not show them.
 	WideScans []string
-	// SmallScans are full scans of CockroachDB tables with so few rows that a scan
-	// is a normal plan. They are not in FullScans; check again when there are more.
+	// SmallScans are full scans of CockroachDB tables with so few rows that a scan is a normal
+	// plan. They are not in FullScans; check again when the tables have grown.
 	SmallScans []string
 	Err        error // EXPLAIN failed, or its output could not be parsed
 }
@@ -77,8 +77,8 @@ func Plans(ctx context.Context, c Config) (Planned, error) {
 // smallTableRows is the default of CockroachDB's large_full_scan_rows.
 const smallTableRows = 1000
 
-// smallTables reports which tables are small. It counts rows, because stale statistics can make a
-// large table look small, and the check must catch that case.
+// smallTables reports which tables are small. It counts rows instead of trusting statistics: stale
+// ones can make a large table look small, and the resulting full scans must be reported.
 func smallTables(ctx context.Context, conn *pgx.Conn) (map[string]bool, error) {
 	small := map[string]bool{}
 	for _, table := range []string{"claims", "claim_results"} {
@@ -194,8 +194,8 @@ func postgresScans(text string) (found scans, err error) {
 	return found.sorted(), nil
 }
 
-// narrows reports whether a condition restricts the first two columns of an index.
-// The first alone is a whole shard or a whole tenant.
+// narrows reports whether a condition restricts the first two columns of an index. Restricting only
+// the first would still scan a whole shard or a whole tenant.
 func narrows(index, cond string) bool {
 	if index == "claims_in_progress_idx" || index == "claims_unfinished_idx" {
 		return strings.Contains(cond, "tenant_id") && statusColumn.MatchString(cond)
@@ -250,8 +250,8 @@ func withExamples(sql string) (string, error) {
 
 var asOfSystemTime = regexp.MustCompile(` AS OF SYSTEM TIME '[^']*'`)
 
-// explainCockroach plans for the present, because a historical read fails if the
-// table is newer than its timestamp.
+// explainCockroach explains a statement without its AS OF SYSTEM TIME clause, which would fail if
+// the table was created after that time.
 func explainCockroach(ctx context.Context, conn *pgx.Conn, sql string) (scans, error) {
 	sql, err := withExamples(asOfSystemTime.ReplaceAllString(sql, ""))
 	if err != nil {

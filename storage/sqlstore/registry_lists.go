@@ -16,7 +16,7 @@ import (
 // endOfTime is later than every stored timestamp.
 var endOfTime = pgtype.Timestamptz{Time: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC), Valid: true}
 
-// registryCursor identifies the entry after which a registry list resumes.
+// registryCursor identifies the last entry of a page of audit entries, findings or jobs.
 type registryCursor struct {
 	at       pgtype.Timestamptz
 	revision int64
@@ -26,7 +26,8 @@ type registryCursor struct {
 
 var listStart = registryCursor{at: endOfTime}
 
-// encode includes the list, kind and scope, so that the cursor is invalid for any other list.
+// encode serializes the cursor together with the list type, row kind and tenant scope of its query,
+// so that any other query rejects it.
 func (c registryCursor) encode(list byte, kind registry.Kind, scope registry.Scope) []byte {
 	b := binary.AppendVarint([]byte{list, byte(kind)}, int64(scope.Mark()))
 	b = binary.AppendVarint(b, c.at.Time.UnixMicro())
@@ -153,7 +154,7 @@ func (s registryStore) list(ctx context.Context, l *registry.List) (rows []regis
 	args = append(args, after.at, after.name, l.States, int64(l.Limit+1))
 	p := s.sweeps
 	if l.Kind == registry.KindJob && l.Scope == registry.Platform() {
-		p = s.traffic // platform jobs record restores, and key revocation and readiness wait for this read
+		p = s.traffic // not the background pool: key revocation and readiness wait for this read, which finds backup restores
 	}
 	err = s.exec(ctx, p, reads, func(*txn) []query {
 		rows, cursor = nil, nil

@@ -8,7 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Transition implements storage.Store in one round trip, plus one if a completion's guard fails.
+// Transition implements storage.Store: it completes, extends or releases claims. It takes one
+// database round trip, and a second one if a completion's conditional update matches no row.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
 }
@@ -34,12 +35,12 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	return f.items, nil
 }
 
-// transitionOutcomeKnown reports whether rec shows the outcome of t after an ambiguous commit. An
-// owner can complete only once, so a completion is conclusive. A release is visible until the same
-// owner completes. An extension cannot be recognized.
+// transitionOutcomeKnown reports whether rec, read after a commit with an unknown outcome, proves
+// what became of t. An attempt completes only once, so its completed record is proof. A release is
+// visible unless the attempt has completed since. An extension leaves no recognizable trace.
 func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
 	if !rec.Owner(t.Attempt, t.Fence) {
-		return false // a takeover has overwritten the evidence
+		return false // another attempt has overwritten the record
 	}
 	switch t.Kind {
 	case claim.Complete:

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Call describes a pending call of a Faulty store.
+// Call describes a store call that is about to run, so that a Hook can choose a fault for it.
 type Call struct {
 	Method Method
 	Index  int // how many calls of this method came before

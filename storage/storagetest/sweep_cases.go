@@ -43,7 +43,8 @@ var sweepCases = []testCase{
 	}},
 	{"sweep/expiry-that-moved-is-found-again", sweepMoved},
 	{"sweep/expiry-that-moved-counts-once", func(e *env) {
-		// No sweep runs in between, so all of the record's past expiries are due at once.
+		// Move the expiry three times without sweeping. The old and new expiry times have all
+		// passed by the final sweep, which must count the record only once.
 		rec := e.granted(request("a", 1))
 		for range 3 {
 			e.goTo(rec.ExpiresAt.Add(e.grace / 2))
@@ -186,8 +187,8 @@ func (e *env) wantSwept(n int) {
 	}
 }
 
-// sweepStates checks that each record is deleted exactly when its grace period ends, unless it is
-// in doubt.
+// sweepStates checks that a record in any state is deleted exactly one grace period after it
+// expires, unless it is in doubt.
 func sweepStates(e *env) {
 	recs := oneOfEach(e)
 	slices.SortFunc(recs, func(a, b claim.Record) int { return int(a.ExpiresAt - b.ExpiresAt) })

@@ -99,8 +99,8 @@ var transitionCases = []testCase{
 
 func ptr[V any](v V) *V { return &v }
 
-// transitionMatrix sends each transition as the owner, with a wrong attempt ID, and with a wrong
-// fencing token.
+// transitionMatrix sends each kind of transition (complete, extend, release) as the attempt that
+// owns the record, with a wrong attempt ID, and with a wrong fencing token.
 func transitionMatrix(e *env) {
 	var ops []build[claim.Transition]
 	for _, owner := range []func(*claim.Record){
@@ -110,7 +110,8 @@ func transitionMatrix(e *env) {
 		func(rec *claim.Record) { rec.Fence++ },
 	} {
 		for _, makeTransition := range []func(claim.Record) claim.Transition{
-			// For a completed record, this first result equals the stored one.
+			// The matrix's completed records already store this result, so for them this is a
+			// resend.
 			func(rec claim.Record) claim.Transition { return complete(rec, result("of "+rec.Key.EventID)) },
 			func(rec claim.Record) claim.Transition { return complete(rec, result("another")) },
 			func(rec claim.Record) claim.Transition { return extend(rec, time.Second) },

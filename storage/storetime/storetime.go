@@ -1,11 +1,11 @@
-// Package storetime derives store time from a driver's clock, which is the machine's or the
-// database's. After a large jump the clock is suspect, and store time ignores it and advances with
-// the monotonic clock.
+// Package storetime derives store time from readings of a wall clock, which is the machine's or the
+// database's. After a large jump the wall clock is "suspect": store time ignores it and advances
+// with the monotonic clock.
 //
 // A forward jump is accepted once the clock has run steadily, or when an operator confirms it.
-// Until then, guards use store time and writes are timestamped by the clock. A backward jump is
-// accepted only by an operator's repair. Until then, store time may be wrong, so stores decide no
-// claims.
+// Until then, expiry checks use store time, while new writes are timestamped by the wall clock so
+// that they do not expire early if the jump is accepted. A backward jump is accepted only by an
+// operator's repair. Until then, store time may be wrong, so stores decide no claims.
 package storetime
 
 import (
@@ -21,14 +21,14 @@ const (
 	JumpMax = time.Hour
 	// SteadyMin is how long a clock must run steadily after a forward jump to be trusted again.
 	SteadyMin = 10 * time.Minute
-	// StartSteadyMin replaces SteadyMin for a gap between two runs of a store.
-	// Such a gap is usually downtime, so the wait is short.
+	// StartSteadyMin replaces SteadyMin for a jump between a store's shutdown and its next start.
+	// That is usually just downtime, so the wait is short.
 	StartSteadyMin = time.Minute
 )
 
-// Clock computes store time. After a small step back it stays at its high-water mark. After a large
-// jump it continues from the last trusted reading, so that a wrong clock expires nothing early. It
-// is safe for concurrent use.
+// Clock computes store time. If the wall clock steps back a little, store time stays at its highest
+// value so far. After a large jump, store time continues from the last trusted reading, so that a
+// wrong clock expires nothing early. A Clock is safe for concurrent use.
 type Clock struct {
 	monotonic func() time.Duration // nil disables jump detection
 
@@ -41,8 +41,8 @@ type Clock struct {
 		since   time.Duration // monotonic time at which the jump was seen
 		jumped  time.Duration // size of the jump at that moment
 		started bool
-		gap     bool          // the jump may be downtime before Resume
-		credit  time.Duration // shortens SteadyMin if the first reading after Resume is ahead
+		gap     bool          // the jump was seen at startup, so it may be downtime
+		credit  time.Duration // subtracted from SteadyMin for a jump in the first reading after Resume
 	}
 }
 
@@ -50,13 +50,13 @@ type Clock struct {
 // detection.
 func New(monotonic func() time.Duration) *Clock { return &Clock{monotonic: monotonic} }
 
-// Read takes a reading and returns the store's time and whether it is suspect.
+// Read converts a wall clock reading to store time, and reports whether the wall clock is suspect.
 func (c *Clock) Read(reading claim.Time) (now claim.Time, suspect bool) {
 	r := c.Observe(reading)
 	return r.Now, r.Suspect()
 }
 
-// Observe is like Read, but also returns the clock's offset.
+// Observe is like Read, but returns a suspect wall clock's offset from store time.
 func (c *Clock) Observe(reading claim.Time) Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +72,8 @@ func (c *Clock) Observe(reading claim.Time) Reading {
 	return Reading{Now: m.now}
 }
 
-// check updates the jump state. It returns the reading if it is trusted, or else the expected time.
+// check updates the jump state. It returns the reading if it is trusted, or else the time expected
+// from the monotonic clock.
 func (c *Clock) check(reading claim.Time, mono time.Duration) claim.Time {
 	m := &c.mu
 	if !m.started {
@@ -137,8 +138,8 @@ func (c *Clock) Confirm() {
 	c.mu.suspect = false
 }
 
-// Resume continues from the last store time of an earlier run. If the first reading is far ahead of
-// last, steady replaces SteadyMin for that jump.
+// Resume continues from the store time that was saved before a restart. If the first reading is far
+// ahead of that time, the jump is accepted after steadyFor instead of SteadyMin.
 func (c *Clock) Resume(last claim.Time, steady time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,15 +150,15 @@ func (c *Clock) Resume(last claim.Time, steady time.Duration) {
 	}
 }
 
-// MayBeDowntime reports whether the suspect jump is the gap before a Resume with a
-// shortened wait.
+// MayBeDowntime reports whether the clock is suspect because of a jump in the first reading after
+// Resume, for which Resume shortened the wait. The store may simply have been stopped that long.
 func (c *Clock) MayBeDowntime() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.suspect && c.mu.gap
 }
 
-// Accept sets store time to reading, even if that moves it back.
+// Accept trusts the given reading and sets store time to it, even if that moves store time back.
 func (c *Clock) Accept(reading claim.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,8 +169,9 @@ func (c *Clock) Accept(reading claim.Time) {
 	}
 }
 
-// Adopt overrides the jump state with one that several processes share. ahead is the size of the
-// jump: negative if backward, and 0 if the reading is trusted. steady is the time since the jump.
+// Adopt replaces this process's jump state with the state that all servers share. jumpSize is
+// negative for a backward jump, and 0 if the reading is trusted. sinceJump is the time since the
+// jump.
 func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
 	if c.monotonic == nil {
 		return
@@ -178,7 +180,7 @@ func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
 	defer c.mu.Unlock()
 	m, mono := &c.mu, c.monotonic()
 	if ahead > 0 && !m.suspect || m.now.Sub(reading.Add(-ahead)) > JumpMax {
-		m.now = 0 // the high-water mark came from a wrong clock
+		m.now = 0 // the store time reached so far came from a wrong clock
 	}
 	m.started, m.trusted, m.mono = true, reading.Add(-ahead), mono
 	m.suspect, m.since, m.jumped = ahead != 0, mono-steady, ahead
@@ -210,9 +212,9 @@ func (c *Clock) Suspect() bool {
 	return c.mu.suspect
 }
 
-// TrustsClock reports whether a swap of this kind, on a record in state from,
-// relies on the store's time: it acts on an expired lease or record, or changes
-// expiries in bulk. Drivers reject such swaps while the clock is suspect.
+// TrustsClock reports whether a conditional update (swap) of this kind, on a record in the given
+// state, relies on store time: it acts on an expired lease or record, or changes expiries in bulk.
+// Drivers reject such swaps while the clock is suspect.
 func TrustsClock(kind claim.SwapKind, from claim.State) bool {
 	switch kind {
 	case claim.TakeOver:

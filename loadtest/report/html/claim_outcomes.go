@@ -7,7 +7,7 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// layersMax is the number of colours in the palette.
+// layersMax limits the layers of a stacked chart to the number of colors in the report's palette.
 const layersMax = 6
 
 func decisionsSection(r *report.Report) section {

@@ -5,19 +5,20 @@ import (
 	"math/bits"
 )
 
-// fit is a solution of y ≈ Σ coef·column.
+// fit is a least-squares solution of y ≈ A·coef, where each column of A is one input variable.
 type fit struct {
 	coef []float64
 	// inverse is (AᵀA)⁻¹. Multiplied by the residual variance, it gives the covariance of coef.
-	// Entries for omitted columns are zero.
+	// Entries are zero for columns that nonNegative left out of the fit.
 	inverse   [][]float64
 	residuals []float64
 	squares   float64 // sum of squared residuals
 	free      int     // number of fitted coefficients
 }
 
-// singular is the pivot size, after scaling to a unit diagonal, below which columns count as
-// linearly dependent. It corresponds to rates that differ by about a millionth.
+// singular is the smallest pivot accepted when inverting AᵀA, after scaling it to a unit diagonal.
+// Below it, the columns count as linearly dependent: they are proportional to within about a
+// millionth.
 const singular = 1e-12
 
 // leastSquares fits columns to y. It returns false if they are linearly dependent.
@@ -60,10 +61,10 @@ func leastSquares(columns [][]float64, y []float64) (fit, bool) {
 	return f, true
 }
 
-// nonNegative solves non-negative least squares, so that noise cannot produce a negative cost.
-// There are few columns, so it tries every subset, smallest first. A larger subset wins only if it
-// improves on the best by more than rounding error. found is false if no subset has all-positive
-// coefficients.
+// nonNegative solves non-negative least squares. The coefficients are costs, which noise must not
+// make negative. There are few columns, so it fits every subset of them, smallest first. A larger
+// subset wins only if it improves on the best fit by more than rounding error. It returns false if
+// no subset has all-positive coefficients.
 func nonNegative(columns [][]float64, y []float64) (best fit, found bool) {
 	rounding := 1e-24 * dot(y, y)
 	for count := 1; count <= min(len(columns), len(y)); count++ {

@@ -17,15 +17,15 @@ type Line struct {
 	Residuals []float64 `json:"residuals"`
 	// Spread is the standard deviation of residuals; 0 unless Determined.
 	Spread float64 `json:"spread"`
-	// R2 is the coefficient of determination, taken about the intercept if that was fixed. It is 0
-	// if y is constant.
+	// R2 is the coefficient of determination. If the intercept was fixed (see LinearFrom),
+	// variation is measured from it instead of from the mean. R2 is 0 if y is constant.
 	R2 float64 `json:"r2"`
 	// Freedom is the degrees of freedom.
 	Freedom int `json:"freedom"`
 	// Determined is true if Freedom is positive, so that errors can be estimated.
 	Determined bool `json:"determined"`
 
-	// inverse is (AᵀA)⁻¹ for intercept and slope. Interval uses it.
+	// inverse, times the residual variance, is the covariance matrix of intercept and slope.
 	inverse [][]float64
 }
 
@@ -66,7 +66,8 @@ func lineOf(points []Point, of func(*Point) float64) (Line, error) {
 	return fitLine("points", "rates", column(points, func(p *Point) float64 { return p.Rate }), column(points, of))
 }
 
-// fitLine fits y against x. setting and what name the input in error messages.
+// fitLine fits y against x. The two strings are for error messages: the name of the input, and what
+// x measures.
 func fitLine(setting, what string, x, y []float64) (Line, error) {
 	var f settingErrors
 	f.require(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
@@ -91,7 +92,8 @@ func fitLine(setting, what string, x, y []float64) (Line, error) {
 	return solved.line(total), nil
 }
 
-// line converts a fit of intercept and slope. total is the total sum of squares.
+// line converts a least-squares solution for intercept and slope to a Line, given the total sum of
+// squares.
 func (f fit) line(total float64) Line {
 	l := Line{
 		Intercept: f.coef[0], Slope: f.coef[1], Residuals: f.residuals,
@@ -139,8 +141,8 @@ func (l *Line) ClaimsPerCore() (float64, bool) {
 	return 1 / l.Slope, true
 }
 
-// FullAt returns the rate at which the line reaches cores × utilisation. ok is false if the line
-// does not rise or starts above that level.
+// FullAt returns the claim rate at which CPU use reaches cores × utilisation. It returns false if
+// the line does not rise or starts above that level.
 func (l *Line) FullAt(cores, utilisation float64) (rate float64, ok bool) {
 	if !(l.Slope > 0) || !(l.Intercept < cores*utilisation) {
 		return 0, false

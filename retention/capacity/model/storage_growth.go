@@ -7,7 +7,8 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// GrowthSpread is the assumed relative error when there are too few samples to estimate it.
+// GrowthSpread is the relative error assumed for a predicted store size when there are too few
+// samples to estimate the error.
 const GrowthSpread = 0.10
 
 // Sample is the store's size at one time during a load test.
@@ -18,9 +19,10 @@ type Sample struct {
 	Settled bool `json:"settled"`
 }
 
-// Growth is a least-squares line of stored bytes against keys. It uses only settled samples if they
-// cover two key counts, and otherwise all samples. Swing is the largest excess of a sample over the
-// line, in bytes. Disks need that much extra space between compactions.
+// Growth is a least-squares line of stored bytes against keys. It is fitted to the settled samples
+// if they have at least two different key counts, and otherwise to all samples. Swing is the
+// largest excess of a sample over the line, in bytes. Disks need that much extra space between
+// compactions.
 type Growth struct {
 	Line    Line    `json:"line"`
 	Settled bool    `json:"settled"`
@@ -75,8 +77,8 @@ type Stored struct {
 	Low      float64 `json:"low"`
 	High     float64 `json:"high"`
 	Measured bool    `json:"interval_measured"`
-	// Peak is Bytes plus Growth.Swing. Larger stores run larger compactions, so prefer
-	// size.OverheadDefault beyond the measured range.
+	// Peak is Bytes plus Growth.Swing. It is too low for a store larger than the one measured,
+	// which runs larger compactions. Multiply Bytes by size.OverheadDefault in that case.
 	Peak   float64     `json:"peak"`
 	Filter size.Filter `json:"filter"`
 	// Extrapolated is the ratio of Keys to the largest key count sampled.
@@ -102,8 +104,8 @@ func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
 	return s, nil
 }
 
-// Record returns the slope as a record size for size.Of. It ignores the intercept, so it suits
-// large key counts.
+// Record returns the line's slope, in bytes per record, as input for the storage calculator
+// size.Of. It ignores the store's fixed overhead (the intercept), so it suits large key counts.
 func (g *Growth) Record(store string) size.Measured {
 	how := "all samples of the run, including those between compactions"
 	if g.Settled {

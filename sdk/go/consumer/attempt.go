@@ -16,25 +16,28 @@ var ErrHandlerTimeout = errors.New("the handler timed out")
 var errStartTimeout = errors.New("the transaction did not start in time")
 
 const (
-	// cancelGrace is how long a cancelled handler has to return before the loop abandons it.
+	// cancelGrace is how long a cancelled handler has to return. It is then abandoned: the consumer
+	// moves on and leaves its goroutine running.
 	cancelGrace = 3 * time.Second
-	// startGrace is added to HandlerTimeout while an inbox waits for its connection and locks.
+	// startGrace is the time, on top of HandlerTimeout, that an inbox handler has to get its
+	// database connection and locks before the user's function starts.
 	startGrace = 10 * time.Second
-	// abandonedMax bounds leaked goroutines. Beyond it, hung handlers count towards Concurrency.
+	// abandonedMax bounds the abandoned handlers. Beyond it, the consumer keeps waiting for hung
+	// handlers, so they count towards Config.Concurrency.
 	abandonedMax = 1024
 )
 
-// attempt links one Handler.Handle call to the loop. The zero value is used when other code calls
-// Handle directly.
+// attempt is the state that one Handler.Handle call shares with the consumer's job, which tracks
+// the message. It is the zero value when other code calls Handle directly.
 type attempt struct {
 	Attempt
 	job            *job
 	message        Message // a copy, because an abandoned handler may still read it
 	alone          bool
-	leave          func() // releases the isolation gate
+	leave          func() // releases the lock that lets a message suspected of causing crashes run alone
 	declined       bool   // the handler was not run, because the message is suspected of crashing the worker
 	outcomeUnknown bool
-	aborted        <-chan struct{} // closed when DrainTimeout has passed
+	aborted        <-chan struct{} // closed when shutdown has exceeded Config.DrainTimeout
 }
 
 func attemptOf(m *Message) *attempt {
@@ -44,8 +47,9 @@ func attemptOf(m *Message) *attempt {
 	return m.attempt
 }
 
-// attempt calls the handler, or returns nil if the job must give up. Revocation does not cancel a
-// running handler: its lease protects the event, and interrupting it would leave the effect in doubt.
+// attempt calls the handler. It returns nil if the consumer stops, or the broker takes the message
+// back, before the handler starts. Losing the message later does not cancel the handler: the lease
+// protects the event, and an interruption would leave the effect in doubt.
 func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *attempt {
 	select {
 	case j.handlers <- struct{}{}:
@@ -71,9 +75,10 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 	return a
 }
 
-// supervise runs fn in a goroutine. fn must call started just before the user's function. If fn
-// ignores its cancellation after HandlerTimeout or DrainTimeout, supervise abandons the goroutine
-// and returns. If an abandoned fn later succeeds, its result is passed to late.
+// supervise runs fn in a goroutine. fn must call its callback argument just before the user's
+// function, to start HandlerTimeout. If fn ignores its cancellation after HandlerTimeout or
+// DrainTimeout, supervise abandons the goroutine and returns. If an abandoned fn later succeeds,
+// onLateResult receives its result.
 func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), late func(T)) (T, error) {
 	j := a.job
 	if j == nil {
@@ -82,7 +87,7 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var result T
-	var decided atomic.Bool // set by whichever comes first: the return or the abandonment
+	var decided atomic.Bool // set when fn returns or is abandoned, whichever comes first
 	err := errors.New("the handler's goroutine exited")
 	started, done := make(chan struct{}, 1), make(chan struct{})
 	go func() {

@@ -10,29 +10,36 @@ import (
 	"time"
 )
 
+// Repeated handler failures may mean that a dependency is down, or just that some messages are bad
+// ("poison"). When several events fail in a row, the circuit breaker opens: consumption pauses, and
+// failures stop counting towards Config.MaxAttempts. Single messages ("probes") still run at
+// intervals, and the first success ends the pause.
+
 const (
-	// outageEvents is how many events must fail, with no success between them, to pause the loop.
+	// outageEvents is how many events must fail, with no success between them, to start a pause.
 	outageEvents = 3
-	// By default, a pause lasts at most pausePerEvent times RetryDelay for each failed event. Many
-	// failures are probably an outage, but a few can be poison messages on a quiet queue.
+	// By default, a pause lasts at most pausePerEvent × Config.RetryDelay × the number of failed
+	// events. Many failures are probably an outage, but a few can be poison messages on a quiet
+	// queue.
 	pausePerEvent = 60
-	// slowProbe is the probe interval, in RetryDelays, when a probe is costly or unlikely to succeed.
+	// slowProbe multiplies the probe interval if the handler reported an outage, or failed with an
+	// unknown outcome. A probe is then unlikely to succeed, or costly.
 	slowProbe = 5
 )
 
-// circuit is the handler's circuit breaker. An outage and a run of poison messages look the
-// same until an event succeeds, so an open circuit probes with both held and new messages.
+// circuit is the handler's circuit breaker. It probes with new messages as well as failed ones,
+// because retrying only poison messages would look like an endless outage.
 type circuit struct {
 	cfg   *Config
 	clock atomic.Int64  // a logical clock that orders the starts of attempts
-	turn  chan struct{} // held by the job that probes next
+	turn  chan struct{} // a lock, held for the message that probes next
 
 	mu struct {
 		sync.Mutex
-		healthyAt int64    // the latest start of a successful attempt
-		streak    int      // the number of the current run of failures; each success starts a new one
+		healthyAt int64    // logical start time of the latest successful attempt
+		streak    int      // identifies the current streak of failures; each success starts a new one
 		events    int      // how many events have failed in this streak
-		first     []string // the IDs of the first of those events, so that duplicates count once
+		first     []string // IDs of its first outageEvents events, so that duplicates count once
 		openedAt  time.Time
 		state     circuitState
 	}
@@ -123,7 +130,8 @@ func pauseExpired(cfg *Config, events int, paused time.Duration) bool {
 	return paused/time.Duration(events*pausePerEvent) >= cfg.RetryDelay
 }
 
-// awaitProbe sleeps for d, or until it is this job's turn to probe an open circuit.
+// awaitProbe waits before a message is retried. It normally sleeps for d. During a pause, it waits
+// for the message's turn to probe, or for the pause to end.
 func (j *job) awaitProbe(ctx context.Context, d time.Duration) {
 	state := j.circuit.state()
 	if state.resumed == nil {

@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// startHeartbeat calls beat at every interval, or never if the interval is 0. stop waits for a
-// running beat, because a late keep-alive could take back a released message.
+// startHeartbeat calls fn at every interval, or never if the interval is 0. Callers use it to keep
+// the broker from redelivering a message. The returned function stops the calls and waits for one
+// in progress, because a late keep-alive could undo the message's release to the broker.
 func startHeartbeat(interval time.Duration, beat func()) (stop func()) {
 	if interval <= 0 {
 		return func() {}
 	}
-	// Most messages finish before the first beat, so they need no goroutine.
+	// Start with a timer, not a goroutine, because most messages finish within the first interval.
 	stopped := make(chan struct{})
 	var beating sync.WaitGroup
 	beating.Add(1)

@@ -8,20 +8,20 @@ import (
 // Stats is a snapshot of a consumer's metrics. The fields from InFlight on are gauges; the
 // others count since New.
 type Stats struct {
-	Received     int64 // deliveries, including each check of a parked message
+	Received     int64 // deliveries; a parked message counts again each time it is retried
 	Applied      int64 // handler runs that finished
 	Duplicates   int64 // deliveries that already had a stored result
 	Failures     int64 // handler errors and panics
 	DeadLettered int64
 	Parked       int64 // messages moved from the source to the parking destination
 	Reconnects   int64
-	BrokerErrors int64 // failed keep-alives, acknowledgements, releases and copies
+	BrokerErrors int64 // failures to extend, acknowledge, release, park or dead-letter a message
 	Skipped      int64
-	InFlight     int64 // messages held now
-	Paused       int64 // held messages that wait for an outage to end
-	Waiting      int64 // held messages that have been delayed, and do not count towards Concurrency
+	InFlight     int64 // messages that are fetched and not yet finished
+	Paused       int64 // in-flight messages that wait for an outage to end
+	Waiting      int64 // in-flight messages that are delayed, and do not count towards Config.Concurrency
 	Abandoned    int64 // handlers that ignored their cancellation and are still running
-	// OldestMessageAge is the longest time that the loop has held a current message.
+	// OldestMessageAge is how long the oldest unfinished message has been in flight.
 	OldestMessageAge time.Duration
 }
 

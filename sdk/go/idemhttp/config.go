@@ -56,19 +56,19 @@ type Config struct {
 	// session ID, which can change between retries. Principal cannot read the body. If it
 	// returns an error or an empty string, the response is 403 and the error is logged.
 	Principal func(r *http.Request) (string, error)
-	// Webhook verifies and deduplicates a sender's deliveries for an existing handler. It
-	// replaces Principal and Key. Content is not compared unless Fingerprint is set, and
-	// only a 2xx response is final, because the sender redelivers after any other.
+	// Webhook makes the middleware verify and deduplicate webhook deliveries. It replaces Principal
+	// and Key. Content is not compared unless Fingerprint is set. Only 2xx responses are stored,
+	// because the sender redelivers after any other.
 	Webhook *Webhook
 
 	// Key extracts the idempotency key. Default: Header("Idempotency-Key").
 	Key Extractor
-	// Optional passes requests without a key to the handler, without deduplication. An
-	// invalid key is still rejected. If Key does not need the body, the middleware does
-	// not read the body of such a request, and RequestBytesMax does not apply to it.
+	// Optional passes requests without a key to the handler, without deduplication. An invalid key
+	// is still rejected. Unless Key looks in the body, the middleware does not read the body of a
+	// keyless request, so RequestBytesMax does not apply to it.
 	Optional bool
-	// Methods lists the upper-case methods that need a key. Other requests pass through.
-	// Default: POST and PATCH, or only POST in Stripe mode.
+	// Methods lists the upper-case methods that need a key. Other requests pass through. Default:
+	// POST and PATCH, or only POST if Config.Stripe is set.
 	Methods []string
 	// Path returns the path that a key is scoped to. The default is the path in the request
 	// line, before a router strips any prefix. Do not return a pattern such as
@@ -98,10 +98,10 @@ type Config struct {
 	// applies. Default: 256 KiB. Maximum: 512 KiB.
 	ResponseBytesMax int
 	// SlowClientTimeout limits the total time that a handler waits for the client to read a
-	// streamed response. One wait may take 15 s or a tenth of this, whichever is longer. A
-	// slower client is disconnected, and the handler finishes without it. A stream that
-	// outlasts its client by twice this time is stopped, and stored without its body.
-	// Default: 150 s.
+	// streamed response. A single write may block for 15 s or a tenth of this timeout, whichever is
+	// longer. A slower client is disconnected, and the handler finishes without it. Once the client
+	// is gone, the handler may keep streaming for twice this timeout. It is then stopped, and the
+	// response is stored without its body. Default: 150 s.
 	SlowClientTimeout time.Duration
 	// ServerErrors selects what happens to the key when the handler responds with 5xx.
 	ServerErrors ServerErrors
@@ -117,8 +117,8 @@ type Config struct {
 	// ReplayedHeader is the header that is set to "true" on replayed responses only.
 	// Default: Idempotent-Replayed.
 	ReplayedHeader string
-	// ProblemBase is the URI prefix of problem types. Default: the URL of PROBLEMS.md in
-	// Warifu's repository.
+	// ProblemBase is the prefix of the type URI in error responses (RFC 9457 problem details).
+	// Default: the URL of PROBLEMS.md in Warifu's repository.
 	ProblemBase string
 	// Stripe makes the middleware respond as Stripe's API does. A key is scoped to the
 	// account only, and reusing it for another endpoint or content gets 400. By default

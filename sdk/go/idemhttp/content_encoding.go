@@ -12,10 +12,13 @@ import (
 	"strings"
 )
 
-// decodedBytesMax bounds a replay that is decompressed. A larger one is sent as stored.
+// A response is stored as the handler sent it, possibly compressed. If a retry does not accept that
+// content coding, the response is decompressed before it is replayed.
+
+// decodedBytesMax bounds the decompressed size of a replayed body. A larger one is sent as stored.
 const decodedBytesMax = 16 << 20
 
-// encodedHeaders describe the encoded bytes of a body.
+// encodedHeaders describe the compressed bytes, so they are dropped when a body is decompressed.
 var encodedHeaders = []string{"Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-Md5", "Etag"}
 
 // restrictEncodings limits Accept-Encoding to the codings that every SDK can decode for a replay. r
@@ -44,7 +47,8 @@ func parseCoding(item string) (coding string, acceptable bool) {
 	return strings.TrimSpace(coding), err != nil || weight > 0
 }
 
-// acceptsCoding treats a missing header as identity only, as servers do.
+// acceptsCoding reports whether an Accept-Encoding value allows the coding. An empty value allows
+// no compression, as most servers assume.
 func acceptsCoding(acceptEncoding, coding string) bool {
 	wildcard := false
 	for item := range strings.SplitSeq(acceptEncoding, ",") {

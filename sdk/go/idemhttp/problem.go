@@ -10,8 +10,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// problemBase is the default of Config.ProblemBase; PROBLEMS.md has a heading for
-// each type.
+// problemBase is the default prefix of the type URI in error responses (RFC 9457 problem details).
+// PROBLEMS.md has a heading for each type.
 const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#"
 
 // Minimum values of Retry-After.
@@ -27,7 +27,7 @@ type problem struct {
 	title  string
 	// retryAfterMin is the minimum Retry-After, or zero if a retry cannot succeed.
 	retryAfterMin time.Duration
-	// The error type and code in Stripe mode.
+	// The error type and code to send when the middleware imitates Stripe's API ("Stripe mode").
 	stripeType, stripeCode string
 }
 
@@ -61,8 +61,8 @@ var (
 		stripeType: "api_error", stripeCode: "idempotency_internal"}
 )
 
-// errorProblems maps the backend's errors to problems when the handler did not run. The first match
-// applies.
+// errorProblems maps the errors from claiming an idempotency key to problems. It is used only if
+// the handler did not run. The first match applies.
 var errorProblems = []struct {
 	err error
 	is  *problem
@@ -80,8 +80,9 @@ var errorProblems = []struct {
 	{warifu.ErrInternal, &internal},
 }
 
-// problemForError returns the problem and the retry delay for a backend error. An unlisted error,
-// such as an outage, overload, an exceeded quota or a database error, maps to unavailable.
+// problemForError returns the problem and the retry delay for a failed claim. An error that is not
+// in errorProblems (an outage, overload, exceeded quota or database error) gives the "unavailable"
+// problem.
 func problemForError(err error) (*problem, time.Duration) {
 	var callErr *warifu.Error
 	retryAfter := time.Duration(0)
@@ -96,8 +97,8 @@ func problemForError(err error) (*problem, time.Duration) {
 	return &unavailable, retryAfter
 }
 
-// problemDocument is an RFC 9457 response body. Error is set in Stripe mode, and a [Receiver] sets
-// ID and Accepted.
+// problemDocument is an RFC 9457 response body. Error is set only in Stripe mode. ID and Accepted
+// are set only by a [Receiver].
 type problemDocument struct {
 	Type     string       `json:"type"`
 	Title    string       `json:"title"`

@@ -50,7 +50,8 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	}
 }
 
-// runOnce applies the event in one transaction and confirms that it is replicated.
+// runOnce applies the event in one transaction. If the database uses synchronous replication, it
+// then waits until a standby has the event's record.
 func runOnce[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	handler func(ctx context.Context, tx T) (warifu.Completion, error),
 ) (result warifu.Result, err error) {
@@ -77,7 +78,7 @@ func confirmReplication[T any](ctx context.Context, db sqltx.DB[T], lock replica
 	}, lock)
 }
 
-// transact runs do in a transaction and commits. It rolls back after an error or a panic.
+// transact runs fn in a transaction and commits. It rolls back after an error or a panic.
 func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Begun[T], revoke func()) error) error {
 	begun, revoke, err := db.BeginRevocable(ctx)
 	if err != nil {
@@ -105,12 +106,13 @@ type commitError struct{ cause error }
 func (e *commitError) Error() string { return "commit: " + e.cause.Error() }
 func (e *commitError) Unwrap() error { return e.cause }
 
-// errGaveUp keeps an enclosing Run from multiplying the attempts of a nested one.
+// errGaveUp marks the error of a Run that used all its attempts. If that Run was called from
+// another Run's handler, the outer one does not retry, which would multiply the attempts.
 var errGaveUp = errors.New("gave up")
 
 // isUncertainCommit reports whether a failed commit may have succeeded. It is false if the database
-// rejected the transaction's content, as with a deferred constraint. It is also false for the
-// commit of a nested Run.
+// rejected the transaction's content, as with a deferred constraint. It is also false for a commit
+// error that the handler returned, which belongs to another transaction.
 func isUncertainCommit(err error) bool {
 	if _, ok := errors.AsType[*commitError](err); !ok || isHandlerError(err) {
 		return false

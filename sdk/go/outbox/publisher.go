@@ -5,18 +5,20 @@ import (
 	"errors"
 )
 
-// Publisher sends messages to a broker or another destination.
+// Publisher sends messages to a broker or another destination. The outbox relay calls it and
+// retries failures. After too many failed attempts, the relay parks the message: it stays in the
+// outbox, unsent, until an operator acts.
 type Publisher interface {
-	// Publish sends the messages and returns one error for each, in the same order. A nil
-	// error means that the broker confirmed the message. An empty slice means that it
-	// confirmed all of them. No two messages in a call have the same key.
+	// Publish sends the messages and returns one error for each, in the same order. A nil error
+	// means that the broker confirmed the message. An empty slice means that it confirmed all of
+	// them. No two messages in a call have the same key.
 	//
-	// Publish must return when ctx is done, and must be safe for concurrent use. The relay
-	// does not recover from a panic.
+	// Publish must return when ctx is done, and must be safe for concurrent use. The relay does not
+	// recover from a panic.
 	//
-	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. That includes
-	// exceeding RelayConfig.PublishTimeout, because only the publisher can determine whether
-	// the broker or the message caused it. An error that wraps [ErrPoison] parks the message.
+	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. This also applies when
+	// RelayConfig.PublishTimeout expires, because the relay cannot tell whether the broker or the
+	// message caused the timeout. An error that wraps [ErrPoison] parks the message at once.
 	Publish(ctx context.Context, messages []Message) []error
 }
 
@@ -30,11 +32,12 @@ func (f PublisherFunc) Publish(ctx context.Context, messages []Message) []error 
 
 // Errors that a [Publisher] wraps to classify a failure.
 var (
-	// ErrUnavailable means that the broker, or its part that stores the topic, cannot be reached.
+	// ErrUnavailable means that the broker, or the node that stores the topic, cannot be reached.
 	// The relay backs off from that topic and does not count an attempt.
 	ErrUnavailable = errors.New("outbox: the broker is unavailable")
-	// ErrForbidden means that the broker denies access to the topic. It counts as an attempt, but
-	// parks the event only while the broker accepts others, so a loss of all permissions parks nothing.
+	// ErrForbidden means that the broker denies access to the topic. It counts as an attempt. The
+	// relay parks the message only while the broker accepts other messages, so that losing all
+	// permissions does not park the whole outbox.
 	ErrForbidden = errors.New("outbox: the broker denies access to the topic")
 	// ErrNoTopic means that the topic does not exist. It counts as an attempt.
 	ErrNoTopic = errors.New("outbox: the topic does not exist")

@@ -19,7 +19,7 @@ const (
 // or 0 for any other driver.
 func driverStatus(conn any) (status byte) {
 	if c, ok := conn.(interface{ Raw(f func(any) error) error }); ok {
-		_ = c.Raw(func(inner any) error { // a closed connection fails its next statement
+		_ = c.Raw(func(inner any) error { // an error means a closed connection, which the next statement reports
 			status = driverStatus(inner)
 			return nil
 		})

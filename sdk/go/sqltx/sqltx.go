@@ -99,8 +99,8 @@ func (t Tx) Check(ctx context.Context) error {
 	return t.checkPostgres(ctx)
 }
 
-// checkSQLite runs BEGIN, which takes no lock and fails inside a transaction. It ignores
-// cancellation, which could leave the new transaction open.
+// checkSQLite detects an open transaction by running BEGIN, which takes no lock and fails inside
+// one. It ignores ctx's cancellation, so that a successful BEGIN is always rolled back.
 func (t Tx) checkSQLite(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	if _, err := t.exec(ctx, "BEGIN"); err != nil {
@@ -112,9 +112,10 @@ func (t Tx) checkSQLite(ctx context.Context) error {
 	return ErrNoTransaction
 }
 
-// checkPostgres uses the transaction status, from the driver or from CockroachDB's
-// session variable. PostgreSQL has no such variable, but rejects a savepoint outside
-// a transaction; CockroachDB with autocommit_before_ddl only warns.
+// checkPostgres detects an open transaction. It asks the driver first, and then reads a session
+// variable that only CockroachDB has. On PostgreSQL it tries a savepoint, which fails outside a
+// transaction. That test would not work on CockroachDB, which only warns if autocommit_before_ddl
+// is set.
 func (t Tx) checkPostgres(ctx context.Context) error {
 	switch driverStatus(t.native) {
 	case statusOpen:
@@ -156,9 +157,9 @@ func (t Tx) Abort(ctx context.Context) error {
 	return runDetached(ctx, t.rollback)
 }
 
-// ReadCommitted runs do in a READ COMMITTED transaction if t is a PostgreSQL or
-// CockroachDB pool, and commits unless do fails. Any other Tx is passed to do unchanged.
-// On CockroachDB, reads at this level do not wait for open transactions.
+// ReadCommitted runs fn in a READ COMMITTED transaction if t is a PostgreSQL or CockroachDB pool,
+// and commits unless fn fails. Any other Tx is passed to fn unchanged. On CockroachDB, reads at
+// this level do not wait for open transactions.
 func (t Tx) ReadCommitted(ctx context.Context, do func(Tx) error) error {
 	if t.begin == nil {
 		return do(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// The store's preallocations are small, because every test pays for them.
+// The test server's store preallocates far less than usual, because every test creates a new one.
 const (
 	logSegmentBytes = 1 << 20
 	cacheBytes      = 1 << 20
@@ -57,7 +57,7 @@ func (s *Server) Crash() {
 	s.restartMu.Lock()
 	defer s.restartMu.Unlock()
 	p := s.running.Swap(nil)
-	p.crashed.Store(true) // set first, so that no write missing from the clone is acknowledged
+	p.crashed.Store(true) // set before the disk is snapshotted, so that no later write is acknowledged
 	s.fs = s.fs.CrashClone(vfs.CrashCloneCfg{})
 	s.stop(p)
 	s.start()
@@ -104,7 +104,7 @@ func (s *Server) open() (*process, error) {
 	return p, nil
 }
 
-// storeFault fails store calls during a StoreOutage.
+// storeFault fails store calls while Server.StoreOutage simulates an outage.
 func (s *Server) storeFault(context.Context, storagetest.Call) storagetest.Fault {
 	if s.outages.Load() == 0 {
 		return storagetest.Fault{}

@@ -1,4 +1,4 @@
-/** A variant of `do` for handlers that return a value. The value is stored as JSON and returned to duplicates. */
+/** A variant of `client.do` for handlers that return a value. The value is stored as JSON and returned to duplicates. */
 
 import type { ClaimOptions, Doer } from "./api/call.js";
 import { WarifuError } from "./api/error.js";
@@ -37,7 +37,7 @@ export interface Rejection<E extends Error> {
 
 /** Converts a value that JSON does not preserve, such as a Date, Map or bigint, to one that it does, and back. */
 export interface Codec<T> {
-  /** Returns what `JSON.stringify` is given. If it throws, the event completes without a result. */
+  /** Returns the value to pass to `JSON.stringify`. If it throws, the event completes without a result. */
   encode(value: T): unknown;
   /** Rebuilds the value from what `JSON.parse` returned. If it throws, the duplicate gets NO_RESULT. */
   decode(stored: unknown): T;
@@ -47,7 +47,10 @@ export interface Codec<T> {
 export interface JSONOptions<T, E extends Error> extends ClaimOptions {
   /** Validates or converts the stored value, and throws if it is not a T. By default the value is not checked. */
   readonly decode?: (value: unknown) => T;
-  /** Gives duplicates the same type as the first caller. It takes precedence over `decode`. */
+  /**
+   * Converts the value to and from JSON, so that duplicates get the same type as the first caller. It overrides
+   * `decode`.
+   */
   readonly codec?: Codec<T>;
   /** The handler errors that reject the event permanently and are returned to duplicates. */
   readonly rejections?: readonly Rejection<E>[];
@@ -115,7 +118,10 @@ export async function doJSON<T, E extends Error = never>(
   }
 }
 
-/** Never throws, because the effect has happened. An error from a codec or `toJSON` must not lose the completion. */
+/**
+ * Encodes a value as a completion. It returns encoding errors instead of throwing them, because the effect has happened
+ * and the event must still be completed.
+ */
 function encodeValue(getValue: () => unknown): [completion: Completion, problem: string | undefined] {
   try {
     const value = getValue();
@@ -129,7 +135,7 @@ function encodeValue(getValue: () => unknown): [completion: Completion, problem:
   }
 }
 
-/** JSON would encode NaN and Infinity as null, and duplicates would receive that. */
+/** A `JSON.stringify` replacer that throws on NaN and Infinity, which duplicates would otherwise receive as null. */
 function rejectNonFinite(_: string, value: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`cannot encode ${String(value)} as JSON`);
   return value;
@@ -168,8 +174,8 @@ function rejectionOf<E extends Error>(s: Stored, rejections: readonly Rejection<
 }
 
 /**
- * Converts a handler's error to a rejection if it matches one of `rejections`. `reject` and `retryable` take
- * precedence.
+ * Converts a handler's error to a rejection if it matches one of `rejections`. An error that the handler already marked
+ * with `reject()` or `retryable()` is returned unchanged.
  */
 function toRejection<E extends Error>(rejections: readonly Rejection<E>[], error: unknown): unknown {
   if (findMark(error) !== undefined) return error;

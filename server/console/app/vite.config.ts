@@ -1,8 +1,8 @@
 import react from "@vitejs/plugin-react";
 import { defineConfig } from "vitest/config";
 
-// Asset URLs are relative, because only the server knows the console's path. It makes them absolute
-// at runtime. The build must be reproducible: `make console-check` compares it with dist.
+// Asset URLs are relative, because only the server knows the console's path and can make them absolute. The build must
+// be reproducible: `make console-check` compares its output with the committed ../dist.
 export default defineConfig({
   base: "./",
   plugins: [react()],

@@ -20,8 +20,9 @@ import (
 
 const (
 	rangeDefault = time.Hour
-	// Row limits for a response. Each stored interval has its own limit on names, but the union
-	// over many intervals can be much larger.
+	// A response lists at most this many consumers with a declared policy, other consumers, and
+	// tenants. Counts are stored per time interval with a limited number of names, but a long time
+	// range can combine many more.
 	declaredRowsMax   = 500
 	undeclaredRowsMax = 100
 	tenantRowsMax     = 500
@@ -50,7 +51,8 @@ func (s *Service) GetTraffic(ctx context.Context, m *warifuv1.GetTrafficRequest)
 	if consumer != "" && !p.Consumer(consumer) {
 		return nil, wire.OtherConsumerFilter(p)
 	}
-	// The overflow row has an empty name, so it matches no prefix and no filter.
+	// Consumers beyond the limits are summed under the empty name. That row is therefore hidden if
+	// the request names a consumer, or the API key is restricted to a consumer prefix.
 	include := func(name string) bool { return p.Consumer(name) && (consumer == "" || name == consumer) }
 	report, err := s.cfg.Traffic.Report(ctx, actor.Tenant.ID, span, include)
 	if err != nil {

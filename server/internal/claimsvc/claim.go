@@ -17,7 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Claim decides one claim. If wait is set, it waits for a competing attempt to finish.
+// Claim decides one claim. If the request has a wait time, it waits up to that long for a competing
+// attempt to finish.
 func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	call := interceptor.CallFrom(ctx)
 	cs := s.newCallState(call)
@@ -59,7 +60,7 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	return &reply.Response, nil
 }
 
-// claimError returns the API error for a, or nil if a is a decision.
+// claimError returns the API error for a claim's result, or nil if the result is a normal decision.
 func claimError(a *arbiter.Answered) *fault.Fault {
 	switch {
 	case a.Err == nil && a.Decision == claim.AttemptEnded:
@@ -71,7 +72,8 @@ func claimError(a *arbiter.Answered) *fault.Fault {
 }
 
 func recordFailure(rec *stats.Recorder, cs *callState, consumer string, class metrics.Class, f *fault.Fault) {
-	// An API key must not add consumers outside its prefix to the statistics.
+	// Count the failure without a consumer name if the name is invalid or the API key may not use
+	// it. Callers could otherwise add arbitrary names to the statistics.
 	if !tenant.ValidConsumer(consumer) || !cs.Principal.Consumer(consumer) {
 		consumer = ""
 	}

@@ -1,5 +1,6 @@
-// Package claimsvc implements warifu.v1.ClaimService. It applies quotas, the
-// circuit breaker and the fail-open policy around calls to the arbiter.
+// Package claimsvc implements warifu.v1.ClaimService. Package arbiter batches the claims and
+// decides them against the store. This package adds quotas, the circuit breaker and the fail-open
+// policy.
 package claimsvc
 
 import (
@@ -29,7 +30,7 @@ type Config struct {
 	StoreTime storetime.Keeper  // optional
 	Clock     func() time.Time
 
-	// Arbiter must reach the store through Breaker.Watch.
+	// Arbiter must use a store wrapped by Breaker.Watch, so that the breaker sees its failures.
 	Arbiter *arbiter.Arbiter
 	Breaker *breaker.Breaker
 	Limiter *interceptor.Limiter

@@ -13,7 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// event holds one consumer's record and logged deliveries for an event ID.
+// event holds what one consumer knows about an event ID: its record, and the duplicates and
+// rejected claims from the delivery log.
 type event struct {
 	record     claim.Record // may be absent
 	now        claim.Time
@@ -60,8 +61,8 @@ func (e *event) message(table *tenant.Table, key claim.Key) *warifuv1.EventHisto
 }
 
 // orderedTime returns a delivery's arrival time, clamped so that it does not precede the first
-// grant. The delivery log records the start of the call, which can be earlier than a concurrent
-// grant.
+// grant. The delivery log records when a call started, so a duplicate could otherwise appear before
+// the concurrent grant that it lost to.
 func orderedTime(d *deliveries.Entry, entries []claim.Entry) claim.Time {
 	if d.Decision != claim.TooOld && len(entries) > 0 {
 		return max(d.First, entries[0].At)
@@ -78,7 +79,7 @@ func timelineEntry(table *tenant.Table, id claim.TenantID, e *claim.Entry) *wari
 		}}
 		return m
 	}
-	keyID, _, _ := strings.Cut(e.Actor, " ") // a person's name may follow
+	keyID, _, _ := strings.Cut(e.Actor, " ") // Actor is an API key's ID, optionally followed by a person's name
 	m.Kind = &warifuv1.HistoryEntry_OperatorAction{OperatorAction: &warifuv1.OperatorAction{
 		Verb: wire.Enum(operatorVerbs[:], e.Verb), Actor: e.Actor, KeyName: table.KeyName(id, keyID), Reason: e.Reason,
 	}}

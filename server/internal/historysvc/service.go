@@ -1,5 +1,6 @@
-// Package historysvc implements warifu.v1.HistoryService. It merges the history
-// on an event's records with the duplicates and rejections in the delivery log.
+// Package historysvc implements warifu.v1.HistoryService, which shows what happened to an event. It
+// merges the history stored in the event's records with deliveries.Log, which has the duplicates
+// and rejected claims that do not change a record.
 package historysvc
 
 import (
@@ -23,7 +24,7 @@ const pageConsumers = min(claim.BatchItemsMax, storage.ListLimitMax)
 // Config holds the dependencies of a Service. Each is required unless marked.
 type Config struct {
 	Store      storage.Store
-	Consumers  storage.ConsumerIndex // optional: without it, only declared consumers are searched
+	Consumers  storage.ConsumerIndex // optional: without it, only consumers with a declared policy are searched
 	Deliveries *deliveries.Log
 	Directory  *tenant.Directory
 }
@@ -56,7 +57,7 @@ func (s *Service) ExplainEvent(ctx context.Context, m *warifuv1.ExplainEventRequ
 		return nil, apierr.ForRead(err)
 	}
 	for _, entry := range logged.Entries {
-		// The record's own history already shows takeovers.
+		// Skip logged grants. They are takeovers, which the record's own history already shows.
 		if entry.Decision != claim.Granted && actor.Call.Principal.Consumer(entry.Consumer) {
 			e := events[entry.Consumer]
 			e.deliveries = append(e.deliveries, entry)
@@ -84,7 +85,7 @@ func validate(m *warifuv1.ExplainEventRequest, p *tenant.Principal) *fault.Fault
 	return nil
 }
 
-// page is a range of consumer names. consumers lists the names in it that may have records.
+// page is a range of consumer names, with a list of the names in it that may have records.
 type page struct {
 	first, last string // an empty last means no upper bound
 	consumers   []string
@@ -99,7 +100,7 @@ func (s *Service) page(ctx context.Context, actor *wire.Actor, m *warifuv1.Expla
 	}
 	p := page{first: actor.Call.Principal.ConsumerPrefix}
 	if token := m.GetPageToken(); token != "" {
-		p.first = max(p.first, token+"!") // "!" sorts before every character of a name
+		p.first = max(p.first, token+"!") // the next possible name: "!" sorts before every valid character
 	}
 	names, err := s.consumers(ctx, actor.Tenant, p.first)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// schema is the immutable tree of a request's fields. Requests must not be
-// recursive; TestEveryRequest builds the tree of each.
+// schema is the immutable tree of a protobuf request message's fields. A recursive message would
+// make the tree infinite; TestEveryRequest checks that the API has none.
 type schema struct {
 	root     field
 	all      []*field
@@ -26,16 +26,16 @@ type field struct {
 	parent *field
 
 	folded   string
-	variants []string // alternative names, normalized by fold
+	variants []string // names that a caller might use by mistake, normalized for comparison
 
 	children map[string]*field // by JSON and proto name; nil for scalars, maps and well-known types
 	enum     *enum
-	format   *format // nil for enums, maps and messages with children
+	format   *format // the expected form of a value; nil for enums, maps and messages with children
 }
 
 type enum struct {
 	canonical map[string]bool
-	byName    map[string]string // maps full and short names to the decimal number
+	byName    map[string]string // maps each value's name, with or without the enum's prefix, to its decimal number
 	numbers   []float64
 	rule      string
 }

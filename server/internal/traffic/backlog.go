@@ -9,21 +9,23 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// During a store outage, the backlog bounds its memory by merging counts, never by dropping them.
-// These thresholds are in cells. A cell holds one consumer's counts for one minute.
+// Traffic counts wait in a backlog until they are flushed to the store. During a store outage, the
+// backlog bounds its memory by merging counts, never by dropping them. Each of the first three
+// constants is the size, in cells, at which one kind of merging starts. A cell holds one consumer's
+// counts for one minute.
 const (
-	backlogUndeclaredMax = 50_000  // new undeclared names go to Overflow
-	backlogMinutesMax    = 100_000 // counts go to the tenant's latest minute
-	backlogCellsMax      = 200_000 // all new names go to Overflow
-	// pendingMinutesMax keeps a flush within activity.RowsMax. A tenant that reaches it
-	// has its old minutes merged by hour.
+	backlogUndeclaredMax = 50_000  // new consumers without a declared policy share the name Overflow
+	backlogMinutesMax    = 100_000 // counts for new minutes are added to the tenant's latest minute
+	backlogCellsMax      = 200_000 // all new consumers share the name Overflow
+	// pendingMinutesMax limits a tenant's unflushed minutes, so that they fit in one write of
+	// activity.RowsMax rows. A tenant that reaches it has its old minutes merged by hour.
 	pendingMinutesMax = 300
 )
 
 // backlog holds the counts that are not stored yet.
 type backlog struct {
 	tenants map[claim.TenantID]*pending
-	queue   []*pending // longest waiting first; excludes activity.Installation
+	queue   []*pending // longest waiting first; excludes the pseudo-tenant activity.Installation
 	flushes int64      // the ID of the latest flush
 }
 
@@ -31,7 +33,7 @@ type backlog struct {
 type pending struct {
 	tenant claim.TenantID
 	open   map[minute]Rollup
-	latest minute // the minute most recently added to open
+	latest minute // the key most recently added to the map above
 	// sealed holds the counts being flushed. A failed write may have stored them, so they must not
 	// change until a retry succeeds.
 	sealed map[minute]Rollup
@@ -66,7 +68,8 @@ func (b *backlog) cells() (n int) {
 	return n
 }
 
-// openMinute returns the minute under which to count m. That is p.latest if no more minutes fit.
+// openMinute returns the key of p.open that takes the counts of minute m: m itself, or p.latest if
+// there is no room for another minute.
 func (p *pending) openMinute(m minute, full bool) minute {
 	switch {
 	case p.open[m] != nil:
@@ -98,7 +101,7 @@ func (p *pending) coarsen(l Limits) {
 	}
 }
 
-// collect moves the counts from the shards to the backlog.
+// collect moves the latest counts from the Recorder's sharded counters to the backlog.
 func (r *Recorder) collect() {
 	b := &r.backlog
 	for id, p := range b.tenants {
@@ -134,8 +137,9 @@ func (r *Recorder) collect() {
 	}
 }
 
-// next returns the counts to flush: the installation's, and those of the n longest-waiting tenants.
-// It freezes them in pending.sealed and moves those tenants to the back of the queue.
+// next returns the counts to flush: the installation-wide totals, and the counts of the n
+// longest-waiting tenants. It freezes them in pending.sealed and moves those tenants to the back of
+// the queue.
 func (b *backlog) next(n int) []*pending {
 	n = min(n, len(b.queue))
 	var due []*pending

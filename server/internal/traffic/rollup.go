@@ -11,7 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/codec"
 )
 
-// Overflow names the counts of consumers or tenants that are not counted separately.
+// Overflow is the catch-all name under which claims are counted when there are too many consumers
+// or tenants to count each separately.
 const Overflow = ""
 
 // Counts holds a number of claims for each claim.Decision.
@@ -32,8 +33,8 @@ func (c *Counts) Total() (total int64) {
 	return total
 }
 
-// Rollup holds the counts of one period. Its keys are consumer names in a tenant's rows, and tenant
-// IDs in the installation's rows.
+// Rollup holds the counts of one time period by name. In a tenant's rollup, the names are
+// consumers. In the installation-wide rollup, they are tenant IDs.
 type Rollup map[string]*Counts
 
 // Add adds c to the counts of name.
@@ -72,8 +73,8 @@ func (r Rollup) Busiest() []string {
 	return names
 }
 
-// Limits bounds the names of a Rollup. Declared names have a separate limit, so
-// that invented names cannot displace them.
+// Limits bounds the number of names in a Rollup. Consumers that are declared with a policy have
+// their own limit, so that arbitrary names sent by clients cannot displace them.
 type Limits struct {
 	Declared, Undeclared int
 	IsDeclared           func(name string) bool
@@ -123,7 +124,7 @@ func (r Rollup) encode() []byte {
 	return b
 }
 
-// entry is one name of a stored rollup.
+// entry is one name and its counts, decoded from a stored rollup.
 type entry struct {
 	name   string
 	counts Counts
@@ -163,7 +164,8 @@ func rollupOf(entries []entry) Rollup {
 	return r
 }
 
-// fieldsOf returns a reader for the fields after a value's version. An absent row has none.
+// fieldsOf checks a stored value's version byte and returns a reader for the rest. An empty value
+// gives an empty reader.
 func fieldsOf(value []byte) (codec.Reader, error) {
 	switch {
 	case len(value) == 0:

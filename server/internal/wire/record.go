@@ -8,8 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// RecordMessage converts a record as of now. An expired record is absent, even
-// if it has not been swept yet.
+// RecordMessage converts a record to its API message, in its state at the given time. An expired
+// record is reported as absent, even if it has not been swept yet.
 func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 	if rec.State == claim.Absent || rec.Expired(now) {
 		return &warifuv1.ClaimRecord{State: warifuv1.State_STATE_ABSENT}
@@ -40,7 +40,8 @@ func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 	return out
 }
 
-// RecordWithoutResult is RecordMessage with only the outcome and time of a result.
+// RecordWithoutResult is like RecordMessage, but strips the stored result down to its outcome and
+// completion time.
 func RecordWithoutResult(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 	out := RecordMessage(rec, now)
 	if r := out.GetResult(); r != nil {

@@ -17,7 +17,7 @@ const (
 	retryAfterMax = 5 * time.Second
 	// retryJitter is the largest fraction added to that delay.
 	retryJitter = 0.2
-	// doubtRetryAfter is for events that wait for an operator.
+	// doubtRetryAfter is the retry delay for IN_DOUBT. It is long because an operator must act.
 	doubtRetryAfter = time.Minute
 )
 
@@ -70,10 +70,11 @@ func (w *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
 	return w.expires
 }
 
-// All responses point to these values, which saves an allocation.
+// The Accepted field of every response points to one of these, which saves an allocation.
 var accepted, notAccepted = true, false
 
-// Fill builds the response for request m. It calls result only if there is a stored result.
+// Fill builds the response to request m from answer a. The last argument supplies memory for the
+// stored result, and is called only if there is one.
 func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim.Answer, times *Times, result func() *StoredReply) {
 	res := &out.Response
 	res.Decision = Enum(decisions[:], a.Decision)

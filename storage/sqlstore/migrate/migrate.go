@@ -1,18 +1,19 @@
 // Package migrate applies numbered, forward-only SQL migrations to PostgreSQL or CockroachDB.
 //
 // Each statement is a step. One transaction runs it, and another records it with a compare-and-set
-// on the single row of warifu_schema. A crash in between reruns the statement, so statements must
-// be idempotent, and Load rejects ones that clearly are not. The migrator holds a lease with a
-// fencing token in the same row, and renews it before and during each step. Advisory locks and
-// transactional DDL would be simpler, but do not work on CockroachDB.
+// on the single row of the table warifu_schema. A crash in between reruns the statement, so
+// statements must be idempotent, and Load rejects ones that clearly are not. The migrator holds a
+// lease with a fencing token in the same row, and renews it before and during each step. Advisory
+// locks and transactional DDL would be simpler, but do not work on CockroachDB.
 //
 // On PostgreSQL, CREATE INDEX CONCURRENTLY IF NOT EXISTS builds an index without blocking writes.
-// Its step is recorded only once the index is valid. ALTER TABLE ADD COLUMN waits for its lock in
-// short tries, so that writes continue.
+// Its step is recorded only once the index is valid. ALTER TABLE ADD COLUMN retries with a short
+// lock timeout, so that writes do not queue behind it.
 //
 // A paused migrator may still run its statement after it has lost the lease, although it cannot
-// record it. Every statement must therefore be harmless after later ones. Remove an object only in
-// a later release than the one that added it.
+// record it. Every statement must therefore be harmless even if it runs again after later steps.
+// For example, a late CREATE would undo a DROP, so drop an object only in a later release than the
+// one that added it.
 package migrate
 
 import (
@@ -75,8 +76,9 @@ type Config struct {
 	Owner string
 	// Lease is how long other migrators wait after the holder crashes. The default is LeaseDefault.
 	Lease time.Duration
-	// WaitMax bounds how long Up waits for another holder, and how long a
-	// concurrent index build or a new column waits for one transaction. Default WaitMaxDefault.
+	// WaitMax bounds how long Up waits for another migrator's lease. It also bounds how long
+	// building an index or adding a column waits for a transaction that blocks it. The default is
+	// WaitMaxDefault.
 	WaitMax time.Duration
 	// Logger defaults to none.
 	Logger *slog.Logger
@@ -138,7 +140,7 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 		return nil, nil
 	}
 	defer l.release(ctx)
-	// Read again, because the previous holder may have recorded more steps.
+	// Read the state under the lease, because its previous holder may have recorded more steps.
 	found, err := m.readState(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("migrate: %w", err)
@@ -154,8 +156,8 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 	return applied, nil
 }
 
-// apply runs and records one step while renewing the lease. unused means that the schema was empty
-// when Up started.
+// apply runs and records one step while renewing the lease. newSchema is true if no step had been
+// applied when Up started.
 func (m *Migrator) apply(ctx context.Context, l *lease, s Step, unused bool) error {
 	ctx, stop, err := l.keepAlive(ctx)
 	if err != nil {
@@ -163,7 +165,7 @@ func (m *Migrator) apply(ctx context.Context, l *lease, s Step, unused bool) err
 	}
 	defer stop()
 	switch index := s.concurrentIndex(); {
-	case index != "" && unused: // a concurrent build would wait for unrelated transactions
+	case index != "" && unused: // no writes to block yet, and CONCURRENTLY would wait for unrelated transactions
 		err = m.exec(ctx, "run", strings.Replace(s.SQL, " CONCURRENTLY", "", 1))
 	case index != "":
 		err = m.buildIndex(ctx, index, s.SQL)

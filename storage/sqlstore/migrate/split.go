@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// split returns the statements in text. It strips comments, so that editing one does not change a
-// step's hash. A statement ends with a semicolon at the end of a line. Syntax that would need a
-// real parser is rejected.
+// split returns the SQL statements of a migration file. It strips comments, so that editing a
+// comment does not change the hash recorded for an applied migration. A statement ends with a
+// semicolon at the end of a line. Syntax that would need a real parser is rejected.
 func split(text string) ([]string, error) {
 	var statements, lines []string
 	for i, line := range strings.Split(text, "\n") {

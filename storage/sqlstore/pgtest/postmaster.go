@@ -48,11 +48,11 @@ const (
 
 var errPortTaken = errors.New("the port is taken")
 
-// postmaster is the server's main process, for one run.
+// postmaster is PostgreSQL's main process. Each restart of the server creates a new one.
 type postmaster struct {
 	cmd    *exec.Cmd
 	log    *os.File
-	from   int64         // log offset at which this run starts
+	from   int64         // log offset at which this process's output starts
 	exited chan struct{} // closed once cmd.ProcessState is set
 }
 
@@ -224,7 +224,7 @@ func (m *postmaster) exitReport() string {
 	return fmt.Sprintf("%v; its log ends with:\n%s", m.cmd.ProcessState, m.logTail())
 }
 
-// logTail returns the last log lines of this run.
+// logTail returns the last log lines of this process.
 func (m *postmaster) logTail() string {
 	info, err := m.log.Stat()
 	if err != nil {

@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-// freeze succeeds after freezeQuiet consecutive polls find no running process. One poll could miss
-// a child that was just forked. freezePollsMax bounds the wait for a process that cannot stop at
-// once, such as one in fsync.
+// Freezing the server sends SIGSTOP to all its processes. It is complete after freezeQuiet
+// consecutive polls find none running, because one poll could miss a child that was just forked.
+// freezePollsMax bounds the wait for a process that cannot stop at once, such as one in fsync.
 const (
 	freezeQuiet    = 2
 	freezePollsMax = 5000
 	freezePoll     = 2 * time.Millisecond
 )
 
-// process is the postmaster or one of its children.
+// process is the postmaster (PostgreSQL's main process) or one of its children.
 type process struct {
 	pid   int
 	state byte // as in proc(5): T is stopped by a signal
@@ -79,8 +79,8 @@ func (m *postmaster) signal(sig syscall.Signal) error {
 	return nil
 }
 
-// signalAll signals the children before the postmaster, so that a stopped postmaster cannot replace
-// a child in between.
+// signalAll signals the children first and the postmaster last. A frozen postmaster thus stays
+// frozen meanwhile, and cannot fork a child that would miss the signal.
 func (m *postmaster) signalAll(sig syscall.Signal) error {
 	all, err := m.processes()
 	if err != nil {

@@ -33,12 +33,12 @@ const (
 	idleTimeout      = 90 * time.Second
 )
 
-// Flags select the server that a command calls and its credentials. The API key is
-// never a flag, because other users of the machine can read flags.
+// Flags select the server that a command calls and its credentials. The API key is never a flag,
+// because other users of the machine can read flags.
 //
-// A flag overrides a variable, which overrides the current context. A context
-// named by --context overrides variables. A context's key, tenant and TLS files
-// apply only to its own URL.
+// A context is a URL and credentials saved under a name, as in kubectl. A flag overrides an
+// environment variable, which overrides the current context. A context named by --context overrides
+// the environment. A context's key, tenant and TLS files apply only to its own URL.
 type Flags struct {
 	sys        *system.System
 	Cmd        *cobra.Command
@@ -93,8 +93,8 @@ func (f *Flags) loadContext() (*Context, error) {
 	return f.savedContext, f.contextErr
 }
 
-// Server returns the server's URL. It ignores an unreadable context file, which
-// Key reports.
+// Server returns the server's URL. It ignores an unreadable context file; [Flags.Key] returns that
+// error.
 func (f *Flags) Server() string {
 	savedURL, variable := "", f.sys.Env("WARIFU_URL")
 	if c, err := f.loadContext(); err == nil && c != nil {

@@ -24,7 +24,7 @@ type consoleConfig struct {
 	OIDCGroupKeys string `yaml:"oidc_group_keys"`
 }
 
-// validateConsole checks the settings without reading the secret file.
+// validateConsole checks the settings without reading the OIDC client secret's file.
 func (c *Config) validateConsole() error {
 	if err := server.CheckPublicPath(c.PublicPath); err != nil {
 		return fmt.Errorf("public_path: %w", err)
@@ -48,7 +48,8 @@ func (c *Config) validateConsole() error {
 	return err
 }
 
-// parseGroupKeys parses group=KEY_ID pairs, which give a group an API key's permissions.
+// parseGroupKeys parses group=KEY_ID pairs. Each gives the members of an identity provider's group
+// the permissions of an API key.
 func parseGroupKeys(text string) (grants []console.Grant, err error) {
 	for _, part := range splitCommas(text) {
 		at := strings.LastIndex(part, "=") // LDAP group names contain "="

@@ -17,13 +17,14 @@ import (
 )
 
 const (
-	// historyLossPoll is the interval for polling the store's in-memory list of losses, and for
-	// retrying a failed attempt to record one.
+	// historyLossPoll is how often the server checks whether the store has detected a loss of
+	// committed writes in PostgreSQL. It is also the retry interval for recording such a loss.
 	historyLossPoll = 500 * time.Millisecond
 )
 
 // lossReporter reports commits that PostgreSQL lost in a failover, as a finding and as metrics. If
-// configured, it also sets the restore mark, which keeps the lost events from running again.
+// configured, it also sets the restore mark: a stored declaration that records up to a given time
+// may be missing, which servers use to keep those events from running again.
 type lossReporter struct {
 	store   *sqlstore.Store // nil for the embedded store, which cannot fail over
 	mark    bool
@@ -56,7 +57,8 @@ func (r *lossReporter) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// record is idempotent across servers, because its IDs derive from the loss.
+// record stores a finding for the loss and, if configured, sets the restore mark. Several servers
+// can safely record the same loss, because they derive the same registry IDs from it.
 func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) error {
 	reg := r.store.Registry()
 	details, err := json.Marshal(describeLoss(loss))

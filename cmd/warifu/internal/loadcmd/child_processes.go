@@ -29,7 +29,8 @@ import (
 )
 
 const (
-	// startLead is the delay between all children being ready and the start of the load.
+	// startLead is the delay between all child processes being ready and the start of the load
+	// test.
 	startLead = time.Second
 	// childStopTimeout is how long an interrupted child has to write its report before SIGKILL.
 	childStopTimeout = 20 * time.Second
@@ -79,7 +80,8 @@ func (f *runFlags) preflight(ctx context.Context, sys *system.System, s *scenari
 	if err := r.Preflight(ctx); err != nil {
 		return nil, f.withExitCode(err)
 	}
-	// Measure the generator's top rate here, since children doing so would compete for the CPU.
+	// Measure the load generator's maximum rate once, in the parent. Children that each measured it
+	// would compete for the CPU.
 	idle := strconv.FormatFloat(drive.IdleRate(&s.Streams[0]), 'f', -1, 64)
 	return append(f.inheritedArgs(), "--idle-rate="+idle,
 		"--of="+strconv.Itoa(c.Processes), "--run-id="+c.RunID, "--seed="+strconv.FormatUint(c.Seed, 10), "--start-at="+startFromStdin), nil
@@ -197,7 +199,8 @@ func (b *startBarrier) schedule(ctx context.Context, now func() time.Time) {
 	close(b.scheduled)
 }
 
-// sendStartTime ignores write errors, because the child then exits and reports the cause.
+// sendStartTime writes the start time to a child once it is set. It ignores write errors, because a
+// child that gets no start time exits with its own error.
 func (b *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) {
 	defer stdin.Close() //nolint:errcheck // the child may have exited
 	select {
@@ -207,7 +210,8 @@ func (b *startBarrier) sendStartTime(ctx context.Context, stdin io.WriteCloser) 
 	}
 }
 
-// firstWriteHook calls do on the first write, and discards all data.
+// firstWriteHook is a writer that discards its input and runs a callback on the first write. A
+// child signals that it is ready by writing to stdout.
 type firstWriteHook struct{ do func() }
 
 func (h *firstWriteHook) Write(p []byte) (int, error) {

@@ -11,8 +11,8 @@ import (
 	"syscall"
 )
 
-// tree tracks the command and its descendants through /proc. This process becomes a subreaper, so
-// it adopts orphans and can still find them.
+// tree tracks the command that `warifu once` runs, and its descendants, through /proc. This process
+// becomes a subreaper, so it adopts orphans and can still find them.
 //
 // A process group would not work. A background group is suspended when it reads from the terminal,
 // and timeout(1) and shells with job control leave their group.
@@ -37,8 +37,9 @@ type process struct {
 // prSetChildSubreaper is PR_SET_CHILD_SUBREAPER of prctl(2).
 const prSetChildSubreaper = 36
 
-// prepare must run before the command starts. It has the kernel kill the command, though not its
-// descendants, if this process dies. Lease renewal stops then, so another attempt could start.
+// prepare must run before the command starts. It has the kernel kill the command (but not its
+// descendants) if this process dies. Nothing would renew the lease then, so the command could
+// otherwise overlap with another attempt.
 func (t *tree) prepare(cmd *exec.Cmd, _ bool) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	// A sandbox may deny this. Orphans are then missed, but other descendants are found.
@@ -76,9 +77,9 @@ func (t *tree) reap() (stop func()) {
 	}
 }
 
-// signal sends sig to the command, if not nil, and its descendants. Parents go first, or a shell
-// would start its next step when the current one dies. onlyNew skips processes that were signalled
-// before. It returns the number of live descendants.
+// signal sends sig to the command, if not nil, and its descendants. Parents are signalled first,
+// because a shell would otherwise start its next command when the current one dies. If onlyNew is
+// true, it skips processes that were signalled before. It returns the number of live descendants.
 func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (others int, err error) {
 	processes, err := t.descendants()
 	errs := []error{err}

@@ -16,10 +16,11 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// onceContentType is the media type of a stored onceResult.
+// onceContentType is the media type of the result that `warifu once` stores for a command.
 const onceContentType = "application/vnd.warifu.once+json"
 
-// exitCodeName is the exit code's metadata key. Metadata is stored even if the output is not.
+// exitCodeName is the key of the exit code in a completion's metadata, which is stored even if the
+// command's output is not.
 const exitCodeName = "exit-code"
 
 // onceResult is the stored output of a command. Bytes are base64 in JSON.
@@ -53,8 +54,8 @@ func (e notStartedError) Error() string { return e.cause.Error() }
 
 func (e notStartedError) Unwrap() error { return e.cause }
 
-// handle is the handler for Client.Do. It runs the command, and stops any remaining descendants if
-// the command was interrupted or asked to stop.
+// handle is the handler for Client.Do. It runs the command. If the command was interrupted or was
+// sent a stop signal, handle also stops the processes that it left behind.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	o.grant = g
 	r, err := o.child.run(ctx, &g)
@@ -103,8 +104,9 @@ func listsExit(list []string, code int) bool {
 // signalMax is the highest signal number.
 const signalMax = 64
 
-// isSignalCode reports whether code is a shell's 128+n for a step killed by signal n. Storing it
-// would replay a transient failure, such as an out-of-memory kill, to every retry.
+// isSignalCode reports whether code is 128+n, which a shell returns when signal n killed one of its
+// commands. Such a code is not stored unless --answer-exit lists it, because every retry would get
+// a replay of a transient failure, such as an out-of-memory kill.
 func (o *once) isSignalCode(code int) bool {
 	return code > exit.Signalled && code <= exit.Signalled+signalMax && !listsExit(o.answerExit, code)
 }
@@ -150,7 +152,7 @@ func (o *once) finish(result warifu.Result, err error) error {
 		return exit.With(exit.OnceNotExecutable, e.cause)
 	}
 	switch {
-	case result.Applied || o.child.hasStarted(): // first, so that a command that ran is never reported as not run
+	case result.Applied || o.child.hasStarted(): // tested first, so that a command that ran is never reported as not run
 		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the command ran, but its outcome is not recorded: %w", err))
 	case client.IsAny(err, warifu.ErrMismatch, warifu.ErrInDoubt, warifu.ErrTooOld):
 		return exit.With(exit.OnceRefused, fmt.Errorf("not run: %w", err))
@@ -188,7 +190,8 @@ func (o *once) exitWithStored(stored warifu.Stored, ranNow bool) error {
 	return exit.With(code, nil)
 }
 
-// announceReplay writes only to a terminal, so that scripts get exactly the stored output.
+// announceReplay tells the user that the output was replayed, and how to run the command again. It
+// writes only to a terminal, so that scripts get exactly the stored output.
 func (o *once) announceReplay() {
 	if !system.IsTerminal(o.sys.Stderr) {
 		return

@@ -10,8 +10,9 @@ import (
 
 var errUpstreamTimeout = errors.New("the service exceeded --upstream-timeout")
 
-// roundTripWithin limits the time spent waiting for the service. It excludes the time between body
-// reads, so that a slow client cannot cause a timeout and an unknown outcome.
+// roundTripWithin sends r to the upstream service and limits the total time spent waiting for it.
+// Time between reads of the response body does not count. Otherwise a slow client could cause a
+// timeout, which would leave the request's outcome unknown.
 func roundTripWithin(timeout time.Duration, transport http.RoundTripper, r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context()) // ends with the request
 	start, timer := time.Now(), time.AfterFunc(timeout, func() { cancel(errUpstreamTimeout) })
@@ -42,8 +43,8 @@ func (b *timedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// timedWriter limits the time of each write, so that a client that never reads its response cannot
-// hold a MaxInFlight slot indefinitely.
+// timedWriter limits the time of each write, so that a client that never reads its response does
+// not count against the proxy's concurrency limit forever.
 type timedWriter struct {
 	http.ResponseWriter
 	timeout time.Duration

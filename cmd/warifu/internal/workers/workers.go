@@ -23,11 +23,12 @@ type Group struct {
 	}
 }
 
-// ExitedBuffer is the capacity to give the channel of New: one early exit is enough
-// to stop the process.
+// ExitedBuffer is the capacity for the channel passed to New. One early exit is enough to stop the
+// process, so later ones can be dropped.
 const ExitedBuffer = 1
 
-// New returns an empty group. It sends to exited, without blocking, when a goroutine exits early.
+// New returns an empty group. When a goroutine exits early, the group sends an error on the given
+// channel, without blocking.
 func New(exited chan<- error) *Group {
 	w := &Group{exited: exited}
 	w.ctx, w.Cancel = context.WithCancel(context.Background())

@@ -32,14 +32,14 @@ func URL(url string) Dial {
 	}
 }
 
-// Config names the addresses. All three must exist.
+// Config names the addresses of the source, dead-letter and parking queues. All three must exist.
 type Config struct {
 	Address string
 	// DeadLetter and Parking default to Address + ".dead" and Address + ".parked".
 	DeadLetter, Parking string
-	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot
-	// read. The loop parks a message before it reaches the limit. A negative value means
-	// no limit. Default: 5.
+	// DeliveryLimit is the lowest delivery limit of the three queues. You must supply it, unless it
+	// is the default of 5, because AMQP offers no way to read it. The consumer parks a message
+	// before it reaches the limit. A negative value means no limit.
 	DeliveryLimit int
 }
 
@@ -64,7 +64,8 @@ type broker struct {
 	access    adapter.Access
 }
 
-// Inspect reports no window, because AMQP cannot read a queue's TTL or delivery limit.
+// Inspect checks that the addresses exist and are accessible. It reports no redelivery window,
+// because AMQP offers no way to read a queue's TTL or delivery limit.
 func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	if b.dial == nil || b.addresses.Source == "" {
 		return consumer.Settings{}, consumer.ConfigError("amqp10: Dial and Address are required")
@@ -81,7 +82,7 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	defer conn.Close() //nolint:errcheck // nothing was sent
 	errs := []error{b.addresses.Check()}
 	for _, address := range []string{b.addresses.Source, b.addresses.DeadLetter, b.addresses.Parking} {
-		session, err := conn.NewSession(ctx, nil) // a failed attach can end its session
+		session, err := conn.NewSession(ctx, nil) // one per address, because failing to open a link can end the session
 		permission := "write"
 		switch {
 		case err != nil:
@@ -101,7 +102,8 @@ func (b *broker) Inspect(ctx context.Context) (consumer.Settings, error) {
 	return consumer.Settings{Replay: true}, errors.Join(errs...)
 }
 
-// isLoginDenied matches text, because the client has no error type for SASL. Code 1 means bad credentials.
+// isLoginDenied reports whether the broker refused the login. It matches error text, because the
+// AMQP library has no error type for SASL. SASL code 1 means bad credentials.
 func isLoginDenied(err error) bool {
 	return err != nil && (condition(err) == amqp.ErrCondUnauthorizedAccess ||
 		strings.Contains(err.Error(), "auth failed with code 0x1") || strings.Contains(err.Error(), "no supported auth mechanism"))
@@ -128,7 +130,8 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	address := b.addresses.From(sub)
 	s := &session{broker: b, conn: conn, copies: &connection{dial: b.dial}}
 	if s.session, err = conn.NewSession(ctx, nil); err == nil {
-		// With manual credit, the broker sends nothing more while the loop pauses or drains.
+		// Issue link credit manually (-1), so that the broker stops sending while the consumer is
+		// paused or shutting down.
 		s.receiver, err = s.session.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: -1})
 	}
 	if condition(err) == amqp.ErrCondUnauthorizedAccess {
@@ -230,7 +233,7 @@ type receipt struct {
 
 func (receipt) KeepAlive(context.Context) error { return nil }
 
-func (receipt) Release(context.Context) error { return nil } // Close requeues, in order
+func (receipt) Release(context.Context) error { return nil } // session.Close requeues all messages in order
 
 func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
 	return r.session.receiver.AcceptMessage(ctx, r.message)
@@ -242,7 +245,8 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	for name, value := range extra {
 		headers[name] = value
 	}
-	// With x-cc, RabbitMQ would route the copy to more queues. The others describe this delivery.
+	// Drop x-cc, with which RabbitMQ would route the forwarded copy to more queues, and the
+	// annotations that describe only this delivery.
 	annotations := maps.Clone(m.Annotations)
 	for _, name := range []string{"x-cc", "x-exchange", "x-routing-key", countAnnotation, timeAnnotation} {
 		delete(annotations, name)
@@ -263,7 +267,7 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	return r.session.sendCopy(ctx, to, copied)
 }
 
-// omitEmpty saves the bytes of an empty section.
+// omitEmpty returns nil for an empty message section, so that it is not encoded.
 func omitEmpty[M ~map[K]any, K comparable](section M) M {
 	if len(section) == 0 {
 		return nil

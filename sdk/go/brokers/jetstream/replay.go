@@ -12,12 +12,17 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// replayIdleMax is the idle time after which the server deletes the replay's consumer from a work
-// queue stream. Until then, no other consumer can read the dead letters.
+// A dead-letter replay reads the dead-letter subject through its own JetStream consumer. It stops at
+// the last message that existed when it started, so a message that fails again is not replayed
+// forever.
+
+// replayIdleMax is the idle time after which NATS deletes that consumer from a work queue stream.
+// Such a stream allows one consumer per subject, so nothing else can read the dead letters until
+// then.
 const replayIdleMax = 5 * time.Minute
 
 type replay struct {
-	last  uint64 // the stream's sequence number at Connect
+	last  uint64 // the stream's last sequence number when the replay started
 	ended bool
 }
 
@@ -35,7 +40,7 @@ func (s *session) openDeadLetters(ctx context.Context, ackWait time.Duration) er
 	if !hasCode(err, errCodeFilterNotUnique) {
 		return err
 	}
-	// A work queue allows one consumer for a subject, so share it.
+	// The work queue already has a consumer for this subject, so use that one.
 	name, list := "", stream.ListConsumers(ctx)
 	for info := range list.Info() {
 		if info.Config.FilterSubject == s.name && info.Config.DeliverSubject == "" {
@@ -65,14 +70,15 @@ func (s *session) fetchDeadLetters(ctx context.Context, limit int, deliver func(
 		}
 		deliver(s.delivery(m))
 	})
-	for _, m := range newer { // handled after the pull, which would otherwise receive them again
+	for _, m := range newer { // Nak only after the pull has ended, or it would receive them again
 		s.replay.ended = true
 		err = errors.Join(err, m.Nak())
 	}
 	if err != nil || !empty {
 		return err
 	}
-	// A pull is also empty at MaxAckPending and during an outage.
+	// An empty pull does not prove that the replay is done. It also happens at the MaxAckPending
+	// limit and during an outage, so ask NATS what is left.
 	info, err := s.pull.Info(ctx)
 	s.replay.ended = err == nil && info.NumPending == 0
 	return err

@@ -58,8 +58,8 @@ type session struct {
 	*broker
 	pull      natsjs.Consumer
 	limits    natsjs.ConsumerConfig
-	idleSince time.Time // time of the last message or idle check
-	name      string    // the source or destination that the session reads
+	idleSince time.Time // when a message last arrived or session.checkIdle last queried the server
+	name      string    // what the session reads: the source, the parking subject or the dead-letter subject
 	lastError error     // the connection's last error at the time of Connect
 	replay    *replay   // nil unless the session reads dead letters
 }
@@ -88,7 +88,7 @@ func (s *session) receive(limit int, each func(natsjs.Msg)) error {
 	for m := range batch.Messages() {
 		each(m)
 	}
-	if err := s.violationSince(s.lastError); err != nil { // a pull, acknowledgement or copy was denied
+	if err := s.violationSince(s.lastError); err != nil { // NATS denied permission for a pull, acknowledgement or publish
 		return s.access.Denied(s.name, err)
 	}
 	s.access.Granted(s.name)
@@ -108,7 +108,8 @@ func (s *session) delivery(m natsjs.Msg) consumer.Delivery {
 	return d
 }
 
-// restoreHeaders undoes Forward's renaming of Nats-* headers, unless the original name is in use.
+// restoreHeaders restores the names of Nats-* headers, which receipt.Forward changes when it parks
+// or dead-letters a message. It skips a header whose original name is already in use.
 func restoreHeaders(received nats.Header) map[string]string {
 	headers := make(map[string]string, len(received))
 	for name := range received {

@@ -54,7 +54,9 @@ func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.Of
 	return nil
 }
 
-// release gives up partitions. It waits for a running flush, which must not commit them under a later generation.
+// release gives up partitions in a rebalance. It waits for any offset commit (flush) in progress.
+// That commit could otherwise be sent after the rebalance, when another member may own the
+// partitions.
 func (s *session) release(ctx context.Context, partitions []int32, commit bool) {
 	if len(partitions) == 0 {
 		return
@@ -69,7 +71,7 @@ func (s *session) release(ctx context.Context, partitions []int32, commit bool) 
 	s.flushing.Lock()
 	defer s.flushing.Unlock()
 	if commit {
-		_ = s.flush(ctx) // Fetch reports the error
+		_ = s.flush(ctx) // a later session.Fetch returns the error
 	}
 	s.revoke(lost)
 }

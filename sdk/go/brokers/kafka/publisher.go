@@ -29,7 +29,7 @@ func publishTopic(ctx context.Context, client *kgo.Client, messages []outbox.Mes
 	topic, records := messages[0].Topic, make([]*kgo.Record, len(messages))
 	for i := range messages {
 		m := &messages[i]
-		// An empty body must not become a tombstone.
+		// Value is never nil, because Kafka treats a nil value as a deletion (tombstone).
 		records[i] = &kgo.Record{Topic: topic, Value: append([]byte{}, m.Body...), Headers: recordHeaders(adapter.Headers(m, true))}
 		if m.Key != "" {
 			records[i].Key = []byte(m.Key)
@@ -67,8 +67,9 @@ func exceedsBatch(client *kgo.Client, r *kgo.Record) bool {
 	return ok && recordBytes(r)-recordOverhead > int(limit(r.Topic))
 }
 
-// topicLookupAfter is when a slow publish checks its topic. The client itself gives up on a
-// topic only after several metadata refreshes, and the whole batch would wait for that.
+// topicLookupAfter is how long a publish may take before it checks that its topic exists and is
+// allowed. The Kafka client reports a bad topic only after several metadata refreshes, which would
+// delay the whole batch.
 const topicLookupAfter = 250 * time.Millisecond
 
 // unusableTopic returns an error only if the broker reports the topic as missing or forbidden.
@@ -92,7 +93,7 @@ func classifyPublish(err error) error {
 	case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.UnknownTopicID), errors.Is(err, kerr.InvalidTopicException):
 		return adapter.NoTopic(err)
 	case errors.Is(err, kerr.MessageTooLarge), errors.Is(err, kerr.RecordListTooLarge), errors.Is(err, kerr.InvalidRecord):
-		return err // not poison, because another record in the same batch may be the cause
+		return err // not marked permanent, because another record in the same batch may be the cause
 	}
 	return adapter.Unavailable(err)
 }

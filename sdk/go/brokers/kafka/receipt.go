@@ -19,7 +19,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
-// headerOrigin is the original's "topic/partition/offset" on a parked or dead-lettered copy.
+// A receipt finishes one delivered record. Ack lets its offset be committed, along with any records
+// that the handler wants produced (its "output"). Forward parks or dead-letters the record by
+// producing a copy to another topic.
+
+// headerOrigin is the header in which a copy carries the original record's
+// "topic/partition/offset".
 const headerOrigin = "warifu-origin"
 
 // originKey is the key for the original's position in kgo.Record.Context.
@@ -33,8 +38,8 @@ type receipt struct {
 	slot      *slot
 	record    *kgo.Record
 	position  string
-	origin    string  // the original's position; empty if a copy was too large for headerOrigin
-	pending   *output // still in flight after a Forward call timed out
+	origin    string  // the original's position; empty if this is a copy that had no room for headerOrigin
+	pending   *output // a copy that is still being produced after its Forward call timed out
 }
 
 func (s *session) delivery(p *partition, record *kgo.Record, slot *slot) consumer.Delivery {
@@ -91,9 +96,9 @@ func (r *receipt) Forward(ctx context.Context, to consumer.Destination, headers 
 	return fmt.Errorf("produce to %s: %w", r.session.topics.To(to), err)
 }
 
-// enqueue schedules a forwarded copy. With transactions, it is committed together with the
-// original's offset. Otherwise both could survive a crash, and each would produce the event's
-// output.
+// enqueue schedules a copy to be produced. With Kafka transactions, the copy and the original's
+// offset are committed atomically. If they were not, both records could be delivered after a crash,
+// and each would produce the handler's output.
 func (r *receipt) enqueue(o *output) {
 	s := r.session
 	defer s.flushable.notify()

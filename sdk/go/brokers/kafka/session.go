@@ -16,19 +16,22 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// fetchMaxWait is short, because a resumed partition waits for the open fetch to end.
+// fetchMaxWait is how long the broker may hold an empty fetch. It is short because a partition that
+// is unpaused gets no records until the current fetch ends.
 const fetchMaxWait = 500 * time.Millisecond
 
 var errClosed = errors.New("the session is closed")
 
-// session polls in the background, so that waiting handlers never block a rebalance.
+// session consumes one topic as a member of a consumer group. It polls in the background, so that
+// waiting handlers never block a rebalance. It also flushes in the background: it produces pending
+// records and commits the offsets of finished ones.
 type session struct {
 	*broker
 	topic, group, transactionalID string
 
 	client *kgo.Client
 	opened chan struct{} // closed once client is set
-	replay *replay       // nil unless it reads dead letters
+	replay *replay       // nil unless the session replays the dead-letter topic
 
 	cancel     context.CancelCauseFunc // ends the background work
 	failed     <-chan struct{}
@@ -44,8 +47,8 @@ type session struct {
 	mu struct {
 		sync.Mutex
 		partitions map[int32]*partition
-		copies     []*output // parked or dead-lettered copies that are produced independently of an offset commit
-		forwarding bool      // a Forward may be waiting for earlier records
+		copies     []*output // records to produce to the parking or dead-letter topic, independently of an offset commit
+		forwarding bool      // a record to be parked or dead-lettered may be waiting for earlier records
 	}
 }
 
@@ -106,7 +109,8 @@ func (s *session) open(ctx, sessionCtx context.Context) error {
 		}
 	}
 	opts := slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchMaxWait)}, s.opts, s.writer.options(admin), s.groupOptions(sessionCtx), []kgo.Opt{
-		// The offset must pass transaction markers, or the lag would never reach 0.
+		// Keep transaction markers (control records) so that their offsets are committed too.
+		// Otherwise the group's lag would never reach 0.
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), requestVersions(admin),
 	})
 	if s.transactionalID != "" {
@@ -118,7 +122,7 @@ func (s *session) open(ctx, sessionCtx context.Context) error {
 	s.writer.client = s.client
 	close(s.opened)
 	if s.transactionalID != "" {
-		_, _, err = s.client.ProducerID(ctx) // aborts the predecessor's transaction, which blocks readers
+		_, _, err = s.client.ProducerID(ctx) // aborts any transaction left open under this ID, which would block readers
 	}
 	return err
 }
@@ -133,7 +137,7 @@ func (s *session) fail(err error) {
 		err = consumer.ConfigError("access to transactional ID %q is denied; grant WRITE on it with kafka-acls.sh: %w", s.transactionalID, err)
 	case errors.Is(err, kerr.InconsistentGroupProtocol):
 		err = fmt.Errorf("the members of group %q use another assignor; upgrade its TypeScript workers, or set kgo.Balancers: %w", s.group, err)
-	case errors.Is(err, io.EOF): // must not look like the end of a replay
+	case errors.Is(err, io.EOF): // a bare io.EOF from Fetch would mean that a dead-letter replay is complete
 		err = fmt.Errorf("connection closed: %w", err)
 	}
 	s.cancel(err)
@@ -185,7 +189,8 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	return s.cause()
 }
 
-// take visits the partitions in turn, so that one backlog does not starve the others.
+// take returns buffered records up to the limit. It takes one from each partition in turn, so that
+// a partition with a backlog does not starve the others.
 func (s *session) take(limit int) (deliveries []consumer.Delivery) {
 	now := time.Now()
 	s.mu.Lock()

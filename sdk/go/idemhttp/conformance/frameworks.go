@@ -18,8 +18,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemgin"
 )
 
-// framework builds an app from the framework's recovery middleware, the given middleware
-// and the script. The script's errors are raised in the framework's own way.
+// framework builds a test app on one web framework. A request passes through panic recovery, then
+// the given middleware, and reaches the test handler h. If h returns an error status, the app
+// reports it through the framework's own error handling.
 type framework func(h *script, stack ...*idemhttp.Middleware) http.Handler
 
 var frameworks = map[string]framework{"go": plainApp, "echo": echoApp, "echo5": echo5App, "gin": ginApp}

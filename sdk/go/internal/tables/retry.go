@@ -13,8 +13,8 @@ const (
 	retryDelayMax  = 500 * time.Millisecond
 )
 
-// AwaitRetry sleeps after the given number of failed transactions, with exponential backoff
-// and full jitter. It returns an error if ctx is done first.
+// AwaitRetry sleeps before a transaction is retried. The delay grows exponentially with the number
+// of failures so far, and has full jitter. It returns an error if ctx is done first.
 func AwaitRetry(ctx context.Context, failures int) error {
 	return backoff.Sleep(ctx, backoff.Jitter(0, backoff.Exponential(retryDelayBase, retryDelayMax, failures), rand.Float64()))
 }

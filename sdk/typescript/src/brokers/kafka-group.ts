@@ -1,7 +1,7 @@
 /**
- * Implements consumer group membership. The implementation in @platformatic/kafka hides which partitions other members
- * own, so it cannot safely lead a group with Go workers. It also repeats a rejected commit after rejoining, when the
- * partition may have a new owner.
+ * Implements Kafka consumer group membership. The implementation in @platformatic/kafka is not used, for two reasons.
+ * It hides which partitions other members own, so it cannot safely assign partitions in a group with Go SDK workers. It
+ * also repeats a rejected commit after rejoining, when the partition may have a new owner.
  */
 
 import type { Base, BaseOptions, Broker, GroupOptions, joinGroupV9 } from "@platformatic/kafka";
@@ -25,11 +25,14 @@ export interface Commit {
   readonly metadata?: string | null;
 }
 
-/** The defaults of franz-go and of @platformatic/kafka. Kafka selects one that every member offers. */
+/**
+ * The default assignment strategies of franz-go (the Go SDK's client) and @platformatic/kafka. Kafka selects one that
+ * every member offers.
+ */
 const protocols = ["cooperative-sticky", "roundrobin"];
 const coordinatorRetries = 40;
 const retryDelayMs = 250;
-/** A join lasts as long as the slowest member's rebalance timeout, which is five minutes in Java. */
+/** A join can take as long as any member's rebalance timeout, which is five minutes in the Java client. */
 const joinTimeoutMs = 300_000;
 const leaveTimeoutMs = 5000;
 const metadataMaxAgeMs = 5000;
@@ -39,13 +42,13 @@ export function needsRejoin(error: unknown): boolean {
 }
 
 export class GroupMember {
-  /** A separate client, because a broker answers no other request on a connection with an open fetch. */
+  /** A client for group requests only, because a broker answers nothing else on a connection with an open fetch. */
   readonly #client: Base;
   readonly #requester: Requester;
   #coordinator: Broker | undefined;
   #id = "";
   #generation = -1;
-  /** The partition counts that this member has assigned as the leader. */
+  /** Each topic's number of partitions when this member, as the group leader, last assigned them. */
   #counts = new Map<string, number>();
   #countedAt = 0;
 
@@ -58,7 +61,7 @@ export class GroupMember {
     this.#requester = new Requester(library, this.#client);
   }
 
-  /** Returns the assigned partitions. The caller has stopped work on the previous ones. */
+  /** Joins the group and returns the assigned partitions. The caller must first stop work on its previous ones. */
   async join(): Promise<number[]> {
     const { library, group, topic, membership } = this.options;
     const { sessionTimeout, rebalanceTimeout } = membership;
@@ -73,7 +76,7 @@ export class GroupMember {
     }, joinTimeoutMs + rebalanceTimeout);
   }
 
-  /** Returns false if the leader must rebalance for new partitions. */
+  /** Sends a heartbeat. Returns false if this member is the leader and must rebalance because partitions were added. */
   async heartbeat(): Promise<boolean> {
     const { group, connection } = this.options;
     return this.#request(async (to) => {
@@ -101,7 +104,7 @@ export class GroupMember {
     await this.#request((to) => this.#requester.send(to, "OffsetCommit", group, generation, id, null, [{ name, partitions }]));
   }
 
-  /** Leaves through another client, because a join may block this one's connection. */
+  /** Leaves the group through another client, because a pending join may block this member's own connection. */
   async close(other: Requester): Promise<void> {
     const to = this.#coordinator;
     if (to !== undefined && this.#id !== "") {
@@ -111,7 +114,7 @@ export class GroupMember {
     await this.#client.close();
   }
 
-  /** Only the leader receives the members, so the others return no assignments. */
+  /** Assigns partitions to members. Kafka sends the member list only to the leader; elsewhere the result is empty. */
   async #plan(joined: joinGroupV9.JoinGroupResponse): Promise<{ memberId: string; assignment: Buffer }[]> {
     const { library } = this.options;
     const members = joined.members.flatMap((m) => (m.metadata ? [decodeSubscription(library, m.memberId, m.metadata)] : []));

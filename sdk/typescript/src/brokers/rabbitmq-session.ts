@@ -13,29 +13,38 @@ import { DeniedError, failStart } from "./shared.js";
 const accessRefused = 403;
 const callTimeoutMs = 15_000;
 const idleCheckIntervalMs = 5000;
-/** The timeout is long, because a reconnect redelivers every held message. */
+/**
+ * How long the broker has to answer a check of an idle connection. It is long because reconnecting redelivers every
+ * unacknowledged message.
+ */
 const silenceMaxMs = 25_000;
 const closeTimeoutMs = 10_000;
 const ignore = (): undefined => undefined;
 
-/** Reports a permission error. A conflict with another client's exclusive consumer has the same code, and is excluded. */
+/**
+ * Whether `error` is a permission error. RabbitMQ uses the same code for a queue in exclusive use, which does not
+ * count.
+ */
 export function isDenied(error: unknown): error is Error {
   return hasCode(error, accessRefused) && !error.message.includes("exclusive use");
 }
 
-/** One AMQP consumer, with its own prefetch allowance. */
+/**
+ * One AMQP consumer. RabbitMQ stops sending to it when its unacknowledged messages reach the prefetch limit, which
+ * cannot be changed. To get more messages, the session replaces it with a new consumer.
+ */
 interface Window {
   readonly tag: string;
   unacked: number;
   /**
-   * Set while the consumer is being replaced. Acknowledgements wait for it, so that the old consumer receives nothing
-   * more.
+   * Set once this consumer is being replaced. Acknowledgements wait for the promise, because each would let RabbitMQ
+   * send this consumer another message.
    */
   renewal?: Promise<unknown>;
 }
 
 export class RabbitSession implements Session {
-  /** Bounded by the prefetch count. */
+  /** Messages that `fetch` has not delivered yet. The prefetch limit bounds their number. */
   readonly #received: Message[] = [];
   readonly #changed = new Wakeup();
   readonly #lost = new AbortController();
@@ -64,7 +73,7 @@ export class RabbitSession implements Session {
     }
     await this.channel.prefetch(this.settings.maxInFlight);
     await this.#read(() => this.#consume());
-    // Cancel the consumer on stop, so that no new messages arrive during the drain.
+    // Cancel the consumer on stop, so that no new messages arrive while the running handlers finish.
     this.#removeListener = onAbort(this.stop, () => {
       if (!this.#lost.signal.aborted) this.channel.cancel(this.#window.tag).catch(ignore);
     });
@@ -88,7 +97,10 @@ export class RabbitSession implements Session {
     await Promise.all([disconnect(this.connection), this.copier.close()]);
   }
 
-  /** Tests an idle connection with a call that changes nothing. The default heartbeat takes minutes to fail. */
+  /**
+   * Waits for a message. If none arrives, tests the connection with a call that changes nothing, because the default
+   * AMQP heartbeat takes minutes to detect a dead one.
+   */
   async #awaitMessage(): Promise<void> {
     const stopTimer = after(idleCheckIntervalMs, () => this.#changed.notify());
     await this.#changed.wait(this.stop);
@@ -108,9 +120,9 @@ export class RabbitSession implements Session {
   }
 
   /**
-   * Replaces a full consumer, because RabbitMQ cannot change a consumer's prefetch. Its messages stay with the channel.
-   * The new one starts first, or an auto-delete queue would vanish. The old one receives nothing meanwhile,
-   * which keeps the order.
+   * Replaces a consumer that is at its prefetch limit. Its messages can still be acknowledged on the channel. The new
+   * consumer starts before the old one is cancelled, or an auto-delete queue would vanish. The old one receives nothing
+   * meanwhile, so messages stay in order.
    */
   async #renew(): Promise<void> {
     const old = this.#window;
@@ -148,14 +160,15 @@ export class RabbitSession implements Session {
       message: { topic: raw.fields.routingKey, id, key: "", headers, body: raw.content, raw },
       revoked: this.#lost.signal,
       position: id,
-      ...(raw.fields.redelivered ? redelivery : { count: 1 }), // a first delivery can carry the count of another queue
+      ...(raw.fields.redelivered ? redelivery : { count: 1 }), // on a first delivery, a count header is from another queue
       ack: async () => {
         if (window.renewal !== undefined) await window.renewal;
         window.unacked--;
         this.channel.ack(raw);
       },
       forward: (to, extra) => {
-        // A dead letter that is put back must not overtake the unread ones.
+        // Drop the priority of a message that returns to the dead-letter queue, so that it stays behind the unread
+        // ones.
         const properties = deadLetters && to === "deadLetter" ? { ...raw.properties, priority: undefined } : raw.properties;
         return this.copier.publish(names[to], { ...raw, properties }, extra);
       },

@@ -1,6 +1,6 @@
 /**
- * The steps of a claim's lifecycle: claim, extend, complete and release. Each step goes to the server or, for an
- * unprotected grant, to the journal, and updates the state that the failure policy uses.
+ * The steps of a claim's lifecycle: claim, extend, complete and release. Each step goes to the server, or to the
+ * journal if the client is failing open. It also updates the local state that decides claims during an outage.
  */
 
 import type { Claim, Grant, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
@@ -32,7 +32,11 @@ export class ClaimLifecycle {
     this.failures = new FailureHandler(runner, policies, claimCalls, this.pending, this.#abandoned);
   }
 
-  /** Validates a claim and passes it through the abandoned attempts, the pending completions and the failure policy. */
+  /**
+   * Validates and sends a claim. It also deals with this client's unfinished calls for the same event: an abandoned
+   * attempt that may still hold the lease, or a completion that the server has not confirmed. During an outage, the
+   * consumer's policy decides the claim.
+   */
   claim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
     const failure = checkClaim(event, attempt);
     if (failure !== undefined) return Promise.resolve(failure);
@@ -82,8 +86,8 @@ export class ClaimLifecycle {
   }
 
   /**
-   * Releases a grant that had no effect. A failed release is resent only if the client generated the attempt ID,
-   * because a caller that chose the ID may run a handler under it again.
+   * Releases a grant that had no effect. A failed release is resent only if the client generated the attempt ID. A
+   * caller that chose the ID may claim with it again, and a late release would then end a grant that is in use.
    */
   async releaseUnused(grant: Grant, span: ReturnType<typeof spanOf>, generatedId: boolean): Promise<Failure | undefined> {
     const f = await this.calls.releaseUnused(grant, (scope) => this.release(withSpan(span, scope), grant));
@@ -99,7 +103,7 @@ export class ClaimLifecycle {
     try {
       await this.failures.close();
     } catch (error) {
-      // If both steps failed, the journal's error keeps its kind and reason, and has the other as its cause.
+      // If resending the completions failed too, attach that error as the cause of the journal's error.
       if (unrecorded !== undefined && error instanceof Error) error.cause = unrecorded.error();
       throw error;
     }

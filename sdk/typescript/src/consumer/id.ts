@@ -1,13 +1,13 @@
-/** The sources of event IDs. */
+/** Functions that extract the event ID from a broker message. */
 
 import { lookUp, parsePointer } from "../http/json-pointer.js";
 import { eventIdLimit, isEventId } from "../api/validate.js";
 import { ConfigError, type Message } from "./broker.js";
 
 /**
- * Returns a message's event ID, or throws: 1-512 bytes of UTF-8 without NUL. The ID must be
- * the same on every delivery and every resend of the event. A parked copy keeps the original's
- * ID, which the handler finds in `grant.eventId`.
+ * Returns a message's event ID, or throws if it has none. The ID must be 1-512 bytes of UTF-8 without NUL, and the same
+ * on every delivery and every resend of the event. A parked message keeps its original event ID, which the handler
+ * finds in `grant.eventId`.
  */
 export type IdSource = (message: Message) => string;
 
@@ -19,7 +19,7 @@ export function messageId(): IdSource {
   };
 }
 
-/** Reads the event ID from a header or an SQS attribute. An exact match precedes a case-insensitive one. */
+/** Reads the event ID from a header or an SQS attribute. The name is matched exactly if possible, or else ignoring case. */
 export function header(name: string): IdSource {
   return (message) => {
     const id = headerOf(message, name);

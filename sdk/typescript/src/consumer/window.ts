@@ -1,6 +1,8 @@
 /**
- * Tracks the messages that one subscription holds. A slot is one unit of concurrency. A lane is the queue of jobs that
- * share an order key.
+ * Tracks the fetched, unfinished messages ("jobs") of one subscription, and decides how many more to fetch.
+ *
+ * A slot is one unit of concurrency. A lane is the queue of jobs that share an order key and so run one at a time.
+ * While claims or handlers keep failing, fetching pauses, except for single messages ("probes") that test for recovery.
  */
 
 import type { Pause } from "./circuit.js";
@@ -10,14 +12,14 @@ import { Wakeup } from "./wait.js";
 const waitingMax = 4096;
 const waitingBytesMax = 64 << 20;
 /**
- * Above this many waiting messages, the loop parks unordered ones whose failures do not count towards `maxAttempts`.
- * The value is below JetStream's default MaxAckPending.
+ * When more messages than this are waiting, a failed message is parked instead of waiting too, provided that it has no
+ * order key and its failure does not count towards `maxAttempts`. The value is below JetStream's default MaxAckPending.
  */
 const overflowAt = 256;
 
-/** A job's state in its window. Times come from `performance.now`. */
+/** The state that a `Window` keeps for each job. Times come from `performance.now`. */
 export interface WindowState {
-  /** Aborts when the job is first in its lane. Absent if it always was. */
+  /** Aborted to wake the job when it becomes first in its lane. Absent if the job was first on arrival. */
   turn?: AbortController;
   /** When the job became first in its lane. */
   firstAt?: number;
@@ -25,7 +27,7 @@ export interface WindowState {
   waiting: boolean;
   /** True if the jobs behind it in its lane have freed their slots. */
   blocking: boolean;
-  /** The job's age at the watchdog's last warning. */
+  /** The job's age when it was last logged as stuck. */
   warnedAt: number;
 }
 
@@ -37,7 +39,10 @@ interface Held {
   readonly ran: boolean;
 }
 
-/** A message that waits for a retry, or behind one that does, gives up its slot so that it delays only its order key. */
+/**
+ * The jobs of one subscription. A job that waits for a retry frees its slot, as do the jobs behind it in its lane, so
+ * that other lanes keep running.
+ */
 export class Window<J extends Held> {
   /** Notified when the capacity may have grown. */
   readonly changed = new Wakeup();
@@ -48,9 +53,9 @@ export class Window<J extends Held> {
   /** The lanes by order key. Only the first job of a lane runs. */
   readonly #lanes = new Map<string, J[]>();
   #waitingBytes = 0;
-  /** One message may be fetched despite the paused jobs. */
+  /** True if one probe may be fetched although `paused` is above zero. */
   #probing = false;
-  /** When the latest message that can probe an open circuit arrived. */
+  /** When the last job arrived that could run at once, and so could serve as a probe. */
   #probedAt = -Infinity;
 
   constructor(private readonly slots: number) {}
@@ -78,7 +83,7 @@ export class Window<J extends Held> {
       return;
     }
     job.place.turn = new AbortController();
-    // A lane that is catching up would otherwise fill every slot until it has drained.
+    // Queue without a slot behind a delayed job. Otherwise this lane's backlog could fill every slot.
     if (first.place.blocking || first.place.waiting) this.#vacate(job);
   }
 
@@ -98,13 +103,13 @@ export class Window<J extends Held> {
       this.#lanes.delete(job.orderKey);
     } else if (index === 0) {
       next.place.firstAt = performance.now();
-      next.place.turn?.abort(null); // the default reason costs a stack trace
+      next.place.turn?.abort(null); // without `null`, abort creates an error, which costs a stack trace
     }
   }
 
   /**
-   * Frees the slots of the job and the rest of its lane. Returns true if so many messages wait that it should be
-   * parked.
+   * Frees the slots of the job and the rest of its lane. Returns true if too many messages are waiting, in which case
+   * the caller should park the job.
    */
   yield(job: J): boolean {
     this.#vacate(job);

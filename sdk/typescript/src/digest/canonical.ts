@@ -1,7 +1,10 @@
 import { DigestError, pointerTo } from "./error.js";
 import { isArray, isObject, type Node } from "./json-tree.js";
 
-/** Serializes a document as RFC 8785 specifies. Its string and number formats and its name order are JavaScript's own. */
+/**
+ * Serializes a document as canonical JSON (RFC 8785), which formats strings and numbers and sorts names as JavaScript
+ * does.
+ */
 export function canonicalText(root: Node, lossless = false): string {
   return write(root, [], lossless);
 }

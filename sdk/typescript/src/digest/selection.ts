@@ -2,7 +2,7 @@ import { wellFormed } from "../encoding/text.js";
 import { DigestError, quote } from "./error.js";
 import { isArray, isObject, type Node } from "./json-tree.js";
 
-/** Bounds the pointers of one scheme. */
+/** The maximum number of JSON pointers in one `Selection`. */
 const pointersMax = 256;
 
 /** Selects the parts of a document that the digest covers. */

@@ -1,4 +1,4 @@
-/** The state from which a client decides claims during an outage. */
+/** The in-memory state with which a fail-open client still deduplicates its own work during an outage. */
 
 import type { Claim, Digest, ProtectedGrant, Stored, WarifuEvent } from "../api/event.js";
 import type { Policy } from "../api/policy.js";
@@ -12,16 +12,16 @@ import { LeaseTable } from "./lease-table.js";
 import type { ActiveGrant } from "./unprotected-runs.js";
 
 /**
- * Caps the retry delay for an event that this client holds, because most handlers finish well before their lease
- * expires.
+ * Caps the retry delay for an event that this client is already processing, because most handlers finish well before
+ * their lease expires.
  */
 const heldRetryAfterMs = 5000;
-/** When to retry a claim whose decision needs the consumer's policy. */
+/** The retry delay for a claim that cannot be decided until the consumer's policy is loaded. */
 const policyRetryAfterMs = 1000;
 /** The lease to assume while the policy is not loaded. */
 const leaseUnknownMs = 30_000;
 
-/** Tracks the events that this client holds or recently saw completed. */
+/** Tracks the events that this client is processing or recently saw completed. A key is a consumer plus an event ID. */
 export class LocalState {
   readonly #completed: CompletedCache;
   readonly #leases = new LeaseTable();
@@ -40,18 +40,22 @@ export class LocalState {
     this.#completed.put(key, digests, { stored, attemptId, windowMs: windowOf({ windowMs: 0 }), ageMs: Math.max(0, ageMs) });
   }
 
-  /** Decides a claim from the cache, the journal and the lease table. Returns undefined if they do not know the event. */
+  /**
+   * Decides a claim from cached completions, the journal and this client's leases. Returns undefined if none of them
+   * has the event.
+   */
   decideLocally(key: string, event: WarifuEvent, attemptId: string, policy: Policy): Claim | undefined {
     const { digests = [] } = event;
     const base = { local: true, expiresAt: undefined };
     let cached = this.#completed.find(key, digests, policy);
     const run = this.#runs.finished(key);
-    // The cache may have a body that the journal omitted.
+    // Prefer a complete, matching cache entry to the journal, which may have omitted the result body.
     if (run?.completion !== undefined && (cached.found !== "SAME" || cached.stored.omitted !== "NONE")) {
       const runDigests = packDigests(run.digests);
       const same = digestsMatch(runDigests, digests, policy.acceptNoCommonScheme);
       if (!same && policy.version === "" && digestsMatch(runDigests, digests, true)) {
-        // MISMATCH would dead-letter an event that the policy may accept.
+        // The digests share no hash scheme, and the policy that says whether to accept that is not loaded. Ask for a
+        // retry, because MISMATCH would dead-letter the event.
         return { ...base, decision: "IN_PROGRESS", accepted: false, retryAfterMs: policyRetryAfterMs };
       }
       cached = same ? { found: "SAME", stored: copyOf(storedOf(run.completion)), attemptId: run.attemptId } : { found: "OTHER" };
@@ -79,12 +83,15 @@ export class LocalState {
     return this.#denied.holder(key) !== undefined;
   }
 
-  /** Clears the event's denial, because the released grant is the lease that caused it. */
+  /** Removes the event from `#denied`. The server declined other attempts because of this grant, which has now ended. */
   released(grant: ProtectedGrant): void {
     this.#denied.drop(eventKey(grant.consumer, grant.eventId), "");
   }
 
-  /** Updates the state from a server decision. `record` is the completion that a `record` call sent. */
+  /**
+   * Updates the state from a server decision. If the request claimed and completed the event in one step, `record` is
+   * the completion that it sent.
+   */
   cacheDecision(active: ActiveGrant, record: Stored | undefined, claim: Claim, policy: Policy): void {
     if (claim.decision === "GRANTED") this.#denied.drop(active.key, "");
     if (claim.decision === "DUPLICATE") {
@@ -96,14 +103,14 @@ export class LocalState {
       this.#grants.put(claim.grant, active);
       this.#leases.add(active.key, active.attemptId, claim.grant.leaseUntilMs);
     } else if (claim.decision === "IN_PROGRESS") {
-      // The reply does not include the end of the lease, so assume a whole one.
+      // The reply does not say when the other attempt's lease ends, so assume a full default lease from now.
       this.#denied.add(active.key, "", leaseClock() + Math.max(claim.retryAfterMs, policy.leaseDefaultMs || leaseUnknownMs));
     } else {
       this.#denied.add(active.key, "", leaseClock() + active.windowMs);
     }
   }
 
-  /** Marks an event as held by an unprotected run, unless the lease table is full. */
+  /** Marks an event as in progress for an unprotected run. Does nothing if `#leases` is full. */
   hold({ key, attemptId, holdMaxMs }: ActiveGrant): void {
     this.#leases.add(key, attemptId, leaseClock() + holdMaxMs);
   }
@@ -127,7 +134,7 @@ export class LocalState {
   }
 
   #cacheCompletion({ key, digests, attemptId, windowMs }: ActiveGrant, stored: Stored): void {
-    // `stored` still has an omitted body for the completing caller, but duplicates must not receive it.
+    // Even if the body was omitted from storage, `stored` keeps it for the original caller. Duplicates must not get it.
     const body = stored.omitted === "NONE" ? stored.body : new Uint8Array();
     this.#completed.put(key, digests, { stored: { ...stored, body }, attemptId, windowMs });
   }

@@ -26,7 +26,7 @@ export function latin1(text: string): Bytes {
   return bytes;
 }
 
-/** The reverse of `latin1`. TextDecoder's "latin1" is windows-1252, so it does not fit. */
+/** The reverse of `latin1`. TextDecoder cannot do this, because its "latin1" is really windows-1252. */
 export function latin1Text(bytes: Uint8Array): string {
   let text = "";
   for (let i = 0; i < bytes.length; i += 4096) text += String.fromCharCode(...bytes.subarray(i, i + 4096));

@@ -1,5 +1,6 @@
 /**
- * The canonical form of a form body. It is a stored format, and Go's idemhttp must produce the
+ * Canonicalizes URL-encoded and multipart form bodies, so that a retry gets the same digest even if its field order or
+ * multipart boundary differs. Digests are stored, so this format must not change, and Go's idemhttp must produce the
  * same bytes; sdk/vectors/README.md defines it. Every string here holds one byte per character.
  */
 
@@ -11,13 +12,13 @@ import { queryOf } from "./fingerprint.js";
 /** Bounds the memory that a form of tiny fields can take. */
 const fieldsMax = 10_000;
 
-/** `content` identifies a field, and `name` decides its position. */
+/** A form field. `content` is its canonical text, including the name. `name` is only the sort key. */
 interface Field {
   readonly name: string;
   readonly content: string;
 }
 
-/** The query and the body without the multipart boundary and field order; undefined unless it is a well-formed form. */
+/** Returns the canonical bytes of the query string and form body, or undefined if the body is not a well-formed form. */
 export function canonicalForm(view: RequestView, body: Uint8Array): Bytes | undefined {
   if (view.lines("Content-Encoding")[0]) return undefined;
   const contentType = view.lines("Content-Type")[0] ?? "";
@@ -35,8 +36,8 @@ function withLengths(parts: readonly string[]): string {
 }
 
 /**
- * Sorts by name, but keeps the order of fields that form one list. Those have the same name, or the same prefix before
- * "[]", which Rails and PHP read by position.
+ * Sorts by name, but keeps the order of fields that make up one list, because Rails and PHP read those by position.
+ * Such fields have the same name, or the same prefix before "[]".
  */
 function sorted(fields: readonly Field[]): Field[] {
   const keyed = fields.map(({ name, content }) => ({ name: name.split("[]", 1)[0] ?? "", content }));
@@ -44,7 +45,8 @@ function sorted(fields: readonly Field[]): Field[] {
 }
 
 function urlencodedFields(body: string): Field[] {
-  // curl labels JSON and XML as a form by default, and some parsers split at ";".
+  // Give up on a body that may not be a form (curl labels JSON and XML as one by default), or that parsers read
+  // differently (some split at ";").
   if (/[{"<;]|%(?![0-9A-Fa-f]{2})/.test(body)) return [];
   const pairs = body.split("&", fieldsMax + 1);
   if (pairs.length > fieldsMax) return [];

@@ -1,4 +1,4 @@
-/** Decides what happens to a key after the handler has responded, and lets the handler override that. */
+/** Decides what happens to an idempotency key after the HTTP handler has responded, and lets the handler override that. */
 
 import { sharedMap } from "../runtime/dual-package.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
@@ -15,6 +15,8 @@ import type { Grant, WarifuEvent } from "../api/event.js";
 export type ServerErrors = "LEAVE" | "RELEASE" | "REPLAY";
 
 /**
+ * What happens to the key's claim once the response is known.
+ *
  * - LEFT: the outcome is unknown, so the lease is left to expire.
  * - RELEASED: the handler had no effect, so a retry may run.
  * - STORED, REJECTED: the response is stored for replay, as a success or as a permanent failure.
@@ -39,7 +41,7 @@ export function keyAction(status: number, { serverErrors, finalStatuses, retrySt
   return serverErrors === "REPLAY" ? "REJECTED" : serverErrors === "RELEASE" ? "RELEASED" : "LEFT";
 }
 
-/** The state through which a handler reads its grant and reports its outcome. */
+/** The state of one execution ("run") of a handler, through which it reads its grant and reports its outcome. */
 export class RunState {
   released = false;
   failed: { readonly error: unknown } | undefined;

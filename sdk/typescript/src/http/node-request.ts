@@ -13,13 +13,13 @@ export interface ParsedMessage extends IncomingMessage {
   readonly rawBody?: unknown;
 }
 
-/** `target` is the original request target, because routers rewrite `request.url`. */
+/** Adapts a Node.js request. Pass its original path and query as `target`, because routers rewrite `request.url`. */
 export function nodeView(request: IncomingMessage, target: string): RequestView {
   const raw = request.rawHeaders;
   return {
     method: request.method ?? "",
     target,
-    joinsLines: raw.length === 0 || !("complete" in request), // a synthetic request, not read from a socket
+    joinsLines: raw.length === 0 || !("complete" in request), // a synthetic request cannot keep repeated headers apart
     lines: (name) => {
       const lower = name.toLowerCase();
       const lines: string[] = [];
@@ -37,7 +37,7 @@ const bodies = new WeakMap<IncomingMessage, Uint8Array>();
 
 /**
  * Reads a body of at most `max` bytes, and puts it back into `source` for a later parser. If an earlier parser kept the
- * bytes in `rawBody` or `body`, it uses those. If one consumed them, it returns READ_BEFORE.
+ * bytes in `rawBody` or `body`, returns those. If a parser consumed them and kept no copy, returns READ_BEFORE.
  */
 export async function readNodeBody(request: ParsedMessage, max: number, source: Readable = request): Promise<BodyRead> {
   const kept = [bodies.get(request), request.rawBody, request.body].find((b): b is Uint8Array => b instanceof Uint8Array);
@@ -45,7 +45,8 @@ export async function readNodeBody(request: ParsedMessage, max: number, source: 
   if (declared > max || (kept !== undefined && kept.length > max)) return { read: "TOO_LARGE" };
   if (kept !== undefined) return { read: "BODY", body: copyOf(kept) };
   const none = declared === 0 || (Number.isNaN(declared) && request.headers["transfer-encoding"] === undefined);
-  // Only HTTP/1 on a socket always declares a body in its headers. An injected request has no `complete`.
+  // The headers prove that there is no body only for HTTP/1 from a socket. Synthetic requests lack the `complete`
+  // field.
   const announced = request.httpVersionMajor < 2 && "complete" in request;
   if (none && announced) return { read: "BODY", body: new Uint8Array() };
   if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };
@@ -120,8 +121,8 @@ function readAll(request: Readable, max: number): Promise<BodyRead> {
 }
 
 /**
- * Whether the whole body has arrived, read or not. A plain stream, such as Fastify's injected
- * request, has no public flag for that before "end", which is too late to put the body back.
+ * Whether the whole body has arrived, read or not. It uses a private field, because the only public signal of a plain
+ * stream (such as a request from Fastify's `inject`) is "end", which comes too late to put the body back.
  */
 function hasArrived(request: Readable & { readonly _readableState?: { readonly ended: boolean } }): boolean {
   return request._readableState?.ended === true;

@@ -72,7 +72,7 @@ class OsFile implements DiskFile {
 /** Durably creates a directory that only its owner can read. The parent must exist. */
 export async function makeDirectory(dir: string): Promise<void> {
   try {
-    // Not recursive, so that an unmounted volume causes an error.
+    // Not recursive: a missing parent may be an unmounted volume, which must cause an error.
     await mkdir(dir, 0o700);
   } catch (e) {
     if (codeOf(e) !== "EEXIST") throw e;

@@ -58,8 +58,8 @@ async function staleSockets(dir: string, own: string): Promise<string[] | undefi
   const others = (await readdir(dir)).filter((name) => name.endsWith(suffix) && name !== own);
   const alive = await Promise.all(others.map((name) => isListening(join(dir, name))));
   if (alive.includes(true)) return undefined;
-  // An earlier winner may have removed this socket as stale just before it started listening. Later contenders would
-  // not see it then. Check after the probes, to catch every removal up to now.
+  // Check that our own socket file still exists. An earlier lock owner may have deleted it as stale just before we
+  // began to listen, which would hide us from later contenders. Checking after the probes catches every such deletion.
   try {
     await access(join(dir, own));
   } catch {
@@ -98,7 +98,10 @@ function isListening(path: string): Promise<boolean> {
   });
 }
 
-/** Returns the shorter of the given and the relative path. It rejects a long path, which the system would truncate. */
+/**
+ * Returns the path as given or relative to the working directory, whichever is shorter. Throws if that is too long for
+ * a socket address, which the system would truncate.
+ */
 function addressOf(path: string): string {
   const relativePath = relative(process.cwd(), path);
   const address = Buffer.byteLength(relativePath) < Buffer.byteLength(path) ? relativePath : path;

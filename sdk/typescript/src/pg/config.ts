@@ -7,7 +7,7 @@ import { defaultTable, tableNameError, statementsOf } from "./statements.js";
 
 /** Configures an inbox. */
 export interface InboxConfig {
-  /** The table that `ddl` creates, optionally with a schema ("app.seen"). Default: "warifu_inbox". */
+  /** The name of the inbox table, optionally with a schema ("app.seen"). Default: "warifu_inbox". */
   readonly table?: string;
   /**
    * How long after its first delivery an event can be redelivered, including dead-letter redrives: 1 s to 400 days.
@@ -20,8 +20,8 @@ export interface InboxConfig {
    */
   readonly retentionMs?: number;
   /**
-   * The largest body to store, in bytes, at most 16 MiB. For a larger body, only the outcome is stored, with
-   * TOO_LARGE. Default: 256 KiB.
+   * The largest result body to store, in bytes, at most 16 MiB. For a larger one, only the outcome is stored, and
+   * duplicates see `omitted: "TOO_LARGE"`. Default: 256 KiB.
    */
   readonly maxBody?: number;
   /**
@@ -29,9 +29,9 @@ export interface InboxConfig {
    * event. Without it, a handler must not change anything before it rejects. Default: false.
    */
   readonly undoRejected?: boolean;
-  /** The maximum number of times that `run` tries a transaction: 1-100. Default: 10. */
+  /** The maximum number of times that `inbox.run` tries a transaction: 1-100. Default: 10. */
   readonly attempts?: number;
-  /** The delay between rounds of `runSweeper`. Default: 60,000. */
+  /** The delay between rounds of `inbox.runSweeper`, which deletes expired records. Default: 60,000. */
   readonly sweepEveryMs?: number;
   /**
    * The maximum number of records that one sweep statement deletes: 1-10,000. Default: 500, which `runSweeper` raises
@@ -111,7 +111,7 @@ function validate(s: Settings): string[] {
   return rules.flatMap(([good, message]) => (good ? [] : [message]));
 }
 
-/** Formats a duration as an INT8 parameter. */
+/** Converts milliseconds to microseconds, as the text of an INT8 query parameter. */
 export function microseconds(ms: number): string {
   return String(Math.floor(ms * 1000));
 }

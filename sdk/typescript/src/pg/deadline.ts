@@ -4,7 +4,7 @@ import { onAbort } from "../runtime/abort.js";
 import { sleep } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 
-/** Call it only before the commit, because the error states that nothing was applied. */
+/** Throws if the signal has aborted. The error states that nothing was applied, so call this only before COMMIT. */
 export function throwIfAborted(signal: AbortSignal | undefined): void {
   if (signal?.aborted === true) throw abortError(signal, true);
 }

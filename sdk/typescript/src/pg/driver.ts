@@ -16,7 +16,7 @@ export interface Queryable {
 
 /** A connection with an open transaction. */
 export interface TransactionClient extends Queryable {
-  /** Returns "T" inside a transaction. Without this method, the inbox checks with up to three statements. */
+  /** Returns "T" inside a transaction. Without this method, the inbox runs up to three statements to detect one. */
   getTransactionStatus?(): string | null;
   /** Closes the connection, immediately if it can no longer run statements. */
   end?(): Promise<unknown>;
@@ -27,8 +27,8 @@ export interface PooledClient extends TransactionClient {
   /** Returns the connection to the pool, or closes it if `destroy` is true. */
   release(destroy?: boolean): void;
   /**
-   * Reports a connection that is lost while idle. With a synchronous standby, a wrapper must
-   * also pass on node-postgres's "notice" event.
+   * Adds a listener for a connection that is lost while idle. If you wrap node-postgres and use a synchronous standby,
+   * also forward its "notice" event, which reveals a commit that the standby has not confirmed.
    */
   on?(event: "error", listener: (error: Error) => void): unknown;
   /** Removes the listener. */

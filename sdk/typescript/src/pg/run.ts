@@ -45,10 +45,13 @@ export async function runEvent(pool: ConnectionPool, run: RunCall): Promise<Inbo
   return retry(run, true, () => runOnce(pool, run));
 }
 
-/** Implements `addAttempts`. The row is the same as the Go SDK's. */
+/**
+ * Adds `delta` to an event's attempt counter and returns the new count. The counter is an extra row in the inbox table,
+ * in the same format as the Go SDK's.
+ */
 export async function countAttempt(pool: ConnectionPool, run: Omit<RunCall, "handler">, delta: number): Promise<number> {
   const { settings, tenant, signal, event: { id } } = run;
-  const consumer = `${run.event.consumer}#attempts`; // no event's consumer can contain "#"
+  const consumer = `${run.event.consumer}#attempts`; // cannot collide: real consumer names never contain "#"
   const key = await keyHash(tenant, { consumer, id });
   const values = [key, tenant, consumer, id.replaceAll("\0", "\uFFFD"), String(delta), microseconds(settings.retentionMs)];
   return retry(run, false, () =>
@@ -62,7 +65,10 @@ export async function countAttempt(pool: ConnectionPool, run: Omit<RunCall, "han
   );
 }
 
-/** Only an idempotent transaction runs again after a commit whose outcome is unknown. */
+/**
+ * Retries a transaction after transient errors. After a commit with an unknown outcome, it retries only if
+ * `idempotent`.
+ */
 async function retry<T>(run: Pick<RunCall, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
   let maybeCommitted = false;
   for (let attempt = 1; ; attempt++) {
@@ -188,12 +194,13 @@ class Connection {
   }
 
   async commit(): Promise<void> {
-    // A cancelled replication wait reports success. Its only sign is a warning.
+    // If COMMIT's wait for the standby is cancelled, PostgreSQL still reports success, with only a warning. Make sure
+    // that warnings reach this client.
     if (this.synchronous) await this.query("SET LOCAL client_min_messages = warning");
     throwIfAborted(this.signal);
     const warnings: unknown[] = [];
     const listen = (notice: object): void => {
-      // The routine identifies it: its SQLSTATE is generic, and its text is translated.
+      // Match the server function that raised the warning, because its SQLSTATE is generic and its text is localized.
       if ("routine" in notice && notice.routine === "SyncRepWaitForLSN") warnings.push(notice);
     };
     const events: Notices = this.client;
@@ -203,7 +210,7 @@ class Connection {
     try {
       result = await withTimeout(this.client.query("COMMIT"), endTimeoutMs, "commit");
     } catch (error) {
-      this.abandoned = error instanceof DeadlineError; // a ROLLBACK would queue behind it
+      this.abandoned = error instanceof DeadlineError; // a ROLLBACK would queue behind the stuck COMMIT
       throw isRejectedCommit(error) ? error : new CommitError(error);
     } finally {
       events.off?.("notice", listen);
@@ -227,7 +234,7 @@ class Connection {
         this.abandoned = error instanceof DeadlineError; // the handler left a statement running
       }
     }
-    // Cancelling a COMMIT would end its wait for the standby.
+    // Cancel a statement that is still running, but never a COMMIT, which would stop waiting for the standby.
     if (this.abandoned && this.state === "open") await cancelStatement(this.client).catch(ignore);
     this.client.release(!clean);
     this.client.off?.("error", ignore);

@@ -53,8 +53,8 @@ interface Running {
 }
 
 /**
- * Starts `warifu dev` on a free loopback port with a store in a temporary directory, and resolves when it is ready.
- * The server exits when this process does. Except on Windows, that holds even if this process is killed.
+ * Starts `warifu dev` on a free loopback port with a store in a temporary directory, and resolves when it is ready. The
+ * server exits when this process does, even if this process is killed (except on Windows).
  *
  * It throws if the executable is not found or the server fails to start.
  *

@@ -38,7 +38,7 @@ interface Call {
 }
 
 const replyBytesMax = 1 << 20;
-/** The poll interval of a waiting claim while the clock is running. */
+/** How often a claim that waits for another attempt's lease is rechecked, unless the test clock is frozen. */
 const pollMs = 250;
 
 export function serviceOf(server: ServiceContext): ServiceImpl<typeof ClaimService> {
@@ -167,8 +167,8 @@ function requestOf(server: ServiceContext, m: pb.ClaimRequest, call: Call): Clai
 }
 
 /**
- * Decides a claim from the store, or by the failure policy during an outage. `held` is the lease that a waiting claim
- * last saw.
+ * Decides a claim from the store, or during an outage by the consumer's fail-open or fail-closed policy. If the claim
+ * has been waiting for another attempt to finish, `held` is the record that it last read.
  */
 function decide(server: ServiceContext, m: pb.ClaimRequest, r: ClaimInput, held?: Entry): ClaimAnswer {
   const lastSeen = server.store.available ? undefined : held;

@@ -13,23 +13,23 @@
 
 import { leaseClock } from "../runtime/clock.js";
 
-/** Two failures are enough, because the streak must also last for `streakMinMs`. */
+/** The failures needed to open the breaker. Two are enough, because the streak must also last for `streakMinMs`. */
 const failuresMin = 2;
-/** Keeps the breaker closed during a quick failover that drops all connections at once. */
+/** The shortest streak that opens the breaker. A quick failover that drops all connections at once stays below it. */
 const streakMinMs = 1000;
 /** A streak ends when more than one in this many of its round trips gets a response. */
 const responseOneIn = 10;
 /** A longer gap between failures starts a new streak. */
 const streakGapMaxMs = 10_000;
 /**
- * The probe interval doubles between these bounds, less up to half as jitter. The maximum limits how long a recovery
- * goes unnoticed.
+ * The interval between probes doubles from the minimum to the maximum, and jitter shortens it by up to half. The
+ * maximum limits how long a recovery goes unnoticed.
  */
 const probeIntervalMinMs = 250;
 const probeIntervalMaxMs = 1500;
 /**
  * The timeout of a probe that starts while another is in flight. The first probe has the normal timeout, so that a slow
- * server can respond. Further ones must end quickly, or hung probes would occupy every sender.
+ * server can respond. Further ones must end quickly, or hung probes would use up the client's few concurrent requests.
  */
 const probeTimeoutMs = 500;
 
@@ -158,8 +158,8 @@ export class Breaker {
   }
 
   /**
-   * Restarts the interval if the latest probe outlasted it. Otherwise every claim of a
-   * sequential caller would be a probe and wait for its timeout.
+   * If the latest probe took so long to fail that the next is already due, waits a full interval from now instead.
+   * Otherwise every claim of a sequential caller would be a probe and wait for its timeout.
    */
   #probeFailed(startedAt: number): void {
     const now = this.#clock();

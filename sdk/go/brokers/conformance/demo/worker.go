@@ -14,9 +14,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// work consumes orders. Its effect is one line in the ledger.
+// work is the demo's worker process, which consumes orders from JetStream. For each order, it
+// appends the event ID to a ledger file, where a repeated effect shows as a repeated line.
 func work(ctx context.Context, url, path string) error {
-	ledger, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600) //nolint:gosec // the parent's file
+	ledger, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600) //nolint:gosec // the path comes from the demo's parent process
 	if err != nil {
 		return err
 	}
@@ -38,7 +39,7 @@ func work(ctx context.Context, url, path string) error {
 		ID:     consumer.JSONField("/id"),
 		Handler: consumer.Service(client, func(_ context.Context, _ *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			_, err := fmt.Fprintln(ledger, g.EventID)
-			time.Sleep(200 * time.Millisecond) // so that the kill finds effects that are not yet recorded
+			time.Sleep(200 * time.Millisecond) // lets the demo kill this worker between an effect and its completion
 			return warifu.Completion{}, err
 		}),
 	})

@@ -1,4 +1,4 @@
-/** Some browsers start reading the file well after the click. */
+/** How long a download's object URL stays valid. Some browsers start reading it well after the download is triggered. */
 const revokeAfterMs = 60_000;
 
 /** Saves text as a file in the browser's downloads. */

@@ -99,7 +99,8 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
   const [reason, setReason] = useState("");
   const [typed, setTyped] = useState("");
   const [result, setResult] = useState<ResultInput>(noResult);
-  // A text input cannot hold characters such as newlines, so also accept the ID as displayed, with code points.
+  // An event ID may contain characters that cannot be typed here, such as newlines. The dialog shows those as code
+  // points, so accept that spelling as confirmation too.
   const displayedId = splitInvisible(record.eventId).map((p) => p.text);
   const confirmed = action !== "forget" || typed === record.eventId || typed === displayedId.join("");
 

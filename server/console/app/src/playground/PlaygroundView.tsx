@@ -10,7 +10,7 @@ import { useAuth } from "../app/auth-context";
 import { ClaimService } from "../gen/warifu/v1/claim_pb";
 import { type Attempt, claim, complete, type Step, type Scenario } from "./simulated-worker";
 
-// Short, because the crash simulation waits for this lease to expire.
+// The lease of the worker in the "Crash a worker" demo. It is short because the demo waits for it to expire.
 const crashLeaseSeconds = 2;
 
 /** The playground's consumer, which keeps its events apart from real ones. */
