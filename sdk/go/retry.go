@@ -38,7 +38,7 @@ type completeResult struct {
 
 // requestComplete sends a completion with retries, and leaves out its body if omitBody is true. A
 // failed call is not returned to its pool, because the batcher may still be using it.
-func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCompletion, omit bool) (completeResult, *Error) {
+func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCompletion, omitBody bool) (completeResult, *Error) {
 	if err := checkGrant(opComplete, g); err != nil {
 		return completeResult{}, err
 	}
@@ -46,7 +46,7 @@ func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCo
 		return completeResult{}, err
 	}
 	call := c.completes.get()
-	call.item.fill(g, done, omit)
+	call.item.fill(g, done, omitBody)
 	call.bytes = sizeOfGrant(g) + sizeOfCompletion(&call.item.completion)
 	if err := c.completes.do(ctx, call); err != nil {
 		return completeResult{}, err

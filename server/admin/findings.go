@@ -87,11 +87,11 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	now, err := afterCommit(s.readFinding(ctx, w, m.GetId()))
+	updated, err := afterCommit(s.readFinding(ctx, w, m.GetId()))
 	if err != nil {
 		return nil, err
 	}
-	return &warifuv1.UpdateFindingResponse{Finding: findingMessage(now)}, nil
+	return &warifuv1.UpdateFindingResponse{Finding: findingMessage(updated)}, nil
 }
 
 // findingPagesMax limits the pages of one registry search.

@@ -51,8 +51,8 @@ const (
 
 // wrongUntil returns the time up to which a ledger is known to have missed changes. legacySeenAt is
 // when a server of an earlier release was last active, or 0.
-func (l *ledger) wrongUntil(legacy, now claim.Time) claim.Time {
-	if stopped := legacy.Add(legacyQuiet); legacy != 0 && stopped <= now {
+func (l *ledger) wrongUntil(legacySeenAt, now claim.Time) claim.Time {
+	if stopped := legacySeenAt.Add(legacyQuiet); legacySeenAt != 0 && stopped <= now {
 		return max(l.Recount, stopped)
 	}
 	return l.Recount
@@ -183,7 +183,7 @@ func (a *auditor) release(ctx context.Context) {
 
 // auditTenant starts or continues a tenant's audit, and saves its progress even after an error. A
 // new audit's cutoff is no earlier than minCutoff.
-func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from claim.Time) error {
+func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, minCutoff claim.Time) error {
 	var r *row
 	err := retryConflicts(func() (err error) {
 		if r, err = a.read(ctx, tenant); err != nil || a.priority(&r.ledger) == notDue {
@@ -193,7 +193,7 @@ func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, from c
 		if r.Audit != nil && r.Audit.Cutoff > wrong {
 			return nil
 		}
-		r.beginAudit(max(from, wrong), a.now())
+		r.beginAudit(max(minCutoff, wrong), a.now())
 		return a.write(ctx, r)
 	})
 	if err != nil || r.Audit == nil {

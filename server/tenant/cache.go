@@ -90,12 +90,12 @@ func (d *Directory) Current(keyID string, now time.Time) (*Principal, bool) {
 
 // Secret derives a secret from an API key's stored hash, a different one for each purpose. It
 // returns false for an unknown key, and does not check revocation or expiry.
-func (d *Directory) Secret(keyID, use string) ([]byte, bool) {
+func (d *Directory) Secret(keyID, purpose string) ([]byte, bool) {
 	c, known := d.table.Load().keys[keyID]
 	if !known {
 		return nil, false
 	}
-	secret, err := hkdf.Key(sha256.New, c.sum[:], nil, use, sha256.Size)
+	secret, err := hkdf.Key(sha256.New, c.sum[:], nil, purpose, sha256.Size)
 	return secret, err == nil // HKDF fails only for much longer outputs
 }
 

@@ -151,7 +151,7 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 // change atomically reads n records, passes each to the update function, and writes back those that
 // it changed.
 func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
-	rule func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error),
+	update func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error),
 ) ([]storage.Found, error) {
 	if err := s.enter(ctx, n); err != nil {
 		return nil, err
@@ -166,7 +166,7 @@ func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 	}
 	defer ks.free()
 	found := make([]storage.Found, n)
-	c, err := s.commitChanges(ctx, ks, key, rule, found)
+	c, err := s.commitChanges(ctx, ks, key, update, found)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 }
 
 func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *claim.Key,
-	rule func(int, *claim.Record, storetime.Reading) (claim.Record, bool, error), found []storage.Found,
+	update func(int, *claim.Record, storetime.Reading) (claim.Record, bool, error), found []storage.Found,
 ) (*commit, error) {
 	if err := s.lockAndLoad(ctx, ks, false); err != nil {
 		return nil, err
@@ -192,7 +192,7 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 			b.discard()
 			return nil, err
 		}
-		switch next, changed, err := rule(i, &f.Record, at); {
+		switch next, changed, err := update(i, &f.Record, at); {
 		case err != nil:
 			*f = storage.Found{Err: err}
 		case changed:

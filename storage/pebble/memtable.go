@@ -233,7 +233,7 @@ func (m *memtable) find(hash uint64, key []byte) (ref, op, bool) {
 }
 
 // eachNewest visits the newest operation on each key, in write order.
-func (m *memtable) eachNewest(each func(r ref, o op)) {
+func (m *memtable) eachNewest(visit func(r ref, o op)) {
 	slices.Sort(m.stale)
 	stale := m.stale
 	for n, chunk := range m.chunks {
@@ -245,7 +245,7 @@ func (m *memtable) eachNewest(each func(r ref, o op)) {
 			case len(stale) > 0 && stale[0] == r:
 				stale = stale[1:]
 			case o.kind != opDeleteRange:
-				each(r, o)
+				visit(r, o)
 			}
 		}
 	}

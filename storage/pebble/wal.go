@@ -176,17 +176,17 @@ func (w *wal) append(b []byte) error {
 
 // rotate seals the current segment and switches to one with room for frameBytes. nextSeq is the
 // sequence number of the next commit.
-func (w *wal) rotate(first uint64, need int64) error {
-	p := w.takeNext(need + firstFrameOffset + sealBytes)
+func (w *wal) rotate(nextSeq uint64, frameBytes int64) error {
+	p := w.takeNext(frameBytes + firstFrameOffset + sealBytes)
 	if p.err != nil {
 		return fmt.Errorf("extend log: %w", p.err)
 	}
-	if err := w.append(finishFrame(make([]byte, frameHeader), w.mu.cur.nonce, first, true)); err != nil {
+	if err := w.append(finishFrame(make([]byte, frameHeader), w.mu.cur.nonce, nextSeq, true)); err != nil {
 		return errors.Join(err, p.segment.file.Close())
 	}
 	w.mu.Lock()
 	old := w.mu.cur
-	old.file, old.last = nil, first-1
+	old.file, old.last = nil, nextSeq-1
 	w.mu.sealed = append(w.mu.sealed, old)
 	file := w.mu.cur.file
 	w.mu.cur = p.segment
@@ -201,14 +201,14 @@ func (w *wal) rotate(first uint64, need int64) error {
 
 // takeNext returns the next segment, of at least minBytes. It prepares another if the preallocation
 // failed or was too small.
-func (w *wal) takeNext(need int64) (p prepared) {
+func (w *wal) takeNext(minBytes int64) (p prepared) {
 	for range takeTries {
 		if w.next == nil {
-			w.prepare(need)
+			w.prepare(minBytes)
 		}
 		p = <-w.next
 		w.next = nil
-		if p.err == nil && p.segment.size >= need {
+		if p.err == nil && p.segment.size >= minBytes {
 			return p
 		}
 		if p.err == nil {

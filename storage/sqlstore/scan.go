@@ -11,7 +11,7 @@ const scanPage = 1000
 
 // Scan implements storage.Store, a page at a time in the order of the primary
 // key.
-func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
+func (s *Store) Scan(ctx context.Context, visit func(claim.Key) error) error {
 	var last claim.Key
 	shard := int16(-1)
 	for {
@@ -23,7 +23,7 @@ func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := each(k); err != nil {
+			if err := visit(k); err != nil {
 				return err
 			}
 		}

@@ -140,13 +140,13 @@ func (c *Clock) Confirm() {
 
 // Resume continues from the store time that was saved before a restart. If the first reading is far
 // ahead of that time, the jump is accepted after steadyFor instead of SteadyMin.
-func (c *Clock) Resume(last claim.Time, steady time.Duration) {
+func (c *Clock) Resume(last claim.Time, steadyFor time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := &c.mu
 	m.now = max(m.now, last)
 	if c.monotonic != nil && last != 0 {
-		m.started, m.trusted, m.mono, m.credit = true, last, c.monotonic(), SteadyMin-steady
+		m.started, m.trusted, m.mono, m.credit = true, last, c.monotonic(), SteadyMin-steadyFor
 	}
 }
 
@@ -172,18 +172,18 @@ func (c *Clock) Accept(reading claim.Time) {
 // Adopt replaces this process's jump state with the state that all servers share. jumpSize is
 // negative for a backward jump, and 0 if the reading is trusted. sinceJump is the time since the
 // jump.
-func (c *Clock) Adopt(reading claim.Time, ahead, steady time.Duration) {
+func (c *Clock) Adopt(reading claim.Time, jumpSize, sinceJump time.Duration) {
 	if c.monotonic == nil {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m, mono := &c.mu, c.monotonic()
-	if ahead > 0 && !m.suspect || m.now.Sub(reading.Add(-ahead)) > JumpMax {
+	if jumpSize > 0 && !m.suspect || m.now.Sub(reading.Add(-jumpSize)) > JumpMax {
 		m.now = 0 // the store time reached so far came from a wrong clock
 	}
-	m.started, m.trusted, m.mono = true, reading.Add(-ahead), mono
-	m.suspect, m.since, m.jumped = ahead != 0, mono-steady, ahead
+	m.started, m.trusted, m.mono = true, reading.Add(-jumpSize), mono
+	m.suspect, m.since, m.jumped = jumpSize != 0, mono-sinceJump, jumpSize
 	m.now = max(m.now, m.trusted)
 }
 

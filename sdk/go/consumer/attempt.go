@@ -79,7 +79,7 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 // function, to start HandlerTimeout. If fn ignores its cancellation after HandlerTimeout or
 // DrainTimeout, supervise abandons the goroutine and returns. If an abandoned fn later succeeds,
 // onLateResult receives its result.
-func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), late func(T)) (T, error) {
+func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), onLateResult func(T)) (T, error) {
 	j := a.job
 	if j == nil {
 		return fn(ctx, func() {})
@@ -94,8 +94,8 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 		defer func() {
 			if close(done); decided.Swap(true) {
 				defer j.stats.abandoned.Add(-1)
-				if err == nil && late != nil {
-					late(result)
+				if err == nil && onLateResult != nil {
+					onLateResult(result)
 				}
 			}
 		}()

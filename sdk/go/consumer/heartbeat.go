@@ -8,7 +8,7 @@ import (
 // startHeartbeat calls fn at every interval, or never if the interval is 0. Callers use it to keep
 // the broker from redelivering a message. The returned function stops the calls and waits for one
 // in progress, because a late keep-alive could undo the message's release to the broker.
-func startHeartbeat(interval time.Duration, beat func()) (stop func()) {
+func startHeartbeat(interval time.Duration, fn func()) (stop func()) {
 	if interval <= 0 {
 		return func() {}
 	}
@@ -21,7 +21,7 @@ func startHeartbeat(interval time.Duration, beat func()) (stop func()) {
 		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
 		for !isClosed(stopped) {
-			beat()
+			fn()
 			select {
 			case <-ticker.C:
 			case <-stopped:

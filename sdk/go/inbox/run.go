@@ -79,7 +79,7 @@ func confirmReplication[T any](ctx context.Context, db sqltx.DB[T], lock replica
 }
 
 // transact runs fn in a transaction and commits. It rolls back after an error or a panic.
-func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Begun[T], revoke func()) error) error {
+func transact[T any](ctx context.Context, db sqltx.DB[T], fn func(begun sqltx.Begun[T], revoke func()) error) error {
 	begun, revoke, err := db.BeginRevocable(ctx)
 	if err != nil {
 		return fmt.Errorf("begin a transaction: %w", err)
@@ -90,7 +90,7 @@ func transact[T any](ctx context.Context, db sqltx.DB[T], do func(begun sqltx.Be
 			_ = begun.Rollback(ctx) // nothing is committed, even if the rollback fails
 		}
 	}()
-	if err := do(begun, revoke); err != nil {
+	if err := fn(begun, revoke); err != nil {
 		return err
 	}
 	if err := begun.Commit(ctx); err != nil {

@@ -160,9 +160,9 @@ func (t Tx) Abort(ctx context.Context) error {
 // ReadCommitted runs fn in a READ COMMITTED transaction if t is a PostgreSQL or CockroachDB pool,
 // and commits unless fn fails. Any other Tx is passed to fn unchanged. On CockroachDB, reads at
 // this level do not wait for open transactions.
-func (t Tx) ReadCommitted(ctx context.Context, do func(Tx) error) error {
+func (t Tx) ReadCommitted(ctx context.Context, fn func(Tx) error) error {
 	if t.begin == nil {
-		return do(t)
+		return fn(t)
 	}
 	tx, commit, err := t.begin(ctx)
 	if err != nil {
@@ -172,7 +172,7 @@ func (t Tx) ReadCommitted(ctx context.Context, do func(Tx) error) error {
 	if _, err := tx.exec(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
 		return err
 	}
-	if err := do(tx); err != nil {
+	if err := fn(tx); err != nil {
 		return err
 	}
 	return commit(ctx)

@@ -158,14 +158,14 @@ func (m *Migrator) Up(ctx context.Context) ([]Step, error) {
 
 // apply runs and records one step while renewing the lease. newSchema is true if no step had been
 // applied when Up started.
-func (m *Migrator) apply(ctx context.Context, l *lease, s Step, unused bool) error {
+func (m *Migrator) apply(ctx context.Context, l *lease, s Step, newSchema bool) error {
 	ctx, stop, err := l.keepAlive(ctx)
 	if err != nil {
 		return err
 	}
 	defer stop()
 	switch index := s.concurrentIndex(); {
-	case index != "" && unused: // no writes to block yet, and CONCURRENTLY would wait for unrelated transactions
+	case index != "" && newSchema: // no writes to block yet, and CONCURRENTLY would wait for unrelated transactions
 		err = m.exec(ctx, "run", strings.Replace(s.SQL, " CONCURRENTLY", "", 1))
 	case index != "":
 		err = m.buildIndex(ctx, index, s.SQL)

@@ -40,12 +40,12 @@ export class CallRunner {
   }
 
   /**
-   * Waits for all background work, then runs `last`, and then stops the backoff timers. Background work may queue more
-   * for `last` to send, and `last` needs the timers for its retries.
+   * Waits for all background work, runs `finalStep`, and then stops the backoff timers. The order matters: background
+   * work may queue calls for `finalStep` to send, and retrying those needs the timers.
    */
-  async drain(last?: () => Promise<void>): Promise<void> {
+  async drain(finalStep?: () => Promise<void>): Promise<void> {
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
-    await last?.();
+    await finalStep?.();
     this.#closed.abort();
   }
 
@@ -55,14 +55,15 @@ export class CallRunner {
   }
 
   /**
-   * Calls `once` until it succeeds, its failure is not retryable, or the scope ends. If any try may have been applied,
-   * the returned failure has an unknown outcome. Pass `first` if the first try has already failed.
+   * Calls `tryOnce` until it succeeds, its failure is not retryable, or the caller cancels or times out. If any try may
+   * have been applied, the returned failure has an unknown outcome. If the first try has already failed, pass its
+   * failure as `first`.
    */
-  async withRetries<T>(scope: Scope, once: (last: boolean) => Promise<Try<T>>, first?: Failure): Promise<Try<T>> {
+  async withRetries<T>(scope: Scope, tryOnce: (last: boolean) => Promise<Try<T>>, first?: Failure): Promise<Try<T>> {
     let unknown = false;
     let received: Failure | undefined; // the server's latest reply
     for (let n = 1; ; n++) {
-      const result = n === 1 && first !== undefined ? first : await once(n >= this.config.tries);
+      const result = n === 1 && first !== undefined ? first : await tryOnce(n >= this.config.tries);
       if (!(result instanceof Failure)) return result;
       unknown ||= !result.notApplied;
       if (result.reason !== "" || !result.isOutage) received = result;
@@ -104,19 +105,19 @@ export class CallRunner {
     return op === "claim" ? this.breaker.begin(items) : this.breaker.beginAlways();
   }
 
-  roundTripTimeout(beginRoundTrip: RoundTrip, extraMs = 0): number {
+  roundTripTimeout(roundTrip: RoundTrip, extraMs = 0): number {
     const ms = Math.min(this.config.tryTimeoutMs + extraMs, timerMaxMs);
-    return beginRoundTrip.limitMs > 0 ? Math.min(beginRoundTrip.limitMs, ms) : ms;
+    return roundTrip.limitMs > 0 ? Math.min(roundTrip.limitMs, ms) : ms;
   }
 
   /** Reports a request's outcome to the breaker. An outage error does not count if the caller canceled the request. */
-  endRoundTrip(beginRoundTrip: RoundTrip, f: Failure | undefined, canceled = false): void {
+  endRoundTrip(roundTrip: RoundTrip, f: Failure | undefined, canceled = false): void {
     if (f?.isOutage === true) {
-      if (canceled) beginRoundTrip.canceled();
-      else beginRoundTrip.failed();
+      if (canceled) roundTrip.canceled();
+      else roundTrip.failed();
       return;
     }
-    beginRoundTrip.responded();
+    roundTrip.responded();
     this.onResponse();
   }
 
@@ -131,28 +132,28 @@ export class CallRunner {
       if (scope.signal?.aborted === true) return abortFailure(scope, op, false);
       const refused = op === "claim" ? this.checkBreaker() : undefined;
       if (refused !== undefined) return refused;
-      const beginRoundTrip = this.beginRoundTrip(op, 1);
-      if (beginRoundTrip.refused) return breakerOpenError(breakerRetryAfterMs);
+      const roundTrip = this.beginRoundTrip(op, 1);
+      if (roundTrip.refused) return breakerOpenError(breakerRetryAfterMs);
       let value: T;
       try {
-        const timeoutMs = this.roundTripTimeout(beginRoundTrip, extraMs);
+        const timeoutMs = this.roundTripTimeout(roundTrip, extraMs);
         const options = scope.signal === undefined ? { timeoutMs } : { timeoutMs, signal: scope.signal };
         value = await sendTraced(spanOf(scope), options, call);
       } catch (error) {
-        return this.#unbatchedFailed(scope, op, beginRoundTrip, fromRPCError(op, error), last);
+        return this.#unbatchedFailed(scope, op, roundTrip, fromRPCError(op, error), last);
       }
       // A lookup does not prove that the store is up, because a server may answer it from memory.
-      if (op === "lookup") beginRoundTrip.canceled();
-      else this.endRoundTrip(beginRoundTrip, undefined);
+      if (op === "lookup") roundTrip.canceled();
+      else this.endRoundTrip(roundTrip, undefined);
       this.budget.record(1, []);
       return value;
     });
   }
 
-  #unbatchedFailed(scope: Scope, op: Op, beginRoundTrip: RoundTrip, f: Failure, last: boolean): Failure {
+  #unbatchedFailed(scope: Scope, op: Op, roundTrip: RoundTrip, f: Failure, last: boolean): Failure {
     const canceled = scope.signal?.aborted === true;
-    if (op === "lookup") beginRoundTrip.canceled();
-    else this.endRoundTrip(beginRoundTrip, f, canceled);
+    if (op === "lookup") roundTrip.canceled();
+    else this.endRoundTrip(roundTrip, f, canceled);
     if (canceled) return abortFailure(scope, op, true);
     f.retryable &&= !last;
     this.budget.record(0, [f]);
