@@ -55,7 +55,6 @@ func readCounters(ctx context.Context, l *preloadedStore, t *target) (counters, 
 	return c, err
 }
 
-// idleServer is an idle server and its counters.
 type idleServer struct {
 	store  *preloadedStore
 	server *target
@@ -139,7 +138,6 @@ func (f *fixture) sampleIdleServers(ctx context.Context, servers []*idleServer) 
 	return nil
 }
 
-// report adds the server's counts to e.
 func (i *idleServer) report(e *ratio.Experiment, window time.Duration) {
 	s := measure.Sample{Ops: 1, Seconds: window.Seconds(), Extra: map[string]float64{}}
 	add := func(label string, value float64) {

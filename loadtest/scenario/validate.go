@@ -31,7 +31,6 @@ const (
 
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,63}$`)
 
-// validator collects validation errors.
 type validator []error
 
 func (v *validator) failIf(invalid bool, format string, args ...any) {

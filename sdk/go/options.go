@@ -21,7 +21,6 @@ const (
 	envAPIKey = "WARIFU_API_KEY" //nolint:gosec // the name of the variable, not a key
 )
 
-// Defaults and bounds.
 const (
 	timeoutDefault  = 5 * time.Second
 	triesDefault    = 3

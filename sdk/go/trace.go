@@ -87,7 +87,6 @@ func (s span) endClaim(result *Claim, err *Error) {
 	s.endCall(err)
 }
 
-// endCall ends the span of a call or request.
 func (s span) endCall(err *Error) {
 	if s.Span == nil {
 		return

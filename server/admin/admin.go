@@ -196,8 +196,6 @@ func Methods() interceptor.Methods {
 	return out
 }
 
-// tenantService serves warifu.v1.TenantAdminService.
 type tenantService struct{ *Admin }
 
-// platformService serves warifu.v1.PlatformAdminService.
 type platformService struct{ *Admin }

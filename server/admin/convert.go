@@ -120,7 +120,6 @@ func jobMessage(j *registry.Job) *warifuv1.Job {
 	}
 }
 
-// reverseLookup returns the map key whose value is w.
 func reverseLookup[R comparable, W comparable](table map[R]W, w W) (R, bool) {
 	for r, value := range table {
 		if value == w {

@@ -122,7 +122,6 @@ func (m *memtable) narrowShared(key []byte) {
 	m.shared = m.shared[:commonPrefix(m.shared, key)]
 }
 
-// appendOp copies one operation into a chunk.
 func (m *memtable) appendOp(raw []byte) (ref, []byte) {
 	n := len(m.chunks) - 1
 	if n < 0 || len(m.chunks[n])+len(raw) > cap(m.chunks[n]) {

@@ -276,7 +276,6 @@ func (w *wal) create(number uint64, size int64) (segment, error) {
 	return w.writeHeader(number, size)
 }
 
-// writeHeader opens a segment's file and writes its header.
 func (w *wal) writeHeader(number uint64, size int64) (segment, error) {
 	f, err := w.fs.OpenReadWrite(w.path(number), vfs.WriteCategoryUnspecified)
 	if err != nil {

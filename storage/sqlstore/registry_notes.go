@@ -66,7 +66,6 @@ func (s registryStore) SwapNote(ctx context.Context, name string, was, doc []byt
 	return swapped && err == nil, err
 }
 
-// note reads the columns of a note.
 func (r *row) note() registry.Note {
 	return registry.Note{Name: r.text(), Doc: r.bytes(), Until: r.time()}
 }

@@ -57,7 +57,6 @@ func noOutcome(c *claim.Completion) bool { return c == nil || c.Outcome == claim
 // errNoOutcome indicates a bug in the caller.
 var errNoOutcome = errors.New("sqlstore: a completion has no outcome")
 
-// transitionGroup collects the transitions of one kind.
 func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transition) updateGroup {
 	var g updateGroup
 	var attempts uuids

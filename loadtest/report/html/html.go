@@ -42,7 +42,6 @@ type document struct {
 
 type tile struct{ Name, Value, Note string }
 
-// section is a titled part of the page.
 type section struct {
 	ID, Title string
 	Lead      string

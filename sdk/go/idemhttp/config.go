@@ -29,7 +29,6 @@ type policySource interface {
 	Policy(ctx context.Context, consumer string) (warifu.Policy, error)
 }
 
-// Defaults and bounds.
 const (
 	requestBytesDefault  = 1 << 20
 	responseBytesDefault = 256 << 10 // a consumer's default result limit

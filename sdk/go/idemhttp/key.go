@@ -127,7 +127,6 @@ func (e *Extractor) check() error {
 	return e.err
 }
 
-// parseKey parses the value of a key header.
 func parseKey(value string) (string, error) {
 	key := strings.Trim(value, " \t")
 	if strings.HasPrefix(key, `"`) {

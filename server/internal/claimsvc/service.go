@@ -55,7 +55,6 @@ func New(cfg Config) *Service {
 	return &Service{cfg: cfg, arbiter: breakerArbiter{cfg.Arbiter, cfg.Breaker}}
 }
 
-// callState holds the state of one RPC.
 type callState struct {
 	wire.Validator
 	// seen holds the keys for which an earlier read in this call found a record.

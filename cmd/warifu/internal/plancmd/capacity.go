@@ -18,7 +18,6 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// capacityFlags are the flags of `warifu plan capacity`.
 type capacityFlags struct {
 	from       string
 	out        string

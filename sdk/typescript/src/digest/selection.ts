@@ -15,7 +15,6 @@ export interface Selection {
   readonly exclude?: readonly string[];
 }
 
-/** A parsed JSON pointer. */
 interface Pointer {
   readonly text: string;
   readonly names: readonly string[];

@@ -78,7 +78,6 @@ export class LocalState {
     return hold !== undefined && hold.attemptId !== attemptId;
   }
 
-  /** Reports whether the server recently declined to grant the key. */
   denied(key: string): boolean {
     return this.#denied.holder(key) !== undefined;
   }
