@@ -101,7 +101,8 @@ func (s *Store) readBodies(ctx context.Context, k *keyArrays, f *batchResults) (
 		}
 		positions, bytes = append(positions, p), bytes+f.outOfLine[i]
 	}
-	return lost, flush()
+	err = flush()
+	return lost, err
 }
 
 func (s *Store) readBodyChunk(ctx context.Context, k *keyArrays, f *batchResults, positions []int) (lost []int, err error) {
