@@ -55,7 +55,6 @@ func (s *Server) newPresence(cfg *Config) (*presence.Presence, error) {
 	})
 }
 
-// latestClaimRate returns the claims per second in the latest interval of the time series.
 func latestClaimRate(s *overview.Series) float64 {
 	sum := int64(0)
 	for _, n := range s.Claims[overview.Steps-1] {
@@ -64,7 +63,6 @@ func latestClaimRate(s *overview.Series) float64 {
 	return float64(sum) / s.Step.Seconds()
 }
 
-// newSweeper creates the background job that deletes expired records.
 func (s *Server) newSweeper(cfg *Config) (*sweep.Sweeper, error) {
 	p := cfg.Platform
 	sw, err := sweep.New(sweep.Config{

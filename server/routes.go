@@ -100,8 +100,7 @@ func (s *Server) register(cfg *Config) error {
 	s.connect = connect.NewServer(append(chain, s.claims.Limit(), interceptor.Deadline(cfg.CallTimeout))...)
 	s.registerServices(cfg)
 	grpcreflect.Register(s.connect)
-	// Setting a handler makes unknown methods pass through the interceptors, where the RequestID
-	// interceptor rejects them.
+	// With a handler, unknown methods reach the RequestID interceptor, which rejects them.
 	s.connect.SetUnknownHandler(func(context.Context, connect.Spec, connect.ServerStream) error { return nil })
 	for spec := range s.connect.Specs() {
 		if table[spec.Procedure] == nil {

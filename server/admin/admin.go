@@ -52,11 +52,9 @@ type Config struct {
 	// Quotas reports usage and may be nil. QuotaDefaults apply where a tenant sets no limit.
 	Quotas        *quota.Quotas
 	QuotaDefaults quota.Limits
-	// DataKeys is nil if results are not encrypted. Requests to rotate or destroy encryption keys
-	// then fail.
+	// DataKeys is nil if results are not encrypted.
 	DataKeys DataKeys
-	// Tokens encodes and verifies page tokens.
-	Tokens *pagetoken.Sealer
+	Tokens   *pagetoken.Sealer
 	// Owner uniquely identifies this process in the registry leases that assign background jobs to
 	// servers.
 	Owner string

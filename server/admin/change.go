@@ -76,7 +76,6 @@ func (w *caller) auditEntry(action, target string, c *warifuv1.Change, before, a
 	}
 }
 
-// auditJSON encodes m, or returns nil for a nil message.
 func auditJSON(m proto.Message) []byte {
 	if m == nil || !m.ProtoReflect().IsValid() {
 		return nil

@@ -151,8 +151,7 @@ func parsePolicyEnums(p *warifuv1.ConsumerPolicy, row *registry.Consumer) error 
 	return nil
 }
 
-// previousRetention returns the retention in a consumer's existing row, or the default if it has no
-// row.
+// previousRetention returns the default retention if the consumer has no row yet.
 func previousRetention(before *registry.Consumer) time.Duration {
 	if before == nil {
 		before = &registry.Consumer{}

@@ -47,8 +47,7 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	return res, nil
 }
 
-// filteredPagesMax bounds the registry pages that one request reads to find entries that match its
-// filters.
+// filteredPagesMax limits the registry pages that one request reads when few findings match.
 const filteredPagesMax = 8
 
 // findingMatches applies the request's filters. A requested kind that ends in a dot, such as

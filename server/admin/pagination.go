@@ -39,7 +39,7 @@ func (a *Admin) parsePage(w *caller, list string, size uint32, token string, fil
 var errPageToken = fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN,
 	"page_token: invalid or issued for a different list; start again without a token")
 
-// nextPageToken encodes cursor as a page token. It returns "" after the last page.
+// nextPageToken returns "" after the last page.
 func (a *Admin) nextPageToken(p *page, cursor []byte) string {
 	if cursor == nil {
 		return ""

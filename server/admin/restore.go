@@ -15,9 +15,9 @@ import (
 )
 
 // Restoring the store from a backup loses the newer records, so their events could run twice. To
-// prevent that, an operator stores a restore mark, which holds a time. A claim on an event without
-// a record is then TOO_OLD if its event time is not after the mark's time. If it has no event time,
-// it fails until the operator accepts the restore.
+// prevent that, an operator stores a restore mark, which holds a time. By default, an event without
+// a record is then TOO_OLD if its event time precedes the mark's, allowing for clock skew. If it
+// has no event time, its claims fail until the operator accepts the restore.
 
 // restoreAheadMax limits how far in the future a mark's time may be. An operator sets a future time
 // if producers' clocks run fast, because lost events may then carry future event times. The cost is
@@ -145,7 +145,6 @@ func (s *platformService) replaceMark(ctx context.Context, w *caller, action str
 	return restoreMessage(marks.Mark, marks.Version), nil
 }
 
-// newMark builds a mark from the request and the current store time.
 func newMark(m *warifuv1.MarkRestoredRequest, now claim.Time) (*tenant.RestoreMark, error) {
 	mark := &tenant.RestoreMark{At: now, Marked: now}
 	for _, f := range []struct {

@@ -191,7 +191,6 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason s
 	return nil
 }
 
-// window returns a consumer's effective redelivery window.
 func window(c *registry.Consumer) time.Duration {
 	return cmp.Or(c.Window, claim.WindowDefault)
 }

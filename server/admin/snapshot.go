@@ -11,9 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// snapshotCache caches the registry's tenants, consumers and API keys. Every admin request
-// refreshes it, so administrators never see stale data. If nothing has changed, a refresh reads
-// only one row.
+// snapshotCache holds the latest snapshot. Every use refreshes it, so administrators never see
+// stale data. If nothing has changed, a refresh reads only one row.
 type snapshotCache struct {
 	lock     chan struct{} // a cancellable mutex that guards the other fields
 	revision registry.Revision
@@ -147,7 +146,6 @@ func (s *snapshot) keysOf(id claim.TenantID, after string) []*registry.Key {
 	return out
 }
 
-// tenantsAfter returns the tenants whose IDs are greater than the given one, sorted by ID.
 func (s *snapshot) tenantsAfter(after claim.TenantID) []*registry.Tenant {
 	var out []*registry.Tenant
 	for _, t := range s.tenants {

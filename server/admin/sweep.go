@@ -65,9 +65,9 @@ func (ss *sweepService) ResumeSweep(ctx context.Context, m *warifuv1.ResumeSweep
 	return &warifuv1.ResumeSweepResponse{Sweeps: s}, err
 }
 
-// pauseOrResume validates the request and calls the callback, unless sweeps are already in the
-// requested state. A request to resume must carry the version number of the current pause, so that
-// an operator cannot lift a newer pause by accident.
+// pauseOrResume validates the request and runs the callback, unless sweeps are already in the
+// requested state. A request to resume must carry the version of the current pause, so that an
+// operator cannot lift a newer pause by accident.
 func (ss *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, resume bool, apply func(registry.AuditEntry) error) (*warifuv1.Sweeps, error) {
 	if err := validateChange(c, resume); err != nil {
 		return nil, err

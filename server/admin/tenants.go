@@ -72,7 +72,6 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 	return nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "too many tenants are being created concurrently; nothing was applied; retry the request")
 }
 
-// skippedMax limits how many IDs nextFreeTenantID tries.
 const skippedMax = 1000
 
 // nextFreeTenantID returns the first ID, from the given one upward, that has no records. A tenant

@@ -78,7 +78,7 @@ type Config struct {
 	Trace func(ctx context.Context, action string, calls iter.Seq[context.Context], items int) (context.Context, func())
 }
 
-// validate sets the defaults and returns all validation errors.
+// validate also sets the defaults.
 func (c *Config) validate() error {
 	var errs []error
 	if c.Store == nil {

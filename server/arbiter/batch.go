@@ -142,7 +142,6 @@ func (b *batch[Q, A]) answer(i int32) *A {
 	return &it.call.out[it.index]
 }
 
-// failChain fails item i and the rest of its chain.
 func (b *batch[Q, A]) failChain(i int32, err error) {
 	for ; i != none; i = b.items[i].next {
 		b.fail(i, err)

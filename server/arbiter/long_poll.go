@@ -158,8 +158,7 @@ func (ws *waitTable) join(req *claim.Request) *waiter {
 	return w
 }
 
-// leave removes a waiter. If it was the last one or had the turn, leave wakes the polling
-// goroutine.
+// leave removes a waiter, and wakes the polling goroutine if it must exit or pass on the turn.
 func (ws *waitTable) leave(w *waiter) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -247,7 +246,6 @@ func (a *Arbiter) watch(k *watch, leaseLeft time.Duration) {
 	}
 }
 
-// pollDelay returns the shorter of the remaining lease and the jittered poll interval.
 func (a *Arbiter) pollDelay(leaseLeft time.Duration) time.Duration {
 	jittered := a.cfg.Poll/2 + time.Duration(a.cfg.Rand()*float64(a.cfg.Poll/2))
 	return max(pollMin, min(leaseLeft, jittered))

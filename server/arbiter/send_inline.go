@@ -14,8 +14,7 @@ var inlineContext = storage.AllowInline(context.Background())
 // is idle, a caller can instead send its call "inline", on its own goroutine. That saves two
 // goroutine handoffs, but the call may not return promptly when its context is canceled.
 
-// beginInline reports whether c may be sent inline. If so, it counts the caller as an active
-// sender.
+// beginInline reports whether c may be sent inline, and if so counts the caller as a sender.
 func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	if !storage.InlineAllowed(c.ctx) {
 		return false
@@ -29,8 +28,7 @@ func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	return true
 }
 
-// sendInline processes c as a batch of its own. It queues any items that need another try for the
-// sender goroutines.
+// sendInline processes c as one batch, and queues any items that need another try.
 func (l *lane[Q, A]) sendInline(c *call[Q, A]) {
 	defer func() {
 		// A panic may leave the store inconsistent, so it must crash the process, as it would on a

@@ -38,7 +38,6 @@ func (k *Keeper) schedule(ctx context.Context) {
 	}
 }
 
-// due reports whether enough time has passed since the last backup and the last attempt.
 func (k *Keeper) due(now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -51,7 +50,6 @@ func hasElapsed(earlier time.Time, d time.Duration, now time.Time) bool {
 	return earlier.After(now) || now.Sub(earlier) >= d
 }
 
-// create writes a backup and then prunes old ones.
 func (k *Keeper) create(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()

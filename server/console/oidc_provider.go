@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	// providerTimeout limits each request to the OpenID Connect provider, including those for its
-	// signing keys.
+	// providerTimeout limits each request to the provider, including those for its signing keys.
 	providerTimeout = 10 * time.Second
 	// discoveryBackoff is the delay after a failed discovery request.
 	discoveryBackoff = 5 * time.Second
@@ -143,8 +142,7 @@ func (p *provider) identify(ctx context.Context, code string, signOn signOnState
 	return user, err
 }
 
-// personOf returns the user's name for the audit log: a verified email address, or else the unique
-// subject.
+// personOf names the user for the audit log: by verified email address, or else by subject.
 func personOf(claims map[string]any, subject string) (string, error) {
 	name := subject
 	if email, _ := claims["email"].(string); email != "" && claims["email_verified"] == true {

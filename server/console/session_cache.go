@@ -7,8 +7,7 @@ import (
 
 const (
 	cachedSessionsMax = 4096
-	// signInsPerMinuteMax limits each user's sign-ins on one server. Each sign-in writes to the
-	// store.
+	// signInsPerMinuteMax applies per user and server, because each sign-in writes to the store.
 	signInsPerMinuteMax = 60
 	// reloadEvery is how often a cached session is read from the store again. It bounds how long a
 	// session stays valid on this server after another server ends it.

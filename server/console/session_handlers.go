@@ -19,8 +19,7 @@ const (
 	cookieName = "__Host-warifu-session"
 	// keyBytesMax bounds the body of a sign-in request.
 	keyBytesMax = 4 << 10
-	// activeHeader is set by the console's browser app if the user was active within the last
-	// minute.
+	// The web app sets activeHeader if the user was active within the last minute.
 	activeHeader = "Warifu-There"
 )
 
@@ -54,8 +53,7 @@ func (c *Console) session(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// getSession returns the user's identity. It also replaces (rotates) the session token in the
-// cookie once the token is old enough.
+// getSession returns the user's identity, and rotates the session token if it is old enough.
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	t, s, err := c.current(r)
 	if err != nil {
@@ -211,8 +209,7 @@ func (c *Console) writeIdentity(w http.ResponseWriter, s *cachedSession) {
 	})
 }
 
-// roleOf returns the role that the app displays for a key's scopes, or "" if the key cannot use the
-// console.
+// roleOf returns the role that the app displays, or "" if the scopes do not allow console access.
 func roleOf(s tenant.Scope) string {
 	switch {
 	case s.Has(tenant.ScopeAdminPlatform):

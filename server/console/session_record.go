@@ -23,8 +23,7 @@ const (
 // It uses store time, because server clocks differ.
 type sessionRecord struct {
 	KeyID string `json:"key"`
-	// Group and Person identify an OpenID Connect user. They are empty after a sign-in with an API
-	// key.
+	// Group and Person are set only for an OpenID Connect user.
 	Group   string     `json:"group,omitempty"`
 	Person  string     `json:"person,omitempty"`
 	Created claim.Time `json:"created"`

@@ -31,8 +31,7 @@ type token struct {
 	session []byte // the session's ID
 	// name identifies the session's registry note.
 	name string
-	// sum is the cookie's hash. Only the hash is stored, so reading the store reveals no usable
-	// token.
+	// sum is the cookie's hash. Only the hash is stored, so the store holds no usable token.
 	sum [sha256.Size]byte
 }
 
@@ -53,8 +52,7 @@ func (s secrets) newToken(keyID string, session []byte) (t token, cookie string,
 	return tokenOf(keyID, raw, cookie), cookie, true
 }
 
-// parseToken parses a cookie and verifies its MAC, so that a forged cookie is rejected without a
-// store lookup.
+// parseToken verifies the cookie's MAC, so that a forged cookie costs no store lookup.
 func (s secrets) parseToken(cookie string) (t token, ok bool) {
 	dot := strings.LastIndexByte(cookie, '.')
 	if dot < 0 || !registry.IsKeyID(cookie[:dot]) || len(cookie)-dot-1 != base64.RawURLEncoding.EncodedLen(tokenBytes) {
@@ -72,7 +70,6 @@ func (s secrets) parseToken(cookie string) (t token, ok bool) {
 	return tokenOf(cookie[:dot], payload, cookie), true
 }
 
-// sign computes a token's MAC.
 func (s secrets) sign(keyID string, raw []byte) ([]byte, bool) {
 	secret, ok := s(keyID, macPurpose)
 	if !ok {

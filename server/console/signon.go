@@ -207,7 +207,6 @@ func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
 	return h, false
 }
 
-// signOnFailed writes a plain-text error page.
 func (c *Console) signOnFailed(w http.ResponseWriter, status int, message string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")

@@ -34,7 +34,6 @@ func newSignOnState(now time.Time, previous string) signOnState {
 	return signOnState{State: newRandom(), Nonce: newRandom(), Verifier: oauth2.GenerateVerifier(), Began: now, Before: previous}
 }
 
-// newRandom returns an unguessable string.
 func newRandom() string {
 	raw := make([]byte, secretBytes)
 	_, _ = rand.Read(raw) // never returns an error
@@ -43,8 +42,7 @@ func newRandom() string {
 
 var errInvalidState = errors.New("the sign-on was not started by this server")
 
-// sealer encrypts sign-on state. Its key is derived from the OAuth client secret, which all servers
-// have.
+// sealer encrypts sign-on state with a key that each server derives from the OAuth client secret.
 type sealer struct{ cipher.AEAD }
 
 func newSealer(secret string) (sealer, error) {

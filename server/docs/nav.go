@@ -11,8 +11,7 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
-// navigation is the menu of the documentation site. It holds the links in docs/README.md, grouped
-// by heading.
+// navigation is the site's menu: the links in docs/README.md, grouped by heading.
 type navigation struct {
 	index    *page
 	Sections []section

@@ -47,8 +47,7 @@ type heading struct {
 // File exposes the page's file path to templates.
 func (p *page) File() string { return p.file }
 
-// urlPath returns the page's URL relative to the root of the documentation site. A README.md has
-// its directory's URL.
+// urlPath returns the page's URL relative to the site's root. A README.md has its directory's URL.
 func (p *page) urlPath() string {
 	if path.Base(p.file) == indexPage {
 		return strings.TrimSuffix(p.file, indexPage)

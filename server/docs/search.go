@@ -16,8 +16,8 @@ const (
 	resultsMax  = 20
 	excerptSize = 160 // approximate, in bytes
 
-	// A query word scores titleScore in the page's title and headingScore in each heading. Each
-	// occurrence in the body scores 1, up to bodyMax.
+	// A query word scores headingScore for each heading that contains it, and titleScore more if
+	// that heading is the title. Each occurrence in the page's text adds 1, up to bodyMax.
 	titleScore, headingScore, bodyMax = 40, 12, 5
 )
 

@@ -24,7 +24,7 @@ type Method struct {
 	OrPlatform bool
 	// Tenant requires a tenant's API key, and rejects platform admin keys.
 	Tenant bool
-	// Waits marks a long-polling method. Its calls that do wait (see Call.Park) have a separate
+	// Waits marks a method that can long-poll. Calls that may wait (see Call.Park) have a separate
 	// latency histogram.
 	Waits bool
 	// Class is the priority under overload. The zero value is shed first. Suspended tenants cannot

@@ -147,9 +147,8 @@ func (s *slotStream) outcome(err error) overload.Outcome {
 	return overload.Answered
 }
 
-// outcomeOf classifies a failed call. Dropped lowers the number of slots, and Silent has no effect.
-// Abandoned lowers it only if the call was also slow: an unavailable store usually fails fast,
-// which is no sign of overload.
+// outcomeOf classifies a failed call. Dropped counts as a sign of overload, and Silent is ignored.
+// Abandoned counts only if the call was also slow, since an unavailable store usually fails fast.
 func outcomeOf(r warifuv1.Reason) overload.Outcome {
 	switch r {
 	case warifuv1.Reason_REASON_OVERLOADED, warifuv1.Reason_REASON_OUTCOME_UNKNOWN:

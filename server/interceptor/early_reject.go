@@ -35,8 +35,7 @@ type GateConfig struct {
 	Defaults  quota.Limits
 	Meter     *Meter
 	Clock     func() time.Time
-	// Single lists the RPCs that are not batches, so that their item count is known without the
-	// body.
+	// Single lists the non-batch RPCs, whose item count is known without reading the body.
 	Single []string
 }
 
@@ -95,8 +94,7 @@ func (e *earlyRejecter) checkRateLimit(r *http.Request, now time.Time) (claim.Te
 	return p.Tenant.ID, e.Quotas.Peek(p.Tenant.ID, &limits, slices.Contains(e.Single, r.URL.Path))
 }
 
-// delay waits for HoldMax or until the client disconnects. It returns at once if too many calls are
-// already delayed.
+// delay waits for HoldMax, unless too many calls are already delayed.
 func (e *earlyRejecter) delay(r *http.Request, tenantID claim.TenantID) {
 	if !e.delayed.acquire(tenantID) {
 		return

@@ -17,8 +17,7 @@ import (
 // codesMax is one more than the largest Connect code.
 const codesMax = int(connect.CodeUnauthenticated) + 1
 
-// durationBuckets are the latency histogram's bounds in seconds, from a memory read to the longest
-// long poll.
+// durationBuckets, in seconds, range from a memory read to the longest long poll.
 var durationBuckets = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 45}
 
 // Meter records RPC counts, RPC latency and quota rejections. It resolves all label values in

@@ -10,8 +10,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// staleRetryAfter is the retry delay when this server's API key cache is stale. It is short,
-// because a retry may reach another server.
+// staleRetryAfter is short, because a retry may reach a server whose API key cache is current.
 const staleRetryAfter = time.Second
 
 var errStale = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,

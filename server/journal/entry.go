@@ -39,8 +39,7 @@ const (
 	bodyBytesMax = EntriesMax * entryBytesMax
 )
 
-// validate rejects an entry that has no attempt ID, or a field whose length the decoder would not
-// accept.
+// validate requires an attempt ID, and field lengths that the decoder accepts.
 func (e *Entry) validate() error {
 	var errs []error
 	checkLength := func(field string, got, minLen, maxLen int) {
@@ -63,8 +62,7 @@ func (e *Entry) validate() error {
 	return errors.Join(errs...)
 }
 
-// encode converts entries to one batch for the journal's log file. Entries without a time get the
-// given current time.
+// encode converts entries to one batch for the log file. Entry.Time defaults to the given time.
 func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 	if len(entries) > EntriesMax {
 		return filelog.Batch{}, fmt.Errorf("%w: %d entries exceed the limit of %d", ErrInvalid, len(entries), EntriesMax)

@@ -29,8 +29,7 @@ const (
 	dropFactor  = 0.7
 	// The limit shrinks if more than 1/dropShare of a window's calls are dropped.
 	dropShare = 10
-	// smoothing is how far the limit moves toward its newly computed target in each window, as a
-	// fraction.
+	// smoothing is the fraction of the way to its new target that the limit moves in each window.
 	smoothing = 0.5
 	// baselineDrift is the time constant with which a baseline rises under light load.
 	baselineDrift = 3 * time.Minute

@@ -82,8 +82,7 @@ func (w *window) eachKind(visit func(k kind, n int, median time.Duration)) {
 	}
 }
 
-// median applies the function to each sample and returns the median of the results, or 0 if there
-// are fewer than medianMin samples.
+// median returns the median value of the samples, or 0 if there are fewer than medianMin.
 func (w *window) median(value func(sample) float64) float64 {
 	all := w.scratch[:0]
 	for _, s := range w.kept() {

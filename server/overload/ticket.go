@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// Outcome determines how a finished call affects the Limiter's adaptive limit on concurrent store
-// calls.
+// Outcome determines how a finished call affects the adaptive limit on concurrent store calls.
 type Outcome uint8
 
 const (

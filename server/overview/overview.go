@@ -17,8 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// StepDefault is the default length of a step, the interval between two samples. With this default,
-// a Series covers one hour.
+// StepDefault is the default interval between samples (a step). A Series then covers one hour.
 const StepDefault = 30 * time.Second
 
 // Config configures a Meter, which collects the statistics. Only Logger and Step are optional.

@@ -11,8 +11,8 @@ import (
 
 // A tenant's key and byte usage is stored in the registry, in a document that all servers share:
 // the ledger. Each server collects its changes in memory, and its syncLoop merges them into the
-// ledger. An audit occasionally corrects the ledger by recounting the records. Local times are
-// readings of the monotonic clock, and adding one to epoch gives store time.
+// ledger. An audit occasionally corrects the ledger by recounting the records. The parameter epoch
+// is the store time at which this server's monotonic clock read zero.
 
 const (
 	changesMax    = 2048 // pending changes per tenant that trigger compaction

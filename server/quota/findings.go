@@ -20,7 +20,6 @@ type findingDetails struct {
 	Limit int64  `json:"limit"`
 }
 
-// raiseFindings raises a finding for each quota that is nearly full.
 func (c *Census) raiseFindings(ctx context.Context, tenants []Tenant) error {
 	q, now := c.cfg.Quotas, c.now()
 	if month := now.Std().Format("2006-01"); month != c.month {
@@ -52,8 +51,7 @@ func nearLimit(used, limit int64) bool {
 	return limit > 0 && float64(used) >= float64(limit)*FindingPercent/100
 }
 
-// raise creates a finding for a nearly full quota, at most once per tenant, quota and calendar
-// month.
+// raise reports a nearly full quota, at most once per tenant, quota and calendar month.
 func (c *Census) raise(ctx context.Context, tenant claim.TenantID, level Exceeded, now claim.Time) error {
 	id := FindingID(tenant, level.What, now)
 	if c.raised[id] {

@@ -16,8 +16,8 @@ import (
 // so an audit corrects them by recounting the tenant's records in the store.
 
 const (
-	// ledgerState is the job state of ledger rows. Code that lists real jobs, such as purges and
-	// sweeps, never asks for this state, and so does not load every tenant's ledger.
+	// ledgerState is the job state of ledger rows. Background job runners never list jobs in this
+	// state, so they do not load every tenant's ledger.
 	ledgerState    = registry.JobCancelled
 	ledgerBytesMax = registry.DocumentMax - 1<<10 // leaves room for the job's own fields
 	receiptsMax    = 64
@@ -32,7 +32,6 @@ const (
 // of earlier releases store usage, so those servers do not overwrite the ledger.
 func ledgerID(tenant claim.TenantID) registry.ID { return deriveID("ledger", tenant) }
 
-// ledger is a tenant's usage counters, stored as the params of a registry job row.
 type ledger struct {
 	Counts histogram `json:"counts,omitempty"`
 	// Latest is the time of the newest change that was merged.
@@ -143,8 +142,7 @@ func (l *ledger) best(now claim.Time) histogram {
 	return l.Counts
 }
 
-// addTally adds one page of an audit's store scan. It counts only the records first claimed before
-// cutoff.
+// addTally adds one page of an audit's scan, counting only records first claimed before cutoff.
 func (h histogram) addTally(t *storage.Tallied, cutoff claim.Time) {
 	if t.Records == nil { // a store that reports only sums
 		for name, c := range t.Counts {

@@ -12,9 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A ledger holds one tenant's usage counters. It is stored in the registry, in the form of a job row.
-// Each server collects usage changes in memory, and its Census merges them into the ledgers in
-// batches.
+// A ledger holds one tenant's usage counters in a job row of the registry. Each server collects
+// usage changes in memory, and its background job, Census, merges them into the ledgers in batches.
 
 const (
 	syncTenantsMax = 500 // tenants synced per syncPeriod

@@ -63,8 +63,7 @@ type Limits struct {
 	InDoubt    int64
 }
 
-// Resolve returns a tenant's effective limits: those in its registry row, with l supplying the
-// defaults.
+// Resolve returns the limits in a tenant's registry row, with l supplying the defaults.
 func (l Limits) Resolve(row registry.Limits) Limits {
 	pick := func(own, otherwise int64) int64 {
 		if own > 0 {

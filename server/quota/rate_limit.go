@@ -57,8 +57,8 @@ func (q *Quotas) TakeItems(tenant claim.TenantID, l *Limits, want int) (admitted
 	return q.takeItems(e, now, l, int64(want))
 }
 
-// TakeClaims is like TakeItems, but under the same lock it also returns how the tenant stands
-// against its storage quotas. It does not allocate.
+// TakeClaims is like TakeItems, but under the same lock it also compares the tenant's usage with
+// its other quotas, such as stored bytes and live leases. It does not allocate.
 func (q *Quotas) TakeClaims(tenant claim.TenantID, l *Limits, want int) (admitted int, after time.Duration, at Standing) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()

@@ -24,8 +24,7 @@ const (
 	unfinishedDelayFactor = 20
 )
 
-// cohort is a group of leases that expire at about the same time. It holds their latest expiry and
-// their number.
+// cohort is a group of n leases that expire at about the same time. It holds their latest expiry.
 type cohort struct {
 	until time.Duration
 	n     int64

@@ -145,8 +145,7 @@ func report(lines, unfinished map[string]Counts) *Report {
 	return r
 }
 
-// largest returns the consumer names, those with the most bytes first. It omits the catch-all entry
-// for other consumers.
+// largest returns the consumer names, most bytes first, without the catch-all entry.
 func largest(lines map[string]Counts) []string {
 	names := slices.SortedFunc(maps.Keys(lines), func(a, b string) int {
 		return cmp.Or(cmp.Compare(lines[b].Bytes, lines[a].Bytes), cmp.Compare(a, b))

@@ -40,7 +40,7 @@ const (
 )
 
 const (
-	tick         = time.Second      // period of the background loops, at most CensusConfig.Look
+	tick         = time.Second      // period of the fastest background loop
 	syncPeriod   = 5 * time.Second  // between two merges of a tenant's changes
 	callTimeout  = 15 * time.Second // for one store or registry call
 	stopTimeout  = 3 * time.Second  // for one operation during shutdown

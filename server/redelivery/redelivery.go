@@ -176,9 +176,9 @@ func (m *Meter) Duplicate(source *Of, age time.Duration) {
 	}
 }
 
-// TooOld records a TOO_OLD claim. The duration is the event's age minus the current retention. It
-// is negative if the claim was rejected because the store was restored from a backup, or because
-// the retention used to be shorter.
+// TooOld records a TOO_OLD claim. The duration is how far the event's age exceeds what the current
+// retention allows. It is negative if the claim was rejected because the store was restored from a
+// backup, or because the retention used to be shorter.
 func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	m.stats.tooOld.Add(1)
 	s := m.series(source)
@@ -228,7 +228,6 @@ func (m *Meter) findOrCreate(source *Of) *series {
 	return s
 }
 
-// canCache reports whether byPolicy has capacity and no entry for the policy.
 func (m *Meter) canCache(source *Of) bool {
 	cache := *m.byPolicy.Load()
 	return cache[source.Policy] == nil && len(cache) < SeriesMax

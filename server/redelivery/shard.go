@@ -45,8 +45,7 @@ type entry struct {
 	Gaps      uint64        `json:"gaps,omitempty"`
 }
 
-// storedAges is the stored form of advise.Ages. It uses a slice, so that later versions can add
-// buckets.
+// storedAges is advise.Ages with a slice of buckets, so that later versions can add more.
 type storedAges struct {
 	Counts []uint64      `json:"counts,omitempty"`
 	Max    time.Duration `json:"max_ns,omitempty"`
@@ -100,8 +99,7 @@ func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 		at = len(s.Consumers) - 1
 	}
 	if e = &s.Consumers[at]; e.Window != d.series.window || e.Retention != d.series.retention {
-		// The policies differ. Whichever of the two measurements started later has the newer
-		// policy.
+		// The policies differ, and the measurement that started later has the newer one.
 		if d.series.since < e.Since {
 			return nil, evicted, false
 		}

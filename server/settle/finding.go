@@ -33,9 +33,8 @@ type runDetails struct {
 	Content  string `json:"content,omitempty"` // whether the run's digests match the record's
 }
 
-// RunFinding returns the finding for one unprotected run. Its ID depends only on the run and its
-// reconciliation result s, so reporting it again creates no duplicate. The parameter now is in
-// store time.
+// RunFinding returns the finding for one unprotected run, given the current store time. Its ID
+// depends only on the run and its reconciliation result s, so a repeated report adds no duplicate.
 func RunFinding(s claim.Settlement, run *claim.Run, ranAt claim.Time, rec *claim.Record, now claim.Time) registry.Finding {
 	c := &run.Claim
 	d := runDetails{

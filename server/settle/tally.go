@@ -14,9 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// This file summarizes one file of the server's journal. Each entry records a run: an attempt that
-// was allowed to proceed unprotected while the store was unavailable. The runs are compared with
-// the stored records, counted by tenant and consumer, and published as findings and audit entries.
+// This file summarizes the unprotected runs in one journal file. They are compared with the stored
+// records, counted by tenant and consumer, and published as findings and audit entries.
 
 // Limits on the sample events in a finding.
 const (

@@ -40,7 +40,6 @@ func New(contentType, cacheControl string, body []byte) *File {
 	}
 }
 
-// compress returns nil if compression does not help.
 func compress(body []byte) []byte {
 	if len(body) < gzipBytesMin {
 		return nil

@@ -37,8 +37,7 @@ type ConsumerConfig struct {
 	// LeaseDefault applies to claims that request no lease. It ranges from 1 s to LeaseMax, and
 	// defaults to the shorter of 30 s and LeaseMax.
 	LeaseDefault time.Duration
-	// LeaseMax is the longest lease that a claim may request. It ranges from 1 s to the default of
-	// 24 h.
+	// LeaseMax is the longest lease that a claim may request, from 1 s to the default of 24 h.
 	LeaseMax time.Duration
 	// HoldMax limits a grant's total duration, including extensions. It is at least LeaseMax, and
 	// defaults to 24 h.
@@ -52,8 +51,7 @@ type ConsumerConfig struct {
 	// AcceptHoldFailOpen permits Hold together with FailOpen. They conflict, because Hold avoids
 	// duplicates and FailOpen risks them.
 	AcceptHoldFailOpen bool
-	// ResultBytesMax limits the size of a stored result. It is at most 512 KiB, and defaults to 256
-	// KiB.
+	// ResultBytesMax limits a stored result. It is at most 512 KiB, and defaults to 256 KiB.
 	ResultBytesMax int
 	// DigestRequired refuses claims without a digest.
 	DigestRequired bool

@@ -15,8 +15,7 @@ const (
 	seenTimeout  = 5 * time.Second
 )
 
-// flushLastUsedLoop stores the API keys' last-use times every minute. Failed writes are retried at
-// the next tick.
+// flushLastUsedLoop stores the API keys' last-use times every minute, retrying earlier failures.
 func (s *Syncer) flushLastUsedLoop(ctx context.Context) {
 	pending := map[string]claim.Time{} // by key ID
 	ticks := time.NewTicker(seenInterval)

@@ -41,8 +41,7 @@ func (s *Syncer) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// takeWaiters assigns the waiting Refresh calls to the Load about to start. It returns nil if there
-// are none.
+// takeWaiters assigns the waiting Refresh calls, if any, to the Load about to start.
 func (s *Syncer) takeWaiters() *pendingLoad {
 	s.mu.Lock()
 	defer s.mu.Unlock()

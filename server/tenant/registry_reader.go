@@ -103,7 +103,7 @@ func rowCount(c *registry.Changes) int {
 	return len(c.Tenants) + len(c.Consumers) + len(c.Keys) + len(c.Unreadable)
 }
 
-// orLatest returns the checkpoint of the newest change in c, or w if none is newer than w.
+// orLatest returns this checkpoint or the newest change in c, whichever is later.
 func (w checkpoint) orLatest(c *registry.Changes) checkpoint {
 	for i := range c.Tenants {
 		w = w.orLater(&c.Tenants[i].Head)

@@ -13,15 +13,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A Syncer keeps a server's cache of the registry current. If a change that it had loaded
-// disappears from the registry, the store was restored from a backup. This file reports that as a
-// finding.
+// If a change that this server had cached disappears from the registry, the store was restored from
+// a backup. This file reports that as a finding.
 
 const (
-	// restoredKind is the kind of the finding raised for a detected restore.
 	restoredKind = "restored"
-	// lostChangesMax limits the restores queued for a finding. Further ones are only logged and
-	// counted.
+	// lostChangesMax limits the queued findings. Further restores are only logged and counted.
 	lostChangesMax = 16
 	// The timeout for writing a finding, and the delay before a retry.
 	reportTimeout, reportPause = 5 * time.Second, 5 * time.Second

@@ -14,8 +14,7 @@ import (
 )
 
 // Restoring the store from a backup loses the newer records, so their events could run again. An
-// operator therefore sets a restore mark, which makes servers refuse the claims that may be
-// affected.
+// operator therefore sets a restore mark, which makes servers refuse the claims at risk.
 
 // Restored is the effect of a restore from a backup on claim decisions. The zero value means no
 // restore.

@@ -20,8 +20,7 @@ import (
 const (
 	// IntervalDefault is the time between the starts of two Loads.
 	IntervalDefault = time.Second
-	// IntervalMax is the longest interval at which a revoked API key still stops working within 5
-	// s.
+	// IntervalMax still lets the revocation of an API key take effect within 5 s.
 	IntervalMax = 2 * time.Second
 	// LoadTimeout limits a Load. It doubles after each timeout, up to LoadTimeoutMax, because a
 	// full Load of a large installation can take longer.

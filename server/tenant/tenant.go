@@ -107,8 +107,7 @@ type Table struct {
 	tenants map[string]*Tenant
 	byID    map[claim.TenantID]*Tenant
 	keys    map[string]*credential
-	// restored describes the last restore from a backup. Every policy in the table already reflects
-	// it.
+	// restored describes the last restore from a backup, which the policies already reflect.
 	restored Restored
 }
 
@@ -154,8 +153,7 @@ func (t *Table) TenantByID(id claim.TenantID) (*Tenant, bool) {
 	return found, ok
 }
 
-// Tenants returns all tenants, those that are being deleted included, in no
-// order.
+// Tenants returns all tenants in no order, including those that are being deleted.
 func (t *Table) Tenants() iter.Seq[*Tenant] { return maps.Values(t.byID) }
 
 // Writable reports whether background work may store data for a tenant. Data written

@@ -67,8 +67,7 @@ func (c *conditions) alerts() (alerts []*warifuv1.Alert) {
 	return alerts
 }
 
-// storeMessage returns the alert text for a store error. It omits the error's own text, which can
-// name hosts and paths.
+// storeMessage omits the error's own text, which can name hosts and paths.
 func storeMessage(err error) string {
 	if errors.Is(err, storage.ErrFull) {
 		return "The store's disk is full, so new claims are rejected. Follow docs/runbooks/disk-full.md."

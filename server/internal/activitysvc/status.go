@@ -72,7 +72,7 @@ func (s *Service) storeStats(ctx context.Context) (storage.Stats, error) {
 }
 
 // failoverSearch is the result of a search for a history_lost finding, which reports that the
-// database has lost commits, typically in a failover.
+// database may have lost commits, typically in a failover.
 type failoverSearch struct {
 	finding *registry.Finding // nil if none was found
 	at      time.Time

@@ -49,7 +49,6 @@ func (s *Service) ListMonthlyUsage(ctx context.Context, m *warifuv1.ListMonthlyU
 	return res, nil
 }
 
-// tenantsAfter returns the tenants whose names sort after name, in that order.
 func tenantsAfter(table *tenant.Table, name string) (tenants []*tenant.Tenant) {
 	for t := range table.Tenants() {
 		if t.Name > name && t.State != registry.TenantDeleting {

@@ -171,7 +171,6 @@ func Conflict(f *storage.Found) *fault.Fault {
 		f.Record.Fence, f.Record.Effective(f.Now)))
 }
 
-// breakerOpenError fails a claim that the open circuit breaker kept from the store.
 type breakerOpenError struct{ after time.Duration }
 
 // BreakerOpen returns the error of a claim that the circuit breaker rejected.

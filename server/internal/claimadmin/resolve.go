@@ -18,8 +18,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// bulkMax limits the claims per ResolveClaims call, so that their audit entries fit in one write to
-// the registry.
+// bulkMax limits the claims per ResolveClaims call, so that their audit entries fit in one write.
 const bulkMax = 100
 
 const (

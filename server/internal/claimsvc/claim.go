@@ -60,7 +60,7 @@ func (s *Service) Claim(ctx context.Context, m *warifuv1.ClaimRequest) (*warifuv
 	return &reply.Response, nil
 }
 
-// claimError returns the API error for a claim's result, or nil if the result is a normal decision.
+// claimError returns nil if the result is a normal decision.
 func claimError(a *arbiter.Answered) *fault.Fault {
 	switch {
 	case a.Err == nil && a.Decision == claim.AttemptEnded:

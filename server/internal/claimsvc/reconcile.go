@@ -33,8 +33,7 @@ type reconcileResult struct {
 // Failed reports whether the item has an error.
 func (r *reconcileResult) Failed() bool { return r.err != nil }
 
-// Reconcile records handler runs that happened without a grant during an outage. Each item of the
-// request is one run. An invalid item does not fail the others.
+// Reconcile records unprotected runs, one per item. An invalid item does not fail the others.
 //
 // The rate limit applies: the client keeps rejected items in its journal and sends them again.
 // Storage quotas do not apply, because an event that stayed unrecorded would run again.

@@ -12,12 +12,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// After an outage, clients report their unprotected runs with the Reconcile RPC. This file records
-// findings for the runs that need an operator's attention.
-
-// openFindingsMax is the number of a tenant's open findings at which Reconcile stops adding more,
-// since operators could not review them. Responses and metrics still report every run's outcome. A
-// skipped finding can be added later if the client reports the run again.
+// After an outage, clients report their unprotected runs with the Reconcile RPC. It adds no
+// findings once a tenant has openFindingsMax open ones, since operators could not review them.
+// Responses and metrics still report every run's outcome. A skipped finding can be added later if
+// the client reports the run again.
 const openFindingsMax = registry.PageMax
 
 // findingPagesMax limits the scan for open findings.

@@ -13,10 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// After an outage, clients report their unprotected runs: handlers that ran while failing open.
-// Reconciling a run updates the event's record to reflect it. This happens in rounds, each of which
-// reads the records, decides what to write and writes it. A write that loses a race is tried again
-// in the next round.
+// After an outage, clients report their unprotected runs. Reconciling a run updates the event's
+// record to reflect it. This happens in rounds, each of which reads the records, decides what to
+// write and writes it. A write that loses a race is tried again in the next round.
 
 const (
 	// reconcileTriesMax limits the writes for a run that keeps losing to concurrent writers.
@@ -25,8 +24,7 @@ const (
 	reconcileTimeout = 5 * time.Second
 )
 
-// reconciler reconciles the runs (items) of one RPC. Runs for the same record go in successive
-// rounds.
+// reconciler handles the runs (items) of one RPC. Runs of the same event go in successive rounds.
 type reconciler struct {
 	service *Service
 	call    *interceptor.Call

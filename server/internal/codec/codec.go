@@ -102,7 +102,6 @@ func preallocClaims(n int) []*warifuv1.ClaimRequest {
 	return items[:0]
 }
 
-// preallocCompletions is like preallocClaims.
 func preallocCompletions(n int) []*warifuv1.CompleteRequest {
 	n = min(n, claim.BatchItemsMax)
 	slab, items := make([]warifuv1.CompleteRequest, n), make([]*warifuv1.CompleteRequest, n)

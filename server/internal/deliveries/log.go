@@ -107,8 +107,7 @@ func (l *Log) Run(ctx context.Context) error {
 	return nil
 }
 
-// flush stores one batch of deltas for each of up to flushTenantsMax tenants, and returns the first
-// error.
+// flush stores one batch of deltas for each of up to flushTenantsMax tenants.
 func (l *Log) flush(ctx context.Context, parallel int) error {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
@@ -126,7 +125,6 @@ func (l *Log) flush(ctx context.Context, parallel int) error {
 	return group.Wait()
 }
 
-// drain flushes until the buffer is empty.
 func (l *Log) drain(ctx context.Context) error {
 	for failures := 0; !l.buffer.empty(); {
 		err := l.flush(ctx, drainParallel)

@@ -16,10 +16,8 @@ import (
 // time. Entries expire with the event's claim record, so queries also read that record.
 
 const (
-	// recordsPerRead is how many claim records are read at once. It is small because they include
-	// their results, which can be large.
-	recordsPerRead = 60
-	// findConsumersMax bounds the consumers of one Find.
+	// recordsPerRead is small, because claim records include their results, which can be large.
+	recordsPerRead   = 60
 	findConsumersMax = 1000
 	// Log.Problems reads up to scanMax index rows and up to loadMax events.
 	scanMax = problemEventsMax
@@ -171,9 +169,8 @@ func (l *Log) readValues(ctx context.Context, tenant claim.TenantID, keys []even
 	return l.cfg.Activity.Get(ctx, tenant, rows)
 }
 
-// prune removes expired entries from the events, by reading the claim records that the entries
-// refer to. It returns those records, and also the records of any events listed in the extra
-// argument.
+// prune reads the claim records that the events' entries refer to, and removes the expired entries.
+// It returns those records, plus the records of the extra events.
 func (l *Log) prune(
 	ctx context.Context, tenant claim.TenantID, events map[eventKey]*event, extra []eventKey, now claim.Time,
 ) (map[eventKey]*storage.Found, error) {

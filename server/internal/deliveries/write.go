@@ -23,8 +23,7 @@ const (
 	// update changes up to 5 rows and an eviction 3, so a write stays within the store's limit,
 	// activity.RowsMax.
 	batchEventsMax = 240
-	// conflictTries limits the tries of a write that conflicts with other servers.
-	conflictTries = 4
+	conflictTries  = 4
 )
 
 var errConflict = fmt.Errorf("other servers keep writing the tenant's delivery log: %w", storage.ErrBusy)
@@ -244,8 +243,7 @@ func (tx *transaction) changeIndex(key string, value []byte, count int64) {
 
 func (tx *transaction) markDropped(t claim.Time) { tx.head.droppedUntil = max(tx.head.droppedUntil, t) }
 
-// commit writes the transaction. It returns false if another writer has changed the head row since
-// it was read.
+// commit returns false if another writer has changed the head row since it was read.
 func (l *Log) commit(ctx context.Context, tx *transaction) (bool, error) {
 	b := activity.Batch{Tenant: tx.tenant, Guard: activity.Row{Key: headKey, Value: tx.head.encode()}, Was: tx.headValue}
 	for _, key := range slices.Sorted(maps.Keys(tx.changes)) {

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// Limits on the number and length of the unknown field names that are reported back to the client.
+// Limits on the unknown field names that are reported back to the client.
 const (
 	ignoredMax   = 8
 	nameBytesMax = 64

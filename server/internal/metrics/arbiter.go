@@ -19,8 +19,7 @@ func arbiterGauges() []scrapedMetric {
 	return append(out, lane("lookup", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Lookups })...)
 }
 
-// lane returns the metrics of one queue (a "lane") of the arbiter, the component that batches
-// requests to the store. They are labeled with the queue's name.
+// lane returns the metrics of one of the queues in which the arbiter batches store requests.
 func lane(name string, read func(*arbiter.Stats) *arbiter.LaneStats) []scrapedMetric {
 	labels := prometheus.Labels{"lane": name}
 	one := func(metric, help string, kind prometheus.ValueType, item func(*arbiter.LaneStats) int64) scrapedMetric {

@@ -151,8 +151,6 @@ func Handler(registry *prometheus.Registry) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{Registry: registry, EnableOpenMetrics: true})
 }
 
-// newReconciled registers the counters for Reconciled, by evidence (the handler ran, or may have
-// run) and outcome.
 func newReconciled(to prometheus.Registerer) (n [len(evidenceLabels)][claim.Settlements]prometheus.Counter, err error) {
 	all := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_reconciled_runs_total",

@@ -32,8 +32,7 @@ func (s *Service) ListServers(ctx context.Context, _ *warifuv1.ListServersReques
 	return res, nil
 }
 
-// startTime returns nil for the zero time, which means that the server's entry in the registry was
-// unreadable.
+// startTime returns nil for the zero time, which means that the server's heartbeat was unreadable.
 func startTime(at time.Time) *timestamppb.Timestamp {
 	if at.IsZero() {
 		return nil

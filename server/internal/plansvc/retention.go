@@ -49,7 +49,6 @@ func (s *Service) PlanRetention(ctx context.Context, m *warifuv1.PlanRetentionRe
 	return res, nil
 }
 
-// upstreamWindow computes the redelivery window for m, or returns 0 if m is nil.
 func upstreamWindow(m *warifuv1.PlanWindowRequest) (time.Duration, error) {
 	if m == nil {
 		return 0, nil

@@ -42,7 +42,6 @@ func (c *conn) attach(socket net.Conn, in *bufio.Reader) {
 	c.mu.socket, c.in = socket, in
 }
 
-// after returns the socket deadline that is d from now.
 func after(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
 
 func (c *conn) drain(closing bool) {

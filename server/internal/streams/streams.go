@@ -19,8 +19,7 @@ import (
 const (
 	// streamsMax bounds open streams. Further clients stay on HTTP.
 	streamsMax = 2048
-	// idleTimeout is longer than the SDK's idle timeout, so that the client normally closes an idle
-	// stream before the server does.
+	// idleTimeout is longer than the SDK's, so that the client normally closes an idle stream.
 	idleTimeout = 5 * time.Second
 	// closeTimeout is how long Close lets a slow client send or read one message.
 	closeTimeout    = time.Second

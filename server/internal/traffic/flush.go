@@ -66,8 +66,7 @@ func (r *Recorder) drain(ctx context.Context) error {
 	return errors.Join(fmt.Errorf("%d tenants have unstored counts", len(r.backlog.queue)), err)
 }
 
-// flush stores the installation-wide counts and those of up to n tenants. It returns the first
-// error.
+// flush stores the installation-wide counts and those of up to n tenants.
 func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 	r.collect()
 	defer r.backlog.compact()
@@ -108,8 +107,7 @@ func (r *Recorder) store(ctx context.Context, p *pending) error {
 	})
 }
 
-// downsample sums per-minute counts into the rows of every time resolution (tier). The result is
-// indexed by row key.
+// downsample sums per-minute counts into the rows of every time resolution (tier), by row key.
 func downsample(minutes map[minute]Rollup) map[string]Rollup {
 	rows := map[string]Rollup{}
 	for m, rollup := range minutes {

@@ -31,7 +31,6 @@ type flushID struct {
 	number int64
 }
 
-// record stores id as its writer's latest flush.
 func (g *guard) record(id flushID) {
 	others := slices.DeleteFunc(g.flushes, func(f flushID) bool { return f.writer == id.writer })
 	g.flushes = append([]flushID{id}, others[:min(len(others), guardWritersMax-1)]...)

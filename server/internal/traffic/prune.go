@@ -26,8 +26,7 @@ type pruneRound struct {
 	wait    int             // ticks until the next round
 	cutoffs map[tier]string // each tier's oldest row key to keep
 	tenants []claim.TenantID
-	// incomplete is set after an error. It makes the next round run even if the cutoffs have not
-	// moved.
+	// incomplete is set after an error, to run the next round even if the cutoffs are unchanged.
 	incomplete bool
 }
 

@@ -65,8 +65,7 @@ func newAttempt() (id claim.AttemptID) {
 	return id
 }
 
-// canonicalAttempt reports whether a valid attempt ID is written the way
-// AttemptText writes it.
+// canonicalAttempt reports whether a valid attempt ID is already in AttemptText's format.
 func canonicalAttempt(s string) bool {
 	if len(s) != attemptChars {
 		return false

@@ -16,8 +16,7 @@ const (
 
 var limitRanAt = fmt.Sprintf("a valid time after 1970-01-01T00:00:00Z and at most %v in the future", claim.SkewMax)
 
-// Run is a validated item of a Reconcile request. It reports an unprotected run: a handler that ran
-// while the client was failing open.
+// Run is an unprotected run that a client has reported in a Reconcile request.
 type Run struct {
 	claim.Run
 	At claim.Time // when it ran
@@ -69,8 +68,7 @@ func (v *Validator) Run(m *warifuv1.ReconcileItem, r *Run, digests *[]claim.Dige
 	return fault.Invalid("evidence", limitEvidence)
 }
 
-// runCompletion validates the reported outcome of a run. A missing one means success without a
-// result.
+// runCompletion validates a run's completion. A missing one means success without a result.
 func (v *Validator) runCompletion(m *warifuv1.Completion) (*claim.Completion, *fault.Fault) {
 	switch {
 	case m == nil:

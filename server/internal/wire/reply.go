@@ -21,8 +21,7 @@ const (
 	doubtRetryAfter = time.Minute
 )
 
-// ClaimReply holds a response and its grant, so that a batch of them is one
-// allocation.
+// ClaimReply holds a response and its grant in one allocation.
 type ClaimReply struct {
 	Response warifuv1.ClaimResponse
 	grant    warifuv1.Grant

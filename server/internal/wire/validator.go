@@ -53,8 +53,7 @@ type Validator struct {
 	Principal *tenant.Principal
 	// Now is when the call started.
 	Now claim.Time
-	// StoreTime, if set, provides a second clock for checking times that appear to be in the
-	// future.
+	// StoreTime, if set, is a second clock for checking times that appear to be in the future.
 	StoreTime storetime.Keeper
 	// PostGrant marks a call about an earlier grant, such as a completion. Such a call is accepted
 	// even if the tenant requires declared consumers and this one is no longer declared. Rejecting
