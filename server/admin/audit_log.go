@@ -14,18 +14,18 @@ import (
 
 // ListAudit pages through the audit log.
 func (s *tenantService) ListAudit(ctx context.Context, m *warifuv1.ListAuditRequest) (*warifuv1.ListAuditResponse, error) {
-	w, err := s.resolveCaller(ctx, m.GetTenant())
+	actor, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	q := registry.AuditQuery{Scope: w.scope()}
+	q := registry.AuditQuery{Scope: actor.scope()}
 	if q.From, err = parseTimeBound("from", m.GetFrom()); err != nil {
 		return nil, err
 	}
 	if q.Until, err = parseTimeBound("until", m.GetUntil()); err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(w, "audit", m.GetPageSize(), m.GetPageToken(), strconv.FormatInt(int64(q.From), 10), strconv.FormatInt(int64(q.Until), 10))
+	p, err := s.parsePage(actor, "audit", m.GetPageSize(), m.GetPageToken(), strconv.FormatInt(int64(q.From), 10), strconv.FormatInt(int64(q.Until), 10))
 	if err != nil {
 		return nil, err
 	}

@@ -22,37 +22,37 @@ var (
 
 // StartBackup starts a backup in the background.
 func (s *platformService) StartBackup(ctx context.Context, m *warifuv1.StartBackupRequest) (*warifuv1.StartBackupResponse, error) {
-	k, w, err := s.prepareBackupChange(ctx, m)
+	backups, actor, err := s.prepareBackupChange(ctx, m)
 	if err != nil {
 		return nil, err
 	}
-	if err := backupFault(k.Check()); err != nil {
+	if err := backupFault(backups.Check()); err != nil {
 		return nil, err
 	}
 	started := &warifuv1.Backup{State: warifuv1.BackupState_BACKUP_STATE_RUNNING}
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.StartBackupResponse{Backup: started}, nil
 	}
-	if err := s.writeAuditEntry(ctx, w, "backup.start", "backup", m, nil); err != nil {
+	if err := s.writeAuditEntry(ctx, actor, "backup.start", "backup", m, nil); err != nil {
 		return nil, err
 	}
-	started.Name, err = k.Start()
+	started.Name, err = backups.Start()
 	return &warifuv1.StartBackupResponse{Backup: started}, backupFault(err)
 }
 
 // ListBackups lists this server's backups.
 func (s *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequest) (*warifuv1.ListBackupsResponse, error) {
-	k := s.cfg.Backups
-	if k == nil {
+	backups := s.cfg.Backups
+	if backups == nil {
 		return nil, errNoBackups
 	}
-	running := k.Running()
-	all, err := k.List()
+	running := backups.Running()
+	all, err := backups.List()
 	if err != nil {
 		return nil, fault.Internal(err)
 	}
-	stats := k.Stats()
-	res := &warifuv1.ListBackupsResponse{Keep: uint32(k.Keep), LastError: stats.Error} //nolint:gosec // at most KeepMax
+	stats := backups.Stats()
+	res := &warifuv1.ListBackupsResponse{Keep: uint32(backups.Keep), LastError: stats.Error} //nolint:gosec // at most KeepMax
 	if stats.Every > 0 {
 		res.Every = durationpb.New(stats.Every)
 	}
@@ -64,18 +64,18 @@ func (s *platformService) ListBackups(context.Context, *warifuv1.ListBackupsRequ
 
 // DeleteBackup deletes a backup.
 func (s *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBackupRequest) (*warifuv1.DeleteBackupResponse, error) {
-	k, w, err := s.prepareBackupChange(ctx, m)
+	backups, actor, err := s.prepareBackupChange(ctx, m)
 	if err != nil {
 		return nil, err
 	}
-	all, err := k.List()
+	all, err := backups.List()
 	if err != nil {
 		return nil, fault.Internal(err)
 	}
 	var before *warifuv1.Backup
 	for i := range all {
 		if all[i].Name == m.GetName() {
-			before = backupMessage(&all[i], k.Running())
+			before = backupMessage(&all[i], backups.Running())
 		}
 	}
 	switch {
@@ -87,10 +87,10 @@ func (s *platformService) DeleteBackup(ctx context.Context, m *warifuv1.DeleteBa
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteBackupResponse{}, nil
 	}
-	if err := s.writeAuditEntry(ctx, w, "backup.delete", m.GetName(), m, before); err != nil {
+	if err := s.writeAuditEntry(ctx, actor, "backup.delete", m.GetName(), m, before); err != nil {
 		return nil, err
 	}
-	return &warifuv1.DeleteBackupResponse{}, backupFault(k.Delete(m.GetName()))
+	return &warifuv1.DeleteBackupResponse{}, backupFault(backups.Delete(m.GetName()))
 }
 
 // prepareBackupChange validates the request and checks that backups are enabled.
@@ -101,15 +101,15 @@ func (s *platformService) prepareBackupChange(ctx context.Context, m changeReque
 	if s.cfg.Backups == nil {
 		return nil, nil, errNoBackups
 	}
-	w, err := s.resolveCaller(ctx, "")
-	return s.cfg.Backups, w, err
+	actor, err := s.resolveCaller(ctx, "")
+	return s.cfg.Backups, actor, err
 }
 
 // writeAuditEntry audits an action that is not a registry change, and so cannot commit together
 // with its entry. Call it before the action, so that no action goes unrecorded.
-func (s *platformService) writeAuditEntry(ctx context.Context, w *caller, action, target string, m changeRequest, before proto.Message) error {
-	entry := w.auditEntry(action, target, m.GetChange(), before, nil)
-	if err := s.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
+func (s *platformService) writeAuditEntry(ctx context.Context, actor *caller, action, target string, m changeRequest, before proto.Message) error {
+	entry := actor.auditEntry(action, target, m.GetChange(), before, nil)
+	if err := s.apply(ctx, registry.Change{ID: actor.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
 		return writeFault(err)
 	}
 	return nil

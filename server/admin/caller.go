@@ -21,11 +21,11 @@ type caller struct {
 }
 
 // tenantID returns 0 for the platform.
-func (w *caller) tenantID() claim.TenantID {
-	if w.tenant == nil {
+func (actor *caller) tenantID() claim.TenantID {
+	if actor.tenant == nil {
 		return 0
 	}
-	return w.tenant.ID
+	return actor.tenant.ID
 }
 
 const (
@@ -45,11 +45,11 @@ var errConfigured = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 
 // tenantCaller is like resolveCaller, but rejects a request that acts for the platform.
 func (a *Admin) tenantCaller(ctx context.Context, name string) (*caller, error) {
-	w, err := a.resolveCaller(ctx, name)
-	if err == nil && w.tenant == nil {
+	actor, err := a.resolveCaller(ctx, name)
+	if err == nil && actor.tenant == nil {
 		return nil, errTenantRequired
 	}
-	return w, err
+	return actor, err
 }
 
 // resolveCaller checks that the request may act for the named tenant. An empty name means the key's
@@ -60,7 +60,7 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	w := &caller{snapshot: snap, call: call}
+	actor := &caller{snapshot: snap, call: call}
 	own := call.Principal.Tenant
 	switch {
 	case own != nil && own.Version == 0:
@@ -68,23 +68,23 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	case own == nil && name == "" && !call.Principal.Scopes.Has(tenant.ScopeAdminPlatform):
 		return nil, errTenantRequired // this key may administer tenants only
 	case own != nil && (name == "" || name == own.Name):
-		w.tenant = snap.tenants[own.ID]
+		actor.tenant = snap.tenants[own.ID]
 	case own == nil && name == "":
-		return w, nil
+		return actor, nil
 	case own == nil:
-		w.tenant = snap.byName[name]
+		actor.tenant = snap.byName[name]
 	}
-	if w.tenant == nil || w.tenant.State == registry.TenantDeleted {
+	if actor.tenant == nil || actor.tenant.State == registry.TenantDeleted {
 		return nil, ErrNoTenant
 	}
-	return w, nil
+	return actor, nil
 }
 
 // checkCanCreate returns an error if the caller may not create another object, such as an API key:
 // either its tenant is being deleted, or the current count has reached the limit.
-func (w *caller) checkCanCreate(count, limit int, what string) error {
+func (actor *caller) checkCanCreate(count, limit int, what string) error {
 	switch {
-	case w.tenant != nil && w.tenant.State == registry.TenantDeleting:
+	case actor.tenant != nil && actor.tenant.State == registry.TenantDeleting:
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted")
 	case count >= limit:
 		return fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf("the limit of %d %s has been reached", count, what))
@@ -93,9 +93,9 @@ func (w *caller) checkCanCreate(count, limit int, what string) error {
 }
 
 // scope returns the registry scope that the caller may list.
-func (w *caller) scope() registry.Scope {
-	if w.tenant == nil {
+func (actor *caller) scope() registry.Scope {
+	if actor.tenant == nil {
 		return registry.Platform()
 	}
-	return registry.Of(w.tenant.ID)
+	return registry.Of(actor.tenant.ID)
 }

@@ -55,24 +55,24 @@ type changeRequest interface {
 // changeID returns the registry's idempotency key for a request. It hashes the caller's change_id
 // with the tenant, method and body, so only an exact retry gets the same key. Without a change_id,
 // the key is random.
-func (w *caller) changeID(m changeRequest) registry.ID {
+func (actor *caller) changeID(m changeRequest) registry.ID {
 	given := m.GetChange().GetChangeId()
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if given == "" || err != nil { // marshalling a decoded request should not fail
 		return registry.NewID()
 	}
 	h := sha256.New()
-	h.Write(fmt.Appendf(nil, "%d %s %s ", w.tenantID(), w.call.Method.Name, given))
+	h.Write(fmt.Appendf(nil, "%d %s %s ", actor.tenantID(), actor.call.Method.Name, given))
 	h.Write(body)
 	return registry.ID(h.Sum(nil)[:len(registry.ID{})])
 }
 
 // auditEntry describes a change with the object's old and new values. The old value is nil for a
 // creation, and the new value is nil for a deletion.
-func (w *caller) auditEntry(action, target string, c *warifuv1.Change, before, after proto.Message) registry.AuditEntry {
+func (actor *caller) auditEntry(action, target string, c *warifuv1.Change, before, after proto.Message) registry.AuditEntry {
 	return registry.AuditEntry{
-		Tenant: w.tenantID(), Actor: w.call.Actor(), Action: action, Target: target,
-		Reason: c.GetReason(), RequestID: w.call.RequestID, Before: auditJSON(before), After: auditJSON(after),
+		Tenant: actor.tenantID(), Actor: actor.call.Actor(), Action: action, Target: target,
+		Reason: c.GetReason(), RequestID: actor.call.RequestID, Before: auditJSON(before), After: auditJSON(after),
 	}
 }
 

@@ -58,7 +58,7 @@ func (s *clockService) setStoreTime(ctx context.Context, m changeRequest, back b
 	if err = cmp.Or(validateChange(c, false), checkVersion(c, 0)); err != nil {
 		return before, before, err
 	}
-	w, err := s.resolveCaller(ctx, "")
+	actor, err := s.resolveCaller(ctx, "")
 	if err == nil {
 		before, err = s.read(ctx)
 	}
@@ -73,7 +73,7 @@ func (s *clockService) setStoreTime(ctx context.Context, m changeRequest, back b
 		action, set = "clock.repair", s.cfg.StoreTime.RepairTime
 	}
 	if before.Suspect() {
-		err = s.apply(ctx, registry.Change{ID: w.changeID(m), Audit: []registry.AuditEntry{w.auditEntry(action, "clock", c, clockMessage(before), nil)}})
+		err = s.apply(ctx, registry.Change{ID: actor.changeID(m), Audit: []registry.AuditEntry{actor.auditEntry(action, "clock", c, clockMessage(before), nil)}})
 	}
 	if err == nil {
 		err = set(ctx) // even if both times already agree, to finish an interrupted repair

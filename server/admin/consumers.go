@@ -35,16 +35,16 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.tenantID()][m.GetName()] // may be a deleted consumer, whose row stays and is marked as retired
-	count := len(w.consumers[w.tenantID()])
+	before := actor.consumers[actor.tenantID()][m.GetName()] // may be a deleted consumer, whose row stays and is marked as retired
+	count := len(actor.consumers[actor.tenantID()])
 	if before != nil {
 		count = 0 // an update adds no row, so the limit does not apply
 	}
-	if err := w.checkCanCreate(count, consumersMax, "consumers"); err != nil {
+	if err := actor.checkCanCreate(count, consumersMax, "consumers"); err != nil {
 		return nil, err
 	}
 	row, err := s.parsePolicy(m, before)
@@ -54,15 +54,15 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	if err := registry.CheckLabels(m.GetLabels()); err != nil {
 		return nil, fault.InvalidBecause("labels", err.Error())
 	}
-	row.Tenant, row.Name, row.Note, row.Retired = w.tenantID(), m.GetName(), m.GetNote(), false
+	row.Tenant, row.Name, row.Note, row.Retired = actor.tenantID(), m.GetName(), m.GetNote(), false
 	row.Labels = registry.SortedLabels(m.GetLabels())
 	if err := tenant.CheckConsumer(&row); err != nil {
 		return nil, fault.InvalidBecause("policy", err.Error())
 	}
-	c := s.consequence(ctx, w.tenant, row.Name, append(policyChangeNotes(before, &row), s.windowChangeNotes(ctx, before, &row)...))
+	c := s.consequence(ctx, actor.tenant, row.Name, append(policyChangeNotes(before, &row), s.windowChangeNotes(ctx, before, &row)...))
 	if m.GetChange().GetDryRun() {
 		version := int64(0)
-		if d := w.declared(w.tenantID(), m.GetName()); d != nil {
+		if d := actor.declared(actor.tenantID(), m.GetName()); d != nil {
 			version = d.Version
 		}
 		return &warifuv1.PutConsumerResponse{Consumer: s.consumerMessage(&row), Consequence: c}, checkVersion(m.GetChange(), version)
@@ -71,8 +71,8 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 		row.Version = before.Version // the caller cannot see a retired row's version
 	}
 	err = s.apply(ctx, registry.Change{
-		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.auditEntry("consumer.put", row.Name, m.GetChange(), s.consumerMessage(w.declared(row.Tenant, row.Name)), s.consumerMessage(&row))},
+		ID: actor.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
+		Audit: []registry.AuditEntry{actor.auditEntry("consumer.put", row.Name, m.GetChange(), s.consumerMessage(actor.declared(row.Tenant, row.Name)), s.consumerMessage(&row))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
@@ -215,37 +215,37 @@ func policyChangeNotes(before, row *registry.Consumer) []string {
 }
 
 func (a *Admin) readConsumer(ctx context.Context, id claim.TenantID, name string) (*warifuv1.Consumer, error) {
-	k, err := a.loadSnapshot(ctx)
+	snap, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if k.declared(id, name) == nil {
+	if snap.declared(id, name) == nil {
 		return nil, errNoConsumer
 	}
-	return a.consumerMessage(k.declared(id, name)), nil
+	return a.consumerMessage(snap.declared(id, name)), nil
 }
 
 // GetConsumer returns a declared consumer.
 func (s *tenantService) GetConsumer(ctx context.Context, m *warifuv1.GetConsumerRequest) (*warifuv1.GetConsumerResponse, error) {
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.readConsumer(ctx, w.tenantID(), m.GetName())
+	c, err := s.readConsumer(ctx, actor.tenantID(), m.GetName())
 	return &warifuv1.GetConsumerResponse{Consumer: c}, err
 }
 
 // ListConsumers pages through declared consumers.
 func (s *tenantService) ListConsumers(ctx context.Context, m *warifuv1.ListConsumersRequest) (*warifuv1.ListConsumersResponse, error) {
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(w, "consumers", m.GetPageSize(), m.GetPageToken(), m.GetPrefix())
+	p, err := s.parsePage(actor, "consumers", m.GetPageSize(), m.GetPageToken(), m.GetPrefix())
 	if err != nil {
 		return nil, err
 	}
-	rows, cursor := firstPage(w.consumersOf(w.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
+	rows, cursor := firstPage(actor.consumersOf(actor.tenantID(), m.GetPrefix(), string(p.cursor)), p.limit, func(c *registry.Consumer) string { return c.Name })
 	res := &warifuv1.ListConsumersResponse{NextPageToken: s.nextPageToken(&p, cursor)}
 	for _, c := range rows {
 		res.Consumers = append(res.Consumers, s.consumerMessage(c))
@@ -261,19 +261,19 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	before := w.consumers[w.tenantID()][m.GetName()]
+	before := actor.consumers[actor.tenantID()][m.GetName()]
 	if before == nil {
 		return nil, errNoConsumer
 	}
 	then := "new claims use the default policy"
-	if w.tenant.StrictConsumers {
+	if actor.tenant.StrictConsumers {
 		then = "new claims are rejected"
 	}
-	c := s.consequence(ctx, w.tenant, m.GetName(), []string{then + "; existing records remain until they expire"})
+	c := s.consequence(ctx, actor.tenant, m.GetName(), []string{then + "; existing records remain until they expire"})
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.DeleteConsumerResponse{Consequence: c}, checkVersion(m.GetChange(), before.Version)
 	}
@@ -287,8 +287,8 @@ func (s *tenantService) DeleteConsumer(ctx context.Context, m *warifuv1.DeleteCo
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
 	err = s.apply(ctx, registry.Change{
-		ID: w.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{w.auditEntry("consumer.delete", m.GetName(), m.GetChange(), s.consumerMessage(before), nil)},
+		ID: actor.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
+		Audit: []registry.AuditEntry{actor.auditEntry("consumer.delete", m.GetName(), m.GetChange(), s.consumerMessage(before), nil)},
 	})
 	if err != nil {
 		return nil, writeFault(err)

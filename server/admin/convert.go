@@ -120,9 +120,9 @@ func jobMessage(j *registry.Job) *warifuv1.Job {
 	}
 }
 
-func reverseLookup[R comparable, W comparable](table map[R]W, w W) (R, bool) {
+func reverseLookup[R comparable, W comparable](table map[R]W, want W) (R, bool) {
 	for r, value := range table {
-		if value == w {
+		if value == want {
 			return r, true
 		}
 	}

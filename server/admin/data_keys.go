@@ -13,11 +13,11 @@ var errNotSealed = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 
 // RotateDataKey switches to a new encryption key for future results.
 func (s *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDataKeyRequest) (*warifuv1.RotateDataKeyResponse, error) {
-	entry, w, err := s.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
+	entry, actor, err := s.prepareDataKeyChange(ctx, "data_key.rotate", m, false)
 	if err != nil || m.GetChange().GetDryRun() {
 		return &warifuv1.RotateDataKeyResponse{}, err
 	}
-	id, err := s.cfg.DataKeys.Rotate(ctx, w.tenantID(), m.GetConsumer(), entry)
+	id, err := s.cfg.DataKeys.Rotate(ctx, actor.tenantID(), m.GetConsumer(), entry)
 	if err != nil {
 		return nil, writeFault(err)
 	}
@@ -26,22 +26,22 @@ func (s *tenantService) RotateDataKey(ctx context.Context, m *warifuv1.RotateDat
 
 // ShredResults destroys the keys that encrypt stored results.
 func (s *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResultsRequest) (*warifuv1.ShredResultsResponse, error) {
-	entry, w, err := s.prepareDataKeyChange(ctx, "results.shred", m, true)
+	entry, actor, err := s.prepareDataKeyChange(ctx, "results.shred", m, true)
 	if err != nil {
 		return nil, err
 	}
-	c := s.consequence(ctx, w.tenant, m.GetConsumer(), []string{
+	c := s.consequence(ctx, actor.tenant, m.GetConsumer(), []string{
 		"stored results become permanently unreadable; duplicates are still detected, but receive no result",
 		"results in backups also become unreadable, unless the backup contains the data keys",
 	})
 	if m.GetChange().GetDryRun() {
-		version := w.tenant.Version
+		version := actor.tenant.Version
 		if m.GetConsumer() != "" {
-			version = w.consumers[w.tenantID()][m.GetConsumer()].Version
+			version = actor.consumers[actor.tenantID()][m.GetConsumer()].Version
 		}
 		return &warifuv1.ShredResultsResponse{Consequence: c}, checkVersion(m.GetChange(), version)
 	}
-	if err := s.cfg.DataKeys.Shred(ctx, w.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
+	if err := s.cfg.DataKeys.Shred(ctx, actor.tenantID(), m.GetConsumer(), m.GetChange().GetExpectedVersion(), entry); err != nil {
 		return nil, writeFault(err)
 	}
 	if err := s.cfg.Refresh(ctx); err != nil {
@@ -64,7 +64,7 @@ func (s *tenantService) prepareDataKeyChange(ctx context.Context, action string,
 	if err := validateChange(m.GetChange(), versionRequired); err != nil {
 		return none, nil, err
 	}
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return none, nil, err
 	}
@@ -73,11 +73,11 @@ func (s *tenantService) prepareDataKeyChange(ctx context.Context, action string,
 	}
 	target := m.GetConsumer()
 	if target == "" {
-		target = w.tenant.Name
-	} else if w.declared(w.tenantID(), target) == nil {
+		target = actor.tenant.Name
+	} else if actor.declared(actor.tenantID(), target) == nil {
 		return none, nil, errNoConsumer
 	}
-	entry := w.auditEntry(action, target, m.GetChange(), nil, nil)
-	entry.Change = w.changeID(m) // makes a retry idempotent
-	return entry, w, nil
+	entry := actor.auditEntry(action, target, m.GetChange(), nil, nil)
+	entry.Change = actor.changeID(m) // makes a retry idempotent
+	return entry, actor, nil
 }

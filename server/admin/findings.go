@@ -14,7 +14,7 @@ var errNoFinding = fault.New(warifuv1.Reason_REASON_NOT_FOUND, "no such finding"
 
 // ListFindings pages through findings.
 func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindingsRequest) (*warifuv1.ListFindingsResponse, error) {
-	w, err := s.resolveCaller(ctx, m.GetTenant())
+	actor, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -22,11 +22,11 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(w, "findings", m.GetPageSize(), m.GetPageToken(), filter, m.GetKind(), m.GetConsumer())
+	p, err := s.parsePage(actor, "findings", m.GetPageSize(), m.GetPageToken(), filter, m.GetKind(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
-	q := registry.FindingQuery{Scope: w.scope(), States: states, Cursor: p.cursor}
+	q := registry.FindingQuery{Scope: actor.scope(), States: states, Cursor: p.cursor}
 	res := &warifuv1.ListFindingsResponse{}
 	for range filteredPagesMax {
 		q.Limit = p.limit - len(res.Findings)
@@ -62,7 +62,7 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := s.resolveCaller(ctx, m.GetTenant())
+	actor, err := s.resolveCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	if !ok {
 		return nil, fault.Invalid("state", "FINDING_STATE_OPEN, ASSIGNED or RESOLVED")
 	}
-	old, err := s.readFinding(ctx, w, m.GetId())
+	old, err := s.readFinding(ctx, actor, m.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -80,13 +80,13 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 		return &warifuv1.UpdateFindingResponse{Finding: findingMessage(&row)}, checkVersion(m.GetChange(), old.Version)
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
-	entry := w.auditEntry("finding.update", m.GetId(), m.GetChange(), findingMessage(old), findingMessage(&row))
+	entry := actor.auditEntry("finding.update", m.GetId(), m.GetChange(), findingMessage(old), findingMessage(&row))
 	entry.Tenant = row.Tenant
-	err = s.apply(ctx, registry.Change{ID: w.changeID(m), Findings: []registry.Write[registry.Finding]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}})
+	err = s.apply(ctx, registry.Change{ID: actor.changeID(m), Findings: []registry.Write[registry.Finding]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	updated, err := afterCommit(s.readFinding(ctx, w, m.GetId()))
+	updated, err := afterCommit(s.readFinding(ctx, actor, m.GetId()))
 	if err != nil {
 		return nil, err
 	}
@@ -97,12 +97,12 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 const findingPagesMax = 200
 
 // readFinding searches the caller's scope for the finding with a hex-encoded ID.
-func (a *Admin) readFinding(ctx context.Context, w *caller, text string) (*registry.Finding, error) {
+func (a *Admin) readFinding(ctx context.Context, actor *caller, text string) (*registry.Finding, error) {
 	var id registry.ID
 	if len(text) != hex.EncodedLen(len(id)) || id.UnmarshalText([]byte(text)) != nil {
 		return nil, errNoFinding
 	}
-	q := registry.FindingQuery{Scope: w.scope(), Limit: registry.PageMax}
+	q := registry.FindingQuery{Scope: actor.scope(), Limit: registry.PageMax}
 	for range findingPagesMax {
 		p, err := a.cfg.Registry.Findings(ctx, q)
 		if err != nil {

@@ -134,7 +134,7 @@ func (a *Admin) saveJob(ctx context.Context, j *registry.Job) error {
 
 // ListJobs pages through background jobs.
 func (s *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequest) (*warifuv1.ListJobsResponse, error) {
-	w, err := s.resolveCaller(ctx, "")
+	actor, err := s.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -142,11 +142,11 @@ func (s *platformService) ListJobs(ctx context.Context, m *warifuv1.ListJobsRequ
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(w, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
+	p, err := s.parsePage(actor, "jobs", m.GetPageSize(), m.GetPageToken(), filter)
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.cfg.Registry.Jobs(ctx, registry.JobQuery{Scope: w.scope(), States: states, Cursor: p.cursor, Limit: p.limit})
+	found, err := s.cfg.Registry.Jobs(ctx, registry.JobQuery{Scope: actor.scope(), States: states, Cursor: p.cursor, Limit: p.limit})
 	if err != nil {
 		return nil, listFault(err)
 	}

@@ -18,8 +18,8 @@ type page struct {
 
 // parsePage validates a page size and token. A token is valid only for the list, tenant and filter
 // that it was issued for.
-func (a *Admin) parsePage(w *caller, list string, size uint32, token string, filter ...string) (page, error) {
-	p := page{binding: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(w.scope().Mark()))}} //nolint:gosec // only the bit pattern matters
+func (a *Admin) parsePage(actor *caller, list string, size uint32, token string, filter ...string) (page, error) {
+	p := page{binding: [][]byte{[]byte(list), binary.BigEndian.AppendUint64(nil, uint64(actor.scope().Mark()))}} //nolint:gosec // only the bit pattern matters
 	for _, f := range filter {
 		p.binding = append(p.binding, []byte(f))
 	}

@@ -94,7 +94,7 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 	if err := a.purgeActivity(ctx, t); err != nil {
 		return err
 	}
-	k, err := a.loadSnapshot(ctx)
+	snap, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -109,27 +109,27 @@ func (a *Admin) purgeMetadata(ctx context.Context, j *registry.Job, t claim.Tena
 		return err
 	}
 	const batch = registry.ChangeRowsMax / 2
-	for _, row := range k.consumers[t] { // includes consumers that an operator has already deleted
+	for _, row := range snap.consumers[t] { // includes consumers that an operator has already deleted
 		c.Consumers = append(c.Consumers, registry.Delete(*row))
 		if err := flush(batch); err != nil {
 			return err
 		}
 	}
-	for _, row := range k.keysOf(t, "") {
+	for _, row := range snap.keysOf(t, "") {
 		c.Keys = append(c.Keys, registry.Delete(*row))
 		if err := flush(batch); err != nil {
 			return err
 		}
 	}
-	if row := k.tenants[t]; row != nil && row.State == registry.TenantDeleting {
+	if row := snap.tenants[t]; row != nil && row.State == registry.TenantDeleting {
 		deleted := *row
 		deleted.State, deleted.DataKeys = registry.TenantDeleted, nil
-		for _, k := range row.DataKeys { // destroy the encryption keys; the results that they protected are gone
-			k.Wrapped = nil
-			if k.Shredded == 0 {
-				k.Shredded = claim.FromTime(a.cfg.Clock())
+		for _, key := range row.DataKeys { // destroy the encryption keys; the results that they protected are gone
+			key.Wrapped = nil
+			if key.Shredded == 0 {
+				key.Shredded = claim.FromTime(a.cfg.Clock())
 			}
-			deleted.DataKeys = append(deleted.DataKeys, k)
+			deleted.DataKeys = append(deleted.DataKeys, key)
 		}
 		c.Tenants = []registry.Write[registry.Tenant]{registry.Put(deleted)}
 	}

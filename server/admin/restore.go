@@ -49,12 +49,12 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, marks, err := s.readMarks(ctx)
+	actor, marks, err := s.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
 	c := &warifuv1.Consequence{}
-	if marks.Mark != nil && marks.Change == w.changeID(m) { // a retry of an applied change
+	if marks.Mark != nil && marks.Change == actor.changeID(m) { // a retry of an applied change
 		c.Notes = markNotes(marks.Mark)
 		return &warifuv1.MarkRestoredResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
@@ -67,10 +67,10 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 		return nil, err
 	}
 	next.At = marks.Until(next.At)
-	next.Actor, next.Reason = w.call.Actor(), m.GetChange().GetReason()
-	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(w.call.Began))
+	next.Actor, next.Reason = actor.call.Actor(), m.GetChange().GetReason()
+	next.ClockBehind = tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began))
 	c.Notes = markNotes(next)
-	restore, err := s.replaceMark(ctx, w, "restore.mark", m, marks, next)
+	restore, err := s.replaceMark(ctx, actor, "restore.mark", m, marks, next)
 	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
 }
 
@@ -81,7 +81,7 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, marks, err := s.readMarks(ctx)
+	actor, marks, err := s.readMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if tenant.ClockBehind(leases.Now, claim.FromTime(w.call.Began)) {
+	if tenant.ClockBehind(leases.Now, claim.FromTime(actor.call.Began)) {
 		return nil, errClockBehind
 	}
 	next := *marks.Mark
@@ -104,13 +104,13 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 		next.At, next.ClockBehind = marks.Until(leases.Now), false
 		c.Notes = acceptNotes(next.At)
 	}
-	next.Accepted, next.AcceptedBy, next.AcceptReason = leases.Now, w.call.Actor(), m.GetChange().GetReason()
-	restore, err := s.replaceMark(ctx, w, "restore.accept", m, marks, &next)
+	next.Accepted, next.AcceptedBy, next.AcceptReason = leases.Now, actor.call.Actor(), m.GetChange().GetReason()
+	restore, err := s.replaceMark(ctx, actor, "restore.accept", m, marks, &next)
 	return &warifuv1.AcceptRestoreResponse{Restore: restore, Consequence: c}, err
 }
 
 func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
-	w, err := s.resolveCaller(ctx, "")
+	actor, err := s.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -118,11 +118,11 @@ func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks
 	if err != nil {
 		return nil, nil, readFault(err)
 	}
-	return w, marks, nil
+	return actor, marks, nil
 }
 
 // replaceMark stores a new mark, provided that the request's expected version is the current one.
-func (s *platformService) replaceMark(ctx context.Context, w *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
+func (s *platformService) replaceMark(ctx context.Context, actor *caller, action string, m changeRequest, marks *tenant.Marks, next *tenant.RestoreMark) (*warifuv1.Restore, error) {
 	if err := checkVersion(m.GetChange(), int64(marks.Version)); err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (s *platformService) replaceMark(ctx context.Context, w *caller, action str
 		return nil, fault.Internal(err)
 	}
 	before, after := restoreMessage(marks.Mark, marks.Version), restoreMessage(next, 0)
-	err = s.apply(ctx, registry.Change{ID: w.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{w.auditEntry(action, "restore", m.GetChange(), before, after)}})
+	err = s.apply(ctx, registry.Change{ID: actor.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{actor.auditEntry(action, "restore", m.GetChange(), before, after)}})
 	if err != nil {
 		return nil, writeFault(err)
 	}

@@ -35,15 +35,15 @@ var (
 
 // PreviewRetention counts how the current policy would change a page of records.
 func (s *retentionService) PreviewRetention(ctx context.Context, m *warifuv1.PreviewRetentionRequest) (*warifuv1.PreviewRetentionResponse, error) {
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(w, "retention", 0, m.GetPageToken(), m.GetConsumer())
+	p, err := s.parsePage(actor, "retention", 0, m.GetPageToken(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
-	row := w.declared(w.tenantID(), m.GetConsumer())
+	row := actor.declared(actor.tenantID(), m.GetConsumer())
 	if row == nil {
 		return nil, errNoConsumer
 	}
@@ -80,20 +80,20 @@ func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err
 	}
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	if err := w.checkCanCreate(0, 1, "jobs"); err != nil {
+	if err := actor.checkCanCreate(0, 1, "jobs"); err != nil {
 		return nil, err
 	}
-	declared := w.declared(w.tenantID(), m.GetConsumer())
+	declared := actor.declared(actor.tenantID(), m.GetConsumer())
 	if declared == nil {
 		return nil, errNoConsumer
 	}
 	row := *declared
-	job := retainJob(w.changeID(m), &row)
-	res := &warifuv1.ApplyRetentionResponse{Job: retainMessage(&job), Consequence: s.consequence(ctx, w.tenant, row.Name, retainNotes(&row))}
+	job := retainJob(actor.changeID(m), &row)
+	res := &warifuv1.ApplyRetentionResponse{Job: retainMessage(&job), Consequence: s.consequence(ctx, actor.tenant, row.Name, retainNotes(&row))}
 	if m.GetChange().GetDryRun() {
 		if err := checkVersion(m.GetChange(), row.Version); err != nil {
 			return nil, err
@@ -102,7 +102,7 @@ func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 		res.Effect = effectMessage(&effect)
 		return res, err
 	}
-	switch existing, err := s.retainJobOf(ctx, w.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
+	switch existing, err := s.retainJobOf(ctx, actor.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
 	case err != nil:
 		return nil, readFault(err)
 	case existing != nil && existing.ID == job.ID: // a retry of an applied change
@@ -115,12 +115,12 @@ func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 	row.Version = m.GetChange().GetExpectedVersion()
 	err = s.apply(ctx, registry.Change{
 		ID: job.ID, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Jobs: []registry.Write[registry.Job]{registry.Put(job)},
-		Audit: []registry.AuditEntry{w.auditEntry(retainKind, row.Name, m.GetChange(), nil, retainMessage(&job))},
+		Audit: []registry.AuditEntry{actor.auditEntry(retainKind, row.Name, m.GetChange(), nil, retainMessage(&job))},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
-	res.Job, err = afterCommit(s.retentionJob(ctx, w, row.Name))
+	res.Job, err = afterCommit(s.retentionJob(ctx, actor, row.Name))
 	return res, err
 }
 
@@ -139,16 +139,16 @@ func retainNotes(c *registry.Consumer) []string {
 
 // GetRetentionJob returns the newest job of a consumer.
 func (s *retentionService) GetRetentionJob(ctx context.Context, m *warifuv1.GetRetentionJobRequest) (*warifuv1.GetRetentionJobResponse, error) {
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	job, err := s.retentionJob(ctx, w, m.GetConsumer())
+	job, err := s.retentionJob(ctx, actor, m.GetConsumer())
 	return &warifuv1.GetRetentionJobResponse{Job: job}, err
 }
 
-func (a *Admin) retentionJob(ctx context.Context, w *caller, consumer string) (*warifuv1.RetentionJob, error) {
-	job, err := a.retainJobOf(ctx, w.tenantID(), consumer)
+func (a *Admin) retentionJob(ctx context.Context, actor *caller, consumer string) (*warifuv1.RetentionJob, error) {
+	job, err := a.retainJobOf(ctx, actor.tenantID(), consumer)
 	switch {
 	case err != nil:
 		return nil, readFault(err)
@@ -163,12 +163,12 @@ func (s *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.U
 	if err := validateChange(m.GetChange(), false); err != nil {
 		return nil, err
 	}
-	w, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 	for try := 1; ; try++ {
-		job, err := s.updateRetention(ctx, w, m)
+		job, err := s.updateRetention(ctx, actor, m)
 		// A conflict means that the job saved its progress concurrently. Retry, unless the request
 		// is conditional on a specific version of the job.
 		if errors.Is(err, registry.ErrConflict) && m.GetChange().GetExpectedVersion() == 0 && try < updateTriesMax {
@@ -184,8 +184,8 @@ func (s *retentionService) UpdateRetentionJob(ctx context.Context, m *warifuv1.U
 	}
 }
 
-func (s *retentionService) updateRetention(ctx context.Context, w *caller, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.RetentionJob, error) {
-	job, err := s.retainJobOf(ctx, w.tenantID(), m.GetConsumer())
+func (s *retentionService) updateRetention(ctx context.Context, actor *caller, m *warifuv1.UpdateRetentionJobRequest) (*warifuv1.RetentionJob, error) {
+	job, err := s.retainJobOf(ctx, actor.tenantID(), m.GetConsumer())
 	if err != nil {
 		return nil, err
 	}
@@ -210,8 +210,8 @@ func (s *retentionService) updateRetention(ctx context.Context, w *caller, m *wa
 		job.Version = expected
 	}
 	err = s.apply(ctx, registry.Change{
-		ID: w.changeID(m), Jobs: []registry.Write[registry.Job]{registry.Put(*job)},
-		Audit: []registry.AuditEntry{w.auditEntry(retainKind+"."+action, m.GetConsumer(), m.GetChange(), before, after)},
+		ID: actor.changeID(m), Jobs: []registry.Write[registry.Job]{registry.Put(*job)},
+		Audit: []registry.AuditEntry{actor.auditEntry(retainKind+"."+action, m.GetConsumer(), m.GetChange(), before, after)},
 	})
 	after.Version++
 	return after, err

@@ -29,23 +29,23 @@ type snapshot struct {
 }
 
 func (a *Admin) loadSnapshot(ctx context.Context) (*snapshot, error) {
-	r := &a.cache
+	cache := &a.cache
 	select {
-	case r.lock <- struct{}{}:
-		defer func() { <-r.lock }()
+	case cache.lock <- struct{}{}:
+		defer func() { <-cache.lock }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	c, err := a.cfg.Registry.Load(ctx, r.revision)
+	c, err := a.cfg.Registry.Load(ctx, cache.revision)
 	if err != nil {
 		return nil, err
 	}
-	if c.Revision != r.revision || c.Full {
-		r.snapshot = r.merged(&c)
-		r.revision = c.Revision
+	if c.Revision != cache.revision || c.Full {
+		cache.snapshot = cache.merged(&c)
+		cache.revision = c.Revision
 	}
-	k := r.snapshot
-	return &k, nil
+	snap := cache.snapshot
+	return &snap, nil
 }
 
 // merged returns a copy of s with c applied.
@@ -57,7 +57,7 @@ func (s *snapshot) merged(c *registry.Changes) snapshot {
 		out.tenants, out.consumers, out.keys = maps.Clone(s.tenants), maps.Clone(s.consumers), maps.Clone(s.keys)
 	}
 	for i := range c.Tenants {
-		put(out.tenants, c.Tenants[i].ID, &c.Tenants[i], c.Tenants[i].Deleted)
+		putOrDelete(out.tenants, c.Tenants[i].ID, &c.Tenants[i], c.Tenants[i].Deleted)
 	}
 	copied := map[claim.TenantID]bool{}
 	for i := range c.Consumers {
@@ -68,10 +68,10 @@ func (s *snapshot) merged(c *registry.Changes) snapshot {
 				out.consumers[row.Tenant] = map[string]*registry.Consumer{}
 			}
 		}
-		put(out.consumers[row.Tenant], row.Name, row, row.Deleted)
+		putOrDelete(out.consumers[row.Tenant], row.Name, row, row.Deleted)
 	}
 	for i := range c.Keys {
-		put(out.keys, c.Keys[i].ID, &c.Keys[i], c.Keys[i].Deleted)
+		putOrDelete(out.keys, c.Keys[i].ID, &c.Keys[i], c.Keys[i].Deleted)
 	}
 	out.dropUnreadable(c.Unreadable)
 	out.byName = make(map[string]*registry.Tenant, len(out.tenants))
@@ -104,7 +104,7 @@ func (s *snapshot) dropUnreadable(errs []registry.Fault) {
 	}
 }
 
-func put[K comparable, R any](rows map[K]*R, at K, row *R, deleted bool) {
+func putOrDelete[K comparable, R any](rows map[K]*R, at K, row *R, deleted bool) {
 	if deleted {
 		delete(rows, at)
 		return

@@ -26,11 +26,11 @@ const (
 var errNoSweeper = fault.New(warifuv1.Reason_REASON_PRECONDITION, "sweeping is not enabled on this server")
 
 func (ss *sweepService) sweepCaller(ctx context.Context) (*caller, error) {
-	w, err := ss.resolveCaller(ctx, "")
+	actor, err := ss.resolveCaller(ctx, "")
 	if err == nil && ss.cfg.Sweeper == nil {
 		err = errNoSweeper
 	}
-	return w, err
+	return actor, err
 }
 
 // GetSweep returns the sweep progress of all shards.
@@ -72,7 +72,7 @@ func (ss *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, r
 	if err := validateChange(c, resume); err != nil {
 		return nil, err
 	}
-	w, err := ss.sweepCaller(ctx)
+	actor, err := ss.sweepCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (ss *sweepService) pauseOrResume(ctx context.Context, c *warifuv1.Change, r
 	if paused != resume || c.GetDryRun() {
 		return current, nil
 	}
-	if err := apply(w.auditEntry("", "sweep", c, nil, nil)); err != nil {
+	if err := apply(actor.auditEntry("", "sweep", c, nil, nil)); err != nil {
 		return nil, writeFault(err)
 	}
 	return afterCommit(ss.status(ctx))

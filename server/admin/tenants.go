@@ -34,11 +34,11 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 		return nil, fault.Invalid("name", limitTenantName)
 	}
 	for range tenantIDTriesMax {
-		w, err := s.resolveCaller(ctx, "")
+		actor, err := s.resolveCaller(ctx, "")
 		if err != nil {
 			return nil, err
 		}
-		number, err := s.nextFreeTenantID(ctx, max(w.lastTenant, s.cfg.Reserved)+1)
+		number, err := s.nextFreeTenantID(ctx, max(actor.lastTenant, s.cfg.Reserved)+1)
 		if err != nil {
 			return nil, err
 		}
@@ -47,15 +47,15 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 			Limits: limitsFromMessage(m.GetQuotas()), Note: m.GetNote(),
 		}
 		if m.GetChange().GetDryRun() {
-			if w.byName[row.Name] != nil {
+			if actor.byName[row.Name] != nil {
 				return nil, errNameTaken
 			}
 			return &warifuv1.CreateTenantResponse{Tenant: tenantMessage(&row)}, nil
 		}
-		entry := w.auditEntry("tenant.create", row.Name, m.GetChange(), nil, auditedTenant(&row))
+		entry := actor.auditEntry("tenant.create", row.Name, m.GetChange(), nil, auditedTenant(&row))
 		entry.Tenant = row.ID // show the entry in the tenant's audit log
 		err = s.apply(ctx, registry.Change{
-			ID: w.changeID(m), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry},
+			ID: actor.changeID(m), Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry},
 		})
 		var conflict *registry.ConflictError
 		switch {
@@ -72,13 +72,13 @@ func (s *platformService) CreateTenant(ctx context.Context, m *warifuv1.CreateTe
 	return nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "too many tenants are being created concurrently; nothing was applied; retry the request")
 }
 
-const skippedMax = 1000
+const tenantIDScanMax = 1000
 
 // nextFreeTenantID returns the first ID, from the given one upward, that has no records. A tenant
 // removed from the configuration file leaves records but no registry row. Reusing its ID would
 // expose those records to the new tenant.
 func (a *Admin) nextFreeTenantID(ctx context.Context, first claim.TenantID) (claim.TenantID, error) {
-	for id := first; id < first+skippedMax; id++ {
+	for id := first; id < first+tenantIDScanMax; id++ {
 		empty, err := a.hasNoRecords(ctx, id)
 		if err != nil {
 			return 0, readFault(err)
@@ -88,7 +88,7 @@ func (a *Admin) nextFreeTenantID(ctx context.Context, first claim.TenantID) (cla
 		}
 	}
 	return 0, fault.New(warifuv1.Reason_REASON_PRECONDITION,
-		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", first, first+skippedMax-1))
+		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", first, first+tenantIDScanMax-1))
 }
 
 // hasNoRecords reports whether the store has no records for a tenant ID. An empty page does not
@@ -115,14 +115,14 @@ func auditedTenant(t *registry.Tenant) *warifuv1.Tenant {
 }
 
 func (a *Admin) readTenant(ctx context.Context, name string) (*warifuv1.Tenant, error) {
-	k, err := a.loadSnapshot(ctx)
+	snap, err := a.loadSnapshot(ctx)
 	if err != nil {
 		return nil, readFault(err)
 	}
-	if k.byName[name] == nil {
+	if snap.byName[name] == nil {
 		return nil, ErrNoTenant
 	}
-	return tenantMessage(k.byName[name]), nil
+	return tenantMessage(snap.byName[name]), nil
 }
 
 // GetTenant returns a tenant.
@@ -133,11 +133,11 @@ func (s *platformService) GetTenant(ctx context.Context, m *warifuv1.GetTenantRe
 
 // ListTenants pages through tenants.
 func (s *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenantsRequest) (*warifuv1.ListTenantsResponse, error) {
-	w, err := s.resolveCaller(ctx, "")
+	actor, err := s.resolveCaller(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(w, "tenants", m.GetPageSize(), m.GetPageToken())
+	p, err := s.parsePage(actor, "tenants", m.GetPageSize(), m.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (s *platformService) ListTenants(ctx context.Context, m *warifuv1.ListTenan
 	if len(p.cursor) == 8 {
 		after = claim.TenantID(binary.BigEndian.Uint64(p.cursor)) //nolint:gosec // the page token is authenticated, so it holds a valid ID
 	}
-	rows, cursor := firstPage(w.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
+	rows, cursor := firstPage(actor.tenantsAfter(after), p.limit, func(t *registry.Tenant) string {
 		return string(binary.BigEndian.AppendUint64(nil, uint64(t.ID))) //nolint:gosec // IDs are positive
 	})
 	res := &warifuv1.ListTenantsResponse{NextPageToken: s.nextPageToken(&p, cursor)}
@@ -220,21 +220,21 @@ func (s *platformService) changeTenant(
 	if err := validateChange(m, true); err != nil {
 		return nil, nil, err
 	}
-	w, err := s.tenantCaller(ctx, names[0])
+	actor, err := s.tenantCaller(ctx, names[0])
 	if errors.Is(err, ErrNoTenant) && len(names) > 1 && names[1] != "" {
 		renamed, again := s.tenantCaller(ctx, names[1])
 		if again == nil && renamed.tenant.Change == renamed.changeID(req) {
-			w, err = renamed, nil // this request already renamed the tenant
+			actor, err = renamed, nil // this request already renamed the tenant
 		}
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	if d, ok := req.(*warifuv1.DeleteTenantRequest); ok && d.GetExpectedId() != int64(w.tenantID()) {
+	if d, ok := req.(*warifuv1.DeleteTenantRequest); ok && d.GetExpectedId() != int64(actor.tenantID()) {
 		return nil, nil, fault.New(warifuv1.Reason_REASON_CONFLICT, "the tenant with this name does not have expected_id; nothing was applied")
 	}
-	id := w.changeID(req)
-	before, row := w.tenant, *w.tenant
+	id := actor.changeID(req)
+	before, row := actor.tenant, *actor.tenant
 	if before.State == registry.TenantDeleting && action != "tenant.delete" {
 		return nil, nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "the tenant is being deleted, which cannot be undone")
 	}
@@ -244,7 +244,7 @@ func (s *platformService) changeTenant(
 		return tenantMessage(&row), c, checkVersion(m, before.Version)
 	}
 	row.Version = m.GetExpectedVersion()
-	entry := w.auditEntry(action, row.Name, m, auditedTenant(before), auditedTenant(&row))
+	entry := actor.auditEntry(action, row.Name, m, auditedTenant(before), auditedTenant(&row))
 	entry.Tenant = row.ID // show the entry in the tenant's audit log
 	change := registry.Change{ID: id, Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}, Audit: []registry.AuditEntry{entry}}
 	if row.State == registry.TenantDeleting {

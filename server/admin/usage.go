@@ -14,13 +14,13 @@ import (
 
 // GetUsage returns a tenant's usage and quotas.
 func (s *tenantService) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
-	caller, err := s.tenantCaller(ctx, m.GetTenant())
+	actor, err := s.tenantCaller(ctx, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	s.refreshUsage(ctx, caller.tenant.ID)
-	u, known := s.usage(caller.tenant)
-	res := &warifuv1.GetUsageResponse{TenantVersion: caller.tenant.Version, Usage: []*warifuv1.Usage{
+	s.refreshUsage(ctx, actor.tenant.ID)
+	u, known := s.usage(actor.tenant)
+	res := &warifuv1.GetUsageResponse{TenantVersion: actor.tenant.Version, Usage: []*warifuv1.Usage{
 		{What: quota.Requests.String(), Used: int64(u.RequestsPerSecond), Limit: u.Limits.Requests},
 		{What: quota.Items.String(), Used: int64(u.ItemsPerSecond), Limit: u.Limits.Items},
 		{What: quota.LiveLeases.String(), Used: u.Live, Limit: u.Limits.LiveLeases},

@@ -142,18 +142,18 @@ func newWaitTable(perKeyMax, totalMax int) *waitTable {
 func (ws *waitTable) join(req *claim.Request) *waiter {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	k := ws.mu.byKey[req.Key]
-	if ws.mu.count >= ws.max || (k != nil && len(k.waiters) >= ws.perKeyMax) {
+	watched := ws.mu.byKey[req.Key]
+	if ws.mu.count >= ws.max || (watched != nil && len(watched.waiters) >= ws.perKeyMax) {
 		ws.refused.Add(1)
 		return nil
 	}
-	if k == nil {
-		k = &watch{key: req.Key, wakeup: make(chan struct{}, 1)}
-		ws.mu.byKey[req.Key] = k
+	if watched == nil {
+		watched = &watch{key: req.Key, wakeup: make(chan struct{}, 1)}
+		ws.mu.byKey[req.Key] = watched
 		ws.keys.Add(1)
 	}
-	w := &waiter{watch: k, req: req, result: make(chan Answered, 1)}
-	k.waiters = append(k.waiters, w)
+	w := &waiter{watch: watched, req: req, result: make(chan Answered, 1)}
+	watched.waiters = append(watched.waiters, w)
 	ws.mu.count++
 	return w
 }
@@ -162,40 +162,40 @@ func (ws *waitTable) join(req *claim.Request) *waiter {
 func (ws *waitTable) leave(w *waiter) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	k := w.watch
-	if i := slices.Index(k.waiters, w); i >= 0 {
-		k.waiters = slices.Delete(k.waiters, i, i+1)
+	watched := w.watch
+	if i := slices.Index(watched.waiters, w); i >= 0 {
+		watched.waiters = slices.Delete(watched.waiters, i, i+1)
 	}
 	ws.mu.count--
 	switch {
-	case len(k.waiters) == 0 && !k.running:
-		ws.remove(k)
-	case len(k.waiters) == 0 || w.hasTurn:
-		k.wake()
+	case len(watched.waiters) == 0 && !watched.running:
+		ws.remove(watched)
+	case len(watched.waiters) == 0 || w.hasTurn:
+		watched.wake()
 	}
 }
 
-func (ws *waitTable) remove(k *watch) {
-	delete(ws.mu.byKey, k.key)
+func (ws *waitTable) remove(watched *watch) {
+	delete(ws.mu.byKey, watched.key)
 	ws.keys.Add(-1)
 }
 
 // park marks w as waiting and starts polling its key. It returns false during shutdown.
 func (a *Arbiter) park(w *waiter, held *claim.Answer) bool {
-	ws, k, leaseLeft := a.waits, w.watch, held.RetryAfter
+	ws, watched, leaseLeft := a.waits, w.watch, held.RetryAfter
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.mu.closed {
 		return false
 	}
 	if w.missedPoll {
-		k.wake()
+		watched.wake()
 	}
 	w.parked, w.hasTurn, w.missedPoll = true, false, false
 	w.recordLease(held)
-	if !k.running {
-		k.running = true
-		ws.watches.Go(func() { a.watch(k, leaseLeft) })
+	if !watched.running {
+		watched.running = true
+		ws.watches.Go(func() { a.watch(watched, leaseLeft) })
 	}
 	return true
 }
@@ -207,8 +207,8 @@ func (ws *waitTable) wake(key *claim.Key) {
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if k := ws.mu.byKey[*key]; k != nil {
-		k.wake()
+	if watched := ws.mu.byKey[*key]; watched != nil {
+		watched.wake()
 	}
 }
 
@@ -227,22 +227,22 @@ func (ws *waitTable) close() {
 }
 
 // watch polls the key until it has no waiters.
-func (a *Arbiter) watch(k *watch, leaseLeft time.Duration) {
+func (a *Arbiter) watch(watched *watch, leaseLeft time.Duration) {
 	timer := time.NewTimer(a.pollDelay(leaseLeft))
 	defer timer.Stop()
 	for {
 		select {
-		case <-k.wakeup:
+		case <-watched.wakeup:
 		case <-timer.C:
 		case <-a.waits.closing:
 			return
 		}
-		if a.waits.removeIfUnused(k) {
+		if a.waits.removeIfUnused(watched) {
 			return
 		}
 		a.waits.polls.Add(1)
-		found := a.lookups.doOne(context.Background(), k.key)
-		timer.Reset(a.pollDelay(a.waits.dispatch(k, &found)))
+		found := a.lookups.doOne(context.Background(), watched.key)
+		timer.Reset(a.pollDelay(a.waits.dispatch(watched, &found)))
 	}
 }
 
@@ -251,28 +251,28 @@ func (a *Arbiter) pollDelay(leaseLeft time.Duration) time.Duration {
 	return max(pollMin, min(leaseLeft, jittered))
 }
 
-func (ws *waitTable) removeIfUnused(k *watch) bool {
+func (ws *waitTable) removeIfUnused(watched *watch) bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if len(k.waiters) > 0 {
+	if len(watched.waiters) > 0 {
 		return false
 	}
-	ws.remove(k)
+	ws.remove(watched)
 	return true
 }
 
 // dispatch answers the blocked waiters from a polled record. The record may already be stale, so it
 // never yields a grant. Instead, one waiter at a time is told to repeat its claim. dispatch returns
 // the time left on the lease, capped at PollMax. Without a known lease, it returns PollMax.
-func (ws *waitTable) dispatch(k *watch, found *storage.Found) time.Duration {
+func (ws *waitTable) dispatch(watched *watch, found *storage.Found) time.Duration {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	leaseLeft := PollMax
 	if found.Err != nil {
 		return leaseLeft
 	}
-	turnTaken := slices.ContainsFunc(k.waiters, func(w *waiter) bool { return w.hasTurn })
-	for _, w := range k.waiters {
+	turnTaken := slices.ContainsFunc(watched.waiters, func(w *waiter) bool { return w.hasTurn })
+	for _, w := range watched.waiters {
 		if !w.parked {
 			w.missedPoll = true
 			continue

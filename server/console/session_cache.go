@@ -40,23 +40,23 @@ const (
 func (c *sessionCache) get(t *token, now time.Time, active bool) (cached cachedSession, next cacheAction) {
 	c.Lock()
 	defer c.Unlock()
-	k := c.entries[t.name]
-	if k == nil {
+	entry := c.entries[t.name]
+	if entry == nil {
 		return cached, reload
 	}
-	due := active && k.valid(t, now) && now.Sub(k.renewedAt).Abs() >= renewEvery
+	due := active && entry.valid(t, now) && now.Sub(entry.renewedAt).Abs() >= renewEvery
 	// A renewal that is due normally triggers a reload at once. If the last reload failed or is
 	// still in flight, the next one waits for reloadEvery regardless.
-	if unanswered := !k.triedAt.Equal(k.loadedAt); now.Sub(k.triedAt).Abs() < reloadEvery && (unanswered || !due) {
-		if k.usable(t, now) {
-			return *k, useCached
+	if unanswered := !entry.triedAt.Equal(entry.loadedAt); now.Sub(entry.triedAt).Abs() < reloadEvery && (unanswered || !due) {
+		if entry.usable(t, now) {
+			return *entry, useCached
 		}
-		if now.Sub(k.loadedAt).Abs() >= outageMax {
-			return *k, failFast
+		if now.Sub(entry.loadedAt).Abs() >= outageMax {
+			return *entry, failFast
 		}
 	}
-	cached = *k
-	k.triedAt = now
+	cached = *entry
+	entry.triedAt = now
 	if due {
 		return cached, reloadAndRenew
 	}

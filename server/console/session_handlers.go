@@ -115,8 +115,8 @@ func (c *Console) signIn(w http.ResponseWriter, r *http.Request) {
 
 // startSession creates a session and sets its cookie. It also ends the browser's previous session,
 // if the caller passes that session's name.
-func (c *Console) startSession(w http.ResponseWriter, r *http.Request, h sessionRecord, previous string) (cachedSession, error) {
-	s, cookie, err := c.sessions.create(r.Context(), h, c.Clock())
+func (c *Console) startSession(w http.ResponseWriter, r *http.Request, record sessionRecord, previous string) (cachedSession, error) {
+	s, cookie, err := c.sessions.create(r.Context(), record, c.Clock())
 	if err != nil {
 		return s, err
 	}
@@ -126,19 +126,19 @@ func (c *Console) startSession(w http.ResponseWriter, r *http.Request, h session
 		}
 	}
 	setCookie(w, cookie, 0)
-	c.Logger.Info("console: signed in", "key", h.KeyID, "person", h.Person, "group", h.Group)
+	c.Logger.Info("console: signed in", "key", record.KeyID, "person", record.Person, "group", record.Group)
 	return s, nil
 }
 
 var (
-	errType  = errors.New("send the key as application/json: {\"key\": \"wf_…\"}")
-	errNoKey = errors.New("the request has no API key; send {\"key\": \"wf_…\"}")
+	errContentType = errors.New("send the key as application/json: {\"key\": \"wf_…\"}")
+	errNoKey       = errors.New("the request has no API key; send {\"key\": \"wf_…\"}")
 )
 
 // readAPIKey parses a sign-in request. It requires JSON, which a cross-site form cannot send.
 func readAPIKey(r *http.Request) (string, error) {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return "", errType
+		return "", errContentType
 	}
 	var message struct {
 		Key string `json:"key"`

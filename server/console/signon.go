@@ -109,11 +109,11 @@ func newSignOn(cfg *SignOn, base string) (*signOn, error) {
 
 // grants reports whether the session's group still maps to its key. A session that was started with
 // an API key always passes.
-func (s *signOn) grants(h *sessionRecord) bool {
-	if h.Group == "" && h.Person == "" {
+func (s *signOn) grants(record *sessionRecord) bool {
+	if record.Group == "" && record.Person == "" {
 		return true
 	}
-	return s != nil && slices.Contains(s.Grants, Grant{h.Group, h.KeyID})
+	return s != nil && slices.Contains(s.Grants, Grant{record.Group, record.KeyID})
 }
 
 // startSignOn sends a browser to the provider.
@@ -126,8 +126,8 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 	}
 	// Remember the browser's current session, so that the callback can replace it. The redirect
 	// from the provider will not include the session cookie, which is SameSite=Strict.
-	p := newSignOnState(c.Clock(), c.existingSessionName(r))
-	sealed, err := c.signOn.sealer.seal(p)
+	state := newSignOnState(c.Clock(), c.existingSessionName(r))
+	sealed, err := c.signOn.sealer.seal(state)
 	if err != nil {
 		c.Logger.Error("console: cannot start sign-on", "cause", err)
 		c.signOnFailed(w, http.StatusInternalServerError, "cannot start the sign-on; sign in with an API key and notify your administrator")
@@ -137,7 +137,7 @@ func (c *Console) startSignOn(w http.ResponseWriter, r *http.Request) {
 		Name: stateCookie, Value: sealed, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: int(signOnTimeout / time.Second),
 	})
 	w.Header().Set("Cache-Control", "no-store")
-	http.Redirect(w, r, client.AuthCodeURL(p.State, oidc.Nonce(p.Nonce), oauth2.S256ChallengeOption(p.Verifier)), http.StatusFound)
+	http.Redirect(w, r, client.AuthCodeURL(state.State, oidc.Nonce(state.Nonce), oauth2.S256ChallengeOption(state.Verifier)), http.StatusFound)
 }
 
 // endSignOn handles the provider's callback.
@@ -148,9 +148,9 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 	}
 	http.SetCookie(w, &http.Cookie{Name: stateCookie, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode, MaxAge: -1})
 	q, now := r.URL.Query(), c.Clock()
-	p, err := c.signOn.sealer.open(cookie, now)
+	state, err := c.signOn.sealer.open(cookie, now)
 	switch {
-	case err != nil || subtle.ConstantTimeCompare([]byte(p.State), []byte(q.Get("state"))) != 1:
+	case err != nil || subtle.ConstantTimeCompare([]byte(state.State), []byte(q.Get("state"))) != 1:
 		c.signOnFailed(w, http.StatusForbidden, "this sign-on expired or was started in another browser; sign in again")
 		return
 	case q.Has("error"):
@@ -161,25 +161,25 @@ func (c *Console) endSignOn(w http.ResponseWriter, r *http.Request) {
 		c.signOnFailed(w, http.StatusTooManyRequests, "too many failed sign-ons from this address; try again in a minute")
 		return
 	}
-	user, err := c.signOn.provider.identify(r.Context(), q.Get("code"), p, c.Clock)
+	user, err := c.signOn.provider.identify(r.Context(), q.Get("code"), state, c.Clock)
 	if err != nil {
 		c.signOn.failures.Failed(r.RemoteAddr, now)
 		c.Logger.Warn("console: sign-on failed", "cause", err)
 		c.signOnFailed(w, http.StatusForbidden, "the sign-on provider did not confirm your identity; try again, and contact your administrator if it keeps failing")
 		return
 	}
-	c.admit(w, r, user, p.Before)
+	c.admit(w, r, user, state.Before)
 }
 
 // admit starts a session if one of the user's groups maps to a usable key.
 func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, previous string) {
-	h, ok := c.grant(user)
+	record, ok := c.grant(user)
 	if !ok {
 		c.Logger.Info("console: none of the user's groups has a usable API key", "person", user.person)
 		c.signOnFailed(w, http.StatusForbidden, "none of your groups has access to this console; contact your administrator")
 		return
 	}
-	switch _, err := c.startSession(w, r, h, previous); {
+	switch _, err := c.startSession(w, r, record, previous); {
 	case errors.Is(err, errTooManySignIns):
 		c.signOnFailed(w, http.StatusTooManyRequests, "you signed in too many times within a minute; try again in a minute")
 	case err != nil:
@@ -192,7 +192,7 @@ func (c *Console) admit(w http.ResponseWriter, r *http.Request, user oidcUser, p
 }
 
 // grant returns a session record for the first matching grant whose key is usable.
-func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
+func (c *Console) grant(user oidcUser) (record sessionRecord, ok bool) {
 	for _, g := range c.signOn.Grants {
 		if !slices.Contains(user.groups, g.Group) {
 			continue
@@ -204,7 +204,7 @@ func (c *Console) grant(user oidcUser) (h sessionRecord, ok bool) {
 		}
 		return sessionRecord{KeyID: g.KeyID, Group: g.Group, Person: user.person}, true
 	}
-	return h, false
+	return record, false
 }
 
 func (c *Console) signOnFailed(w http.ResponseWriter, status int, message string) {

@@ -43,7 +43,7 @@ type entryList struct {
 	Entries []entry
 }
 
-func newLayout(base, version string, c *navigation) (*layout, error) {
+func newLayout(base, version string, nav *navigation) (*layout, error) {
 	t, err := template.New("layout").Funcs(template.FuncMap{
 		"url":    func(p *page) string { return base + p.urlPath() },
 		"title":  func(p *page) string { return p.title },
@@ -53,7 +53,7 @@ func newLayout(base, version string, c *navigation) (*layout, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse layout: %w", err)
 	}
-	return &layout{template: t, base: base, version: version, contents: c}, nil
+	return &layout{template: t, base: base, version: version, contents: nav}, nil
 }
 
 func (l *layout) execute(data view) ([]byte, error) {

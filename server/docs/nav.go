@@ -35,17 +35,17 @@ func (ps pageSet) buildNavigation() (*navigation, error) {
 	if index == nil {
 		return nil, errors.New("README.md, which lists the pages, is missing")
 	}
-	c, placed := &navigation{index: index}, map[*page]bool{index: true}
+	nav, placed := &navigation{index: index}, map[*page]bool{index: true}
 	for n := index.tree.FirstChild(); n != nil; n = n.NextSibling() {
 		if h, ok := n.(*ast.Heading); ok && h.Level > 1 {
-			c.Sections = append(c.Sections, section{Title: plainText(h, index.source)})
+			nav.Sections = append(nav.Sections, section{Title: plainText(h, index.source)})
 			continue
 		}
-		if last := len(c.Sections) - 1; last >= 0 {
-			c.Sections[last].Entries = append(c.Sections[last].Entries, ps.entries(index, n, placed)...)
+		if last := len(nav.Sections) - 1; last >= 0 {
+			nav.Sections[last].Entries = append(nav.Sections[last].Entries, ps.entries(index, n, placed)...)
 		}
 	}
-	c.Sections = slices.DeleteFunc(c.Sections, func(s section) bool { return len(s.Entries) == 0 })
+	nav.Sections = slices.DeleteFunc(nav.Sections, func(s section) bool { return len(s.Entries) == 0 })
 	var errs []error
 	for _, p := range ps {
 		if !placed[p] {
@@ -53,7 +53,7 @@ func (ps pageSet) buildNavigation() (*navigation, error) {
 		}
 	}
 	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
-	return c, errors.Join(errs...)
+	return nav, errors.Join(errs...)
 }
 
 // entries returns an entry for each page that one Markdown node of a README.md links to. It skips

@@ -66,8 +66,8 @@ func (s *Site) find(query string) (all []searchResult) {
 		return nil
 	}
 	for _, p := range s.pages {
-		if f, has := p.find(words); has {
-			all = append(all, f)
+		if result, has := p.find(words); has {
+			all = append(all, result)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b searchResult) int { return cmp.Compare(b.score, a.score) })
@@ -75,7 +75,7 @@ func (s *Site) find(query string) (all []searchResult) {
 }
 
 func (p *page) find(words []string) (searchResult, bool) {
-	f, best := searchResult{Page: p}, 0
+	result, best := searchResult{Page: p}, 0
 	inHeadings := make([]int, len(p.headings))
 	for _, word := range words {
 		score := min(strings.Count(p.plainLower, word), bodyMax)
@@ -91,18 +91,18 @@ func (p *page) find(words []string) (searchResult, bool) {
 		if score == 0 {
 			return searchResult{}, false
 		}
-		f.score += score
+		result.score += score
 	}
 	for i, n := range inHeadings {
 		if n > best {
 			best = n
 			if i > 0 {
-				f.Heading, f.ID = p.headings[i].Text, p.headings[i].ID
+				result.Heading, result.ID = p.headings[i].Text, p.headings[i].ID
 			}
 		}
 	}
-	f.Excerpt = p.excerpt(words)
-	return f, true
+	result.Excerpt = p.excerpt(words)
+	return result, true
 }
 
 // excerpt returns the text around the first matching word.

@@ -25,13 +25,13 @@ func Deadline(timeoutMax time.Duration) connect.ServerInterceptor {
 			if end, has := ctx.Deadline(); has && !end.After(latest) {
 				return next(ctx, spec, stream)
 			}
-			b := &lazyDeadline{}
+			bounded := &lazyDeadline{}
 			if call := CallFrom(ctx); call != nil {
-				b = &call.deadlineCtx
+				bounded = &call.deadlineCtx
 			}
-			b.Context, b.deadline = ctx, latest
-			defer b.stop()
-			return next(b, spec, stream)
+			bounded.Context, bounded.deadline = ctx, latest
+			defer bounded.stop()
+			return next(bounded, spec, stream)
 		}
 	}
 }

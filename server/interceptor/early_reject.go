@@ -118,9 +118,9 @@ type delaySlots struct {
 }
 
 func newDelaySlots() *delaySlots {
-	p := &delaySlots{}
-	p.mu.byTenant = map[claim.TenantID]int{}
-	return p
+	s := &delaySlots{}
+	s.mu.byTenant = map[claim.TenantID]int{}
+	return s
 }
 
 func (s *delaySlots) acquire(t claim.TenantID) bool {

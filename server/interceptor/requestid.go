@@ -52,10 +52,10 @@ type idGenerator struct {
 func newIDGenerator() *idGenerator {
 	var seed [4]byte
 	_, _ = rand.Read(seed[:]) // never returns an error
-	s := &idGenerator{}
-	hex.Encode(s.prefix[:8], seed[:])
-	s.prefix[8] = '-'
-	return s
+	g := &idGenerator{}
+	hex.Encode(g.prefix[:8], seed[:])
+	g.prefix[8] = '-'
+	return g
 }
 
 func (g *idGenerator) next() string {

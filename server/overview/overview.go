@@ -87,16 +87,16 @@ func (m *Meter) Run(ctx context.Context) error {
 // step takes one sample. A clock change or process pause distorts the step's length, but each claim
 // is still counted once.
 func (m *Meter) step() {
-	k := &m.sampler
-	families, err := k.Gatherer.Gather()
+	sm := &m.sampler
+	families, err := sm.Gatherer.Gather()
 	if err != nil { // Gather still returns partial results
-		k.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
+		sm.Logger.Debug("cannot gather some metrics for the overview", "cause", err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.mu.until = k.Clock()
-	k.mu.figures = figures(families)
-	k.mu.latency.push(durations(families))
+	sm.mu.Lock()
+	defer sm.mu.Unlock()
+	sm.mu.until = sm.Clock()
+	sm.mu.figures = figures(families)
+	sm.mu.latency.push(durations(families))
 	m.total.ring.push(m.total.snapshot())
 	for i := range m.tenants {
 		t := m.tenants[i].Load()
@@ -126,18 +126,18 @@ func (m *Meter) Tenant(id claim.TenantID) (Series, bool) {
 // Server returns the counts of all tenants, the latency percentiles in seconds, and the latest
 // metrics.
 func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, latest []Figure) {
-	k := &m.sampler
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	s = k.series(&m.total)
-	p50, p99 = k.mu.latency.quantiles()
-	return s, p50, p99, k.mu.figures
+	sm := &m.sampler
+	sm.mu.Lock()
+	defer sm.mu.Unlock()
+	s = sm.series(&m.total)
+	p50, p99 = sm.mu.latency.quantiles()
+	return s, p50, p99, sm.mu.figures
 }
 
 // series copies the counts of the retained steps. The caller holds mu, so that all parts of its
 // response cover the same steps.
-func (k *sampler) series(t *counters) Series {
-	s := Series{Until: k.mu.until, Step: k.Step}
+func (sm *sampler) series(t *counters) Series {
+	s := Series{Until: sm.mu.until, Step: sm.Step}
 	for i, c := range t.ring.series() {
 		s.Claims[i] = c
 	}

@@ -92,10 +92,10 @@ func (q *Quotas) Screen(ctx context.Context, from Reader, s Standing, reqs []cla
 			errs[i] = found[i].Err
 		case granted[reqs[i].Key]: // an earlier claim in this batch gets the grant
 		default:
-			a := costOf(&found[i].Record, &reqs[i], found[i].Now)
-			if e := s.admit(a); e.Over() {
+			cost := costOf(&found[i].Record, &reqs[i], found[i].Now)
+			if e := s.admit(cost); e.Over() {
 				errs[i] = e
-			} else if a != (grantCost{}) {
+			} else if cost != (grantCost{}) {
 				granted[reqs[i].Key] = true
 			}
 		}

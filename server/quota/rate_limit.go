@@ -16,11 +16,11 @@ func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l.Requests > 0 {
-		s := requestLimit(l)
-		e.mu.requests.refill(now, s)
+		limit := requestLimit(l)
+		e.mu.requests.refill(now, limit)
 		if e.mu.requests.take(1) == 0 {
 			q.recordRejection(e, now)
-			return Exceeded{What: Requests, Limit: l.Requests, RetryAfter: e.mu.requests.wait(1, s)}
+			return Exceeded{What: Requests, Limit: l.Requests, RetryAfter: e.mu.requests.wait(1, limit)}
 		}
 	} else {
 		e.mu.requests.rate = 0 // a limit set later starts with a full bucket
@@ -35,9 +35,9 @@ func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l.Requests > 0 {
-		s := requestLimit(l)
-		e.mu.requests.refill(now, s)
-		e.mu.requests.charge(1, s)
+		limit := requestLimit(l)
+		e.mu.requests.refill(now, limit)
+		e.mu.requests.charge(1, limit)
 	} else {
 		e.mu.requests.rate = 0
 	}
@@ -74,14 +74,14 @@ func (q *Quotas) takeItems(e *entry, now time.Duration, l *Limits, want int64) (
 		e.mu.rates.add(now, 0, want)
 		return int(want), 0
 	}
-	s := itemLimit(l)
-	e.mu.items.refill(now, s)
+	limit := itemLimit(l)
+	e.mu.items.refill(now, limit)
 	got := e.mu.items.take(want)
 	if got < want {
 		q.recordRejection(e, now)
 	}
 	e.mu.rates.add(now, 0, got)
-	return int(got), e.mu.items.wait(want-got, s)
+	return int(got), e.mu.items.wait(want-got, limit)
 }
 
 // ItemsExceeded returns the error for items that TakeItems did not admit.
@@ -98,9 +98,9 @@ func (q *Quotas) ChargeItems(tenant claim.TenantID, l *Limits, n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l.Items > 0 {
-		s := itemLimit(l)
-		e.mu.items.refill(now, s)
-		e.mu.items.charge(int64(n), s)
+		limit := itemLimit(l)
+		e.mu.items.refill(now, limit)
+		e.mu.items.charge(int64(n), limit)
 	} else {
 		e.mu.items.rate = 0
 	}
@@ -134,9 +134,9 @@ func (r *rates) rotate(now time.Duration) {
 
 func (r *rates) add(now time.Duration, requests, items int64) {
 	r.rotate(now)
-	s := &r.slots[r.slot%rateSlots]
-	s.requests += requests
-	s.items += items
+	limit := &r.slots[r.slot%rateSlots]
+	limit.requests += requests
+	limit.items += items
 }
 
 // perSecond averages over the complete slots.

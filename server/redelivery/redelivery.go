@@ -203,22 +203,22 @@ func (m *Meter) series(source *Of) *series {
 // findOrCreate is the slow path of series. After a policy change it replaces the series, which
 // loses its unflushed counts.
 func (m *Meter) findOrCreate(source *Of) *series {
-	n := seriesKey{source.Tenant, source.Consumer}
-	if s := m.table.Load().find(n); source.matches(s) && !m.canCache(source) {
+	key := seriesKey{source.Tenant, source.Consumer}
+	if s := m.table.Load().find(key); source.matches(s) && !m.canCache(source) {
 		return s
 	}
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
 	current := m.table.Load()
-	s := current.find(n)
+	s := current.find(key)
 	if s == nil && current.size() >= SeriesMax {
 		m.stats.unmeasured.Add(1)
 		return nil
 	}
 	if !source.matches(s) {
-		n.consumer = strings.Clone(n.consumer) // do not retain the request body
+		key.consumer = strings.Clone(key.consumer) // do not retain the request body
 		s = &series{tenant: source.Tenant, window: source.Policy.Window, retention: source.Policy.Retention, since: claim.FromTime(m.cfg.Clock())}
-		m.table.Store(current.with(n, s))
+		m.table.Store(current.with(key, s))
 	}
 	if m.canCache(source) {
 		cache := maps.Clone(*m.byPolicy.Load())

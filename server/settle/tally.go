@@ -91,13 +91,13 @@ func tally(records []journal.Record) *fileTally {
 				t.namedGroups[grp.tenant]++
 			}
 		}
-		g := t.groups[t.groupOf(r.Key)]
-		g.entries++
-		g.first, g.last = min(g.first, r.Time), max(g.last, r.Time)
+		totals := t.groups[t.groupOf(r.Key)]
+		totals.entries++
+		totals.first, totals.last = min(totals.first, r.Time), max(totals.last, r.Time)
 		runs, known := t.runs[r.Key]
 		if !known {
 			t.keys = append(t.keys, r.Key)
-			g.events++
+			totals.events++
 		}
 		if !slices.ContainsFunc(runs, func(o journal.Record) bool { return o.Attempt == r.Attempt }) {
 			t.runs[r.Key] = append(runs, *r)
@@ -118,21 +118,21 @@ func (t *fileTally) groupOf(k claim.Key) group {
 // classify compares one key's runs with its stored record, and counts the results.
 func (t *fileTally) classify(key claim.Key, found *storage.Found, lenient bool) {
 	grp := t.groupOf(key)
-	g := t.groups[grp]
+	totals := t.groups[grp]
 	for i := range t.runs[key] {
 		r := &t.runs[key][i]
 		run := claim.Run{Evidence: claim.MayHaveRun, Claim: claim.Request{
 			Key: key, Attempt: r.Attempt, Digests: r.Digests, AcceptNoCommonScheme: lenient, InsertBefore: claim.Never,
 		}}
 		s := run.Reconcile(&found.Record, found.Now).Settlement
-		g.settled[s]++
-		g.samples[s].add(grp, r)
+		totals.settled[s]++
+		totals.samples[s].add(grp, r)
 	}
 }
 
 func (t *fileTally) sum() (all [claim.Settlements]int64) {
-	for _, g := range t.groups {
-		for s, n := range g.settled {
+	for _, totals := range t.groups {
+		for s, n := range totals.settled {
 			all[s] += n
 		}
 	}
@@ -159,11 +159,11 @@ type findingDetails struct {
 }
 
 // change returns the group's findings and audit entry as one registry change.
-func (g *counts) change(file [16]byte, grp group) registry.Change {
+func (totals *counts) change(file [16]byte, grp group) registry.Change {
 	name := hex.EncodeToString(file[:])
-	a := auditDetails{File: name, Entries: g.entries, Events: g.events, Attempts: map[string]int64{}, First: formatTime(g.first), Last: formatTime(g.last)}
+	a := auditDetails{File: name, Entries: totals.entries, Events: totals.events, Attempts: map[string]int64{}, First: formatTime(totals.first), Last: formatTime(totals.last)}
 	c := registry.Change{ID: deriveID("file", grp.tenant, name, grp.consumer)}
-	for s, n := range g.settled {
+	for s, n := range totals.settled {
 		if n == 0 {
 			continue
 		}
@@ -174,7 +174,7 @@ func (g *counts) change(file [16]byte, grp group) registry.Change {
 		c.Findings = append(c.Findings, registry.Put(registry.Finding{
 			ID:     deriveID("finding", grp.tenant, findingKinds[s], name, grp.consumer),
 			Tenant: grp.tenant, Kind: findingKinds[s], State: registry.FindingOpen, Consumer: grp.consumer,
-			Details: encode(findingDetails{File: name, Attempts: n, First: a.First, Last: a.Last, Sample: g.samples[s].runs}),
+			Details: encode(findingDetails{File: name, Attempts: n, First: a.First, Last: a.Last, Sample: totals.samples[s].runs}),
 		}))
 	}
 	c.Audit = []registry.AuditEntry{{

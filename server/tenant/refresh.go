@@ -45,13 +45,13 @@ func (s *Syncer) Refresh(ctx context.Context) error {
 func (s *Syncer) takeWaiters() *pendingLoad {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f := s.mu.next
+	waiting := s.mu.next
 	s.mu.next = nil
 	select {
 	case <-s.wake: // this Load satisfies the pending wake-up
 	default:
 	}
-	return f
+	return waiting
 }
 
 func (l *pendingLoad) finish(err error) {

@@ -104,18 +104,18 @@ func rowCount(c *registry.Changes) int {
 }
 
 // orLatest returns this checkpoint or the newest change in c, whichever is later.
-func (w checkpoint) orLatest(c *registry.Changes) checkpoint {
+func (cp checkpoint) orLatest(c *registry.Changes) checkpoint {
 	for i := range c.Tenants {
-		w = w.orLater(&c.Tenants[i].Head)
+		cp = cp.orLater(&c.Tenants[i].Head)
 	}
 	for i := range c.Consumers {
-		w = w.orLater(&c.Consumers[i].Head)
+		cp = cp.orLater(&c.Consumers[i].Head)
 	}
 	for i := range c.Keys {
-		w = w.orLater(&c.Keys[i].Head)
+		cp = cp.orLater(&c.Keys[i].Head)
 	}
 	for i := range c.Unreadable {
-		w = w.orLater(&c.Unreadable[i].Head)
+		cp = cp.orLater(&c.Unreadable[i].Head)
 	}
-	return w
+	return cp
 }

@@ -25,9 +25,9 @@ type checkpoint struct {
 }
 
 // orLater returns this checkpoint or the change that last wrote the given row, whichever is later.
-func (w checkpoint) orLater(h *registry.Head) checkpoint {
-	if h.Revision <= w.revision {
-		return w
+func (cp checkpoint) orLater(h *registry.Head) checkpoint {
+	if h.Revision <= cp.revision {
+		return cp
 	}
 	return checkpoint{revision: h.Revision, change: h.Change, at: h.Updated}
 }

@@ -29,15 +29,15 @@ func (s *Service) BatchClaim(ctx context.Context, m *warifuv1.BatchClaimRequest)
 		return nil, f
 	}
 	call.Items(len(items))
-	w := newClaimBatch(s, call, items)
+	cb := newClaimBatch(s, call, items)
 	b := batch[*warifuv1.ClaimRequest, claim.Request, arbiter.Answered]{
-		scratchPool: &claimScratch, validate: w.validate, respond: w.respond, fail: w.fail,
-		needsRevalidation: func() bool { return s.readGrants(ctx, w.state) },
-		execute:           func(rs []claim.Request) []arbiter.Answered { return s.decide(ctx, w.state, call, rs) },
+		scratchPool: &claimScratch, validate: cb.validate, respond: cb.respond, fail: cb.fail,
+		needsRevalidation: func() bool { return s.readGrants(ctx, cb.state) },
+		execute:           func(rs []claim.Request) []arbiter.Answered { return s.decide(ctx, cb.state, call, rs) },
 	}
 	b.run(items)
-	w.stats.Flush()
-	return &warifuv1.BatchClaimResponse{Results: w.results}, nil
+	cb.stats.Flush()
+	return &warifuv1.BatchClaimResponse{Results: cb.results}, nil
 }
 
 var claimScratch sync.Pool // holds *scratch[claim.Request]
@@ -63,17 +63,17 @@ func newClaimBatch(s *Service, call *interceptor.Call, items []*warifuv1.ClaimRe
 	for _, m := range items {
 		digests += min(len(m.GetDigests()), claim.DigestsMax)
 	}
-	w := &claimBatch{
+	cb := &claimBatch{
 		state: s.newCallState(call), service: s, call: call, items: items, budget: newBodyBudget(),
 		digests: make([]claim.Digest, 0, digests),
 		slab:    make([]batchItem, len(items)),
 		results: make([]*warifuv1.BatchClaimResult, len(items)),
 	}
-	w.stats = s.cfg.Stats.Recorder(w.state.Tenant, w.state.Now)
-	for i := range w.slab {
-		w.results[i] = &w.slab[i].result
+	cb.stats = s.cfg.Stats.Recorder(cb.state.Tenant, cb.state.Now)
+	for i := range cb.slab {
+		cb.results[i] = &cb.slab[i].result
 	}
-	return w
+	return cb
 }
 
 func (b *claimBatch) validate(m *warifuv1.ClaimRequest, r *claim.Request) *fault.Fault {

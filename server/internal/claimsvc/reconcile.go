@@ -102,8 +102,8 @@ func (s *Service) reconcile(ctx context.Context, cs *callState, rs []wire.Run) [
 			}
 		}
 	}
-	w := reconciler{service: s, call: interceptor.CallFrom(ctx), state: cs, runs: rs[:n], out: out[:n]}
-	w.run(ctx)
+	rc := reconciler{service: s, call: interceptor.CallFrom(ctx), state: cs, runs: rs[:n], out: out[:n]}
+	rc.run(ctx)
 	s.raiseFindings(ctx, cs, rs[:n], out[:n])
 	return out
 }

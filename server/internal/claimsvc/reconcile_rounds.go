@@ -35,22 +35,22 @@ type reconciler struct {
 	pending []int // indexes into runs
 }
 
-func (w *reconciler) run(ctx context.Context) {
-	w.tries = make([]int, len(w.runs))
-	for i := range w.runs {
-		w.pending = append(w.pending, i)
+func (rc *reconciler) run(ctx context.Context) {
+	rc.tries = make([]int, len(rc.runs))
+	for i := range rc.runs {
+		rc.pending = append(rc.pending, i)
 	}
-	for len(w.pending) > 0 {
-		now, later := w.splitByKey()
-		w.pending = append(w.round(ctx, now), later...)
+	for len(rc.pending) > 0 {
+		now, later := rc.splitByKey()
+		rc.pending = append(rc.round(ctx, now), later...)
 	}
 }
 
 // splitByKey separates the first pending item of each key from the rest.
-func (w *reconciler) splitByKey() (now, later []int) {
-	seen := make(map[claim.Key]bool, len(w.pending))
-	for _, i := range w.pending {
-		if k := w.runs[i].Claim.Key; seen[k] {
+func (rc *reconciler) splitByKey() (now, later []int) {
+	seen := make(map[claim.Key]bool, len(rc.pending))
+	for _, i := range rc.pending {
+		if k := rc.runs[i].Claim.Key; seen[k] {
 			later = append(later, i)
 		} else {
 			seen[k], now = true, append(now, i)
@@ -69,80 +69,80 @@ type roundWrites struct {
 }
 
 // round tries each item once, and returns the items that must be retried.
-func (w *reconciler) round(ctx context.Context, items []int) (pending []int) {
+func (rc *reconciler) round(ctx context.Context, items []int) (pending []int) {
 	keys := make([]claim.Key, len(items))
 	for n, i := range items {
-		keys[n] = w.runs[i].Claim.Key
+		keys[n] = rc.runs[i].Claim.Key
 	}
-	found, err := w.service.arbiter.Lookup(ctx, keys)
+	found, err := rc.service.arbiter.Lookup(ctx, keys)
 	var next roundWrites
 	for n, i := range items {
-		r := w.out[i]
+		r := rc.out[i]
 		if r.err = err; err == nil {
 			r.err = found[n].Err
 		}
 		if r.err != nil {
-			apierr.NoteFailure(w.call, r.err)
+			apierr.NoteFailure(rc.call, r.err)
 			r.err = apierr.ForRead(r.err)
 			continue
 		}
 		r.record, r.now = found[n].Record, found[n].Now
-		step := w.runs[i].Reconcile(&r.record, r.now)
+		step := rc.runs[i].Reconcile(&r.record, r.now)
 		switch {
 		case !step.Writes():
 			r.settlement = step.Settlement
-		case w.tries[i] == reconcileTriesMax:
+		case rc.tries[i] == reconcileTriesMax:
 			r.err = fmt.Errorf("%w: too many concurrent writes to the key", storage.ErrBusy)
 		case step.Insert:
-			next.inserts, next.inserted = append(next.inserts, w.runs[i].Claim), append(next.inserted, i)
+			next.inserts, next.inserted = append(next.inserts, rc.runs[i].Claim), append(next.inserted, i)
 		case step.Complete != nil:
 			next.completions, next.completed = append(next.completions, *step.Complete), append(next.completed, i)
 		default:
 			next.swaps, next.swapped = append(next.swaps, step.Swap), append(next.swapped, i)
 		}
-		w.tries[i]++
+		rc.tries[i]++
 	}
-	return w.write(ctx, &next)
+	return rc.write(ctx, &next)
 }
 
 // write sends a round's writes, and returns the items that lost a race.
-func (w *reconciler) write(ctx context.Context, next *roundWrites) (pending []int) {
+func (rc *reconciler) write(ctx context.Context, next *roundWrites) (pending []int) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileTimeout)
 	defer cancel()
-	store := w.service.cfg.Store
+	store := rc.service.cfg.Store
 	if len(next.inserts) > 0 {
 		found, err := store.InsertOrGet(ctx, next.inserts)
-		pending = append(pending, w.checkWrites(next.inserted, found, err)...)
+		pending = append(pending, rc.checkWrites(next.inserted, found, err)...)
 	}
 	if len(next.swaps) > 0 {
 		found, err := store.Replace(ctx, next.swaps)
-		pending = append(pending, w.checkWrites(next.swapped, found, err)...)
+		pending = append(pending, rc.checkWrites(next.swapped, found, err)...)
 	}
 	if len(next.completions) > 0 {
-		pending = append(pending, w.complete(ctx, next)...)
+		pending = append(pending, rc.complete(ctx, next)...)
 	}
 	return pending
 }
 
 // checkWrites returns the items whose insert or swap must be retried. A run is done if the record
 // reflects it, even if a concurrent call wrote that record.
-func (w *reconciler) checkWrites(items []int, found []storage.Found, err error) (pending []int) {
+func (rc *reconciler) checkWrites(items []int, found []storage.Found, err error) (pending []int) {
 	if err == nil && len(found) != len(items) {
 		err = fmt.Errorf("the store returned %d of %d items", len(found), len(items))
 	}
 	for n, i := range items {
-		r, run := w.out[i], &w.runs[i]
+		r, run := rc.out[i], &rc.runs[i]
 		if r.err = err; err == nil {
 			r.err = found[n].Err
 		}
 		switch {
 		case r.err != nil:
 			r.err = classifyWriteError(r.err)
-			apierr.NoteFailure(w.call, r.err)
+			apierr.NoteFailure(rc.call, r.err)
 		case run.Applied(&found[n].Record):
 			r.settlement = claim.RunRecorded
-			if q := w.service.cfg.Quotas; q != nil {
-				q.NoteClaim(w.state.Tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true, ExpiresAt: found[n].Record.ExpiresAt})
+			if q := rc.service.cfg.Quotas; q != nil {
+				q.NoteClaim(rc.state.Tenant.ID, &run.Claim, &claim.Answer{Decision: claim.Granted, Recorded: true, ExpiresAt: found[n].Record.ExpiresAt})
 			}
 		default:
 			pending = append(pending, i)
@@ -154,18 +154,18 @@ func (w *reconciler) checkWrites(items []int, found []storage.Found, err error) 
 // complete handles runs whose claim had in fact been granted, by completing those grants. It writes
 // through the arbiter, the server's layer above the store, which wakes the long polls that wait for
 // those events.
-func (w *reconciler) complete(ctx context.Context, next *roundWrites) (pending []int) {
-	replied := w.service.arbiter.Transition(ctx, next.completions)
+func (rc *reconciler) complete(ctx context.Context, next *roundWrites) (pending []int) {
+	replied := rc.service.arbiter.Transition(ctx, next.completions)
 	for n, i := range next.completed {
-		r := w.out[i]
+		r := rc.out[i]
 		switch reply := &replied[n]; {
 		case reply.Err != nil:
 			r.err = reply.Err
-			apierr.NoteFailure(w.call, r.err)
+			apierr.NoteFailure(rc.call, r.err)
 		case reply.Status == claim.OK:
 			r.settlement = claim.RunCompleted
-			if q := w.service.cfg.Quotas; q != nil {
-				q.NoteTransition(w.state.Tenant.ID, &next.completions[n], &reply.Reply)
+			if q := rc.service.cfg.Quotas; q != nil {
+				q.NoteTransition(rc.state.Tenant.ID, &next.completions[n], &reply.Reply)
 			}
 		default:
 			pending = append(pending, i)

@@ -11,10 +11,10 @@ import (
 )
 
 // RegisterBackups registers the backup metrics.
-func RegisterBackups(registry prometheus.Registerer, k *backup.Keeper) error {
+func RegisterBackups(registry prometheus.Registerer, backups *backup.Keeper) error {
 	gauge := func(name, help string, read func(*backup.Stats) float64) error {
 		return registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
-			return read(new(k.Stats()))
+			return read(new(backups.Stats()))
 		}))
 	}
 	return errors.Join(
@@ -26,7 +26,7 @@ func RegisterBackups(registry prometheus.Registerer, k *backup.Keeper) error {
 		}),
 		gauge("warifu_backup_every_seconds", "Interval between scheduled backups; 0 if they are disabled.", func(s *backup.Stats) float64 { return s.Every.Seconds() }),
 		registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "warifu_backup_failures_total", Help: "Failed backups on this server."}, func() float64 {
-			return float64(k.Stats().Failures)
+			return float64(backups.Stats().Failures)
 		})),
 	)
 }

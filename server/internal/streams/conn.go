@@ -42,7 +42,7 @@ func (c *conn) attach(socket net.Conn, in *bufio.Reader) {
 	c.mu.socket, c.in = socket, in
 }
 
-func after(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
+func deadlineIn(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
 
 func (c *conn) drain(closing bool) {
 	c.mu.Lock()
@@ -50,9 +50,9 @@ func (c *conn) drain(closing bool) {
 	c.mu.draining, c.mu.closing = true, c.mu.closing || closing
 	switch {
 	case c.mu.idle:
-		_ = c.mu.socket.SetReadDeadline(after(0)) // wakes the idle read; fails only on a closed socket, which does so too
+		_ = c.mu.socket.SetReadDeadline(deadlineIn(0)) // wakes the idle read; fails only on a closed socket, which does so too
 	case closing && c.mu.socket != nil:
-		_ = c.mu.socket.SetDeadline(after(closeTimeout)) // fails only on a closed socket
+		_ = c.mu.socket.SetDeadline(deadlineIn(closeTimeout)) // fails only on a closed socket
 	}
 }
 
@@ -66,7 +66,7 @@ func (c *conn) setIdle(idle bool) bool {
 	if idle {
 		timeout = idleTimeout
 	}
-	return !c.mu.draining && c.mu.socket.SetReadDeadline(after(timeout)) == nil
+	return !c.mu.draining && c.mu.socket.SetReadDeadline(deadlineIn(timeout)) == nil
 }
 
 func (c *conn) write(b []byte) error {
@@ -76,7 +76,7 @@ func (c *conn) write(b []byte) error {
 		timeout = closeTimeout
 	}
 	socket := c.mu.socket
-	err := socket.SetWriteDeadline(after(timeout))
+	err := socket.SetWriteDeadline(deadlineIn(timeout))
 	c.mu.Unlock()
 	if err == nil {
 		_, err = socket.Write(b)

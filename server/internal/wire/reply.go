@@ -41,32 +41,32 @@ type Times struct {
 	}
 }
 
-func (w *Times) duration(d time.Duration) *durationpb.Duration {
+func (ts *Times) duration(d time.Duration) *durationpb.Duration {
 	switch {
-	case w.lastDuration == nil:
-		w.lastDuration = &w.first.lastDuration
-	case w.durationValue == d:
-		return w.lastDuration
+	case ts.lastDuration == nil:
+		ts.lastDuration = &ts.first.lastDuration
+	case ts.durationValue == d:
+		return ts.lastDuration
 	default:
-		w.lastDuration = &durationpb.Duration{}
+		ts.lastDuration = &durationpb.Duration{}
 	}
-	w.durationValue = d
-	SetDuration(w.lastDuration, d)
-	return w.lastDuration
+	ts.durationValue = d
+	SetDuration(ts.lastDuration, d)
+	return ts.lastDuration
 }
 
-func (w *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
+func (ts *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
 	switch {
-	case w.expires == nil:
-		w.expires = &w.first.expires
-	case w.expiresValue == t:
-		return w.expires
+	case ts.expires == nil:
+		ts.expires = &ts.first.expires
+	case ts.expiresValue == t:
+		return ts.expires
 	default:
-		w.expires = &timestamppb.Timestamp{}
+		ts.expires = &timestamppb.Timestamp{}
 	}
-	w.expiresValue = t
-	setTimestamp(w.expires, t)
-	return w.expires
+	ts.expiresValue = t
+	setTimestamp(ts.expires, t)
+	return ts.expires
 }
 
 // The Accepted field of every response points to one of these, which saves an allocation.
