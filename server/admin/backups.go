@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/storage/registry"
 )
 
 var (
@@ -103,16 +101,6 @@ func (s *platformService) prepareBackupChange(ctx context.Context, m changeReque
 	}
 	actor, err := s.resolveCaller(ctx, "")
 	return s.cfg.Backups, actor, err
-}
-
-// writeAuditEntry audits an action that is not a registry change, and so cannot commit together
-// with its entry. Call it before the action, so that no action goes unrecorded.
-func (s *platformService) writeAuditEntry(ctx context.Context, actor *caller, action, target string, m changeRequest, before proto.Message) error {
-	entry := actor.auditEntry(action, target, m.GetChange(), before, nil)
-	if err := s.apply(ctx, registry.Change{ID: actor.changeID(m), Audit: []registry.AuditEntry{entry}}); err != nil {
-		return writeFault(err)
-	}
-	return nil
 }
 
 func backupFault(err error) error {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -319,4 +320,8 @@ func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Con
 	}
 	return []string{fmt.Sprintf("of %d redeliveries observed since %s, %s would have arrived after the new window of %v",
 		total, seen.Since.Std().Format("2006-01-02"), count, newWindow)}
+}
+
+func window(c *registry.Consumer) time.Duration {
+	return cmp.Or(c.Window, claim.WindowDefault)
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -189,10 +188,6 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason s
 	r.cfg.Logger.InfoContext(ctx, "retention job finished", "tenant", int64(r.job.Tenant), "consumer", r.params.Consumer,
 		"records", r.job.Done, "changed", r.params.Changed, "why", reason)
 	return nil
-}
-
-func window(c *registry.Consumer) time.Duration {
-	return cmp.Or(c.Window, claim.WindowDefault)
 }
 
 // retainJob builds a retention job. Its ID is the request's change ID, which stays the same on a

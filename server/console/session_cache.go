@@ -95,3 +95,8 @@ func (c *sessionCache) allowSignIn(user string, now time.Time) bool {
 	c.signIns[user]++
 	return c.signIns[user] <= signInsPerMinuteMax
 }
+
+// usable reports whether the cached copy is valid for t and recent enough to use without the store.
+func (s *cachedSession) usable(t *token, now time.Time) bool {
+	return s.valid(t, now) && now.Sub(s.loadedAt).Abs() < outageMax
+}

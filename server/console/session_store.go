@@ -140,11 +140,6 @@ func (s *sessions) use(ctx context.Context, t *token, now time.Time, active bool
 	return cachedSession{}, err
 }
 
-// usable reports whether the cached copy is valid for t and recent enough to use without the store.
-func (s *cachedSession) usable(t *token, now time.Time) bool {
-	return s.valid(t, now) && now.Sub(s.loadedAt).Abs() < outageMax
-}
-
 // load reads the session from the store, and extends its idle expiry if renew is set. A server's
 // first load never renews, because it does not know the absolute expiry yet. The load continues if
 // the caller cancels.

@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"crypto/rand"
+	"embed"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -139,4 +140,18 @@ func readFiles(build fs.FS) (map[string]*static.File, error) {
 		return nil, fmt.Errorf("read the page's files: %w", err)
 	}
 	return files, nil
+}
+
+// dist is the output of `make console`.
+//
+//go:embed all:dist
+var dist embed.FS
+
+// Files returns the web app that is embedded in the binary.
+func Files() fs.FS {
+	files, err := fs.Sub(dist, "dist")
+	if err != nil {
+		panic(err) // unreachable: the path is a valid constant
+	}
+	return files
 }

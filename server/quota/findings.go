@@ -72,3 +72,9 @@ func (c *Census) raise(ctx context.Context, tenant claim.TenantID, level Exceede
 	c.raised[id] = true
 	return nil
 }
+
+// FindingID returns the ID of the finding for a nearly full quota. The ID is constant for a
+// calendar month, so a resolved finding is not raised again until the next month.
+func FindingID(tenant claim.TenantID, what What, at claim.Time) registry.ID {
+	return deriveID("finding/"+what.String()+"/"+at.Std().Format("2006-01"), tenant)
+}

@@ -51,12 +51,3 @@ func (q *Quotas) Peek(tenant claim.TenantID, l *Limits, singleItem bool) Exceede
 	}
 	return Exceeded{}
 }
-
-// waitForOne returns the time until a token is available, or 0 if there is no limit.
-func (b *bucket) waitForOne(now time.Duration, limit int64, s bucketLimit) time.Duration {
-	if limit <= 0 {
-		return 0
-	}
-	b.refill(now, s)
-	return b.wait(1, s)
-}

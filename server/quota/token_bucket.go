@@ -82,3 +82,12 @@ func (b *bucket) wait(n int64, limit bucketLimit) time.Duration {
 	}
 	return time.Duration((missing + limit.rate - 1) / limit.rate)
 }
+
+// waitForOne returns the time until a token is available, or 0 if there is no limit.
+func (b *bucket) waitForOne(now time.Duration, limit int64, s bucketLimit) time.Duration {
+	if limit <= 0 {
+		return 0
+	}
+	b.refill(now, s)
+	return b.wait(1, s)
+}

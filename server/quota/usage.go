@@ -156,12 +156,6 @@ func largest(lines map[string]Counts) []string {
 // JobID is the ID of the row in which servers of earlier releases keep a tenant's Report.
 func JobID(tenant claim.TenantID) registry.ID { return deriveID("usage", tenant) }
 
-// FindingID returns the ID of the finding for a nearly full quota. The ID is constant for a
-// calendar month, so a resolved finding is not raised again until the next month.
-func FindingID(tenant claim.TenantID, what What, at claim.Time) registry.ID {
-	return deriveID("finding/"+what.String()+"/"+at.Std().Format("2006-01"), tenant)
-}
-
 func deriveID(cause string, tenant claim.TenantID) registry.ID {
 	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/quota/%s/%d", cause, tenant))
 	return registry.ID(sum[:16])

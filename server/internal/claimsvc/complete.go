@@ -2,10 +2,8 @@ package claimsvc
 
 import (
 	"context"
-	"sync"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
@@ -35,25 +33,6 @@ func (s *Service) Complete(ctx context.Context, m *warifuv1.CompleteRequest) (*w
 	reply := &wire.CompleteReply{}
 	reply.Fill(m, &r.Reply)
 	return &reply.Response, nil
-}
-
-// transition applies completions, extensions or releases. They count against the tenant's rate
-// limit, but are never rejected for exceeding it.
-func (s *Service) transition(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
-	if s.cfg.Quotas != nil {
-		limits := s.limits(cs.Tenant)
-		s.cfg.Quotas.ChargeItems(cs.Tenant.ID, &limits, len(ts))
-	}
-	rs := s.arbiter.Transition(ctx, ts)
-	for i := range ts {
-		switch err := rs[i].Err; {
-		case err != nil:
-			apierr.NoteFailure(interceptor.CallFrom(ctx), err)
-		case s.cfg.Quotas != nil:
-			s.cfg.Quotas.NoteTransition(cs.Tenant.ID, &ts[i], &rs[i].Reply)
-		}
-	}
-	return rs
 }
 
 // completeItem holds an item's response and its nested messages in one allocation.
@@ -88,27 +67,4 @@ func (s *Service) BatchComplete(ctx context.Context, m *warifuv1.BatchCompleteRe
 		item.result.Result = &item.complete
 	})
 	return &warifuv1.BatchCompleteResponse{Results: results}, nil
-}
-
-var transitionScratch sync.Pool // holds *scratch[claim.Transition]
-
-// runTransitionBatch is the shared body of BatchComplete and Extend.
-func runTransitionBatch[M any](
-	ctx context.Context, s *Service, cs *callState, kind claim.TransitionKind, items []M,
-	check func(M, *claim.Transition) *fault.Fault, fail func(int, *fault.Fault), respond func(int, *claim.Reply),
-) {
-	b := batch[M, claim.Transition, arbiter.Replied]{
-		scratchPool: &transitionScratch, validate: check, fail: fail,
-		needsRevalidation: func() bool { return s.readGrants(ctx, cs) },
-		execute:           func(ts []claim.Transition) []arbiter.Replied { return s.transition(ctx, cs, ts) },
-		respond: func(i int, _ *claim.Transition, r *arbiter.Replied) *fault.Fault {
-			s.cfg.Metrics.Transition(kind, r)
-			if r.Err != nil {
-				return apierr.ForWrite(r.Err)
-			}
-			respond(i, &r.Reply)
-			return nil
-		},
-	}
-	b.run(items)
 }

@@ -158,31 +158,3 @@ func windowOf(m *warifuv1.PlanWindowRequest, prefix string) (window.Window, erro
 	}
 	return w, invalid
 }
-
-// upstream returns the settings of the broker or other source that delivers the events, and their
-// field path in the request. The settings are nil if the request has none.
-func upstream(m *warifuv1.PlanWindowRequest) (s window.Settings, fieldPrefix string) {
-	switch u := m.GetUpstream().(type) {
-	case *warifuv1.PlanWindowRequest_Sqs:
-		return sqs(u.Sqs), "sqs."
-	case *warifuv1.PlanWindowRequest_Rabbitmq:
-		return rabbitMQ(u.Rabbitmq), "rabbitmq."
-	case *warifuv1.PlanWindowRequest_Kafka:
-		return kafka(u.Kafka), "kafka."
-	case *warifuv1.PlanWindowRequest_Nats:
-		return nats(u.Nats), "nats."
-	case *warifuv1.PlanWindowRequest_Webhook:
-		return webhook(u.Webhook), "webhook."
-	case *warifuv1.PlanWindowRequest_Duration:
-		return window.Explicit(u.Duration.AsDuration()), ""
-	}
-	return nil, ""
-}
-
-func durations(ds []*durationpb.Duration) []time.Duration {
-	out := make([]time.Duration, len(ds))
-	for i, d := range ds {
-		out[i] = d.AsDuration()
-	}
-	return out
-}

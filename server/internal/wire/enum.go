@@ -67,3 +67,10 @@ func ParseOutcome(o warifuv1.Outcome) (claim.Outcome, bool) {
 	i := slices.Index(outcomes[:], o)
 	return claim.Outcome(i), i > 0 //nolint:gosec // an index into outcomes
 }
+
+func onLeaseLoss(hold bool) warifuv1.OnLeaseLoss {
+	if hold {
+		return warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD
+	}
+	return warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT
+}

@@ -69,10 +69,3 @@ func PolicyMessage(c *tenant.Consumer) *warifuv1.Policy {
 	}
 	return p
 }
-
-func onLeaseLoss(hold bool) warifuv1.OnLeaseLoss {
-	if hold {
-		return warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD
-	}
-	return warifuv1.OnLeaseLoss_ON_LEASE_LOSS_REGRANT
-}

@@ -125,23 +125,3 @@ func (s *StoredReply) Fill(c *claim.Completion, endedAt claim.Time) *warifuv1.St
 	}
 	return out
 }
-
-// timestamp converts t, and returns nil for claim.Never.
-func timestamp(t claim.Time) *timestamppb.Timestamp {
-	if t == claim.Never {
-		return nil
-	}
-	ts := &timestamppb.Timestamp{}
-	setTimestamp(ts, t)
-	return ts
-}
-
-const microsPerSecond = 1_000_000
-
-func setTimestamp(ts *timestamppb.Timestamp, t claim.Time) {
-	seconds, micros := int64(t)/microsPerSecond, int64(t)%microsPerSecond
-	if micros < 0 {
-		seconds, micros = seconds-1, micros+microsPerSecond
-	}
-	ts.Seconds, ts.Nanos = seconds, int32(micros*1000)
-}
