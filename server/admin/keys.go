@@ -150,9 +150,7 @@ func (s *tenantService) RotateKey(ctx context.Context, m *warifuv1.RotateKeyRequ
 		row.ID = ""
 		return &warifuv1.RotateKeyResponse{Key: keyMessage(&row, 0), Old: keyMessage(&expiring, 0)}, nil
 	}
-	if v := m.GetChange().GetExpectedVersion(); v != 0 {
-		expiring.Version = v
-	}
+	expiring.Version = cmp.Or(m.GetChange().GetExpectedVersion(), expiring.Version)
 	err = s.apply(ctx, registry.Change{
 		ID: actor.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row), registry.Put(expiring)},
 		Audit: []registry.AuditEntry{actor.auditEntry("key.rotate", old.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
@@ -181,9 +179,7 @@ func (s *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequ
 	if m.GetChange().GetDryRun() || old.Revoked != 0 {
 		return &warifuv1.RevokeKeyResponse{Key: keyMessage(&row, 0)}, nil
 	}
-	if v := m.GetChange().GetExpectedVersion(); v != 0 {
-		row.Version = v
-	}
+	row.Version = cmp.Or(m.GetChange().GetExpectedVersion(), row.Version)
 	err = s.apply(ctx, registry.Change{
 		ID: actor.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)},
 		Audit: []registry.AuditEntry{actor.auditEntry("key.revoke", row.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},

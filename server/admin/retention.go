@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -206,9 +207,7 @@ func (s *retentionService) updateRetention(ctx context.Context, actor *caller, m
 	if m.GetChange().GetDryRun() {
 		return after, nil
 	}
-	if expected != 0 {
-		job.Version = expected
-	}
+	job.Version = cmp.Or(expected, job.Version)
 	err = s.apply(ctx, registry.Change{
 		ID: actor.changeID(m), Jobs: []registry.Write[registry.Job]{registry.Put(*job)},
 		Audit: []registry.AuditEntry{actor.auditEntry(retainKind+"."+action, m.GetConsumer(), m.GetChange(), before, after)},
@@ -233,8 +232,6 @@ func applyJobAction(j *registry.Job, a warifuv1.RetentionJobAction) (action stri
 	case warifuv1.RetentionJobAction_RETENTION_JOB_ACTION_CANCEL:
 		done, action = state == registry.JobCancelled, "cancel"
 		j.State, j.Cursor = registry.JobCancelled, nil
-	case warifuv1.RetentionJobAction_RETENTION_JOB_ACTION_UNSPECIFIED:
-		return "", false, fault.Invalid("action", limitJobAction)
 	default:
 		return "", false, fault.Invalid("action", limitJobAction)
 	}

@@ -209,5 +209,5 @@ func (a *Admin) retainJobOf(ctx context.Context, t claim.TenantID, consumer stri
 			return &jobs[i], nil
 		}
 	}
-	return nil, nil //nolint:nilnil // nil means not found
+	return nil, nil
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -165,9 +166,7 @@ func (s *platformService) UpdateTenant(ctx context.Context, m *warifuv1.UpdateTe
 	}
 	t, c, err := s.changeTenant(ctx, []string{m.GetName(), m.GetNewName()}, "tenant.update", m, func(t *registry.Tenant) []string {
 		var notes []string
-		if m.GetNewName() != "" {
-			t.Name = m.GetNewName()
-		}
+		t.Name = cmp.Or(m.GetNewName(), t.Name)
 		if m.GetStrictConsumers() && !t.StrictConsumers {
 			notes = append(notes, "claims for undeclared consumers will be rejected")
 		}

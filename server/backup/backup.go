@@ -123,9 +123,7 @@ func New(cfg Config) (*Keeper, error) {
 	if cfg.Every != 0 && cfg.Every < EveryMin || cfg.Keep < 0 || cfg.Keep > KeepMax {
 		return nil, fmt.Errorf("backup: Every must be 0 or at least %v, and Keep must be 1-%d", EveryMin, KeepMax)
 	}
-	if cfg.Keep == 0 {
-		cfg.Keep = KeepDefault
-	}
+	cfg.Keep = cmp.Or(cfg.Keep, KeepDefault)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -6,6 +6,7 @@
 package console
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -74,18 +75,15 @@ func New(cfg Config) (*Console, error) {
 	if cfg.Idle < 0 || cfg.Absolute < 0 || cfg.Idle > registry.NoteMax {
 		return nil, fmt.Errorf("console: Idle and Absolute must not be negative, and Idle must be at most %v", registry.NoteMax)
 	}
-	if cfg.Idle == 0 {
-		cfg.Idle = IdleDefault
-	}
-	if cfg.Absolute == 0 {
-		cfg.Absolute = AbsoluteDefault
-	}
+	cfg.Idle = cmp.Or(cfg.Idle, IdleDefault)
+	cfg.Absolute = cmp.Or(cfg.Absolute, AbsoluteDefault)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	c := &Console{
 		Config: cfg, base: cfg.PublicPath + Path, mux: http.NewServeMux(),
-		sessions: newSessions(cfg.Notes, cfg.Directory.Secret, cfg.Idle, cfg.Absolute), crossOrigin: http.NewCrossOriginProtection(),
+		sessions:    &sessions{notes: cfg.Notes, secrets: cfg.Directory.Secret, idle: cfg.Idle, absolute: cfg.Absolute},
+		crossOrigin: http.NewCrossOriginProtection(),
 	}
 	var err error
 	if c.page, err = newPage(cfg.Files, c.base, cfg.SignOn != nil); err != nil {

@@ -52,10 +52,6 @@ type sessions struct {
 	cache          sessionCache
 }
 
-func newSessions(notes Notes, secrets secrets, idle, absolute time.Duration) *sessions {
-	return &sessions{notes: notes, secrets: secrets, idle: idle, absolute: absolute}
-}
-
 // create stores a new session and returns its cookie value. Only the value's hash is stored.
 func (s *sessions) create(ctx context.Context, record sessionRecord, now time.Time) (r cachedSession, cookie string, err error) {
 	if !s.cache.allowSignIn(record.KeyID+"/"+record.Person, now) {

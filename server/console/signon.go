@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"crypto/subtle"
 	"errors"
 	"fmt"
@@ -93,9 +94,7 @@ func newSignOn(cfg *SignOn, base string) (*signOn, error) {
 	}
 	s := &signOn{SignOn: *cfg, base: base, failures: interceptor.NewThrottle(0)}
 	s.URL = strings.TrimSuffix(s.URL, "/")
-	if s.Claim == "" {
-		s.Claim = claimGroups
-	}
+	s.Claim = cmp.Or(s.Claim, claimGroups)
 	if s.Scopes == nil {
 		s.Scopes = []string{"email", "profile", claimGroups}
 	}

@@ -157,7 +157,7 @@ func TestSearch(t *testing.T) {
 // TestHeadings: their names are GitHub's.
 func TestHeadings(t *testing.T) {
 	t.Parallel()
-	i := newHeadingIDs()
+	i := headingIDs{}
 	for _, c := range [][2]string{
 		{"Which guarantee do I get?", "which-guarantee-do-i-get"}, {"`warifu once`, and --more", "warifu-once-and---more"},
 		{"Same", "same"}, {"Same", "same-1"}, {"Über snake_case", "über-snake_case"},

@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -70,10 +71,7 @@ func (l linkResolver) target(p *page, link string) (string, error) {
 	case isOut:
 		return repository + outside + fragmentOf(u), nil
 	}
-	page := l.pages[file]
-	if page == nil {
-		page = l.pages[path.Join(file, indexPage)]
-	}
+	page := cmp.Or(l.pages[file], l.pages[path.Join(file, indexPage)])
 	if page == nil {
 		return "", fmt.Errorf("%s: linked page %s does not exist", p.file, link)
 	}
@@ -92,8 +90,6 @@ func fragmentOf(u *url.URL) string {
 
 // headingIDs generates anchors as GitHub does, so that links work both there and on the site.
 type headingIDs map[string]int
-
-func newHeadingIDs() headingIDs { return headingIDs{} }
 
 // Generate implements parser.IDs.
 func (i headingIDs) Generate(value []byte, _ ast.NodeKind) []byte {

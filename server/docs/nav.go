@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -86,10 +87,7 @@ func (ps pageSet) linked(dir, link string) *page {
 		return nil
 	}
 	file := path.Join(dir, u.Path)
-	if p := ps[file]; p != nil {
-		return p
-	}
-	return ps[path.Join(file, indexPage)]
+	return cmp.Or(ps[file], ps[path.Join(file, indexPage)])
 }
 
 // pages returns all pages in navigation order.

@@ -85,7 +85,7 @@ func readPages(files fs.FS) (pageSet, error) {
 
 func parse(name string, source []byte) (*page, error) {
 	p := &page{file: name, source: source}
-	p.tree = markdown.Parser().Parse(text.NewReader(source), parser.WithContext(parser.NewContext(parser.WithIDs(newHeadingIDs()))))
+	p.tree = markdown.Parser().Parse(text.NewReader(source), parser.WithContext(parser.NewContext(parser.WithIDs(headingIDs{}))))
 	var words strings.Builder
 	var html []ast.Node
 	err := ast.Walk(p.tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {

@@ -129,7 +129,7 @@ func TestExemplars(t *testing.T) {
 }
 
 // TestMeterWithoutTraces: measuring a call without tracing allocates nothing.
-func TestMeterWithoutTraces(t *testing.T) { //nolint:paralleltest // it counts allocations
+func TestMeterWithoutTraces(t *testing.T) { // not parallel, because it counts allocations
 	methods := table(Method{Name: "Call"})
 	meter, err := NewMeter(prometheus.NewRegistry(), methods, time.Now, false)
 	if err != nil {

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -73,10 +74,7 @@ func encode(entries []Entry, now claim.Time) (filelog.Batch, error) {
 		if err := e.validate(); err != nil {
 			return filelog.Batch{}, err
 		}
-		at := e.Time
-		if at == 0 {
-			at = now
-		}
+		at := cmp.Or(e.Time, now)
 		b.Body = appendEntry(b.Body, e, at)
 		b.Oldest = min(b.Oldest, int64(at))
 	}

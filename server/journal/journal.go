@@ -12,6 +12,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,12 +74,8 @@ type Config struct {
 
 // logConfig applies defaults, validates c and converts it to the log's configuration.
 func (c *Config) logConfig() (filelog.Config, error) {
-	if c.BytesMax == 0 {
-		c.BytesMax = BytesDefault
-	}
-	if c.SegmentBytes == 0 {
-		c.SegmentBytes = min(SegmentBytesDefault, c.BytesMax/2)
-	}
+	c.BytesMax = cmp.Or(c.BytesMax, BytesDefault)
+	c.SegmentBytes = cmp.Or(c.SegmentBytes, min(SegmentBytesDefault, c.BytesMax/2))
 	out := filelog.Config{
 		Dir: c.Dir, BytesMax: c.BytesMax, SegmentBytes: c.SegmentBytes, BatchRecordsMax: EntriesMax, BatchBytesMax: bodyBytesMax,
 		Oldest: oldestTime, Name: "fail-open journal", Meanwhile: "consumers with FAIL_OPEN fail closed",

@@ -20,9 +20,7 @@ import (
 // Run flushes the counts to the registry periodically, and once more when ctx is done. It logs
 // failures and continues. Call it once.
 func (m *Meter) Run(ctx context.Context) error {
-	first := false
-	m.once.Do(func() { first = true })
-	if !first {
+	if m.started.Swap(true) {
 		return errors.New("redelivery: Run was already called")
 	}
 	if m.cfg.Registry == nil {

@@ -76,7 +76,7 @@ type Meter struct {
 	// flush clears it.
 	byPolicy atomic.Pointer[map[*claim.Policy]*series]
 	writeMu  sync.Mutex
-	once     sync.Once
+	started  atomic.Bool
 	stats    struct{ late, tooOld, unmeasured, additions, failures, findings, evicted atomic.Int64 }
 }
 

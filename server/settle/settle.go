@@ -15,10 +15,12 @@
 package settle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -87,15 +89,9 @@ func (c *Config) validate() error {
 	rejectIf(c.Clock == nil, "Clock is missing")
 	rejectIf(c.Pause == nil, "Pause is missing")
 	rejectIf(c.Period < 0 || c.Grace < 0 || c.Rate < 0, "Period, Grace and Rate must not be negative")
-	if c.Period == 0 {
-		c.Period = PeriodDefault
-	}
-	if c.Grace == 0 {
-		c.Grace = GraceDefault
-	}
-	if c.Rate == 0 {
-		c.Rate = RateDefault
-	}
+	c.Period = cmp.Or(c.Period, PeriodDefault)
+	c.Grace = cmp.Or(c.Grace, GraceDefault)
+	c.Rate = cmp.Or(c.Rate, RateDefault)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -229,8 +225,7 @@ func (s *Settler) count(edit func(*Stats)) {
 
 // classifyRuns reads the stored records at the configured rate, and classifies each run.
 func (s *Settler) classifyRuns(ctx context.Context, t *fileTally) error {
-	for from := 0; from < len(t.keys); from += batchKeys {
-		keys := t.keys[from:min(from+batchKeys, len(t.keys))]
+	for keys := range slices.Chunk(t.keys, batchKeys) {
 		var found []storage.Found
 		err := s.withRetries(ctx, func(ctx context.Context) (err error) {
 			if found, err = s.cfg.Store.Get(ctx, keys); err == nil {

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/warifu/warifu/server/journal"
@@ -186,11 +187,7 @@ func (totals *counts) change(file [16]byte, grp group) registry.Change {
 
 // publish applies each group's change, and returns the number of findings.
 func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (findings int, err error) {
-	groups := make([]group, 0, len(t.groups))
-	for grp := range t.groups {
-		groups = append(groups, grp)
-	}
-	slices.SortFunc(groups, func(a, b group) int {
+	groups := slices.SortedFunc(maps.Keys(t.groups), func(a, b group) int {
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.consumer, b.consumer))
 	})
 	for _, grp := range groups {

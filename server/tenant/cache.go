@@ -1,6 +1,7 @@
 package tenant
 
 import (
+	"cmp"
 	"crypto/hkdf"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -130,10 +131,7 @@ type credential struct {
 var decoy credential
 
 func newCredential(k *Key, owner *Tenant) *credential {
-	scopes := k.Scopes
-	if scopes == 0 {
-		scopes = ScopeDefault
-	}
+	scopes := cmp.Or(k.Scopes, ScopeDefault)
 	return &credential{
 		sum: k.SecretSHA256, revoked: k.Revoked, expiresAt: k.ExpiresAt, use: &lastUsed{},
 		principal: Principal{Tenant: owner, KeyID: k.ID, Scopes: scopes},

@@ -1,6 +1,9 @@
 package tenant
 
-import "math/bits"
+import (
+	"math/bits"
+	"slices"
+)
 
 // Scope is a set of permissions for an API key.
 type Scope uint8
@@ -42,10 +45,8 @@ func (s Scope) Names() []string {
 // ParseScope returns the scope of that name: "claim", "read", "resolve",
 // "admin:tenant" or "admin:platform".
 func ParseScope(name string) (Scope, bool) {
-	for i, known := range scopeNames {
-		if name == known {
-			return 1 << i, true
-		}
+	if i := slices.Index(scopeNames[:], name); i >= 0 {
+		return 1 << i, true
 	}
 	return 0, false
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -91,10 +92,8 @@ func (s *Service) checkAssignmentLimit(ctx context.Context, k *claim.Key) error 
 	if len(all.Notes) < registry.NotesMax {
 		return nil
 	}
-	for i := range all.Notes {
-		if all.Notes[i].Name == assignmentName(k) {
-			return nil
-		}
+	if slices.ContainsFunc(all.Notes, func(n registry.Note) bool { return n.Name == assignmentName(k) }) {
+		return nil
 	}
 	return fault.New(warifuv1.Reason_REASON_PRECONDITION,
 		fmt.Sprintf("the tenant has reached the limit of %d assigned claims; resolve or unassign some first", registry.NotesMax))

@@ -49,8 +49,6 @@ func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequ
 		if m.GetCompletion() != nil {
 			return nil, fault.Invalid("completion", limitNoResult)
 		}
-	case warifuv1.Resolution_RESOLUTION_UNSPECIFIED:
-		return nil, fault.Invalid("resolution", limitResolution)
 	default:
 		return nil, fault.Invalid("resolution", limitResolution)
 	}
@@ -324,8 +322,6 @@ func bulkVerb(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb
 		if v.Result, f = check.Completion(m.GetCompletion(), "completion"); f != nil {
 			return v, "", f
 		}
-	case warifuv1.BulkAction_BULK_ACTION_UNSPECIFIED:
-		return v, "", fault.Invalid("action", limitAction)
 	default:
 		return v, "", fault.Invalid("action", limitAction)
 	}

@@ -49,8 +49,7 @@ func capacityDemand(m *warifuv1.PlanCapacityRequest) capacity.Demand {
 		Utilisation: m.GetUtilisation(), TripTime: m.GetTripTime().AsDuration(), VCPUsPerNode: int(m.GetVcpusPerNode()),
 	}
 	if m.Spare != nil {
-		spare := int(m.GetSpare())
-		d.Spare = &spare
+		d.Spare = new(int(m.GetSpare()))
 	}
 	return d
 }

@@ -1,6 +1,7 @@
 package plansvc
 
 import (
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -72,9 +73,7 @@ func load(m *warifuv1.PlanSizeRequest) size.Load {
 		l.Record = size.PostgreSQL()
 	case warifuv1.PlanStore_PLAN_STORE_COCKROACHDB:
 		l.Record = size.CockroachDB()
-		if l.Replication == 0 {
-			l.Replication = size.CockroachReplication
-		}
+		l.Replication = cmp.Or(l.Replication, size.CockroachReplication)
 	}
 	if given := m.GetRecordBytes(); given != 0 {
 		l.Record = size.Given(given)

@@ -23,13 +23,9 @@ const ProtocolVersion = 1
 
 // Descriptions of field limits, for the validation errors of this package and of the RPC services.
 var (
-	LimitConsumer = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
-	LimitPrefix   = fmt.Sprintf("at most %d bytes of UTF-8 without NUL, and used together with consumer", claim.EventIDBytesMax)
-	LimitFence    = "the grant's fencing token, a positive integer"
-)
-
-// Descriptions of the other field limits, for validation errors.
-var (
+	LimitConsumer     = fmt.Sprintf("1-%d characters of [A-Za-z0-9._/-]", claim.ConsumerCharsMax)
+	LimitPrefix       = fmt.Sprintf("at most %d bytes of UTF-8 without NUL, and used together with consumer", claim.EventIDBytesMax)
+	LimitFence        = "the grant's fencing token, a positive integer"
 	LimitEventID      = fmt.Sprintf("1-%d bytes of UTF-8 without NUL", claim.EventIDBytesMax)
 	limitDigests      = fmt.Sprintf("at most %d digests", claim.DigestsMax)
 	limitScheme       = fmt.Sprintf("1-%d characters without control characters", claim.SchemeCharsMax)
