@@ -92,7 +92,7 @@ type applier struct {
 	client      client.Flags
 	change      client.ChangeFlags
 	out         output.Flag
-	keyDir      string // directory for the secrets of new keys
+	keyDir      string
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient
 }

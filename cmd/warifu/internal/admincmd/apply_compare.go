@@ -21,7 +21,7 @@ import (
 // step is one API call that `warifu apply` makes so that the server matches a YAML file of tenants,
 // consumers and API keys. The exported fields form the command's JSON output.
 type step struct {
-	Action   string        `json:"action"` // create, update, delete
+	Action   string        `json:"action"`
 	Tenant   string        `json:"tenant,omitempty"`
 	Consumer string        `json:"consumer,omitempty"`
 	Key      string        `json:"key,omitempty"` // the API key's name
@@ -115,11 +115,11 @@ func (a *applier) storedTenant(ctx context.Context, name string) (*warifuv1.Tena
 	found, err := client.Call(ctx, &a.client, a.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: name})
 	switch {
 	case err != nil && exit.CodeOf(err) == exit.NotFound:
-		return nil, nil //nolint:nilnil // no such tenant
+		return nil, nil
 	case err != nil:
 		return nil, err
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETED:
-		return nil, nil //nolint:nilnil // no such tenant
+		return nil, nil
 	case found.GetTenant().GetState() == warifuv1.TenantState_TENANT_STATE_DELETING:
 		return nil, exit.With(exit.Precondition,
 			fmt.Errorf("tenant %s is being deleted; its name can be reused after its records are purged", output.Plain(name)))
@@ -144,7 +144,6 @@ func appendIfChanged(all []fieldChange, field, before, after string) []fieldChan
 	return append(all, fieldChange{field, before, after})
 }
 
-// compareConsumers returns the steps for a tenant's consumers.
 func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bool, wanted []declaredConsumer, prune bool) ([]*step, error) {
 	stored := map[string]*warifuv1.Consumer{}
 	if exists {
@@ -194,7 +193,7 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 		s.Fields = consumerDifference(stored, policy, wanted)
 		s.warnings = weakenedGuarantees(stored.GetPolicy(), policy)
 		if len(s.Fields) == 0 {
-			return nil, nil //nolint:nilnil // no change
+			return nil, nil
 		}
 	}
 	name, note, labels := wanted.Name, wanted.Note, wanted.Labels
@@ -217,7 +216,6 @@ func consumerDifference(stored *warifuv1.Consumer, policy *warifuv1.ConsumerPoli
 	return appendIfChanged(out, "note", stored.GetNote(), wanted.Note)
 }
 
-// deleteConsumerSteps returns a deletion step for each of the given consumers, sorted by name.
 func (a *applier) deleteConsumerSteps(tenant string, left map[string]*warifuv1.Consumer) []*step {
 	var steps []*step
 	for name, c := range left {

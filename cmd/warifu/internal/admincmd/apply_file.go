@@ -110,7 +110,6 @@ func (d *declaration) check() error {
 	return errors.Join(append(errs, d.validate("")...)...)
 }
 
-// checkName rejects an empty or repeated name, and records the name in the given set.
 func checkName(name string, seen map[string]bool) error {
 	switch {
 	case name == "":

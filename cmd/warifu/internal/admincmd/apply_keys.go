@@ -20,9 +20,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// declaredKey is an API key in the YAML file that `warifu apply` reads. The server generates IDs
-// and secrets, so the file identifies a key by Name. The name is stored in the key's note field,
-// which survives rotation.
+// declaredKey is an API key in the YAML file that `warifu apply` reads. The server generates IDs,
+// so the file identifies a key by Name, which is stored in the key's note and survives rotation.
 type declaredKey struct {
 	Name           string    `yaml:"name"`
 	Scopes         []string  `yaml:"scopes"`

@@ -70,8 +70,7 @@ when a tenant is selected, as it must be with a platform admin key. The exit cod
 	return cmd
 }
 
-// getClaim fetches one record. The Lookup RPC cannot select a tenant, so with --tenant it uses the
-// ListClaims RPC.
+// getClaim fetches one record. With --tenant it calls ListClaims, as Lookup cannot select a tenant.
 func getClaim(ctx context.Context, remote *client.Flags, consumer, eventID string) (*warifuv1.ClaimRecord, error) {
 	if remote.Tenant() != "" {
 		api, err := remote.ClaimAdmin()
@@ -194,7 +193,6 @@ func newClaimsList(sys *system.System) *cobra.Command {
 
 const claimsLimitDefault = 50
 
-// completeStates adds shell completion to a flag that takes claim states.
 func completeStates(cmd *cobra.Command, flag string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(strings.Split(claimStateNames, ", "), cobra.ShellCompDirectiveNoFileComp))
 }
@@ -218,10 +216,9 @@ func parseOutcomes(flag string, names []string) ([]warifuv1.Outcome, error) {
 	return parseEnums[warifuv1.Outcome](flag, names, "OUTCOME_", warifuv1.Outcome_value, outcomeNames)
 }
 
-// parseAge parses --age. It returns nil for "".
 func parseAge(text string) (*durationpb.Duration, error) {
 	if text == "" {
-		return nil, nil //nolint:nilnil // the flag is not set
+		return nil, nil
 	}
 	d, err := input.Duration(text)
 	if err != nil || d < 0 {

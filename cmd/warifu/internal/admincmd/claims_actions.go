@@ -79,7 +79,7 @@ func (f *completionFlags) bind(cmd *cobra.Command, verb claimVerb) {
 // message builds the completion, or returns nil for verbs that store no result.
 func (f *completionFlags) message() (*warifuv1.Completion, error) {
 	if !f.used {
-		return nil, nil //nolint:nilnil // no result to store
+		return nil, nil
 	}
 	outcomes, err := parseEnums[warifuv1.Outcome]("--outcome", []string{f.outcome}, "OUTCOME_", warifuv1.Outcome_value, "SUCCEEDED, REJECTED")
 	if err != nil {

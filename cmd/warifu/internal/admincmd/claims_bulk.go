@@ -72,7 +72,6 @@ is interrupted, run it again to process the claims that still match.`,
 	return cmd
 }
 
-// runBulk counts the matching claims, asks for confirmation and applies the action.
 func (d *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveClaimsRequest) error {
 	counted, err := d.sendPages(ctx, req, true)
 	if err != nil {

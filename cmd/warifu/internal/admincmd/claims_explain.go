@@ -73,8 +73,7 @@ rejections can take a few seconds to appear. The exit code is 5 if nothing is fo
 	return cmd
 }
 
-// droppedNotice returns a warning, preceded by a line break, if the server dropped history entries
-// because the tenant reached its limit. Otherwise it returns "".
+// droppedNotice returns a warning if the server dropped history entries, and otherwise "".
 func droppedNotice(r *warifuv1.ExplainEventResponse) string {
 	if r.GetDeliveriesDroppedUntil() == nil {
 		return ""

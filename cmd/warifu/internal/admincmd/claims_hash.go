@@ -11,8 +11,7 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// hashKeyVariable is the environment variable for --key-file. The server reads the same variable
-// for its log_hash_key_file setting.
+// hashKeyVariable also configures the server, as its log_hash_key_file setting.
 const hashKeyVariable = "WARIFU_LOG_HASH_KEY_FILE"
 
 type hashedEvent struct {

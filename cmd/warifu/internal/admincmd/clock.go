@@ -75,8 +75,6 @@ type clockChanged interface {
 	GetConsequence() *warifuv1.Consequence
 }
 
-// bind sets up cmd to connect to the server, invoke the callback and print the clock that it
-// returns.
 func (c *clockCommand) bind(sys *system.System, cmd *cobra.Command, call func(context.Context) (*warifuv1.Clock, error)) *cobra.Command {
 	var out output.Flag
 	c.client.Bind(sys, cmd)

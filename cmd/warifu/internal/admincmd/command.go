@@ -17,14 +17,12 @@ type baseCommand struct {
 	out    output.Flag
 }
 
-// bindBase adds the connection flags and --output.
 func (c *baseCommand) bindBase(sys *system.System, cmd *cobra.Command) {
 	c.sys = sys
 	c.client.Bind(sys, cmd)
 	c.out.Bind(cmd)
 }
 
-// tenantAdminCommand holds the flags and client of a command that calls TenantAdminService.
 type tenantAdminCommand struct {
 	baseCommand
 	api warifuv1connect.TenantAdminServiceClient
@@ -41,7 +39,6 @@ func (c *tenantAdminCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.change.Bind(sys, cmd)
 }
 
-// connect validates --output and creates the API client.
 func (c *tenantAdminCommand) connect() (err error) {
 	if err := c.out.Validate(); err != nil {
 		return err
@@ -50,8 +47,6 @@ func (c *tenantAdminCommand) connect() (err error) {
 	return err
 }
 
-// prepare creates the API client and validates the flags of a command that changes something, such
-// as --reason.
 func (c *tenantAdminCommand) prepare() error {
 	if err := c.connect(); err != nil {
 		return err

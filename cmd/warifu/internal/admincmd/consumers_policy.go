@@ -17,9 +17,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 )
 
-// declaredPolicy is a consumer's policy as written in YAML or flags. The flag names are the YAML
-// keys with dashes. Durations are strings such as "36h" or "1d12h". A zero value selects the
-// default.
+// declaredPolicy is a consumer's policy as written in YAML or flags. Flag names are the YAML keys
+// with dashes. Durations are strings such as "1d12h". A zero value selects the default.
 type declaredPolicy struct {
 	OnLeaseLoss          string `yaml:"on_lease_loss"`
 	OnUnavailable        string `yaml:"on_unavailable"`
@@ -57,7 +56,6 @@ var policyHelp = map[string]string{
 	"event_time_required":     "reject claims without an event time",
 }
 
-// bind adds a flag for every field.
 func (p *declaredPolicy) bind(cmd *cobra.Command) {
 	v := reflect.ValueOf(p).Elem()
 	for i := range v.NumField() {
@@ -124,7 +122,6 @@ func (p *declaredPolicy) message() (*warifuv1.ConsumerPolicy, error) {
 	return out, nil
 }
 
-// declaredPolicyOf converts a policy from its API form.
 func declaredPolicyOf(p *warifuv1.ConsumerPolicy) *declaredPolicy {
 	length := func(d *durationpb.Duration) string {
 		if d.AsDuration() == 0 {

@@ -19,7 +19,6 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// applyRetentionCommand implements `warifu consumers apply-retention`.
 type applyRetentionCommand struct {
 	tenantAdminCommand
 	retention                     warifuv1connect.RetentionServiceClient
@@ -126,7 +125,6 @@ func (c *applyRetentionCommand) update(ctx context.Context, name string, action 
 	return a.GetJob(), err
 }
 
-// start counts the affected records, asks for confirmation if needed, and starts the job.
 func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
 	effect, version, err := c.preview(ctx, name)
 	if err != nil {
@@ -151,8 +149,7 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 	return job, err
 }
 
-// preview counts the records that the job would change, over all pages. It also returns the version
-// of the consumer's settings.
+// preview counts the records that the job would change. It also returns the consumer's version.
 func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
 	for token := ""; ; {

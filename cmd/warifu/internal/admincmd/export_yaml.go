@@ -10,10 +10,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// yaml returns the declaration as a YAML file for `warifu apply`. It builds the YAML nodes itself
-// for two reasons. The library's omitempty drops empty lists, but in this file an empty list and an
-// omitted one mean different things. And the library's unquoted styles do not preserve every
-// string.
+// yaml encodes the file for `warifu apply`. It builds the nodes itself, because the library's
+// omitempty drops empty lists, which `warifu apply` treats differently from omitted ones. The
+// library's unquoted styles also do not preserve every string.
 func (d *declaration) yaml() ([]byte, error) {
 	var text bytes.Buffer
 	enc := yaml.NewEncoder(&text)

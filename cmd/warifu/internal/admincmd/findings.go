@@ -74,7 +74,6 @@ func (c *tenantAdminCommand) findingPages(ctx context.Context, filter *warifuv1.
 	}
 }
 
-// getFinding searches the full list for a finding's ID.
 func (c *tenantAdminCommand) getFinding(ctx context.Context, id string) (*warifuv1.Finding, error) {
 	found, _, err := client.Collect(0, c.findingPages(ctx, &warifuv1.ListFindingsRequest{}), (*warifuv1.ListFindingsResponse).GetFindings)
 	if err != nil {

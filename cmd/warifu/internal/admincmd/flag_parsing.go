@@ -29,7 +29,7 @@ func timeOrFromNow(now time.Time, flag, text string) (*timestamppb.Timestamp, er
 
 func parseTimeFlag(now time.Time, sign int, flag, text string) (*timestamppb.Timestamp, error) {
 	if text == "" {
-		return nil, nil //nolint:nilnil // the flag is not set
+		return nil, nil
 	}
 	if at, err := input.Time(text); err == nil {
 		return timestamppb.New(at), nil

@@ -93,7 +93,6 @@ func (c *sweepCommand) timeMax() *durationpb.Duration {
 	return durationpb.New(min(limit, max(time.Millisecond, c.client.Timeout-c.client.Timeout/marginDivisor)))
 }
 
-// sweepTotals is the output of `warifu sweep run`.
 type sweepTotals struct {
 	Looked   int64 `json:"looked"`
 	Deleted  int64 `json:"deleted"`

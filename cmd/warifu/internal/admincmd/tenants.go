@@ -44,7 +44,6 @@ func (c *tenantCommand) bind(sys *system.System, cmd *cobra.Command) {
 	c.change.Bind(sys, cmd)
 }
 
-// prepare validates the flags and creates the API client.
 func (c *tenantCommand) prepare() (err error) {
 	if err := c.out.Validate(); err != nil {
 		return err

@@ -17,7 +17,6 @@ type tenantFlags struct {
 	quotas warifuv1.Quotas
 }
 
-// quotaField pairs a field of Quotas with its flag's name and help text.
 type quotaField struct {
 	name, help string
 	value      *int64

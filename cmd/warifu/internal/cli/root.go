@@ -1,6 +1,5 @@
-// Package cli assembles the command tree and runs it. Its tests run whole command lines in process,
-// against a fake API where they need a server. They also cover the packages admincmd, client and
-// plancmd, which saves linking a test binary for each package.
+// Package cli assembles the command tree and runs it. Its tests run whole command lines in process
+// against a fake API, and also cover the packages admincmd, client and plancmd.
 package cli
 
 import (

@@ -80,8 +80,7 @@ func (f *ChangeFlags) Message(version int64, dryRun bool) *warifuv1.Change {
 	return &warifuv1.Change{Reason: f.Reason, ChangeId: f.id, DryRun: dryRun, ExpectedVersion: version}
 }
 
-// Version returns --expected-version if it is set, and otherwise the version that the callback
-// fetches.
+// Version returns --expected-version if it is set, and otherwise the callback's result.
 func (f *ChangeFlags) Version(current func() (int64, error)) (int64, error) {
 	if f.ExpectedVersion < 0 {
 		return 0, exit.Usagef("--expected-version must be at least 1, not %d", f.ExpectedVersion)

@@ -93,8 +93,7 @@ func (f *Flags) loadContext() (*Context, error) {
 	return f.savedContext, f.contextErr
 }
 
-// Server returns the server's URL. It ignores an unreadable context file; [Flags.Key] returns that
-// error.
+// Server returns the server's URL. It leaves reporting an unreadable context file to [Flags.Key].
 func (f *Flags) Server() string {
 	savedURL, variable := "", f.sys.Env("WARIFU_URL")
 	if c, err := f.loadContext(); err == nil && c != nil {
@@ -106,8 +105,7 @@ func (f *Flags) Server() string {
 	return cmp.Or(f.URL, variable, savedURL, defaultURL)
 }
 
-// contextValue returns a field of the selected context, or "" if the command targets another URL. A
-// context's tenant and TLS files are valid only for its own server.
+// contextValue returns a field of the selected context, or "" if the command targets another URL.
 func (f *Flags) contextValue(field func(*Context) string) string {
 	if c, err := f.loadContext(); err == nil && c != nil && c.URL == f.Server() {
 		return field(c)
@@ -202,7 +200,7 @@ func (f *Flags) RoundTripper() (http.RoundTripper, error) {
 		Key:  cmp.Or(f.tlsFiles.Key, f.contextValue(func(c *Context) string { return c.ClientKeyFile })),
 	}
 	if files == (tlsfiles.Client{}) {
-		return nil, nil //nolint:nilnil // nil selects the default transport
+		return nil, nil
 	}
 	config, err := tlsfiles.ClientConfig(files, f.sys.Now)
 	if err != nil {

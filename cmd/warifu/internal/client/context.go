@@ -158,7 +158,7 @@ func ChooseContext(sys *system.System, flag string) (*Context, error) {
 		name = sys.Env("WARIFU_CONTEXT")
 	}
 	if name == "" && sys.Env("HOME") == "" && sys.Env("XDG_CONFIG_HOME") == "" {
-		return nil, nil //nolint:nilnil // no context is selected
+		return nil, nil
 	}
 	file, err := ReadContexts(sys)
 	if err != nil {
@@ -168,7 +168,7 @@ func ChooseContext(sys *system.System, flag string) (*Context, error) {
 		name = file.Current
 	}
 	if name == "" {
-		return nil, nil //nolint:nilnil // no context is selected
+		return nil, nil
 	}
 	return file.Get(name)
 }

@@ -49,7 +49,6 @@ func (l *ListFlags) onePage() bool {
 	return l.cmd.Flags().Changed("page-size") || l.cmd.Flags().Changed("page-token")
 }
 
-// pageResponse is the response of any paginated List RPC.
 type pageResponse interface {
 	proto.Message
 	GetNextPageToken() string

@@ -17,9 +17,8 @@ var flagTypes = map[string]reflect.Type{
 	"uint": reflect.TypeFor[uint](), "uint32": reflect.TypeFor[uint32](), "uint64": reflect.TypeFor[uint64](),
 }
 
-// UseSharedParsers makes every number and duration flag of cmd and its subcommands accept the same
-// syntax as configuration files. A numeric flag with "bytes" in its name accepts a size, such as
-// 10GiB.
+// UseSharedParsers makes the number and duration flags of cmd and its subcommands accept the syntax
+// of configuration files. A flag with "bytes" in its name accepts a size, such as 10GiB.
 func UseSharedParsers(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		t, ok := flagTypes[f.Value.Type()]

@@ -109,7 +109,6 @@ func (c *Config) validate() error {
 	return errors.Join(p...)
 }
 
-// Bounds on how long a shutdown may take.
 const (
 	drainDelayMax      = 5 * time.Minute
 	shutdownTimeoutMax = 5 * time.Minute

@@ -16,8 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// fileBytesMax limits the configuration file, because parsing it takes about 100 times its size in
-// memory.
+// fileBytesMax is small because parsing a file takes about 100 times its size in memory.
 const fileBytesMax = 4 << 20
 
 // value is an unparsed setting.
@@ -127,8 +126,7 @@ var otherVariables = []string{
 	"WARIFU_CONSUMER", "WARIFU_EVENT_ID", "WARIFU_ATTEMPT", "WARIFU_ATTEMPT_ID", "WARIFU_FENCE",
 }
 
-// kubernetesVariable matches the variables that Kubernetes sets for a service whose name starts
-// with "warifu".
+// kubernetesVariable matches the variables that Kubernetes sets for each Service, such as "warifu".
 var kubernetesVariable = regexp.MustCompile(`_SERVICE_HOST$|_SERVICE_PORT(_.*)?$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
 
 func readEnvironment(sys *system.System) (layer, error) {

@@ -22,7 +22,6 @@ import (
 	"github.com/warifu/warifu/storage/sealed"
 )
 
-// journalOff is the value of the journal setting that disables the journal.
 const journalOff = "off"
 
 // servingConfig holds the settings for TLS, the fail-open journal, encryption, default quotas and

@@ -157,7 +157,8 @@ func BindFlags(cmd *cobra.Command, defaultOf func(Setting) string) {
 	}
 }
 
-// BindStoreFlags adds --config and the flags of the store settings.
+// BindStoreFlags adds --config, --store and the --store-* flags. It omits --data, which a command
+// that supports the embedded store must add itself.
 func BindStoreFlags(cmd *cobra.Command) {
 	bindConfigFlag(cmd)
 	for _, s := range Settings {

@@ -105,8 +105,7 @@ func (c *Config) PageTokenKey() ([]byte, error) {
 	return []byte(key), nil
 }
 
-// The values of the "on_history_loss" setting, which applies when a database loses committed
-// writes.
+// The values of the "on_history_loss" setting, which applies when a database loses commits.
 const (
 	HistoryLossAlert = "alert"
 	HistoryLossMark  = "mark"

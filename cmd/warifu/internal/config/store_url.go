@@ -66,7 +66,6 @@ func (t Target) WrapError(action string, err error) error {
 	return fmt.Errorf("%s %s: %w", action, t, err)
 }
 
-// maskedError hides secrets in an error's message.
 type maskedError struct {
 	cause   error
 	secrets []string

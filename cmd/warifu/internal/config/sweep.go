@@ -8,16 +8,14 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// sweepConfig holds the settings for deleting expired records.
 type sweepConfig struct {
 	SweepGrace  time.Duration `yaml:"sweep_grace"`
 	SweepPeriod time.Duration `yaml:"sweep_period"`
 }
 
 const (
-	// The sweep grace is how long an expired record is kept before it is deleted. This short
-	// minimum applies only to the embedded store. That store has a single writing process, so it
-	// needs no margin for clock skew or delayed writes.
+	// The sweep grace is how long an expired record is kept before deletion. This minimum is for
+	// the embedded store. A shared database needs a margin for clock skew and delayed writes.
 	sweepGraceMin = time.Second
 	sweepGraceMax = 30 * 24 * time.Hour
 )
@@ -27,7 +25,7 @@ func (c *Config) validateSweep() error {
 	var p validationErrors
 	least := sweepGraceMin
 	if c.target.IsSQL() {
-		least = claim.SweepGrace // a shared database needs a margin for clock skew and delayed writes
+		least = claim.SweepGrace
 	}
 	p.between("sweep_grace", c.SweepGrace, least, sweepGraceMax)
 	p.between("sweep_period", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax)

@@ -19,9 +19,8 @@ type webhookConfig struct {
 	WebhookEventIDs bool   `yaml:"webhook_include_event_ids"`
 }
 
-// validateWebhook checks that the webhook settings are consistent. It does not read the secret
-// file, because store maintenance commands load the same configuration, possibly on a machine
-// without that file.
+// validateWebhook does not read the secret file, because store maintenance commands load the same
+// configuration, possibly on a machine without that file.
 func (c *Config) validateWebhook() error {
 	switch {
 	case c.WebhookURL == "" && (c.WebhookSecrets != "" || c.WebhookAllow != "" || c.WebhookEventIDs):

@@ -146,8 +146,7 @@ func (c *components) start(loop *workers.Group) {
 	}
 }
 
-// afterTenantsLoad wraps a background loop so that it starts only once the tenants and their
-// policies are loaded.
+// afterTenantsLoad delays a background loop until the tenants and their policies are loaded.
 func (c *components) afterTenantsLoad(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for c.syncer.Ready() != nil {

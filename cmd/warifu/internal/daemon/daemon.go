@@ -192,7 +192,6 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	return errors.Join(err, listeners.Stop(), loop.Stop(), p.close(), engine.Stop())
 }
 
-// withTLS wraps the listener in TLS if a certificate is configured.
 func (d *daemon) withTLS(l net.Listener, t *telemetry) (net.Listener, error) {
 	if d.config.TLSCert == "" {
 		return l, nil
@@ -269,8 +268,7 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, listeners 
 
 const metricsHeaderTimeout = 5 * time.Second
 
-// wait returns nil once the context is done, or the error of a listener or background loop that
-// exited before that.
+// wait returns nil when the context is done, or the error of a goroutine that exits before then.
 func (d *daemon) wait(stop context.Context, exited <-chan error) error {
 	select {
 	case <-stop.Done():
@@ -338,7 +336,6 @@ func stopSignals(ctx context.Context, log *slog.Logger) (context.Context, func()
 	}
 }
 
-// listen opens a TCP listener. If the address is in use, the error suggests a fix.
 func listen(ctx context.Context, address string) (net.Listener, error) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp", address)

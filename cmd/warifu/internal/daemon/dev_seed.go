@@ -11,9 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// devConsumers are the consumers that `warifu dev` declares for its tenant, so that load tests run
-// without setup. A load test only uses consumers labelled "loadtest". Other clients may use any
-// consumer name.
+// devConsumers are declared by `warifu dev` so that load tests run without setup. By default, a
+// load test uses only consumers with the label "loadtest".
 var devConsumers = []registry.Consumer{
 	{Name: "loadtest"},
 	{Name: "loadtest-hold", Hold: true},
@@ -43,8 +42,7 @@ func missingConsumers(snapshot *registry.Changes, dev claim.TenantID) (out []reg
 // seedAttemptsMax limits retries after conflicts with servers that start concurrently.
 const seedAttemptsMax = 8
 
-// seed creates any of these that are missing: the tenant of `warifu dev`, its consumers, its API
-// key, and a platform admin key.
+// seed creates the dev tenant, its consumers and both API keys, unless they exist.
 func seed(ctx context.Context, reg registry.Registry, tenantKey, platformKey tenant.Key) error {
 	for try := 1; ; try++ {
 		c, err := seedChange(ctx, reg, tenantKey, platformKey)

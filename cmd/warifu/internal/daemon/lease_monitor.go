@@ -45,7 +45,6 @@ func (d *daemon) openLeaseMonitor(p *components, store *stores.Store, owner stri
 	return err
 }
 
-// registerLeaseMonitor registers the metrics of the lease monitor and of the webhook.
 func (t *telemetry) registerLeaseMonitor(p *components) error {
 	m := p.leaseMonitor
 	errs := []error{

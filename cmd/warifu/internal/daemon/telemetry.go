@@ -61,7 +61,6 @@ func (d *daemon) openTelemetry(ctx context.Context, store *stores.Store) (*telem
 	return t, nil
 }
 
-// close exports the remaining spans. A failure is logged and does not fail the shutdown.
 func (t *telemetry) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()

@@ -68,7 +68,6 @@ func (c certificateCollector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// poolCollector exports a SQL store's connection pool statistics.
 type poolCollector struct {
 	stats func() []sqlstore.PoolStats // nil for the embedded store
 }

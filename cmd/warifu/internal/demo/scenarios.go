@@ -10,8 +10,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// scenarios are the demo's scripted example events. Each runs once at startup, on its own shop
-// order.
+// scenarios are the demo's scripted examples. Each runs at startup with a separate shop order.
 var scenarios = []struct {
 	description string
 	play        func(*Demo, context.Context, order) error

@@ -28,9 +28,8 @@ func newOrder(id string) order { return order{id: id, quantity: 1 + rand.IntN(5)
 
 func orderID(n int) string { return "order-" + strconv.Itoa(n) }
 
-// service is a group of simulated workers that share a consumer and an API key. It calls the API
-// directly, because the demo simulates crashes by letting leases expire, and the SDK would renew
-// them.
+// service is a group of simulated workers that share a consumer and an API key. It bypasses the
+// SDK, which would renew the leases that the demo lets expire to simulate crashes.
 type service struct {
 	name, consumer string
 	api            warifuv1connect.ClaimServiceClient
@@ -48,7 +47,6 @@ func (s service) request(o order, worker int) *warifuv1.ClaimRequest {
 	}
 }
 
-// claim sends a request and returns an error unless the decision is the expected one.
 func (s service) claim(ctx context.Context, r *warifuv1.ClaimRequest, want warifuv1.Decision) (*warifuv1.Grant, error) {
 	response, err := s.api.Claim(ctx, r)
 	if err != nil {
@@ -66,7 +64,6 @@ func (s service) deliver(ctx context.Context, o order, worker int, want warifuv1
 	return err
 }
 
-// process claims an order, works on it for some time and completes it.
 func (s service) process(ctx context.Context, o order, worker int, work time.Duration, outcome warifuv1.Outcome) error {
 	grant, err := s.claim(ctx, s.request(o, worker), warifuv1.Decision_DECISION_GRANTED)
 	if err != nil {

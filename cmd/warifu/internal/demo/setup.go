@@ -124,9 +124,8 @@ func (d *Demo) key(ctx context.Context, admin *connect.Client, name string, scop
 	return d.connect(created.GetSecret()), nil
 }
 
-// unusedOrders finds consecutive order numbers that have no records, one for each of the demo's
-// scripted scenarios, and returns the first. The scenarios then touch neither the user's claims nor
-// those of an earlier demo.
+// unusedOrders returns the first of a range of order numbers without records, one per scripted
+// scenario. The scenarios then touch neither the user's claims nor those of an earlier demo.
 func (d *Demo) unusedOrders(ctx context.Context, admin *connect.Client) (int, error) {
 	api := warifuv1connect.NewClaimServiceClient(admin)
 	first := firstOrderDefault

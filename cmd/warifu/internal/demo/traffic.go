@@ -48,9 +48,8 @@ func (d *Demo) sendOrders(ctx context.Context) {
 	}
 }
 
-// sendOrder sends the demo's nth order. Its ID is random, so it cannot collide with an event that
-// the user sends. These orders never end in doubt, because such records do not expire and would
-// pile up.
+// sendOrder sends the demo's nth order, with a random ID to avoid the user's events. It leaves no
+// order in doubt, because such records do not expire and would pile up.
 func (d *Demo) sendOrder(ctx context.Context, n int) error {
 	o := newOrder(fmt.Sprintf("order-%012x", rand.Int64N(1<<48)))
 	switch {
@@ -66,7 +65,6 @@ func (d *Demo) sendOrder(ctx context.Context, n int) error {
 	return d.fulfil(ctx, o, rand.IntN(workers))
 }
 
-// fulfil passes an order through the inventory, payments and shipping consumers.
 func (d *Demo) fulfil(ctx context.Context, o order, worker int) error {
 	if err := d.inventory.succeed(ctx, o, worker); err != nil {
 		return err

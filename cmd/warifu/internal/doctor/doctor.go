@@ -30,7 +30,7 @@ import (
 // finding is the result of one check.
 type finding struct {
 	Check  string `json:"check"`
-	Status string `json:"status"` // ok, warn, fail
+	Status string `json:"status"`
 	Detail string `json:"detail"`
 }
 

@@ -29,8 +29,7 @@ import (
 )
 
 const (
-	// startLead is the delay between all child processes being ready and the start of the load
-	// test.
+	// startLead is how long after all child processes are ready the load test starts.
 	startLead = time.Second
 	// childStopTimeout is how long an interrupted child has to write its report before SIGKILL.
 	childStopTimeout = 20 * time.Second
@@ -92,7 +91,7 @@ func (f *runFlags) inheritedArgs() []string {
 	var args []string
 	f.client.Cmd.Flags().Visit(func(flag *pflag.Flag) {
 		switch flag.Name {
-		case "processes", "process", "of", "out", "seed", "quiet": // the parent sets these for each child
+		case "processes", "process", "of", "out", "seed", "quiet": // omitted, or set by the parent
 			return
 		}
 		list, ok := flag.Value.(pflag.SliceValue)
@@ -222,8 +221,7 @@ func (h *firstWriteHook) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// childGOMAXPROCS divides the cores among the children. Otherwise each would use and report all of
-// them.
+// childGOMAXPROCS divides the cores among the children, so that none uses or reports them all.
 func childGOMAXPROCS(processes int) string {
 	return "GOMAXPROCS=" + strconv.Itoa(max(1, runtime.GOMAXPROCS(0)/processes))
 }

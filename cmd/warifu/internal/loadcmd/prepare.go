@@ -98,7 +98,6 @@ type tenantPlan struct {
 	absent           bool
 }
 
-// planTenants lists a scenario's tenants in order of first appearance.
 func planTenants(s *scenario.Scenario) []tenantPlan {
 	var all []tenantPlan
 	for i := range s.Streams {

@@ -96,7 +96,6 @@ func (d *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores stri
 	}
 }
 
-// errorCount formats a count, in red if it is not 0.
 func (d *progressDisplay) errorCount(n int64, what string) string {
 	text := fmt.Sprintf("%s %s", loadreport.Number(float64(n)), what)
 	if n > 0 && d.colour {

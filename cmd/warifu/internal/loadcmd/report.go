@@ -69,7 +69,6 @@ func checkReportWritable(name string) error {
 	return nil
 }
 
-// newReportFile creates a temporary file with mode 0600 in the report's directory.
 func newReportFile(name string) (*os.File, error) {
 	return os.CreateTemp(filepath.Dir(name), ".new-*")
 }
@@ -94,7 +93,6 @@ const faultTimePrecision = 10 * time.Millisecond
 // reasonsShown limits the summary's warnings about an overloaded load generator.
 const reasonsShown = 5
 
-// printReport prints the report's terminal summary.
 func printReport(w io.Writer, r *loadreport.Report) {
 	output.Row(w, "STAGE", "OFFERED/S", "ACHIEVED/S", "INTENDED P50", "P99", "P99.9", "SERVICE P99", "FAILED", "UNSTARTED", "CPU/CLAIM SERVER", "GENERATOR", "KEPT UP", "HEADROOM")
 	for i := range r.Stages {

@@ -15,8 +15,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenarios"
 )
 
-// readScenario reads a load test scenario. The argument is a file path or a built-in scenario's
-// name.
+// readScenario reads a load test scenario, given its file path or built-in name.
 func readScenario(arg string) (*scenario.Scenario, error) {
 	in, err := openScenario(arg)
 	if err != nil {

@@ -43,7 +43,6 @@ type child struct {
 	}
 }
 
-// childResult is the command's exit status and captured output.
 type childResult struct {
 	state          *os.ProcessState
 	stopSignal     syscall.Signal // 0 if the command was not asked to stop

@@ -1,6 +1,5 @@
-// Package once implements `warifu once`, which runs a command once per event
-// and replays its output. Its tests need real processes and are in
-// cmd/warifu/e2e.
+// Package once implements `warifu once`, which runs a command once per event and replays its
+// output. Most of its tests need real processes and are in cmd/warifu/e2e.
 package once
 
 import (
@@ -107,7 +106,6 @@ lists the exit codes.`,
 	return cmd
 }
 
-// once holds the flags and state of one `warifu once` invocation.
 type once struct {
 	sys       *system.System
 	client    client.Flags

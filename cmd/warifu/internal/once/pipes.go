@@ -11,6 +11,8 @@ import (
 const (
 	// pipeBytesMax is Linux's default limit for a pipe's capacity.
 	pipeBytesMax = 1 << 20
+	// lastReadWait bounds one final read after a pipe's deadline has passed. That read collects
+	// output that is still in the pipe because the destination was slow.
 	lastReadWait = 250 * time.Millisecond
 )
 

@@ -54,8 +54,8 @@ func (e notStartedError) Error() string { return e.cause.Error() }
 
 func (e notStartedError) Unwrap() error { return e.cause }
 
-// handle is the handler for Client.Do. It runs the command. If the command was interrupted or was
-// sent a stop signal, handle also stops the processes that it left behind.
+// handle is the handler for Client.Do. It runs the command, and after an interruption or a stop
+// signal also stops the processes that the command left behind.
 func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 	o.grant = g
 	r, err := o.child.run(ctx, &g)
@@ -72,7 +72,6 @@ func (o *once) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, e
 	return done, err
 }
 
-// classifyExit maps the command's exit status to a completion or an error.
 func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 	code := exit.CodeOfProcess(r.state)
 	switch {
@@ -80,7 +79,7 @@ func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 		return warifu.Completion{}, interruptedError{"was terminated by a signal", code}
 	case code != 0 && o.isRetryCode(code):
 		return warifu.Completion{}, warifu.Retryable(retryRequestedError{code})
-	case code != 0 && r.stopSignal != 0: // the stop signal caused the failure, so do not store it
+	case code != 0 && r.stopSignal != 0: // the stop signal may have caused the failure, so do not store it
 		return warifu.Completion{}, interruptedError{fmt.Sprintf("was asked to stop and exited with code %d", code), exit.Signalled + int(r.stopSignal)}
 	case o.isSignalCode(code):
 		return warifu.Completion{}, interruptedError{fmt.Sprintf("exited with code %d, which means that %s terminated one of its steps", code, signalName(code)), code}
@@ -101,7 +100,6 @@ func listsExit(list []string, code int) bool {
 	return slices.ContainsFunc(list, func(text string) bool { return validExit(text, code, code) })
 }
 
-// signalMax is the highest signal number.
 const signalMax = 64
 
 // isSignalCode reports whether code is 128+n, which a shell returns when signal n killed one of its

@@ -23,8 +23,7 @@ import (
 // timeout bounds connecting, and each statement.
 const timeout = 30 * time.Second
 
-// session holds the flags that the `warifu outbox` commands share, and the outbox that those flags
-// select.
+// session holds the shared flags of the `warifu outbox` commands, and the outbox they select.
 type session struct {
 	url, urlFile, table, topic string
 	out                        output.Flag

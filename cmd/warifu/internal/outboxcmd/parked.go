@@ -156,7 +156,6 @@ func (s *session) change(ctx context.Context, ids []string, apply change) ([]str
 	return changed, nil
 }
 
-// parked iterates over the parked events of the selected topic.
 func (s *session) parked(ctx context.Context, after string) iter.Seq2[outbox.ParkedEvent, error] {
 	return func(yield func(outbox.ParkedEvent, error) bool) {
 		for more := true; more; {

@@ -75,8 +75,7 @@ func tableOfSize(w io.Writer, res *warifuv1.PlanSizeResponse) {
 // formatFigure prints every digit of v, without an exponent.
 func formatFigure(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
-// scaled formats a byte count with a unit such as GiB. It returns "" if f is not a byte count or is
-// below 1 KiB.
+// scaled formats a byte count of at least 1 KiB with a unit. It returns "" for other figures.
 func scaled(f *warifuv1.PlanFigure) string {
 	if f.GetUnit() != "B" || f.GetValue() < 1024 {
 		return ""

@@ -22,7 +22,6 @@ import (
 // minCloseTimeout is the minimum time allowed for storing pending responses at shutdown.
 const minCloseTimeout = 5 * time.Second
 
-// options holds the command's flags.
 type options struct {
 	client client.Flags
 	// defaults holds the route settings given as flags. It handles requests that match no route in

@@ -78,8 +78,7 @@ func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// mayClaim reports whether the request must go through the idempotency middleware instead of
-// straight to the upstream service.
+// mayClaim reports whether the request must go through the idempotency middleware.
 func (c *compiledRoute) mayClaim(r *http.Request) bool {
 	if c.PassThrough || !slices.Contains(c.methods, r.Method) {
 		return false

@@ -140,7 +140,7 @@ var (
 	safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
 )
 
-// config returns the route's middleware settings, without Backend and Logger.
+// config returns the middleware settings that depend on the route.
 func (r *Route) config() (idemhttp.Config, error) {
 	c := idemhttp.Config{
 		Consumer: r.Consumer, Wait: r.Wait, Lease: r.Lease, Stripe: r.StripeMode,

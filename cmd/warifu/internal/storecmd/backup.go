@@ -29,8 +29,7 @@ import (
 // restoreActor is the audit log's actor for an offline restore.
 const restoreActor = "restore"
 
-// backupInfo describes a backup in command output. The backup shows the store as of the time in the
-// Of field.
+// backupInfo describes a backup in command output. Of is the time of the snapshot.
 type backupInfo struct {
 	Dir   string    `json:"dir"`
 	Of    time.Time `json:"of"`
@@ -219,7 +218,6 @@ func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest
 	return applyChange(ctx, reg, change)
 }
 
-// verifiedBackup is the output of `warifu backups verify`.
 type verifiedBackup struct {
 	backupInfo
 	Records int64 `json:"records"`

@@ -25,19 +25,16 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// bootstrapActor is recorded in the audit log as the creator of the first key. The log normally
-// names an API key, but none exists yet.
+// bootstrapActor names this command in the audit log, which normally names the caller's API key.
 const bootstrapActor = "bootstrap"
 
 const (
 	// bootstrapLease prevents concurrent bootstraps from each creating a key.
 	bootstrapLease    = "keys.bootstrap"
 	bootstrapLeaseTTL = time.Minute
-	// changeAttemptsMax limits how often applyChange sends a change.
 	changeAttemptsMax = 3
 )
 
-// bootstrapKey is what `warifu keys bootstrap` prints.
 type bootstrapKey struct {
 	Key    string   `json:"key"`
 	ID     string   `json:"id"`
@@ -131,7 +128,6 @@ func (b *bootstrapCommand) print(created bootstrapKey) error {
 	})
 }
 
-// createKey creates the platform admin key while holding the bootstrap lease.
 func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry) (text string, created registry.Key, err error) {
 	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapLeaseTTL)
 	if err != nil {
@@ -160,8 +156,7 @@ func (b *bootstrapCommand) createKey(ctx context.Context, reg registry.Registry)
 	return text, created, b.apply(ctx, reg, created)
 }
 
-// releaseLease only warns on failure: the lease expires anyway, and the new key must still be
-// printed.
+// releaseLease only warns on failure: the lease expires anyway, and the new key must be printed.
 func (b *bootstrapCommand) releaseLease(ctx context.Context, reg registry.Registry, lease registry.Lease) {
 	if err := reg.Unlease(context.WithoutCancel(ctx), bootstrapLease, lease.Fence); err != nil {
 		output.Row(b.sys.Stderr, fmt.Sprintf("warning: could not release the bootstrap lock, which expires within %v: %v", bootstrapLeaseTTL, err))

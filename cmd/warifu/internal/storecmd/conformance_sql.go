@@ -193,13 +193,11 @@ func (s *scratchDB) checkEmpty(ctx context.Context) error {
 	return err
 }
 
-// open opens a store for one case, and empties it afterwards.
 func (s *scratchDB) open(t storagetest.T, clock *storagetest.Clock, grace time.Duration) storage.Store {
 	s.reserve(t)
 	return s.connect(t, clock, grace)
 }
 
-// openRegistry is like open, for the registry suite.
 func (s *scratchDB) openRegistry(t storagetest.T, clock *storagetest.Clock) storagetest.RegistryHandle {
 	s.reserve(t)
 	store := s.connect(t, clock, 0)
@@ -212,7 +210,6 @@ func (s *scratchDB) openRegistry(t storagetest.T, clock *storagetest.Clock) stor
 	}}
 }
 
-// openActivity is like open, for the activity suite.
 func (s *scratchDB) openActivity(t storagetest.T, clock *storagetest.Clock) (storagetest.ActivityHandle, func() storagetest.ActivityHandle) {
 	s.reserve(t)
 	connect := func() storagetest.ActivityHandle {

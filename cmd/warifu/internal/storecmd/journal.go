@@ -71,7 +71,6 @@ func (jc *journalCommand) open(c *config.Config) (*journal.Journal, error) {
 	return j, err
 }
 
-// withJournal opens the configured journal, passes it to the callback and closes it.
 func (jc *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
 	c, err := jc.load(cmd)
 	if err != nil {
@@ -84,7 +83,6 @@ func (jc *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Jou
 	return errors.Join(work(j), j.Close())
 }
 
-// journalStatus is what `warifu journal status` prints.
 type journalStatus struct {
 	Entries  uint64 `json:"entries"`
 	Files    int    `json:"files"`
@@ -118,7 +116,6 @@ func newJournalStatus(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-// journalEntry is one line of `warifu journal list`.
 type journalEntry struct {
 	Time      string         `json:"time"`
 	Tenant    claim.TenantID `json:"tenant_id"`

@@ -163,7 +163,6 @@ func printSchemaVersion(ctx context.Context, s *stores.Schema, w io.Writer) erro
 	return err
 }
 
-// schemaStatus is the output of `warifu migrate status`.
 type schemaStatus struct {
 	Version   int64         `json:"version"`
 	Known     int64         `json:"known"`

@@ -59,7 +59,6 @@ func (f *storeFlag) parse() (t config.Target, err error) {
 	return t, nil
 }
 
-// withStore opens a store, passes it to the callback and closes it.
 func withStore(ctx context.Context, sys *system.System, t config.Target, role stores.CopyRole, use func(*storecopy.Store) error) error {
 	s, err := stores.OpenCopy(ctx, sys, t, role)
 	if err != nil {
@@ -68,7 +67,6 @@ func withStore(ctx context.Context, sys *system.System, t config.Target, role st
 	return errors.Join(use(&storecopy.Store{Store: s, Location: t}), s.Close())
 }
 
-// storeStatus is what `warifu store status` and `warifu store reopen` print.
 type storeStatus struct {
 	Store  string          `json:"store"`
 	Locked bool            `json:"locked"`
@@ -94,8 +92,7 @@ func (s *storeStatus) table(w io.Writer) {
 	}
 }
 
-// bindStatus makes cmd open the store named by --store, pass it to the callback and print its
-// status.
+// bindStatus makes cmd open the --store, run the callback on it and print its status.
 func bindStatus(sys *system.System, cmd *cobra.Command, change func(context.Context, *storecopy.Store) error) *cobra.Command {
 	var store storeFlag
 	var out output.Flag

@@ -25,7 +25,6 @@ const (
 	clockBehindWarning = 5 * time.Second
 )
 
-// copyCommand is `warifu store copy`.
 type copyCommand struct {
 	sys          *system.System
 	from, to     storeFlag
@@ -109,7 +108,6 @@ func (c *copyCommand) note(format string, args ...any) {
 	_, _ = fmt.Fprintf(c.sys.Stderr, format+"\n", args...) // the copy does not depend on stderr
 }
 
-// copyReport is what `warifu store copy` prints.
 type copyReport struct {
 	From      string             `json:"from"`
 	To        string             `json:"to"`

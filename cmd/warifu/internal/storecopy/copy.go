@@ -10,7 +10,7 @@
 //  4. Raise the target's fencing tokens above the source's, and set the source to Sent.
 //  5. Unlock the target in state Received.
 //
-// Once the target holds anything, at most one of the stores is unlocked.
+// Once the target holds anything, a copy never leaves both stores unlocked.
 package storecopy
 
 import (
@@ -208,8 +208,7 @@ func (c *Copy) verify(ctx context.Context) error {
 	return nil
 }
 
-// retireSource advances the target's clock and fencing tokens to the source's, and marks the source
-// as Sent.
+// retireSource raises the target's fencing tokens above the source's, and marks the source as Sent.
 func (c *Copy) retireSource(ctx context.Context) error {
 	clock, err := c.compareClocks(ctx)
 	if err != nil {

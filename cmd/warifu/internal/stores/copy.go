@@ -17,11 +17,9 @@ import (
 )
 
 const (
-	// copyTimeout is how long `warifu store copy` may take for one batch of rows, including
-	// retries.
+	// copyTimeout limits one batch of `warifu store copy`, including its retries.
 	copyTimeout = 2 * time.Minute
-	// Memory settings for an embedded store. Copying reads each block once, so a larger cache would
-	// not help.
+	// Copying reads each block of an embedded store once, so a larger cache would not help.
 	copyCacheBytes    = 8 << 20
 	copyMemTableBytes = 32 << 20
 )

@@ -28,8 +28,7 @@ type Server struct {
 	ClientCA string // PEM CA certificates
 }
 
-// reloadInterval is the minimum time between checks for changed files. A TLS handshake triggers the
-// check.
+// reloadInterval is the minimum time between checks for changed files, which handshakes trigger.
 const reloadInterval = 10 * time.Second
 
 // expiryWarning is how long before a certificate expires the server logs a warning.
