@@ -88,8 +88,8 @@ func (c *backupsCommand) create(ctx context.Context, noWait bool) error {
 	}
 	var b *warifuv1.Backup
 	err := c.change.Apply(ctx, "", false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		a, err := client.CallOnce(ctx, &c.client, c.api.StartBackup, &warifuv1.StartBackupRequest{Change: c.change.Message(0, dryRun)})
-		b = a.GetBackup()
+		resp, err := client.CallOnce(ctx, &c.client, c.api.StartBackup, &warifuv1.StartBackupRequest{Change: c.change.Message(0, dryRun)})
+		b = resp.GetBackup()
 		return nil, err
 	})
 	if err != nil || c.change.DryRun {

@@ -106,30 +106,30 @@ type claimActionCommand struct {
 	api    warifuv1connect.ClaimAdminServiceClient
 }
 
-func (d *claimActionCommand) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) {
-	d.sys, d.verb = sys, verb
-	d.client.Bind(sys, cmd)
-	d.client.BindTenant(cmd)
-	d.out.Bind(cmd)
-	d.change.BindReason(sys, cmd)
-	d.result.bind(cmd, verb)
+func (c *claimActionCommand) bind(sys *system.System, verb claimVerb, cmd *cobra.Command) {
+	c.sys, c.verb = sys, verb
+	c.client.Bind(sys, cmd)
+	c.client.BindTenant(cmd)
+	c.out.Bind(cmd)
+	c.change.BindReason(sys, cmd)
+	c.result.bind(cmd, verb)
 }
 
-func (d *claimActionCommand) prepare() (result *warifuv1.Completion, err error) {
-	if err := d.out.Validate(); err != nil {
+func (c *claimActionCommand) prepare() (result *warifuv1.Completion, err error) {
+	if err := c.out.Validate(); err != nil {
 		return nil, err
 	}
-	if result, err = d.result.message(); err != nil {
+	if result, err = c.result.message(); err != nil {
 		return nil, err
 	}
-	if d.api, err = d.client.ClaimAdmin(); err != nil {
+	if c.api, err = c.client.ClaimAdmin(); err != nil {
 		return nil, err
 	}
-	return result, d.change.Prepare()
+	return result, c.change.Prepare()
 }
 
 func newClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
-	var d claimActionCommand
+	var c claimActionCommand
 	cmd := &cobra.Command{
 		Use: verb.name + " CONSUMER EVENT_ID", Short: verb.short, Args: cobra.ExactArgs(2),
 		Long: verb.long + `
@@ -137,67 +137,67 @@ func newClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
 The command shows the claim and asks for confirmation. If the claim changes in the
 meantime, the command does not modify it and exits with code 7.`,
 		Example:           verb.example,
-		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
-	d.bind(sys, verb, cmd)
-	cmd.Flags().Int64Var(&d.fence, "expected-fence", 0, "fail unless the claim has this fencing token (default: the token that the command reads first)")
+	c.bind(sys, verb, cmd)
+	cmd.Flags().Int64Var(&c.fence, "expected-fence", 0, "fail unless the claim has this fencing token (default: the token that the command reads first)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		result, err := d.prepare()
+		result, err := c.prepare()
 		if err != nil {
 			return err
 		}
-		return d.runOne(cmd.Context(), args[0], args[1], result)
+		return c.runOne(cmd.Context(), args[0], args[1], result)
 	}
 	return cmd
 }
 
-func (d *claimActionCommand) runOne(ctx context.Context, consumer, eventID string, result *warifuv1.Completion) error {
-	rec, err := findClaim(ctx, &d.client, d.api, consumer, eventID)
+func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID string, result *warifuv1.Completion) error {
+	rec, err := findClaim(ctx, &c.client, c.api, consumer, eventID)
 	if err != nil {
 		return err
 	}
-	if d.fence != 0 && d.fence != rec.GetFence() {
+	if c.fence != 0 && c.fence != rec.GetFence() {
 		return exit.With(exit.Conflict,
-			fmt.Errorf("the claim has fencing token %d, not %d; nothing was changed; check it with 'warifu claims get'", rec.GetFence(), d.fence))
+			fmt.Errorf("the claim has fencing token %d, not %d; nothing was changed; check it with 'warifu claims get'", rec.GetFence(), c.fence))
 	}
-	output.Row(d.sys.Stderr, fmt.Sprintf("%s of %s is %s: attempt %d, fence %d, granted %s", output.Plain(eventID), output.Plain(consumer),
+	output.Row(c.sys.Stderr, fmt.Sprintf("%s of %s is %s: attempt %d, fence %d, granted %s", output.Plain(eventID), output.Plain(consumer),
 		output.Enum(rec.GetState(), "STATE_"), rec.GetAttempt(), rec.GetFence(), output.Time(rec.GetGrantedAt())))
 	if rec.GetState() == warifuv1.State_STATE_IN_PROGRESS {
-		output.Row(d.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
+		output.Row(c.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
 			output.Time(rec.GetLeaseUntil())))
 	}
-	if d.change.DryRun {
-		output.Row(d.sys.Stderr, "dry run: nothing was changed")
+	if c.change.DryRun {
+		output.Row(c.sys.Stderr, "dry run: nothing was changed")
 	} else {
-		if err := d.change.Confirm(eventID); err != nil {
+		if err := c.change.Confirm(eventID); err != nil {
 			return err
 		}
-		if rec, err = d.send(ctx, rec, result); err != nil {
+		if rec, err = c.send(ctx, rec, result); err != nil {
 			return err
 		}
 	}
-	return client.PrintMessage(d.sys, &d.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
+	return client.PrintMessage(c.sys, &c.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
 }
 
 // send applies the action only if the claim still has rec's fencing token and state, which makes
 // retries safe.
-func (d *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *warifuv1.Completion) (*warifuv1.ClaimRecord, error) {
-	tenant, consumer, eventID, reason := d.client.Tenant(), rec.GetConsumer(), rec.GetEventId(), d.change.Reason
-	if d.verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET {
-		a, err := client.Call(ctx, &d.client, d.api.ForgetClaim, &warifuv1.ForgetClaimRequest{
+func (c *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord, result *warifuv1.Completion) (*warifuv1.ClaimRecord, error) {
+	tenant, consumer, eventID, reason := c.client.Tenant(), rec.GetConsumer(), rec.GetEventId(), c.change.Reason
+	if c.verb.action == warifuv1.BulkAction_BULK_ACTION_FORGET {
+		resp, err := client.Call(ctx, &c.client, c.api.ForgetClaim, &warifuv1.ForgetClaimRequest{
 			Tenant: tenant, Consumer: consumer, EventId: eventID, ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason,
 		})
-		return a.GetRecord(), err
+		return resp.GetRecord(), err
 	}
 	resolution := warifuv1.Resolution_RESOLUTION_RETRY
 	if result != nil {
 		resolution = warifuv1.Resolution_RESOLUTION_COMPLETE
 	}
-	a, err := client.Call(ctx, &d.client, d.api.ResolveClaim, &warifuv1.ResolveClaimRequest{
+	resp, err := client.Call(ctx, &c.client, c.api.ResolveClaim, &warifuv1.ResolveClaimRequest{
 		Tenant: tenant, Consumer: consumer, EventId: eventID, Resolution: resolution, Completion: result,
 		ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason,
 	})
-	return a.GetRecord(), err
+	return resp.GetRecord(), err
 }
 
 // findPagesMax limits how many pages findClaim skips because they hold only expired records.

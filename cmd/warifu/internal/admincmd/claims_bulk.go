@@ -25,7 +25,7 @@ type bulkCounts struct {
 }
 
 func newBulkClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
-	var d claimActionCommand
+	var c claimActionCommand
 	req := &warifuv1.ResolveClaimsRequest{Action: verb.action}
 	var states, outcomes []string
 	var age string
@@ -39,9 +39,9 @@ The command counts the matching claims and asks for confirmation. Claims that ch
 in the meantime are skipped and counted, and the exit code is then 7. If the command
 is interrupted, run it again to process the claims that still match.`,
 		Example:           verb.exampleAll,
-		ValidArgsFunction: d.client.CompleteFirst(d.client.CompleteConsumers),
+		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
-	d.bind(sys, verb, cmd)
+	c.bind(sys, verb, cmd)
 	cmd.Flags().StringSliceVar(&states, "states", nil, "only these states (required): "+claimStateNames)
 	cmd.Flags().StringVar(&req.EventIdPrefix, "prefix", "", "only event IDs with this prefix")
 	bindAge(cmd, &age)
@@ -63,34 +63,34 @@ is interrupted, run it again to process the claims that still match.`,
 		if req.Outcomes, err = parseOutcomes("--outcomes", outcomes); err != nil {
 			return err
 		}
-		if req.Completion, err = d.prepare(); err != nil {
+		if req.Completion, err = c.prepare(); err != nil {
 			return err
 		}
-		req.Tenant, req.Consumer, req.Reason = d.client.Tenant(), args[0], d.change.Reason
-		return d.runBulk(cmd.Context(), req)
+		req.Tenant, req.Consumer, req.Reason = c.client.Tenant(), args[0], c.change.Reason
+		return c.runBulk(cmd.Context(), req)
 	}
 	return cmd
 }
 
-func (d *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveClaimsRequest) error {
-	counted, err := d.sendPages(ctx, req, true)
+func (c *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveClaimsRequest) error {
+	counted, err := c.sendPages(ctx, req, true)
 	if err != nil {
 		return err
 	}
-	output.Row(d.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(req.GetConsumer())))
-	if d.change.DryRun || counted.Matched == 0 {
-		counted.DryRun = d.change.DryRun
-		return d.printCounts(counted)
+	output.Row(c.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(req.GetConsumer())))
+	if c.change.DryRun || counted.Matched == 0 {
+		counted.DryRun = c.change.DryRun
+		return c.printCounts(counted)
 	}
-	if err := d.change.Confirm(req.GetConsumer()); err != nil {
+	if err := c.change.Confirm(req.GetConsumer()); err != nil {
 		return err
 	}
-	done, err := d.sendPages(ctx, req, false)
+	done, err := c.sendPages(ctx, req, false)
 	if err != nil {
 		return exit.With(exit.CodeOf(err),
 			fmt.Errorf("stopped after %d claims: %w\nrun the command again to process the claims that still match", done.Changed, err))
 	}
-	if err := d.printCounts(done); err != nil {
+	if err := c.printCounts(done); err != nil {
 		return err
 	}
 	if done.MovedOn > 0 {
@@ -100,19 +100,19 @@ func (d *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveC
 }
 
 // sendPages sends one request per page. On an error, it also returns the counts so far.
-func (d *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.ResolveClaimsRequest, dryRun bool) (bulkCounts, error) {
+func (c *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.ResolveClaimsRequest, dryRun bool) (bulkCounts, error) {
 	var sum bulkCounts
 	request := proto.CloneOf(req)
 	request.DryRun = dryRun
 	for {
-		a, err := client.CallOnce(ctx, &d.client, d.api.ResolveClaims, request)
+		resp, err := client.CallOnce(ctx, &c.client, c.api.ResolveClaims, request)
 		if err != nil {
 			return sum, err
 		}
-		sum.Matched += uint64(a.GetMatched())
-		sum.Changed += uint64(a.GetChanged())
-		sum.MovedOn += uint64(a.GetMovedOn())
-		next := a.GetNextPageToken()
+		sum.Matched += uint64(resp.GetMatched())
+		sum.Changed += uint64(resp.GetChanged())
+		sum.MovedOn += uint64(resp.GetMovedOn())
+		next := resp.GetNextPageToken()
 		if next == "" {
 			return sum, nil
 		}
@@ -123,10 +123,10 @@ func (d *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.Resolv
 	}
 }
 
-func (d *claimActionCommand) printCounts(c bulkCounts) error {
-	return d.out.Write(d.sys.Stdout, c, func(w io.Writer) {
-		output.Row(w, "matched", strconv.FormatUint(c.Matched, 10))
-		output.Row(w, "changed", strconv.FormatUint(c.Changed, 10))
-		output.Row(w, "skipped", strconv.FormatUint(c.MovedOn, 10))
+func (c *claimActionCommand) printCounts(counts bulkCounts) error {
+	return c.out.Write(c.sys.Stdout, counts, func(w io.Writer) {
+		output.Row(w, "matched", strconv.FormatUint(counts.Matched, 10))
+		output.Row(w, "changed", strconv.FormatUint(counts.Changed, 10))
+		output.Row(w, "skipped", strconv.FormatUint(counts.MovedOn, 10))
 	})
 }

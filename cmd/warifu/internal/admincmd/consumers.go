@@ -32,18 +32,18 @@ func (c *tenantAdminCommand) consumer(ctx context.Context, name string) (*warifu
 	return found.GetConsumer(), err
 }
 
-func (c *tenantAdminCommand) printConsumer(m *warifuv1.Consumer) error {
-	return client.PrintMessage(c.sys, &c.out, m, func(w io.Writer) {
-		output.Row(w, "name", output.Plain(m.GetName()))
-		for _, field := range declaredPolicyOf(m.GetPolicy()).rows() {
+func (c *tenantAdminCommand) printConsumer(consumer *warifuv1.Consumer) error {
+	return client.PrintMessage(c.sys, &c.out, consumer, func(w io.Writer) {
+		output.Row(w, "name", output.Plain(consumer.GetName()))
+		for _, field := range declaredPolicyOf(consumer.GetPolicy()).rows() {
 			output.Row(w, field[0], field[1])
 		}
-		output.Row(w, "labels", labelText(m.GetLabels()))
-		output.Row(w, "note", output.OrDash(output.Plain(m.GetNote())))
-		output.Row(w, "version", output.Number(m.GetVersion()))
-		output.Row(w, "policy version", output.OrDash(m.GetPolicyVersion()))
-		output.Row(w, "created", output.Time(m.GetCreatedAt()))
-		output.Row(w, "updated", output.Time(m.GetUpdatedAt()))
+		output.Row(w, "labels", labelText(consumer.GetLabels()))
+		output.Row(w, "note", output.OrDash(output.Plain(consumer.GetNote())))
+		output.Row(w, "version", output.Number(consumer.GetVersion()))
+		output.Row(w, "policy version", output.OrDash(consumer.GetPolicyVersion()))
+		output.Row(w, "created", output.Time(consumer.GetCreatedAt()))
+		output.Row(w, "updated", output.Time(consumer.GetUpdatedAt()))
 	})
 }
 
@@ -182,11 +182,11 @@ func newConsumersList(sys *system.System) *cobra.Command {
 			})
 		}
 		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListConsumersResponse).GetConsumers,
-			[]string{"NAME", "WINDOW", "RETENTION", "ON LEASE LOSS", "ON UNAVAILABLE", "LABELS", "VERSION", "UPDATED"}, func(m *warifuv1.Consumer) []string {
-				p := declaredPolicyOf(m.GetPolicy())
+			[]string{"NAME", "WINDOW", "RETENTION", "ON LEASE LOSS", "ON UNAVAILABLE", "LABELS", "VERSION", "UPDATED"}, func(consumer *warifuv1.Consumer) []string {
+				p := declaredPolicyOf(consumer.GetPolicy())
 				return []string{
-					output.Plain(m.GetName()), output.OrDash(p.RedeliveryWindow), output.OrDash(p.Retention), p.OnLeaseLoss, p.OnUnavailable, labelText(m.GetLabels()),
-					output.Number(m.GetVersion()), output.Time(m.GetUpdatedAt()),
+					output.Plain(consumer.GetName()), output.OrDash(p.RedeliveryWindow), output.OrDash(p.Retention), p.OnLeaseLoss, p.OnUnavailable, labelText(consumer.GetLabels()),
+					output.Number(consumer.GetVersion()), output.Time(consumer.GetUpdatedAt()),
 				}
 			})
 	}

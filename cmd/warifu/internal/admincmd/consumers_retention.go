@@ -114,15 +114,15 @@ func (c *applyRetentionCommand) run(ctx context.Context, name string) (*warifuv1
 }
 
 func (c *applyRetentionCommand) job(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
-	a, err := client.Call(ctx, &c.client, c.retention.GetRetentionJob, &warifuv1.GetRetentionJobRequest{Tenant: c.client.Tenant(), Consumer: name})
-	return a.GetJob(), err
+	resp, err := client.Call(ctx, &c.client, c.retention.GetRetentionJob, &warifuv1.GetRetentionJobRequest{Tenant: c.client.Tenant(), Consumer: name})
+	return resp.GetJob(), err
 }
 
 func (c *applyRetentionCommand) update(ctx context.Context, name string, action warifuv1.RetentionJobAction) (*warifuv1.RetentionJob, error) {
-	a, err := client.Call(ctx, &c.client, c.retention.UpdateRetentionJob, &warifuv1.UpdateRetentionJobRequest{
+	resp, err := client.Call(ctx, &c.client, c.retention.UpdateRetentionJob, &warifuv1.UpdateRetentionJobRequest{
 		Tenant: c.client.Tenant(), Consumer: name, Action: action, Change: c.change.Message(c.change.ExpectedVersion, c.change.DryRun),
 	})
-	return a.GetJob(), err
+	return resp.GetJob(), err
 }
 
 func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifuv1.RetentionJob, error) {
@@ -140,11 +140,11 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 	output.Row(c.sys.Stderr, fmt.Sprintf("%d records: %d will expire later, %d sooner", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
 	var job *warifuv1.RetentionJob
 	err = c.change.Apply(ctx, name, effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
-		a, err := client.Call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
+		resp, err := client.Call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
 			Tenant: c.client.Tenant(), Consumer: name, Change: c.change.Message(version, dryRun),
 		})
-		job = a.GetJob()
-		return a.GetConsequence(), err
+		job = resp.GetJob()
+		return resp.GetConsequence(), err
 	})
 	return job, err
 }
@@ -153,17 +153,17 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 func (c *applyRetentionCommand) preview(ctx context.Context, name string) (sum *warifuv1.RetentionEffect, version int64, err error) {
 	sum = &warifuv1.RetentionEffect{}
 	for token := ""; ; {
-		a, err := client.Call(ctx, &c.client, c.retention.PreviewRetention, &warifuv1.PreviewRetentionRequest{
+		resp, err := client.Call(ctx, &c.client, c.retention.PreviewRetention, &warifuv1.PreviewRetentionRequest{
 			Tenant: c.client.Tenant(), Consumer: name, PageToken: token,
 		})
 		if err != nil {
 			return nil, 0, err
 		}
-		addEffect(sum, a.GetEffect())
+		addEffect(sum, resp.GetEffect())
 		if token == "" {
-			version = a.GetVersion()
+			version = resp.GetVersion()
 		}
-		switch next := a.GetNextPageToken(); {
+		switch next := resp.GetNextPageToken(); {
 		case next == "":
 			return sum, version, nil
 		case next == token:

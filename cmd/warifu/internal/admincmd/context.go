@@ -207,10 +207,10 @@ type contextOutput struct {
 	ClientKey  string `json:"clientKeyFile,omitempty"`
 }
 
-func contextOutputOf(k *client.ContextFile, name string) contextOutput {
-	c := k.Contexts[name]
+func contextOutputOf(file *client.ContextFile, name string) contextOutput {
+	c := file.Contexts[name]
 	out := contextOutput{
-		Name: name, Current: name == k.Current, URL: c.URL, APIKeyFile: c.APIKeyFile, Tenant: c.Tenant,
+		Name: name, Current: name == file.Current, URL: c.URL, APIKeyFile: c.APIKeyFile, Tenant: c.Tenant,
 		CAFile: c.CAFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile,
 	}
 	if c.APIKey != "" {

@@ -55,7 +55,7 @@ func newJobsList(sys *system.System) *cobra.Command {
 		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListJobsResponse).GetJobs,
 			[]string{"ID", "KIND", "STATE", "TENANT ID", "DONE", "ERROR", "UPDATED"}, func(j *warifuv1.Job) []string {
 				return []string{
-					output.Plain(j.GetId()), output.Plain(j.GetKind()), output.Enum(j.GetState(), "JOB_STATE_"), output.Number(j.GetTenantId()), progress(j),
+					output.Plain(j.GetId()), output.Plain(j.GetKind()), output.Enum(j.GetState(), "JOB_STATE_"), output.Number(j.GetTenantId()), jobProgress(j),
 					output.OrDash(output.Plain(j.GetError())), output.Time(j.GetUpdatedAt()),
 				}
 			})
@@ -63,7 +63,7 @@ func newJobsList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-func progress(j *warifuv1.Job) string {
+func jobProgress(j *warifuv1.Job) string {
 	if j.GetTotal() == 0 {
 		return output.Number(j.GetDone())
 	}

@@ -118,9 +118,9 @@ func newKeysList(sys *system.System) *cobra.Command {
 	return cmd
 }
 
-func keyPages(ctx context.Context, f *client.Flags, api warifuv1connect.TenantAdminServiceClient, tenant string) func(uint32, string) (*warifuv1.ListKeysResponse, error) {
+func keyPages(ctx context.Context, remote *client.Flags, api warifuv1connect.TenantAdminServiceClient, tenant string) func(uint32, string) (*warifuv1.ListKeysResponse, error) {
 	return func(size uint32, token string) (*warifuv1.ListKeysResponse, error) {
-		return client.Call(ctx, f, api.ListKeys, &warifuv1.ListKeysRequest{Tenant: tenant, PageSize: size, PageToken: token})
+		return client.Call(ctx, remote, api.ListKeys, &warifuv1.ListKeysRequest{Tenant: tenant, PageSize: size, PageToken: token})
 	}
 }
 

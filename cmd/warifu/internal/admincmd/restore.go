@@ -54,8 +54,8 @@ func (c *restoreCommand) currentMark(ctx context.Context) (*warifuv1.Restore, er
 		return nil, err
 	}
 	c.api = warifuv1connect.NewPlatformAdminServiceClient(conn)
-	a, err := client.Call(ctx, &c.client, c.api.GetRestore, &warifuv1.GetRestoreRequest{})
-	return a.GetRestore(), err
+	resp, err := client.Call(ctx, &c.client, c.api.GetRestore, &warifuv1.GetRestoreRequest{})
+	return resp.GetRestore(), err
 }
 
 func (c *restoreCommand) print(r *warifuv1.Restore) error {
@@ -111,18 +111,18 @@ See 'warifu restore --help' for the effect on claims.`,
 		"; up to 1h ahead, to allow for producer clocks (default: the store's current time)")
 	cmd.Flags().StringVar(&to, "restored-to", "", "`time` that the backup captured, for information only: "+pastForms)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		m := &warifuv1.MarkRestoredRequest{}
+		req := &warifuv1.MarkRestoredRequest{}
 		var err error
-		if m.At, err = timeOrFromNow(sys.Now(), "--at", at); err != nil {
+		if req.At, err = timeOrFromNow(sys.Now(), "--at", at); err != nil {
 			return err
 		}
-		if m.RestoredTo, err = timeOrAgo(sys.Now(), "--restored-to", to); err != nil {
+		if req.RestoredTo, err = timeOrAgo(sys.Now(), "--restored-to", to); err != nil {
 			return err
 		}
 		return c.changeMark(cmd.Context(), "mark", func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
-			m.Change = change
-			a, err := client.Call(ctx, &c.client, c.api.MarkRestored, m)
-			return a.GetRestore(), a.GetConsequence(), err
+			req.Change = change
+			resp, err := client.Call(ctx, &c.client, c.api.MarkRestored, req)
+			return resp.GetRestore(), resp.GetConsequence(), err
 		})
 	}
 	return cmd
@@ -147,8 +147,8 @@ event_time up to the mark still return TOO_OLD.`,
 				output.Row(sys.Stderr, "no restore has been marked")
 				return nil, nil, nil
 			}
-			a, err := client.Call(ctx, &c.client, c.api.AcceptRestore, &warifuv1.AcceptRestoreRequest{Change: change})
-			return a.GetRestore(), a.GetConsequence(), err
+			resp, err := client.Call(ctx, &c.client, c.api.AcceptRestore, &warifuv1.AcceptRestoreRequest{Change: change})
+			return resp.GetRestore(), resp.GetConsequence(), err
 		})
 	}
 	return cmd

@@ -50,8 +50,8 @@ func (c *sweepCommand) connect() error {
 }
 
 func (c *sweepCommand) get(ctx context.Context) (*warifuv1.Sweeps, error) {
-	a, err := client.Call(ctx, &c.client, c.api.GetSweep, &warifuv1.GetSweepRequest{})
-	return a.GetSweeps(), err
+	resp, err := client.Call(ctx, &c.client, c.api.GetSweep, &warifuv1.GetSweepRequest{})
+	return resp.GetSweeps(), err
 }
 
 func (c *sweepCommand) print(s *warifuv1.Sweeps) error {
@@ -60,9 +60,9 @@ func (c *sweepCommand) print(s *warifuv1.Sweeps) error {
 			output.Row(w, fmt.Sprintf("paused since %s by %s: %s", output.Time(p.GetSince()), output.OrDash(output.Plain(p.GetActor())), output.OrDash(output.Plain(p.GetReason()))))
 		}
 		output.Row(w, "SHARD", "STATE", "LAG", "BACKLOG", "DELETED", "IN LAST RUN", "EXPIRING/S", "FINISHED", "ERROR")
-		for _, x := range s.GetShards() {
-			output.Row(w, output.Number(int64(x.GetShard())), output.Enum(x.GetState(), "SWEEP_STATE_"), x.GetLag().AsDuration().Round(time.Second).String(), output.Number(x.GetBacklog()),
-				output.Number(x.GetDeleted()), output.Number(x.GetRunDeleted()), fmt.Sprintf("%.1f", x.GetExpiringPerSecond()), output.Time(x.GetDoneAt()), output.OrDash(output.Plain(x.GetError())))
+		for _, shard := range s.GetShards() {
+			output.Row(w, output.Number(int64(shard.GetShard())), output.Enum(shard.GetState(), "SWEEP_STATE_"), shard.GetLag().AsDuration().Round(time.Second).String(), output.Number(shard.GetBacklog()),
+				output.Number(shard.GetDeleted()), output.Number(shard.GetRunDeleted()), fmt.Sprintf("%.1f", shard.GetExpiringPerSecond()), output.Time(shard.GetDoneAt()), output.OrDash(output.Plain(shard.GetError())))
 		}
 	})
 }
@@ -116,13 +116,13 @@ command waits for it. Claims take priority over the sweep.`,
 		}
 		var sum sweepTotals
 		for !sum.Complete {
-			a, err := client.Call(cmd.Context(), &c.client, c.api.RunSweep, &warifuv1.RunSweepRequest{TimeMax: c.timeMax()})
+			resp, err := client.Call(cmd.Context(), &c.client, c.api.RunSweep, &warifuv1.RunSweepRequest{TimeMax: c.timeMax()})
 			if err != nil {
 				return err
 			}
-			sum.Looked += a.GetLooked()
-			sum.Deleted += a.GetDeleted()
-			sum.Held, sum.Complete = int64(a.GetHeld()), a.GetComplete()
+			sum.Looked += resp.GetLooked()
+			sum.Deleted += resp.GetDeleted()
+			sum.Held, sum.Complete = int64(resp.GetHeld()), resp.GetComplete()
 		}
 		return c.out.Write(sys.Stdout, sum, func(w io.Writer) {
 			output.Row(w, "scanned", output.Number(sum.Looked))
@@ -164,16 +164,16 @@ func newSweepPreview(sys *system.System) *cobra.Command {
 func newSweepPause(sys *system.System) *cobra.Command {
 	return newSweepChange(sys, "pause", "Pause the sweep on all servers until it is resumed", `  warifu sweep pause --reason "database maintenance"`,
 		func(ctx context.Context, c *sweepCommand, _ int64, dryRun bool) (*warifuv1.Sweeps, error) {
-			a, err := client.Call(ctx, &c.client, c.api.PauseSweep, &warifuv1.PauseSweepRequest{Change: c.change.Message(0, dryRun)})
-			return a.GetSweeps(), err
+			resp, err := client.Call(ctx, &c.client, c.api.PauseSweep, &warifuv1.PauseSweepRequest{Change: c.change.Message(0, dryRun)})
+			return resp.GetSweeps(), err
 		})
 }
 
 func newSweepResume(sys *system.System) *cobra.Command {
 	return newSweepChange(sys, "resume", "Resume a paused sweep", `  warifu sweep resume --reason "maintenance is finished"`,
 		func(ctx context.Context, c *sweepCommand, version int64, dryRun bool) (*warifuv1.Sweeps, error) {
-			a, err := client.Call(ctx, &c.client, c.api.ResumeSweep, &warifuv1.ResumeSweepRequest{Change: c.change.Message(version, dryRun)})
-			return a.GetSweeps(), err
+			resp, err := client.Call(ctx, &c.client, c.api.ResumeSweep, &warifuv1.ResumeSweepRequest{Change: c.change.Message(version, dryRun)})
+			return resp.GetSweeps(), err
 		})
 }
 

@@ -55,9 +55,9 @@ func (c *tenantCommand) prepare() (err error) {
 }
 
 func (c *tenantCommand) get(ctx context.Context, name string) (*warifuv1.Tenant, error) {
-	a, err := client.Call(ctx, &c.client, c.api.GetTenant, &warifuv1.GetTenantRequest{Name: name})
-	c.tenantID = a.GetTenant().GetId()
-	return a.GetTenant(), err
+	resp, err := client.Call(ctx, &c.client, c.api.GetTenant, &warifuv1.GetTenantRequest{Name: name})
+	c.tenantID = resp.GetTenant().GetId()
+	return resp.GetTenant(), err
 }
 
 func (c *tenantCommand) print(t *warifuv1.Tenant) error {
@@ -229,8 +229,8 @@ var suspendVerb = tenantVerb{
 extend and release claims that were already granted. 'warifu tenants resume' undoes it.`,
 	example: `  warifu tenants suspend shop --reason "runaway retry loop"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		a, err := client.Call(ctx, &c.client, c.api.SuspendTenant, &warifuv1.SuspendTenantRequest{Name: name, Change: change})
-		return a.GetTenant(), a.GetConsequence(), err
+		resp, err := client.Call(ctx, &c.client, c.api.SuspendTenant, &warifuv1.SuspendTenantRequest{Name: name, Change: change})
+		return resp.GetTenant(), resp.GetConsequence(), err
 	},
 }
 
@@ -238,8 +238,8 @@ var resumeVerb = tenantVerb{
 	use: "resume NAME", short: "Accept a suspended tenant's claims again",
 	example: `  warifu tenants resume shop --reason "the retry loop is fixed"`,
 	send: func(ctx context.Context, c *tenantCommand, name string, change *warifuv1.Change) (*warifuv1.Tenant, *warifuv1.Consequence, error) {
-		a, err := client.Call(ctx, &c.client, c.api.ResumeTenant, &warifuv1.ResumeTenantRequest{Name: name, Change: change})
-		return a.GetTenant(), nil, err
+		resp, err := client.Call(ctx, &c.client, c.api.ResumeTenant, &warifuv1.ResumeTenantRequest{Name: name, Change: change})
+		return resp.GetTenant(), nil, err
 	},
 }
 
@@ -255,8 +255,8 @@ records (see 'warifu jobs list'). This cannot be undone.`,
 				return nil, nil, err
 			}
 		}
-		a, err := client.Call(ctx, &c.client, c.api.DeleteTenant, &warifuv1.DeleteTenantRequest{Name: name, ExpectedId: c.tenantID, Change: change})
-		return a.GetTenant(), a.GetConsequence(), err
+		resp, err := client.Call(ctx, &c.client, c.api.DeleteTenant, &warifuv1.DeleteTenantRequest{Name: name, ExpectedId: c.tenantID, Change: change})
+		return resp.GetTenant(), resp.GetConsequence(), err
 	},
 }
 

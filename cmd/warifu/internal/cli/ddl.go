@@ -45,31 +45,31 @@ and needs no Warifu server.`,
 	return cmd
 }
 
-func newSchemaCommand(sys *system.System, t *sdkSchema) *cobra.Command {
-	cmd := &cobra.Command{Use: t.name, Short: t.short, Long: t.long, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
-	cmd.Example = fmt.Sprintf("  warifu %s ddl --dialect postgres | psql", t.name)
-	cmd.AddCommand(newDDL(sys, t))
+func newSchemaCommand(sys *system.System, schema *sdkSchema) *cobra.Command {
+	cmd := &cobra.Command{Use: schema.name, Short: schema.short, Long: schema.long, GroupID: cmdline.GroupTools, Args: cobra.NoArgs, RunE: cmdline.NeedsCommand}
+	cmd.Example = fmt.Sprintf("  warifu %s ddl --dialect postgres | psql", schema.name)
+	cmd.AddCommand(newDDL(sys, schema))
 	return cmd
 }
 
-func newDDL(sys *system.System, t *sdkSchema) *cobra.Command {
+func newDDL(sys *system.System, schema *sdkSchema) *cobra.Command {
 	var dialect, table string
 	cmd := &cobra.Command{
 		Use: "ddl", Short: "Print the statements that create the tables", Args: cobra.NoArgs,
 		Long: `Prints the statements that create the tables, without connecting to a database.
 Add them to your own migrations. They are safe to run more than once. The first
 line gives the version of the table format.`,
-		Example: fmt.Sprintf("  warifu %[1]s ddl --dialect postgres | psql\n  warifu %[1]s ddl --dialect sqlite --table events | sqlite3 shop.db", t.name),
+		Example: fmt.Sprintf("  warifu %[1]s ddl --dialect postgres | psql\n  warifu %[1]s ddl --dialect sqlite --table events | sqlite3 shop.db", schema.name),
 	}
-	known := strings.Join(t.dialects, ", ")
+	known := strings.Join(schema.dialects, ", ")
 	cmd.Flags().StringVar(&dialect, "dialect", "", "SQL dialect: "+known)
-	cmd.Flags().StringVar(&table, "table", t.table, t.tableHelp)
-	_ = cmd.RegisterFlagCompletionFunc("dialect", cobra.FixedCompletions(t.dialects, cobra.ShellCompDirectiveNoFileComp))
+	cmd.Flags().StringVar(&table, "table", schema.table, schema.tableHelp)
+	_ = cmd.RegisterFlagCompletionFunc("dialect", cobra.FixedCompletions(schema.dialects, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(*cobra.Command, []string) error {
-		if !slices.Contains(t.dialects, dialect) {
+		if !slices.Contains(schema.dialects, dialect) {
 			return exit.Usagef("--dialect must be one of %s, not %q", known, dialect)
 		}
-		text, err := t.ddl(dialect, table)
+		text, err := schema.ddl(dialect, table)
 		if err != nil {
 			return exit.With(exit.Usage, err)
 		}

@@ -16,18 +16,18 @@ type backupConfig struct {
 
 // validateBackups checks the settings without accessing the directory.
 func (c *Config) validateBackups() error {
-	var p validationErrors
+	var errs validationErrors
 	if c.BackupEvery != 0 && c.BackupEvery < backup.EveryMin {
-		p.addf("backup_every", "must be 0 or at least %v, not %v", backup.EveryMin, c.BackupEvery)
+		errs.addf("backup_every", "must be 0 or at least %v, not %v", backup.EveryMin, c.BackupEvery)
 	}
 	if c.BackupKeep < 1 || c.BackupKeep > backup.KeepMax {
-		p.addf("backup_keep", "must be between 1 and %d, not %d", backup.KeepMax, c.BackupKeep)
+		errs.addf("backup_keep", "must be between 1 and %d, not %d", backup.KeepMax, c.BackupKeep)
 	}
 	switch {
 	case c.BackupDir == "" && c.BackupEvery != 0:
-		p.addf("backup_dir", "is required when backup_every is set")
+		errs.addf("backup_dir", "is required when backup_every is set")
 	case c.BackupDir != "" && c.target.IsSQL():
-		p.addf("backup_dir", "applies only to the embedded store; back up a database with its own tools")
+		errs.addf("backup_dir", "applies only to the embedded store; back up a database with its own tools")
 	}
-	return errors.Join(p...)
+	return errors.Join(errs...)
 }

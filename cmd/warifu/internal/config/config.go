@@ -90,23 +90,23 @@ func (e *validationErrors) between(key string, d, least, most time.Duration) {
 
 // validate checks the server's own settings. TenantTable checks the tenants.
 func (c *Config) validate() error {
-	var p validationErrors
+	var errs validationErrors
 	if _, _, err := net.SplitHostPort(c.Listen); err != nil {
-		p.addf("listen", "%q is not host:port", c.Listen)
+		errs.addf("listen", "%q is not host:port", c.Listen)
 	}
 	if _, _, err := net.SplitHostPort(c.MetricsListen); err != nil && c.MetricsListen != "" {
-		p.addf("metrics_listen", "%q is not host:port; leave it empty to disable metrics", c.MetricsListen)
+		errs.addf("metrics_listen", "%q is not host:port; leave it empty to disable metrics", c.MetricsListen)
 	}
 	if c.Data == "" {
-		p.addf("data", "must not be empty")
+		errs.addf("data", "must not be empty")
 	}
 	if _, err := c.Level(); err != nil {
-		p.addf("log_level", "%q is not debug, info, warn or error", c.LogLevel)
+		errs.addf("log_level", "%q is not debug, info, warn or error", c.LogLevel)
 	}
-	p.choose("log_format", &c.LogFormat, system.LogAuto, system.LogText, system.LogJSON)
-	p.between("drain_delay", c.DrainDelay, 0, drainDelayMax)
-	p.between("shutdown_timeout", c.ShutdownTimeout, time.Nanosecond, shutdownTimeoutMax)
-	return errors.Join(p...)
+	errs.choose("log_format", &c.LogFormat, system.LogAuto, system.LogText, system.LogJSON)
+	errs.between("drain_delay", c.DrainDelay, 0, drainDelayMax)
+	errs.between("shutdown_timeout", c.ShutdownTimeout, time.Nanosecond, shutdownTimeoutMax)
+	return errors.Join(errs...)
 }
 
 const (

@@ -47,37 +47,37 @@ type servingConfig struct {
 }
 
 func (c *Config) validateServing() error {
-	var p validationErrors
+	var errs validationErrors
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		p.addf("tls_cert_file", "must be set together with tls_key_file")
+		errs.addf("tls_cert_file", "must be set together with tls_key_file")
 	}
 	if c.TLSClientCA != "" && c.TLSCert == "" {
-		p.addf("tls_client_ca_file", "requires tls_cert_file and tls_key_file")
+		errs.addf("tls_client_ca_file", "requires tls_cert_file and tls_key_file")
 	}
 	if c.JournalSize < journal.BytesMin {
-		p.addf("journal_size", "must be at least %s", input.FormatSize(journal.BytesMin))
+		errs.addf("journal_size", "must be at least %s", input.FormatSize(journal.BytesMin))
 	}
 	if c.JournalGrace < time.Second {
-		p.addf("journal_grace", "must be at least 1s, not %v", c.JournalGrace)
+		errs.addf("journal_grace", "must be at least 1s, not %v", c.JournalGrace)
 	}
 	for key, n := range map[string]int64{
 		"quota_requests": c.Requests, "quota_items": c.Items, "quota_live_leases": c.LiveLeases,
 		"quota_keys": c.Keys, "quota_bytes": c.Bytes, "quota_in_doubt": c.InDoubt,
 	} {
 		if n < 0 {
-			p.addf(key, "%d is negative", n)
+			errs.addf(key, "%d is negative", n)
 		}
 	}
 	if age := c.DirectoryMaxAge; age != 0 && age < tenant.AgeMaxMin {
-		p.addf("directory_max_age", "must be 0 or at least %v, not %v", tenant.AgeMaxMin, age)
+		errs.addf("directory_max_age", "must be 0 or at least %v, not %v", tenant.AgeMaxMin, age)
 	}
 	if _, err := parseKEKFiles(c.SealKeys); err != nil {
-		p.addf("seal_key_files", "%w", err)
+		errs.addf("seal_key_files", "%w", err)
 	}
 	if c.SealKeys != "" && len(c.Tenants) > 0 {
-		p.addf("seal_key_files", "cannot be used with tenants in the configuration file, which have no data keys; create the tenants in the store")
+		errs.addf("seal_key_files", "cannot be used with tenants in the configuration file, which have no data keys; create the tenants in the store")
 	}
-	return errors.Join(p...)
+	return errors.Join(errs...)
 }
 
 // CheckServing checks the listen address, certificates and key files without opening the store.

@@ -22,12 +22,12 @@ const (
 
 // validateSweep must run after validateStore, which sets c.target.
 func (c *Config) validateSweep() error {
-	var p validationErrors
+	var errs validationErrors
 	least := sweepGraceMin
 	if c.target.IsSQL() {
 		least = claim.SweepGrace
 	}
-	p.between("sweep_grace", c.SweepGrace, least, sweepGraceMax)
-	p.between("sweep_period", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax)
-	return errors.Join(p...)
+	errs.between("sweep_grace", c.SweepGrace, least, sweepGraceMax)
+	errs.between("sweep_period", c.SweepPeriod, sweep.PeriodMin, sweep.PeriodMax)
+	return errors.Join(errs...)
 }

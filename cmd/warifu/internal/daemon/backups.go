@@ -19,7 +19,7 @@ import (
 const backupBytesPerSecond = 64 << 20
 
 // openBackups sets up online backups of the embedded store if backup_dir is set.
-func (d *daemon) openBackups(p *components, store *stores.Store) (err error) {
+func (d *daemon) openBackups(comps *components, store *stores.Store) (err error) {
 	if d.config.BackupDir == "" {
 		return nil
 	}
@@ -27,11 +27,11 @@ func (d *daemon) openBackups(p *components, store *stores.Store) (err error) {
 	if fs == nil {
 		fs = vfs.Default
 	}
-	if p.backupLock, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
+	if comps.backupLock, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
 		return exit.With(exit.Precondition, fmt.Errorf("backup_dir: %w", err))
 	}
 	warnIfNotPrivate(d.log, d.config.BackupDir)
-	p.admin.Backups, err = backup.New(backup.Config{
+	comps.admin.Backups, err = backup.New(backup.Config{
 		Store: &backupDir{store: store.Embedded, fs: fs, dir: d.config.BackupDir}, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 	})

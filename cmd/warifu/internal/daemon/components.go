@@ -49,63 +49,63 @@ type components struct {
 // openComponents creates the components without starting them. Until the syncer first reads the
 // registry, the tenant cache holds only the tenants of the configuration file.
 func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (*components, error) {
-	p := &components{directory: tenant.NewDirectory(configured), store: store.Store}
+	comps := &components{directory: tenant.NewDirectory(configured), store: store.Store}
 	owner := "server-" + uuid.NewString()
-	err := errors.Join(d.openEncryption(p, store), d.openSyncer(p, store, configured), d.openQuotas(p, store, owner))
+	err := errors.Join(d.openEncryption(comps, store), d.openSyncer(comps, store, configured), d.openQuotas(comps, store, owner))
 	if err != nil {
 		return nil, err
 	}
-	if err := d.openLeaseMonitor(p, store, owner); err != nil {
+	if err := d.openLeaseMonitor(comps, store, owner); err != nil {
 		return nil, err
 	}
-	p.losses = &lossReporter{
-		store: store.Database, mark: d.config.OnHistoryLoss == config.HistoryLossMark, refresh: p.syncer.Refresh,
+	comps.losses = &lossReporter{
+		store: store.Database, mark: d.config.OnHistoryLoss == config.HistoryLossMark, refresh: comps.syncer.Refresh,
 		drain: d.config.StoreTimeout + arbiter.PollMax, log: d.log,
 	}
-	p.admin = &server.Platform{
-		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: p.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
+	comps.admin = &server.Platform{
+		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: comps.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
 		SweepPeriod: d.config.SweepPeriod, Activity: store.Activity, Consumers: store.Consumers,
 	}
-	if p.ring != nil {
-		p.admin.DataKeys = p.ring
+	if comps.ring != nil {
+		comps.admin.DataKeys = comps.ring
 	}
-	err = d.openBackups(p, store)
+	err = d.openBackups(comps, store)
 	if err == nil {
-		err = d.openJournal(p)
+		err = d.openJournal(comps)
 	}
 	if err == nil {
-		err = d.openReconciler(p, store)
+		err = d.openReconciler(comps, store)
 	}
 	if err != nil {
-		return nil, errors.Join(err, p.close())
+		return nil, errors.Join(err, comps.close())
 	}
-	return p, nil
+	return comps, nil
 }
 
-func (d *daemon) openSyncer(p *components, store *stores.Store, configured *tenant.Table) (err error) {
-	p.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
-		Registry: store.Registry, Directory: p.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
+func (d *daemon) openSyncer(comps *components, store *stores.Store, configured *tenant.Table) (err error) {
+	comps.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
+		Registry: store.Registry, Directory: comps.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
 		OnChange: func(c *registry.Changes) {
-			if p.ring != nil {
-				p.ring.Update(*c)
+			if comps.ring != nil {
+				comps.ring.Update(*c)
 			}
 		},
 	})
 	return err
 }
 
-func (d *daemon) openQuotas(p *components, store *stores.Store, owner string) (err error) {
+func (d *daemon) openQuotas(comps *components, store *stores.Store, owner string) (err error) {
 	start := d.sys.Now()
-	p.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.Now().Sub(start) }})
+	comps.quotas, err = quotas.New(quotas.Config{Monotonic: func() time.Duration { return d.sys.Now().Sub(start) }})
 	if err != nil {
 		return err
 	}
 	defaults := d.config.Quotas()
-	p.usageScan, err = quotas.NewCensus(quotas.CensusConfig{
-		Quotas: p.quotas, Registry: store.Registry, Store: store.Store, Owner: owner, Logger: d.log,
+	comps.usageScan, err = quotas.NewCensus(quotas.CensusConfig{
+		Quotas: comps.quotas, Registry: store.Registry, Store: store.Store, Owner: owner, Logger: d.log,
 		Tenants: func() (all []quotas.Tenant) {
-			for t := range p.directory.Table().Tenants() {
+			for t := range comps.directory.Table().Tenants() {
 				if t.State != registry.TenantDeleting && t.State != registry.TenantDeleted {
 					all = append(all, quotas.Tenant{ID: t.ID, Limits: defaults.Resolve(t.Limits)})
 				}

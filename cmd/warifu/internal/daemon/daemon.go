@@ -136,28 +136,28 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 		return err
 	}
 	defer t.close()
-	p, err := d.openComponents(store, table)
+	comps, err := d.openComponents(store, table)
 	if err != nil {
 		return err
 	}
-	snapshot, err := p.syncer.First(stop)
+	snapshot, err := comps.syncer.First(stop)
 	if err == nil {
-		err = d.checkEncryptionKeys(stop, &snapshot, p.ring)
+		err = d.checkEncryptionKeys(stop, &snapshot, comps.ring)
 	}
 	if err != nil {
-		return errors.Join(err, p.close())
+		return errors.Join(err, comps.close())
 	}
-	if err := t.registerMetrics(store, p); err != nil {
-		return errors.Join(err, p.close())
+	if err := t.registerMetrics(store, comps); err != nil {
+		return errors.Join(err, comps.close())
 	}
 	srv, err := server.New(server.Config{
-		Store: p.store, StoreTime: store.Time, Arbiter: store.Arbiter, Directory: p.directory, Platform: p.admin, Logger: d.log,
-		Quotas: p.quotas, QuotaDefaults: d.config.Quotas(), Journal: p.journal, Synced: p.syncer,
+		Store: comps.store, StoreTime: store.Time, Arbiter: store.Arbiter, Directory: comps.directory, Platform: comps.admin, Logger: d.log,
+		Quotas: comps.quotas, QuotaDefaults: d.config.Quotas(), Journal: comps.journal, Synced: comps.syncer,
 		Registry: t.registry, Tracer: t.tracer, Clock: d.sys.Now, Version: d.sys.Build().Version, PageTokenKey: pageTokens, EventHashKey: d.hashKey,
 		Console: d.config.Console, Docs: d.config.Docs, Streams: true, PublicPath: d.config.PublicPath, SignOn: signOn,
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("build the server: %w", err), p.close())
+		return errors.Join(fmt.Errorf("build the server: %w", err), comps.close())
 	}
 	// Shutdown order: the listeners, then the server's loops, which finish the requests that they
 	// accepted, then the store's loop.
@@ -165,10 +165,10 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	engine, loop, listeners := workers.New(exited), workers.New(exited), workers.New(exited)
 	engine.Start("store", store.Run)
 	loop.Start("server", srv.Run)
-	p.start(loop)
+	comps.start(loop)
 	public, err = d.withTLS(public, t)
 	if err != nil {
-		return errors.Join(err, loop.Stop(), engine.Stop(), p.close())
+		return errors.Join(err, loop.Stop(), engine.Stop(), comps.close())
 	}
 	api := server.NewHTTPServer(d.handler(srv, public.Addr()))
 	listeners.Start("listener", func(context.Context) error { return api.Serve(public) })
@@ -189,7 +189,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	longPolls := time.AfterFunc(LongPollGrace, loop.Cancel)
 	defer longPolls.Stop()
 	err = errors.Join(err, d.shutdown(api, metrics))
-	return errors.Join(err, listeners.Stop(), loop.Stop(), p.close(), engine.Stop())
+	return errors.Join(err, listeners.Stop(), loop.Stop(), comps.close(), engine.Stop())
 }
 
 func (d *daemon) withTLS(l net.Listener, t *telemetry) (net.Listener, error) {
@@ -260,10 +260,10 @@ func (d *daemon) openMetrics(ctx context.Context, srv *server.Server, listeners 
 		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	}
-	h := &http.Server{Handler: mux, ReadHeaderTimeout: metricsHeaderTimeout}
-	listeners.Start("metrics listener", func(context.Context) error { return h.Serve(listener) })
+	httpServer := &http.Server{Handler: mux, ReadHeaderTimeout: metricsHeaderTimeout}
+	listeners.Start("metrics listener", func(context.Context) error { return httpServer.Serve(listener) })
 	d.log.Info("metrics", "listen", listener.Addr().String())
-	return h, nil
+	return httpServer, nil
 }
 
 const metricsHeaderTimeout = 5 * time.Second

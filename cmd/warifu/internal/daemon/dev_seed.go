@@ -66,8 +66,8 @@ func seedChange(ctx context.Context, reg registry.Registry, tenantKey, platformK
 		c.Audit = append(c.Audit, registry.AuditEntry{Tenant: tenantID, Actor: "warifu dev", Action: action, Target: target, Reason: "initial setup"})
 	}
 	for i := range snapshot.Unreadable {
-		if f := &snapshot.Unreadable[i]; f.Ref.Kind == registry.KindTenant && f.Label == devTenantName {
-			return c, f.Err // the tenant exists, but its row is corrupt
+		if row := &snapshot.Unreadable[i]; row.Ref.Kind == registry.KindTenant && row.Label == devTenantName {
+			return c, row.Err // the tenant exists, but its row is corrupt
 		}
 	}
 	dev := claim.TenantID(0)

@@ -44,19 +44,19 @@ func (d *daemon) checkEncryptionKeys(ctx context.Context, snapshot *registry.Cha
 
 // openEncryption wraps the store in the encryption layer. It does so even without keys, so that a
 // result encrypted earlier is never returned as ciphertext.
-func (d *daemon) openEncryption(p *components, store *stores.Store) error {
+func (d *daemon) openEncryption(comps *components, store *stores.Store) error {
 	keks, err := d.config.KEKs()
 	if err != nil {
 		return exit.With(exit.Usage, err)
 	}
 	c := sealed.Config{Store: store.Store, WritePlain: len(keks) == 0, Logger: d.log, Clock: d.sys.Now}
 	if len(keks) > 0 {
-		p.ring, err = sealed.NewRing(sealed.RingConfig{Registry: store.Registry, KEKs: keks, Clock: d.sys.Now, Logger: d.log})
+		comps.ring, err = sealed.NewRing(sealed.RingConfig{Registry: store.Registry, KEKs: keks, Clock: d.sys.Now, Logger: d.log})
 		if err != nil {
 			return err
 		}
-		c.Keys = p.ring
+		c.Keys = comps.ring
 	}
-	p.store, err = sealed.New(c)
+	comps.store, err = sealed.New(c)
 	return err
 }

@@ -15,12 +15,12 @@ import (
 )
 
 // openReconciler creates the job that reconciles the fail-open journal with the store.
-func (d *daemon) openReconciler(p *components, store *stores.Store) (err error) {
-	if p.journal == nil {
+func (d *daemon) openReconciler(comps *components, store *stores.Store) (err error) {
+	if comps.journal == nil {
 		return nil
 	}
-	p.reconciler, err = settle.New(settle.Config{
-		Journal: p.journal, Store: store, Registry: store.Registry, Lenient: stores.Lenient(p.directory.Table),
+	comps.reconciler, err = settle.New(settle.Config{
+		Journal: comps.journal, Store: store, Registry: store.Registry, Lenient: stores.Lenient(comps.directory.Table),
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log, Grace: d.config.JournalGrace,
 	})
 	return err
@@ -37,22 +37,22 @@ func (t *telemetry) registerReconciler(s *settle.Settler) error {
 		t.counter("warifu_journal_findings_total", "Findings raised about unprotected runs.", func() int64 { return s.Stats().Findings }),
 		t.counter("warifu_journal_settle_failures_total", "Journal reconciliations that failed because the store or the registry was unavailable.", func() int64 { return s.Stats().Failures }),
 	}
-	for _, k := range []claim.Settlement{claim.RunUnchanged, claim.RunConflict, claim.MayRunTwice, claim.RunUnknown} {
+	for _, outcome := range []claim.Settlement{claim.RunUnchanged, claim.RunConflict, claim.MayRunTwice, claim.RunUnknown} {
 		errs = append(errs, t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "warifu_journal_settled_runs_total", Help: "Unprotected runs that were reconciled, by outcome.",
-			ConstLabels: prometheus.Labels{"settlement": strings.ToLower(k.String())},
-		}, func() float64 { return float64(s.Stats().Settled[k]) })))
+			ConstLabels: prometheus.Labels{"settlement": strings.ToLower(outcome.String())},
+		}, func() float64 { return float64(s.Stats().Settled[outcome]) })))
 	}
 	return errors.Join(errs...)
 }
 
-func (d *daemon) openJournal(p *components) (err error) {
+func (d *daemon) openJournal(comps *components) (err error) {
 	dir := d.config.JournalDir()
 	if dir == "" {
 		d.log.Info("no journal is configured, so FAIL_OPEN consumers fail closed on this server")
 		return nil
 	}
-	p.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: d.config.JournalSize, Clock: d.sys.Now, Logger: d.log})
+	comps.journal, err = journal.New(journal.Config{Dir: dir, BytesMax: d.config.JournalSize, Clock: d.sys.Now, Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("open the journal of unprotected runs in %s: %w", dir, err)
 	}

@@ -15,38 +15,38 @@ import (
 
 // openLeaseMonitor creates the monitor that marks claims as in doubt when their leases expire, and
 // the webhook dispatcher if one is configured.
-func (d *daemon) openLeaseMonitor(p *components, store *stores.Store, owner string) error {
+func (d *daemon) openLeaseMonitor(comps *components, store *stores.Store, owner string) error {
 	c := doubt.Config{
-		Store: p.store, Registry: store.Registry, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
+		Store: comps.store, Registry: store.Registry, Owner: owner, Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 		Hash:     func(eventID string) string { return interceptor.EventHash(d.hashKey, eventID) },
 		EventIDs: d.config.WebhookEventIDs,
 		TenantName: func(id claim.TenantID) string {
-			for t := range p.directory.Table().Tenants() {
+			for t := range comps.directory.Table().Tenants() {
 				if t.ID == id {
 					return t.Name
 				}
 			}
 			return ""
 		},
-		OnPut: func(id claim.TenantID, n int64) { p.quotas.Note(id, quotas.Delta{InDoubt: n}) },
+		OnPut: func(id claim.TenantID, n int64) { comps.quotas.Note(id, quotas.Delta{InDoubt: n}) },
 	}
 	sender, err := d.config.Webhook(d.sys)
 	if err != nil {
 		return exit.With(exit.Usage, err)
 	}
 	if sender != nil {
-		if p.webhooks, err = webhook.NewCourier(webhook.CourierConfig{Send: sender.Send, Pause: backoff.Sleep, Logger: d.log}); err != nil {
+		if comps.webhooks, err = webhook.NewCourier(webhook.CourierConfig{Send: sender.Send, Pause: backoff.Sleep, Logger: d.log}); err != nil {
 			return err
 		}
-		c.Courier = p.webhooks
+		c.Courier = comps.webhooks
 		d.log.Info("webhook notifications for in-doubt claims are enabled", "host", sender.Host())
 	}
-	p.leaseMonitor, err = doubt.New(c)
+	comps.leaseMonitor, err = doubt.New(c)
 	return err
 }
 
-func (t *telemetry) registerLeaseMonitor(p *components) error {
-	m := p.leaseMonitor
+func (t *telemetry) registerLeaseMonitor(comps *components) error {
+	m := comps.leaseMonitor
 	errs := []error{
 		t.counter("warifu_in_doubt_put_total", "Claims that this process marked as in doubt because a lease expired under HOLD or on the last allowed attempt.", func() int64 { return m.Counters().Put }),
 		t.counter("warifu_in_doubt_looked_total", "Leases that the lease monitor of this process checked.", func() int64 { return m.Counters().Looked }),
@@ -61,7 +61,7 @@ func (t *telemetry) registerLeaseMonitor(p *components) error {
 			return 0
 		}),
 	}
-	if c := p.webhooks; c != nil {
+	if c := comps.webhooks; c != nil {
 		errs = append(
 			errs,
 			t.counter("warifu_webhook_delivered_total", "Webhook messages that the receiver accepted.", func() int64 { return c.Counters().Delivered }),

@@ -13,9 +13,9 @@ import (
 
 // registerMetrics registers the metrics of the components that this package creates. Package server
 // registers the rest.
-func (t *telemetry) registerMetrics(store *stores.Store, p *components) error {
-	errs := []error{t.registerProcess(), t.registerUsageScan(p), t.registerReconciler(p.reconciler), t.registerLeaseMonitor(p), t.registerHistoryLoss(p.losses), t.registry.Register(certificateCollector{t}), t.registry.Register(&poolCollector{stats: store.Pools})}
-	if s, ok := p.store.(*sealed.Store); ok {
+func (t *telemetry) registerMetrics(store *stores.Store, comps *components) error {
+	errs := []error{t.registerProcess(), t.registerUsageScan(comps), t.registerReconciler(comps.reconciler), t.registerLeaseMonitor(comps), t.registerHistoryLoss(comps.losses), t.registry.Register(certificateCollector{t}), t.registry.Register(&poolCollector{stats: store.Pools})}
+	if s, ok := comps.store.(*sealed.Store); ok {
 		errs = append(errs, t.registerEncryption(s))
 	}
 	return errors.Join(errs...)
@@ -29,8 +29,8 @@ func (t *telemetry) counter(name, help string, read func() int64) error {
 	return t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
 }
 
-func (t *telemetry) registerUsageScan(p *components) error {
-	c := p.usageScan
+func (t *telemetry) registerUsageScan(comps *components) error {
+	c := comps.usageScan
 	return errors.Join(
 		t.counter("warifu_census_rounds_total", "Rounds of usage audits over all tenants that this server finished.", func() int64 { return c.Stats().Rounds }),
 		t.counter("warifu_census_tenants_total", "Usage audits of one tenant that this server finished.", func() int64 { return c.Stats().Tenants }),

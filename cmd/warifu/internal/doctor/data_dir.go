@@ -20,73 +20,73 @@ import (
 const freeBytesWarn = 2 << 30
 
 // checkDataDir inspects an embedded store's directory without changing it.
-func checkDataDir(dir string, now time.Time) []finding {
+func checkDataDir(dir string, now time.Time) []checkResult {
 	info, err := os.Stat(dir)
 	if err != nil {
-		return []finding{{"data", statusFail, err.Error()}}
+		return []checkResult{{"data", statusFail, err.Error()}}
 	}
 	if !info.IsDir() {
-		return []finding{{"data", statusFail, dir + " is not a directory"}}
+		return []checkResult{{"data", statusFail, dir + " is not a directory"}}
 	}
-	findings := []finding{checkStoreExists(dir)}
-	if findings[0].Status == statusOK {
-		findings = append(findings, checkFormat(dir), checkLock(dir))
+	results := []checkResult{checkStoreExists(dir)}
+	if results[0].Status == statusOK {
+		results = append(results, checkFormat(dir), checkLock(dir))
 		if !stores.Locked(dir) {
-			findings = append(findings, checkStoredTime(dir, now))
+			results = append(results, checkStoredTime(dir, now))
 		}
 	}
-	return append(findings, checkPermissions(dir, info), checkFreeSpace(dir))
+	return append(results, checkPermissions(dir, info), checkFreeSpace(dir))
 }
 
-func checkStoreExists(dir string) finding {
+func checkStoreExists(dir string) checkResult {
 	_, err := os.Stat(filepath.Join(dir, "STORE"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return finding{"store", statusWarn, dir + " has no store yet; the server creates one when it starts"}
+		return checkResult{"store", statusWarn, dir + " has no store yet; the server creates one when it starts"}
 	}
 	if err != nil {
-		return finding{"store", statusFail, err.Error()}
+		return checkResult{"store", statusFail, err.Error()}
 	}
-	return finding{"store", statusOK, dir}
+	return checkResult{"store", statusOK, dir}
 }
 
-func checkFormat(dir string) finding {
+func checkFormat(dir string) checkResult {
 	desc, err := engine.Peek(filepath.Join(dir, "db"), vfs.Default)
 	if err != nil {
-		return finding{"format", statusFail, err.Error()}
+		return checkResult{"format", statusFail, err.Error()}
 	}
 	if !desc.Exists {
-		return finding{"format", statusFail, "the storage engine's files are missing; restore the store from a backup"}
+		return checkResult{"format", statusFail, "the storage engine's files are missing; restore the store from a backup"}
 	}
-	return finding{"format", statusOK, fmt.Sprintf("engine format %s", desc.FormatMajorVersion)}
+	return checkResult{"format", statusOK, fmt.Sprintf("engine format %s", desc.FormatMajorVersion)}
 }
 
 // checkLock reports whether a server has locked the directory. The check passes either way.
-func checkLock(dir string) finding {
+func checkLock(dir string) checkResult {
 	lock, err := engine.LockDirectory(dir, vfs.Default)
 	if err != nil {
-		return finding{"lock", statusOK, "held: a server is running on this directory"}
+		return checkResult{"lock", statusOK, "held: a server is running on this directory"}
 	}
 	if err := lock.Close(); err != nil {
-		return finding{"lock", statusWarn, err.Error()}
+		return checkResult{"lock", statusWarn, err.Error()}
 	}
-	return finding{"lock", statusOK, "free: no server is running on this directory"}
+	return checkResult{"lock", statusOK, "free: no server is running on this directory"}
 }
 
-func checkPermissions(dir string, info fs.FileInfo) finding {
+func checkPermissions(dir string, info fs.FileInfo) checkResult {
 	if info.Mode().Perm()&0o077 != 0 {
-		return finding{"mode", statusWarn, fmt.Sprintf("other users can access %s (mode %04o); run chmod 700 on it", dir, info.Mode().Perm())}
+		return checkResult{"mode", statusWarn, fmt.Sprintf("other users can access %s (mode %04o); run chmod 700 on it", dir, info.Mode().Perm())}
 	}
-	return finding{"mode", statusOK, fmt.Sprintf("%04o", info.Mode().Perm())}
+	return checkResult{"mode", statusOK, fmt.Sprintf("%04o", info.Mode().Perm())}
 }
 
-func checkFreeSpace(dir string) finding {
+func checkFreeSpace(dir string) checkResult {
 	usage, err := vfs.Default.GetDiskUsage(dir)
 	if err != nil {
-		return finding{"space", statusFail, err.Error()}
+		return checkResult{"space", statusFail, err.Error()}
 	}
 	detail := input.FormatSize(float64(usage.AvailBytes)) + " free of " + input.FormatSize(float64(usage.TotalBytes))
 	if usage.AvailBytes < freeBytesWarn {
-		return finding{"space", statusWarn, detail + "; the server rejects new claims when space runs out"}
+		return checkResult{"space", statusWarn, detail + "; the server rejects new claims when space runs out"}
 	}
-	return finding{"space", statusOK, detail}
+	return checkResult{"space", statusOK, detail}
 }

@@ -27,8 +27,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// finding is the result of one check.
-type finding struct {
+type checkResult struct {
 	Check  string `json:"check"`
 	Status string `json:"status"`
 	Detail string `json:"detail"`
@@ -77,19 +76,19 @@ checks.`,
 		if live {
 			return d.live(cmd.Context())
 		}
-		findings, err := d.runChecks(cmd.Context())
+		results, err := d.runChecks(cmd.Context())
 		if err != nil {
 			return err
 		}
-		err = out.Write(sys.Stdout, findings, func(w io.Writer) {
-			for _, f := range findings {
-				output.Row(w, f.Status, f.Check, f.Detail)
+		err = out.Write(sys.Stdout, results, func(w io.Writer) {
+			for _, r := range results {
+				output.Row(w, r.Status, r.Check, r.Detail)
 			}
 		})
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(findings, func(f finding) bool { return f.Status == statusFail }) {
+		if slices.ContainsFunc(results, func(r checkResult) bool { return r.Status == statusFail }) {
 			return exit.With(exit.Failed, nil)
 		}
 		return nil
@@ -116,22 +115,22 @@ func (d *doctor) live(ctx context.Context) error {
 	return nil
 }
 
-func (d *doctor) runChecks(ctx context.Context) ([]finding, error) {
+func (d *doctor) runChecks(ctx context.Context) ([]checkResult, error) {
 	switch {
 	case slices.ContainsFunc([]string{"store", "store-file", "config"}, d.flags.Changed):
 		return d.checkStore(ctx)
 	case d.data != "":
 		return checkDataDir(d.data, d.sys.Now()), nil
 	}
-	findings, reachable := d.checkHealth(ctx)
+	results, reachable := d.checkHealth(ctx)
 	if reachable {
-		findings = append(findings, d.checkAPI(ctx)...)
+		results = append(results, d.checkAPI(ctx)...)
 	}
 	if d.sys.Env("WARIFU_STORE") == "" && d.sys.Env("WARIFU_STORE_FILE") == "" {
-		return findings, nil
+		return results, nil
 	}
 	more, err := d.checkStore(ctx)
-	return append(findings, more...), err
+	return append(results, more...), err
 }
 
 // clockSkewMax is the difference between this machine's clock and the server's above which doctor
@@ -140,46 +139,46 @@ func (d *doctor) runChecks(ctx context.Context) ([]finding, error) {
 const clockSkewMax = 5 * time.Second
 
 // checkHealth runs the checks that need no API key, and reports whether the server is up.
-func (d *doctor) checkHealth(ctx context.Context) ([]finding, bool) {
+func (d *doctor) checkHealth(ctx context.Context) ([]checkResult, bool) {
 	before := d.sys.Now()
 	alive, err := d.get(ctx, "/livez")
 	after := d.sys.Now()
 	if err != nil {
-		return []finding{{"server", statusFail, err.Error()}}, false
+		return []checkResult{{"server", statusFail, err.Error()}}, false
 	}
 	if alive.status != http.StatusOK {
-		return []finding{{"server", statusFail, fmt.Sprintf("%s/livez: HTTP status %d; is this a warifu server?", d.client.Server(), alive.status)}}, false
+		return []checkResult{{"server", statusFail, fmt.Sprintf("%s/livez: HTTP status %d; is this a warifu server?", d.client.Server(), alive.status)}}, false
 	}
-	findings := []finding{{"server", statusOK, d.client.Server()}, checkClockSkew(alive.date, before, after)}
+	results := []checkResult{{"server", statusOK, d.client.Server()}, checkClockSkew(alive.date, before, after)}
 	ready, err := d.get(ctx, "/readyz?verbose")
 	switch {
 	case err != nil:
-		findings = append(findings, finding{"ready", statusFail, err.Error()})
+		results = append(results, checkResult{"ready", statusFail, err.Error()})
 	case ready.status != http.StatusOK:
-		findings = append(findings, finding{"ready", statusFail, strings.Join(strings.Fields(ready.body), " ")})
+		results = append(results, checkResult{"ready", statusFail, strings.Join(strings.Fields(ready.body), " ")})
 	default:
-		findings = append(findings, finding{"ready", statusOK, strings.Join(strings.Fields(ready.body), " ")})
+		results = append(results, checkResult{"ready", statusOK, strings.Join(strings.Fields(ready.body), " ")})
 	}
-	return append(findings, checkServerStoreTime(ready.body)...), true
+	return append(results, checkServerStoreTime(ready.body)...), true
 }
 
-func checkClockSkew(date time.Time, before, after time.Time) finding {
+func checkClockSkew(date time.Time, before, after time.Time) checkResult {
 	if date.IsZero() {
-		return finding{"clock", statusWarn, "the server's response has no Date header"}
+		return checkResult{"clock", statusWarn, "the server's response has no Date header"}
 	}
 	// The Date header is truncated to whole seconds, so add the average error.
 	off := date.Add(500 * time.Millisecond).Sub(before.Add(after.Sub(before) / 2))
 	if off.Abs() > clockSkewMax {
-		return finding{"clock", statusWarn,
+		return checkResult{"clock", statusWarn,
 			fmt.Sprintf("the server's clock differs by %v; this matters for event times, which the server compares with its clock", off.Round(time.Second))}
 	}
-	return finding{"clock", statusOK, fmt.Sprintf("within %v of the server's clock", clockSkewMax)}
+	return checkResult{"clock", statusOK, fmt.Sprintf("within %v of the server's clock", clockSkewMax)}
 }
 
-func (d *doctor) checkAPI(ctx context.Context) []finding {
+func (d *doctor) checkAPI(ctx context.Context) []checkResult {
 	api, err := d.client.Claims()
 	if err != nil {
-		return []finding{{"api key", statusFail, err.Error()}}
+		return []checkResult{{"api key", statusFail, err.Error()}}
 	}
 	start := d.sys.Now()
 	policy, err := api.GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: doctorConsumer})
@@ -188,39 +187,39 @@ func (d *doctor) checkAPI(ctx context.Context) []finding {
 	case connect.CodeOf(err) == connect.CodePermissionDenied: // the key is valid but lacks this permission
 		accepted = "accepted, but not permitted to claim events of " + doctorConsumer
 	case err != nil && exit.CodeOf(d.client.WrapError(err)) != exit.Usage: // a usage error only means that the tenant rejects undeclared consumers
-		return []finding{{"api key", statusFail, err.Error()}}
+		return []checkResult{{"api key", statusFail, err.Error()}}
 	}
-	findings := []finding{
+	results := []checkResult{
 		{"api key", statusOK, accepted},
 		{"round trip", statusOK, d.sys.Now().Sub(start).Round(10 * time.Microsecond).String()},
 	}
 	if v := policy.GetProtocolVersion(); policy != nil && v != system.ProtocolVersion {
-		findings = append(findings, finding{"protocol", statusFail, fmt.Sprintf("the server uses version %d, but this client uses %d", v, system.ProtocolVersion)})
+		results = append(results, checkResult{"protocol", statusFail, fmt.Sprintf("the server uses version %d, but this client uses %d", v, system.ProtocolVersion)})
 	} else {
-		findings = append(findings, finding{"protocol", statusOK, fmt.Sprintf("version %d; this client is warifu %s", system.ProtocolVersion, d.sys.Build().Version)})
+		results = append(results, checkResult{"protocol", statusOK, fmt.Sprintf("version %d; this client is warifu %s", system.ProtocolVersion, d.sys.Build().Version)})
 	}
 	if d.write {
-		findings = append(findings, d.checkWrite(ctx))
+		results = append(results, d.checkWrite(ctx))
 	}
-	return findings
+	return results
 }
 
 const doctorConsumer = "warifu-doctor"
 
 // checkWrite claims and completes a new event in one durable write.
-func (d *doctor) checkWrite(ctx context.Context) finding {
+func (d *doctor) checkWrite(ctx context.Context) checkResult {
 	client, err := d.client.SDK()
 	if err != nil {
-		return finding{"write", statusFail, err.Error()}
+		return checkResult{"write", statusFail, err.Error()}
 	}
 	start := d.sys.Now()
 	resp, err := client.Record(ctx, warifu.Event{Consumer: doctorConsumer, ID: uuid.NewString()}, warifu.Completion{})
 	took := d.sys.Now().Sub(start)
 	if err = errors.Join(err, client.Close()); err != nil {
-		return finding{"write", statusFail, err.Error()}
+		return checkResult{"write", statusFail, err.Error()}
 	}
 	if !resp.Grant.Recorded {
-		return finding{"write", statusFail, "a new event got the unexpected decision " + resp.Decision.String()}
+		return checkResult{"write", statusFail, "a new event got the unexpected decision " + resp.Decision.String()}
 	}
-	return finding{"write", statusOK, "claimed and completed in " + took.Round(10*time.Microsecond).String()}
+	return checkResult{"write", statusOK, "claimed and completed in " + took.Round(10*time.Microsecond).String()}
 }

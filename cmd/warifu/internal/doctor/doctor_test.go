@@ -46,7 +46,7 @@ func TestDoctorJudgesPlans(t *testing.T) {
 		{"no plan", 0, []sqlstore.Plan{{Statement: "get", Err: context.Canceled}}, []string{"fail plan of get"}},
 	} {
 		var got []string
-		for _, f := range planFindings(sqlstore.Planned{Plans: c.plans, ClaimsBytes: c.bytes}) {
+		for _, f := range planResults(sqlstore.Planned{Plans: c.plans, ClaimsBytes: c.bytes}) {
 			got = append(got, f.Status+" "+f.Check)
 		}
 		if strings.Join(got, ", ") != strings.Join(c.want, ", ") {

@@ -12,68 +12,68 @@ import (
 )
 
 // checkDurability checks that PostgreSQL's commits survive a power failure and a failover.
-func checkDurability(d sqlstore.Durability) []finding {
-	disk := finding{"durability", statusOK, "fsync=on, synchronous_commit=" + d.SynchronousCommit}
+func checkDurability(d sqlstore.Durability) []checkResult {
+	disk := checkResult{"durability", statusOK, "fsync=on, synchronous_commit=" + d.SynchronousCommit}
 	if !d.Fsync {
-		disk = finding{"durability", statusFail, "fsync=off: a power failure loses acknowledged claims; run ALTER SYSTEM SET fsync = on and reload"}
+		disk = checkResult{"durability", statusFail, "fsync=off: a power failure loses acknowledged claims; run ALTER SYSTEM SET fsync = on and reload"}
 	}
-	replication := finding{"replication", statusOK, "no standby"}
+	replication := checkResult{"replication", statusOK, "no standby"}
 	synchronous := d.StandbyNames != "" && d.SynchronousCommit != "local"
 	switch {
 	case synchronous && d.Standbys == 0:
-		replication = finding{"replication", statusFail, "synchronous_standby_names is set but no standby is connected, so claims fail until one connects"}
+		replication = checkResult{"replication", statusFail, "synchronous_standby_names is set but no standby is connected, so claims fail until one connects"}
 	case synchronous:
 		replication.Detail = "commits wait for " + output.Plain(d.StandbyNames)
 	case d.Standbys > 0:
-		replication = finding{"replication", statusWarn,
+		replication = checkResult{"replication", statusWarn,
 			"commits do not wait for a standby, so a failover can lose claims: set synchronous_standby_names, and do not use synchronous_commit=local"}
 	}
-	return []finding{disk, replication}
+	return []checkResult{disk, replication}
 }
 
-func checkPooler(d sqlstore.Durability) finding {
+func checkPooler(d sqlstore.Durability) checkResult {
 	const detail = "detected; servers apply their settings in each transaction"
 	if d.MigrationSettings != "" {
-		return finding{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + output.Plain(d.MigrationSettings)}
+		return checkResult{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + output.Plain(d.MigrationSettings)}
 	}
-	return finding{"pooler", statusOK, detail}
+	return checkResult{"pooler", statusOK, detail}
 }
 
-func checkPrivileges(info sqlstore.Inspection) finding {
+func checkPrivileges(info sqlstore.Inspection) checkResult {
 	if info.MissingGrants != "" {
-		return finding{"privileges", statusFail, "the role lacks table privileges: run " + output.Plain(info.MissingGrants)}
+		return checkResult{"privileges", statusFail, "the role lacks table privileges: run " + output.Plain(info.MissingGrants)}
 	}
-	return finding{"privileges", statusOK, "the role has the table privileges that a server needs"}
+	return checkResult{"privileges", statusOK, "the role has the table privileges that a server needs"}
 }
 
-func checkLicence(ctx context.Context, c *config.Config) finding {
+func checkLicence(ctx context.Context, c *config.Config) checkResult {
 	const remedy = "; install a key with SET CLUSTER SETTING enterprise.license"
 	throttling, err := sqlstore.InspectThrottling(ctx, c.SQLConfig(nil))
 	switch {
 	case err != nil:
-		return finding{"licence", statusWarn, c.Target().WrapError("check the licence of", err).Error()}
+		return checkResult{"licence", statusWarn, c.Target().WrapError("check the licence of", err).Error()}
 	case throttling.Active:
-		return finding{"licence", statusFail, "the cluster is throttled: " + output.Plain(throttling.Message) + remedy}
+		return checkResult{"licence", statusFail, "the cluster is throttled: " + output.Plain(throttling.Message) + remedy}
 	case throttling.Message != "":
-		return finding{"licence", statusWarn, output.Plain(throttling.Message) + remedy}
+		return checkResult{"licence", statusWarn, output.Plain(throttling.Message) + remedy}
 	}
-	return finding{"licence", statusOK, "this node reports no throttling; nodes report it separately, so connect to one directly if you use a load balancer"}
+	return checkResult{"licence", statusOK, "this node reports no throttling; nodes report it separately, so connect to one directly if you use a load balancer"}
 }
 
 // checkHistoryLoss fails if a server has reported commits lost in a database failover, until an
 // operator resolves that report.
-func checkHistoryLoss(ctx context.Context, c *config.Config, d sqlstore.Durability) finding {
+func checkHistoryLoss(ctx context.Context, c *config.Config, d sqlstore.Durability) checkResult {
 	if d.WALError != "" {
-		return finding{"history", statusWarn, "servers cannot detect a lossy failover: " + output.Plain(d.WALError)}
+		return checkResult{"history", statusWarn, "servers cannot detect a lossy failover: " + output.Plain(d.WALError)}
 	}
 	lost, err := unresolvedLoss(ctx, c.SQLConfig(nil))
 	switch {
 	case err != nil:
-		return finding{"history", statusWarn, c.Target().WrapError("read the findings of", err).Error()}
+		return checkResult{"history", statusWarn, c.Target().WrapError("read the findings of", err).Error()}
 	case lost != nil:
-		return finding{"history", statusFail, fmt.Sprintf("the database lost acknowledged commits: follow the failover runbook, then resolve finding %s: %s", lost.ID, output.Plain(string(lost.Details)))}
+		return checkResult{"history", statusFail, fmt.Sprintf("the database lost acknowledged commits: follow the failover runbook, then resolve finding %s: %s", lost.ID, output.Plain(string(lost.Details)))}
 	}
-	return finding{"history", statusOK, "no server has an unresolved report of lost commits"}
+	return checkResult{"history", statusOK, "no server has an unresolved report of lost commits"}
 }
 
 func unresolvedLoss(ctx context.Context, c sqlstore.Config) (lost *registry.Finding, err error) {

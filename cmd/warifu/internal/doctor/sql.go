@@ -19,7 +19,7 @@ import (
 // doctor warns. It only warns, because leases and expiry use the database's clock alone.
 const databaseSkewMax = time.Second
 
-func (d *doctor) checkStore(ctx context.Context) ([]finding, error) {
+func (d *doctor) checkStore(ctx context.Context) ([]checkResult, error) {
 	c, err := config.Load(d.sys, d.flags, config.ServeDefault)
 	if err != nil {
 		return nil, err
@@ -30,113 +30,113 @@ func (d *doctor) checkStore(ctx context.Context) ([]finding, error) {
 	return d.checkDatabase(ctx, c), nil
 }
 
-func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []finding {
+func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []checkResult {
 	info, err := sqlstore.Inspect(ctx, c.SQLConfig(nil), d.sys.Now)
 	if err != nil {
-		return []finding{{"connect", statusFail, c.Target().WrapError("connect to", err).Error()}}
+		return []checkResult{{"connect", statusFail, c.Target().WrapError("connect to", err).Error()}}
 	}
-	findings := append([]finding{checkConnection(info)}, checkDialect(info)...)
+	results := append([]checkResult{checkConnection(info)}, checkDialect(info)...)
 	if info.Dialect != info.Named {
-		return findings // the remaining checks would use the wrong SQL dialect
+		return results // the remaining checks would use the wrong SQL dialect
 	}
-	findings = append(findings, checkSettings(info)...)
+	results = append(results, checkSettings(info)...)
 	schema, migrated := d.checkSchema(ctx, c)
-	findings = append(findings, schema, checkDatabaseClock(info), finding{"database round trip", statusOK,
+	results = append(results, schema, checkDatabaseClock(info), checkResult{"database round trip", statusOK,
 		info.RoundTrip.Round(10*time.Microsecond).String() + "; a claim needs one or two round trips"})
-	findings = append(findings, checkConnectionLimit(info.Connections)...)
-	findings = append(findings, checkPrivileges(info))
+	results = append(results, checkConnectionLimit(info.Connections)...)
+	results = append(results, checkPrivileges(info))
 	if info.Dialect == sqlstore.Cockroach {
-		findings = append(findings, checkLicence(ctx, c))
+		results = append(results, checkLicence(ctx, c))
 	} else {
-		findings = append(findings, checkDurability(info.Durability)...)
+		results = append(results, checkDurability(info.Durability)...)
 	}
 	if info.Pooled {
-		findings = append(findings, checkPooler(info.Durability))
+		results = append(results, checkPooler(info.Durability))
 	}
 	if info.Dialect == sqlstore.Postgres && schema.Status == statusOK && !info.ReadOnly {
-		findings = append(findings, checkHistoryLoss(ctx, c, info.Durability))
+		results = append(results, checkHistoryLoss(ctx, c, info.Durability))
 	}
 	if !migrated {
-		return append(findings, finding{"plans", statusWarn, "not checked, because migrations are pending"})
+		return append(results, checkResult{"plans", statusWarn, "not checked, because migrations are pending"})
 	}
-	return append(findings, checkQueryPlans(ctx, c)...)
+	return append(results, checkQueryPlans(ctx, c)...)
 }
 
-func checkConnection(info sqlstore.Inspection) finding {
+func checkConnection(info sqlstore.Inspection) checkResult {
 	host, _, err := net.SplitHostPort(info.Address)
 	local := err != nil || net.ParseIP(host).IsLoopback() // an address without a port is a Unix socket
 	switch {
 	case info.TLS != "":
-		return finding{"connect", statusOK, info.Address + ", " + info.TLS}
+		return checkResult{"connect", statusOK, info.Address + ", " + info.TLS}
 	case local:
-		return finding{"connect", statusOK, info.Address + ", on this machine, without TLS"}
+		return checkResult{"connect", statusOK, info.Address + ", on this machine, without TLS"}
 	}
-	return finding{"connect", statusWarn, info.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
+	return checkResult{"connect", statusWarn, info.Address + ", without TLS, so traffic can be read and modified in transit; add sslmode=verify-full to the URL"}
 }
 
 // checkDialect checks that the database matches the URL's scheme and is new enough.
-func checkDialect(info sqlstore.Inspection) []finding {
-	dialect := finding{"dialect", statusOK, string(info.Dialect)}
+func checkDialect(info sqlstore.Inspection) []checkResult {
+	dialect := checkResult{"dialect", statusOK, string(info.Dialect)}
 	if info.Dialect != info.Named {
-		dialect = finding{"dialect", statusFail, fmt.Sprintf("the URL starts with %s:// but the database is %s; use %s://…", info.Named, info.Dialect, info.Dialect)}
+		dialect = checkResult{"dialect", statusFail, fmt.Sprintf("the URL starts with %s:// but the database is %s; use %s://…", info.Named, info.Dialect, info.Dialect)}
 	}
-	version := finding{"version", statusOK, fmt.Sprintf("%s; %s or newer is required", output.Plain(info.Version), info.VersionMin)}
+	version := checkResult{"version", statusOK, fmt.Sprintf("%s; %s or newer is required", output.Plain(info.Version), info.VersionMin)}
 	if info.TooOld {
 		version.Status = statusFail
 		version.Detail += ": upgrade the database"
 	}
-	return []finding{dialect, version}
+	return []checkResult{dialect, version}
 }
 
-func checkSettings(info sqlstore.Inspection) []finding {
-	isolation := finding{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", info.Isolation)}
+func checkSettings(info sqlstore.Inspection) []checkResult {
+	isolation := checkResult{"isolation", statusOK, fmt.Sprintf("%s, as each connection requests", info.Isolation)}
 	if info.Isolation != info.Wanted {
-		isolation = finding{"isolation", statusFail,
+		isolation = checkResult{"isolation", statusFail,
 			fmt.Sprintf("the isolation level is %q but must be %q; check whether a connection pooler drops connection parameters", info.Isolation, info.Wanted)}
 	}
-	encoding := finding{"encoding", statusOK, "UTF8"}
+	encoding := checkResult{"encoding", statusOK, "UTF8"}
 	if info.Dialect == sqlstore.Postgres && info.Encoding != "UTF8" {
-		encoding = finding{"encoding", statusFail, info.Encoding + ": recreate the database WITH ENCODING 'UTF8'"}
+		encoding = checkResult{"encoding", statusFail, info.Encoding + ": recreate the database WITH ENCODING 'UTF8'"}
 	}
-	writable := finding{"writable", statusOK, "yes"}
+	writable := checkResult{"writable", statusOK, "yes"}
 	if info.ReadOnly {
-		writable = finding{"writable", statusFail, "transactions are read-only, so this may be a standby; put the primary, or all hosts, in the URL"}
+		writable = checkResult{"writable", statusFail, "transactions are read-only, so this may be a standby; put the primary, or all hosts, in the URL"}
 	}
-	return []finding{isolation, encoding, writable}
+	return []checkResult{isolation, encoding, writable}
 }
 
-func checkDatabaseClock(info sqlstore.Inspection) finding {
+func checkDatabaseClock(info sqlstore.Inspection) checkResult {
 	off := info.Offset.Round(time.Millisecond)
 	detail := fmt.Sprintf("%+.3f s from this machine's clock; leases and record expiry use the database's clock", off.Seconds())
 	if off.Abs() > databaseSkewMax {
-		return finding{"database clock", statusWarn, detail + ", but event times are compared with the server's"}
+		return checkResult{"database clock", statusWarn, detail + ", but event times are compared with the server's"}
 	}
-	return finding{"database clock", statusOK, detail}
+	return checkResult{"database clock", statusOK, detail}
 }
 
 // checkConnectionLimit reports how many more servers fit within max_connections.
-func checkConnectionLimit(c sqlstore.Connections) []finding {
+func checkConnectionLimit(c sqlstore.Connections) []checkResult {
 	if c.Max == 0 {
 		return nil
 	}
 	free := c.Max - c.InUse + 1 // excludes this command's own connection
 	more := max(free, 0) / c.Server
-	f := finding{"connections", statusOK, fmt.Sprintf("%d of %d are in use and each server needs up to %d; servers that can be added: %d", c.InUse, c.Max, c.Server, more)}
+	r := checkResult{"connections", statusOK, fmt.Sprintf("%d of %d are in use and each server needs up to %d; servers that can be added: %d", c.InUse, c.Max, c.Server, more)}
 	switch {
 	case c.Server > c.Max:
-		f.Status = statusFail
-		f.Detail += "; lower store_conns or raise max_connections"
+		r.Status = statusFail
+		r.Detail += "; lower store_conns or raise max_connections"
 	case more < 1:
-		f.Status = statusWarn
-		f.Detail += "; if the servers are not running yet, lower store_conns or raise max_connections"
+		r.Status = statusWarn
+		r.Detail += "; if the servers are not running yet, lower store_conns or raise max_connections"
 	}
-	return []finding{f}
+	return []checkResult{r}
 }
 
 // checkSchema reports the schema version, and whether all migrations are applied.
-func (d *doctor) checkSchema(ctx context.Context, c *config.Config) (f finding, migrated bool) {
-	fail := func(err error) (finding, bool) {
-		return finding{"schema", statusFail, c.Target().WrapError("inspect", err).Error()}, false
+func (d *doctor) checkSchema(ctx context.Context, c *config.Config) (r checkResult, migrated bool) {
+	fail := func(err error) (checkResult, bool) {
+		return checkResult{"schema", statusFail, c.Target().WrapError("inspect", err).Error()}, false
 	}
 	s, err := stores.OpenSchema(ctx, d.sys, c)
 	if err != nil {
@@ -151,45 +151,45 @@ func (d *doctor) checkSchema(ctx context.Context, c *config.Config) (f finding, 
 	version := fmt.Sprintf("version %d (latest known: %d)", status.Version, status.Known)
 	switch {
 	case err != nil:
-		return finding{"schema", statusFail, version + ": " + err.Error()}, migrated
+		return checkResult{"schema", statusFail, version + ": " + err.Error()}, migrated
 	case len(status.Pending) > 0 && status.Holder != "":
-		return finding{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, output.Plain(status.Holder))}, migrated
+		return checkResult{"schema", statusWarn, fmt.Sprintf("%s; %s is migrating", version, output.Plain(status.Holder))}, migrated
 	case len(status.Pending) > 0:
-		return finding{"schema", statusFail, fmt.Sprintf("%s; %d migration steps are pending: run 'warifu migrate up'", version, len(status.Pending))}, migrated
+		return checkResult{"schema", statusFail, fmt.Sprintf("%s; %d migration steps are pending: run 'warifu migrate up'", version, len(status.Pending))}, migrated
 	case status.Newer:
-		return finding{"schema", statusOK, version + "; a newer schema is supported"}, migrated
+		return checkResult{"schema", statusOK, version + "; a newer schema is supported"}, migrated
 	}
-	return finding{"schema", statusOK, version}, migrated
+	return checkResult{"schema", statusOK, version}, migrated
 }
 
 // checkQueryPlans finds statements that would scan a table instead of using an index.
-func checkQueryPlans(ctx context.Context, c *config.Config) []finding {
+func checkQueryPlans(ctx context.Context, c *config.Config) []checkResult {
 	all, err := sqlstore.Plans(ctx, c.SQLConfig(nil))
 	if err != nil {
-		return []finding{{"plans", statusFail, c.Target().WrapError("read the query plans of", err).Error()}}
+		return []checkResult{{"plans", statusFail, c.Target().WrapError("read the query plans of", err).Error()}}
 	}
-	return planFindings(all)
+	return planResults(all)
 }
 
 // smallTableBytes is the claims table size below which the planner may rightly prefer a scan.
 const smallTableBytes = 1 << 20
 
-// planFindings returns one finding per bad plan, or a single summary if none is bad.
-func planFindings(all sqlstore.Planned) []finding {
+// planResults returns one result per bad plan, or a single summary if none is bad.
+func planResults(all sqlstore.Planned) []checkResult {
 	const remedy = ": compare the indexes with 'warifu migrate print --all', drop and recreate any invalid index, and run ANALYZE"
-	var bad []finding
+	var bad []checkResult
 	var smallScans []string
 	for _, p := range all.Plans {
 		name := "plan of " + p.Statement
 		switch {
 		case p.Err != nil:
-			bad = append(bad, finding{name, statusFail, output.Plain(p.Err.Error())})
+			bad = append(bad, checkResult{name, statusFail, output.Plain(p.Err.Error())})
 		case len(p.FullScans) > 0:
-			bad = append(bad, finding{name, statusFail, "scans all of " + strings.Join(p.FullScans, ", ") + remedy})
+			bad = append(bad, checkResult{name, statusFail, "scans all of " + strings.Join(p.FullScans, ", ") + remedy})
 		case len(p.WideScans) > 0 && all.ClaimsBytes >= 0 && all.ClaimsBytes < smallTableBytes:
 			smallScans = append(smallScans, p.Statement)
 		case len(p.WideScans) > 0:
-			bad = append(bad, finding{name, statusFail, "scans a wide range of " + strings.Join(p.WideScans, ", ") + remedy})
+			bad = append(bad, checkResult{name, statusFail, "scans a wide range of " + strings.Join(p.WideScans, ", ") + remedy})
 		case len(p.SmallScans) > 0:
 			smallScans = append(smallScans, p.Statement)
 		}
@@ -198,8 +198,8 @@ func planFindings(all sqlstore.Planned) []finding {
 	case len(bad) > 0:
 		return bad
 	case len(smallScans) > 0:
-		return []finding{{"plans", statusWarn,
+		return []checkResult{{"plans", statusWarn,
 			"the tables are nearly empty, so the database scans instead of looking up keys for " + strings.Join(smallScans, ", ") + "; check again when they have grown"}}
 	}
-	return []finding{{"plans", statusOK, fmt.Sprintf("%d statements checked; none scans more rows than it needs", len(all.Plans))}}
+	return []checkResult{{"plans", statusOK, fmt.Sprintf("%d statements checked; none scans more rows than it needs", len(all.Plans))}}
 }

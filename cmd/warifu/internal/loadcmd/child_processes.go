@@ -48,14 +48,14 @@ func (f *runFlags) runProcesses(ctx context.Context, sys *system.System, s *scen
 		return fmt.Errorf("create a directory for the per-process reports: %w", err)
 	}
 	err = f.runChildren(ctx, sys, file, dir, common)
-	var m *loadreport.Report
+	var merged *loadreport.Report
 	if err == nil {
-		m, err = mergeFiles(childReportFiles(dir, f.distributed.processes))
+		merged, err = mergeFiles(childReportFiles(dir, f.distributed.processes))
 	}
 	if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
 		return err
 	}
-	return f.publish(sys, m)
+	return f.publish(sys, merged)
 }
 
 // preflight checks the flags and the server once, before any child starts. It returns the arguments

@@ -26,11 +26,11 @@ ID, seed and Warifu version. Scenarios with a ramp cannot be merged.`,
 	}
 	cmd.Flags().StringVar(&f.out, "out", "report", "path of the report files, without .html or .json")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		m, err := mergeFiles(args)
+		merged, err := mergeFiles(args)
 		if err != nil {
 			return err
 		}
-		return f.publish(sys, m)
+		return f.publish(sys, merged)
 	}
 	return cmd
 }
@@ -45,10 +45,10 @@ func mergeFiles(files []string) (*loadreport.Report, error) {
 		}
 		parts[i] = r
 	}
-	m, err := loadreport.Merge(parts)
+	merged, err := loadreport.Merge(parts)
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("%w; nothing was written", err))
 	}
-	loadrun.Judge(m)
-	return m, nil
+	loadrun.Judge(merged)
+	return merged, nil
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-type prepareFlags struct {
+type prepareCommand struct {
 	sys       *system.System
 	client    client.Flags
 	dir       string
@@ -35,7 +35,7 @@ type prepareFlags struct {
 }
 
 func newLoadtestPrepare(sys *system.System) *cobra.Command {
-	f := prepareFlags{sys: sys}
+	c := prepareCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "prepare SCENARIO", Short: "Create the tenants, consumers and API keys that a scenario needs", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: completeScenario,
@@ -49,16 +49,16 @@ exists without the label, the command fails and creates nothing. Streams without
 tenant are skipped, because they use the API key of 'warifu loadtest run'.`,
 		Example: `  warifu loadtest prepare noisy-tenant --keys keys --api-key-file warifu-data/dev-platform.key`,
 	}
-	f.client.Bind(sys, cmd)
-	cmd.Flags().StringVar(&f.dir, "keys", "", "directory for the API key files (required)")
-	cmd.Flags().StringVar(&f.reason, "reason", "load test", "reason to record in the audit log (1-1024 bytes)")
-	cmd.Flags().StringVar(&f.allowHost, "allow-host", "", "remote host that the load test may target")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), args[0]) }
+	c.client.Bind(sys, cmd)
+	cmd.Flags().StringVar(&c.dir, "keys", "", "directory for the API key files (required)")
+	cmd.Flags().StringVar(&c.reason, "reason", "load test", "reason to record in the audit log (1-1024 bytes)")
+	cmd.Flags().StringVar(&c.allowHost, "allow-host", "", "remote host that the load test may target")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return c.run(cmd.Context(), args[0]) }
 	return cmd
 }
 
-func (f *prepareFlags) run(ctx context.Context, file string) error {
-	if f.dir == "" {
+func (c *prepareCommand) run(ctx context.Context, file string) error {
+	if c.dir == "" {
 		return exit.Usagef("--keys is required: name a directory for the API key files")
 	}
 	s, err := readScenario(file)
@@ -68,25 +68,25 @@ func (f *prepareFlags) run(ctx context.Context, file string) error {
 	if s.Lab != nil {
 		return exit.Usagef("the scenario starts its own servers (lab), so there is nothing to prepare")
 	}
-	if err := (&runFlags{allowHost: f.allowHost}).checkHostAllowed(f.client.Server()); err != nil {
+	if err := (&runFlags{allowHost: c.allowHost}).checkHostAllowed(c.client.Server()); err != nil {
 		return err
 	}
-	if f.platformAPI, err = f.client.PlatformAdmin(); err != nil {
+	if c.platformAPI, err = c.client.PlatformAdmin(); err != nil {
 		return err
 	}
-	if f.tenantAPI, err = f.client.TenantAdmin(); err != nil {
+	if c.tenantAPI, err = c.client.TenantAdmin(); err != nil {
 		return err
 	}
 	wanted := planTenants(s)
-	if err := f.findMissing(ctx, wanted); err != nil {
+	if err := c.findMissing(ctx, wanted); err != nil {
 		return err
 	}
 	for i := range wanted {
-		if err := f.createMissing(ctx, &wanted[i]); err != nil {
+		if err := c.createMissing(ctx, &wanted[i]); err != nil {
 			return fmt.Errorf("tenant %s: %w", output.Plain(wanted[i].name), err)
 		}
 	}
-	return f.printSummary(s, file, wanted)
+	return c.printSummary(s, file, wanted)
 }
 
 // tenantPlan lists a tenant's consumers in the scenario, and tracks which must be created.
@@ -101,16 +101,16 @@ type tenantPlan struct {
 func planTenants(s *scenario.Scenario) []tenantPlan {
 	var all []tenantPlan
 	for i := range s.Streams {
-		x := &s.Streams[i]
-		if x.Tenant == "" {
+		stream := &s.Streams[i]
+		if stream.Tenant == "" {
 			continue
 		}
-		at := slices.IndexFunc(all, func(t tenantPlan) bool { return t.name == x.Tenant })
+		at := slices.IndexFunc(all, func(t tenantPlan) bool { return t.name == stream.Tenant })
 		if at < 0 {
-			at, all = len(all), append(all, tenantPlan{name: x.Tenant})
+			at, all = len(all), append(all, tenantPlan{name: stream.Tenant})
 		}
-		if !slices.Contains(all[at].consumers, x.Consumer) {
-			all[at].consumers = append(all[at].consumers, x.Consumer)
+		if !slices.Contains(all[at].consumers, stream.Consumer) {
+			all[at].consumers = append(all[at].consumers, stream.Consumer)
 		}
 	}
 	return all
@@ -118,11 +118,11 @@ func planTenants(s *scenario.Scenario) []tenantPlan {
 
 // findMissing records which tenants and consumers are missing. It fails, before anything is
 // created, if an existing tenant is inactive or an existing consumer lacks the "loadtest" label.
-func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error {
+func (c *prepareCommand) findMissing(ctx context.Context, all []tenantPlan) error {
 	var errs []error
 	for i := range all {
 		t := &all[i]
-		found, err := client.Call(ctx, &f.client, f.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: t.name})
+		found, err := client.Call(ctx, &c.client, c.platformAPI.GetTenant, &warifuv1.GetTenantRequest{Name: t.name})
 		switch {
 		case exit.CodeOf(err) == exit.NotFound:
 			t.absent, t.missingConsumers = true, t.consumers
@@ -134,7 +134,7 @@ func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error 
 			continue
 		}
 		for _, name := range t.consumers {
-			got, err := client.Call(ctx, &f.client, f.tenantAPI.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: t.name, Name: name})
+			got, err := client.Call(ctx, &c.client, c.tenantAPI.GetConsumer, &warifuv1.GetConsumerRequest{Tenant: t.name, Name: name})
 			switch {
 			case exit.CodeOf(err) == exit.NotFound:
 				t.missingConsumers = append(t.missingConsumers, name)
@@ -149,38 +149,38 @@ func (f *prepareFlags) findMissing(ctx context.Context, all []tenantPlan) error 
 	if err := errors.Join(errs...); err != nil {
 		return exit.With(exit.Precondition, fmt.Errorf("nothing was created: %w", err))
 	}
-	return system.PrepareKeyDir(f.dir)
+	return system.PrepareKeyDir(c.dir)
 }
 
-func (f *prepareFlags) createMissing(ctx context.Context, t *tenantPlan) error {
+func (c *prepareCommand) createMissing(ctx context.Context, t *tenantPlan) error {
 	if t.absent {
-		_, err := client.Call(ctx, &f.client, f.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: f.change()})
+		_, err := client.Call(ctx, &c.client, c.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{Name: t.name, Note: "load tests", Change: c.change()})
 		if err != nil {
 			return fmt.Errorf("create the tenant: %w", err)
 		}
 		t.created = append(t.created, "tenant")
 	}
 	for _, name := range t.missingConsumers {
-		_, err := client.Call(ctx, &f.client, f.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
-			Tenant: t.name, Name: name, Policy: &warifuv1.ConsumerPolicy{}, Labels: []string{loadrun.Label}, Change: f.change(),
+		_, err := client.Call(ctx, &c.client, c.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
+			Tenant: t.name, Name: name, Policy: &warifuv1.ConsumerPolicy{}, Labels: []string{loadrun.Label}, Change: c.change(),
 		})
 		if err != nil {
 			return fmt.Errorf("declare consumer %s: %w", output.Plain(name), err)
 		}
 		t.created = append(t.created, "consumer "+name)
 	}
-	return f.createKey(ctx, t)
+	return c.createKey(ctx, t)
 }
 
 // createKey creates an API key unless its file exists. `loadtest run` checks that an existing key
 // is still valid.
-func (f *prepareFlags) createKey(ctx context.Context, t *tenantPlan) error {
-	path := f.keyFile(t.name)
+func (c *prepareCommand) createKey(ctx context.Context, t *tenantPlan) error {
+	path := c.keyFile(t.name)
 	if _, err := system.ReadSecretFile(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	created, err := client.Call(ctx, &f.client, f.tenantAPI.CreateKey, &warifuv1.CreateKeyRequest{
-		Tenant: t.name, Scopes: []string{"claim"}, Note: "load tests", Environment: "load", Change: f.change(),
+	created, err := client.Call(ctx, &c.client, c.tenantAPI.CreateKey, &warifuv1.CreateKeyRequest{
+		Tenant: t.name, Scopes: []string{"claim"}, Note: "load tests", Environment: "load", Change: c.change(),
 	})
 	if err != nil {
 		return fmt.Errorf("create an API key: %w", err)
@@ -192,14 +192,14 @@ func (f *prepareFlags) createKey(ctx context.Context, t *tenantPlan) error {
 	return nil
 }
 
-func (f *prepareFlags) keyFile(tenant string) string { return filepath.Join(f.dir, tenant+".key") }
+func (c *prepareCommand) keyFile(tenant string) string { return filepath.Join(c.dir, tenant+".key") }
 
-func (f *prepareFlags) change() *warifuv1.Change {
-	return &warifuv1.Change{Reason: f.reason, ChangeId: uuid.NewString()}
+func (c *prepareCommand) change() *warifuv1.Change {
+	return &warifuv1.Change{Reason: c.reason, ChangeId: uuid.NewString()}
 }
 
-func (f *prepareFlags) printSummary(s *scenario.Scenario, file string, all []tenantPlan) error {
-	tw := tabwriter.NewWriter(f.sys.Stdout, 0, 0, 2, ' ', 0)
+func (c *prepareCommand) printSummary(s *scenario.Scenario, file string, all []tenantPlan) error {
+	tw := tabwriter.NewWriter(c.sys.Stdout, 0, 0, 2, ' ', 0)
 	for i := range all {
 		created := "already prepared"
 		if len(all[i].created) > 0 {
@@ -207,16 +207,16 @@ func (f *prepareFlags) printSummary(s *scenario.Scenario, file string, all []ten
 		}
 		output.Row(tw, output.Plain(all[i].name), output.Plain(created))
 	}
-	own := slices.ContainsFunc(s.Streams, func(x scenario.Stream) bool { return x.Tenant == "" })
+	own := slices.ContainsFunc(s.Streams, func(stream scenario.Stream) bool { return stream.Tenant == "" })
 	if own {
 		output.Row(tw, "skipped streams without a tenant: they use the API key of 'warifu loadtest run'")
 	}
-	line := "warifu loadtest run " + output.ShellWord(file) + " --url " + output.ShellWord(f.client.Server())
-	if f.allowHost != "" {
-		line += " --allow-host " + output.ShellWord(f.allowHost)
+	line := "warifu loadtest run " + output.ShellWord(file) + " --url " + output.ShellWord(c.client.Server())
+	if c.allowHost != "" {
+		line += " --allow-host " + output.ShellWord(c.allowHost)
 	}
 	for i := range all {
-		line += " --key " + output.ShellWord(all[i].name+"="+f.keyFile(all[i].name))
+		line += " --key " + output.ShellWord(all[i].name+"="+c.keyFile(all[i].name))
 	}
 	output.Row(tw, output.Plain(line))
 	return tw.Flush()

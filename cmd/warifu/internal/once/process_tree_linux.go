@@ -63,9 +63,9 @@ func (t *tree) reap() (stop func()) {
 		defer close(done)
 		for range ended {
 			processes, _ := t.descendants() // a missed zombie is found at the next SIGCHLD
-			for _, m := range processes {
-				if m.zombie && m.parent == os.Getpid() {
-					_, _ = syscall.Wait4(m.pid, nil, syscall.WNOHANG, nil) // the exit status is not needed
+			for _, p := range processes {
+				if p.zombie && p.parent == os.Getpid() {
+					_, _ = syscall.Wait4(p.pid, nil, syscall.WNOHANG, nil) // the exit status is not needed
 				}
 			}
 		}
@@ -88,17 +88,17 @@ func (t *tree) signal(command *os.Process, sig syscall.Signal, onlyNew bool) (ot
 			errs = append(errs, err)
 		}
 	}
-	for _, m := range processes {
-		if m.zombie {
+	for _, p := range processes {
+		if p.zombie {
 			continue
 		}
 		others++
-		if onlyNew && t.signalled[m.processID] {
+		if onlyNew && t.signalled[p.processID] {
 			continue
 		}
-		t.signalled[m.processID] = true
-		if err := syscall.Kill(m.pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
-			errs = append(errs, fmt.Errorf("process %d: %w", m.pid, err))
+		t.signalled[p.processID] = true
+		if err := syscall.Kill(p.pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
+			errs = append(errs, fmt.Errorf("process %d: %w", p.pid, err))
 		}
 	}
 	return others, errors.Join(errs...)
@@ -116,13 +116,13 @@ func (t *tree) descendants() ([]process, error) {
 	}
 	var found []process
 	for parents := []int{os.Getpid()}; len(parents) > 0; parents = parents[1:] {
-		for _, m := range children[parents[0]] {
-			if m.startTime < t.root.startTime {
+		for _, p := range children[parents[0]] {
+			if p.startTime < t.root.startTime {
 				continue // a child inherited from the program that exec'd warifu
 			}
-			parents = append(parents, m.pid)
-			if m.processID != t.root.processID {
-				found = append(found, m)
+			parents = append(parents, p.pid)
+			if p.processID != t.root.processID {
+				found = append(found, p)
 			}
 		}
 	}
@@ -145,8 +145,8 @@ func readProcesses() (map[int][]process, error) {
 		if name[0] < '0' || name[0] > '9' {
 			continue
 		}
-		if m, err := readProcess(name); err == nil { // an error means that the process has exited
-			children[m.parent] = append(children[m.parent], m)
+		if p, err := readProcess(name); err == nil { // an error means that the process has exited
+			children[p.parent] = append(children[p.parent], p)
 		}
 	}
 	return children, nil
@@ -154,19 +154,19 @@ func readProcesses() (map[int][]process, error) {
 
 // readProcess parses the state, parent and start time (fields 3, 4 and 22) of /proc/PID/stat. Field
 // 2 is a parenthesized name that may contain any character, so parsing starts after it.
-func readProcess(pid string) (m process, err error) {
+func readProcess(pid string) (p process, err error) {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {
-		return m, fmt.Errorf("list the command's child processes: %w", err)
+		return p, fmt.Errorf("list the command's child processes: %w", err)
 	}
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 20 {
-		return m, fmt.Errorf("list the command's child processes: cannot read %q", stat)
+		return p, fmt.Errorf("list the command's child processes: cannot read %q", stat)
 	}
-	m.zombie = fields[0][0] == 'Z' || fields[0][0] == 'X'
+	p.zombie = fields[0][0] == 'Z' || fields[0][0] == 'X'
 	var errs [3]error
-	m.pid, errs[0] = strconv.Atoi(pid)
-	m.parent, errs[1] = strconv.Atoi(string(fields[1]))
-	m.startTime, errs[2] = strconv.ParseUint(string(fields[19]), 10, 64)
-	return m, errors.Join(errs[:]...)
+	p.pid, errs[0] = strconv.Atoi(pid)
+	p.parent, errs[1] = strconv.Atoi(string(fields[1]))
+	p.startTime, errs[2] = strconv.ParseUint(string(fields[19]), 10, 64)
+	return p, errors.Join(errs[:]...)
 }

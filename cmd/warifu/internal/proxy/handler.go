@@ -64,17 +64,17 @@ func (h *Handler) Close() { h.forward.close() }
 
 func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	target := segments(r.URL.Path)
-	m := &h.routes[slices.IndexFunc(h.routes, func(m compiledRoute) bool { return matches(m.pattern, target) })] // the last one matches all
+	route := &h.routes[slices.IndexFunc(h.routes, func(route compiledRoute) bool { return matches(route.pattern, target) })] // the last one matches all
 	w, r := observe(out, r)
-	defer h.metrics.record(m.Path, cmp.Or(m.ReplayedHeader, "Idempotent-Replayed"), w, time.Now())
+	defer h.metrics.record(route.Path, cmp.Or(route.ReplayedHeader, "Idempotent-Replayed"), w, time.Now())
 	switch {
-	case m.Webhook != "" && !slices.Contains(m.methods, r.Method):
-		w.Header()["Allow"] = slices.Clone(m.methods)
+	case route.Webhook != "" && !slices.Contains(route.methods, r.Method):
+		w.Header()["Allow"] = slices.Clone(route.methods)
 		w.WriteHeader(http.StatusMethodNotAllowed) // other methods would skip the webhook's signature check
-	case !m.mayClaim(r):
+	case !route.mayClaim(r):
 		h.forward.ServeHTTP(w, r)
 	default:
-		h.serveKeyed(m, w, r)
+		h.serveKeyed(route, w, r)
 	}
 }
 
@@ -94,7 +94,7 @@ func (c *compiledRoute) mayClaim(r *http.Request) bool {
 	return len(r.Header.Values(c.keyHeader())) > 0
 }
 
-func (h *Handler) serveKeyed(m *compiledRoute, w http.ResponseWriter, r *http.Request) {
+func (h *Handler) serveKeyed(route *compiledRoute, w http.ResponseWriter, r *http.Request) {
 	select {
 	case h.slots <- struct{}{}:
 		defer func() { <-h.slots }()
@@ -106,5 +106,5 @@ func (h *Handler) serveKeyed(m *compiledRoute, w http.ResponseWriter, r *http.Re
 		// net/http clears the deadline when the body ends.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
-	m.keyed.ServeHTTP(timedWriter{w, max(h.config.UpstreamTimeout, bodyTimeout)}, r)
+	route.keyed.ServeHTTP(timedWriter{w, max(h.config.UpstreamTimeout, bodyTimeout)}, r)
 }

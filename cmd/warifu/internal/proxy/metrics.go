@@ -43,12 +43,12 @@ func newMetrics(inFlight func() int) *metrics {
 	return m
 }
 
-func (m *metrics) record(route, replayedHeader string, o *responseRecorder, start time.Time) {
-	result := o.result
-	if result == resultRejected && o.Header().Get(replayedHeader) == "true" {
+func (m *metrics) record(route, replayedHeader string, rec *responseRecorder, start time.Time) {
+	result := rec.result
+	if result == resultRejected && rec.Header().Get(replayedHeader) == "true" {
 		result = resultReplayed
 	}
-	m.requests.WithLabelValues(route, result, strconv.Itoa(o.status)).Inc()
+	m.requests.WithLabelValues(route, result, strconv.Itoa(rec.status)).Inc()
 	m.duration.WithLabelValues(route, result).Observe(time.Since(start).Seconds())
 }
 
@@ -61,8 +61,8 @@ type responseRecorder struct {
 type recorderKey struct{}
 
 func observe(w http.ResponseWriter, r *http.Request) (*responseRecorder, *http.Request) {
-	o := &responseRecorder{ResponseWriter: w, result: resultRejected}
-	return o, r.WithContext(context.WithValue(r.Context(), recorderKey{}, o))
+	rec := &responseRecorder{ResponseWriter: w, result: resultRejected}
+	return rec, r.WithContext(context.WithValue(r.Context(), recorderKey{}, rec))
 }
 
 func (r *responseRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
@@ -75,14 +75,14 @@ func (r *responseRecorder) WriteHeader(status int) {
 }
 
 func noteForwarded(ctx context.Context, keyed, unprotected bool) {
-	o, ok := ctx.Value(recorderKey{}).(*responseRecorder)
+	rec, ok := ctx.Value(recorderKey{}).(*responseRecorder)
 	switch {
 	case !ok:
 	case unprotected:
-		o.result = resultUnprotected
+		rec.result = resultUnprotected
 	case keyed:
-		o.result = resultExecuted
+		rec.result = resultExecuted
 	default:
-		o.result = resultPassed
+		rec.result = resultPassed
 	}
 }

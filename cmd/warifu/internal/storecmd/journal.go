@@ -100,10 +100,10 @@ func newJournalStatus(sys *system.System) *cobra.Command {
 	jc.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		return jc.withJournal(cmd, func(j *journal.Journal) error {
-			n := j.Stats()
-			s := journalStatus{Entries: n.Entries, Files: n.Segments, Bytes: n.Bytes, BytesMax: n.BytesMax}
-			if n.Oldest != claim.Never {
-				s.Oldest = n.Oldest.Std().Format(time.RFC3339)
+			stats := j.Stats()
+			s := journalStatus{Entries: stats.Entries, Files: stats.Segments, Bytes: stats.Bytes, BytesMax: stats.BytesMax}
+			if stats.Oldest != claim.Never {
+				s.Oldest = stats.Oldest.Std().Format(time.RFC3339)
 			}
 			return jc.out.Write(sys.Stdout, s, func(out io.Writer) {
 				output.Row(out, "entries", fmt.Sprint(s.Entries))

@@ -24,7 +24,7 @@ import (
 )
 
 func newJournalSettle(sys *system.System) *cobra.Command {
-	w := &journalCommand{sys: sys}
+	jc := &journalCommand{sys: sys}
 	cmd := &cobra.Command{
 		Use: "settle", Short: "Reconcile a retired server's journal with the store", Args: cobra.NoArgs,
 		Long: `Reconciles the journal of a server that no longer runs, as that server would have done
@@ -37,13 +37,13 @@ Only one process can open an embedded store, so stop its server first.`,
 		Example: `  warifu journal settle --journal /mnt/old-server/journal --store-file /run/secrets/store-url
   warifu journal settle --data /var/lib/warifu`,
 	}
-	w.bind(cmd)
+	jc.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		c, err := w.load(cmd)
+		c, err := jc.load(cmd)
 		if err != nil {
 			return err
 		}
-		return w.settle(cmd.Context(), c)
+		return jc.settle(cmd.Context(), c)
 	}
 	return cmd
 }
@@ -108,11 +108,11 @@ func (jc *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, 
 		return settleReport{}, err
 	}
 	_, err = s.Once(ctx)
-	n := s.Stats()
-	done := settleReport{Files: n.Files, Findings: n.Findings, Runs: map[string]int64{}}
-	for k, runs := range n.Settled {
+	stats := s.Stats()
+	done := settleReport{Files: stats.Files, Findings: stats.Findings, Runs: map[string]int64{}}
+	for outcome, runs := range stats.Settled {
 		if runs > 0 {
-			done.Runs[claim.Settlement(k).String()] = runs
+			done.Runs[claim.Settlement(outcome).String()] = runs
 		}
 	}
 	return done, err
@@ -120,9 +120,9 @@ func (jc *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, 
 
 func (s settleReport) table(out io.Writer) {
 	output.Row(out, "files", strconv.FormatInt(s.Files, 10))
-	for k := range claim.Settlement(claim.Settlements) {
-		if n := s.Runs[k.String()]; n > 0 {
-			output.Row(out, k.String(), strconv.FormatInt(n, 10))
+	for outcome := range claim.Settlement(claim.Settlements) {
+		if n := s.Runs[outcome.String()]; n > 0 {
+			output.Row(out, outcome.String(), strconv.FormatInt(n, 10))
 		}
 	}
 	output.Row(out, "findings", strconv.FormatInt(s.Findings, 10))

@@ -30,9 +30,9 @@ const ExitedBuffer = 1
 // New returns an empty group. When a goroutine exits early, the group sends an error on the given
 // channel, without blocking.
 func New(exited chan<- error) *Group {
-	w := &Group{exited: exited}
-	w.ctx, w.Cancel = context.WithCancel(context.Background())
-	return w
+	g := &Group{exited: exited}
+	g.ctx, g.Cancel = context.WithCancel(context.Background())
+	return g
 }
 
 // Start runs f in a goroutine. If f returns before the group is stopped, that is
