@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -292,4 +293,14 @@ func (f *Flags) PlatformAdmin() (warifuv1connect.PlatformAdminServiceClient, err
 		return nil, err
 	}
 	return warifuv1connect.NewPlatformAdminServiceClient(c), nil
+}
+
+// CheckServerURL validates --url. Its error does not repeat the text, which may
+// contain a password.
+func CheckServerURL(text string) error {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+		return exit.Usagef("--url must be http://HOST:PORT or https://HOST:PORT, without credentials")
+	}
+	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/journal"
+	"github.com/warifu/warifu/server/pagetoken"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/sealed"
@@ -203,6 +204,22 @@ func (c *Config) EventHashKey() ([]byte, error) {
 	}
 	if len(key) < interceptor.EventHashKeyBytesMin {
 		return nil, fmt.Errorf("log_hash_key_file: %s has %d bytes; the key needs at least %d", c.LogHashKey, len(key), interceptor.EventHashKeyBytesMin)
+	}
+	return []byte(key), nil
+}
+
+// PageTokenKey reads the key that signs page tokens. It returns nil if none is
+// configured, and the server then generates one.
+func (c *Config) PageTokenKey() ([]byte, error) {
+	if c.PageTokenFile == "" {
+		return nil, nil
+	}
+	key, err := system.ReadSecretFile(c.PageTokenFile)
+	if err == nil && len(key) < pagetoken.KeyBytesMin {
+		err = fmt.Errorf("%s has %d bytes; the key needs at least %d", c.PageTokenFile, len(key), pagetoken.KeyBytesMin)
+	}
+	if err != nil {
+		return nil, exit.With(exit.Usage, fmt.Errorf("page_token_key_file: %w", err))
 	}
 	return []byte(key), nil
 }

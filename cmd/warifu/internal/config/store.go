@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/api/input"
-	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
-	"github.com/warifu/warifu/server/pagetoken"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
@@ -87,22 +85,6 @@ func (c *Config) resolveTarget() error {
 		c.Data = c.target.Dir
 	}
 	return nil
-}
-
-// PageTokenKey reads the key that signs page tokens. It returns nil if none is
-// configured, and the server then generates one.
-func (c *Config) PageTokenKey() ([]byte, error) {
-	if c.PageTokenFile == "" {
-		return nil, nil
-	}
-	key, err := system.ReadSecretFile(c.PageTokenFile)
-	if err == nil && len(key) < pagetoken.KeyBytesMin {
-		err = fmt.Errorf("%s has %d bytes; the key needs at least %d", c.PageTokenFile, len(key), pagetoken.KeyBytesMin)
-	}
-	if err != nil {
-		return nil, exit.With(exit.Usage, fmt.Errorf("page_token_key_file: %w", err))
-	}
-	return []byte(key), nil
 }
 
 // The values of the "on_history_loss" setting, which applies when a database loses commits.

@@ -203,3 +203,32 @@ func planResults(all sqlstore.Planned) []checkResult {
 	}
 	return []checkResult{{"plans", statusOK, fmt.Sprintf("%d statements checked; none scans more rows than it needs", len(all.Plans))}}
 }
+
+func checkPooler(d sqlstore.Durability) checkResult {
+	const detail = "detected; servers apply their settings in each transaction"
+	if d.MigrationSettings != "" {
+		return checkResult{"pooler", statusWarn, detail + ", but migrations cannot: migrate over a direct connection, or run " + output.Plain(d.MigrationSettings)}
+	}
+	return checkResult{"pooler", statusOK, detail}
+}
+
+func checkPrivileges(info sqlstore.Inspection) checkResult {
+	if info.MissingGrants != "" {
+		return checkResult{"privileges", statusFail, "the role lacks table privileges: run " + output.Plain(info.MissingGrants)}
+	}
+	return checkResult{"privileges", statusOK, "the role has the table privileges that a server needs"}
+}
+
+func checkLicence(ctx context.Context, c *config.Config) checkResult {
+	const remedy = "; install a key with SET CLUSTER SETTING enterprise.license"
+	throttling, err := sqlstore.InspectThrottling(ctx, c.SQLConfig(nil))
+	switch {
+	case err != nil:
+		return checkResult{"licence", statusWarn, c.Target().WrapError("check the licence of", err).Error()}
+	case throttling.Active:
+		return checkResult{"licence", statusFail, "the cluster is throttled: " + output.Plain(throttling.Message) + remedy}
+	case throttling.Message != "":
+		return checkResult{"licence", statusWarn, output.Plain(throttling.Message) + remedy}
+	}
+	return checkResult{"licence", statusOK, "this node reports no throttling; nodes report it separately, so connect to one directly if you use a load balancer"}
+}

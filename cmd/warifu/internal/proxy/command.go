@@ -5,7 +5,6 @@ package proxy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/url"
 	"time"
@@ -154,28 +153,4 @@ func closeClient(ctx context.Context, backend *warifu.Client, log *slog.Logger) 
 		}
 	}
 	return err
-}
-
-// LoadPolicies fetches the policy of each route's consumer at startup. That detects a bad API key
-// or consumer name early. It also caches whether to fail open or closed, which cannot be fetched
-// during an outage.
-func (h *Handler) LoadPolicies(ctx context.Context) error {
-	seen := map[string]bool{}
-	for i := range h.routes {
-		consumer := h.routes[i].Consumer
-		if seen[consumer] {
-			continue
-		}
-		seen[consumer] = true
-		switch _, err := h.config.Client.Policy(ctx, consumer); {
-		case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
-			return exit.With(exit.Denied, fmt.Errorf("consumer %s: %w", consumer, err))
-		case client.IsAny(err, warifu.ErrUnknownConsumer, warifu.ErrInvalid):
-			return exit.With(exit.Usage, fmt.Errorf("consumer %s: %w", consumer, err))
-		case err != nil:
-			h.config.Logger.WarnContext(ctx, "Warifu is unavailable; requests with a key get 503 until it responds", "error", err)
-			return nil
-		}
-	}
-	return nil
 }

@@ -2,13 +2,20 @@ package proxy
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
@@ -107,4 +114,63 @@ func (h *Handler) serveKeyed(route *compiledRoute, w http.ResponseWriter, r *htt
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
 	route.keyed.ServeHTTP(timedWriter{w, max(h.config.UpstreamTimeout, bodyTimeout)}, r)
+}
+
+const (
+	defaultPrincipalHeader = "Authorization"
+	defaultMaxRequestBytes = 1 << 20
+	defaultMaxInFlight     = 1024
+	defaultUpstreamTimeout = 5 * time.Minute
+)
+
+// Config configures a [Handler].
+type Config struct {
+	Client   *warifu.Client
+	Upstream *url.URL
+	// Routes are tried in order. The last must match every path, as [DefaultRoute] does.
+	Routes []Route
+	Logger *slog.Logger
+
+	// Dial connects to the upstream. The default is TCP.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// UpstreamTimeout and MaxInFlight have the same defaults as the flags.
+	UpstreamTimeout time.Duration
+	MaxInFlight     int
+}
+
+// DefaultRoute returns the route that `warifu proxy` uses if only --consumer is set.
+func DefaultRoute(consumer string) Route {
+	return Route{Path: "/", Consumer: consumer, PrincipalHeader: defaultPrincipalHeader, MaxRequestBytes: defaultMaxRequestBytes}
+}
+
+func (c *Config) setDefaults() {
+	c.UpstreamTimeout = cmp.Or(c.UpstreamTimeout, defaultUpstreamTimeout)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, defaultMaxInFlight)
+	if c.Dial == nil {
+		c.Dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
+	}
+}
+
+// LoadPolicies fetches the policy of each route's consumer at startup. That detects a bad API key
+// or consumer name early. It also caches whether to fail open or closed, which cannot be fetched
+// during an outage.
+func (h *Handler) LoadPolicies(ctx context.Context) error {
+	seen := map[string]bool{}
+	for i := range h.routes {
+		consumer := h.routes[i].Consumer
+		if seen[consumer] {
+			continue
+		}
+		seen[consumer] = true
+		switch _, err := h.config.Client.Policy(ctx, consumer); {
+		case client.IsAny(err, warifu.ErrUnauthenticated, warifu.ErrPermissionDenied):
+			return exit.With(exit.Denied, fmt.Errorf("consumer %s: %w", consumer, err))
+		case client.IsAny(err, warifu.ErrUnknownConsumer, warifu.ErrInvalid):
+			return exit.With(exit.Usage, fmt.Errorf("consumer %s: %w", consumer, err))
+		case err != nil:
+			h.config.Logger.WarnContext(ctx, "Warifu is unavailable; requests with a key get 503 until it responds", "error", err)
+			return nil
+		}
+	}
+	return nil
 }

@@ -4,12 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"time"
-
-	engine "github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -69,28 +63,6 @@ func openSQLRegistry(ctx context.Context, sys *system.System, c *config.Config) 
 		return nil, nil, errors.Join(c.Target().WrapError("open", err), store.Close())
 	}
 	return store.Registry(), store.Close, nil
-}
-
-func monotonicOf(sys *system.System) func() time.Duration {
-	started := sys.Now()
-	return func() time.Duration { return sys.Now().Sub(started) }
-}
-
-// Locked reports whether the lock on an embedded store's directory cannot be
-// taken, which normally means that a server holds it.
-func Locked(dir string) bool {
-	lock, err := engine.LockDirectory(dir, vfs.Default)
-	if err != nil {
-		return true
-	}
-	_ = lock.Close() // if unlocking fails, opening the store reports it
-	return false
-}
-
-// Exists reports whether dir contains an embedded store.
-func Exists(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, "STORE"))
-	return err == nil
 }
 
 // Lenient returns a function that reports whether a consumer treats a claim's digests as matching

@@ -8,6 +8,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"time"
+
+	engine "github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -109,3 +114,25 @@ func (f filteredStore) Stats(ctx context.Context) (storage.Stats, error) {
 
 // Redacted returns a logger that removes event IDs quoted in database errors.
 func Redacted(l *slog.Logger) *slog.Logger { return slog.New(interceptor.Redacted(l.Handler())) }
+
+func monotonicOf(sys *system.System) func() time.Duration {
+	started := sys.Now()
+	return func() time.Duration { return sys.Now().Sub(started) }
+}
+
+// Locked reports whether the lock on an embedded store's directory cannot be
+// taken, which normally means that a server holds it.
+func Locked(dir string) bool {
+	lock, err := engine.LockDirectory(dir, vfs.Default)
+	if err != nil {
+		return true
+	}
+	_ = lock.Close() // if unlocking fails, opening the store reports it
+	return false
+}
+
+// Exists reports whether dir contains an embedded store.
+func Exists(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "STORE"))
+	return err == nil
+}

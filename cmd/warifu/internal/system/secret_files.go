@@ -56,14 +56,6 @@ func renameNoReplace(from, to string) error {
 	return errors.Join(err, os.Remove(from))
 }
 
-// Absolute returns the absolute form of path, or path itself if that fails.
-func Absolute(path string) string {
-	if abs, err := filepath.Abs(path); err == nil {
-		return abs
-	}
-	return path
-}
-
 // PrepareKeyDir creates the directory for new API key files (the --keys flag) and checks that it is
 // writable. Call it before creating a key, because the server returns the secret only once.
 func PrepareKeyDir(dir string) error {

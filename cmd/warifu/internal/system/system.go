@@ -93,3 +93,11 @@ func HostName() string {
 	}
 	return host
 }
+
+// Absolute returns the absolute form of path, or path itself if that fails.
+func Absolute(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		return abs
+	}
+	return path
+}

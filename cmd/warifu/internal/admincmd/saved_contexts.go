@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -67,7 +68,7 @@ new one becomes current. With --api-key-file, only the path of the key is saved.
 	cmd.MarkFlagsMutuallyExclusive("api-key-file", "api-key-stdin")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		name := args[0]
-		if !client.ContextNameForm.MatchString(name) {
+		if !contextNameForm.MatchString(name) {
 			return exit.Usagef("a context name must be 1-64 characters of [A-Za-z0-9._-] and start with a letter or digit")
 		}
 		contexts, err := client.ReadContexts(sys)
@@ -214,7 +215,7 @@ func contextOutputOf(file *client.ContextFile, name string) contextOutput {
 		CAFile: c.CAFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile,
 	}
 	if c.APIKey != "" {
-		out.APIKey = client.MaskKey(c.APIKey)
+		out.APIKey = maskKey(c.APIKey)
 	}
 	return out
 }
@@ -295,3 +296,15 @@ func completeContext(sys *system.System) cobra.CompletionFunc {
 		return client.ContextNames(sys), cobra.ShellCompDirectiveNoFileComp
 	}
 }
+
+// maskKey returns an API key's ID with the secret masked.
+func maskKey(key string) string {
+	id, _, ok := tenant.ParseKey(key)
+	if !ok {
+		return output.MaskedSecret
+	}
+	return "wf_…_" + id + "_" + output.MaskedSecret
+}
+
+// contextNameForm matches names that need no quoting in a shell or in YAML.
+var contextNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)

@@ -25,10 +25,6 @@ func (t *telemetry) registerProcess() error {
 	return errors.Join(t.registry.Register(collectors.NewGoCollector()), t.registry.Register(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})))
 }
 
-func (t *telemetry) counter(name, help string, read func() int64) error {
-	return t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
-}
-
 func (t *telemetry) registerUsageScan(comps *components) error {
 	c := comps.usageScan
 	return errors.Join(
@@ -119,4 +115,8 @@ func (p *poolCollector) Collect(out chan<- prometheus.Metric) {
 
 func (t *telemetry) gauge(name, help string, read func() float64) error {
 	return t.registry.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read))
+}
+
+func (t *telemetry) counter(name, help string, read func() int64) error {
+	return t.registry.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
 }

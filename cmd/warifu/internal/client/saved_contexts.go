@@ -6,19 +6,15 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
-	"github.com/warifu/warifu/server/tenant"
 )
 
 // Context is a server's URL and credentials, saved under a name.
@@ -55,9 +51,6 @@ type ContextFile struct {
 	Current  string             `yaml:"current,omitempty"`
 	Contexts map[string]Context `yaml:"contexts"`
 }
-
-// ContextNameForm matches names that need no quoting in a shell or in YAML.
-var ContextNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
 const contextFileBytesMax = 1 << 20
 
@@ -180,23 +173,4 @@ func ContextNames(sys *system.System) []string {
 		return nil
 	}
 	return file.Names()
-}
-
-// CheckServerURL validates --url. Its error does not repeat the text, which may
-// contain a password.
-func CheckServerURL(text string) error {
-	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return exit.Usagef("--url must be http://HOST:PORT or https://HOST:PORT, without credentials")
-	}
-	return nil
-}
-
-// MaskKey returns an API key's ID with the secret masked.
-func MaskKey(key string) string {
-	id, _, ok := tenant.ParseKey(key)
-	if !ok {
-		return output.MaskedSecret
-	}
-	return "wf_…_" + id + "_" + output.MaskedSecret
 }
