@@ -14,7 +14,7 @@ type Build struct {
 	ProtocolVersion int    `json:"protocolVersion"`
 }
 
-// ProtocolVersion is the version that every API response carries.
+// ProtocolVersion is the version of the claim protocol that this binary speaks.
 const ProtocolVersion = 1
 
 // Build describes the running binary.
