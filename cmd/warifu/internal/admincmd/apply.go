@@ -88,10 +88,7 @@ func ApplyCommand(sys *system.System) *cobra.Command {
 }
 
 type applier struct {
-	sys         *system.System
-	client      client.Flags
-	change      client.ChangeFlags
-	out         output.Flag
+	baseCommand
 	keyDir      string
 	tenantAPI   warifuv1connect.TenantAdminServiceClient
 	platformAPI warifuv1connect.PlatformAdminServiceClient

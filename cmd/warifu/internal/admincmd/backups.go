@@ -44,16 +44,12 @@ type backupsCommand struct {
 	api warifuv1connect.PlatformAdminServiceClient
 }
 
-func (c *backupsCommand) connect() error {
+func (c *backupsCommand) connect() (err error) {
 	if err := c.out.Validate(); err != nil {
 		return err
 	}
-	conn, err := c.client.Connection()
-	if err != nil {
-		return err
-	}
-	c.api = warifuv1connect.NewPlatformAdminServiceClient(conn)
-	return nil
+	c.api, err = c.client.PlatformAdmin()
+	return err
 }
 
 func (c *backupsCommand) list(ctx context.Context) (*warifuv1.ListBackupsResponse, error) {

@@ -61,11 +61,7 @@ when a tenant is selected, as it must be with a platform admin key. The exit cod
 		if err != nil {
 			return err
 		}
-		v, err := output.ProtoJSON(rec)
-		if err != nil {
-			return err
-		}
-		return out.Write(sys.Stdout, v, func(w io.Writer) { describeClaim(w, rec, remote.Tenant() == "") })
+		return client.PrintMessage(sys, &out, rec, func(w io.Writer) { describeClaim(w, rec, remote.Tenant() == "") })
 	}
 	return cmd
 }

@@ -96,11 +96,8 @@ func (f *completionFlags) message() (*warifuv1.Completion, error) {
 
 // claimActionCommand runs a claimVerb on one claim or in bulk.
 type claimActionCommand struct {
-	sys    *system.System
+	baseCommand
 	verb   claimVerb
-	client client.Flags
-	change client.ChangeFlags
-	out    output.Flag
 	result completionFlags
 	fence  int64
 	api    warifuv1connect.ClaimAdminServiceClient

@@ -3,6 +3,7 @@ package admincmd
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -136,15 +137,10 @@ func describeEntry(entry *warifuv1.HistoryEntry) (headline string, details []str
 }
 
 func describeCaller(c *warifuv1.Caller) string {
-	var parts []string
-	for _, part := range []string{
+	parts := []string{
 		labelled("worker", output.Plain(c.GetWorker())), labelled("key", keyText(c.GetKeyName(), c.GetKeyId())), labelled("trace", output.Plain(c.GetTraceId())),
-	} {
-		if part != "" {
-			parts = append(parts, part)
-		}
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", ")
 }
 
 func keyText(name, id string) string {

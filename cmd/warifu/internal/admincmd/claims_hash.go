@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -37,9 +38,7 @@ so its hashes cannot be reproduced.`,
 		if err := out.Validate(); err != nil {
 			return err
 		}
-		if keyFile == "" {
-			keyFile = sys.Env(hashKeyVariable)
-		}
+		keyFile = cmp.Or(keyFile, sys.Env(hashKeyVariable))
 		if keyFile == "" {
 			return exit.Usagef("--key-file is required: pass the server's log_hash_key_file")
 		}

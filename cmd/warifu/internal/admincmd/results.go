@@ -87,7 +87,7 @@ func (c *tenantAdminCommand) versionOf(ctx context.Context, consumer string) (in
 		return 0, err
 	}
 	found, err := client.Call(ctx, &c.client, api.GetTenant, &warifuv1.GetTenantRequest{Name: c.client.Tenant()})
-	if exit.CodeOf(err) == exit.Denied && err != nil {
+	if exit.CodeOf(err) == exit.Denied {
 		return 0, exit.With(exit.Denied, fmt.Errorf("reading the tenant's version requires a platform admin key; use one, or pass --expected-version: %w", err))
 	}
 	return found.GetTenant().GetVersion(), err

@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -52,10 +53,7 @@ that responds.`,
 			output.Row(w, "")
 			output.Row(w, "CONSUMER", "RECORDS", "ACTIVE LEASES", "IN DOUBT", "SIZE")
 			for _, u := range usage.GetConsumers() {
-				name := output.Plain(u.GetConsumer())
-				if name == "" {
-					name = "(others)"
-				}
+				name := cmp.Or(output.Plain(u.GetConsumer()), "(others)")
 				output.Row(w, name, output.Number(u.GetRetainedKeys()), output.Number(u.GetLiveLeases()), output.Number(u.GetInDoubt()),
 					input.FormatSize(float64(u.GetStoredBytes())))
 			}

@@ -86,7 +86,6 @@ Client commands read WARIFU_URL, and WARIFU_API_KEY or WARIFU_API_KEY_FILE.
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.CompletionOptions.HiddenDefaultCmd = false
 	root.AddGroup(
 		&cobra.Group{ID: cmdline.GroupServer, Title: "Server:"},
 		&cobra.Group{ID: cmdline.GroupClient, Title: "Client:"},

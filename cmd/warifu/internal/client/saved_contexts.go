@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -146,10 +147,7 @@ func (cf *ContextFile) Names() []string { return slices.Sorted(maps.Keys(cf.Cont
 // ChooseContext returns the context named by the --context flag, or else by WARIFU_CONTEXT, or else
 // the file's current context. It returns nil if there is none.
 func ChooseContext(sys *system.System, flag string) (*Context, error) {
-	name := flag
-	if name == "" {
-		name = sys.Env("WARIFU_CONTEXT")
-	}
+	name := cmp.Or(flag, sys.Env("WARIFU_CONTEXT"))
 	if name == "" && sys.Env("HOME") == "" && sys.Env("XDG_CONFIG_HOME") == "" {
 		return nil, nil
 	}
@@ -157,9 +155,7 @@ func ChooseContext(sys *system.System, flag string) (*Context, error) {
 	if err != nil {
 		return nil, err
 	}
-	if name == "" {
-		name = file.Current
-	}
+	name = cmp.Or(name, file.Current)
 	if name == "" {
 		return nil, nil
 	}

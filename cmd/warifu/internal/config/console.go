@@ -41,10 +41,7 @@ func (c *Config) validateConsole() error {
 	if c.OIDCSecret == "" {
 		return errors.New("oidc_client_secret_file: is required when oidc_issuer is set")
 	}
-	_, err := parseGroupKeys(c.OIDCGroupKeys)
-	if err == nil {
-		_, err = c.signOn("unread")
-	}
+	_, err := c.signOn("unread")
 	return err
 }
 

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,10 +24,7 @@ func (d *daemon) openBackups(comps *components, store *stores.Store) (err error)
 	if d.config.BackupDir == "" {
 		return nil
 	}
-	fs := d.sys.Disk
-	if fs == nil {
-		fs = vfs.Default
-	}
+	fs := cmp.Or(d.sys.Disk, vfs.Default)
 	if comps.backupLock, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
 		return exit.With(exit.Precondition, fmt.Errorf("backup_dir: %w", err))
 	}

@@ -16,11 +16,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-const (
-	// historyLossPoll is how often the server checks whether the store has detected a loss of
-	// committed writes in PostgreSQL. It is also the retry interval for recording such a loss.
-	historyLossPoll = 500 * time.Millisecond
-)
+// historyLossPoll is how often the server checks whether the store has detected a loss of
+// committed writes in PostgreSQL. It is also the retry interval for recording such a loss.
+const historyLossPoll = 500 * time.Millisecond
 
 // lossReporter reports commits that PostgreSQL lost in a failover, as a finding and as metrics. If
 // configured, it also sets the restore mark: a stored declaration that records up to a given time

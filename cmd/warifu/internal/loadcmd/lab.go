@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -47,13 +48,7 @@ func (f *runFlags) withLab(ctx context.Context, sys *system.System, s *scenario.
 
 // withoutWarifuEnv drops WARIFU_* variables, so that only the scenario configures lab servers.
 func withoutWarifuEnv(environ []string) []string {
-	kept := make([]string, 0, len(environ))
-	for _, entry := range environ {
-		if !strings.HasPrefix(entry, config.EnvPrefix) {
-			kept = append(kept, entry)
-		}
-	}
-	return kept
+	return slices.DeleteFunc(append([]string{}, environ...), func(entry string) bool { return strings.HasPrefix(entry, config.EnvPrefix) })
 }
 
 // balancer returns a transport wrapper that spreads load over the lab's servers, or nil.

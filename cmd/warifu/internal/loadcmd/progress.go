@@ -1,6 +1,7 @@
 package loadcmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -82,10 +83,7 @@ func (d *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores stri
 	if p.Usage != nil {
 		server = fmt.Sprintf("server %s cores, %s, %s records", cores, loadreport.Bytes(p.Usage.Memory), loadreport.Number(p.Usage.Records))
 	}
-	decided := loadreport.Counts(i.Decisions)
-	if decided == "" {
-		decided = "no decisions"
-	}
+	decided := cmp.Or(loadreport.Counts(i.Decisions), "no decisions")
 	return []string{
 		fmt.Sprintf("%-16s %s %v left", stageTitle(p), bar(d.stageFraction(p)), p.Left.Round(time.Second)),
 		fmt.Sprintf("offered %s/s  arrived %s/s  answered %s/s  waiting %s", loadreport.Number(i.Offered), rate(i.Arrivals), rate(i.Answered), loadreport.Number(float64(i.Waiting))),

@@ -133,17 +133,14 @@ func printStage(w io.Writer, r *loadreport.Report, s *loadreport.Stage) {
 		}
 		return "-"
 	}
-	name, kept := s.Title(), "yes"
+	name := s.Title()
 	if s.WarmUp {
 		name += " (warm-up)"
-	}
-	if !s.KeptUp {
-		kept = "no"
 	}
 	in := &all.Intended
 	output.Row(w, output.Plain(name), loadreport.Number(s.Offered()), loadreport.Number(s.Achieved()), loadreport.Took(in.Quantile(0.5)), loadreport.Took(in.Quantile(0.99)),
 		loadreport.Took(in.Quantile(0.999)), loadreport.Took(all.Service.Quantile(0.99)), loadreport.Number(float64(all.Failed)), loadreport.Number(float64(all.Unstarted)),
-		cpuPerClaim(s.Costs.ServerCPU), cpuPerClaim(s.Costs.GeneratorCPU), kept, string(r.StageHeadroom(s).Verdict))
+		cpuPerClaim(s.Costs.ServerCPU), cpuPerClaim(s.Costs.GeneratorCPU), output.YesNo(s.KeptUp), string(r.StageHeadroom(s).Verdict))
 }
 
 // totals sums the decisions and errors of all stages except warm-ups.

@@ -77,7 +77,7 @@ func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 	switch {
 	case !r.state.Exited():
 		return warifu.Completion{}, interruptedError{"was terminated by a signal", code}
-	case code != 0 && o.isRetryCode(code):
+	case code != 0 && listsExit(o.retryExit, code):
 		return warifu.Completion{}, warifu.Retryable(retryRequestedError{code})
 	case code != 0 && r.stopSignal != 0: // the stop signal may have caused the failure, so do not store it
 		return warifu.Completion{}, interruptedError{fmt.Sprintf("was asked to stop and exited with code %d", code), exit.Signalled + int(r.stopSignal)}
@@ -93,8 +93,6 @@ func (o *once) classifyExit(r *childResult) (warifu.Completion, error) {
 	}
 	return done, nil
 }
-
-func (o *once) isRetryCode(code int) bool { return listsExit(o.retryExit, code) }
 
 func listsExit(list []string, code int) bool {
 	return slices.ContainsFunc(list, func(text string) bool { return validExit(text, code, code) })

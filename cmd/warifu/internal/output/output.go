@@ -3,6 +3,7 @@ package output
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -156,12 +157,7 @@ func YesNo(b bool) string {
 func Number(n int64) string { return strconv.FormatInt(n, 10) }
 
 // OrDash returns s, or "-" if it is empty.
-func OrDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func OrDash(s string) string { return cmp.Or(s, "-") }
 
 // MaskedSecret is printed in place of a secret or its hash.
 const MaskedSecret = "********"

@@ -1,6 +1,7 @@
 package storecmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -239,10 +240,7 @@ if the backup cannot be restored.`,
 		if err := out.Validate(); err != nil {
 			return err
 		}
-		disk := sys.Disk
-		if disk == nil {
-			disk = vfs.Default
-		}
+		disk := cmp.Or(sys.Disk, vfs.Default)
 		m, records, err := pebble.VerifyBackup(cmd.Context(), disk, args[0])
 		if err != nil {
 			return exit.With(exit.Precondition, err)
