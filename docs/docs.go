@@ -4,7 +4,8 @@ package docs
 
 import "embed"
 
-// Files holds the pages. A test in server/docs fails if a directory is missing from this list.
+// Files holds the pages and the image they use. A test in server/docs fails if a directory is
+// missing from this list.
 //
 //go:embed *.md design images/event-history.png reference runbooks
 var Files embed.FS

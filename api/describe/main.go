@@ -105,7 +105,6 @@ func (a *api) collectTypes() error {
 	return nil
 }
 
-// collect adds m and, recursively, the types of its fields.
 func (a *api) collect(m *protogen.Message, home *protogen.Service) {
 	name := string(m.Desc.FullName())
 	if a.byName[name] != nil || wellKnown(m) != "" {

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// object is a JSON object. Its keys are sorted when it is encoded.
 type object = map[string]any
 
 const about = `Warifu is an event deduplication and idempotency-key service. Every call is a POST to

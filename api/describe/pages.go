@@ -134,7 +134,6 @@ func oneofNote(f *protogen.Field) string {
 	return "Mutually exclusive with " + strings.Join(names, ", ") + "."
 }
 
-// typeOf describes a field's type in Markdown.
 func (a *api) typeOf(s *protogen.Service, f *protogen.Field) string {
 	switch {
 	case f.Desc.IsMap():
@@ -173,7 +172,6 @@ func (a *api) link(from *protogen.Service, name string) string {
 
 func anchor(name string) string { return strings.ToLower(name) }
 
-// cell escapes text for a Markdown table cell.
 func cell(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(escape(text), "\n", " "), "|", `\|`)
 }

@@ -10,7 +10,7 @@ var spaces = strings.NewReplacer("\u00a0", " ", "\u2007", " ", "\u202f", " ")
 
 func clean(text string) string { return strings.TrimSpace(spaces.Replace(text)) }
 
-// Bool parses true, false, yes, no, on, off, 1 and 0, in any letter case.
+// Bool parses true, t, yes, y, on and 1, and their opposites, in any letter case.
 func Bool(text string) (bool, error) {
 	switch strings.ToLower(clean(text)) {
 	case "true", "t", "yes", "y", "on", "1":

@@ -54,7 +54,6 @@ func (m *machine) state() State {
 	return Open
 }
 
-// admission is the breaker's decision about a call.
 type admission uint8
 
 const (

@@ -56,7 +56,6 @@ func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 	}
 }
 
-// enqueue queues w, and starts the writer goroutine if it is not running.
 func (l *Log) enqueue(w *pendingAppend) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +86,6 @@ func (l *Log) withdraw(w *pendingAppend) {
 	}
 }
 
-// writeLoop commits groups until the queue is empty.
 func (l *Log) writeLoop() {
 	for {
 		l.files.Lock()
@@ -161,7 +159,6 @@ func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	return fits, nil
 }
 
-// rotate starts a new segment.
 func (l *Log) rotate() error {
 	l.mu.Lock()
 	next := l.active().next
@@ -270,7 +267,6 @@ func (l *Log) markBroken(cause error) error {
 	return err
 }
 
-// logFullOnce logs a warning when the log becomes full.
 func (l *Log) logFullOnce(cause string) {
 	if l.files.full {
 		return
@@ -279,7 +275,6 @@ func (l *Log) logFullOnce(cause string) {
 	l.cfg.Logger.Warn("log is full", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "cause", cause, "bytes_max", l.cfg.BytesMax)
 }
 
-// finishAppend sends an append its result, and counts failures.
 func (l *Log) finishAppend(w *pendingAppend, err error) {
 	l.mu.Lock()
 	switch {

@@ -39,14 +39,12 @@ var (
 	// ErrFull means that the log has reached Config.BytesMax, the disk is full, or the write
 	// queue is full. A later append can succeed after Remove or once space is available.
 	ErrFull = errors.New("the log is full")
-	// ErrBroken means that the log is missing or closed, or that a disk operation failed. A
-	// failed log stays unwritable until the process restarts.
+	// ErrBroken means that the log is closed or that a disk operation failed. A failed log stays
+	// unwritable until it is reopened.
 	ErrBroken = errors.New("the log cannot be written")
-	// ErrDamaged means that acknowledged records are corrupt or missing. Move the directory
-	// aside, inspect it, and restart with an empty one.
+	// ErrDamaged means that acknowledged records are corrupt or missing.
 	ErrDamaged = errors.New("the log is corrupt; move its directory aside for inspection and restart with an empty one")
-	// ErrLocked means that another process is using the directory. Each process needs a
-	// separate one.
+	// ErrLocked means that another process is using the directory.
 	ErrLocked = disk.ErrLocked
 	// ErrInvalid means that a batch exceeds the configured limits, or that a cursor is not
 	// from this log. Nothing was changed.

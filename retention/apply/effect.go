@@ -28,7 +28,6 @@ type Effect struct {
 // Shift is one bucket of Effect.Shifts.
 type Shift struct{ Longer, Shorter int64 }
 
-// count adds the effect of t on one record.
 func (e *Effect) count(t *Target, rec *claim.Record, now claim.Time) {
 	e.Looked++
 	next, changes := t.updated(rec, now)

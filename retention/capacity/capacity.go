@@ -168,7 +168,6 @@ func worse(a, b Basis) Basis {
 	return a
 }
 
-// settingBasis returns Given if the user supplied a setting, and Rule for a default.
 func settingBasis(supplied bool) Basis {
 	if supplied {
 		return Given

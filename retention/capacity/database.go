@@ -8,7 +8,6 @@ import (
 	"github.com/warifu/warifu/retention/size"
 )
 
-// database sizes the SQL database, if the plan has one.
 func (p *planner) database() error {
 	if p.d.Store == StoreEmbedded {
 		return nil

@@ -50,7 +50,6 @@ func threeDigits(v float64) string {
 
 func bytesText(v float64) string { return Amount(v, string(size.UnitBytes)) }
 
-// plural writes "1 copy" or "3 copies".
 func plural(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one

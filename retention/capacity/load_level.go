@@ -9,8 +9,7 @@ type Level struct {
 	Rate float64 `json:"rate"`
 	// P50 is the median latency, measured from each claim's scheduled start.
 	P50 time.Duration `json:"intended_p50"`
-	// Trips is the number of store calls needed to claim and complete one event. TripTime is the
-	// latency of one call.
+	// Trips is the average number of store calls per claim. TripTime is the latency of one call.
 	Trips    float64       `json:"trips_per_claim,omitempty"`
 	TripTime time.Duration `json:"trip_time,omitempty"`
 	// These are per claim. DatabaseCPU is in seconds, and the others are in bytes.

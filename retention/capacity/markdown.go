@@ -38,7 +38,6 @@ const Legend = "Basis: *measured* comes from the load test, *given* from your in
 	"*published* from vendor or Warifu documentation, and *rule* from a rule of thumb or a default. *extrapolated* is " +
 	"beyond the measured range, or was measured on another store."
 
-// cell escapes text for a Markdown table cell.
 func cell(text string) string {
 	return strings.NewReplacer("|", "\\|", "\n", " ").Replace(text)
 }

@@ -70,7 +70,6 @@ func ReadMeasurement(text []byte) (*Measurement, error) {
 	return m, nil
 }
 
-// check rejects oversized and out-of-range values.
 func (m *Measurement) check() error {
 	if len(m.Points) == 0 || len(m.Levels) == 0 || len(m.Points) > measuredPointsMax || len(m.Levels) > measuredPointsMax {
 		return fmt.Errorf("found %d points and %d levels; each count must be within 1-%d", len(m.Points), len(m.Levels), measuredPointsMax)

@@ -106,7 +106,6 @@ func (p *planner) servers() error {
 	return p.knee()
 }
 
-// A plan that needs more than serversMax servers should use larger ones.
 const serversMax = 100_000
 
 // grow doubles the cores of the embedded store's single server until it handles the peak.

@@ -15,8 +15,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The kinds of finding raised by the monitor, which marks claims with expired leases as in doubt
-// and reports them to a webhook.
+// The kinds of finding that the lease monitor raises.
 const (
 	kindInDoubt = "in_doubt"
 	kindWebhook = "webhook_failed"
@@ -75,7 +74,6 @@ type cachedFinding struct {
 	writtenAt time.Time // on the process's clock
 }
 
-// open reports whether the finding exists and is unresolved.
 func (cf *cachedFinding) open() bool {
 	return cf.state == registry.FindingOpen || cf.state == registry.FindingAssigned
 }
@@ -149,7 +147,6 @@ func isOutage(err error) bool {
 	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown)
 }
 
-// write calls upsert, and starts the backoff if the registry is unavailable.
 func (w *findingWriter) write(ctx context.Context, key findingKey, e *cachedFinding, now time.Time) error {
 	err := w.upsert(ctx, key, e, now)
 	if isOutage(err) {

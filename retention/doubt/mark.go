@@ -10,9 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A shardMonitor finds expired leases in one shard of the store and marks their records as in
-// doubt. If a webhook is configured, it first saves each batch of records in a slot (one registry
-// row) of its webhook outbox, so that a crash after the marking does not lose the notifications.
+// A shardMonitor marks the claims of one store shard as in doubt. If a webhook is configured, it
+// first saves each batch of records in a slot (one registry row) of its webhook outbox, so that a
+// crash after the marking does not lose the notifications.
 
 // logLinesMax limits the claims per batch that are logged individually.
 const logLinesMax = 20
@@ -118,7 +118,6 @@ func inDoubtWithFence(f *storage.Found, fence claim.Fence) bool {
 	return f.Err == nil && f.Record.State == claim.InDoubt && f.Record.Fence == fence
 }
 
-// observeMarked counts and logs the claims that this server has just marked.
 func (sm *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record) {
 	sm.count(func(c *Counters) { c.Put += int64(len(marked)) })
 	tenants := map[claim.TenantID]int64{}

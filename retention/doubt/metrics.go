@@ -9,13 +9,12 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Counters are the values of the warifu_in_doubt_* metrics. They describe the Monitor, which scans
-// for expired leases and marks their claims as in doubt. The scan is split into shards, which the
-// servers divide among themselves.
+// Counters are the values of the warifu_in_doubt_* metrics. The Monitor's scan for expired leases
+// is split into shards, which the servers divide among themselves.
 type Counters struct {
 	Put      int64 // claims that this process marked as in doubt
 	Looked   int64 // records that the scans examined
-	Failures int64 // failures to scan, to write a finding or to queue a webhook message
+	Failures int64 // failures to scan, to write a finding or to update the webhook outbox
 	Untold   int64 // claims whose webhook message was dropped
 	// Lag is an upper bound on how long an expired HOLD lease has gone unmarked. It is the maximum
 	// over all shards, based on each shard's scan position when this process last read it.

@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The monitor marks claims as in doubt when their leases expire, and reports them to a webhook. The
-// outbox makes those webhook messages survive a crash.
+// The monitor marks claims as in doubt and reports them to a webhook. The outbox makes those
+// webhook messages survive a crash.
 //
 // Each shard has a fixed set of slots. A slot is a registry job row that lists a batch of claims.
 // The monitor fills a slot before it marks the claims, and clears it after delivery. After a crash,
@@ -32,13 +32,11 @@ const (
 	slotsMax      = 32
 	slotEventsMax = 100
 	slotBytesMax  = registry.DocumentMax - 2<<10
-	// jobPagesMax limits the pages of jobs that readSlots searches.
-	jobPagesMax = 1000
+	jobPagesMax   = 1000
 )
 
 var errOutboxFull = errors.New("the webhook outbox is full")
 
-// outbox holds a shard's pending webhook messages.
 type outbox struct {
 	slots [slotsMax]slot
 	// needsRecovery is set while the stored slots may differ from those in memory, or may list
@@ -209,7 +207,6 @@ func (m *Monitor) processDeliveries(ctx context.Context) {
 	}
 }
 
-// finishDelivery counts abandoned messages and clears the slot.
 func (m *Monitor) finishDelivery(ctx context.Context, d *deliveryResult) error {
 	if d.Failed > 0 {
 		m.recordUndelivered(ctx, int64(d.Failed), d.Err)

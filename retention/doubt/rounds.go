@@ -8,10 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// The monitor marks events as in doubt after their leases expire. It divides the records into
-// shards and scans each shard periodically. A round is one search of a shard for leases that
-// expired between some start time and now. It proceeds in steps of one store call each, and can
-// span several scans.
+// The monitor scans each shard of the store periodically for claims to mark as in doubt. A round is
+// one search of a shard for leases that expired between some start time and now. It proceeds in
+// steps of one store call each, and can span several scans.
 
 // roundKind determines a round's start time and how often it runs.
 type roundKind int
@@ -63,8 +62,7 @@ func (r *round) after(k roundKind) claim.Time {
 	return max(r.Mark.Add(-schedules[k].overlap), 0)
 }
 
-// advance moves the round past a step, once the step's overdue events have all been marked as in
-// doubt.
+// advance moves the round past a step whose claims have been marked.
 func (r *round) advance(cursor []byte, now claim.Time) {
 	if r.Cursor == nil {
 		r.Began = now
@@ -102,7 +100,6 @@ func (p *progress) encode() []byte {
 	return doc
 }
 
-// shouldMark reports whether r should be marked as in doubt now.
 func shouldMark(r *claim.Record, now claim.Time) bool {
 	return r.Overdue(now) && (r.Policy.Hold || now >= r.LeaseUntil.Add(CapGrace))
 }

@@ -53,7 +53,6 @@ type Data struct {
 	Why        Why       `json:"why"`
 }
 
-// message builds the webhook message for a record in doubt.
 func (m *Monitor) message(r *claim.Record) webhook.Message {
 	e := Event{Type: EventType, Timestamp: r.EndedAt.Std(), Data: Data{
 		Tenant: m.cfg.TenantName(r.Key.Tenant), TenantID: strconv.FormatInt(int64(r.Key.Tenant), 10), Consumer: r.Key.Consumer,

@@ -132,7 +132,6 @@ func Bytes(keys int64, perRecord float64, replication int, overhead float64) (in
 	return ceilExact("record_bytes", "bytes", float64(keys)*perRecord*float64(replication)*overhead)
 }
 
-// ceilExact rounds n up, and rejects values outside 0 to exactMax.
 func ceilExact(setting, what string, n float64) (int64, error) {
 	if !(n >= 0 && n <= exactMax) {
 		return 0, &SettingError{Setting: setting, Why: fmt.Sprintf("results in more %s than can be counted exactly (the limit is %d)",

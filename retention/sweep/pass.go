@@ -117,7 +117,6 @@ func (p *pass) due(l *registry.Lease, now claim.Time) bool {
 	return d.Cursor != nil || d.Error != "" || now >= d.Done.Add(p.cfg.Period) || now < d.Done
 }
 
-// sweepShard acquires a shard's lease, sweeps, saves the progress and releases the lease.
 func (p *pass) sweepShard(ctx context.Context, shard int) error {
 	lease := leasejob.ShardLease(p.cfg.Registry, leaseName(shard), p.cfg.Owner)
 	state, err := lease.Acquire(ctx)

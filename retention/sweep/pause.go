@@ -14,9 +14,8 @@ import (
 // kind pauseKind. That row is visible to all servers, survives restarts and is written atomically
 // with its audit entry. Resume marks the job as done.
 const (
-	pauseKind  = "sweep.pause"
-	resumeKind = "sweep.resume"
-	// pausePagesMax limits the pages of jobs that readPauses searches.
+	pauseKind     = "sweep.pause"
+	resumeKind    = "sweep.resume"
 	pausePagesMax = 100
 )
 
@@ -25,9 +24,11 @@ type pauseParams struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Pause stops sweeps on all servers until Resume is called. It takes effect within
-// leasejob.ShardRenewInterval. The audit entry must hold the actor, reason and request ID. Pausing
-// twice has no effect. Records still expire during a pause; they are just not deleted.
+// Pause stops sweeps on all servers until Resume is called. A running sweep stops at its next lease
+// renewal. Records still expire during a pause, but are not deleted.
+//
+// The caller sets the audit entry's actor, reason and request ID. If sweeps are already paused,
+// Pause writes nothing and returns the existing pause.
 func (s *Sweeper) Pause(ctx context.Context, audit registry.AuditEntry) (*Pausing, error) {
 	active, err := s.readPauses(ctx)
 	if err != nil {

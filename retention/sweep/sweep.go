@@ -14,9 +14,8 @@
 //
 // # Pacing
 //
-// The sweep rate follows the claim or expiry rate and the backlog. The step size adapts to store
-// latency. A sweep slows down for traffic, but still clears the backlog within one redelivery
-// window; see pace.go.
+// The sweep rate follows the claim or expiry rate and the backlog, and is lower on a busy server.
+// The step size adapts to store latency. See pace.go.
 //
 // Nothing is deleted while the store distrusts its clock after a jump, or after [Sweeper.Pause].
 package sweep
@@ -44,11 +43,8 @@ const (
 	WindowMin     = time.Second
 )
 
-// Errors of RunOnce and Preview, besides those of package storage.
-var (
-	// ErrPaused means that sweeps are paused until Resume is called.
-	ErrPaused = errors.New("sweeps are paused; resume them first")
-)
+// ErrPaused means that sweeps are paused until Resume is called.
+var ErrPaused = errors.New("sweeps are paused; resume them first")
 
 // Store is the part of storage.Store that a Sweeper uses.
 type Store interface {
@@ -56,8 +52,7 @@ type Store interface {
 	Stats(ctx context.Context) (storage.Stats, error)
 }
 
-// Registry is the part of registry.Registry that stores the shard leases and whether sweeps are
-// paused.
+// Registry is the part of registry.Registry that a Sweeper uses.
 type Registry interface {
 	leasejob.Registry
 	Leases(ctx context.Context) (registry.Leases, error)

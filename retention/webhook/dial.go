@@ -18,7 +18,6 @@ var ErrPrivate = errors.New("webhook host resolves to an address that is not all
 // addressesMax limits the addresses tried per host.
 const addressesMax = 4
 
-// isLocalHost reports whether host is "localhost" or a loopback address literal.
 func isLocalHost(host string) bool {
 	addr, err := netip.ParseAddr(host)
 	return strings.EqualFold(host, "localhost") || err == nil && addr.Unmap().IsLoopback()

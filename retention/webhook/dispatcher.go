@@ -16,7 +16,7 @@ import (
 )
 
 // Limits of a Courier, which delivers batches of webhook messages. It works in rounds, each of
-// which tries every undelivered message once.
+// which tries an undelivered message at most once.
 const (
 	// QueueMax limits the batches that are queued or being delivered.
 	QueueMax = 1024

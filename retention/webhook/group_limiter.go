@@ -5,7 +5,6 @@ import (
 	"sync"
 )
 
-// semaphore admits as many holders as its capacity.
 type semaphore chan struct{}
 
 // acquire waits for room in the semaphore. It returns false if ctx is canceled during the wait.

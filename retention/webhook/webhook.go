@@ -127,7 +127,6 @@ type FailureError struct {
 	RetryAfter time.Duration
 }
 
-// Error implements error.
 func (f *FailureError) Error() string {
 	if f.Status/100 == 3 {
 		return fmt.Sprintf("the receiver responded with status %d; redirects are not followed", f.Status)

@@ -76,7 +76,6 @@ func (w Webhook) check(d *builder) {
 	}
 }
 
-// delays returns Delays, or computes them from the backoff settings.
 func (w Webhook) delays() []time.Duration {
 	if len(w.Delays) > 0 {
 		return w.Delays

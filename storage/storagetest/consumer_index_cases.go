@@ -9,7 +9,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// claimFor inserts the given number of records for each consumer.
 func (e *activityEnv) claimFor(tenant claim.TenantID, records int, consumers ...string) {
 	e.Helper()
 	var reqs []claim.Request

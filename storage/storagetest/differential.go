@@ -62,7 +62,6 @@ func (d *differentialStore) reopen() {
 	}
 }
 
-// InsertOrGet implements storage.Store.
 func (d *differentialStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	want, err := d.Model.InsertOrGet(ctx, reqs)
 	for _, v := range d.backends {
@@ -72,7 +71,6 @@ func (d *differentialStore) InsertOrGet(ctx context.Context, reqs []claim.Reques
 	return want, err
 }
 
-// Get implements storage.Store.
 func (d *differentialStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	want, err := d.Model.Get(ctx, keys)
 	for _, v := range d.backends {
@@ -82,7 +80,6 @@ func (d *differentialStore) Get(ctx context.Context, keys []claim.Key) ([]storag
 	return want, err
 }
 
-// Transition implements storage.Store.
 func (d *differentialStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	want, err := d.Model.Transition(ctx, ts)
 	for _, v := range d.backends {
@@ -96,7 +93,6 @@ func (d *differentialStore) Transition(ctx context.Context, ts []claim.Transitio
 	return want, err
 }
 
-// Replace implements storage.Store.
 func (d *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	want, err := d.Model.Replace(ctx, swaps)
 	for _, v := range d.backends {
@@ -110,7 +106,6 @@ func (d *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]
 	return want, err
 }
 
-// wantSame checks that a backend's result matches the model's.
 func (d *differentialStore) wantSame(v *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
 	d.t.Helper()
 	if wantErr != nil || gotErr != nil || len(want) != len(got) {
@@ -208,8 +203,7 @@ func (d *differentialStore) sweepOne(name string, store storage.Store) int {
 	return deleted
 }
 
-// lapsedAll checks that all stores find the same overdue records (expired leases that should be put
-// in doubt), and returns the model's.
+// lapsedAll checks that all stores report the same expired leases, and returns the model's records.
 func (d *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 	d.t.Helper()
 	want := d.lapsedOne("the model", d.Model, step)
@@ -249,7 +243,6 @@ func (d *differentialStore) lapsedOne(name string, store storage.Store, step sto
 	return all
 }
 
-// listAll checks that all stores list the same records.
 func (d *differentialStore) listAll(l storage.List) {
 	d.t.Helper()
 	want := d.listOne("the model", d.Model, l)
@@ -283,7 +276,6 @@ func (d *differentialStore) listOne(name string, store storage.Store, l storage.
 	return nil
 }
 
-// scanAll checks that all stores have the same keys.
 func (d *differentialStore) scanAll() {
 	d.t.Helper()
 	want := d.scanOne("the model", d.Model)
@@ -303,7 +295,6 @@ func (d *differentialStore) scanOne(name string, store storage.Store) map[claim.
 	return seen
 }
 
-// tallyAll checks that all stores return the same counts.
 func (d *differentialStore) tallyAll(step storage.TenantStep) {
 	d.t.Helper()
 	want := d.tallyOne("the model", d.Model, step)
@@ -333,8 +324,6 @@ func (d *differentialStore) tallyOne(name string, store storage.Store, step stor
 	return nil
 }
 
-// purgeAll purges a tenant from the model and every store. All must delete the
-// same number of records.
 func (d *differentialStore) purgeAll(step storage.TenantStep) int {
 	d.t.Helper()
 	want := d.purgeOne("the model", d.Model, step)

@@ -45,7 +45,6 @@ func testPolicy() claim.Policy {
 	}
 }
 
-// attempt returns a distinct attempt ID for each n.
 func attempt(n int) claim.AttemptID {
 	var a claim.AttemptID
 	a[0] = 0xa7

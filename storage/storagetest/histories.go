@@ -66,7 +66,6 @@ type rapidT struct {
 	outer T
 }
 
-// TempDir implements T.
 func (t rapidT) TempDir() string { return t.outer.TempDir() }
 
 // script generates and records one history.
@@ -83,7 +82,6 @@ func (h *script) now() claim.Time {
 	return max(h.stores.mu.high, claim.FromTime(h.clock.Now()))
 }
 
-// claim claims one to four keys in a batch.
 func (h *script) claim(t *rapid.T) {
 	var reqs []claim.Request
 	for _, k := range drawKeys(t) {

@@ -11,9 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// lapsedAfterWrites checks that Store.Lapsed reflects every write that extends or ends a lease.
-// Lapsed lists overdue records: their lease has expired and their policy forbids another attempt.
-// The server's lease monitor calls it and puts those records in doubt.
+// lapsedAfterWrites checks that Lapsed reflects every write that extends or ends a lease.
 func lapsedAfterWrites(e *env) {
 	for _, c := range []struct {
 		name  string

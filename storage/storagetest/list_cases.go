@@ -74,7 +74,6 @@ var listCases = []testCase{
 	}},
 }
 
-// page calls List once and validates the result.
 func (e *env) page(l storage.List) storage.Page {
 	e.Helper()
 	page, err := e.store.List(e.Context(), l)
@@ -92,7 +91,6 @@ func (e *env) page(l storage.List) storage.Page {
 // pagesMax stops a test whose cursor makes no progress.
 const pagesMax = 10_000
 
-// list reads all pages of l.
 func (e *env) list(l storage.List, betweenSteps func()) []claim.Record {
 	e.Helper()
 	var all []claim.Record

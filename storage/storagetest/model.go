@@ -24,7 +24,6 @@ import (
 // modelShards exceeds one, to catch callers that sweep only the first shard.
 const modelShards = 3
 
-// listLimitMax bounds one page; see storage.List.
 const listLimitMax = 500
 
 // Model is the in-memory reference store. It applies the rules of package claim to a map under one
@@ -106,9 +105,8 @@ func (m *Model) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		})
 }
 
-// perKey implements a batch call. It validates the batch, reads the time once and passes each item
-// and its record to the last callback, which returns the resulting record and the value for
-// Found.Applied.
+// perKey implements a batch call. The last callback handles one item, and returns the resulting
+// record and the value for Found.Applied.
 func perKey[I any](ctx context.Context, m *Model, items []I, key func(*I) claim.Key,
 	do func(*I, claim.Record, claim.Time) (claim.Record, bool),
 ) ([]storage.Found, error) {

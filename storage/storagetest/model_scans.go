@@ -107,8 +107,7 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 	return nil, now, nil
 }
 
-// Lapsed implements storage.Store. It returns one shard's overdue records, whose leases expired
-// without a completion, in order of lease expiry.
+// Lapsed implements storage.Store, in order of lease expiry.
 func (m *Model) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

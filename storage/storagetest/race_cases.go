@@ -53,8 +53,6 @@ var raceCases = []testCase{
 	{"race/completion-against-takeover", raceCompletionAgainstTakeover},
 }
 
-// callConcurrently runs the callback on n goroutines and returns their results. Any error fails the
-// test.
 func callConcurrently(e *env, n int, call func(i int) ([]storage.Found, error)) [][]storage.Found {
 	e.Helper()
 	found, errs := make([][]storage.Found, n), make([]error, n)

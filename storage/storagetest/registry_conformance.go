@@ -75,7 +75,6 @@ type registryEnv struct {
 
 func (e *registryEnv) now() claim.Time { return claim.FromTime(e.clock.Now()) }
 
-// id returns a distinct ID for each n.
 func id(n int) registry.ID {
 	var i registry.ID
 	i[0] = 0xd1
@@ -138,7 +137,6 @@ func (e *registryEnv) snapshot() registrySnapshot {
 	}
 }
 
-// load calls Load, which must succeed, and sorts the rows.
 func (e *registryEnv) load(since registry.Revision) registry.Changes {
 	e.Helper()
 	c, err := e.Load(e.Context(), since)

@@ -10,7 +10,6 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// audit returns the audit entries that match q, from all pages.
 func (e *registryEnv) audit(q registry.AuditQuery) []registry.AuditEntry {
 	e.Helper()
 	return pages(e, q.Limit, func(cursor []byte) ([]registry.AuditEntry, []byte, error) {

@@ -110,7 +110,6 @@ var registryTenantCases = []registryCase{
 	}},
 }
 
-// toState sets the tenant's state and returns its stored row.
 func (e *registryEnv) toState(t registry.Tenant, s registry.TenantState) registry.Tenant {
 	e.Helper()
 	t.State = s

@@ -106,7 +106,6 @@ var scanCases = []testCase{
 	}},
 }
 
-// wantScan checks that Scan visits exactly these keys.
 func (e *env) wantScan(keys ...claim.Key) {
 	e.Helper()
 	seen := map[claim.Key]bool{}

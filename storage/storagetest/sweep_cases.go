@@ -136,7 +136,6 @@ func (e *env) shards() int {
 	return stats.Shards
 }
 
-// sweepStep calls Sweep once and validates the result.
 func (e *env) sweepStep(s storage.Sweep) storage.Swept {
 	e.Helper()
 	swept, err := e.store.Sweep(e.Context(), s)

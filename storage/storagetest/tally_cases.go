@@ -91,8 +91,7 @@ var tallyCases = []testCase{
 	}},
 }
 
-// tally calls Store.Tally for each step (page) of a tenant's records, and sums the counts by
-// consumer.
+// tally pages through Store.Tally, and sums the counts by consumer.
 func (e *env) tally(step storage.TenantStep, betweenSteps func()) map[string]storage.Counts {
 	e.Helper()
 	sum := map[string]storage.Counts{}

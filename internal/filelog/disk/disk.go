@@ -18,7 +18,6 @@ type FS interface {
 	// Lock creates dir with owner-only permissions if needed, and locks it until unlock is
 	// called. The parent directory must exist. Lock returns [ErrLocked] if dir is already locked.
 	Lock(dir string) (unlock func() error, err error)
-	// List returns the names in dir.
 	List(dir string) ([]string, error)
 	ReadFile(path string) ([]byte, error)
 	// Create creates a file with owner-only permissions. It fails if the file exists.
@@ -112,7 +111,6 @@ func syncDir(dir string) error {
 	return nil
 }
 
-// osFile overrides Sync to use fdatasync where it is available.
 type osFile struct{ *os.File }
 
 func (f osFile) Sync() error { return syncData(f.File) }

@@ -58,7 +58,6 @@ func FitGrowth(samples []Sample) (Growth, error) {
 	return g, f.err()
 }
 
-// series splits samples into two columns. If settled is true, it skips unsettled samples.
 func series(samples []Sample, settled bool) (keys, bytes []float64) {
 	for _, s := range samples {
 		if s.Settled || !settled {
