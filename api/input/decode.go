@@ -44,9 +44,9 @@ type normalizer struct {
 // target describes the Go value into which a node is decoded.
 type target struct {
 	reflect.Type
-	path  string
-	size  bool
-	depth int
+	path   string
+	isSize bool
+	depth  int
 }
 
 func (t target) child(typ reflect.Type, step string) target {
@@ -94,7 +94,7 @@ func (n *normalizer) value(node *yaml.Node, t target) *yaml.Node {
 	case t.Kind() == reflect.String:
 		return node
 	}
-	text, err := Canonical(node.Value, t.Type, t.size)
+	text, err := Canonical(node.Value, t.Type, t.isSize)
 	if invalid, ok := errors.AsType[*Error](err); ok {
 		return n.fail(node, t.path, invalid)
 	}
@@ -145,7 +145,7 @@ func (t target) member(key string) (target, bool) {
 	}
 	f, ok := Field(t.Type, key)
 	into := t.child(f.Type, "."+key)
-	into.size = IsSize(f.Tag)
+	into.isSize = IsSize(f.Tag)
 	return into, ok
 }
 

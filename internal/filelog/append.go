@@ -43,32 +43,32 @@ func (l *Log) Append(ctx context.Context, b Batch) (Cursor, error) {
 		return 0, fmt.Errorf("%w: the batch has %d records in %d bytes, but must have 1-%d records in at most %d bytes", ErrInvalid,
 			b.Count, len(b.Body), l.cfg.BatchRecordsMax, l.cfg.BatchBytesMax)
 	}
-	w := &pendingAppend{Batch: b, done: make(chan error, 1)}
-	if err := l.enqueue(w); err != nil {
+	a := &pendingAppend{Batch: b, done: make(chan error, 1)}
+	if err := l.enqueue(a); err != nil {
 		return 0, err
 	}
 	select {
-	case err := <-w.done:
-		return w.first, err
+	case err := <-a.done:
+		return a.first, err
 	case <-ctx.Done():
-		l.withdraw(w)
+		l.withdraw(a)
 		return 0, ctx.Err()
 	}
 }
 
-func (l *Log) enqueue(w *pendingAppend) error {
+func (l *Log) enqueue(a *pendingAppend) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.checkWritable(); err != nil {
 		l.mu.counts.failed++
 		return err
 	}
-	if l.mu.queued > 0 && l.mu.queued+w.size() > l.cfg.QueueBytesMax {
+	if l.mu.queued > 0 && l.mu.queued+a.size() > l.cfg.QueueBytesMax {
 		l.mu.counts.full++
 		return fmt.Errorf("%w: too many bytes are queued for writing", ErrFull)
 	}
-	l.mu.queue = append(l.mu.queue, w)
-	l.mu.queued += w.size()
+	l.mu.queue = append(l.mu.queue, a)
+	l.mu.queued += a.size()
 	if !l.mu.writing {
 		l.mu.writing = true
 		l.writer.Go(l.writeLoop) // Close waits for it
@@ -76,13 +76,13 @@ func (l *Log) enqueue(w *pendingAppend) error {
 	return nil
 }
 
-// withdraw removes w from the queue, unless the writer has already taken it.
-func (l *Log) withdraw(w *pendingAppend) {
+// withdraw removes an append from the queue, unless the writer has already taken it.
+func (l *Log) withdraw(a *pendingAppend) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.Index(l.mu.queue, w); i >= 0 {
+	if i := slices.Index(l.mu.queue, a); i >= 0 {
 		l.mu.queue = slices.Delete(l.mu.queue, i, i+1)
-		l.mu.queued -= w.size()
+		l.mu.queued -= a.size()
 	}
 }
 
@@ -125,8 +125,8 @@ func (l *Log) commit(group []*pendingAppend) {
 	if err == nil && len(fits) > 0 {
 		err = l.flush(fits)
 	}
-	for _, w := range fits {
-		l.finishAppend(w, err)
+	for _, a := range fits {
+		l.finishAppend(a, err)
 	}
 	if err == nil && len(fits) == len(group) {
 		l.files.full = false
@@ -143,15 +143,15 @@ func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 		return group, broken
 	}
 	var size int64
-	for _, w := range group {
+	for _, a := range group {
 		// Allow for the header of a new segment.
-		if stored+size+w.size()+headerBytes > l.cfg.BytesMax {
+		if stored+size+a.size()+headerBytes > l.cfg.BytesMax {
 			l.logFullOnce("bound")
-			l.finishAppend(w, fmt.Errorf("%w: it holds %d bytes", ErrFull, stored))
+			l.finishAppend(a, fmt.Errorf("%w: it holds %d bytes", ErrFull, stored))
 			continue
 		}
-		fits = append(fits, w)
-		size += w.size()
+		fits = append(fits, a)
+		size += a.size()
 	}
 	if len(fits) > 0 && active > headerBytes && active+size > l.cfg.SegmentBytes {
 		return fits, l.rotate()
@@ -178,12 +178,12 @@ func (l *Log) flush(group []*pendingAppend) error {
 	seg := *l.active()
 	l.mu.Unlock()
 	b, oldest, next := l.files.buf[:0], seg.oldest, seg.next
-	for _, w := range group {
-		f := frame{nonce: seg.nonce, first: next, durable: seg.size, count: w.Count, body: w.Body}
+	for _, a := range group {
+		f := frame{nonce: seg.nonce, first: next, durable: seg.size, count: a.Count, body: a.Body}
 		b = f.append(b)
-		w.first = next
-		next += Cursor(w.Count) //nolint:gosec // at most BatchRecordsMax
-		oldest = min(oldest, w.Oldest)
+		a.first = next
+		next += Cursor(a.Count) //nolint:gosec // at most BatchRecordsMax
+		oldest = min(oldest, a.Oldest)
 	}
 	if l.files.buf = b; cap(b) > 2*groupBytesMax {
 		l.files.buf = nil // do not retain an oversized buffer
@@ -275,7 +275,7 @@ func (l *Log) logFullOnce(cause string) {
 	l.cfg.Logger.Warn("log is full", "log", l.cfg.Name, "meanwhile", l.cfg.Meanwhile, "cause", cause, "bytes_max", l.cfg.BytesMax)
 }
 
-func (l *Log) finishAppend(w *pendingAppend, err error) {
+func (l *Log) finishAppend(a *pendingAppend, err error) {
 	l.mu.Lock()
 	switch {
 	case errors.Is(err, ErrFull):
@@ -284,5 +284,5 @@ func (l *Log) finishAppend(w *pendingAppend, err error) {
 		l.mu.counts.failed++
 	}
 	l.mu.Unlock()
-	w.done <- err
+	a.done <- err
 }

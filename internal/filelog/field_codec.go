@@ -14,29 +14,29 @@ func AppendText(b []byte, s string) []byte {
 // [binary.AppendUvarint]. It checks every length against the remaining input. After the first
 // decoding error, its methods return zero values.
 type Fields struct {
-	b   []byte
-	bad bool
+	b      []byte
+	failed bool
 }
 
 // NewFields returns a decoder for b. The slices that it returns share b's memory.
 func NewFields(b []byte) *Fields { return &Fields{b: b} }
 
 // Whole reports whether the entire input was decoded without an error.
-func (f *Fields) Whole() bool { return !f.bad && len(f.b) == 0 }
+func (f *Fields) Whole() bool { return !f.failed && len(f.b) == 0 }
 
 // Number reads a varint.
 func (f *Fields) Number() int64 {
 	n, size := binary.Varint(f.b)
-	return read(f, n, size)
+	return consumeVarint(f, n, size)
 }
 
 // Unsigned reads a uvarint.
 func (f *Fields) Unsigned() uint64 {
 	n, size := binary.Uvarint(f.b)
-	return read(f, n, size)
+	return consumeVarint(f, n, size)
 }
 
-func read[N int64 | uint64](f *Fields, n N, size int) N {
+func consumeVarint[N int64 | uint64](f *Fields, n N, size int) N {
 	if size <= 0 {
 		f.fail()
 		return 0
@@ -69,4 +69,4 @@ func (f *Fields) Take(n int) []byte {
 	return out
 }
 
-func (f *Fields) fail() { f.bad, f.b = true, nil }
+func (f *Fields) fail() { f.failed, f.b = true, nil }

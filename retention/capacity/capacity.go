@@ -70,12 +70,12 @@ type Plan struct {
 // planner holds a Plan and its intermediate values during the calculation.
 type planner struct {
 	Plan
-	d   *Demand
-	raw Demand // before defaults were applied
-	m   *Measurement
+	demand   *Demand
+	raw      Demand // before defaults were applied
+	measured *Measurement
 	// The average rates of claims and of new events, per second.
 	average, newEvents float64
-	result             float64
+	resultBytes        float64
 	cost               model.Cost
 	batch              float64 // planned claims per batch
 	serving            int     // number of servers, excluding the spares that cover failures
@@ -89,8 +89,8 @@ func Of(given Demand, m *Measurement) (*Plan, error) {
 	if err := d.check(m); err != nil {
 		return nil, err
 	}
-	p := &planner{Plan: Plan{Demand: d, From: m}, raw: given, m: m}
-	p.d = &p.Demand
+	p := &planner{Plan: Plan{Demand: d, From: m}, raw: given, measured: m}
+	p.demand = &p.Demand
 	for _, part := range []func() error{p.traffic, p.servers, p.storage, p.memory, p.database} {
 		if err := part(); err != nil {
 			return nil, err
@@ -135,7 +135,7 @@ const (
 
 // rateBasis returns Measured if the load test reached rate on the planned store.
 func (p *planner) rateBasis(rate float64) Basis {
-	if rate > p.m.RateMost*tolerance || p.m.Store != p.d.Store {
+	if rate > p.measured.RateMost*tolerance || p.measured.Store != p.demand.Store {
 		return Extrapolated
 	}
 	return Measured
@@ -143,7 +143,7 @@ func (p *planner) rateBasis(rate float64) Basis {
 
 // sizeBasis returns Measured if the planned server is no larger than the tested one.
 func (p *planner) sizeBasis() Basis {
-	if p.d.VCPUsPerReplica > p.m.Cores {
+	if p.demand.VCPUsPerReplica > p.measured.Cores {
 		return Extrapolated
 	}
 	return Measured
@@ -152,16 +152,16 @@ func (p *planner) sizeBasis() Basis {
 // normalLevel returns the costs per claim at peak traffic with all servers up. These are higher
 // than when the spare servers are down, because less traffic per server means smaller batches.
 func (p *planner) normalLevel() (Level, Basis) {
-	ratePerServer := p.d.Peak / float64(p.Replicas)
-	l := p.m.level(ratePerServer)
+	ratePerServer := p.demand.Peak / float64(p.Replicas)
+	l := p.measured.level(ratePerServer)
 	if l.Rate > ratePerServer*tolerance {
 		return l, Extrapolated
 	}
 	return l, p.rateBasis(ratePerServer)
 }
 
-// worse combines the bases of two inputs: it returns the first, unless the second is Extrapolated.
-func worse(a, b Basis) Basis {
+// combineBases combines the bases of two inputs: it returns the first, unless the second is Extrapolated.
+func combineBases(a, b Basis) Basis {
 	if b == Extrapolated {
 		return b
 	}
@@ -176,15 +176,15 @@ func settingBasis(supplied bool) Basis {
 }
 
 func (p *planner) traffic() error {
-	d := p.d
-	share, basis := p.m.Duplicates, Measured
+	d := p.demand
+	share, basis := p.measured.Duplicates, Measured
 	if d.Duplicates != nil {
 		share, basis = *d.Duplicates, Given
 	}
-	p.result = p.m.ResultBytes
+	p.resultBytes = p.measured.ResultBytes
 	resultBasis := Measured
 	if d.ResultBytes != nil {
-		p.result, resultBasis = *d.ResultBytes, Given
+		p.resultBytes, resultBasis = *d.ResultBytes, Given
 	}
 	p.average = d.Peak / d.PeakFactor
 	p.newEvents = p.average * (1 - share)
@@ -193,9 +193,9 @@ func (p *planner) traffic() error {
 		figure("average_per_second", p.average, size.UnitPerSecond, settingBasis(p.raw.PeakFactor != 0), "as given, or 3", "%.0f ÷ %.4g, the peak factor", d.Peak, d.PeakFactor),
 		figure("duplicates", share, size.UnitCount, basis, "as given, or as measured in the load test",
 			"fraction of claims that are redeliveries"),
-		figure("events_per_second", p.newEvents, size.UnitPerSecond, worse(settingBasis(p.raw.PeakFactor != 0), basis), "",
+		figure("events_per_second", p.newEvents, size.UnitPerSecond, combineBases(settingBasis(p.raw.PeakFactor != 0), basis), "",
 			"%.0f × (1 − %.3g); only new events are stored", p.average, share),
-		figure("result_bytes", p.result, size.UnitBytes, resultBasis, "as given, or from the scenario", "average size of a stored result"),
+		figure("result_bytes", p.resultBytes, size.UnitBytes, resultBasis, "as given, or from the scenario", "average size of a stored result"),
 	)
 	return nil
 }

@@ -9,15 +9,15 @@ import (
 )
 
 func (p *planner) database() error {
-	if p.d.Store == StoreEmbedded {
+	if p.demand.Store == StoreEmbedded {
 		return nil
 	}
 	if err := p.connections(); err != nil {
 		return err
 	}
-	cpu, basis, source := p.d.DatabaseCPU, Given, "as given"
+	cpu, basis, source := p.demand.DatabaseCPU, Given, "as given"
 	if l, measured := p.normalLevel(); cpu == 0 {
-		cpu, basis, source = l.DatabaseCPU, measured, p.m.About
+		cpu, basis, source = l.DatabaseCPU, measured, p.measured.About
 	}
 	if cpu == 0 {
 		p.Warnings = append(p.Warnings,
@@ -26,11 +26,11 @@ func (p *planner) database() error {
 	}
 	// Each replica of a row is written by a different node, so CPU use scales with the number of
 	// replicas (Copies). Any further overhead of CockroachDB has not been measured.
-	cores := p.d.Peak * cpu * float64(max(1, p.d.Copies))
+	cores := p.demand.Peak * cpu * float64(max(1, p.demand.Copies))
 	p.add("Database", figure("database_cores", cores, unitCores, basis, source, "%.0f claims/s × %.1f µs × %s",
-		p.d.Peak, cpu*1e6, plural(max(1, p.d.Copies), "copy", "copies")))
-	if p.d.Store == StorePostgreSQL {
-		p.add("Database", figure("database_vcpus", math.Ceil(cores/p.d.Utilisation), unitCores, basis, "", "%.2f ÷ %.2f", cores, p.d.Utilisation))
+		p.demand.Peak, cpu*1e6, plural(max(1, p.demand.Copies), "copy", "copies")))
+	if p.demand.Store == StorePostgreSQL {
+		p.add("Database", figure("database_vcpus", math.Ceil(cores/p.demand.Utilisation), unitCores, basis, "", "%.2f ÷ %.2f", cores, p.demand.Utilisation))
 		return nil
 	}
 	return p.cluster(cores)
@@ -38,7 +38,7 @@ func (p *planner) database() error {
 
 func (p *planner) cluster(cores float64) error {
 	ratios := model.CockroachDB()
-	c, err := ratios.Cluster(cores, p.Disk, p.d.Copies, p.d.VCPUsPerNode)
+	c, err := ratios.Cluster(cores, p.Disk, p.demand.Copies, p.demand.VCPUsPerNode)
 	if err != nil {
 		return demandError(err)
 	}
@@ -75,14 +75,14 @@ func (p *planner) cluster(cores float64) error {
 // spare servers are down.
 func (p *planner) connections() error {
 	l, basis := p.normalLevel()
-	took := p.d.TripTime
+	took := p.demand.TripTime
 	if took == 0 {
 		took = l.TripTime
 	}
 	if l.Trips == 0 || took == 0 {
 		return nil
 	}
-	pool := model.Pool{TripsPerSecond: p.d.Peak * l.Trips, TripTime: took}
+	pool := model.Pool{TripsPerSecond: p.demand.Peak * l.Trips, TripTime: took}
 	n, err := pool.Connections()
 	if err != nil {
 		return demandError(err)

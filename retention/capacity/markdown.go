@@ -59,7 +59,7 @@ func (p *Plan) Summary() [][2]string {
 		{"sweep", Amount(p.SweepPerSecond, "") + " rows/s"},
 	}
 	if p.IOPS > 0 {
-		lines = append(lines, [2]string{"IOPS", Amount(p.IOPS, "") + p.iopsOf()})
+		lines = append(lines, [2]string{"IOPS", Amount(p.IOPS, "") + p.iopsNote()})
 	}
 	if p.Connections > 0 {
 		lines = append(lines, [2]string{"database connections", strconv.Itoa(p.Connections)})
@@ -71,7 +71,7 @@ func (p *Plan) Summary() [][2]string {
 	return lines
 }
 
-func (p *Plan) iopsOf() string {
+func (p *Plan) iopsNote() string {
 	if p.Cluster != nil {
 		return ", as recommended by Cockroach Labs"
 	}

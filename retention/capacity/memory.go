@@ -19,13 +19,13 @@ const (
 // processMemory returns a server's memory use without its Bloom filter.
 func (p *planner) processMemory() Figure {
 	const name = "process_bytes"
-	measured, embedded := math.Max(0, p.m.MemoryMost-p.m.Filter), p.d.Store == StoreEmbedded
+	measured, embedded := math.Max(0, p.measured.MemoryMost-p.measured.Filter), p.demand.Store == StoreEmbedded
 	switch {
-	case embedded && p.m.cold() && measured < embeddedMemory:
+	case embedded && p.measured.cold() && measured < embeddedMemory:
 		return figure(name, embeddedMemory, size.UnitBytes, Rule, "",
-			"a server with full caches; the load test used %s, but stored only %s records", bytesText(measured), number(p.m.RecordsMost))
-	case p.m.MemoryMost > 0:
-		return figure(name, measured, size.UnitBytes, p.rateBasis(p.busiest), p.m.About, "peak memory of the server process without its filter")
+			"a server with full caches; the load test used %s, but stored only %s records", bytesText(measured), number(p.measured.RecordsMost))
+	case p.measured.MemoryMost > 0:
+		return figure(name, measured, size.UnitBytes, p.rateBasis(p.busiest), p.measured.About, "peak memory of the server process without its filter")
 	case embedded:
 		return figure(name, embeddedMemory, size.UnitBytes, Rule, "", "a server with full caches; memory was not measured")
 	}
@@ -42,10 +42,10 @@ func (p *planner) memory() error {
 	l, basis := p.normalLevel()
 	if l.NetworkIn > 0 || l.NetworkOut > 0 {
 		p.add("Network",
-			figure("network_in", p.d.Peak*l.NetworkIn*8, "bit/s", basis, p.m.About,
-				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.d.Peak, bytesText(l.NetworkIn), l.Rate),
-			figure("network_out", p.d.Peak*l.NetworkOut*8, "bit/s", basis, p.m.About,
-				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.d.Peak, bytesText(l.NetworkOut), l.Rate),
+			figure("network_in", p.demand.Peak*l.NetworkIn*8, "bit/s", basis, p.measured.About,
+				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.demand.Peak, bytesText(l.NetworkIn), l.Rate),
+			figure("network_out", p.demand.Peak*l.NetworkOut*8, "bit/s", basis, p.measured.About,
+				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.demand.Peak, bytesText(l.NetworkOut), l.Rate),
 		)
 	}
 	return nil

@@ -22,16 +22,16 @@ func (p *planner) perServer(batch float64) float64 {
 }
 
 func (p *planner) perCPU(batch float64) float64 {
-	return (p.d.VCPUsPerReplica*p.d.Utilisation - p.cost.Idle) / p.perClaim(batch)
+	return (p.demand.VCPUsPerReplica*p.demand.Utilisation - p.cost.Idle) / p.perClaim(batch)
 }
 
 // scaledKnee scales the measured knee to the planned cores and utilisation. It returns 0 if the
 // load test did not reach the knee.
 func (p *planner) scaledKnee() float64 {
-	if p.m.Cores <= 0 {
+	if p.measured.Cores <= 0 {
 		return 0
 	}
-	return p.m.reachedKnee() * p.d.VCPUsPerReplica / p.m.Cores * p.d.Utilisation
+	return p.measured.reachedKnee() * p.demand.VCPUsPerReplica / p.measured.Cores * p.demand.Utilisation
 }
 
 // perClaim returns the core-seconds per claim.
@@ -47,7 +47,7 @@ func (p *planner) perClaim(batch float64) float64 {
 // data.
 func (p *planner) batchSize() float64 {
 	var points []model.Point
-	for _, x := range p.m.Points {
+	for _, x := range p.measured.Points {
 		if x.Rate > 0 && p.batches(&x) > 0 {
 			points = append(points, x)
 		}
@@ -75,13 +75,13 @@ func (p *planner) batches(x *model.Point) float64 {
 }
 
 func (p *planner) servers() error {
-	cost, err := model.FitCost(p.m.Points, p.m.Rest, "")
+	cost, err := model.FitCost(p.measured.Points, p.measured.Rest, "")
 	if err != nil {
 		return demandError(err)
 	}
 	p.cost, p.batch = cost, 0
 	p.batch = p.batchSize()
-	d := p.d
+	d := p.demand
 	if d.Store == StoreEmbedded {
 		p.grow()
 	}
@@ -110,35 +110,35 @@ const serversMax = 100_000
 
 // grow doubles the cores of the embedded store's single server until it handles the peak.
 func (p *planner) grow() {
-	for p.perServer(p.batch) < p.d.Peak && p.d.VCPUsPerReplica < vCPUsMax {
-		p.d.VCPUsPerReplica = min(2*p.d.VCPUsPerReplica, vCPUsMax)
+	for p.perServer(p.batch) < p.demand.Peak && p.demand.VCPUsPerReplica < vCPUsMax {
+		p.demand.VCPUsPerReplica = min(2*p.demand.VCPUsPerReplica, vCPUsMax)
 		p.batch = p.batchSize()
 		p.grown = true
 	}
 }
 
 func (p *planner) serverFigures(ratePerServer float64) {
-	d, cost, micro := p.d, &p.cost, p.perClaim(p.batch)*1e6
+	d, cost, micro := p.demand, &p.cost, p.perClaim(p.batch)*1e6
 	shared, spread := "", ""
 	if p.batch > 0 {
 		shared = fmt.Sprintf(" + %.2f µs ÷ %.1f claims per batch (%s)", cost.Batch*1e6, p.batch, cost.By)
 	}
 	if cost.Determined {
-		spread = fmt.Sprintf(", ± %.2f µs", cost.Spread*1e6/max(p.m.RateMost, 1))
+		spread = fmt.Sprintf(", ± %.2f µs", cost.Spread*1e6/max(p.measured.RateMost, 1))
 	}
-	rest, source := Measured, p.m.About
-	if p.m.Rest == nil {
+	rest, source := Measured, p.measured.About
+	if p.measured.Rest == nil {
 		rest, source = Rule, "the intercept of the fit, or 0"
 	}
 	grown := ""
 	if p.grown {
 		grown = ", doubled until one server handles the peak"
 	}
-	perServerBasis := worse(p.rateBasis(ratePerServer), p.sizeBasis())
+	perServerBasis := combineBases(p.rateBasis(ratePerServer), p.sizeBasis())
 	p.add("Servers",
-		figure("claim_cpu", micro, unitMicro, p.rateBasis(0), p.m.About, "server CPU per claim%s: %.2f µs%s%s",
-			withCompletion(p.m), cost.Claim*1e6, shared, spread),
-		figure("rest_cpu", cost.Idle, unitCores, worse(rest, p.rateBasis(0)), source, "CPU used by an idle server"),
+		figure("claim_cpu", micro, unitMicro, p.rateBasis(0), p.measured.About, "server CPU per claim%s: %.2f µs%s%s",
+			withCompletion(p.measured), cost.Claim*1e6, shared, spread),
+		figure("rest_cpu", cost.Idle, unitCores, combineBases(rest, p.rateBasis(0)), source, "CPU used by an idle server"),
 		figure("utilisation", d.Utilisation, size.UnitCount, settingBasis(p.raw.Utilisation != 0), "as given, or 0.6",
 			"target CPU utilisation at peak; servers down: %d", *d.Spare),
 		figure("vcpus_per_server", d.VCPUsPerReplica, unitCores, settingBasis(p.raw.VCPUsPerReplica != 0 && !p.grown), "as given, or 4",
@@ -146,7 +146,7 @@ func (p *planner) serverFigures(ratePerServer float64) {
 		figure("claims_per_server", ratePerServer, size.UnitPerSecond, perServerBasis, "", "%s", p.explainPerServer(micro)),
 		figure("servers", float64(p.Replicas), size.UnitCount, p.rateBasis(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, plus %d spare",
 			d.Peak, ratePerServer, p.serving, *d.Spare),
-		figure("vcpus", p.VCPUs, unitCores, worse(p.rateBasis(p.busiest), p.sizeBasis()), "", "%s × %.4g",
+		figure("vcpus", p.VCPUs, unitCores, combineBases(p.rateBasis(p.busiest), p.sizeBasis()), "", "%s × %.4g",
 			plural(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
 	)
 	l, basis := p.normalLevel()
@@ -155,11 +155,11 @@ func (p *planner) serverFigures(ratePerServer float64) {
 }
 
 func (p *planner) explainPerServer(micro float64) string {
-	d := p.d
+	d := p.demand
 	cpu := fmt.Sprintf("(%.4g vCPU × %.2f − %.3f idle) ÷ %.2f µs", d.VCPUsPerReplica, d.Utilisation, p.cost.Idle, micro)
 	if found := p.scaledKnee(); found > 0 && found < p.perCPU(p.batch) {
 		return fmt.Sprintf("%.0f/s (the knee measured with %.4g vCPU) × %.4g ÷ %.4g × %.2f; CPU alone would allow %s = %.0f/s",
-			p.m.Knee, p.m.Cores, d.VCPUsPerReplica, p.m.Cores, d.Utilisation, cpu, p.perCPU(p.batch))
+			p.measured.Knee, p.measured.Cores, d.VCPUsPerReplica, p.measured.Cores, d.Utilisation, cpu, p.perCPU(p.batch))
 	}
 	return cpu
 }
@@ -173,7 +173,7 @@ func withCompletion(m *Measurement) string {
 
 // knee adds the saturation rate of one server to the plan.
 func (p *planner) knee() error {
-	k, err := Knee(p.m, p.d.VCPUsPerReplica)
+	k, err := Knee(p.measured, p.demand.VCPUsPerReplica)
 	if err != nil {
 		return demandError(err)
 	}
@@ -181,23 +181,23 @@ func (p *planner) knee() error {
 	filled := ""
 	if k.Basis == model.BasisFull {
 		filled = fmt.Sprintf("; assumes %d × the measured claims per call", GatherFactor)
-		if p.m.CallsBounded {
+		if p.measured.CallsBounded {
 			filled = "; assumes the largest batches that the scenario allows"
 		}
 	}
 	switch {
-	case p.m.reachedKnee() > 0:
-		p.add("Servers", figure("knee_measured", p.m.Knee, size.UnitPerSecond, p.rateBasis(0), p.m.About,
-			"the highest rate sustained during the ramp, with %.0f cores", p.m.Cores))
-	case p.m.Knee > 0:
-		p.add("Servers", figure("knee_lower_bound", p.m.Knee, size.UnitPerSecond, p.rateBasis(0), p.m.About,
-			"the highest rate sustained with %.0f cores; the ramp did not reach the knee", p.m.Cores))
+	case p.measured.reachedKnee() > 0:
+		p.add("Servers", figure("knee_measured", p.measured.Knee, size.UnitPerSecond, p.rateBasis(0), p.measured.About,
+			"the highest rate sustained during the ramp, with %.0f cores", p.measured.Cores))
+	case p.measured.Knee > 0:
+		p.add("Servers", figure("knee_lower_bound", p.measured.Knee, size.UnitPerSecond, p.rateBasis(0), p.measured.About,
+			"the highest rate sustained with %.0f cores; the ramp did not reach the knee", p.measured.Cores))
 	}
 	p.add("Servers",
-		figure("knee_per_server", k.Rate, size.UnitPerSecond, worse(p.rateBasis(k.Rate), p.sizeBasis()), "", "%s%s; considers only CPU",
+		figure("knee_per_server", k.Rate, size.UnitPerSecond, combineBases(p.rateBasis(k.Rate), p.sizeBasis()), "", "%s%s; considers only CPU",
 			k.Arithmetic(), filled),
-		figure("peak_of_knee", p.busiest/k.Rate, size.UnitCount, worse(p.rateBasis(k.Rate), p.sizeBasis()), "",
-			"%.0f ÷ %.0f, peak load as a fraction of the knee; servers down: %d", p.busiest, k.Rate, *p.d.Spare),
+		figure("peak_of_knee", p.busiest/k.Rate, size.UnitCount, combineBases(p.rateBasis(k.Rate), p.sizeBasis()), "",
+			"%.0f ÷ %.0f, peak load as a fraction of the knee; servers down: %d", p.busiest, k.Rate, *p.demand.Spare),
 	)
 	return nil
 }

@@ -10,19 +10,19 @@ import (
 
 // recordSize returns the size of a record without its result, and where that figure comes from.
 func (p *planner) recordSize() (size.Measured, Basis) {
-	d := p.d
+	d := p.demand
 	switch {
 	case d.RecordBytes > 0:
 		return size.Given(d.RecordBytes), Given
-	case p.m.Growth != nil && p.m.Store == d.Store && p.m.Growth.Line.Slope > p.m.ResultBytes:
+	case p.measured.Growth != nil && p.measured.Store == d.Store && p.measured.Growth.Line.Slope > p.measured.ResultBytes:
 		// The records that the load test measured include result bodies. Subtract those, because
 		// the plan adds its own result size.
-		record := p.m.Growth.Record(d.Store)
-		record.Bytes -= p.m.ResultBytes
-		if published := size.Embedded(); p.m.cold() && !p.m.Growth.Settled && record.Bytes < published.Bytes {
+		record := p.measured.Growth.Record(d.Store)
+		record.Bytes -= p.measured.ResultBytes
+		if published := size.Embedded(); p.measured.cold() && !p.measured.Growth.Settled && record.Bytes < published.Bytes {
 			return published, Published
 		}
-		record.Source = fmt.Sprintf("%s; minus %s of results", record.Source, bytesText(p.m.ResultBytes))
+		record.Source = fmt.Sprintf("%s; minus %s of results", record.Source, bytesText(p.measured.ResultBytes))
 		return record, Measured
 	case d.Store == StoreEmbedded:
 		return size.Embedded(), Published
@@ -33,10 +33,10 @@ func (p *planner) recordSize() (size.Measured, Basis) {
 }
 
 func (p *planner) storage() error {
-	d := p.d
+	d := p.demand
 	record, basis := p.recordSize()
 	s, err := size.Of(size.Load{
-		EventsPerSecond: p.newEvents, Retention: d.Retention, SweepGrace: d.SweepGrace, Record: record, ResultBytes: p.result,
+		EventsPerSecond: p.newEvents, Retention: d.Retention, SweepGrace: d.SweepGrace, Record: record, ResultBytes: p.resultBytes,
 		Replication: d.Copies, Overhead: d.Overhead, FalsePositives: d.FalsePositives,
 	})
 	if err != nil {
@@ -44,7 +44,7 @@ func (p *planner) storage() error {
 	}
 	p.Disk, p.SweepPerSecond = float64(s.Bytes), s.SweepPerSecond
 	diskBasis := Extrapolated
-	if p.m.Store == d.Store && float64(s.Keys) <= p.m.RecordsMost {
+	if p.measured.Store == d.Store && float64(s.Keys) <= p.measured.RecordsMost {
 		diskBasis = Measured
 	}
 	p.add("Storage",
@@ -54,12 +54,12 @@ func (p *planner) storage() error {
 			record.Store),
 		figure("disk_bytes", p.Disk, size.UnitBytes, diskBasis, "docs/retention.md#sizing",
 			"%s keys × (%s + %s) × %s × %.3g overhead for uncompacted data", number(float64(s.Keys)),
-			bytesText(record.Bytes), bytesText(p.result), plural(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
+			bytesText(record.Bytes), bytesText(p.resultBytes), plural(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
 		figure("sweep_per_second", s.SweepPerSecond, size.UnitPerSecond, Rule, "docs/retention.md",
 			"1.5 × the expiry rate, so that a delayed sweep catches up"),
 	)
-	if p.m.LogMost > 0 && p.m.Store == d.Store {
-		p.add("Storage", figure("log_bytes", p.m.LogMost, size.UnitBytes, p.rateBasis(0), p.m.About,
+	if p.measured.LogMost > 0 && p.measured.Store == d.Store {
+		p.add("Storage", figure("log_bytes", p.measured.LogMost, size.UnitBytes, p.rateBasis(0), p.measured.About,
 			"peak size of the write-ahead log; it adds to disk_bytes and does not grow with the number of keys"))
 	}
 	p.filter(s.Filter, s.Keys)
@@ -77,7 +77,7 @@ func (p *planner) filter(f size.Filter, keys int64) {
 	p.FilterBytes = float64(f.Bytes)
 	why := fmt.Sprintf("−keys × ln p ÷ (ln 2)² ÷ 8, the theoretical size; a server runs without this optional filter "+
 		"unless filter_memory is at least %s (%d bits per key)", bytesText(float64(keys)*sqlFilterBits/8), sqlFilterBits)
-	if p.d.Store == StoreEmbedded {
+	if p.demand.Store == StoreEmbedded {
 		p.FilterBytes = math.Max(p.FilterBytes, float64(keys)*embeddedFilterBits/8)
 		why = "16 bits per key, the largest size of the embedded store's filter"
 	}
@@ -88,16 +88,16 @@ func (p *planner) filter(f size.Filter, keys int64) {
 func (p *planner) disk() error {
 	l, basis := p.normalLevel()
 	if l.Written > 0 {
-		p.add("Storage", figure("written_bytes_per_second", p.d.Peak*l.Written, "B/s", basis, p.m.About,
-			"%.0f claims/s × %s written per claim (measured at %.0f/s), including compactions", p.d.Peak, bytesText(l.Written), l.Rate))
+		p.add("Storage", figure("written_bytes_per_second", p.demand.Peak*l.Written, "B/s", basis, p.measured.About,
+			"%.0f claims/s × %s written per claim (measured at %.0f/s), including compactions", p.demand.Peak, bytesText(l.Written), l.Rate))
 	}
 	if l.Trips == 0 {
 		p.Warnings = append(p.Warnings, "store calls were not measured, so the plan omits IOPS and connections")
 		return nil
 	}
-	p.IOPS = p.d.Peak * l.Trips
-	p.add("Storage", figure("syncs_per_second", p.IOPS, size.UnitPerSecond, basis, p.m.About,
+	p.IOPS = p.demand.Peak * l.Trips
+	p.add("Storage", figure("syncs_per_second", p.IOPS, size.UnitPerSecond, basis, p.measured.About,
 		"%.0f claims/s × %.4f store calls per claim (measured at %.0f/s); an upper bound, because calls can share a sync; "+
-			"excludes compaction I/O", p.d.Peak, l.Trips, l.Rate))
+			"excludes compaction I/O", p.demand.Peak, l.Trips, l.Rate))
 	return nil
 }

@@ -16,7 +16,7 @@ func (p *planner) warn() {
 			p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
 		}
 	}
-	d, m := p.d, p.m
+	d, m := p.demand, p.measured
 	warnIf(d.Store == StoreEmbedded && m.Cores > 0 && d.VCPUsPerReplica > m.Cores,
 		"the plan uses %.4g vCPU, but the load test measured only %.0f; "+
 			"the embedded store serializes decisions and log writes, so extra cores may not help", d.VCPUsPerReplica, m.Cores)

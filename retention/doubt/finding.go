@@ -90,17 +90,17 @@ type findingWriter struct {
 // add adds d to a finding's counts. If the finding is new or was resolved, add stores it as open at
 // once. A finding that is already open is written at most once per findingUpdateInterval.
 func (w *findingWriter) add(ctx context.Context, key findingKey, d details, now time.Time) error {
-	e := w.entries[key]
-	if e == nil {
+	cf := w.entries[key]
+	if cf == nil {
 		w.evict()
-		e = &cachedFinding{}
-		w.entries[key] = e
+		cf = &cachedFinding{}
+		w.entries[key] = cf
 	}
-	e.pending = e.pending.plus(d)
-	if e.open() && now.Sub(e.writtenAt) < findingUpdateInterval || now.Before(w.retryAt) {
+	cf.pending = cf.pending.plus(d)
+	if cf.open() && now.Sub(cf.writtenAt) < findingUpdateInterval || now.Before(w.retryAt) {
 		return nil
 	}
-	return w.write(ctx, key, e, now)
+	return w.write(ctx, key, cf, now)
 }
 
 // evict drops findings without pending counts if the cache is full. They are reread on demand.
@@ -108,8 +108,8 @@ func (w *findingWriter) evict() {
 	if len(w.entries) < cachedFindingsMax {
 		return
 	}
-	for key, e := range w.entries {
-		if e.pending == (details{}) {
+	for key, cf := range w.entries {
+		if cf.pending == (details{}) {
 			delete(w.entries, key)
 		}
 	}
@@ -120,7 +120,7 @@ func (w *findingWriter) flush(ctx context.Context, now time.Time) error {
 	if now.Before(w.retryAt) {
 		return nil
 	}
-	return w.writeAll(ctx, now, func(e *cachedFinding) bool { return !e.open() || now.Sub(e.writtenAt) >= findingUpdateInterval })
+	return w.writeAll(ctx, now, func(cf *cachedFinding) bool { return !cf.open() || now.Sub(cf.writtenAt) >= findingUpdateInterval })
 }
 
 func (w *findingWriter) flushAll(ctx context.Context, now time.Time) error {
@@ -131,11 +131,11 @@ func (w *findingWriter) flushAll(ctx context.Context, now time.Time) error {
 // stops at the first registry outage.
 func (w *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
 	var errs []error
-	for key, e := range w.entries {
-		if e.pending == (details{}) || !due(e) {
+	for key, cf := range w.entries {
+		if cf.pending == (details{}) || !due(cf) {
 			continue
 		}
-		err := w.write(ctx, key, e, now)
+		err := w.write(ctx, key, cf, now)
 		if errs = append(errs, err); isOutage(err) {
 			break
 		}
@@ -147,8 +147,8 @@ func isOutage(err error) bool {
 	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown)
 }
 
-func (w *findingWriter) write(ctx context.Context, key findingKey, e *cachedFinding, now time.Time) error {
-	err := w.upsert(ctx, key, e, now)
+func (w *findingWriter) write(ctx context.Context, key findingKey, cf *cachedFinding, now time.Time) error {
+	err := w.upsert(ctx, key, cf, now)
 	if isOutage(err) {
 		w.retryAt = w.clock().Add(findingBackoff)
 	}
@@ -156,15 +156,15 @@ func (w *findingWriter) write(ctx context.Context, key findingKey, e *cachedFind
 }
 
 // upsert creates, reopens or updates a finding. It drops the finding of a deleted tenant.
-func (w *findingWriter) upsert(ctx context.Context, key findingKey, e *cachedFinding, now time.Time) error {
+func (w *findingWriter) upsert(ctx context.Context, key findingKey, cf *cachedFinding, now time.Time) error {
 	var err error
 	for range findingTriesMax {
-		row, next := e.row(key)
+		row, next := cf.row(key)
 		_, err = leasejob.Apply(ctx, w.registry, w.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
-			e.Version++
-			e.state, e.assignee, e.written, e.pending, e.writtenAt = row.State, row.Assignee, next, details{}, now
+			cf.Version++
+			cf.state, cf.assignee, cf.written, cf.pending, cf.writtenAt = row.State, row.Assignee, next, details{}, now
 			return nil
 		case errors.Is(err, registry.ErrInvalid): // the row is unreadable and blocks writes until deleted
 			delete(w.entries, key)
@@ -172,7 +172,7 @@ func (w *findingWriter) upsert(ctx context.Context, key findingKey, e *cachedFin
 		case !errors.Is(err, registry.ErrConflict):
 			return fmt.Errorf("write a finding: %w", err)
 		}
-		known := e.Version
+		known := cf.Version
 		found, err := w.find(ctx, key)
 		if err != nil {
 			return err
@@ -181,7 +181,7 @@ func (w *findingWriter) upsert(ctx context.Context, key findingKey, e *cachedFin
 			delete(w.entries, key)
 			return nil
 		}
-		e.setStored(found)
+		cf.setStored(found)
 	}
 	return fmt.Errorf("write a finding: %w", err)
 }

@@ -65,8 +65,8 @@ func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (b
 		}
 	}
 	at := sm.cfg.Clock()
-	for c, n := range countByFinding(batch) {
-		if err := sm.findings.add(ctx, c, n, at); err != nil { // the finding stays buffered and is written later
+	for key, n := range countByFinding(batch) {
+		if err := sm.findings.add(ctx, key, n, at); err != nil { // the finding stays buffered and is written later
 			sm.logFailure(ctx, "raise a finding", err)
 		}
 	}
@@ -77,8 +77,8 @@ func countByFinding(records []claim.Record) map[findingKey]details {
 	sums := map[findingKey]details{}
 	for i := range records {
 		r := &records[i]
-		c := findingKey{kindInDoubt, r.Key.Tenant, r.Key.Consumer}
-		sums[c] = sums[c].plus(details{Count: 1, Oldest: r.LeaseUntil, Newest: r.LeaseUntil})
+		key := findingKey{kindInDoubt, r.Key.Tenant, r.Key.Consumer}
+		sums[key] = sums[key].plus(details{Count: 1, Oldest: r.LeaseUntil, Newest: r.LeaseUntil})
 	}
 	return sums
 }

@@ -36,8 +36,8 @@ func (m *Monitor) Counters() Counters {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := m.mu.counters
-	for _, k := range m.mu.lags {
-		c.Lag = max(c.Lag, k.lag+max(now.Sub(k.at), 0))
+	for _, sample := range m.mu.lags {
+		c.Lag = max(c.Lag, sample.lag+max(now.Sub(sample.at), 0))
 	}
 	return c
 }
@@ -55,8 +55,8 @@ func (m *Monitor) observeLag(shard int, p progress, now claim.Time) {
 
 func (m *Monitor) observeScan(err error) {
 	shards := 0
-	for _, w := range m.shards {
-		if w != nil {
+	for _, sm := range m.shards {
+		if sm != nil {
 			shards++
 		}
 	}

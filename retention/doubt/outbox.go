@@ -149,12 +149,12 @@ func (sm *shardMonitor) offer(s *slot) {
 	}
 	s.waiting = waiting
 	b.GroupDone = func(tenant int64) { waiting.Delete(claim.TenantID(tenant)) }
-	m, to := sm.Monitor, deliveryResult{shard: sm.shard, slot: s.n, version: s.Version}
+	m, result := sm.Monitor, deliveryResult{shard: sm.shard, slot: s.n, version: s.Version}
 	b.Done = func(o webhook.Outcome) {
-		to.Outcome = o
+		result.Outcome = o
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.mu.finished = append(m.mu.finished, to)
+		m.mu.finished = append(m.mu.finished, result)
 	}
 	s.offered = true
 	if len(b.Messages) == 0 { // none of the claims ended up in doubt
@@ -195,13 +195,13 @@ func (m *Monitor) processDeliveries(ctx context.Context) {
 			break
 		}
 	}
-	for _, w := range m.shards {
-		if w == nil {
+	for _, sm := range m.shards {
+		if sm == nil {
 			continue
 		}
-		for i := range w.outbox.slots {
-			if s := &w.outbox.slots[i]; s.full && !s.offered && s.batch != nil {
-				w.offer(s)
+		for i := range sm.outbox.slots {
+			if s := &sm.outbox.slots[i]; s.full && !s.offered && s.batch != nil {
+				sm.offer(s)
 			}
 		}
 	}
@@ -215,12 +215,12 @@ func (m *Monitor) finishDelivery(ctx context.Context, d *deliveryResult) error {
 	if d.shard >= len(m.shards) || m.shards[d.shard] == nil {
 		return nil
 	}
-	w := m.shards[d.shard]
-	s := &w.outbox.slots[d.slot]
+	sm := m.shards[d.shard]
+	s := &sm.outbox.slots[d.slot]
 	if s.Version != d.version {
 		return nil
 	}
-	err := w.clearSlot(ctx, s)
+	err := sm.clearSlot(ctx, s)
 	switch {
 	case errors.Is(err, errLeaseLost):
 		m.shards[d.shard], err = nil, nil

@@ -83,8 +83,8 @@ func initialProgress(now claim.Time) (p progress) {
 	return p
 }
 
-// decode treats missing or unreadable progress as a shard that was never scanned.
-func decode(cursor []byte, now claim.Time) progress {
+// decodeProgress treats missing or unreadable progress as a shard that was never scanned.
+func decodeProgress(cursor []byte, now claim.Time) progress {
 	var p progress
 	if json.Unmarshal(cursor, &p) != nil || p[incremental].Mark == 0 {
 		return initialProgress(now)

@@ -50,13 +50,13 @@ func (m *Monitor) scan(ctx context.Context) error {
 		}
 	}
 	m.processDeliveries(ctx)
-	for i, w := range m.shards {
-		if w == nil {
+	for i, sm := range m.shards {
+		if sm == nil {
 			continue
 		}
-		err := w.runRounds(ctx)
-		if err == nil && m.cfg.Clock().Sub(w.saved) >= leasejob.ShardRenewInterval {
-			err = w.renewLease(ctx)
+		err := sm.runRounds(ctx)
+		if err == nil && m.cfg.Clock().Sub(sm.saved) >= leasejob.ShardRenewInterval {
+			err = sm.renewLease(ctx)
 		}
 		if errors.Is(err, errLeaseLost) {
 			m.shards[i], err = nil, nil
@@ -100,7 +100,7 @@ func (m *Monitor) acquireShards(ctx context.Context) error {
 		if m.shards[shard] != nil {
 			continue
 		}
-		m.observeLag(shard, decode(l.Cursor, all.Now), all.Now)
+		m.observeLag(shard, decodeProgress(l.Cursor, all.Now), all.Now)
 		if leasejob.HeldByOther(l, m.cfg.Owner, all.Now) {
 			continue
 		}
@@ -118,11 +118,11 @@ func (m *Monitor) acquireShard(ctx context.Context, shard int, now claim.Time) e
 	if err != nil || !state.Held {
 		return err
 	}
-	w := &shardMonitor{Monitor: m, lease: lease, shard: shard, progress: decode(state.Cursor, now), saved: m.cfg.Clock()}
-	if err := w.recoverOutbox(ctx); err != nil {
-		return errors.Join(err, lease.SaveAndRelease(ctx, w.encode()))
+	sm := &shardMonitor{Monitor: m, lease: lease, shard: shard, progress: decodeProgress(state.Cursor, now), saved: m.cfg.Clock()}
+	if err := sm.recoverOutbox(ctx); err != nil {
+		return errors.Join(err, lease.SaveAndRelease(ctx, sm.encode()))
 	}
-	m.shards[shard] = w
+	m.shards[shard] = sm
 	return nil
 }
 
@@ -136,7 +136,7 @@ func (sm *shardMonitor) renewLease(ctx context.Context) error {
 		return errLeaseLost
 	}
 	if state.New { // the lease was lost for a time, so another server may have worked on the shard
-		sm.progress = decode(state.Cursor, sm.progress[incremental].Mark)
+		sm.progress = decodeProgress(state.Cursor, sm.progress[incremental].Mark)
 		sm.outbox.needsRecovery = true // stays set if the recovery below fails
 		if err := sm.recoverOutbox(ctx); err != nil {
 			return err
@@ -222,15 +222,15 @@ func (m *Monitor) shutdown(ctx context.Context) {
 	defer cancel()
 	m.processDeliveries(ctx)
 	var errs []error
-	for i, w := range m.shards {
-		if w == nil {
+	for i, sm := range m.shards {
+		if sm == nil {
 			continue
 		}
 		if err := ctx.Err(); err != nil { // checked here because SaveAndRelease ignores ctx's deadline
 			errs = append(errs, err)
 			break
 		}
-		errs = append(errs, w.lease.SaveAndRelease(ctx, w.encode()))
+		errs = append(errs, sm.lease.SaveAndRelease(ctx, sm.encode()))
 		m.shards[i] = nil
 	}
 	errs = append(errs, m.findings.flushAll(ctx, m.cfg.Clock()))

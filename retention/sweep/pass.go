@@ -63,7 +63,7 @@ func (p *pass) run(ctx context.Context) (err error) {
 		return storage.ErrClockSuspect
 	}
 	for i := range leases {
-		p.expiring += decode(leases[i].Cursor).Expiring
+		p.expiring += decodeProgress(leases[i].Cursor).Expiring
 	}
 	var errs []error
 	for i := range leases {
@@ -113,8 +113,8 @@ func (p *pass) due(l *registry.Lease, now claim.Time) bool {
 	if leasejob.HeldByOther(l, p.cfg.Owner, now) {
 		return false
 	}
-	d := decode(l.Cursor)
-	return d.Cursor != nil || d.Error != "" || now >= d.Done.Add(p.cfg.Period) || now < d.Done
+	saved := decodeProgress(l.Cursor)
+	return saved.Cursor != nil || saved.Error != "" || now >= saved.Done.Add(p.cfg.Period) || now < saved.Done
 }
 
 func (p *pass) sweepShard(ctx context.Context, shard int) error {
@@ -128,11 +128,11 @@ func (p *pass) sweepShard(ctx context.Context, shard int) error {
 		return nil
 	}
 	p.result.Shards++
-	t := &shardRun{pass: p, lease: lease, shard: shard, progress: decode(state.Cursor)}
-	t.began = p.cfg.Clock()
-	t.saved = t.began
-	err = t.runSteps(ctx)
-	return errors.Join(err, t.releaseLease(ctx, err))
+	run := &shardRun{pass: p, lease: lease, shard: shard, progress: decodeProgress(state.Cursor)}
+	run.began = p.cfg.Clock()
+	run.saved = run.began
+	err = run.runSteps(ctx)
+	return errors.Join(err, run.releaseLease(ctx, err))
 }
 
 func (s *Sweeper) checkNotPaused(ctx context.Context) error {

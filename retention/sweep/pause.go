@@ -87,29 +87,29 @@ type pauses struct {
 	unreadable []registry.Fault
 }
 
-func (h *pauses) any() bool { return len(h.jobs)+len(h.unreadable) > 0 }
+func (ps *pauses) any() bool { return len(ps.jobs)+len(ps.unreadable) > 0 }
 
-func (h *pauses) addPage(page *registry.JobPage) {
+func (ps *pauses) addPage(page *registry.JobPage) {
 	for _, j := range page.Jobs {
 		if j.Kind == pauseKind {
-			h.jobs = append(h.jobs, j)
+			ps.jobs = append(ps.jobs, j)
 		}
 	}
 	for i := range page.Unreadable {
 		if f := &page.Unreadable[i]; f.Tenant == 0 && !f.MarksRestore() {
-			h.unreadable = append(h.unreadable, page.Unreadable[i])
+			ps.unreadable = append(ps.unreadable, page.Unreadable[i])
 		}
 	}
 }
 
 // resumeWrites returns the writes that lift the pauses, as many as fit in one registry.Change.
-func (h *pauses) resumeWrites() (writes []registry.Write[registry.Job], err error) {
-	for _, j := range h.jobs {
+func (ps *pauses) resumeWrites() (writes []registry.Write[registry.Job], err error) {
+	for _, j := range ps.jobs {
 		j.State = registry.JobDone
 		writes = append(writes, registry.Put(j))
 	}
-	for i := range h.unreadable {
-		f := &h.unreadable[i]
+	for i := range ps.unreadable {
+		f := &ps.unreadable[i]
 		job := registry.Job{Head: f.Head}
 		if err := job.ID.UnmarshalText([]byte(f.Ref.Name)); err != nil {
 			return nil, fmt.Errorf("resume sweeps: %s: %w", f.Ref, err)
@@ -136,15 +136,15 @@ func (s *Sweeper) readPauses(ctx context.Context) (*pauses, error) {
 }
 
 // pausing describes the oldest pause, or returns nil if there is none.
-func (h *pauses) pausing() *Pausing {
+func (ps *pauses) pausing() *Pausing {
 	switch {
-	case !h.any():
+	case !ps.any():
 		return nil
-	case len(h.jobs) == 0:
-		f := &h.unreadable[len(h.unreadable)-1]
+	case len(ps.jobs) == 0:
+		f := &ps.unreadable[len(ps.unreadable)-1]
 		return &Pausing{Reason: f.Ref.String() + " is unreadable and is treated as a pause; resuming deletes it", Since: f.Created}
 	}
-	j := &h.jobs[len(h.jobs)-1]
+	j := &ps.jobs[len(ps.jobs)-1]
 	var p pauseParams
 	if err := json.Unmarshal(j.Params, &p); err != nil { // the pause still applies
 		p.Reason = "unknown"

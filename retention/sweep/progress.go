@@ -40,9 +40,9 @@ type progress struct {
 	Error string `json:"error,omitempty"`
 }
 
-// decode parses saved progress. If it is missing or unreadable, the shard's sweep starts over,
+// decodeProgress parses saved progress. If it is missing or unreadable, the shard's sweep starts over,
 // which only costs time.
-func decode(cursor []byte) progress {
+func decodeProgress(cursor []byte) progress {
 	var p progress
 	if err := json.Unmarshal(cursor, &p); err != nil {
 		return progress{}

@@ -141,7 +141,7 @@ func (r *shardRun) renewLease(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	if state.New {
-		r.progress = decode(state.Cursor)
+		r.progress = decodeProgress(state.Cursor)
 	}
 	return r.lease.Save(ctx, r.encode())
 }

@@ -86,7 +86,7 @@ func (s *Sweeper) Status(ctx context.Context) (Status, error) {
 }
 
 func shardOf(n int, l *registry.Lease, now claim.Time, grace time.Duration) Shard {
-	p := decode(l.Cursor)
+	p := decodeProgress(l.Cursor)
 	out := Shard{
 		Shard: n, State: Idle, Error: p.Error, Began: p.Began, Done: p.Done, Looked: p.Looked, Deleted: p.Deleted, Run: p.Run,
 		OldestDue: p.Oldest, Lag: p.lag(now, grace), Expiring: p.Expiring,
@@ -140,7 +140,7 @@ func (s *Sweeper) Counters() Counters {
 func (s *Sweeper) observeShards(leases []registry.Lease, now claim.Time, grace time.Duration) {
 	shards := make([]progress, len(leases))
 	for i := range leases {
-		shards[i] = decode(leases[i].Cursor)
+		shards[i] = decodeProgress(leases[i].Cursor)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -30,73 +30,73 @@ type NATS struct {
 const (
 	natsAckWaitDefault = 30 * time.Second
 
-	natsConsumersAt = "https://docs.nats.io/nats-concepts/jetstream/consumers"
-	natsStreamsAt   = "https://docs.nats.io/nats-concepts/jetstream/streams"
-	natsBackOffAt   = "https://pkg.go.dev/github.com/nats-io/nats.go/jetstream#ConsumerConfig"
+	natsConsumersURL = "https://docs.nats.io/nats-concepts/jetstream/consumers"
+	natsStreamsURL   = "https://docs.nats.io/nats-concepts/jetstream/streams"
+	natsBackOffURL   = "https://pkg.go.dev/github.com/nats-io/nats.go/jetstream#ConsumerConfig"
 )
 
-func (n NATS) terms(d *builder) {
-	d.Upstream = "NATS JetStream"
+func (n NATS) terms(b *builder) {
+	b.Upstream = "NATS JetStream"
 	if len(n.BackOff) == 0 {
-		n.BackOff = []time.Duration{d.orDefault("ack_wait", n.AckWait, natsAckWaitDefault)}
+		n.BackOff = []time.Duration{b.orDefault("ack_wait", n.AckWait, natsAckWaitDefault)}
 	} else if n.AckWait > 0 {
-		d.warn("ack_wait is not counted, because backoff overrides it")
+		b.warn("ack_wait is not counted, because backoff overrides it")
 	}
-	d.warn("InProgress restarts the acknowledgement timer; if the consumer sends it, give the longest total time that one delivery can take")
+	b.warn("InProgress restarts the acknowledgement timer; if the consumer sends it, give the longest total time that one delivery can take")
 	processing := slices.Max(n.BackOff)
 	scheduled := n.MaxDeliver > 0 && n.LongestWait > 0 && !n.Recreated
 	if scheduled {
-		n.NakDelayMax = d.orDefault("nak_delay_max", n.NakDelayMax, nackDelayDefault)
+		n.NakDelayMax = b.orDefault("nak_delay_max", n.NakDelayMax, nackDelayDefault)
 	}
 	tries, waits := n.totalAckWait(), times(n.MaxDeliver, add(n.NakDelayMax, n.LongestWait))
 	extraDelay := n.extraNakDelay()
 	byAge := add(n.MaxAge, processing)
 	if scheduled && (n.MaxAge == 0 || add(add(tries, waits), extraDelay) < byAge) {
-		d.addTerm("deliveries", tries, natsBackOffAt, "%s, including the processing time of the last one", n.describeDeliveries())
-		d.addTerm("waiting", waits, natsConsumersAt, "%d × (at most %s of NAK delay + at most %s until a consumer pulls)",
+		b.addTerm("deliveries", tries, natsBackOffURL, "%s, including the processing time of the last one", n.describeDeliveries())
+		b.addTerm("waiting", waits, natsConsumersURL, "%d × (at most %s of NAK delay + at most %s until a consumer pulls)",
 			n.MaxDeliver, Text(n.NakDelayMax), Text(n.LongestWait))
 		if extraDelay > 0 {
-			d.addTerm("backoff on delays", extraDelay, natsBackOffAt,
+			b.addTerm("backoff on delays", extraDelay, natsBackOffURL,
 				"NATS adds each delivery's backoff, minus the first backoff value, to the consumer's NAK delay")
 		}
 		if n.MaxAge > 0 {
-			d.addUncounted("stream max age", n.MaxAge, natsStreamsAt, "max_deliver is reached first")
+			b.addUncounted("stream max age", n.MaxAge, natsStreamsURL, "max_deliver is reached first")
 		}
-		d.warn("the window does not cover a consumer that is recreated and reads the stream from the start; set recreated if that can happen")
+		b.warn("the window does not cover a consumer that is recreated and reads the stream from the start; set recreated if that can happen")
 		return
 	}
-	d.addTerm("stream max age", n.MaxAge, natsStreamsAt, "the stream removes a message this long after it was stored, acknowledged or not")
-	d.warn("a message with the header Nats-TTL: never outlives max_age and is not covered; keep the stream's allow_msg_ttl off")
-	d.addTerm("processing time", processing, natsBackOffAt, "the consumer may claim the last delivery just before its acknowledgement timeout expires")
+	b.addTerm("stream max age", n.MaxAge, natsStreamsURL, "the stream removes a message this long after it was stored, acknowledged or not")
+	b.warn("a message with the header Nats-TTL: never outlives max_age and is not covered; keep the stream's allow_msg_ttl off")
+	b.addTerm("processing time", processing, natsBackOffURL, "the consumer may claim the last delivery just before its acknowledgement timeout expires")
 	switch {
 	case n.MaxDeliver == 0:
 	case n.Recreated:
-		d.addUncounted("deliveries", tries, natsBackOffAt, "a recreated consumer restarts the delivery count")
+		b.addUncounted("deliveries", tries, natsBackOffURL, "a recreated consumer restarts the delivery count")
 	case n.LongestWait == 0:
-		d.addUncounted("deliveries", tries, natsBackOffAt, "%s are a bound only if the message never waits; set longest_wait to count them", n.describeDeliveries())
+		b.addUncounted("deliveries", tries, natsBackOffURL, "%s are a bound only if the message never waits; set longest_wait to count them", n.describeDeliveries())
 	default:
-		d.addUncounted("deliveries", add(add(tries, waits), extraDelay), natsBackOffAt, "the stream's max age is reached first")
+		b.addUncounted("deliveries", add(add(tries, waits), extraDelay), natsBackOffURL, "the stream's max age is reached first")
 	}
 }
 
-func (n NATS) check(d *builder) {
-	d.checkOptional("ack_wait", n.AckWait, time.Millisecond, durationMax)
-	d.checkOptional("max_age", n.MaxAge, 100*time.Millisecond, durationMax)
-	d.checkOptional("nak_delay_max", n.NakDelayMax, 0, durationMax)
-	d.checkOptional("longest_wait", n.LongestWait, 0, durationMax)
-	d.checkCount("max_deliver", n.MaxDeliver, countMax)
-	d.checkList("backoff", n.BackOff, time.Millisecond)
+func (n NATS) check(b *builder) {
+	b.checkOptional("ack_wait", n.AckWait, time.Millisecond, durationMax)
+	b.checkOptional("max_age", n.MaxAge, 100*time.Millisecond, durationMax)
+	b.checkOptional("nak_delay_max", n.NakDelayMax, 0, durationMax)
+	b.checkOptional("longest_wait", n.LongestWait, 0, durationMax)
+	b.checkCount("max_deliver", n.MaxDeliver, countMax)
+	b.checkList("backoff", n.BackOff, time.Millisecond)
 	if n.MaxDeliver > 0 && len(n.BackOff) > n.MaxDeliver {
-		d.reject("max_deliver", "%d is less than the %d values of backoff, which JetStream rejects", n.MaxDeliver, len(n.BackOff))
+		b.reject("max_deliver", "%d is less than the %d values of backoff, which JetStream rejects", n.MaxDeliver, len(n.BackOff))
 	}
 	switch {
 	case n.MaxAge > 0:
 	case n.Recreated:
-		d.reject("max_age", "missing; without it, a recreated consumer receives messages of any age")
+		b.reject("max_age", "missing; without it, a recreated consumer receives messages of any age")
 	case n.MaxDeliver == 0:
-		d.reject("max_deliver", "unlimited, and the stream has no max_age; set max_deliver and longest_wait, or set max_age")
+		b.reject("max_deliver", "unlimited, and the stream has no max_age; set max_deliver and longest_wait, or set max_age")
 	case n.LongestWait == 0:
-		d.reject("longest_wait", "missing; give the longest time that a message waits for a consumer to pull it, or set the stream's max_age")
+		b.reject("longest_wait", "missing; give the longest time that a message waits for a consumer to pull it, or set the stream's max_age")
 	}
 }
 

@@ -38,99 +38,99 @@ const (
 	rabbitConsumerTimeoutMin     = time.Minute
 	rabbitCyclesMax              = 1000
 
-	rabbitLimitAt   = "https://www.rabbitmq.com/docs/quorum-queues#poison-message-handling"
-	rabbitTimeoutAt = "https://www.rabbitmq.com/docs/consumers#acknowledgement-timeout"
-	rabbitTTLAt     = "https://www.rabbitmq.com/docs/ttl"
-	rabbitCycleAt   = "https://www.rabbitmq.com/docs/dlx"
+	rabbitLimitURL   = "https://www.rabbitmq.com/docs/quorum-queues#poison-message-handling"
+	rabbitTimeoutURL = "https://www.rabbitmq.com/docs/consumers#acknowledgement-timeout"
+	rabbitTTLURL     = "https://www.rabbitmq.com/docs/ttl"
+	rabbitCycleURL   = "https://www.rabbitmq.com/docs/dlx"
 )
 
-func (r RabbitMQ) terms(d *builder) {
-	d.Upstream = "RabbitMQ, quorum queue"
+func (r RabbitMQ) terms(b *builder) {
+	b.Upstream = "RabbitMQ, quorum queue"
 	if r.Classic {
-		d.Upstream = "RabbitMQ, classic queue"
+		b.Upstream = "RabbitMQ, classic queue"
 	}
-	r.ConsumerTimeout = d.orDefault("consumer_timeout", r.ConsumerTimeout, rabbitConsumerTimeoutDefault)
+	r.ConsumerTimeout = b.orDefault("consumer_timeout", r.ConsumerTimeout, rabbitConsumerTimeoutDefault)
 	if r.ConsumerTimeout < rabbitConsumerTimeoutMin {
-		d.warn("consumer_timeout is raised to %s, the shortest value that RabbitMQ supports (%s)",
-			Text(rabbitConsumerTimeoutMin), rabbitTimeoutAt)
+		b.warn("consumer_timeout is raised to %s, the shortest value that RabbitMQ supports (%s)",
+			Text(rabbitConsumerTimeoutMin), rabbitTimeoutURL)
 		r.ConsumerTimeout = rabbitConsumerTimeoutMin
 	}
-	d.warn("if the consumer republishes a message to delay it, the delivery count and the TTL restart; " +
+	b.warn("if the consumer republishes a message to delay it, the delivery count and the TTL restart; " +
 		"describe such retries with cycles and dead_letter_ttls")
 	if r.Classic {
-		d.warn("since RabbitMQ 4.3, consumer_timeout applies only to quorum queues; " +
+		b.warn("since RabbitMQ 4.3, consumer_timeout applies only to quorum queues; " +
 			"the consumer of a classic queue must enforce the timeout itself")
 	}
 	if r.QueueTTL > 0 {
-		d.warn("queue_ttl (x-expires) is not counted, because it deletes only unused queues and has no effect while a consumer is "+
-			"attached (%s)", rabbitTTLAt)
+		b.warn("queue_ttl (x-expires) is not counted, because it deletes only unused queues and has no effect while a consumer is "+
+			"attached (%s)", rabbitTTLURL)
 	}
-	r.addQueueTerms(d)
+	r.addQueueTerms(b)
 	if len(r.DeadLetterTTLs) > 0 {
 		round := sum(r.DeadLetterTTLs)
-		d.addTerm("dead-letter queues", times(r.Cycles, round), rabbitCycleAt,
+		b.addTerm("dead-letter queues", times(r.Cycles, round), rabbitCycleURL,
 			"%s × %s, the sum of the dead-letter queues' TTLs", plural(r.Cycles, "round", "rounds"), Text(round))
-		d.warn("the consumer must check x-death and stop after a message is dead-lettered %s; "+
+		b.warn("the consumer must check x-death and stop after a message is dead-lettered %s; "+
 			"RabbitMQ only breaks cycles that contain no rejection (%s)",
-			plural(r.Cycles, "time", "times"), rabbitCycleAt)
+			plural(r.Cycles, "time", "times"), rabbitCycleURL)
 	}
 }
 
-func (r RabbitMQ) check(d *builder) {
-	d.checkOptional("consumer_timeout", r.ConsumerTimeout, time.Second, durationMax)
-	d.checkOptional("message_ttl", r.MessageTTL, 0, durationMax)
-	d.checkOptional("queue_ttl", r.QueueTTL, 0, durationMax)
-	d.checkOptional("longest_wait", r.LongestWait, 0, durationMax)
-	d.checkCount("delivery_limit", r.DeliveryLimit, countMax)
-	d.checkCount("cycles", r.Cycles, rabbitCyclesMax)
+func (r RabbitMQ) check(b *builder) {
+	b.checkOptional("consumer_timeout", r.ConsumerTimeout, time.Second, durationMax)
+	b.checkOptional("message_ttl", r.MessageTTL, 0, durationMax)
+	b.checkOptional("queue_ttl", r.QueueTTL, 0, durationMax)
+	b.checkOptional("longest_wait", r.LongestWait, 0, durationMax)
+	b.checkCount("delivery_limit", r.DeliveryLimit, countMax)
+	b.checkCount("cycles", r.Cycles, rabbitCyclesMax)
 	if r.DeliveryLimit > 0 && (r.Classic || r.NoDeliveryLimit) {
-		d.reject("delivery_limit", "cannot be set for a classic queue or together with no_delivery_limit")
+		b.reject("delivery_limit", "cannot be set for a classic queue or together with no_delivery_limit")
 	}
 	if slices.Contains(r.DeadLetterTTLs, 0) {
-		d.reject("dead_letter_ttls", "a queue without a TTL keeps dead letters forever; set x-message-ttl on every queue in the cycle")
+		b.reject("dead_letter_ttls", "a queue without a TTL keeps dead letters forever; set x-message-ttl on every queue in the cycle")
 	}
-	d.checkList("dead_letter_ttls", r.DeadLetterTTLs, 0)
+	b.checkList("dead_letter_ttls", r.DeadLetterTTLs, 0)
 	if len(r.DeadLetterTTLs) > 0 && r.Cycles == 0 {
-		d.reject("cycles",
+		b.reject("cycles",
 			"missing; give the number of dead-letter cycles after which the consumer stops retrying (it can count them with x-death)")
 	}
 	if len(r.DeadLetterTTLs) == 0 && r.Cycles > 0 {
-		d.reject("dead_letter_ttls", "missing; cycles requires the TTLs of the queues that dead letters wait in")
+		b.reject("dead_letter_ttls", "missing; cycles requires the TTLs of the queues that dead letters wait in")
 	}
 	if (r.Classic || r.NoDeliveryLimit || r.LongestWait == 0) && r.MessageTTL == 0 {
-		d.reject("message_ttl", "missing, so redelivery is unbounded; set it, or set both a delivery limit and longest_wait")
+		b.reject("message_ttl", "missing, so redelivery is unbounded; set it, or set both a delivery limit and longest_wait")
 	}
 }
 
 // addQueueTerms adds to the window the time spent in the main queue, which a message passes through
 // Cycles+1 times.
-func (r RabbitMQ) addQueueTerms(d *builder) {
+func (r RabbitMQ) addQueueTerms(b *builder) {
 	n := r.Cycles + 1
 	limit := r.DeliveryLimit
 	limited := !r.Classic && !r.NoDeliveryLimit
 	if limited && limit == 0 {
 		limit = rabbitDeliveryLimitDefault
-		d.warn("delivery_limit is not set; assuming %d, the default since RabbitMQ 4.0 (earlier versions have no default limit)", limit)
+		b.warn("delivery_limit is not set; assuming %d, the default since RabbitMQ 4.0 (earlier versions have no default limit)", limit)
 	}
 	byTTL := times(n, add(r.MessageTTL, r.ConsumerTimeout))
 	byLimit := times(n, times(limit+1, add(r.ConsumerTimeout, r.LongestWait)))
 	const ttlName, limitName = "message TTL", "deliveries"
 	ttlWhy := "%s × (%s TTL, which a requeue does not extend + %s consumer timeout)"
 	if limited && r.LongestWait > 0 && (r.MessageTTL == 0 || byLimit < byTTL) {
-		d.addTerm(limitName, byLimit, rabbitLimitAt, "%s × %d deliveries × (%s unacknowledged + at most %s until delivered)",
+		b.addTerm(limitName, byLimit, rabbitLimitURL, "%s × %d deliveries × (%s unacknowledged + at most %s until delivered)",
 			plural(n, "pass", "passes"), limit+1, Text(r.ConsumerTimeout), Text(r.LongestWait))
-		d.warn("since RabbitMQ 4.3, a nack with requeue does not count toward the delivery limit, "+
-			"so this window does not cover consumers that use it (%s)", rabbitLimitAt)
+		b.warn("since RabbitMQ 4.3, a nack with requeue does not count toward the delivery limit, "+
+			"so this window does not cover consumers that use it (%s)", rabbitLimitURL)
 		if r.MessageTTL > 0 {
-			d.addUncounted(ttlName, byTTL, rabbitTTLAt, "the delivery limit is reached first")
+			b.addUncounted(ttlName, byTTL, rabbitTTLURL, "the delivery limit is reached first")
 		}
 		return
 	}
-	d.addTerm(ttlName, byTTL, rabbitTTLAt, ttlWhy, plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
+	b.addTerm(ttlName, byTTL, rabbitTTLURL, ttlWhy, plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
 	if limited && r.LongestWait > 0 {
-		d.addUncounted(limitName, byLimit, rabbitLimitAt, "the TTL expires first")
+		b.addUncounted(limitName, byLimit, rabbitLimitURL, "the TTL expires first")
 	} else if limited {
-		d.addUncounted(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitAt,
+		b.addUncounted(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitURL,
 			"%d deliveries of %s are a bound only if the message never waits; set longest_wait to count them", limit+1, Text(r.ConsumerTimeout))
 	}
 }

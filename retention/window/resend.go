@@ -13,20 +13,20 @@ type WithResend struct {
 	Resend time.Duration
 }
 
-func (r WithResend) check(d *builder) {
-	r.Settings.check(d)
-	d.checkOptional("producer_resend", r.Resend, 0, durationMax)
+func (r WithResend) check(b *builder) {
+	r.Settings.check(b)
+	b.checkOptional("producer_resend", r.Resend, 0, durationMax)
 }
 
-func (r WithResend) terms(d *builder) {
-	r.Settings.terms(d)
+func (r WithResend) terms(b *builder) {
+	r.Settings.terms(b)
 	if r.Resend > 0 {
-		d.addTerm("producer resend", r.Resend, "declared", "a producer, such as an outbox relay, can send the event again this long after its first send")
+		b.addTerm("producer resend", r.Resend, "declared", "a producer, such as an outbox relay, can send the event again this long after its first send")
 		return
 	}
 	switch r.Settings.(type) {
 	case SQS, RabbitMQ, Kafka, NATS:
-		d.warn("producer_resend is not set, so the window does not cover events that a producer sends again later, " +
+		b.warn("producer_resend is not set, so the window does not cover events that a producer sends again later, " +
 			"as an outbox relay does after an outage")
 	}
 }

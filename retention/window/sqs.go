@@ -37,69 +37,69 @@ const (
 	sqsReceivesMax       = 1000
 	sqsRedrivesMax       = 100
 
-	sqsGuide        = "https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/"
-	sqsVisibilityAt = sqsGuide + "sqs-visibility-timeout.html"
-	sqsQueuesAt     = sqsGuide + "sqs-dead-letter-queues.html"
-	sqsDLQAt        = sqsGuide + "setting-up-dead-letter-queue-retention.html"
-	sqsRedriveAt    = sqsGuide + "sqs-configure-dead-letter-queue-redrive.html"
-	sqsQuotasAt     = "https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html"
+	sqsGuide         = "https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/"
+	sqsVisibilityURL = sqsGuide + "sqs-visibility-timeout.html"
+	sqsQueuesURL     = sqsGuide + "sqs-dead-letter-queues.html"
+	sqsDLQURL        = sqsGuide + "setting-up-dead-letter-queue-retention.html"
+	sqsRedriveURL    = sqsGuide + "sqs-configure-dead-letter-queue-redrive.html"
+	sqsQuotasURL     = "https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html"
 )
 
-func (s SQS) terms(d *builder) {
-	d.Upstream = "Amazon SQS, standard queue"
+func (s SQS) terms(b *builder) {
+	b.Upstream = "Amazon SQS, standard queue"
 	if s.FIFO {
-		d.Upstream = "Amazon SQS, FIFO queue"
+		b.Upstream = "Amazon SQS, FIFO queue"
 	}
-	s.VisibilityTimeout = d.orDefault("visibility_timeout", s.VisibilityTimeout, sqsVisibilityDefault)
-	queueTime := s.addQueueTerms(d)
-	s.addRedriveTerms(d, queueTime)
-	d.addTerm("processing time", s.VisibilityTimeout, sqsVisibilityAt,
+	s.VisibilityTimeout = b.orDefault("visibility_timeout", s.VisibilityTimeout, sqsVisibilityDefault)
+	queueTime := s.addQueueTerms(b)
+	s.addRedriveTerms(b, queueTime)
+	b.addTerm("processing time", s.VisibilityTimeout, sqsVisibilityURL,
 		"the consumer may claim the last delivery just before its visibility timeout expires")
 }
 
-func (s SQS) check(d *builder) {
-	d.checkOptional("visibility_timeout", s.VisibilityTimeout, time.Second, sqsVisibilityMax)
+func (s SQS) check(b *builder) {
+	b.checkOptional("visibility_timeout", s.VisibilityTimeout, time.Second, sqsVisibilityMax)
 	if s.MessageRetention == 0 {
-		d.reject("message_retention", "missing; give the queue's MessageRetentionPeriod (the SQS default is 4d)")
+		b.reject("message_retention", "missing; give the queue's MessageRetentionPeriod (the SQS default is 4d)")
 	}
-	d.checkOptional("message_retention", s.MessageRetention, sqsRetentionMin, sqsRetentionMax)
-	d.checkOptional("dlq_retention", s.DLQRetention, sqsRetentionMin, sqsRetentionMax)
-	d.checkOptional("longest_wait", s.LongestWait, 0, durationMax)
-	d.checkCount("max_receives", s.MaxReceives, sqsReceivesMax)
-	d.checkCount("redrives", s.Redrives, sqsRedrivesMax)
-	d.checkOptional("nack_delay_max", s.NackDelayMax, 0, sqsVisibilityMax)
+	b.checkOptional("message_retention", s.MessageRetention, sqsRetentionMin, sqsRetentionMax)
+	b.checkOptional("dlq_retention", s.DLQRetention, sqsRetentionMin, sqsRetentionMax)
+	b.checkOptional("longest_wait", s.LongestWait, 0, durationMax)
+	b.checkCount("max_receives", s.MaxReceives, sqsReceivesMax)
+	b.checkCount("redrives", s.Redrives, sqsRedrivesMax)
+	b.checkOptional("nack_delay_max", s.NackDelayMax, 0, sqsVisibilityMax)
 	if s.Redrives > 0 && s.DLQRetention == 0 {
-		d.reject("dlq_retention", "missing; redrives requires the dead-letter queue's MessageRetentionPeriod")
+		b.reject("dlq_retention", "missing; redrives requires the dead-letter queue's MessageRetentionPeriod")
 	}
 }
 
 // addQueueTerms adds a term for the time that a message can spend in the source queue, and returns
 // that time.
-func (s SQS) addQueueTerms(d *builder) time.Duration {
+func (s SQS) addQueueTerms(b *builder) time.Duration {
 	const age, receives = "queue retention", "receives"
 	ageWhy := "SQS deletes a message this long after it was sent, regardless of its receive count"
 	if s.MaxReceives > 0 && s.LongestWait > 0 {
-		s.NackDelayMax = d.orDefault("nack_delay_max", s.NackDelayMax, nackDelayDefault)
+		s.NackDelayMax = b.orDefault("nack_delay_max", s.NackDelayMax, nackDelayDefault)
 	}
 	tries := times(s.MaxReceives, add(add(s.VisibilityTimeout, s.NackDelayMax), s.LongestWait))
 	switch {
 	case s.MaxReceives == 0:
-		d.addTerm(age, s.MessageRetention, sqsQuotasAt, "%s; max_receives is not set", ageWhy)
+		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s; max_receives is not set", ageWhy)
 	case s.LongestWait == 0:
-		d.addTerm(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
-		d.addUncounted(receives, tries, sqsQueuesAt,
+		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s", ageWhy)
+		b.addUncounted(receives, tries, sqsQueuesURL,
 			"%d receives × %s are a bound only if the message never waits; set longest_wait to count them",
 			s.MaxReceives, Text(s.VisibilityTimeout))
 	case tries >= s.MessageRetention:
-		d.addTerm(age, s.MessageRetention, sqsQuotasAt, "%s", ageWhy)
-		d.addUncounted(receives, tries, sqsQueuesAt, "the queue's retention expires first")
+		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s", ageWhy)
+		b.addUncounted(receives, tries, sqsQueuesURL, "the queue's retention expires first")
 	default:
-		d.addTerm(receives, tries, sqsQueuesAt,
+		b.addTerm(receives, tries, sqsQueuesURL,
 			"%d receives × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
 			s.MaxReceives, Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
-		d.addUncounted(age, s.MessageRetention, sqsQuotasAt, "max_receives is reached first")
+		b.addUncounted(age, s.MessageRetention, sqsQuotasURL, "max_receives is reached first")
 		if !s.FIFO {
-			d.warn("a standard queue can redeliver a deleted message, which a window based on max_receives does not cover; " +
+			b.warn("a standard queue can redeliver a deleted message, which a window based on max_receives does not cover; " +
 				"omit longest_wait to cover it")
 		}
 		return tries
@@ -109,29 +109,29 @@ func (s SQS) addQueueTerms(d *builder) time.Duration {
 
 // addRedriveTerms adds terms for the time up to the last redrive. Each redrive resets the message's
 // age, so it can spend another queueTime in the source queue.
-func (s SQS) addRedriveTerms(d *builder, queueTime time.Duration) {
+func (s SQS) addRedriveTerms(b *builder, queueTime time.Duration) {
 	if s.DLQRetention == 0 {
-		d.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
+		b.warn("dlq_retention is not set, so the window does not cover messages redriven from a dead-letter queue")
 		return
 	}
 	n := max(1, s.Redrives)
 	if s.FIFO {
-		d.addTerm("dead-letter queue", times(n, add(queueTime, s.DLQRetention)), sqsDLQAt,
+		b.addTerm("dead-letter queue", times(n, add(queueTime, s.DLQRetention)), sqsDLQURL,
 			"%d × (%s in the source queue + %s); moving a message to a FIFO dead-letter queue restarts its retention period",
 			n, Text(queueTime), Text(s.DLQRetention))
 		if n > 1 && queueTime < s.MessageRetention { // queueTime is based on MaxReceives and omits the wait after the last receive
-			d.addTerm("redrive waits", times(n-1, s.LongestWait), sqsRedriveAt,
+			b.addTerm("redrive waits", times(n-1, s.LongestWait), sqsRedriveURL,
 				"%d × %s; between two redrives, a message waits before each receive and once more after the last", n-1, Text(s.LongestWait))
 		}
 	} else {
-		d.addTerm("dead-letter queue", times(n, s.DLQRetention), sqsDLQAt,
+		b.addTerm("dead-letter queue", times(n, s.DLQRetention), sqsDLQURL,
 			"%d × %s, including the time in the source queue; a standard dead-letter queue counts from the original send time",
 			n, Text(s.DLQRetention))
 		if s.DLQRetention <= queueTime {
-			d.warn("the dead-letter queue's retention is no longer than the time a message can spend in the source queue, " +
+			b.warn("the dead-letter queue's retention is no longer than the time a message can spend in the source queue, " +
 				"so some messages expire on arrival")
 		}
 	}
-	d.warn("the window assumes that a message is redriven at most %s; a redrive resets the message's age (%s), "+
-		"so each further one extends the window", plural(n, "time", "times"), sqsRedriveAt)
+	b.warn("the window assumes that a message is redriven at most %s; a redrive resets the message's age (%s), "+
+		"so each further one extends the window", plural(n, "time", "times"), sqsRedriveURL)
 }

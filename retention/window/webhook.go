@@ -31,48 +31,48 @@ const (
 	webhookFactorMax      = 1000
 	webhookAttemptsMax    = 1000
 
-	// webhookAt is cited in the calculation as the specification that many senders' retry schedules
+	// webhookURL is cited in the calculation as the specification that many senders' retry schedules
 	// follow.
-	webhookAt = "https://www.standardwebhooks.com/"
-	// webhookExampleAt is cited as an example of a sender that documents its delays and timeouts.
-	webhookExampleAt = "https://docs.svix.com/retries"
+	webhookURL = "https://www.standardwebhooks.com/"
+	// webhookExampleURL is cited as an example of a sender that documents its delays and timeouts.
+	webhookExampleURL = "https://docs.svix.com/retries"
 )
 
-func (w Webhook) terms(d *builder) {
-	d.Upstream = "HTTP webhook"
-	w.AttemptTimeout = d.orDefault("attempt_timeout", w.AttemptTimeout, webhookTimeoutDefault)
+func (w Webhook) terms(b *builder) {
+	b.Upstream = "HTTP webhook"
+	w.AttemptTimeout = b.orDefault("attempt_timeout", w.AttemptTimeout, webhookTimeoutDefault)
 	delays := w.delays()
 	attempts := len(delays) + 1
-	d.addTerm("delays", sum(delays), webhookAt, "%s between %s", plural(len(delays), "delay", "delays"), plural(attempts, "attempt", "attempts"))
-	d.addTerm("attempts", times(attempts, w.AttemptTimeout), webhookExampleAt,
+	b.addTerm("delays", sum(delays), webhookURL, "%s between %s", plural(len(delays), "delay", "delays"), plural(attempts, "attempt", "attempts"))
+	b.addTerm("attempts", times(attempts, w.AttemptTimeout), webhookExampleURL,
 		"%s × %s; each attempt can run until its timeout before the next delay starts",
 		plural(attempts, "attempt", "attempts"), Text(w.AttemptTimeout))
 	if w.Resend > 0 {
-		d.addTerm("manual resend", w.Resend, "declared", "the latest time of a manual resend, which restarts the retry schedule")
+		b.addTerm("manual resend", w.Resend, "declared", "the latest time of a manual resend, which restarts the retry schedule")
 	} else {
-		d.warn("resend is not set, so the window does not cover manual resends")
+		b.warn("resend is not set, so the window does not cover manual resends")
 	}
 }
 
-func (w Webhook) check(d *builder) {
-	d.checkOptional("attempt_timeout", w.AttemptTimeout, time.Millisecond, webhookTimeoutMax)
-	d.checkOptional("resend", w.Resend, time.Second, durationMax)
-	d.checkOptional("initial", w.Initial, time.Millisecond, durationMax)
-	d.checkOptional("delay_max", w.DelayMax, time.Millisecond, durationMax)
-	d.checkCount("attempts", w.Attempts, webhookAttemptsMax)
-	d.checkList("delays", w.Delays, 0)
+func (w Webhook) check(b *builder) {
+	b.checkOptional("attempt_timeout", w.AttemptTimeout, time.Millisecond, webhookTimeoutMax)
+	b.checkOptional("resend", w.Resend, time.Second, durationMax)
+	b.checkOptional("initial", w.Initial, time.Millisecond, durationMax)
+	b.checkOptional("delay_max", w.DelayMax, time.Millisecond, durationMax)
+	b.checkCount("attempts", w.Attempts, webhookAttemptsMax)
+	b.checkList("delays", w.Delays, 0)
 	switch formula := w.Initial > 0 || w.Factor != 0 || w.DelayMax > 0 || w.Attempts > 0; {
 	case formula && len(w.Delays) > 0:
-		d.reject("delays", "cannot be combined with initial, factor, delay_max or attempts")
+		b.reject("delays", "cannot be combined with initial, factor, delay_max or attempts")
 	case !formula && len(w.Delays) == 0:
-		d.reject("delays", "missing; give the sender's list of delays, or initial and attempts (use attempts 1 for a sender that never retries)")
+		b.reject("delays", "missing; give the sender's list of delays, or initial and attempts (use attempts 1 for a sender that never retries)")
 	case formula && w.Attempts == 0:
-		d.reject("attempts", "missing; give the total number of attempts, because unlimited retries have no window")
+		b.reject("attempts", "missing; give the total number of attempts, because unlimited retries have no window")
 	case formula && w.Initial == 0 && w.Attempts > 1:
-		d.reject("initial", "missing; give the delay before the first retry")
+		b.reject("initial", "missing; give the delay before the first retry")
 	}
 	if w.Factor != 0 && !(w.Factor >= 1 && w.Factor <= webhookFactorMax) { // also rejects NaN
-		d.reject("factor", "%v is not within 1-%d", w.Factor, webhookFactorMax)
+		b.reject("factor", "%v is not within 1-%d", w.Factor, webhookFactorMax)
 	}
 }
 

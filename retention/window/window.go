@@ -42,9 +42,9 @@ type Window struct {
 // Settings describes one kind of upstream, such as Kafka or SQS.
 type Settings interface {
 	// check rejects settings that are missing, out of range or unbounded.
-	check(d *builder)
+	check(b *builder)
 	// terms adds the upstream's name, terms and warnings. It runs only if check passed.
-	terms(d *builder)
+	terms(b *builder)
 }
 
 // SettingError reports a setting that is missing, out of range or unbounded.
@@ -59,27 +59,27 @@ func (e *SettingError) Error() string { return e.Setting + ": " + e.Why }
 
 // Of computes the window. Its error joins one *SettingError per problem.
 func Of(s Settings) (Window, error) {
-	d := &builder{}
-	if s.check(d); len(d.errs) == 0 {
-		s.terms(d)
-		d.finish()
+	b := &builder{}
+	if s.check(b); len(b.errs) == 0 {
+		s.terms(b)
+		b.finish()
 	}
-	if err := errors.Join(d.errs...); err != nil {
+	if err := errors.Join(b.errs...); err != nil {
 		return Window{}, err
 	}
-	return d.Window, nil
+	return b.Window, nil
 }
 
 // Explicit is a window given directly as a duration.
 type Explicit time.Duration
 
-func (e Explicit) check(d *builder) {
-	d.checkRange("duration", time.Duration(e), claim.WindowMin, claim.WindowMax)
+func (e Explicit) check(b *builder) {
+	b.checkRange("duration", time.Duration(e), claim.WindowMin, claim.WindowMax)
 }
 
-func (e Explicit) terms(d *builder) {
-	d.Upstream = "explicit duration"
-	d.addTerm("declared window", time.Duration(e), "", "as given")
+func (e Explicit) terms(b *builder) {
+	b.Upstream = "explicit duration"
+	b.addTerm("declared window", time.Duration(e), "", "as given")
 }
 
 type builder struct {

@@ -203,7 +203,7 @@ func activityRandom(e *activityEnv) {
 			case rng.IntN(3) == 0:
 				b.Deletes, used[key] = append(b.Deletes, key), true
 			default:
-				b.Puts, used[key] = append(b.Puts, activity.Row{Key: key, Value: pattern(1+rng.IntN(200), 1)}), true
+				b.Puts, used[key] = append(b.Puts, activity.Row{Key: key, Value: pseudorandomBytes(1+rng.IntN(200), 1)}), true
 			}
 		}
 		e.write(b, true)
@@ -260,7 +260,7 @@ func activityLimits(e *activityEnv) {
 	rows := numberedRows("a", activity.RowsMax-1)
 	for i := range 80 { // more than a driver's buffers hold
 		rows[i].Key += lastKey[len(rows[i].Key):]
-		rows[i].Value = pattern(activity.ValueBytesMax, 2)
+		rows[i].Value = pseudorandomBytes(activity.ValueBytesMax, 2)
 	}
 	e.write(activity.Batch{Tenant: testTenant, Guard: guard, Puts: rows}, true)
 	e.reopen()

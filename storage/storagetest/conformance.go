@@ -54,7 +54,7 @@ func allCases() []testCase {
 	var all []testCase
 	for _, subject := range [][]testCase{
 		insertCases, keyCases, raceCases, getCases, transitionCases, replaceCases,
-		slideCases, retainCases, reconcileCases, sweepCases, sweepRaceCases, lapseCases, listCases, scanCases, tallyCases, purgeCases, roundTripCases, lifecycleCases,
+		slideCases, retainCases, reconcileCases, sweepCases, sweepRaceCases, lapseCases, listCases, scanCases, tallyCases, purgeCases, encodingCases, lifecycleCases,
 	} {
 		all = append(all, subject...)
 	}
@@ -123,13 +123,13 @@ func RunCases(ctx context.Context, w io.Writer, open Opener, opts ...Option) err
 			}
 			continue
 		}
-		p := runStandalone(ctx, c, open)
+		t := runStandalone(ctx, c, open)
 		verdict := "PASS"
-		if p.failed {
+		if t.failed {
 			verdict = "FAIL"
 			failed++
 		}
-		if _, err := fmt.Fprintf(w, "%s %s\n%s", verdict, c.name, p.log.String()); err != nil {
+		if _, err := fmt.Fprintf(w, "%s %s\n%s", verdict, c.name, t.log.String()); err != nil {
 			return err
 		}
 	}
@@ -152,14 +152,14 @@ type standaloneT struct {
 func runStandalone(ctx context.Context, c testCase, open Opener) *standaloneT {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p := &standaloneT{ctx: ctx, name: c.name}
-	p.guarded(func() { c.run(newEnv(p, open)) })
-	for len(p.cleanup) > 0 {
-		last := p.cleanup[len(p.cleanup)-1]
-		p.cleanup = p.cleanup[:len(p.cleanup)-1]
-		p.guarded(last)
+	t := &standaloneT{ctx: ctx, name: c.name}
+	t.guarded(func() { c.run(newEnv(t, open)) })
+	for len(t.cleanup) > 0 {
+		last := t.cleanup[len(t.cleanup)-1]
+		t.cleanup = t.cleanup[:len(t.cleanup)-1]
+		t.guarded(last)
 	}
-	return p
+	return t
 }
 
 // guarded runs f on a separate goroutine, so that Fatalf or a panic ends only f.
@@ -220,12 +220,12 @@ func runSerially(ctx context.Context, w io.Writer, suite string, cases []testCas
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		p, verdict := runStandalone(ctx, c, noStore), "PASS"
-		if p.failed {
+		t, verdict := runStandalone(ctx, c, noStore), "PASS"
+		if t.failed {
 			verdict = "FAIL"
 			failed++
 		}
-		if _, err := fmt.Fprintf(w, "%s %s\n%s", verdict, c.name, p.log.String()); err != nil {
+		if _, err := fmt.Fprintf(w, "%s %s\n%s", verdict, c.name, t.log.String()); err != nil {
 			return err
 		}
 	}

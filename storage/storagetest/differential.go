@@ -43,102 +43,102 @@ type openBackend struct {
 }
 
 func newDifferentialStore(t T, backends map[string]Backend, clock *Clock, grace time.Duration) *differentialStore {
-	c := &differentialStore{t: t, clock: clock, grace: grace, Model: NewModel(clock.Now, grace)}
+	d := &differentialStore{t: t, clock: clock, grace: grace, Model: NewModel(clock.Now, grace)}
 	for _, name := range slices.Sorted(maps.Keys(backends)) {
 		b := backends[name]
-		c.backends = append(c.backends, &openBackend{
+		d.backends = append(d.backends, &openBackend{
 			name: name, Backend: b, store: b.Open(t, clock, grace), fences: map[claim.Key]map[claim.Fence]claim.Fence{},
 		})
 	}
-	return c
+	return d
 }
 
 func (d *differentialStore) reopen() {
 	d.Model = d.Model.Reopen()
-	for _, v := range d.backends {
-		if v.Reopen != nil {
-			v.store = v.Reopen(d.t, v.store, d.clock, d.grace)
+	for _, b := range d.backends {
+		if b.Reopen != nil {
+			b.store = b.Reopen(d.t, b.store, d.clock, d.grace)
 		}
 	}
 }
 
 func (d *differentialStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	want, err := d.Model.InsertOrGet(ctx, reqs)
-	for _, v := range d.backends {
-		got, gotErr := v.store.InsertOrGet(ctx, reqs)
-		d.wantSame(v, "InsertOrGet", want, err, got, gotErr)
+	for _, b := range d.backends {
+		got, gotErr := b.store.InsertOrGet(ctx, reqs)
+		d.wantSame(b, "InsertOrGet", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 func (d *differentialStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	want, err := d.Model.Get(ctx, keys)
-	for _, v := range d.backends {
-		got, gotErr := v.store.Get(ctx, keys)
-		d.wantSame(v, "Get", want, err, got, gotErr)
+	for _, b := range d.backends {
+		got, gotErr := b.store.Get(ctx, keys)
+		d.wantSame(b, "Get", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 func (d *differentialStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	want, err := d.Model.Transition(ctx, ts)
-	for _, v := range d.backends {
+	for _, b := range d.backends {
 		translated := slices.Clone(ts)
 		for i := range translated {
-			translated[i].Fence = v.fence(translated[i].Key, translated[i].Fence)
+			translated[i].Fence = b.fence(translated[i].Key, translated[i].Fence)
 		}
-		got, gotErr := v.store.Transition(ctx, translated)
-		d.wantSame(v, "Transition", want, err, got, gotErr)
+		got, gotErr := b.store.Transition(ctx, translated)
+		d.wantSame(b, "Transition", want, err, got, gotErr)
 	}
 	return want, err
 }
 
 func (d *differentialStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	want, err := d.Model.Replace(ctx, swaps)
-	for _, v := range d.backends {
+	for _, b := range d.backends {
 		translated := slices.Clone(swaps)
 		for i := range translated {
-			translated[i].Fence = v.fence(translated[i].Key, translated[i].Fence)
+			translated[i].Fence = b.fence(translated[i].Key, translated[i].Fence)
 		}
-		got, gotErr := v.store.Replace(ctx, translated)
-		d.wantSame(v, "Replace", want, err, got, gotErr)
+		got, gotErr := b.store.Replace(ctx, translated)
+		d.wantSame(b, "Replace", want, err, got, gotErr)
 	}
 	return want, err
 }
 
-func (d *differentialStore) wantSame(v *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
+func (d *differentialStore) wantSame(b *openBackend, method string, want []storage.Found, wantErr error, got []storage.Found, gotErr error) {
 	d.t.Helper()
 	if wantErr != nil || gotErr != nil || len(want) != len(got) {
-		d.t.Fatalf("%s of %s: %d items, error %v; the model %d items, error %v", method, v.name, len(got), gotErr, len(want), wantErr)
+		d.t.Fatalf("%s of %s: %d items, error %v; the model %d items, error %v", method, b.name, len(got), gotErr, len(want), wantErr)
 	}
 	for i := range want {
 		g, w := got[i], want[i]
-		g.Record = d.normalizeFence(v, g.Record, w.Record)
+		g.Record = d.normalizeFence(b, g.Record, w.Record)
 		if g.Err != nil || g.Applied != w.Applied || g.Now != w.Now || !SameRecord(g.Record, w.Record) {
 			d.t.Fatalf("%s of %s, item %d\nthe store applied %t at %v, error %v, %s\nthe model applied %t at %v, %s",
-				method, v.name, i, g.Applied, g.Now.Std(), g.Err, show(g.Record), w.Applied, w.Now.Std(), show(w.Record))
+				method, b.name, i, g.Applied, g.Now.Std(), g.Err, show(g.Record), w.Applied, w.Now.Std(), show(w.Record))
 		}
 	}
 }
 
 // normalizeFence implements FencesFloat. It checks that the backend's fencing token is consistent
 // with its earlier ones for the key, and returns the backend's record with the model's token.
-func (d *differentialStore) normalizeFence(v *openBackend, got, want claim.Record) claim.Record {
+func (d *differentialStore) normalizeFence(b *openBackend, got, want claim.Record) claim.Record {
 	d.t.Helper()
-	if !v.FencesFloat || got.State == claim.Absent || want.State == claim.Absent {
+	if !b.FencesFloat || got.State == claim.Absent || want.State == claim.Absent {
 		return got
 	}
-	fences := v.fences[want.Key]
+	fences := b.fences[want.Key]
 	if fences == nil {
 		fences = map[claim.Fence]claim.Fence{}
-		v.fences[want.Key] = fences
+		b.fences[want.Key] = fences
 	}
 	known, ok := fences[want.Fence]
 	switch {
 	case !ok:
 		for _, earlier := range fences {
 			if got.Fence <= earlier {
-				d.t.Fatalf("%s: fence %d of a new grant follows %d", v.name, got.Fence, earlier)
+				d.t.Fatalf("%s: fence %d of a new grant follows %d", b.name, got.Fence, earlier)
 			}
 		}
 		fences[want.Fence] = got.Fence
@@ -168,9 +168,9 @@ func (b *openBackend) fence(k claim.Key, f claim.Fence) claim.Fence {
 func (d *differentialStore) sweepAll() int {
 	d.t.Helper()
 	want := d.sweepOne("the model", d.Model)
-	for _, v := range d.backends {
-		if got := d.sweepOne(v.name, v.store); got != want {
-			d.t.Fatalf("%s swept %d records, the model %d", v.name, got, want)
+	for _, b := range d.backends {
+		if got := d.sweepOne(b.name, b.store); got != want {
+			d.t.Fatalf("%s swept %d records, the model %d", b.name, got, want)
 		}
 	}
 	return want
@@ -207,14 +207,14 @@ func (d *differentialStore) sweepOne(name string, store storage.Store) int {
 func (d *differentialStore) lapsedAll(step storage.LapseStep) []claim.Record {
 	d.t.Helper()
 	want := d.lapsedOne("the model", d.Model, step)
-	for _, v := range d.backends {
-		got := d.lapsedOne(v.name, v.store, step)
+	for _, b := range d.backends {
+		got := d.lapsedOne(b.name, b.store, step)
 		if len(got) != len(want) {
-			d.t.Fatalf("Lapsed of %s finds %d records, the model %d: %+v", v.name, len(got), len(want), step)
+			d.t.Fatalf("Lapsed of %s finds %d records, the model %d: %+v", b.name, len(got), len(want), step)
 		}
 		for i := range want {
-			if rec := d.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
-				d.t.Fatalf("Lapsed of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
+			if rec := d.normalizeFence(b, got[i], want[i]); !SameRecord(rec, want[i]) {
+				d.t.Fatalf("Lapsed of %s, record %d\ngot  %s\nwant %s", b.name, i, show(rec), show(want[i]))
 			}
 		}
 	}
@@ -246,14 +246,14 @@ func (d *differentialStore) lapsedOne(name string, store storage.Store, step sto
 func (d *differentialStore) listAll(l storage.List) {
 	d.t.Helper()
 	want := d.listOne("the model", d.Model, l)
-	for _, v := range d.backends {
-		got := d.listOne(v.name, v.store, l)
+	for _, b := range d.backends {
+		got := d.listOne(b.name, b.store, l)
 		if len(got) != len(want) {
-			d.t.Fatalf("List of %s has %d records, the model %d: %+v", v.name, len(got), len(want), l)
+			d.t.Fatalf("List of %s has %d records, the model %d: %+v", b.name, len(got), len(want), l)
 		}
 		for i := range want {
-			if rec := d.normalizeFence(v, got[i], want[i]); !SameRecord(rec, want[i]) {
-				d.t.Fatalf("List of %s, record %d\ngot  %s\nwant %s", v.name, i, show(rec), show(want[i]))
+			if rec := d.normalizeFence(b, got[i], want[i]); !SameRecord(rec, want[i]) {
+				d.t.Fatalf("List of %s, record %d\ngot  %s\nwant %s", b.name, i, show(rec), show(want[i]))
 			}
 		}
 	}
@@ -279,9 +279,9 @@ func (d *differentialStore) listOne(name string, store storage.Store, l storage.
 func (d *differentialStore) scanAll() {
 	d.t.Helper()
 	want := d.scanOne("the model", d.Model)
-	for _, v := range d.backends {
-		if got := d.scanOne(v.name, v.store); !maps.Equal(got, want) {
-			d.t.Fatalf("Scan of %s\ngot  %v\nwant %v", v.name, got, want)
+	for _, b := range d.backends {
+		if got := d.scanOne(b.name, b.store); !maps.Equal(got, want) {
+			d.t.Fatalf("Scan of %s\ngot  %v\nwant %v", b.name, got, want)
 		}
 	}
 }
@@ -298,9 +298,9 @@ func (d *differentialStore) scanOne(name string, store storage.Store) map[claim.
 func (d *differentialStore) tallyAll(step storage.TenantStep) {
 	d.t.Helper()
 	want := d.tallyOne("the model", d.Model, step)
-	for _, v := range d.backends {
-		if got := d.tallyOne(v.name, v.store, step); !maps.Equal(got, want) {
-			d.t.Fatalf("Tally of %s, %+v\ngot  %+v\nwant %+v", v.name, step, got, want)
+	for _, b := range d.backends {
+		if got := d.tallyOne(b.name, b.store, step); !maps.Equal(got, want) {
+			d.t.Fatalf("Tally of %s, %+v\ngot  %+v\nwant %+v", b.name, step, got, want)
 		}
 	}
 }
@@ -327,9 +327,9 @@ func (d *differentialStore) tallyOne(name string, store storage.Store, step stor
 func (d *differentialStore) purgeAll(step storage.TenantStep) int {
 	d.t.Helper()
 	want := d.purgeOne("the model", d.Model, step)
-	for _, v := range d.backends {
-		if got := d.purgeOne(v.name, v.store, step); got != want {
-			d.t.Fatalf("%s purged %d records, the model %d", v.name, got, want)
+	for _, b := range d.backends {
+		if got := d.purgeOne(b.name, b.store, step); got != want {
+			d.t.Fatalf("%s purged %d records, the model %d", b.name, got, want)
 		}
 	}
 	return want

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-var roundTripCases = []testCase{
+var encodingCases = []testCase{
 	{"round-trip/every-field", func(e *env) {
 		for i, req := range fullRequests() {
 			rec := e.granted(req)
@@ -36,14 +36,14 @@ var roundTripCases = []testCase{
 		var keys []claim.Key
 		var want []claim.Record
 		for i := range n {
-			c := claim.Completion{Outcome: claim.Succeeded, ContentType: "application/octet-stream", Body: pattern(claim.ResultBytesMax, i)}.Summed()
+			c := claim.Completion{Outcome: claim.Succeeded, ContentType: "application/octet-stream", Body: pseudorandomBytes(claim.ResultBytesMax, i)}.Summed()
 			rec := e.granted(request(fmt.Sprint(i), 1))
 			want = append(want, e.mustApply(e.transition(complete(rec, &c))))
 			keys = append(keys, rec.Key)
 		}
 		for i, f := range e.get(keys...) {
 			e.wantRecord(f.Record, want[i])
-			if !bytes.Equal(f.Record.Completion.Body, pattern(claim.ResultBytesMax, i)) {
+			if !bytes.Equal(f.Record.Completion.Body, pseudorandomBytes(claim.ResultBytesMax, i)) {
 				e.Fatalf("body %d was read back with different bytes", i)
 			}
 		}
@@ -63,8 +63,8 @@ var roundTripCases = []testCase{
 	}},
 }
 
-// pattern returns n pseudorandom bytes, which do not compress and which expose offset errors.
-func pattern(n, seed int) []byte {
+// pseudorandomBytes returns n pseudorandom bytes, which do not compress and which expose offset errors.
+func pseudorandomBytes(n, seed int) []byte {
 	out := make([]byte, n)
 	x := uint32(seed)*2654435761 + 1
 	for i := range out {
@@ -88,7 +88,7 @@ func fullRequests() []claim.Request {
 	largest.Digests = nil
 	for i := range claim.DigestsMax {
 		largest.Digests = append(largest.Digests, claim.Digest{
-			Scheme: strings.Repeat(string(rune('a'+i)), claim.SchemeCharsMax), Value: pattern(claim.DigestBytesMax, i),
+			Scheme: strings.Repeat(string(rune('a'+i)), claim.SchemeCharsMax), Value: pseudorandomBytes(claim.DigestBytesMax, i),
 		})
 	}
 	largest.Lease = claim.LeaseMax
@@ -111,7 +111,7 @@ func fullRequests() []claim.Request {
 func fullCompletions() []*claim.Completion {
 	empty := claim.Completion{Outcome: claim.Succeeded}.Summed()
 	rejected := claim.Completion{Outcome: claim.Rejected, ContentType: strings.Repeat("t", claim.ContentTypeMax), Body: []byte{0}}.Summed()
-	full := claim.Completion{Outcome: claim.Succeeded, ContentType: "application/json; charset=utf-8", Body: pattern(5000, 1)}
+	full := claim.Completion{Outcome: claim.Succeeded, ContentType: "application/json; charset=utf-8", Body: pseudorandomBytes(5000, 1)}
 	for i := range claim.MetadataMax {
 		full.Metadata = append(full.Metadata, claim.Pair{
 			Name: fmt.Sprintf("name-%02d", i), Value: strings.Repeat("é", (claim.MetadataBytesMax/claim.MetadataMax-7)/2),

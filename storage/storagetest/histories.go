@@ -29,7 +29,7 @@ func Histories(t *testing.T, backends map[string]Backend) {
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		clock := NewClock(Start)
-		h := &script{T: rt, clock: clock}
+		h := &historyRun{T: rt, clock: clock}
 		h.stores = newDifferentialStore(rapidT{T: rt, outer: t}, backends, clock, historyGrace)
 		actions := h.actions()
 		if forwardOnly {
@@ -43,15 +43,15 @@ func Histories(t *testing.T, backends map[string]Backend) {
 			rt.Fatalf("%v", err)
 		}
 		h.purge(rt)
-		for _, v := range h.stores.backends {
-			if err := v.store.Close(); err != nil {
-				rt.Fatalf("Close of %s: %v", v.name, err)
+		for _, b := range h.stores.backends {
+			if err := b.store.Close(); err != nil {
+				rt.Fatalf("Close of %s: %v", b.name, err)
 			}
 		}
 	})
 }
 
-func (h *script) actions() map[string]func(*rapid.T) {
+func (h *historyRun) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"claim": h.claim, "claim again": h.claim, "transition": h.transition, "transition again": h.transition,
 		"verb": h.operatorAction, "monitor": h.monitor, "swap": h.swap, "slide": h.slide, "retain": h.retain,
@@ -68,21 +68,21 @@ type rapidT struct {
 
 func (t rapidT) TempDir() string { return t.outer.TempDir() }
 
-// script generates and records one history.
-type script struct {
+// historyRun generates and records one history.
+type historyRun struct {
 	*rapid.T
 	clock   *Clock
 	stores  *differentialStore
 	history []Event
 }
 
-func (h *script) now() claim.Time {
+func (h *historyRun) now() claim.Time {
 	h.stores.mu.Lock()
 	defer h.stores.mu.Unlock()
 	return max(h.stores.mu.high, claim.FromTime(h.clock.Now()))
 }
 
-func (h *script) claim(t *rapid.T) {
+func (h *historyRun) claim(t *rapid.T) {
 	var reqs []claim.Request
 	for _, k := range drawKeys(t) {
 		reqs = append(reqs, h.drawRequest(t, k))
@@ -111,7 +111,7 @@ func keysOf(reqs []claim.Request) []claim.Key {
 
 // transition completes, extends or releases grants, sometimes with the wrong attempt ID or fencing
 // token.
-func (h *script) transition(t *rapid.T) {
+func (h *historyRun) transition(t *rapid.T) {
 	var ts []claim.Transition
 	keys := []claim.Key{h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress })}
 	if rapid.IntRange(0, 3).Draw(t, "several") == 3 {
@@ -143,7 +143,7 @@ func (h *script) transition(t *rapid.T) {
 }
 
 // operatorAction resolves or forgets a claim, sometimes based on a stale read.
-func (h *script) operatorAction(t *rapid.T) {
+func (h *historyRun) operatorAction(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Effective(h.now()) == claim.InDoubt })
 	rec := h.stores.peek(k)[0]
 	v := claim.Verb{
@@ -165,7 +165,7 @@ func (h *script) operatorAction(t *rapid.T) {
 }
 
 // monitor tries to put a record in doubt, as the server does when it finds an expired lease.
-func (h *script) monitor(t *rapid.T) {
+func (h *historyRun) monitor(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.Lapsed(h.now()) && (rec.Policy.Hold || rec.AtCap()) })
 	s := swapOf(claim.PutInDoubt, h.stores.peek(k)[0], nil)
 	s.Key = k
@@ -175,7 +175,7 @@ func (h *script) monitor(t *rapid.T) {
 // swap sends a conditional update (a claim.Swap) that would grant an event, without first asking
 // claim.Decide whether that is allowed. This tests the store's own check of the conditions. If the
 // update applies, it is recorded as a granted claim, so that CheckInvariants knows the new grant.
-func (h *script) swap(t *rapid.T) {
+func (h *historyRun) swap(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool {
 		return rec.State == claim.Released || rec.Lapsed(h.now()) || rec.Expired(h.now())
 	})
@@ -201,7 +201,7 @@ func (h *script) swap(t *rapid.T) {
 }
 
 // slide tries to extend a record's expiry, sometimes with a stale version.
-func (h *script) slide(t *rapid.T) {
+func (h *historyRun) slide(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.Completed })
 	s := swapOf(claim.Slide, h.stores.peek(k)[0], nil)
 	s.Key = k
@@ -210,7 +210,7 @@ func (h *script) slide(t *rapid.T) {
 }
 
 // retain tries to apply another policy's window and retention to a record.
-func (h *script) retain(t *rapid.T) {
+func (h *historyRun) retain(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return !rec.Expired(h.now()) })
 	p := rapid.SampledFrom(historyPolicies).Draw(t, "policy")
 	s := claim.NewRetain(ptr(h.stores.peek(k)[0]), p.Window, p.Retention)
@@ -219,7 +219,7 @@ func (h *script) retain(t *rapid.T) {
 	h.replace(t, &s, true)
 }
 
-func (h *script) replace(t *rapid.T, s *claim.Swap, record bool) claim.Record {
+func (h *historyRun) replace(t *rapid.T, s *claim.Swap, record bool) claim.Record {
 	before := h.stores.peek(s.Key)[0]
 	found, err := h.stores.Replace(t.Context(), []claim.Swap{*s})
 	if err != nil {
@@ -232,7 +232,7 @@ func (h *script) replace(t *rapid.T, s *claim.Swap, record bool) claim.Record {
 	return found[0].Record
 }
 
-func (h *script) advance(t *rapid.T) {
+func (h *historyRun) advance(t *rapid.T) {
 	d := rapid.SampledFrom([]time.Duration{
 		0, time.Microsecond, time.Millisecond, time.Second, 5 * time.Second, 30 * time.Second, 30 * time.Minute,
 	}).Draw(t, "by")
@@ -241,7 +241,7 @@ func (h *script) advance(t *rapid.T) {
 }
 
 // boundary moves the clock to within one microsecond of one of a record's deadlines.
-func (h *script) boundary(t *rapid.T) {
+func (h *historyRun) boundary(t *rapid.T) {
 	rec := h.stores.peek(h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress }))[0]
 	if rec.State == claim.Absent {
 		return
@@ -258,7 +258,7 @@ func (h *script) boundary(t *rapid.T) {
 }
 
 // rewindClock moves the clock back. It reads first, so that all stores have seen the later time.
-func (h *script) rewindClock(t *rapid.T) {
+func (h *historyRun) rewindClock(t *rapid.T) {
 	if _, err := h.stores.Get(t.Context(), historyKeys()[:1]); err != nil {
 		t.Fatalf("get: %v", err)
 	}
@@ -267,11 +267,11 @@ func (h *script) rewindClock(t *rapid.T) {
 	t.Logf("clock back by %v", d)
 }
 
-func (h *script) sweep(t *rapid.T) { t.Logf("swept %d", h.stores.sweepAll()) }
+func (h *historyRun) sweep(t *rapid.T) { t.Logf("swept %d", h.stores.sweepAll()) }
 
 // lapsed checks that all stores report the same expired leases, and sometimes puts one of those
 // events in doubt.
-func (h *script) lapsed(t *rapid.T) {
+func (h *historyRun) lapsed(t *rapid.T) {
 	step := storage.LapseStep{Limit: rapid.SampledFrom([]int{1, 2, 40}).Draw(t, "limit")}
 	if rapid.IntRange(0, 3).Draw(t, "goes on") == 0 {
 		step.After = h.now().Add(-rapid.SampledFrom([]time.Duration{0, time.Second, time.Minute}).Draw(t, "after"))
@@ -284,7 +284,7 @@ func (h *script) lapsed(t *rapid.T) {
 	}
 }
 
-func (h *script) read(t *rapid.T) {
+func (h *historyRun) read(t *rapid.T) {
 	l := storage.List{
 		Tenant:   rapid.SampledFrom(historyTenants).Draw(t, "tenant"),
 		Consumer: rapid.SampledFrom(append([]string{""}, historyConsumers...)).Draw(t, "consumer"),
@@ -300,14 +300,14 @@ func (h *script) read(t *rapid.T) {
 	h.stores.listAll(l)
 }
 
-func (h *script) tally(t *rapid.T) {
+func (h *historyRun) tally(t *rapid.T) {
 	step := drawTenantStep(t)
 	t.Logf("tally %+v", step)
 	h.stores.tallyAll(step)
 }
 
 // purge must be the last action, because a purged tenant's ID is never used again.
-func (h *script) purge(t *rapid.T) {
+func (h *historyRun) purge(t *rapid.T) {
 	step := drawTenantStep(t)
 	t.Logf("purge %+v: %d records", step, h.stores.purgeAll(step))
 	h.readAll()
@@ -316,7 +316,7 @@ func (h *script) purge(t *rapid.T) {
 
 // reopen restarts the stores. It first undoes any clock rewind, because a store need not persist a
 // time that only a read observed.
-func (h *script) reopen(t *rapid.T) {
+func (h *historyRun) reopen(t *rapid.T) {
 	h.clock.Set(h.now().Std())
 	t.Logf("close and open again at %v", h.clock.Now())
 	h.stores.reopen()
@@ -324,7 +324,7 @@ func (h *script) reopen(t *rapid.T) {
 }
 
 // readAll reads everything from all stores and checks that they agree.
-func (h *script) readAll() {
+func (h *historyRun) readAll() {
 	if _, err := h.stores.Get(h.Context(), historyKeys()); err != nil {
 		h.Fatalf("get: %v", err)
 	}

@@ -48,7 +48,7 @@ func drawKeys(t *rapid.T) []claim.Key {
 }
 
 // pick draws a stored key if there is one, preferring records that satisfy the predicate.
-func (h *script) pick(t *rapid.T, interesting func(*claim.Record) bool) claim.Key {
+func (h *historyRun) pick(t *rapid.T, interesting func(*claim.Record) bool) claim.Key {
 	var stored, preferred []claim.Key
 	for _, rec := range h.stores.peek(historyKeys()...) {
 		if rec.State == claim.Absent {
@@ -79,7 +79,7 @@ func drawAttempt(t *rapid.T) claim.AttemptID {
 	return attempt(rapid.IntRange(1, historyAttempts).Draw(t, "attempt"))
 }
 
-func (h *script) drawRequest(t *rapid.T, k claim.Key) claim.Request {
+func (h *historyRun) drawRequest(t *rapid.T, k claim.Key) claim.Request {
 	r := claim.Request{
 		Key: k, Attempt: drawAttempt(t), InsertBefore: claim.Never,
 		Digests:              rapid.SampledFrom(historyDigests).Draw(t, "digests"),
@@ -121,8 +121,8 @@ var historyPolicies = []claim.Policy{
 var historyResults = []*claim.Completion{
 	result("x"), result("y"),
 	ptr(claim.Completion{Outcome: claim.Rejected}.Summed()),
-	ptr(claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pattern(6000, 1)}.Summed()),
-	claim.Completion{Outcome: claim.Succeeded, Body: pattern(10, 2)}.Summed().Without(claim.TooLarge),
+	ptr(claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pseudorandomBytes(6000, 1)}.Summed()),
+	claim.Completion{Outcome: claim.Succeeded, Body: pseudorandomBytes(10, 2)}.Summed().Without(claim.TooLarge),
 }
 
 func drawResult(t *rapid.T) *claim.Completion {

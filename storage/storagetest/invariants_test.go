@@ -79,7 +79,7 @@ func TestHistoriesMeetEverything(t *testing.T) {
 	}
 	met := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
-		h := &script{T: rt, clock: NewClock(Start)}
+		h := &historyRun{T: rt, clock: NewClock(Start)}
 		h.stores = newDifferentialStore(rapidT{T: rt, outer: t}, nil, h.clock, historyGrace)
 		for range historyRounds {
 			rt.Repeat(h.actions())

@@ -29,7 +29,7 @@ var purgeCases = []testCase{
 	{"purge/results-go-too", func(e *env) {
 		// A new record with the same key must not inherit the purged result.
 		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), ptr(claim.Completion{
-			Outcome: claim.Succeeded, Body: pattern(50_000, 1),
+			Outcome: claim.Succeeded, Body: pseudorandomBytes(50_000, 1),
 		}.Summed()))))
 		e.wantPurged(storage.TenantStep{Tenant: testTenant, Limit: 10}, 1)
 		e.clock.Advance(testLease)
@@ -38,11 +38,11 @@ var purgeCases = []testCase{
 			e.Fatalf("fence %d follows %d over a purge", again.Fence, rec.Fence)
 		}
 		e.wantStored(e.mustApply(e.transition(complete(again, ptr(claim.Completion{
-			Outcome: claim.Succeeded, Body: pattern(40_000, 2),
+			Outcome: claim.Succeeded, Body: pseudorandomBytes(40_000, 2),
 		}.Summed())))))
 	}},
 	{"purge/cursor-lost", func(e *env) {
-		keys := purgeKeys(e, 40)
+		keys := insertKeys(e, 40)
 		step := storage.TenantStep{Tenant: testTenant, Limit: 3}
 		for range 4 {
 			purged := e.purgeStep(step)
@@ -57,7 +57,7 @@ var purgeCases = []testCase{
 		e.wantPurged(step, 0)
 	}},
 	{"purge/what-expired-or-was-swept-meanwhile", func(e *env) {
-		keys := purgeKeys(e, 20)
+		keys := insertKeys(e, 20)
 		steps := 0
 		e.purge(storage.TenantStep{Tenant: testTenant, Limit: 3}, func() {
 			if steps++; steps == 2 {
@@ -141,7 +141,7 @@ func otherTenantRecords(e *env) []claim.Record {
 			rec := e.granted(requestFor(k, i+1))
 			if i%2 == 0 {
 				rec = e.mustApply(e.transition(complete(rec, ptr(claim.Completion{
-					Outcome: claim.Succeeded, Body: pattern(i*3000, i),
+					Outcome: claim.Succeeded, Body: pseudorandomBytes(i*3000, i),
 				}.Summed()))))
 			}
 			recs = append(recs, rec)
@@ -158,7 +158,7 @@ func keysOfRecords(recs []claim.Record) []claim.Key {
 	return keys
 }
 
-func purgeKeys(e *env, n int) []claim.Key {
+func insertKeys(e *env, n int) []claim.Key {
 	e.Helper()
 	reqs := manyRequests(n)
 	keys := make([]claim.Key, n)
@@ -186,7 +186,7 @@ func purgeStates(e *env, limit int) {
 // purgeDuringClaims checks that a purge does not affect other tenants' concurrent claims.
 func purgeDuringClaims(e *env) {
 	const rounds = 30
-	keys := purgeKeys(e, 100)
+	keys := insertKeys(e, 100)
 	type answer struct {
 		found []storage.Found
 		err   error

@@ -126,7 +126,7 @@ var swapKinds = []claim.SwapKind{
 // sends each with the record's fencing token and version, with lower and higher ones, and with the
 // kind's requestVariants.
 func replaceMatrix(e *env) {
-	var ops []build[claim.Swap]
+	var ops []opBuilder[claim.Swap]
 	for _, kind := range swapKinds {
 		editRequest := otherAttempt
 		switch kind {
@@ -187,7 +187,7 @@ func oneShot(r *claim.Request, _ *claim.Record, _ claim.Time) {
 	r.Digests = append(r.Digests, claim.Digest{Scheme: "second", Value: []byte("2")})
 }
 
-func swapBy(kind claim.SwapKind, editRecord func(*claim.Record), editRequest requestEdit) build[claim.Swap] {
+func swapBy(kind claim.SwapKind, editRecord func(*claim.Record), editRequest requestEdit) opBuilder[claim.Swap] {
 	return func(rec claim.Record, at claim.Time) claim.Swap {
 		req := requestFor(rec.Key, 3)
 		editRequest(&req, &rec, at)

@@ -12,7 +12,7 @@ import (
 
 var slideCases = []testCase{
 	{"slide/keeps-all-but-the-expiry", func(e *env) {
-		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pattern(20<<10, 1)}.Summed()
+		large := claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pseudorandomBytes(20<<10, 1)}.Summed()
 		for i, c := range []*claim.Completion{result("inline"), &large, large.Without(claim.TooLarge)} {
 			done := e.mustApply(e.transition(complete(e.granted(request(string(rune('a'+i)), 1)), c)))
 			for range 2 { // an expiry can slide repeatedly

@@ -148,13 +148,13 @@ func instantsOf(e *env, rec claim.Record) []claim.Time {
 
 const instantsMax = 9
 
-// build creates the operation to run on rec at the given time.
-type build[O any] func(rec claim.Record, at claim.Time) O
+// opBuilder creates the operation to run on rec at the given time.
+type opBuilder[O any] func(rec claim.Record, at claim.Time) O
 
 // matrix runs every operation on every record state at every time from instantsOf, in time order.
 // The rule function computes the expected results. Under the race detector, only a sample of the
 // operations runs.
-func matrix[O any](e *env, ops []build[O], send func(...O) []storage.Found,
+func matrix[O any](e *env, ops []opBuilder[O], send func(...O) []storage.Found,
 	rule func(op *O, cur *claim.Record, now claim.Time) (claim.Record, bool),
 ) {
 	e.Helper()

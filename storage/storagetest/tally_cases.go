@@ -223,10 +223,10 @@ func tallyBytes(e *env) {
 	done("all", claim.Completion{
 		Outcome: claim.Succeeded, ContentType: "text/plain", Metadata: []claim.Pair{{Name: "ab", Value: "c"}}, Body: []byte("result"),
 	})
-	done("aside", claim.Completion{Outcome: claim.Succeeded, Body: pattern(50_000, 1)})
-	e.mustApply(e.transition(complete(grant("omitted"), claim.Completion{Outcome: claim.Succeeded, Body: pattern(50_000, 2)}.Summed().Without(claim.TooLarge))))
+	done("aside", claim.Completion{Outcome: claim.Succeeded, Body: pseudorandomBytes(50_000, 1)})
+	e.mustApply(e.transition(complete(grant("omitted"), claim.Completion{Outcome: claim.Succeeded, Body: pseudorandomBytes(50_000, 2)}.Summed().Without(claim.TooLarge))))
 	forgotten := e.mustApply(e.transition(complete(grant("forgotten", claim.Digest{Scheme: "s", Value: []byte("v")}), ptr(claim.Completion{
-		Outcome: claim.Succeeded, ContentType: "x", Body: pattern(50_000, 3),
+		Outcome: claim.Succeeded, ContentType: "x", Body: pseudorandomBytes(50_000, 3),
 	}.Summed()))))
 	e.mustApply(e.replace(swapOf(claim.Forget, forgotten, nil)))
 

@@ -102,7 +102,7 @@ func ptr[V any](v V) *V { return &v }
 // transitionMatrix sends each kind of transition (complete, extend, release) as the attempt that
 // owns the record, with a wrong attempt ID, and with a wrong fencing token.
 func transitionMatrix(e *env) {
-	var ops []build[claim.Transition]
+	var ops []opBuilder[claim.Transition]
 	for _, owner := range []func(*claim.Record){
 		func(*claim.Record) {},
 		func(rec *claim.Record) { rec.AttemptID = attempt(9) },

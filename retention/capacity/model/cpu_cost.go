@@ -56,22 +56,22 @@ type Cost struct {
 // If the kind of batch is empty, FitCost uses BatchCalls if the points count calls, else BatchSyncs
 // if they count syncs, else BatchNone.
 func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
-	var f settingErrors
+	var errs settingErrors
 	if idle != nil {
-		f.within("idle", *idle, 0, coresMax)
+		errs.within("idle", *idle, 0, coresMax)
 	}
-	if err := joinCheck(f, points); err != nil {
+	if err := joinCheck(errs, points); err != nil {
 		return Cost{}, err
 	}
 	rates := column(points, func(p *Point) float64 { return p.Rate })
 	if by == "" {
 		by = measuredBatch(points)
 	}
-	f.require(dot(rates, rates) > 0, "points", "at least one point must have a rate above 0")
-	f.require(by == BatchNone || by == BatchCalls || by == BatchSyncs, "by", "%q is not one of none, calls, syncs", by)
-	f.require(by == BatchNone || hasBatches(points, by), "points", "every point with a rate must also have %s", by)
-	if f != nil {
-		return Cost{}, f.err()
+	errs.require(dot(rates, rates) > 0, "points", "at least one point must have a rate above 0")
+	errs.require(by == BatchNone || by == BatchCalls || by == BatchSyncs, "by", "%q is not one of none, calls, syncs", by)
+	errs.require(by == BatchNone || hasBatches(points, by), "points", "every point with a rate must also have %s", by)
+	if errs != nil {
+		return Cost{}, errs.err()
 	}
 	c := Cost{By: by}
 	if idle != nil {
@@ -93,9 +93,9 @@ func (c Cost) fit(points []Point, rates []float64, intercept bool) (Cost, error)
 	if ok {
 		c.setFit(solved.expand(at, 3))
 	}
-	var f settingErrors
-	f.require(c.Claim > 0 || c.Batch > 0, "points", "server_cpu does not grow with the rate")
-	return c, f.err()
+	var errs settingErrors
+	errs.require(c.Claim > 0 || c.Batch > 0, "points", "server_cpu does not grow with the rate")
+	return c, errs.err()
 }
 
 // setFit copies the coefficients (idle, claim, batch) and their errors into c.

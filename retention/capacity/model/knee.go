@@ -58,14 +58,14 @@ type Knee struct {
 func FindKnee(points []Point, rule Rule) (Knee, error) {
 	rule.Achieved = cmp.Or(rule.Achieved, AchievedDefault)
 	rule.P99 = cmp.Or(rule.P99, P99Default)
-	var f settingErrors
-	f.require(rule.Achieved > 0 && rule.Achieved <= 1, "achieved", "%v must be above 0 and at most 1", rule.Achieved)
-	f.require(rule.P99 > 0 && rule.P99 <= latencyMax, "p99", "%v is not within 0-%v", rule.P99, latencyMax)
-	f.require(rule.P50Times == 0 || rule.P50Times > 1 && rule.P50Times <= rateMax, "p50_times",
+	var errs settingErrors
+	errs.require(rule.Achieved > 0 && rule.Achieved <= 1, "achieved", "%v must be above 0 and at most 1", rule.Achieved)
+	errs.require(rule.P99 > 0 && rule.P99 <= latencyMax, "p99", "%v is not within 0-%v", rule.P99, latencyMax)
+	errs.require(rule.P50Times == 0 || rule.P50Times > 1 && rule.P50Times <= rateMax, "p50_times",
 		"%v must be above 1, or 0 to disable the check", rule.P50Times)
 	stages := slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Offered == 0 })
-	f.require(len(stages) > 0, "points", "finding the knee requires a stage with an offered rate")
-	if err := joinCheck(f, points); err != nil {
+	errs.require(len(stages) > 0, "points", "finding the knee requires a stage with an offered rate")
+	if err := joinCheck(errs, points); err != nil {
 		return Knee{}, err
 	}
 	slices.SortStableFunc(stages, func(a, b Point) int { return cmp.Compare(a.Offered, b.Offered) })

@@ -42,16 +42,16 @@ func LinearGenerator(points []Point) (Line, error) {
 // LinearFrom is like Linear, but fixes the intercept at the measured idle cores. One point is then
 // enough.
 func LinearFrom(idle float64, points []Point) (Line, error) {
-	var f settingErrors
-	f.within("idle", idle, 0, coresMax)
-	if err := joinCheck(f, points); err != nil {
+	var errs settingErrors
+	errs.within("idle", idle, 0, coresMax)
+	if err := joinCheck(errs, points); err != nil {
 		return Line{}, err
 	}
 	x := column(points, func(p *Point) float64 { return p.Rate })
 	y := column(points, func(p *Point) float64 { return p.ServerCPU - idle })
 	solved, ok := leastSquares([][]float64{x}, y)
-	f.require(ok, "points", "at least one point must have a rate above 0")
-	if err := f.err(); err != nil {
+	errs.require(ok, "points", "at least one point must have a rate above 0")
+	if err := errs.err(); err != nil {
 		return Line{}, err
 	}
 	solved.coef = append([]float64{idle}, solved.coef...)
@@ -69,10 +69,10 @@ func lineOf(points []Point, of func(*Point) float64) (Line, error) {
 // fitLine fits y against x. The two strings are for error messages: the name of the input, and what
 // x measures.
 func fitLine(setting, what string, x, y []float64) (Line, error) {
-	var f settingErrors
-	f.require(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
-	if f != nil {
-		return Line{}, f.err()
+	var errs settingErrors
+	errs.require(distinct(x) >= 2, setting, "a linear fit needs two different %s; found %d", what, distinct(x))
+	if errs != nil {
+		return Line{}, errs.err()
 	}
 	ones := make([]float64, len(x))
 	mean := 0.0
@@ -81,9 +81,9 @@ func fitLine(setting, what string, x, y []float64) (Line, error) {
 		mean += y[i] / float64(len(y))
 	}
 	solved, ok := leastSquares([][]float64{ones, x}, y)
-	f.require(ok, setting, "%s are too close together for a linear fit", what)
-	if f != nil {
-		return Line{}, f.err()
+	errs.require(ok, setting, "%s are too close together for a linear fit", what)
+	if errs != nil {
+		return Line{}, errs.err()
 	}
 	total := 0.0
 	for _, v := range y {
@@ -110,11 +110,11 @@ func (f fit) line(total float64) Line {
 	return l
 }
 
-func joinCheck(f settingErrors, points []Point) error {
+func joinCheck(errs settingErrors, points []Point) error {
 	if err := Check(points); err != nil {
-		f = append(f, err)
+		errs = append(errs, err)
 	}
-	return f.err()
+	return errs.err()
 }
 
 // At returns the predicted y at x.

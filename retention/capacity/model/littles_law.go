@@ -10,10 +10,10 @@ import (
 // InFlight returns the average number of concurrent requests, by Little's law (L = λW). The law
 // holds for any stable system.
 func InFlight(perSecond float64, latency time.Duration) (float64, error) {
-	var f settingErrors
-	f.within("rate", perSecond, 0, rateMax)
-	f.require(latency >= 0 && latency <= latencyMax, "latency", "%v is not within 0-%v", latency, latencyMax)
-	if err := f.err(); err != nil {
+	var errs settingErrors
+	errs.within("rate", perSecond, 0, rateMax)
+	errs.require(latency >= 0 && latency <= latencyMax, "latency", "%v is not within 0-%v", latency, latencyMax)
+	if err := errs.err(); err != nil {
 		return 0, err
 	}
 	return perSecond * latency.Seconds(), nil
@@ -22,10 +22,10 @@ func InFlight(perSecond float64, latency time.Duration) (float64, error) {
 // ThroughputAt returns the highest rate possible at a given concurrency and latency. A load
 // generator with too few callers measures this limit instead of the server's.
 func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
-	var f settingErrors
-	f.within("in_flight", inFlight, 0, rateMax)
-	f.require(latency > 0 && latency <= latencyMax, "latency", "%v must be above 0 and at most %v", latency, latencyMax)
-	if err := f.err(); err != nil {
+	var errs settingErrors
+	errs.within("in_flight", inFlight, 0, rateMax)
+	errs.require(latency > 0 && latency <= latencyMax, "latency", "%v must be above 0 and at most %v", latency, latencyMax)
+	if err := errs.err(); err != nil {
 		return 0, err
 	}
 	return inFlight / latency.Seconds(), nil
@@ -49,12 +49,12 @@ type Pool struct {
 // Connections returns TripsPerSecond × TripTime × Headroom, rounded up to at least 1.
 func (p Pool) Connections() (int, error) {
 	p.Headroom = cmp.Or(p.Headroom, HeadroomDefault)
-	var f settingErrors
-	f.require(p.TripsPerSecond > 0 && p.TripsPerSecond <= rateMax, "trips_per_second", "%v must be above 0 and at most %v",
+	var errs settingErrors
+	errs.require(p.TripsPerSecond > 0 && p.TripsPerSecond <= rateMax, "trips_per_second", "%v must be above 0 and at most %v",
 		p.TripsPerSecond, rateMax)
-	f.require(p.TripTime > 0 && p.TripTime <= latencyMax, "trip_time", "%v must be above 0 and at most %v", p.TripTime, latencyMax)
-	f.within("headroom", p.Headroom, 1, 100)
-	if err := f.err(); err != nil {
+	errs.require(p.TripTime > 0 && p.TripTime <= latencyMax, "trip_time", "%v must be above 0 and at most %v", p.TripTime, latencyMax)
+	errs.within("headroom", p.Headroom, 1, 100)
+	if err := errs.err(); err != nil {
 		return 0, err
 	}
 	return max(1, int(ceil(p.TripsPerSecond*p.TripTime.Seconds()*p.Headroom))), nil

@@ -33,13 +33,13 @@ type Growth struct {
 
 // FitGrowth fits the line. It needs two different key counts and a positive slope.
 func FitGrowth(samples []Sample) (Growth, error) {
-	var f settingErrors
+	var errs settingErrors
 	for i, s := range samples {
-		f.within(fmt.Sprintf("samples[%d].keys", i), s.Keys, 0, 1e15)
-		f.within(fmt.Sprintf("samples[%d].bytes", i), s.Bytes, 0, 1e18)
+		errs.within(fmt.Sprintf("samples[%d].keys", i), s.Keys, 0, 1e15)
+		errs.within(fmt.Sprintf("samples[%d].bytes", i), s.Bytes, 0, 1e18)
 	}
-	if f != nil {
-		return Growth{}, f.err()
+	if errs != nil {
+		return Growth{}, errs.err()
 	}
 	keys, bytes := series(samples, true)
 	g := Growth{Settled: distinct(keys) >= 2}
@@ -50,12 +50,12 @@ func FitGrowth(samples []Sample) (Growth, error) {
 	if err != nil {
 		return Growth{}, err
 	}
-	f.require(line.Slope > 0, "samples", "the store size does not grow with the number of keys (%.1f bytes per key)", line.Slope)
+	errs.require(line.Slope > 0, "samples", "the store size does not grow with the number of keys (%.1f bytes per key)", line.Slope)
 	g.Line = line
 	for _, s := range samples {
 		g.Swing, g.KeysMost = max(g.Swing, s.Bytes-line.At(s.Keys)), max(g.KeysMost, s.Keys)
 	}
-	return g, f.err()
+	return g, errs.err()
 }
 
 func series(samples []Sample, settled bool) (keys, bytes []float64) {
@@ -88,10 +88,10 @@ type Stored struct {
 // size.FalsePositivesDefault.
 func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
 	falsePositives = cmp.Or(falsePositives, size.FalsePositivesDefault)
-	var f settingErrors
-	f.require(keys >= 0 && keys <= 1e15, "keys", "%d is not within 0-1e15", keys)
-	f.within("false_positives", falsePositives, 1e-9, 0.5)
-	if err := f.err(); err != nil {
+	var errs settingErrors
+	errs.require(keys >= 0 && keys <= 1e15, "keys", "%d is not within 0-1e15", keys)
+	errs.within("false_positives", falsePositives, 1e-9, 0.5)
+	if err := errs.err(); err != nil {
 		return Stored{}, err
 	}
 	bytes := max(0, g.Line.At(float64(keys)))

@@ -86,16 +86,16 @@ func FitUSL(loads []Load) (USL, error) {
 }
 
 func checkLoads(loads []Load) error {
-	var f settingErrors
+	var errs settingErrors
 	n := make([]float64, len(loads))
 	for i, l := range loads {
 		n[i] = l.N
-		f.within(fmt.Sprintf("loads[%d].n", i), l.N, 1, loadMax)
-		f.within(fmt.Sprintf("loads[%d].x", i), l.X, positiveMin, rateMax)
+		errs.within(fmt.Sprintf("loads[%d].n", i), l.N, 1, loadMax)
+		errs.within(fmt.Sprintf("loads[%d].x", i), l.X, positiveMin, rateMax)
 	}
-	f.require(distinct(n) >= loadsMin, "loads",
+	errs.require(distinct(n) >= loadsMin, "loads",
 		"the Universal Scalability Law has three coefficients and needs %d different loads; found %d", loadsMin, distinct(n))
-	return f.err()
+	return errs.err()
 }
 
 // theta holds the coefficients λ, σ and κ.
@@ -181,21 +181,21 @@ func (e *uslEstimate) step(loads []Load, damp float64) (next uslEstimate, small 
 // evaluate computes the residuals and Jacobian at t. If λ or a denominator is not positive, the sum
 // of squares is infinite, so the search rejects t.
 func evaluate(loads []Load, t theta, free []int) uslEstimate {
-	l := uslEstimate{theta: t, free: free, jacobian: make([][]float64, len(t))}
+	est := uslEstimate{theta: t, free: free, jacobian: make([][]float64, len(t))}
 	for _, p := range loads {
 		denominator := 1 + t[1]*(p.N-1) + t[2]*p.N*(p.N-1)
 		if !(t[0] > 0 && denominator > 0) {
-			l.squares = math.Inf(1)
-			return l
+			est.squares = math.Inf(1)
+			return est
 		}
 		x := t[0] * p.N / denominator
-		l.residuals = append(l.residuals, p.X-x)
-		l.jacobian[0] = append(l.jacobian[0], p.N/denominator)
-		l.jacobian[1] = append(l.jacobian[1], -x*(p.N-1)/denominator)
-		l.jacobian[2] = append(l.jacobian[2], -x*p.N*(p.N-1)/denominator)
+		est.residuals = append(est.residuals, p.X-x)
+		est.jacobian[0] = append(est.jacobian[0], p.N/denominator)
+		est.jacobian[1] = append(est.jacobian[1], -x*(p.N-1)/denominator)
+		est.jacobian[2] = append(est.jacobian[2], -x*p.N*(p.N-1)/denominator)
 	}
-	l.squares = dot(l.residuals, l.residuals)
-	return l
+	est.squares = dot(est.residuals, est.residuals)
+	return est
 }
 
 // result undoes the normalization and computes the derived statistics.
