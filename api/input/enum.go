@@ -2,14 +2,6 @@ package input
 
 import "strings"
 
-// noBreakSpaces lists the non-breaking spaces found in text pasted from web pages and word
-// processors.
-const noBreakSpaces = "\u00a0\u2007\u202f"
-
-var spaces = strings.NewReplacer("\u00a0", " ", "\u2007", " ", "\u202f", " ")
-
-func clean(text string) string { return strings.TrimSpace(spaces.Replace(text)) }
-
 // Bool parses true, t, yes, y, on and 1, and their opposites, in any letter case.
 func Bool(text string) (bool, error) {
 	switch strings.ToLower(clean(text)) {

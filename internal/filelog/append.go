@@ -159,16 +159,6 @@ func (l *Log) admit(group []*pendingAppend) (fits []*pendingAppend, err error) {
 	return fits, nil
 }
 
-func (l *Log) rotate() error {
-	l.mu.Lock()
-	next := l.active().next
-	l.mu.Unlock()
-	if err := l.createSegment(next); err != nil {
-		return l.fullOrBroken(err)
-	}
-	return nil
-}
-
 // active returns the segment being written. l.mu is held.
 func (l *Log) active() *segment { return &l.mu.segments[len(l.mu.segments)-1] }
 

@@ -1,8 +1,6 @@
 package filelog
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -113,65 +111,6 @@ func (l *Log) hasSegment(first Cursor) bool {
 	return false
 }
 
-// Remove deletes records up to and including upTo. It deletes only whole files, so some of those
-// records can remain and be read again after a restart. If upTo is the log's last record, all
-// records are deleted. Files are unlinked, not overwritten.
-//
-// Remove returns [ErrInvalid] if upTo has not been written yet, [ErrBroken], or a file system
-// error. It returns [ErrFull] if it has deleted the older files but has no disk space to start
-// a new one. It is safe to retry.
-func (l *Log) Remove(upTo Cursor) error {
-	l.files.Lock()
-	defer l.files.Unlock()
-	return l.remove(upTo)
-}
-
-func (l *Log) remove(upTo Cursor) error {
-	l.mu.Lock()
-	err, next, active := l.checkWritable(), l.active().next, *l.active()
-	l.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	if upTo >= next {
-		return fmt.Errorf("%w: record %d has not been written yet", ErrInvalid, upTo)
-	}
-	if err := l.removeOldest(upTo); err != nil {
-		return err
-	}
-	if active.records() == 0 || active.next > upTo+1 {
-		return nil
-	}
-	// The file being appended to must be deleted too, so start a new one first.
-	if err := l.rotate(); err != nil {
-		return err
-	}
-	return l.removeOldest(upTo)
-}
-
-// removeOldest deletes the files that have no record past upTo, except the one being appended to.
-// It syncs after each deletion, so that a crash cannot leave a gap in the sequence of files.
-func (l *Log) removeOldest(upTo Cursor) error {
-	for {
-		l.mu.Lock()
-		oldest, last := l.mu.segments[0], len(l.mu.segments) == 1
-		l.mu.Unlock()
-		if last || oldest.next > upTo+1 {
-			return nil
-		}
-		if err := l.fs.Remove(l.path(oldest.first)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s: %w", segmentName(oldest.first), err)
-		}
-		l.mu.Lock()
-		l.mu.segments = l.mu.segments[1:]
-		l.mu.counts.removed += oldest.records()
-		l.mu.Unlock()
-		if err := l.fs.SyncDir(l.cfg.Dir); err != nil {
-			return l.markBroken(err)
-		}
-	}
-}
-
 // Front is the oldest file that holds records.
 type Front struct {
 	// ID identifies the file. It never changes and is unique across all logs, so it can serve
@@ -201,27 +140,4 @@ func (l *Log) Front() (*Front, error) {
 		return nil, nil
 	}
 	return &Front{ID: seg.id(), Ended: seg.first < active, Batches: batches}, nil
-}
-
-// End starts a new file if the current one holds records, so that the next [Log.Front] call
-// returns an ended file. It returns the same errors as [Log.Append].
-func (l *Log) End() error {
-	l.files.Lock()
-	defer l.files.Unlock()
-	l.mu.Lock()
-	err, empty := l.checkWritable(), l.active().records() == 0
-	l.mu.Unlock()
-	if err == nil && !empty {
-		err = l.rotate()
-	}
-	return err
-}
-
-// id derives a file's ID from its random nonce and first cursor. It hashes them, because the nonce
-// must stay secret.
-func (s *segment) id() (id [16]byte) {
-	b := binary.LittleEndian.AppendUint64([]byte("warifu/journal/file/"), s.nonce)
-	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(b, uint64(s.first)))
-	copy(id[:], sum[:])
-	return id
 }

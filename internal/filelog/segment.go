@@ -2,6 +2,7 @@ package filelog
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -196,6 +197,39 @@ func (l *Log) discard(first Cursor) error {
 	}
 	if err := l.fs.SyncDir(l.cfg.Dir); err != nil {
 		return fmt.Errorf("remove %s: %w", segmentName(first), err)
+	}
+	return nil
+}
+
+// End starts a new file if the current one holds records, so that the next [Log.Front] call
+// returns an ended file. It returns the same errors as [Log.Append].
+func (l *Log) End() error {
+	l.files.Lock()
+	defer l.files.Unlock()
+	l.mu.Lock()
+	err, empty := l.checkWritable(), l.active().records() == 0
+	l.mu.Unlock()
+	if err == nil && !empty {
+		err = l.rotate()
+	}
+	return err
+}
+
+// id derives a file's ID from its random nonce and first cursor. It hashes them, because the nonce
+// must stay secret.
+func (s *segment) id() (id [16]byte) {
+	b := binary.LittleEndian.AppendUint64([]byte("warifu/journal/file/"), s.nonce)
+	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(b, uint64(s.first)))
+	copy(id[:], sum[:])
+	return id
+}
+
+func (l *Log) rotate() error {
+	l.mu.Lock()
+	next := l.active().next
+	l.mu.Unlock()
+	if err := l.createSegment(next); err != nil {
+		return l.fullOrBroken(err)
 	}
 	return nil
 }

@@ -136,3 +136,7 @@ func (sm *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record
 		sm.cfg.OnPut(tenant, n)
 	}
 }
+
+func shouldMark(r *claim.Record, now claim.Time) bool {
+	return r.Overdue(now) && (r.Policy.Hold || now >= r.LeaseUntil.Add(CapGrace))
+}

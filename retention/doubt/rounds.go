@@ -99,7 +99,3 @@ func (p *progress) encode() []byte {
 	}
 	return doc
 }
-
-func shouldMark(r *claim.Record, now claim.Time) bool {
-	return r.Overdue(now) && (r.Policy.Hold || now >= r.LeaseUntil.Add(CapGrace))
-}

@@ -2,9 +2,6 @@ package window
 
 import "time"
 
-// nackDelayDefault equals warifu.NackDelayMax, the SDKs' longest redelivery delay.
-const nackDelayDefault = 15 * time.Minute
-
 // WithResend extends a window to cover a producer's late resends. A resend is a new message with an
 // old event ID, so it restarts the broker's redelivery window.
 type WithResend struct {

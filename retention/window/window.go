@@ -198,3 +198,6 @@ const (
 	listMax  = 100
 	countMax = 1_000_000
 )
+
+// nackDelayDefault equals warifu.NackDelayMax, the SDKs' longest redelivery delay.
+const nackDelayDefault = 15 * time.Minute

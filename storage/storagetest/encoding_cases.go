@@ -63,19 +63,6 @@ var encodingCases = []testCase{
 	}},
 }
 
-// pseudorandomBytes returns n pseudorandom bytes, which do not compress and which expose offset errors.
-func pseudorandomBytes(n, seed int) []byte {
-	out := make([]byte, n)
-	x := uint32(seed)*2654435761 + 1
-	for i := range out {
-		x ^= x << 13
-		x ^= x >> 17
-		x ^= x << 5
-		out[i] = byte(x)
-	}
-	return out
-}
-
 // fullRequests returns requests with boundary values in every field.
 func fullRequests() []claim.Request {
 	smallest := request("least", 1)

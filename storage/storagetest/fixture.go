@@ -2,8 +2,10 @@ package storagetest
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/warifu/warifu/storage"
@@ -229,4 +231,52 @@ func show(r claim.Record) string {
 	}
 	r.Completion = nil
 	return fmt.Sprintf("%s %+v completion %s", r.State, r, completion)
+}
+
+func manyRequests(n int) []claim.Request {
+	reqs := make([]claim.Request, n)
+	for i := range reqs {
+		reqs[i] = request(fmt.Sprintf("event-%04d", i), i)
+	}
+	return reqs
+}
+
+// wantError checks that a store call as a whole, not just one of its items, fails with the given
+// error.
+func wantError(e *env, sentinel error, call func() ([]storage.Found, error)) {
+	e.Helper()
+	found, err := call()
+	if !errors.Is(err, sentinel) {
+		e.Fatalf("got %d items and error %v, want %v", len(found), err, sentinel)
+	}
+}
+
+// pseudorandomBytes returns n pseudorandom bytes, which do not compress and which expose offset errors.
+func pseudorandomBytes(n, seed int) []byte {
+	out := make([]byte, n)
+	x := uint32(seed)*2654435761 + 1
+	for i := range out {
+		x ^= x << 13
+		x ^= x >> 17
+		x ^= x << 5
+		out[i] = byte(x)
+	}
+	return out
+}
+
+// pagesMax stops a test whose cursor makes no progress.
+const pagesMax = 10_000
+
+// garbageCursors returns cursors that every store must reject.
+func garbageCursors() [][]byte {
+	return [][]byte{[]byte("x"), []byte("garbage"), {0}, {0xff}, slices.Repeat([]byte{0xff}, 64), slices.Repeat([]byte("a"), 4096)}
+}
+
+func (e *env) shards() int {
+	e.Helper()
+	stats, err := e.store.Stats(e.Context())
+	if err != nil {
+		e.Fatalf("Stats: %v", err)
+	}
+	return stats.Shards
 }

@@ -1,9 +1,6 @@
 package storagetest
 
 import (
-	"errors"
-	"fmt"
-
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -64,24 +61,6 @@ var insertCases = []testCase{
 		e.wantAbsent(reqs[0].Key, reqs[claim.BatchItemsMax].Key)
 	}},
 	{"insert/empty-batch", func(e *env) { e.insert() }},
-}
-
-func manyRequests(n int) []claim.Request {
-	reqs := make([]claim.Request, n)
-	for i := range reqs {
-		reqs[i] = request(fmt.Sprintf("event-%04d", i), i)
-	}
-	return reqs
-}
-
-// wantError checks that a store call as a whole, not just one of its items, fails with the given
-// error.
-func wantError(e *env, sentinel error, call func() ([]storage.Found, error)) {
-	e.Helper()
-	found, err := call()
-	if !errors.Is(err, sentinel) {
-		e.Fatalf("got %d items and error %v, want %v", len(found), err, sentinel)
-	}
 }
 
 // insertTakenInEveryState checks that an insert never overwrites a record, even an expired one.

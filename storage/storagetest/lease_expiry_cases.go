@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -227,4 +228,97 @@ func (e *env) wantOverdueOf(n int, keys []claim.Key) {
 		e.Fatalf("%d records are overdue, want %d", len(want), n)
 	}
 	e.wantOverdue(want...)
+}
+
+// lapsedAfterWrites checks that Lapsed reflects every write that extends or ends a lease.
+func lapsedAfterWrites(e *env) {
+	for _, c := range []struct {
+		name  string
+		after bool // write after the lease has expired
+		move  func(rec claim.Record) claim.Record
+	}{
+		{"extended", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(extend(rec, time.Hour))) }},
+		{"completed", false, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(complete(rec, result("one")))) }},
+		{"completed late", true, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(complete(rec, result("one")))) }},
+		{"released late", true, func(rec claim.Record) claim.Record { return e.mustApply(e.transition(release(rec))) }},
+		{"retried", true, func(rec claim.Record) claim.Record {
+			return e.mustApply(e.replace(swapOf(claim.ResolveRetry, rec, nil)))
+		}},
+		{"released and taken over", false, func(rec claim.Record) claim.Record {
+			free := e.mustApply(e.transition(release(rec)))
+			e.clock.Advance(testLease / 2)
+			req := requestFor(rec.Key, 2)
+			return e.mustApply(e.replace(swapOf(claim.TakeOver, free, &req)))
+		}},
+		{"forgotten and begun anew", true, func(rec claim.Record) claim.Record {
+			gone := e.mustApply(e.replace(swapOf(claim.Forget, rec, nil)))
+			req := heldRequest(rec.Key.EventID, 2)
+			return e.mustApply(e.replace(swapOf(claim.BeginAnew, gone, &req)))
+		}},
+		{"begun anew without HOLD", true, func(rec claim.Record) claim.Record {
+			gone := e.mustApply(e.replace(swapOf(claim.Forget, rec, nil)))
+			req := requestFor(rec.Key, 2)
+			return e.mustApply(e.replace(swapOf(claim.BeginAnew, gone, &req)))
+		}},
+	} {
+		rec := e.granted(heldRequest(c.name, 1))
+		if c.after {
+			e.goTo(rec.LeaseUntil)
+			e.wantOverdue(rec)
+		}
+		moved := c.move(rec)
+		e.goTo(max(e.now(), moved.LeaseUntil-1))
+		e.wantOverdue()
+		e.goTo(max(e.now(), moved.LeaseUntil))
+		if !moved.Overdue(e.now()) {
+			e.wantOverdue()
+			continue
+		}
+		e.wantOverdue(moved)
+		e.mustApply(e.replace(swapOf(claim.PutInDoubt, moved, nil)))
+		e.wantOverdue()
+	}
+}
+
+// lapseSteps checks that paging returns each record once, in order of lease expiry, even with ties.
+func lapseSteps(e *env) {
+	const n = 90
+	reqs := heldRequests(n)
+	for i := range reqs {
+		reqs[i].Lease = testLease + time.Duration(i/40)*time.Second
+	}
+	var want []claim.Record
+	for _, f := range e.insert(reqs...) {
+		want = append(want, f.Record)
+	}
+	live := heldRequest("live", 1)
+	live.Lease = time.Hour
+	e.granted(live)
+	e.goTo(want[n-1].LeaseUntil)
+	for _, limit := range []int{2, 7, 40} {
+		steps := 0
+		if got := e.lapsed(storage.LapseStep{Limit: limit}, func() { steps++ }); len(got) != n || steps < n/limit-e.shards() {
+			e.Fatalf("%d found of %d, in %d steps of %d", len(got), n, steps, limit)
+		}
+	}
+	e.wantOverdue(want...)
+}
+
+func lapseAfter(e *env) {
+	first := e.granted(heldRequest("first", 1))
+	e.clock.Advance(time.Second)
+	second := e.granted(heldRequest("second", 1))
+	e.goTo(second.LeaseUntil)
+	for _, c := range []struct {
+		after claim.Time
+		want  int
+	}{
+		{0, 2}, {first.LeaseUntil, 2}, {first.LeaseUntil + 1, 1}, {second.LeaseUntil, 1}, {second.LeaseUntil + 1, 0}, {claim.Never, 0},
+	} {
+		for _, limit := range []int{1, 10} {
+			if got := e.lapsed(storage.LapseStep{Limit: limit, After: c.after}, func() {}); len(got) != c.want {
+				e.Errorf("after %v, in steps of %d: %d found, want %d", c.after.Std(), limit, len(got), c.want)
+			}
+		}
+	}
 }

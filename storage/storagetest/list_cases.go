@@ -88,9 +88,6 @@ func (e *env) page(l storage.List) storage.Page {
 	return page
 }
 
-// pagesMax stops a test whose cursor makes no progress.
-const pagesMax = 10_000
-
 func (e *env) list(l storage.List, betweenSteps func()) []claim.Record {
 	e.Helper()
 	var all []claim.Record

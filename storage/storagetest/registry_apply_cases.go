@@ -1,7 +1,6 @@
 package storagetest
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -11,15 +10,6 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
-
-func sortChanges(c *registry.Changes) {
-	slices.SortFunc(c.Tenants, func(a, b registry.Tenant) int { return cmp.Compare(a.ID, b.ID) })
-	slices.SortFunc(c.Consumers, func(a, b registry.Consumer) int {
-		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Name, b.Name))
-	})
-	slices.SortFunc(c.Keys, func(a, b registry.Key) int { return cmp.Compare(a.ID, b.ID) })
-	slices.SortFunc(c.Unreadable, func(a, b registry.Fault) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
-}
 
 var registryApplyCases = []registryCase{
 	{"apply/nothing-yet", func(e *registryEnv) {
@@ -136,20 +126,6 @@ var registryApplyCases = []registryCase{
 			e.Fatalf("%s %s", got.Findings[0].Details, got.Audit[0].After)
 		}
 	}},
-}
-
-// tombstone deletes a consumer of tenant 7.
-func (e *registryEnv) tombstone(name string) {
-	e.Helper()
-	for _, v := range e.load(0).Consumers {
-		if v.Name == name {
-			c := e.change()
-			c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(v)}
-			e.apply(c)
-			return
-		}
-	}
-	e.Fatalf("no consumer %q", name)
 }
 
 // registryRoundTrip writes rows with all their fields in one change.

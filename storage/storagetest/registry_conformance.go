@@ -1,12 +1,14 @@
 package storagetest
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -204,4 +206,27 @@ func wantEqual[R any](e *registryEnv, got, want R) {
 	if !deepEqual(got, want) {
 		e.Fatalf("got  %+v\nwant %+v", got, want)
 	}
+}
+
+func sortChanges(c *registry.Changes) {
+	slices.SortFunc(c.Tenants, func(a, b registry.Tenant) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(c.Consumers, func(a, b registry.Consumer) int {
+		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Name, b.Name))
+	})
+	slices.SortFunc(c.Keys, func(a, b registry.Key) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(c.Unreadable, func(a, b registry.Fault) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+}
+
+// tombstone deletes a consumer of tenant 7.
+func (e *registryEnv) tombstone(name string) {
+	e.Helper()
+	for _, v := range e.load(0).Consumers {
+		if v.Name == name {
+			c := e.change()
+			c.Consumers = []registry.Write[registry.Consumer]{registry.Delete(v)}
+			e.apply(c)
+			return
+		}
+	}
+	e.Fatalf("no consumer %q", name)
 }

@@ -122,20 +122,6 @@ var sweepCases = []testCase{
 	}},
 }
 
-// garbageCursors returns cursors that every store must reject.
-func garbageCursors() [][]byte {
-	return [][]byte{[]byte("x"), []byte("garbage"), {0}, {0xff}, slices.Repeat([]byte{0xff}, 64), slices.Repeat([]byte("a"), 4096)}
-}
-
-func (e *env) shards() int {
-	e.Helper()
-	stats, err := e.store.Stats(e.Context())
-	if err != nil {
-		e.Fatalf("Stats: %v", err)
-	}
-	return stats.Shards
-}
-
 func (e *env) sweepStep(s storage.Sweep) storage.Swept {
 	e.Helper()
 	swept, err := e.store.Sweep(e.Context(), s)

@@ -1,4 +1,4 @@
-//go:build unix && !linux
+//go:build unix
 
 package disk
 
@@ -8,8 +8,6 @@ import (
 	"os"
 	"syscall"
 )
-
-func syncData(f *os.File) error { return f.Sync() }
 
 // lockFile takes an exclusive lock, which the kernel releases when f is closed.
 func lockFile(f *os.File) error {

@@ -7,8 +7,6 @@ import (
 	"os"
 )
 
-func syncData(f *os.File) error { return f.Sync() }
-
 // lockFile always fails, because without a lock two processes could write the same files.
 func lockFile(*os.File) error {
 	return errors.New("file-based logs need directory locking, which is not supported on this operating system")

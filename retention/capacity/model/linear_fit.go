@@ -110,13 +110,6 @@ func (f fit) line(total float64) Line {
 	return l
 }
 
-func joinCheck(errs settingErrors, points []Point) error {
-	if err := Check(points); err != nil {
-		errs = append(errs, err)
-	}
-	return errs.err()
-}
-
 // At returns the predicted y at x.
 func (l *Line) At(x float64) float64 { return l.Intercept + l.Slope*x }
 

@@ -3,7 +3,6 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"time"
 )
 
@@ -76,6 +75,3 @@ func QueueBound(perSecond float64, wait time.Duration) (int, error) {
 	n, err := InFlight(perSecond, wait)
 	return max(1, int(n)), err
 }
-
-// ceil rounds up but ignores floating-point error, so 200 × 0.035 gives 7.
-func ceil(n float64) float64 { return math.Ceil(n - 1e-9*math.Abs(n)) }

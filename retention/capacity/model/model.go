@@ -10,6 +10,7 @@ package model
 import (
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/warifu/warifu/retention/size"
@@ -113,3 +114,13 @@ func distinct(values []float64) int {
 	}
 	return len(seen)
 }
+
+func joinCheck(errs settingErrors, points []Point) error {
+	if err := Check(points); err != nil {
+		errs = append(errs, err)
+	}
+	return errs.err()
+}
+
+// ceil rounds up but ignores floating-point error, so 200 × 0.035 gives 7.
+func ceil(n float64) float64 { return math.Ceil(n - 1e-9*math.Abs(n)) }
