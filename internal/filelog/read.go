@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"slices"
 )
 
 // Found is a stored batch and the cursor (sequence number) of its first record. The other records
@@ -103,12 +104,7 @@ func (l *Log) hasSegment(first Cursor) bool {
 	defer l.files.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := range l.mu.segments {
-		if l.mu.segments[i].first == first {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(l.mu.segments, func(s segment) bool { return s.first == first })
 }
 
 // Front is the oldest file that holds records.

@@ -16,10 +16,6 @@ import (
 func (l *Log) Remove(upTo Cursor) error {
 	l.files.Lock()
 	defer l.files.Unlock()
-	return l.remove(upTo)
-}
-
-func (l *Log) remove(upTo Cursor) error {
 	l.mu.Lock()
 	err, next, active := l.checkWritable(), l.active().next, *l.active()
 	l.mu.Unlock()

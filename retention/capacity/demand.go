@@ -116,19 +116,14 @@ func (d *Demand) check(m *Measurement) error {
 	require(d.Store != StoreEmbedded || *d.Spare == 0, "spare", "the embedded store has one server, so the value must be 0")
 	require(d.DatabaseCPU >= 0 && d.DatabaseCPU <= 1, "database_cpu", "%v µs per claim is not within 0-1,000,000", d.DatabaseCPU*1e6)
 	require(d.TripTime >= 0 && d.TripTime <= time.Minute, "trip_time", "%s is not within 0-1m", window.Text(d.TripTime))
-	if err := d.checkStorage(); err != nil {
-		errs = append(errs, err...)
-	}
+	errs = append(errs, d.checkStorage()...)
 	return errors.Join(errs...)
 }
 
 // checkStorage validates the storage settings by calling size.Of with a dummy rate, so that their
 // errors can be reported together with the others.
 func (d *Demand) checkStorage() []error {
-	record := size.Given(1)
-	if d.RecordBytes != 0 {
-		record = size.Given(d.RecordBytes)
-	}
+	record := size.Given(cmp.Or(d.RecordBytes, 1))
 	result := 0.0
 	if d.ResultBytes != nil {
 		result = *d.ResultBytes

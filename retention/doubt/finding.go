@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/warifu/warifu/retention/leasejob"
@@ -108,11 +109,7 @@ func (w *findingWriter) evict() {
 	if len(w.entries) < cachedFindingsMax {
 		return
 	}
-	for key, cf := range w.entries {
-		if cf.pending == (details{}) {
-			delete(w.entries, key)
-		}
-	}
+	maps.DeleteFunc(w.entries, func(_ findingKey, cf *cachedFinding) bool { return cf.pending == details{} })
 }
 
 // flush writes the pending counts that are due.

@@ -115,12 +115,9 @@ func (k Kafka) addReplayTerms(b *builder) {
 	}
 }
 
-// bounded reports whether the topic deletes records by age.
-func (k Kafka) bounded() bool { return !k.Compacted && k.Retention > 0 }
-
 // lifetimeTerms returns the parts of a record's lifetime, or nil if it is unbounded.
 func (k Kafka) lifetimeTerms(b *builder) []Term {
-	if !k.bounded() {
+	if k.Compacted || k.Retention <= 0 {
 		return nil
 	}
 	segment := b.orDefault("segment", k.Segment, kafkaSegmentDefault)

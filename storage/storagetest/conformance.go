@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,14 +52,10 @@ type testCase struct {
 }
 
 func allCases() []testCase {
-	var all []testCase
-	for _, subject := range [][]testCase{
+	return slices.Concat(
 		insertCases, keyCases, raceCases, getCases, transitionCases, replaceCases,
 		slideCases, retainCases, reconcileCases, sweepCases, sweepRaceCases, lapseCases, listCases, scanCases, tallyCases, purgeCases, encodingCases, lifecycleCases,
-	} {
-		all = append(all, subject...)
-	}
-	return all
+	)
 }
 
 // Run runs the conformance suite, each case in parallel on its own store.

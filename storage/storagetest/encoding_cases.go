@@ -105,7 +105,7 @@ func fullCompletions() []*claim.Completion {
 		})
 	}
 	full.Metadata[3].Value = ""
-	all := []*claim.Completion{&empty, &rejected, ptr(full.Summed())}
+	all := []*claim.Completion{&empty, &rejected, new(full.Summed())}
 	for _, why := range []claim.Omission{claim.TooLarge, claim.Shredded, claim.BatchBudget, claim.StoreFull, claim.Unreadable, claim.RanUnprotected} {
 		all = append(all, full.Summed().Without(why))
 	}

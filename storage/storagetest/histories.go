@@ -213,7 +213,7 @@ func (h *historyRun) slide(t *rapid.T) {
 func (h *historyRun) retain(t *rapid.T) {
 	k := h.pick(t, func(rec *claim.Record) bool { return !rec.Expired(h.now()) })
 	p := rapid.SampledFrom(historyPolicies).Draw(t, "policy")
-	s := claim.NewRetain(ptr(h.stores.peek(k)[0]), p.Window, p.Retention)
+	s := claim.NewRetain(new(h.stores.peek(k)[0]), p.Window, p.Retention)
 	s.Key = k
 	s.Version -= rapid.Int64Range(0, 1).Draw(t, "version behind")
 	h.replace(t, &s, true)

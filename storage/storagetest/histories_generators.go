@@ -120,8 +120,8 @@ var historyPolicies = []claim.Policy{
 
 var historyResults = []*claim.Completion{
 	result("x"), result("y"),
-	ptr(claim.Completion{Outcome: claim.Rejected}.Summed()),
-	ptr(claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pseudorandomBytes(6000, 1)}.Summed()),
+	new(claim.Completion{Outcome: claim.Rejected}.Summed()),
+	new(claim.Completion{Outcome: claim.Succeeded, ContentType: "b", Body: pseudorandomBytes(6000, 1)}.Summed()),
 	claim.Completion{Outcome: claim.Succeeded, Body: pseudorandomBytes(10, 2)}.Summed().Without(claim.TooLarge),
 }
 

@@ -58,7 +58,7 @@ var listCases = []testCase{
 	{"list/refuses-what-it-cannot-mean", func(e *env) {
 		e.granted(request("a", 1))
 		for _, l := range []storage.List{
-			{Tenant: testTenant, Limit: 0}, {Tenant: testTenant, Limit: -1}, {Tenant: testTenant, Limit: listLimitMax + 1},
+			{Tenant: testTenant, Limit: 0}, {Tenant: testTenant, Limit: -1}, {Tenant: testTenant, Limit: storage.ListLimitMax + 1},
 			{Tenant: testTenant, Limit: 1, Prefix: "a"},
 		} {
 			if page, err := e.store.List(e.Context(), l); err == nil {
@@ -107,7 +107,7 @@ func (e *env) list(l storage.List, betweenSteps func()) []claim.Record {
 // wantList checks that l returns exactly keys, in order, at several page sizes.
 func (e *env) wantList(l storage.List, keys ...claim.Key) {
 	e.Helper()
-	for _, limit := range []int{1, 2, 3, max(1, len(keys)-1), max(1, len(keys)), len(keys) + 1, listLimitMax} {
+	for _, limit := range []int{1, 2, 3, max(1, len(keys)-1), max(1, len(keys)), len(keys) + 1, storage.ListLimitMax} {
 		l.Limit = limit
 		var got []claim.Key
 		for _, rec := range e.list(l, func() {}) {

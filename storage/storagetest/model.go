@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -23,8 +24,6 @@ import (
 
 // modelShards exceeds one, to catch callers that sweep only the first shard.
 const modelShards = 3
-
-const listLimitMax = 500
 
 // Model is the in-memory reference store. It applies the rules of package claim to a map under one
 // mutex, and favors simplicity over speed.
@@ -196,8 +195,8 @@ func (m *Model) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	if err != nil {
 		return storage.Page{}, err
 	}
-	if l.Limit < 1 || l.Limit > listLimitMax {
-		return storage.Page{}, fmt.Errorf("list: limit %d is not in 1–%d", l.Limit, listLimitMax)
+	if l.Limit < 1 || l.Limit > storage.ListLimitMax {
+		return storage.Page{}, fmt.Errorf("list: limit %d is not in 1–%d", l.Limit, storage.ListLimitMax)
 	}
 	if l.Prefix != "" && l.Consumer == "" {
 		return storage.Page{}, errors.New("list: a prefix needs a consumer")
@@ -293,12 +292,7 @@ func (m *Model) Close() error {
 
 // sorted returns all keys in the order of List. The mutex is held.
 func (m *Model) sorted() []claim.Key {
-	keys := make([]claim.Key, 0, len(m.mu.records))
-	for key := range m.mu.records {
-		keys = append(keys, key)
-	}
-	slices.SortFunc(keys, compareKeys)
-	return keys
+	return slices.SortedFunc(maps.Keys(m.mu.records), compareKeys)
 }
 
 func compareKeys(a, b claim.Key) int {

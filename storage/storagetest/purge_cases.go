@@ -3,6 +3,7 @@ package storagetest
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -28,7 +29,7 @@ var purgeCases = []testCase{
 	}},
 	{"purge/results-go-too", func(e *env) {
 		// A new record with the same key must not inherit the purged result.
-		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), ptr(claim.Completion{
+		rec := e.mustApply(e.transition(complete(e.granted(request("a", 1)), new(claim.Completion{
 			Outcome: claim.Succeeded, Body: pseudorandomBytes(50_000, 1),
 		}.Summed()))))
 		e.wantPurged(storage.TenantStep{Tenant: testTenant, Limit: 10}, 1)
@@ -37,7 +38,7 @@ var purgeCases = []testCase{
 		if again.Fence <= rec.Fence {
 			e.Fatalf("fence %d follows %d over a purge", again.Fence, rec.Fence)
 		}
-		e.wantStored(e.mustApply(e.transition(complete(again, ptr(claim.Completion{
+		e.wantStored(e.mustApply(e.transition(complete(again, new(claim.Completion{
 			Outcome: claim.Succeeded, Body: pseudorandomBytes(40_000, 2),
 		}.Summed())))))
 	}},
@@ -113,10 +114,8 @@ func (e *env) wantPurged(step storage.TenantStep, want int) {
 // wantGone checks that Get, List, Tally and Scan find no record of testTenant.
 func (e *env) wantGone(keys []claim.Key) {
 	e.Helper()
-	for len(keys) > 0 {
-		n := min(len(keys), claim.BatchItemsMax)
-		e.wantAbsent(keys[:n]...)
-		keys = keys[n:]
+	for batch := range slices.Chunk(keys, claim.BatchItemsMax) {
+		e.wantAbsent(batch...)
 	}
 	e.wantList(storage.List{Tenant: testTenant})
 	e.wantTally(testTenant, nil)
@@ -140,7 +139,7 @@ func otherTenantRecords(e *env) []claim.Record {
 			k := claim.Key{Tenant: tenant, Consumer: "inventory", EventID: fmt.Sprintf("completed-%d", i)}
 			rec := e.granted(requestFor(k, i+1))
 			if i%2 == 0 {
-				rec = e.mustApply(e.transition(complete(rec, ptr(claim.Completion{
+				rec = e.mustApply(e.transition(complete(rec, new(claim.Completion{
 					Outcome: claim.Succeeded, Body: pseudorandomBytes(i*3000, i),
 				}.Summed()))))
 			}

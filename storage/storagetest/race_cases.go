@@ -56,16 +56,7 @@ var raceCases = []testCase{
 func callConcurrently(e *env, n int, call func(i int) ([]storage.Found, error)) [][]storage.Found {
 	e.Helper()
 	found, errs := make([][]storage.Found, n), make([]error, n)
-	begin := make(chan struct{})
-	var wg sync.WaitGroup
-	for i := range n {
-		wg.Go(func() {
-			<-begin
-			found[i], errs[i] = call(i)
-		})
-	}
-	close(begin)
-	wg.Wait()
+	runConcurrently(n, func(i int) { found[i], errs[i] = call(i) })
 	for i := range errs {
 		if errs[i] != nil {
 			e.Fatalf("call %d: %v", i, errs[i])
@@ -190,4 +181,14 @@ func raceCompletionAgainstTakeover(e *env) {
 			return (rec.State == claim.Completed) == (i == 0)
 		})
 	}
+}
+
+func runConcurrently(n int, f func(i int)) {
+	var wg sync.WaitGroup
+	start := make(chan struct{})
+	for i := range n {
+		wg.Go(func() { <-start; f(i) })
+	}
+	close(start)
+	wg.Wait()
 }

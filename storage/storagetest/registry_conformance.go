@@ -33,14 +33,10 @@ type registryCase struct {
 }
 
 func allRegistryCases() []registryCase {
-	var all []registryCase
-	for _, subject := range [][]registryCase{
+	return slices.Concat(
 		registryApplyCases, registryGuardCases, registryTenantCases, registryLoadCases, registryListCases, registryLeaseCases, registryNoteCases,
 		registryRaceCases,
-	} {
-		all = append(all, subject...)
-	}
-	return all
+	)
 }
 
 // RunRegistry runs the registry conformance suite. Cases run in parallel on separate registries.

@@ -14,16 +14,6 @@ const (
 	raceWriters = 4
 )
 
-func runConcurrently(n int, f func(i int)) {
-	var wg sync.WaitGroup
-	start := make(chan struct{})
-	for i := range n {
-		wg.Go(func() { <-start; f(i) })
-	}
-	close(start)
-	wg.Wait()
-}
-
 var registryRaceCases = []registryCase{
 	{"race/one-of-several-writers-wins", func(e *registryEnv) {
 		e.tenant()

@@ -88,7 +88,7 @@ var replaceCases = []testCase{
 		found := e.replace(
 			swapOf(claim.TakeOver, b, &reqB), // the lease is still live
 			swapOf(claim.ResolveRetry, a, nil),
-			swapOf(claim.Forget, claim.Fresh(ptr(request("c", 1)), e.now(), 0), nil), // absent
+			swapOf(claim.Forget, claim.Fresh(new(request("c", 1)), e.now(), 0), nil), // absent
 		)
 		for i, want := range []bool{false, true, false} {
 			if found[i].Applied != want {

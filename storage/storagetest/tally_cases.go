@@ -215,7 +215,7 @@ func tallyBytes(e *env) {
 		return e.granted(req)
 	}
 	done := func(consumer string, c claim.Completion) {
-		e.mustApply(e.transition(complete(grant(consumer), ptr(c.Summed()))))
+		e.mustApply(e.transition(complete(grant(consumer), new(c.Summed()))))
 	}
 	grant("none")
 	grant("two", claim.Digest{Scheme: "abc", Value: []byte("12345")}, claim.Digest{Scheme: "d", Value: []byte("1")})
@@ -225,7 +225,7 @@ func tallyBytes(e *env) {
 	})
 	done("aside", claim.Completion{Outcome: claim.Succeeded, Body: pseudorandomBytes(50_000, 1)})
 	e.mustApply(e.transition(complete(grant("omitted"), claim.Completion{Outcome: claim.Succeeded, Body: pseudorandomBytes(50_000, 2)}.Summed().Without(claim.TooLarge))))
-	forgotten := e.mustApply(e.transition(complete(grant("forgotten", claim.Digest{Scheme: "s", Value: []byte("v")}), ptr(claim.Completion{
+	forgotten := e.mustApply(e.transition(complete(grant("forgotten", claim.Digest{Scheme: "s", Value: []byte("v")}), new(claim.Completion{
 		Outcome: claim.Succeeded, ContentType: "x", Body: pseudorandomBytes(50_000, 3),
 	}.Summed()))))
 	e.mustApply(e.replace(swapOf(claim.Forget, forgotten, nil)))

@@ -11,7 +11,7 @@ import (
 var transitionCases = []testCase{
 	{"transition/every-guard-at-every-boundary", transitionMatrix},
 	{"transition/absent", func(e *env) {
-		unstored := claim.Fresh(ptr(request("a", 1)), e.now(), 0)
+		unstored := claim.Fresh(new(request("a", 1)), e.now(), 0)
 		for _, t := range []claim.Transition{complete(unstored, result("one")), extend(unstored, time.Minute), release(unstored)} {
 			f := e.transition(t)[0]
 			if f.Applied || f.Record.State != claim.Absent {
@@ -96,8 +96,6 @@ var transitionCases = []testCase{
 	}},
 	{"transition/empty-batch", func(e *env) { e.transition() }},
 }
-
-func ptr[V any](v V) *V { return &v }
 
 // transitionMatrix sends each kind of transition (complete, extend, release) as the attempt that
 // owns the record, with a wrong attempt ID, and with a wrong fencing token.

@@ -188,10 +188,7 @@ func (m *FS) Crash(rng *rand.Rand) *FS {
 
 // tear returns the durable contents with a random subset of the unsynced sectors applied.
 func (n *inode) tear(rng *rand.Rand) []byte {
-	minSize, maxSize := len(n.synced), len(n.data)
-	if minSize > maxSize {
-		minSize, maxSize = maxSize, minSize
-	}
+	minSize, maxSize := min(len(n.synced), len(n.data)), max(len(n.synced), len(n.data))
 	size := minSize + rng.IntN(maxSize-minSize+1)
 	if rng.IntN(3) == 0 {
 		size = maxSize

@@ -1,6 +1,9 @@
 package model
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // Batch is a kind of operation whose cost several claims share.
 type Batch string
@@ -77,7 +80,7 @@ func FitCost(points []Point, idle *float64, by Batch) (Cost, error) {
 	if idle != nil {
 		c.Idle = *idle
 	}
-	return c.fit(points, rates, idle == nil && (len(points) > 2 || hasIdlePoint(points)))
+	return c.fit(points, rates, idle == nil && (len(points) > 2 || slices.Contains(rates, 0)))
 }
 
 // fit solves for the costs. If intercept is false, c.Idle stays fixed.
@@ -144,21 +147,7 @@ func measuredBatch(points []Point) Batch {
 }
 
 func hasBatches(points []Point, by Batch) bool {
-	for i := range points {
-		if points[i].Rate > 0 && by.of(&points[i]) == 0 {
-			return false
-		}
-	}
-	return true
-}
-
-func hasIdlePoint(points []Point) bool {
-	for i := range points {
-		if points[i].Rate == 0 {
-			return true
-		}
-	}
-	return false
+	return !slices.ContainsFunc(points, func(p Point) bool { return p.Rate > 0 && by.of(&p) == 0 })
 }
 
 // Gather models batch size as Least + Seconds·x at x claims per second. A batch collects the claims

@@ -3,6 +3,7 @@ package model
 import (
 	"math"
 	"math/bits"
+	"slices"
 )
 
 // fit is a least-squares solution of y ≈ A·coef, where each column of A is one input variable.
@@ -151,12 +152,7 @@ func dot(a, b []float64) (sum float64) {
 }
 
 func positive(values []float64) bool {
-	for _, v := range values {
-		if !(v > 0) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(values, func(v float64) bool { return !(v > 0) })
 }
 
 // quadratic returns gᵀ·m·g, the variance of a function with gradient g and input covariance m.
