@@ -30,7 +30,6 @@ func bloomFilterGain(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 	}, nil
 }
 
-// fillStore inserts j.Keys claims into the embedded store.
 func fillStore(ctx context.Context, j *job) (s measure.Sample, err error) {
 	began := time.Now()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error { return insertFresh(ctx, store, j.Keys) })

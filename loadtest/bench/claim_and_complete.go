@@ -109,8 +109,8 @@ const (
 const tableSizes = `SELECT sum(pg_total_relation_size(relid)) FILTER (WHERE relname <> 'plain_events')::FLOAT8,
   pg_total_relation_size('plain_events')::FLOAT8 FROM pg_stat_user_tables`
 
-// storageSize writes the same number of events to Warifu on PostgreSQL and to the plain table, and compares
-// the sizes.
+// storageSize compares the disk space per event of Warifu on PostgreSQL and of a plain
+// deduplication table.
 func storageSize(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	db, ours, err := f.startWithPlainTable(ctx)
 	if err != nil {

@@ -17,7 +17,6 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// wholeResultLen is the result size in the whole-job (claim and complete) benchmarks.
 const wholeResultLen = 200
 
 // randomUUID returns a version 4 UUID. It avoids crypto/rand, so that making
@@ -48,7 +47,7 @@ func randomResult() []byte {
 // j.Keys events if that is set, and otherwise at the end of the measurement window.
 func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err error) {
 	// The Redis and PostgreSQL clients are slower with a cancellable context. If a call hangs, the
-	// benchmark's parent process kills this one.
+	// parent process kills this one when the benchmark times out.
 	plain := context.WithoutCancel(ctx)
 	var total atomic.Int64
 	one := func() error {

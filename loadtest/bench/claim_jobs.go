@@ -16,10 +16,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// resultLen is the size in bytes of a stored result in the benchmarks of single components.
 const resultLen = 64
 
-// event returns event n in the form that the SDK takes.
 func (e *eventGenerator) event(n uint64) warifu.Event {
 	return warifu.Event{
 		Consumer: consumer, ID: e.id(n),
@@ -49,7 +47,6 @@ func withSDK(ctx context.Context, j *job, op func(*warifu.Client) measure.Op) (s
 	return measure.Loop(ctx, j.plan(), op(client))
 }
 
-// claimNew claims e and fails unless the claim is granted.
 func claimNew(ctx context.Context, client *warifu.Client, e warifu.Event) (warifu.Grant, error) {
 	resp, err := client.Claim(ctx, e)
 	if err == nil && resp.Decision != warifu.Granted {
@@ -58,7 +55,6 @@ func claimNew(ctx context.Context, client *warifu.Client, e warifu.Event) (warif
 	return resp.Grant, err
 }
 
-// sdkClaim claims fresh events.
 func sdkClaim(ctx context.Context, j *job) (measure.Sample, error) {
 	ev := newEventGenerator()
 	s, err := withSDK(ctx, j, func(client *warifu.Client) measure.Op {

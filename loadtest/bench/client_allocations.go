@@ -17,8 +17,6 @@ const (
 	roleClientDo       = "client-do"
 )
 
-// smallResult is the result of every event in the benchmarks that measure a single component, such
-// as the SDK.
 var smallResult = warifu.Completion{Body: make([]byte, resultLen), ContentType: "application/json"}
 
 func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { return smallResult, nil }

@@ -38,7 +38,6 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// appendID appends the event ID of event n.
 func (e *eventGenerator) appendID(dst []byte, n uint64) []byte {
 	var raw [8]byte
 	binary.BigEndian.PutUint64(raw[:], mix(e.seed^n))
@@ -52,7 +51,6 @@ func (e *eventGenerator) id(n uint64) string {
 	return string(e.appendID(buf[:0], n))
 }
 
-// appendDigest appends the digest of event n.
 func (e *eventGenerator) appendDigest(dst []byte, n uint64) []byte {
 	for i := range uint64(digestLen / 8) {
 		dst = binary.BigEndian.AppendUint64(dst, mix(e.seed^n^(i+1)<<56))

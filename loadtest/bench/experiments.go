@@ -49,8 +49,8 @@ func (f *fixture) side(name string, j job) ratio.Side {
 	}}
 }
 
-// freshStoreSide returns a side that gets a new data directory for each measurement. The directory is a copy
-// of template, or empty if template is "".
+// freshStoreSide returns a side that gets a new data directory for each measurement. The directory
+// is a copy of template, or empty if template is "".
 func (f *fixture) freshStoreSide(name, template string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {
 		dir, err := os.MkdirTemp(f.dir, "side-")

@@ -116,7 +116,6 @@ func (f *fixture) startDev(ctx context.Context, store ...string) (*target, error
 	return t, nil
 }
 
-// cleanEnv is the environment without Warifu's settings.
 func cleanEnv() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
 }

@@ -125,7 +125,6 @@ func selects(pattern, name string) bool {
 
 const runTimeout = 2 * time.Hour
 
-// bench parses the flags, runs the selected experiments and writes the report.
 func bench(ctx context.Context, args []string, out io.Writer) (err error) {
 	o, err := parseOptions(args, out)
 	if errors.Is(err, flag.ErrHelp) {

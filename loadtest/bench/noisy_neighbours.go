@@ -33,9 +33,9 @@ const (
 	bombBytes      = 1 << 20 / bombsPerSecond
 )
 
-// neighbours measures how much other traffic slows a tenant's claims: a tenant at its quota, one at
-// ten times its quota, and gzip bombs with slow connections. The callers run in a closed loop, so
-// the rate ratio is the inverse of the latency ratio.
+// neighbours measures how much other traffic slows a tenant's claims: a tenant at 90% of its quota,
+// one at ten times its quota, and gzip bombs with slow connections. The callers run in a closed
+// loop, so the rate ratio is the inverse of the latency ratio.
 func neighbours(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	t, noisy, err := f.startPlatform(ctx)
 	if err != nil {

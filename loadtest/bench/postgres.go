@@ -20,8 +20,7 @@ import (
 // the baseline, which deduplicates with a plain table.
 const connsMax = "200"
 
-// postgres is a PostgreSQL server with synchronous commits. It is shared by all the setups (sides)
-// that an experiment compares.
+// postgres is a PostgreSQL server with synchronous commits.
 type postgres struct {
 	server *pgtest.Server
 	url    string
@@ -53,7 +52,6 @@ func (f *fixture) startPostgres(ctx context.Context) (*postgres, error) {
 	return p, nil
 }
 
-// startWarifuOn starts `warifu dev` on a database.
 func (f *fixture) startWarifuOn(ctx context.Context, p *postgres) (*target, error) {
 	if err := f.migrate(ctx, p.url); err != nil {
 		return nil, err
@@ -118,8 +116,8 @@ func (p *postgres) count(ctx context.Context, countQuery string) (r rowCounts, e
 	return r, nil
 }
 
-// side returns an experiment side that runs j and then checks the table's new rows against the
-// job's totals. Each measurement starts with a PostgreSQL CHECKPOINT, so that all measurements pay
+// side returns one contender of an experiment. It runs j and then checks the table's new rows
+// against the job's totals. Each measurement starts with a CHECKPOINT, so that all measurements pay
 // equally for full-page writes and none flushes another's dirty pages.
 func (p *postgres) side(f *fixture, name, countQuery string, j job) ratio.Side {
 	return ratio.Side{Name: name, Measure: func(ctx context.Context, round int) (measure.Sample, error) {

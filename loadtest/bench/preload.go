@@ -87,7 +87,6 @@ func (p *preloads) createDatabase(ctx context.Context, l *preloadedStore) (err e
 	return p.fixture.migrate(ctx, l.url)
 }
 
-// startOn starts a server on a loaded store.
 func (f *fixture) startOn(ctx context.Context, l *preloadedStore) (*target, error) {
 	if l.url == "" {
 		return f.startDev(ctx, "--data", l.dir)

@@ -11,7 +11,6 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// embeddedReplays compares replays of stored results with new claims on the embedded store.
 func embeddedReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
@@ -20,7 +19,6 @@ func embeddedReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 	return replays(ctx, f, ours, f.side)
 }
 
-// sqlReplays compares replays of stored results with new claims on PostgreSQL.
 func sqlReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	db, err := f.startPostgres(ctx)
 	if err != nil {
@@ -33,8 +31,8 @@ func sqlReplays(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	return replays(ctx, f, ours, func(name string, j job) ratio.Side { return db.side(f, name, countWarifuRows, j) })
 }
 
-// replays completes as many events as the -completed flag specifies, and compares claiming them
-// again with claiming new ones.
+// replays compares duplicate claims, which return a stored result, with new claims. It first
+// completes as many events as the -completed flag specifies.
 func replays(ctx context.Context, f *fixture, ours *target, side func(string, job) ratio.Side) (*ratio.Experiment, error) {
 	j := ours.job("sdk-prepare", callersSDK)
 	j.Seed, j.Keys = rand.Uint64(), f.opts.completed
@@ -45,7 +43,7 @@ func replays(ctx context.Context, f *fixture, ours *target, side func(string, jo
 	return versus(f.name, side("replays, 256 callers", j), side("fresh claims, 256 callers", ours.job("sdk-claim", callersSDK)), 1), nil
 }
 
-// sdkPrepare is the benchmark's setup. It completes j.Keys events for sdkReplay to claim again.
+// sdkPrepare completes j.Keys events before a measurement.
 func sdkPrepare(ctx context.Context, j *job) (s measure.Sample, err error) {
 	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
 	if err != nil {

@@ -22,8 +22,7 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// serverAllocationsExperiment reports the server's allocations per claim. It has no pass or fail
-// threshold.
+// serverAllocationsExperiment only reports figures. It has no pass or fail threshold.
 func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experiment, error) {
 	const side = "server, batches of 256"
 	j := job{Role: "allocations", Keys: allocationBatch * allocationBatches}
@@ -36,7 +35,6 @@ func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experime
 	}, nil
 }
 
-// The size and number of the batches in the allocations experiment.
 const (
 	allocationBatch   = 256
 	allocationBatches = 400

@@ -24,7 +24,6 @@ func sweepFill(ctx context.Context, j *job) (measure.Sample, error) {
 	return measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}, err
 }
 
-// claimsWithoutSweep measures claims while no sweeper runs.
 func claimsWithoutSweep(ctx context.Context, j *job) (s measure.Sample, err error) {
 	var claims atomic.Int64
 	err = withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {

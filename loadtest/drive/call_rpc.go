@@ -178,7 +178,6 @@ var decisionNames = func() map[warifuv1.Decision]string {
 	return all
 }()
 
-// recordSDKCompletion records the outcome of a completion that was sent through the SDK.
 func (s *Stream) recordSDKCompletion(n uint64, fence int64, sent time.Duration, err error) {
 	code := ""
 	if err != nil {

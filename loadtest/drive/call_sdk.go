@@ -12,8 +12,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// callSDK claims through the SDK, waits as long as a handler would take, and
-// completes.
+// callSDK claims through the SDK, waits as long as a handler would take, and completes.
 func (s *Stream) callSDK(ctx context.Context, batch []Arrival) {
 	a := claimResult{Arrival: batch[0]}
 	s.oracle.Asking(a.N)
@@ -64,7 +63,7 @@ func (s *Stream) callDo(ctx context.Context, batch []Arrival) {
 		s.check(&a)
 	case a.claim.Answer == oracle.Granted:
 		s.recordSDKCompletion(n, a.claim.Fence, sent, err)
-	case err != nil: // an unprotected run is only journaled, so its success is not counted as a completion
+	case err != nil: // an unprotected run sends no completion, so only its failure is counted
 		s.record.completed(0, errorCode(err))
 	}
 }
@@ -96,8 +95,6 @@ func (r *claimResult) fromSDK(got *warifu.Claim, err error) {
 	switch got.Decision {
 	case warifu.Granted:
 		c.Answer, c.Fence, c.Takeover = oracle.Granted, got.Grant.Fence, got.Grant.Takeover == warifu.LeaseLapsed
-		// The oracle, which checks responses against Warifu's guarantees, identifies attempts by
-		// ID.
 		id, parseErr := uuid.Parse(got.Grant.AttemptID)
 		if parseErr != nil {
 			c.Answer, r.code = oracle.Failed, "no attempt"

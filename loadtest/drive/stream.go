@@ -177,7 +177,6 @@ func (s *Stream) checkAll(all []claimResult) {
 	s.record.answered(all)
 }
 
-// reportViolation reports v unless it is nil.
 func (s *Stream) reportViolation(v *oracle.Violation, sent, answered time.Duration) {
 	if v == nil {
 		return

@@ -243,7 +243,6 @@ func (s *Server) GetPolicy(_ context.Context, r *warifuv1.GetPolicyRequest) (*wa
 	}, nil
 }
 
-// pipeListener is a net.Listener whose connections come from net.Pipe.
 type pipeListener struct {
 	conns  chan net.Conn
 	once   sync.Once

@@ -43,7 +43,6 @@ func startDatabase(ctx context.Context, dir string) (*database, error) {
 	return d, nil
 }
 
-// recordStart stores the new process ID and counts the start.
 func (d *database) recordStart(ctx context.Context) error {
 	pid := 0
 	err := d.withConn(ctx, func(ctx context.Context, c *pgx.Conn) error {
@@ -90,7 +89,6 @@ func (d *database) setSyncDelay(ctx context.Context, delay time.Duration) error 
 	return nil
 }
 
-// withConn opens a connection, passes it to the callback and closes it.
 func (d *database) withConn(ctx context.Context, fn func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -104,7 +104,6 @@ func (l *Lab) start(ctx context.Context) error {
 	return nil
 }
 
-// run runs a warifu command and waits for it to exit.
 func (l *Lab) run(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, l.config.Program, args...)
 	cmd.Dir, cmd.Env = l.dir, l.config.Env

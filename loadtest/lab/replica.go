@@ -92,7 +92,6 @@ func (r *replica) running() (*process.Process, error) {
 	return r.mu.process, nil
 }
 
-// processInfo returns the latest process ID and the number of starts.
 func (r *replica) processInfo() (pid, starts int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

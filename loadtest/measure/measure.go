@@ -188,8 +188,8 @@ func (l *loop) collect(s *Sample) {
 	}
 }
 
-// measureDeferredWork waits until the server is idle and records its CPU time until then, so that deferred work
-// is charged to this measurement and not to the next.
+// measureDeferredWork waits briefly for the server to become idle and records its CPU time until
+// then, so that deferred work is charged to this measurement and not to the next.
 func (l *loop) measureDeferredWork(ctx context.Context, s *Sample) error {
 	if l.plan.ServerPID == 0 && l.plan.DatabasePID == 0 {
 		return nil

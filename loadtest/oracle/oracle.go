@@ -87,8 +87,7 @@ type chunk struct {
 	settled bool // dropped by Oracle.Settle; written with all locks held
 }
 
-// Oracle tracks the events of one of the load test's traffic streams. It is safe for concurrent
-// use.
+// Oracle tracks the events of one traffic stream. It is safe for concurrent use.
 type Oracle struct {
 	result func(n uint64, fence int64) []byte
 

@@ -56,7 +56,6 @@ type stat struct {
 	own, children float64 // CPU seconds of the process, and of its exited children
 }
 
-// errGone means that a process exited before its /proc file could be read.
 var errGone = errors.New("the process has exited")
 
 func readStat(pid string) (stat, error) {

@@ -112,7 +112,6 @@ func (p *Process) Output() []byte {
 	return bytes.Clone(p.output.kept)
 }
 
-// outputBuffer is a writer that keeps the first outputMax bytes.
 type outputBuffer struct {
 	sync.Mutex
 	kept []byte

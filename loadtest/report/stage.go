@@ -72,8 +72,8 @@ func (s *Stage) Offered() float64 {
 	return offered
 }
 
-// Missed checks the stage against k's minimum response rate and maximum latency, and describes the
-// first limit that it missed. It returns "" if the server kept up.
+// Missed checks the stage against k's limits on the fraction of timely responses and on p99
+// latency. It describes the first limit that was missed, or returns "" if the server kept up.
 func (s *Stage) Missed(k *scenario.Knee) string {
 	all := s.All()
 	if all.Arrivals == 0 {

@@ -148,7 +148,6 @@ func (u *Usage) check(f *validator) {
 
 func finite(v float64) bool { return v >= -amountMax && v <= amountMax }
 
-// amount requires every value to be between 0 and amountMax.
 func (f *validator) amount(what string, all ...float64) {
 	for _, v := range all {
 		f.failIf(!(v >= 0 && v <= amountMax), "%s: %v is out of bounds", what, v)

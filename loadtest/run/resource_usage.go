@@ -66,8 +66,9 @@ const (
 	settleIdlePolls = 6
 )
 
-// settle waits until the server is idle and adds its metrics to Report.Settled. It returns the CPU
-// seconds used meanwhile, beyond those of an idle server. Without metrics, it returns at once.
+// settle waits up to settleTimeout for the server to become idle, and then adds its metrics to
+// Report.Settled. It returns the CPU seconds used meanwhile, beyond those of an idle server.
+// Without metrics, it returns at once.
 func (r *Run) settle(ctx context.Context) (deferredCPU float64) {
 	ticker := time.NewTicker(settlePollInterval)
 	defer ticker.Stop()

@@ -93,7 +93,6 @@ func (r *Run) runRamp(ctx context.Context, st *scenario.Stage) error {
 	return nil
 }
 
-// updateKnee updates the report's knee with the result of a ramp step.
 func (r *Run) updateKnee(s *report.Stage, rate float64) {
 	if s.WarmUp {
 		return

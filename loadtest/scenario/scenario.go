@@ -151,7 +151,7 @@ type Stage struct {
 	// Settle waits after the stage until the server is idle, to measure deferred work and the disk
 	// usage after compaction.
 	Settle bool `yaml:"settle,omitempty" json:"settle,omitempty"`
-	// WarmUp excludes the stage from the results.
+	// WarmUp excludes the stage from the overall results. The report still lists it.
 	WarmUp bool `yaml:"warm_up,omitempty" json:"warm_up,omitempty"`
 }
 

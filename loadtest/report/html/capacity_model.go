@@ -9,8 +9,6 @@ import (
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
-// modelSection returns the report section that shows the capacity model fitted to the load test's
-// results.
 func modelSection(r *report.Report) section {
 	s := section{ID: "model", Title: "Capacity model", Lead: "'warifu plan capacity' uses this model and shows the full calculation."}
 	m, err := measured.Of(r)

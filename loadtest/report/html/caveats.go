@@ -10,7 +10,6 @@ import (
 // soakDurationMin is the shortest run that shows long-term effects.
 const soakDurationMin = time.Hour
 
-// caveatsSection lists the limitations of the results.
 func caveatsSection(r *report.Report) section {
 	s := section{ID: "caveats", Title: "Caveats"}
 	addIf := func(when bool, text string) {

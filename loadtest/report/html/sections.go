@@ -32,7 +32,7 @@ func newDocument(r *report.Report) *document {
 }
 
 // tiles returns the headline figures. They come from the highest-rate stage in which the server
-// kept up, or from the highest-rate stage if it never did.
+// kept up. If there is no such stage, they come from the highest-rate stage overall.
 func tiles(r *report.Report) []tile {
 	steps := measuredStages(r)
 	if len(steps) == 0 {

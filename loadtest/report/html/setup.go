@@ -9,7 +9,6 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// setupSection describes the builds, the machine and the scenario.
 func setupSection(r *report.Report) section {
 	g, v := &r.Generator, &r.Server
 	facts := &table{Caption: "Build and machine", Words: 2}

@@ -55,7 +55,6 @@ func newBucket(group []report.Interval, began time.Duration) bucket {
 	return s
 }
 
-// bucketSeries returns a series with one value from each bucket.
 func bucketSeries(all []bucket, name string, colour int, value func(*bucket) float64) series {
 	s := series{name: name, colour: colour, x: make([]float64, len(all)), y: make([]float64, len(all))}
 	for i := range all {

@@ -5,7 +5,6 @@ import { basePath } from "../app/server-config";
 // The user counts as active for this long after the last input event.
 const activeWindowMs = 60_000;
 
-/** Returns a function that reports whether the user was recently active. */
 function trackUserActivity(): () => boolean {
   let lastInputAt = Date.now();
   for (const kind of ["pointerdown", "pointermove", "keydown", "wheel", "touchstart"]) {

@@ -1,7 +1,6 @@
 import { createContext, use } from "react";
 import { type Session } from "../api/session";
 
-/** The signed-in user and the selected tenant. */
 interface Auth {
   readonly session: Session;
   /** The tenant that a platform admin selected, to send in requests. Empty for a tenant key, which implies its tenant. */

@@ -26,7 +26,6 @@ const timeRanges = [
   { value: "30", label: "Last 30 days" },
 ];
 
-/** Whether an entry has the text in one of its fields. */
 function matches(e: AuditEntry, text: string, names: KeyNames): boolean {
   const needle = text.trim().toLowerCase();
   const keys = [e.actor, e.target].map((key) => keyNameOf(names, key));

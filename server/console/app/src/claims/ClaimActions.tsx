@@ -16,7 +16,6 @@ import { splitInvisible } from "../format/invisible-characters";
 
 type ClaimAction = "complete" | "retry" | "forget";
 
-/** The actions to offer for a claim in the given state. */
 function allowedActions(state: State): readonly ClaimAction[] {
   switch (state) {
     case State.IN_DOUBT:
@@ -53,8 +52,7 @@ const descriptions: Readonly<Record<ClaimAction, string>> = {
 
 export function ClaimActions({ record, done }: { readonly record: ClaimRecord; readonly done: () => void }): ReactNode {
   const { session } = useAuth();
-  // Snapshot the record when the dialog opens, so that auto-refresh cannot change the version that the operator acts
-  // on.
+  // Snapshot the record when the dialog opens, so that auto-refresh cannot change the version being confirmed.
   const [open, setOpen] = useState<{ readonly action: ClaimAction; readonly record: ClaimRecord } | null>(null);
   const actions = hasScope(session, "resolve") ? allowedActions(record.state) : [];
   if (actions.length === 0 && open === null) return null;

@@ -5,7 +5,6 @@ import { toRequest, type Filter } from "./filter";
 
 export type BulkActionName = "retry" | "forget";
 
-/** The progress of a bulk action. */
 export interface Tally {
   readonly matched: number;
   readonly changed: number;

@@ -112,7 +112,7 @@ const keyword = /^(consumer|state|age|outcome|attempts|id):/;
 
 /**
  * Reads the search field: `consumer:orders state:COMPLETED outcome:REJECTED attempts:2 age:2h id:order-17`.
- * `id:` takes the rest of the text, because an ID may hold anything. Text that starts with no keyword is an event ID.
+ * `id:` takes the rest of the text, because an ID may hold anything. Text without a leading keyword is an event ID.
  */
 export function parseFilter(input: string): ParsedInput {
   if (input.trim() !== "" && !keyword.test(input.trimStart())) return { ok: true, eventId: input };

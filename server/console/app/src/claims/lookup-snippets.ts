@@ -1,4 +1,3 @@
-/** Commands and code that look up one event. */
 interface LookupSnippets {
   readonly curl: string;
   readonly cli: string;

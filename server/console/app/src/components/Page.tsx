@@ -59,7 +59,6 @@ export function Empty({ title, icon: Icon = Inbox, children }: EmptyProps): Reac
   );
 }
 
-/** The query fields needed to render loading and error states. */
 export interface QueryState {
   readonly error: unknown;
   readonly isPending: boolean;

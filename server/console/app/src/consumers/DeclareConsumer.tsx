@@ -6,7 +6,6 @@ import { ChangeForm } from "../components/ChangeForm";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService } from "../gen/warifu/v1/admin_pb";
 
-/** A dialog that declares a consumer with the default policy. */
 export function DeclareConsumer({
   close,
   onDeclared,

@@ -16,7 +16,6 @@ const targetStates: Readonly<Record<FindingAction, FindingState>> = {
 };
 const titles: Readonly<Record<FindingAction, string>> = { assign: "Assign", resolve: "Resolve", reopen: "Reopen" };
 
-/** A dialog that assigns, resolves or reopens one finding. */
 export function UpdateFinding({
   finding,
   action,

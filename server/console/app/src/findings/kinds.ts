@@ -1,4 +1,3 @@
-/** The display text and colour for a kind of finding. */
 interface Kind {
   readonly label: string;
   readonly description: string;

@@ -11,7 +11,6 @@ export function formatBytes(bytes: number | bigint): string {
   return `${unit === 0 ? n : Number(n.toPrecision(3))} ${units[unit] ?? ""}`;
 }
 
-/** Formats a number with thousands separators. */
 export function formatCount(n: number | bigint): string {
   return n.toLocaleString("en");
 }

@@ -1,6 +1,5 @@
 import { type Duration, type Timestamp } from "@bufbuild/protobuf/wkt";
 
-/** The time zone for displayed times. */
 export type Zone = "local" | "UTC";
 
 const pad = (n: number, width = 2): string => String(n).padStart(width, "0");

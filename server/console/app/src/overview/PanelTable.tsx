@@ -17,7 +17,7 @@ export interface Column<Row> {
 interface PanelTableProps<Row> {
   readonly label: string;
   readonly columns: readonly Column<Row>[];
-  /** Undefined if the rows failed to load. In that case the `empty` text is not shown. */
+  /** Undefined if the rows are loading or failed to load. In that case the `empty` text is not shown. */
   readonly rows: readonly Row[] | undefined;
   readonly rowKey: (row: Row) => string;
   readonly empty: string;
@@ -29,7 +29,6 @@ interface PanelTableProps<Row> {
   readonly onMore?: (() => void) | undefined;
 }
 
-/** A table for a Panel. */
 export function PanelTable<Row>(props: PanelTableProps<Row>): ReactNode {
   const { label, columns, rows, rowKey, empty, limit = Infinity, notable = () => false, onMore } = props;
   const [expanded, setExpanded] = useState(false);

@@ -109,10 +109,7 @@ export function timeline(traffic: GetTrafficResponse): Timeline {
 /** The shortest period for a rate. Without it, a burst at the start of a step would show as a huge rate. */
 const minRateSeconds = 10;
 
-/**
- * Returns the divisor for a rate: the seconds since the first step with claims. Earlier idle time would dilute the
- * rate.
- */
+/** The divisor for a rate: the seconds since the first step with claims. Earlier idle time would dilute the rate. */
 export function activeSeconds(traffic: GetTrafficResponse): number {
   const first = timeline(traffic).points.find(hasData);
   if (first === undefined || traffic.endTime === undefined) return minRateSeconds;
