@@ -69,7 +69,7 @@ func sdkClaim(ctx context.Context, j *job) (measure.Sample, error) {
 
 // unary claims new events with one RPC each, using the generated client without the SDK.
 func unary(ctx context.Context, j *job) (measure.Sample, error) {
-	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // the default is an *http.Transport
+	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.DisableCompression = true
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, j.Callers
 	defer transport.CloseIdleConnections()

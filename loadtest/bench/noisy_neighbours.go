@@ -70,7 +70,7 @@ const noiseTick = 10 * time.Millisecond
 
 // sendNoise sends claims at a fixed rate until ctx is done, even if the server rejects them.
 func sendNoise(ctx context.Context, url, key string, perSecond int) error {
-	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:forcetypeassert // the default is an *http.Transport
+	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, callersSDK
 	defer transport.CloseIdleConnections()
 	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(

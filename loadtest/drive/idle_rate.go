@@ -8,7 +8,10 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-const idleRateArrivals = 40_000
+const (
+	idleRateArrivals = 40_000
+	idleRateBatch    = 200
+)
 
 // IdleRate measures how many scheduled claims (arrivals) per second one core can generate, check
 // and record without sending them. It is an upper bound on the load generator's rate per core.
@@ -34,5 +37,3 @@ func IdleRate(stream *scenario.Stream) float64 {
 	}
 	return idleRateArrivals / time.Since(began).Seconds()
 }
-
-const idleRateBatch = 200

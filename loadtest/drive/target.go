@@ -3,6 +3,7 @@
 package drive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,17 +45,12 @@ const connectionsDefault = 4096
 func NewTarget(c TargetConfig) (*Target, error) {
 	transport := c.Transport
 	if transport == nil {
-		transport = http.DefaultTransport.(*http.Transport) //nolint:forcetypeassert // the default is an *http.Transport
+		transport = http.DefaultTransport.(*http.Transport)
 	}
 	transport = transport.Clone()
 	transport.DisableCompression, transport.MaxIdleConns = true, 0
-	transport.MaxIdleConnsPerHost = c.Connections
-	if c.Connections == 0 {
-		transport.MaxIdleConnsPerHost = connectionsDefault
-	}
-	if c.Timeout == 0 {
-		c.Timeout = 10 * time.Second
-	}
+	transport.MaxIdleConnsPerHost = cmp.Or(c.Connections, connectionsDefault)
+	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	client := &http.Client{
 		Transport: transport,
 		// Following a redirect could send the API key to another server.

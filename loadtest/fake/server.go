@@ -4,6 +4,7 @@
 package fake
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -227,10 +228,7 @@ func (s *Server) Extend(ctx context.Context, r *warifuv1.ExtendRequest) (*warifu
 
 // GetPolicy implements the service.
 func (s *Server) GetPolicy(_ context.Context, r *warifuv1.GetPolicyRequest) (*warifuv1.GetPolicyResponse, error) {
-	retention := s.Retention
-	if retention == 0 {
-		retention = 48 * time.Hour
-	}
+	retention := cmp.Or(s.Retention, 48*time.Hour)
 	return &warifuv1.GetPolicyResponse{
 		Consumer: r.GetConsumer(), Version: "1", Declared: true, ProtocolVersion: 1, Labels: s.Labels, RefreshAfter: durationpb.New(time.Hour),
 		Policy: &warifuv1.Policy{

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
@@ -52,12 +53,7 @@ func faultTarget(l *scenario.Lab, f *scenario.Fault) int {
 }
 
 func slowsDisk(s *scenario.Scenario) bool {
-	for i := range s.Faults {
-		if s.Faults[i].Kind == scenario.FaultSlowDisk {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool { return f.Kind == scenario.FaultSlowDisk })
 }
 
 // Make injects a fault and undoes it after f.For, or earlier if ctx is done. It returns when the

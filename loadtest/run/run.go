@@ -151,12 +151,7 @@ func hasSharedKeys(s *scenario.Scenario) bool {
 }
 
 func hasRamp(s *scenario.Scenario) bool {
-	for i := range s.Stages {
-		if s.Stages[i].Ramp != nil || s.Stages[i].OfKnee != 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Stages, func(st scenario.Stage) bool { return st.Ramp != nil || st.OfKnee != 0 })
 }
 
 // Do runs the scenario and returns its report, even if the load is interrupted. With several

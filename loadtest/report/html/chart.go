@@ -23,7 +23,6 @@ type plot struct {
 	series              []series
 	bands               []span
 	rule                *mark
-	xs                  []float64 // extra values that the x axis must cover
 	table               *table
 }
 
@@ -91,7 +90,6 @@ type dot struct {
 
 func (p *plot) draw() *chart {
 	var xs, ys []float64
-	xs = append(xs, p.xs...)
 	for i := range p.series {
 		xs, ys = append(xs, p.series[i].x...), append(ys, p.series[i].y...)
 	}
