@@ -17,6 +17,8 @@ const (
 	roleClientDo       = "client-do"
 )
 
+const resultLen = 64
+
 var smallResult = warifu.Completion{Body: make([]byte, resultLen), ContentType: "application/json"}
 
 func emptyHandler(context.Context, warifu.Grant) (warifu.Completion, error) { return smallResult, nil }

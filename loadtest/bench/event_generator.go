@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/storage/claim"
 )
 
@@ -81,4 +82,11 @@ func (e *eventGenerator) requests(n int) []claim.Request {
 		r.InsertBefore, r.Lease, r.Policy = claim.Never, claim.LeaseDefault, claim.DefaultPolicy()
 	}
 	return reqs
+}
+
+func (e *eventGenerator) event(n uint64) warifu.Event {
+	return warifu.Event{
+		Consumer: consumer, ID: e.id(n),
+		Digests: []warifu.Digest{{Scheme: digestScheme, Value: e.appendDigest(make([]byte, 0, digestLen), n)}},
+	}
 }

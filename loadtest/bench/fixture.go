@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/process"
 )
@@ -132,20 +129,6 @@ func (f *fixture) cli(ctx context.Context, env []string, args ...string) ([]byte
 	return out, nil
 }
 
-// startEmpty starts a baseline server, whose handler does no work, in a child process.
-func (f *fixture) startEmpty(ctx context.Context) (*target, error) {
-	c, err := startChild(ctx, &job{Role: roleEmpty})
-	if err != nil {
-		return nil, err
-	}
-	f.cleanups = append(f.cleanups, c.stop)
-	line, err := bufio.NewReader(c.out).ReadString('\n')
-	if err != nil {
-		return nil, fmt.Errorf("empty server: %w", err)
-	}
-	return &target{url: strings.TrimSpace(line), pid: c.cmd.Process.Pid}, nil
-}
-
 // startRedis starts a Redis that syncs every write.
 func (f *fixture) startRedis(ctx context.Context) (*target, error) {
 	redis, address, err := peers.StartRedis(ctx, f.subdir("redis"))
@@ -154,59 +137,4 @@ func (f *fixture) startRedis(ctx context.Context) (*target, error) {
 	}
 	f.cleanups = append(f.cleanups, redis.Stop)
 	return &target{url: address, pid: redis.PID()}, nil
-}
-
-// program returns the binary to measure. Without -binary it builds one in dir.
-func (o *options) program(ctx context.Context, dir string) (string, error) {
-	if o.binary != "" {
-		program, err := exec.LookPath(o.binary)
-		if err != nil {
-			return "", fmt.Errorf("-binary: %w", err)
-		}
-		return filepath.Abs(program)
-	}
-	program := filepath.Join(dir, "warifu")
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", program, "github.com/warifu/warifu/cmd/warifu")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build warifu: %w\n%s", err, out)
-	}
-	return program, nil
-}
-
-// fetchProfile waits for the benchmark's warm-up to end, and then saves a CPU profile of a server.
-func fetchProfile(ctx context.Context, base string, seconds float64, file string) error {
-	if err := backoff.Sleep(ctx, warmMax); err != nil {
-		return err
-	}
-	profile, err := httpGet(ctx, fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", base, max(1, int(seconds))))
-	if err != nil {
-		return fmt.Errorf("profile: %w", err)
-	}
-	return os.WriteFile(file, profile, 0o600)
-}
-
-// linkTree copies an embedded store's directory. It hard-links table and blob files, which never
-// change once written.
-func linkTree(from, to string) error {
-	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(from, path)
-		if err != nil {
-			return err
-		}
-		target := filepath.Join(to, rel)
-		switch {
-		case d.IsDir():
-			return os.MkdirAll(target, 0o700)
-		case filepath.Ext(path) == ".sst", filepath.Ext(path) == ".blob":
-			return os.Link(path, target) //nolint:gosec // this run created both directories
-		}
-		data, err := os.ReadFile(path) //nolint:gosec // this run created the directory
-		if err != nil {
-			return err
-		}
-		return os.WriteFile(target, data, 0o600)
-	})
 }

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -205,4 +206,21 @@ func (f *fixture) run(ctx context.Context, e experiment, progress func(string)) 
 		return nil, fmt.Errorf("%s: %w", e.name, err)
 	}
 	return x.Run(ctx, f.opts.pairs, progress)
+}
+
+// program returns the binary to measure. Without -binary it builds one in dir.
+func (o *options) program(ctx context.Context, dir string) (string, error) {
+	if o.binary != "" {
+		program, err := exec.LookPath(o.binary)
+		if err != nil {
+			return "", fmt.Errorf("-binary: %w", err)
+		}
+		return filepath.Abs(program)
+	}
+	program := filepath.Join(dir, "warifu")
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", program, "github.com/warifu/warifu/cmd/warifu")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build warifu: %w\n%s", err, out)
+	}
+	return program, nil
 }

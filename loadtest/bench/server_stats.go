@@ -96,3 +96,15 @@ func (t *target) recordState(ctx context.Context, s *measure.Sample) error {
 	s.Extra[filterReady], err = t.filterReady(ctx)
 	return err
 }
+
+// fetchProfile waits for the benchmark's warm-up to end, and then saves a CPU profile of a server.
+func fetchProfile(ctx context.Context, base string, seconds float64, file string) error {
+	if err := backoff.Sleep(ctx, warmMax); err != nil {
+		return err
+	}
+	profile, err := httpGet(ctx, fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", base, max(1, int(seconds))))
+	if err != nil {
+		return fmt.Errorf("profile: %w", err)
+	}
+	return os.WriteFile(file, profile, 0o600)
+}

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"runtime"
 	"time"
 
@@ -104,4 +107,30 @@ func completeAll(ctx context.Context, store storage.Store, ts []claim.Transition
 		}
 	}
 	return err
+}
+
+// linkTree copies an embedded store's directory. It hard-links table and blob files, which never
+// change once written.
+func linkTree(from, to string) error {
+	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		rel, err := filepath.Rel(from, path)
+		if err != nil {
+			return err
+		}
+		target := filepath.Join(to, rel)
+		switch {
+		case d.IsDir():
+			return os.MkdirAll(target, 0o700)
+		case filepath.Ext(path) == ".sst", filepath.Ext(path) == ".blob":
+			return os.Link(path, target) //nolint:gosec // this run created both directories
+		}
+		data, err := os.ReadFile(path) //nolint:gosec // this run created the directory
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(target, data, 0o600)
+	})
 }

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -18,6 +20,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/server"
 )
@@ -93,4 +96,43 @@ func serveEmpty(ctx context.Context, out io.Writer) error {
 		return fmt.Errorf("empty server: %w", err)
 	}
 	return nil
+}
+
+// unary claims new events with one RPC each, using the generated client without the SDK.
+func unary(ctx context.Context, j *job) (measure.Sample, error) {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.DisableCompression = true
+	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, j.Callers
+	defer transport.CloseIdleConnections()
+	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(
+		connecthttp.NewTransport(&http.Client{Transport: transport}, j.Address, connecthttp.WithCompressors()), bearer(j.Key)))
+	ev := newEventGenerator()
+	return measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
+		n := ev.take(1)
+		resp, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
+			Consumer: consumer, EventId: ev.id(n), AttemptId: uuid.NewString(),
+			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, n)}},
+		})
+		if connect.CodeOf(err) == connect.CodeResourceExhausted {
+			return 0, nil // the server shed this request under load, so do not count it
+		}
+		if err == nil && resp.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
+			err = fmt.Errorf("a new event got the decision %s", resp.GetDecision())
+		}
+		return 1, err
+	})
+}
+
+// startEmpty starts a baseline server, whose handler does no work, in a child process.
+func (f *fixture) startEmpty(ctx context.Context) (*target, error) {
+	c, err := startChild(ctx, &job{Role: roleEmpty})
+	if err != nil {
+		return nil, err
+	}
+	f.cleanups = append(f.cleanups, c.stop)
+	line, err := bufio.NewReader(c.out).ReadString('\n')
+	if err != nil {
+		return nil, fmt.Errorf("empty server: %w", err)
+	}
+	return &target{url: strings.TrimSpace(line), pid: c.cmd.Process.Pid}, nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -177,16 +176,3 @@ var decisionNames = func() map[warifuv1.Decision]string {
 	}
 	return all
 }()
-
-func (s *Stream) recordSDKCompletion(n uint64, fence int64, sent time.Duration, err error) {
-	code := ""
-	if err != nil {
-		code = errorCode(err)
-	}
-	s.recordCompletion(n, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: fence, Acknowledged: err == nil}, code)
-}
-
-func (s *Stream) recordCompletion(n uint64, c *oracle.Completion, code string) {
-	s.reportViolation(s.oracle.Completed(n, c), c.Sent, c.Answered)
-	s.record.completed(c.Answered-c.Sent, code)
-}

@@ -136,3 +136,11 @@ func (s *Stream) simulateHandler(ctx context.Context) bool {
 	}
 	return backoff.Sleep(ctx, s.HandlerTime) == nil
 }
+
+func (s *Stream) recordSDKCompletion(n uint64, fence int64, sent time.Duration, err error) {
+	code := ""
+	if err != nil {
+		code = errorCode(err)
+	}
+	s.recordCompletion(n, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: fence, Acknowledged: err == nil}, code)
+}

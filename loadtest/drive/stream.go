@@ -186,3 +186,8 @@ func (s *Stream) reportViolation(v *oracle.Violation, sent, answered time.Durati
 		What: fmt.Sprintf("%s (sent %v, answered %v)", v.What, sent, answered),
 	})
 }
+
+func (s *Stream) recordCompletion(n uint64, c *oracle.Completion, code string) {
+	s.reportViolation(s.oracle.Completed(n, c), c.Sent, c.Answered)
+	s.record.completed(c.Answered-c.Sent, code)
+}

@@ -97,12 +97,3 @@ func Names(counts map[string]int64) []string {
 	})
 	return names
 }
-
-// Title returns the name of a load test stage. If the stage raises its rate in steps, the step
-// number follows.
-func (s *Stage) Title() string {
-	if s.Step == 0 {
-		return s.Name
-	}
-	return fmt.Sprintf("%s %d", s.Name, s.Step)
-}

@@ -87,3 +87,25 @@ func (s *Stage) Missed(k *scenario.Knee) string {
 	}
 	return ""
 }
+
+// Price converts CPU seconds to microseconds per answered claim. ok is false if cpu is unknown or
+// no claim was answered.
+func (s *Stage) Price(cpu float64) (micros float64, ok bool) {
+	answered := int64(0)
+	for i := range s.Streams {
+		answered += s.Streams[i].Answered
+	}
+	if cpu <= 0 || answered == 0 {
+		return 0, false
+	}
+	return cpu * 1e6 / float64(answered), true
+}
+
+// Title returns the name of a load test stage. If the stage raises its rate in steps, the step
+// number follows.
+func (s *Stage) Title() string {
+	if s.Step == 0 {
+		return s.Name
+	}
+	return fmt.Sprintf("%s %d", s.Name, s.Step)
+}

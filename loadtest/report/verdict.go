@@ -76,19 +76,6 @@ func (r *Report) Bend() string {
 	return fmt.Sprintf("The knee is at %s claims/s. At %s/s offered, %s.", Number(k.Rate), Number(k.Broke), k.Why)
 }
 
-// Price converts CPU seconds to microseconds per answered claim. ok is false if cpu is unknown or
-// no claim was answered.
-func (s *Stage) Price(cpu float64) (micros float64, ok bool) {
-	answered := int64(0)
-	for i := range s.Streams {
-		answered += s.Streams[i].Answered
-	}
-	if cpu <= 0 || answered == 0 {
-		return 0, false
-	}
-	return cpu * 1e6 / float64(answered), true
-}
-
 // Found formats the measured value with its unit, or returns the reason why there is none.
 func (t *Threshold) Found() string {
 	if t.Why != "" {

@@ -9,7 +9,8 @@ import { useAutoRefresh } from "../app/settings";
 import { useAuth } from "../app/auth-context";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { type PlanCapacityResponse, type PlanSection, PlanService } from "../gen/warifu/v1/plan_pb";
-import { type Column, PanelTable, Facts } from "../overview/PanelTable";
+import { type Column, PanelTable } from "../overview/PanelTable";
+import { KeyValueTable } from "../overview/KeyValueTable";
 import classes from "../overview/overview.module.css";
 import { Panel } from "../overview/Panel";
 import { concurrency, metricsOf } from "../platform/server-metrics";
@@ -73,7 +74,7 @@ function Planner(): ReactNode {
         </Panel>
         <Panel title="Estimate" query={plan}>
           {result !== undefined && (
-            <Facts label="Estimate" facts={result.summary.map((line) => ({ label: toLabel(line.name), value: line.amount }))} />
+            <KeyValueTable label="Estimate" facts={result.summary.map((line) => ({ label: toLabel(line.name), value: line.amount }))} />
           )}
         </Panel>
       </div>

@@ -4,7 +4,6 @@ import { listRow } from "../app/shortcuts";
 import { formatCount } from "../format/numbers-and-bytes";
 import classes from "./overview.module.css";
 import { PanelNote } from "./Panel";
-import { shortlist } from "./traffic";
 
 export interface Column<Row> {
   readonly label: string;
@@ -79,27 +78,7 @@ export function PanelTable<Row>(props: PanelTableProps<Row>): ReactNode {
   );
 }
 
-export interface Fact {
-  readonly label: string;
-  readonly value: ReactNode;
-}
-
-/** Labelled values for a Panel. */
-export function Facts({ label, facts }: { readonly label: string; readonly facts: readonly Fact[] }): ReactNode {
-  return (
-    <Table aria-label={label} verticalSpacing={7} className={classes["table"]}>
-      <Table.Tbody>
-        {facts.map((fact) => (
-          <Table.Tr key={fact.label}>
-            <Table.Td component="th" scope="row" fw={400} ta="left" c="dimmed" miw={110}>
-              {fact.label}
-            </Table.Td>
-            <Table.Td ta="right" fw={500}>
-              {fact.value}
-            </Table.Td>
-          </Table.Tr>
-        ))}
-      </Table.Tbody>
-    </Table>
-  );
+/** Returns the first `limit` rows, plus up to `limit` later rows for which `notable` returns true. */
+export function shortlist<Row>(rows: readonly Row[], limit: number, notable: (row: Row) => boolean): readonly Row[] {
+  return [...rows.slice(0, limit), ...rows.slice(limit).filter(notable).slice(0, limit)];
 }

@@ -129,8 +129,3 @@ export function formatRatio(ratio: number | undefined): string {
   if (ratio < 1 && ratio > 0.999) return ">99.9%";
   return `${Number((100 * ratio).toFixed(1))}%`;
 }
-
-/** Returns the first `limit` rows, plus up to `limit` later rows for which `notable` returns true. */
-export function shortlist<Row>(rows: readonly Row[], limit: number, notable: (row: Row) => boolean): readonly Row[] {
-  return [...rows.slice(0, limit), ...rows.slice(limit).filter(notable).slice(0, limit)];
-}

@@ -7,7 +7,7 @@ import { EscapedCode } from "../components/formatted-text";
 import { ActivityService, type StoreStatus } from "../gen/warifu/v1/activity_pb";
 import { type GetOverviewResponse } from "../gen/warifu/v1/overview_pb";
 import { Chart } from "../overview/Chart";
-import { type Fact, Facts } from "../overview/PanelTable";
+import { type Fact, KeyValueTable } from "../overview/KeyValueTable";
 import classes from "../overview/overview.module.css";
 import { Panel, PanelNote } from "../overview/Panel";
 import { formatCount, formatBytes } from "../format/numbers-and-bytes";
@@ -38,7 +38,7 @@ export function StoreHealth(): ReactNode {
   const store = query.isError ? undefined : query.data?.store;
   return (
     <Panel title="Store" query={query}>
-      {store !== undefined && <Facts label="Store" facts={storeFacts(store)} />}
+      {store !== undefined && <KeyValueTable label="Store" facts={storeFacts(store)} />}
     </Panel>
   );
 }
@@ -60,7 +60,7 @@ export function ServerHealth({ overview }: ServerProps): ReactNode {
   }));
   return (
     <Panel title="Responding server" hint={<EscapedCode text={overview.server} />}>
-      {facts.length === 0 ? <PanelNote>No metrics yet.</PanelNote> : <Facts label="Responding server" facts={facts} />}
+      {facts.length === 0 ? <PanelNote>No metrics yet.</PanelNote> : <KeyValueTable label="Responding server" facts={facts} />}
     </Panel>
   );
 }

@@ -4,26 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 
-	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/loadtest/measure"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
-
-const resultLen = 64
-
-func (e *eventGenerator) event(n uint64) warifu.Event {
-	return warifu.Event{
-		Consumer: consumer, ID: e.id(n),
-		Digests: []warifu.Digest{{Scheme: digestScheme, Value: e.appendDigest(make([]byte, 0, digestLen), n)}},
-	}
-}
 
 // A benchmark job runs in a child process and reports its totals, including the warm-up, under
 // these keys of Sample.Extra. The parent process checks them against the database's row counts.
@@ -65,31 +51,6 @@ func sdkClaim(ctx context.Context, j *job) (measure.Sample, error) {
 	})
 	s.Extra = ev.claimTotals()
 	return s, err
-}
-
-// unary claims new events with one RPC each, using the generated client without the SDK.
-func unary(ctx context.Context, j *job) (measure.Sample, error) {
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.DisableCompression = true
-	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 0, j.Callers
-	defer transport.CloseIdleConnections()
-	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(
-		connecthttp.NewTransport(&http.Client{Transport: transport}, j.Address, connecthttp.WithCompressors()), bearer(j.Key)))
-	ev := newEventGenerator()
-	return measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
-		n := ev.take(1)
-		resp, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
-			Consumer: consumer, EventId: ev.id(n), AttemptId: uuid.NewString(),
-			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, n)}},
-		})
-		if connect.CodeOf(err) == connect.CodeResourceExhausted {
-			return 0, nil // the server shed this request under load, so do not count it
-		}
-		if err == nil && resp.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
-			err = fmt.Errorf("a new event got the decision %s", resp.GetDecision())
-		}
-		return 1, err
-	})
 }
 
 func bearer(key string) connect.ClientInterceptor {
