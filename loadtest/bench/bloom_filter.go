@@ -22,8 +22,8 @@ func bloomFilterGain(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 	return &ratio.Experiment{
 		Name: f.name,
 		Sides: []ratio.Side{
-			f.freshStoreSide(with, template, job{Role: "retained", Callers: submitters}),
-			f.freshStoreSide("without filter", template, job{Role: "retained", Callers: submitters, NoFilter: true}),
+			f.freshStoreSide(with, template, job{Role: "retained", Callers: callersStore}),
+			f.freshStoreSide("without filter", template, job{Role: "retained", Callers: callersStore, NoFilter: true}),
 		},
 		Comparisons: []ratio.Comparison{{ID: "P6", Unit: "claims", Ours: with, Against: "without filter", Budget: 3}},
 		Floors:      []ratio.Floor{{ID: "P6", What: "reads skipped, %", Side: with, Key: skippedPercent, Budget: 99}},
@@ -38,7 +38,7 @@ func fillStore(ctx context.Context, j *job) (s measure.Sample, err error) {
 
 // measureInserts measures inserts of new claims into a prefilled store, calling the driver directly.
 func measureInserts(ctx context.Context, j *job) (s measure.Sample, err error) {
-	ev := newEventGenerator()
+	gen := newEventGenerator()
 	err = withStore(ctx, j, func(ctx context.Context, store *pebble.Store) error {
 		began := time.Now()
 		if !j.NoFilter {
@@ -52,7 +52,7 @@ func measureInserts(ctx context.Context, j *job) (s measure.Sample, err error) {
 			return err
 		}
 		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
-			found, err := store.InsertOrGet(ctx, ev.requests(batchLen))
+			found, err := store.InsertOrGet(ctx, gen.requests(batchLen))
 			if err == nil && found[0].Record.State != claim.InProgress {
 				err = fmt.Errorf("a new event has the state %s", found[0].Record.State)
 			}

@@ -54,9 +54,9 @@ const warmMax = 400 * time.Millisecond
 
 // roles maps job.Role to the function that the child process runs.
 var roles = map[string]func(context.Context, *job) (measure.Sample, error){
-	"whole-sdk":        wholeSDK,
-	"whole-redis":      wholeRedis,
-	"whole-table":      wholeTable,
+	"whole-sdk":        measureSDK,
+	"whole-redis":      measureRedis,
+	"whole-table":      measurePlainTable,
 	"preload":          preload,
 	"sdk-claim":        sdkClaim,
 	"sdk-replay":       sdkReplay,

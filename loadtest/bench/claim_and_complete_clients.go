@@ -17,7 +17,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-const wholeResultLen = 200
+const randomResultLen = 200
 
 // randomUUID returns a version 4 UUID. It avoids crypto/rand, so that making
 // events takes little of the CPU that client and server share.
@@ -36,16 +36,16 @@ func (j *job) eventID() uuid.UUID {
 }
 
 func randomResult() []byte {
-	var raw [wholeResultLen/2 + 8]byte
-	for i := 0; i < wholeResultLen/2; i += 8 {
+	var raw [randomResultLen/2 + 8]byte
+	for i := 0; i < randomResultLen/2; i += 8 {
 		binary.BigEndian.PutUint64(raw[i:], rand.Uint64())
 	}
-	return hex.AppendEncode(make([]byte, 0, wholeResultLen), raw[:wholeResultLen/2])
+	return hex.AppendEncode(make([]byte, 0, randomResultLen), raw[:randomResultLen/2])
 }
 
-// wholeJob measures concurrent callers that each claim and complete new events. It stops after
+// measureClaimAndComplete measures concurrent callers that each claim and complete new events. It stops after
 // j.Keys events if that is set, and otherwise at the end of the measurement window.
-func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err error) {
+func measureClaimAndComplete(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err error) {
 	// The Redis and PostgreSQL clients are slower with a cancellable context. If a call hangs, the
 	// parent process kills this one when the benchmark times out.
 	plain := context.WithoutCancel(ctx)
@@ -67,14 +67,14 @@ func wholeJob(ctx context.Context, j *job, do peers.Do) (s measure.Sample, err e
 	return s, err
 }
 
-// wholeSDK runs wholeJob with the Go SDK's Client.Do and default options.
-func wholeSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
+// measureSDK uses the Go SDK's Client.Do and default options.
+func measureSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
 	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
 	if err != nil {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
-	return wholeJob(ctx, j, func(ctx context.Context, consumer, id string, digest []byte, handle peers.Handler) error {
+	return measureClaimAndComplete(ctx, j, func(ctx context.Context, consumer, id string, digest []byte, handle peers.Handler) error {
 		event := warifu.Event{Consumer: consumer, ID: id, Digests: []warifu.Digest{{Scheme: digestScheme, Value: digest}}}
 		result, err := client.Do(ctx, event, func(context.Context, warifu.Grant) (warifu.Completion, error) {
 			return warifu.Completion{Body: handle()}, nil
@@ -86,20 +86,20 @@ func wholeSDK(ctx context.Context, j *job) (s measure.Sample, err error) {
 	})
 }
 
-func wholeRedis(ctx context.Context, j *job) (measure.Sample, error) {
+func measureRedis(ctx context.Context, j *job) (measure.Sample, error) {
 	do, closeClient, err := peers.RedisDo(j.Address)
 	if err != nil {
 		return measure.Sample{}, err
 	}
 	defer closeClient()
-	return wholeJob(ctx, j, do)
+	return measureClaimAndComplete(ctx, j, do)
 }
 
-func wholeTable(ctx context.Context, j *job) (measure.Sample, error) {
+func measurePlainTable(ctx context.Context, j *job) (measure.Sample, error) {
 	do, closePool, err := peers.PostgresDo(ctx, j.Address, j.Callers)
 	if err != nil {
 		return measure.Sample{}, err
 	}
 	defer closePool()
-	return wholeJob(ctx, j, do)
+	return measureClaimAndComplete(ctx, j, do)
 }

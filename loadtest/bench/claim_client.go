@@ -42,14 +42,14 @@ func claimNew(ctx context.Context, client *warifu.Client, e warifu.Event) (warif
 }
 
 func sdkClaim(ctx context.Context, j *job) (measure.Sample, error) {
-	ev := newEventGenerator()
+	gen := newEventGenerator()
 	s, err := withSDK(ctx, j, func(client *warifu.Client) measure.Op {
 		return func(ctx context.Context, _ int) (int, error) {
-			_, err := claimNew(ctx, client, ev.event(ev.take(1)))
+			_, err := claimNew(ctx, client, gen.event(gen.take(1)))
 			return 1, err
 		}
 	})
-	s.Extra = ev.claimTotals()
+	s.Extra = gen.claimTotals()
 	return s, err
 }
 

@@ -106,10 +106,10 @@ func clientAllocations(op func(context.Context, *warifu.Client, warifu.Event) er
 }
 
 func eventsFor(n int) []warifu.Event {
-	ev := newEventGenerator()
+	gen := newEventGenerator()
 	events := make([]warifu.Event, n)
 	for i := range events {
-		events[i] = ev.event(ev.take(1))
+		events[i] = gen.event(gen.take(1))
 	}
 	return events
 }

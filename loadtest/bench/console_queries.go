@@ -66,18 +66,18 @@ type consoleReader struct {
 // The queries need these events, because preloaded records have unknown IDs and are missing from
 // the traffic counts.
 func (f *fixture) startConsoleReader(ctx context.Context, kind storeKind, records int) (*consoleReader, error) {
-	l, err := f.preloads.get(ctx, kind, records)
+	store, err := f.preloads.get(ctx, kind, records)
 	if err != nil {
 		return nil, err
 	}
-	t, err := f.startOn(ctx, l)
+	t, err := f.startOn(ctx, store)
 	if err != nil {
 		return nil, err
 	}
 	httpClient := &http.Client{Transport: &http.Transport{}}
 	f.cleanups = append(f.cleanups, func() error { httpClient.CloseIdleConnections(); return nil })
 	r := &consoleReader{
-		store: l.name, server: t, events: newEventGenerator(), count: max(records/20, 1),
+		store: store.name, server: t, events: newEventGenerator(), count: max(records/20, 1),
 		client: connect.NewClient(connecthttp.NewTransport(httpClient, t.url), bearer(t.key)),
 	}
 	j := t.job("sdk-prepare", callersSDK)

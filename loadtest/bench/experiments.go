@@ -17,7 +17,7 @@ const (
 	callersSDK   = 256
 	callersSQL   = 64
 	callersUnary = 64
-	submitters   = 8
+	callersStore = 8
 )
 
 // experiment is a benchmark that -only can select by name.

@@ -32,11 +32,11 @@ const databaseReads = `SELECT
   (SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0)) FROM pg_statio_user_tables)::FLOAT8`
 
 // readCounters returns a store's counters, including those of its server process if t is not nil.
-func readCounters(ctx context.Context, l *preloadedStore, t *target) (counters, error) {
+func readCounters(ctx context.Context, store *preloadedStore, t *target) (counters, error) {
 	c := counters{}
-	if l.url != "" {
+	if store.url != "" {
 		var rows, pages float64
-		if err := withConn(ctx, l.url, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := withConn(ctx, store.url, func(ctx context.Context, conn *pgx.Conn) error {
 			return conn.QueryRow(ctx, databaseReads).Scan(&rows, &pages)
 		}); err != nil {
 			return nil, err
@@ -48,7 +48,7 @@ func readCounters(ctx context.Context, l *preloadedStore, t *target) (counters, 
 	}
 	seconds, err := t.cpu()
 	c[cpuMillis] = seconds * 1000
-	if err == nil && l.url == "" {
+	if err == nil && store.url == "" {
 		c[kibRead], err = t.readProc("io", "rchar:")
 		c[kibRead] /= 1024
 	}
@@ -80,8 +80,8 @@ func idleServerReads(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 		return nil, err
 	}
 	e := &ratio.Experiment{Name: f.name, Once: true}
-	for _, i := range servers {
-		i.report(e, f.opts.idle)
+	for _, srv := range servers {
+		srv.report(e, f.opts.idle)
 	}
 	return e, nil
 }
@@ -97,21 +97,21 @@ func (s *preloadedStore) vacuum(ctx context.Context) error {
 
 // sampleIdleServers starts the servers and reads their counters.
 func (f *fixture) sampleIdleServers(ctx context.Context, servers []*idleServer) (err error) {
-	for _, i := range servers {
-		if err := i.store.vacuum(ctx); err != nil {
+	for _, srv := range servers {
+		if err := srv.store.vacuum(ctx); err != nil {
 			return err
 		}
 	}
-	for _, i := range servers {
-		if i.before, err = readCounters(ctx, i.store, nil); err != nil {
+	for _, srv := range servers {
+		if srv.before, err = readCounters(ctx, srv.store, nil); err != nil {
 			return err
 		}
-		if i.server, err = f.startOn(ctx, i.store); err != nil {
+		if srv.server, err = f.startOn(ctx, srv.store); err != nil {
 			return err
 		}
 	}
-	for _, i := range servers {
-		if err := i.server.awaitFilter(ctx); err != nil {
+	for _, srv := range servers {
+		if err := srv.server.awaitFilter(ctx); err != nil {
 			return err
 		}
 	}
@@ -119,35 +119,35 @@ func (f *fixture) sampleIdleServers(ctx context.Context, servers []*idleServer) 
 	if err := backoff.Sleep(ctx, f.opts.idle/8); err != nil {
 		return err
 	}
-	for _, i := range servers {
-		if i.ready, err = i.server.filterReady(ctx); err != nil {
+	for _, srv := range servers {
+		if srv.ready, err = srv.server.filterReady(ctx); err != nil {
 			return err
 		}
-		if i.started, err = readCounters(ctx, i.store, i.server); err != nil {
+		if srv.started, err = readCounters(ctx, srv.store, srv.server); err != nil {
 			return err
 		}
 	}
 	if err := backoff.Sleep(ctx, f.opts.idle); err != nil {
 		return err
 	}
-	for _, i := range servers {
-		if i.afterIdle, err = readCounters(ctx, i.store, i.server); err != nil {
+	for _, srv := range servers {
+		if srv.afterIdle, err = readCounters(ctx, srv.store, srv.server); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (i *idleServer) report(e *ratio.Experiment, window time.Duration) {
+func (srv *idleServer) report(e *ratio.Experiment, window time.Duration) {
 	s := measure.Sample{Ops: 1, Seconds: window.Seconds(), Extra: map[string]float64{}}
 	add := func(label string, value float64) {
 		s.Extra[label] = value
-		e.Floors = append(e.Floors, ratio.Floor{ID: e.Name, What: i.store.name + ": " + label, Side: i.store.name, Key: label})
+		e.Floors = append(e.Floors, ratio.Floor{ID: e.Name, What: srv.store.name + ": " + label, Side: srv.store.name, Key: label})
 	}
-	for _, label := range slices.Sorted(maps.Keys(i.afterIdle)) {
-		add(label+", at the start", i.started[label]-i.before[label])
-		add(label+", per idle minute", (i.afterIdle[label]-i.started[label])/window.Minutes())
+	for _, label := range slices.Sorted(maps.Keys(srv.afterIdle)) {
+		add(label+", at the start", srv.started[label]-srv.before[label])
+		add(label+", per idle minute", (srv.afterIdle[label]-srv.started[label])/window.Minutes())
 	}
-	add(readyAtCount, i.ready)
-	e.Sides = append(e.Sides, ratio.Side{Name: i.store.name, Measure: func(context.Context, int) (measure.Sample, error) { return s, nil }})
+	add(readyAtCount, srv.ready)
+	e.Sides = append(e.Sides, ratio.Side{Name: srv.store.name, Measure: func(context.Context, int) (measure.Sample, error) { return s, nil }})
 }

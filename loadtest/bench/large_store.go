@@ -30,8 +30,8 @@ func listScaling(kind storeKind) builder {
 			return nil, err
 		}
 		e := &ratio.Experiment{Name: f.name}
-		for _, l := range []*preloadedStore{small, large} {
-			t, err := f.startOn(ctx, l)
+		for _, store := range []*preloadedStore{small, large} {
+			t, err := f.startOn(ctx, store)
 			if err != nil {
 				return nil, err
 			}
@@ -44,14 +44,14 @@ func listScaling(kind storeKind) builder {
 			if err != nil {
 				return nil, err
 			}
-			e.Sides = append(e.Sides, ratio.Side{Name: l.name, Measure: func(ctx context.Context, _ int) (measure.Sample, error) {
+			e.Sides = append(e.Sides, ratio.Side{Name: store.name, Measure: func(ctx context.Context, _ int) (measure.Sample, error) {
 				s, err := f.timeList(ctx, t, f.opts.seconds/3)
 				s.Extra = map[string]float64{listMillis: s.P50 / 1000, firstMillis: first.P50 / 1000}
 				return s, err
 			}})
 			e.Floors = append(e.Floors,
-				ratio.Floor{ID: f.name, What: l.name + ": ms for the first list", Side: l.name, Key: firstMillis},
-				ratio.Floor{ID: f.name, What: l.name + ": ms per list", Side: l.name, Key: listMillis})
+				ratio.Floor{ID: f.name, What: store.name + ": ms for the first list", Side: store.name, Key: firstMillis},
+				ratio.Floor{ID: f.name, What: store.name + ": ms per list", Side: store.name, Key: listMillis})
 		}
 		e.Sides[0], e.Sides[1] = paired(e.Sides[0], e.Sides[1], func(a, b *measure.Sample) { b.Extra[listGrowth] = b.P50 / a.P50 })
 		e.Floors = append(e.Floors, ratio.Floor{

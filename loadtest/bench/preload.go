@@ -51,57 +51,57 @@ func (p *preloads) smallAndLarge(ctx context.Context, kind storeKind) (small, la
 	return small, large, err
 }
 
-func (p *preloads) get(ctx context.Context, kind storeKind, records int) (l *preloadedStore, err error) {
+func (p *preloads) get(ctx context.Context, kind storeKind, records int) (store *preloadedStore, err error) {
 	name := fmt.Sprintf("%s, %s records", kind, formatCount(records))
-	if l = p.stores[name]; l != nil {
-		return l, nil
+	if store = p.stores[name]; store != nil {
+		return store, nil
 	}
 	p.progress("loading " + name)
-	l = &preloadedStore{name: name, dir: p.fixture.subdir(unsafeFileChars.ReplaceAllString(name, "-"))}
+	store = &preloadedStore{name: name, dir: p.fixture.subdir(unsafeFileChars.ReplaceAllString(name, "-"))}
 	if kind == postgreSQL {
-		if err := p.createDatabase(ctx, l); err != nil {
+		if err := p.createDatabase(ctx, store); err != nil {
 			return nil, err
 		}
 	}
 	began := time.Now()
-	how, err := p.fixture.load(ctx, l, records)
+	how, err := p.fixture.load(ctx, store, records)
 	if err != nil {
 		return nil, fmt.Errorf("load %s: %w", name, err)
 	}
 	progress := fmt.Sprintf("%s: loaded in %s. Each record was claimed and then completed %s.", name, time.Since(began).Round(time.Second), how)
 	p.progress(progress)
-	p.stores[name], p.notes = l, append(p.notes, progress)
-	return l, nil
+	p.stores[name], p.notes = store, append(p.notes, progress)
+	return store, nil
 }
 
-func (p *preloads) createDatabase(ctx context.Context, l *preloadedStore) (err error) {
+func (p *preloads) createDatabase(ctx context.Context, store *preloadedStore) (err error) {
 	if p.db == nil {
 		if p.db, err = p.fixture.startPostgres(ctx); err != nil {
 			return err
 		}
 	}
-	l.db = p.db
-	if l.url, _, err = p.db.server.Database(ctx); err != nil {
+	store.db = p.db
+	if store.url, _, err = p.db.server.Database(ctx); err != nil {
 		return err
 	}
-	return p.fixture.migrate(ctx, l.url)
+	return p.fixture.migrate(ctx, store.url)
 }
 
-func (f *fixture) startOn(ctx context.Context, l *preloadedStore) (*target, error) {
-	if l.url == "" {
-		return f.startDev(ctx, "--data", l.dir)
+func (f *fixture) startOn(ctx context.Context, store *preloadedStore) (*target, error) {
+	if store.url == "" {
+		return f.startDev(ctx, "--data", store.dir)
 	}
-	t, err := f.startDev(ctx, "--store", l.url)
+	t, err := f.startDev(ctx, "--store", store.url)
 	if err == nil {
-		t.databasePID = l.db.pid
+		t.databasePID = store.db.pid
 	}
 	return t, err
 }
 
-// withServer starts a server on l, runs the callback and stops the server.
-func (f *fixture) withServer(ctx context.Context, l *preloadedStore, fn func(*target) error) error {
+// withServer starts a server on the store, runs the callback and stops the server.
+func (f *fixture) withServer(ctx context.Context, store *preloadedStore, fn func(*target) error) error {
 	nested := f.nested()
-	t, err := nested.startOn(ctx, l)
+	t, err := nested.startOn(ctx, store)
 	if err == nil {
 		err = fn(t)
 	}
@@ -112,23 +112,23 @@ func (f *fixture) withServer(ctx context.Context, l *preloadedStore, fn func(*ta
 // to keep the SDK's batches full.
 const loadCallers = 2 * batchLen
 
-// load fills l and returns a description of how it did so. It normally writes through the storage
+// load fills the store and returns a description of how it did so. It normally writes through the storage
 // driver, which is fastest. If the -binary flag selects another server build, it writes through
 // that server, which may use another storage format.
-func (f *fixture) load(ctx context.Context, l *preloadedStore, records int) (how string, err error) {
+func (f *fixture) load(ctx context.Context, store *preloadedStore, records int) (how string, err error) {
 	// PostgreSQL gets ordered IDs, because random ones load many times slower once the primary key
 	// outgrows the cache. The embedded store gets random IDs, which give its LSM tree a realistic
 	// shape.
-	j := job{Role: "preload", Dir: l.dir, Address: l.url, Keys: records, Ordered: l.url != ""}
+	j := job{Role: "preload", Dir: store.dir, Address: store.url, Keys: records, Ordered: store.url != ""}
 	how = "through the driver, in batches of 500"
-	if err := f.withServer(ctx, l, func(t *target) error { return leaveInDoubt(ctx, t) }); err != nil {
+	if err := f.withServer(ctx, store, func(t *target) error { return leaveInDoubt(ctx, t) }); err != nil {
 		return "", err
 	}
 	if f.opts.binary == "" {
 		_, err = j.run(ctx)
 	} else {
 		how = "by Do through the server"
-		err = f.withServer(ctx, l, func(t *target) error {
+		err = f.withServer(ctx, store, func(t *target) error {
 			j.Role, j.Callers, j.Address, j.Key = "whole-sdk", loadCallers, t.url, t.key
 			_, err := j.run(ctx)
 			return err
@@ -142,7 +142,7 @@ func (f *fixture) load(ctx context.Context, l *preloadedStore, records int) (how
 	}
 	// Wait for the compactions that the load triggered, so that later experiments do not measure
 	// them.
-	return how + ", with random UUIDs", f.withServer(ctx, l, func(t *target) error { return awaitIdle(ctx, t.cpu) })
+	return how + ", with random UUIDs", f.withServer(ctx, store, func(t *target) error { return awaitIdle(ctx, t.cpu) })
 }
 
 // inDoubtID is the ID of the only in-doubt event in a preloaded store.

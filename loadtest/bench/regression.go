@@ -23,11 +23,11 @@ func regression(kind storeKind) builder {
 		other := f.nested()
 		other.program = baseline
 		f.cleanups = append(f.cleanups, other.close)
-		ours, err := f.wholeJobSide(ctx, kind, "this server")
+		ours, err := f.claimAndCompleteSide(ctx, kind, "this server")
 		if err != nil {
 			return nil, err
 		}
-		theirs, err := other.wholeJobSide(ctx, kind, "baseline server")
+		theirs, err := other.claimAndCompleteSide(ctx, kind, "baseline server")
 		if err != nil {
 			return nil, err
 		}
@@ -35,7 +35,7 @@ func regression(kind storeKind) builder {
 	}
 }
 
-func (f *fixture) wholeJobSide(ctx context.Context, kind storeKind, name string) (ratio.Side, error) {
+func (f *fixture) claimAndCompleteSide(ctx context.Context, kind storeKind, name string) (ratio.Side, error) {
 	if kind == embedded {
 		t, err := f.startWarifu(ctx)
 		if err != nil {

@@ -50,19 +50,19 @@ func sdkPrepare(ctx context.Context, j *job) (s measure.Sample, err error) {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
-	ev := &eventGenerator{seed: j.Seed}
+	gen := &eventGenerator{seed: j.Seed}
 	err = parallel(ctx, j.Callers, j.Keys, func(n int) error {
-		return claimAndCompleteEvent(ctx, client, ev.event(uint64(n))) //nolint:gosec // n is not negative
+		return claimAndCompleteEvent(ctx, client, gen.event(uint64(n))) //nolint:gosec // n is not negative
 	})
 	return measure.Sample{Ops: int64(j.Keys), Seconds: 1}, err
 }
 
 // sdkReplay claims events that sdkPrepare completed.
 func sdkReplay(ctx context.Context, j *job) (measure.Sample, error) {
-	ev := &eventGenerator{seed: j.Seed}
+	gen := &eventGenerator{seed: j.Seed}
 	return withSDK(ctx, j, func(client *warifu.Client) measure.Op {
 		return func(ctx context.Context, _ int) (int, error) {
-			resp, err := client.Claim(ctx, ev.event(rand.Uint64N(uint64(j.Keys)))) //nolint:gosec // Keys is positive
+			resp, err := client.Claim(ctx, gen.event(rand.Uint64N(uint64(j.Keys)))) //nolint:gosec // Keys is positive
 			if err == nil && (resp.Decision != warifu.Duplicate || len(resp.Stored.Body) != resultLen) {
 				err = fmt.Errorf("a completed event got the decision %s with %d bytes", resp.Decision, len(resp.Stored.Body))
 			}

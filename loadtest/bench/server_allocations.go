@@ -101,15 +101,15 @@ func startInProcessServer(ctx context.Context, store *pebble.Store) (http.Handle
 }
 
 func encodedBatches(n int) ([][]byte, error) {
-	ev := newEventGenerator()
+	gen := newEventGenerator()
 	bodies := make([][]byte, n)
 	for i := range bodies {
 		m := &warifuv1.BatchClaimRequest{}
 		for range allocationBatch {
-			at := ev.take(1)
+			at := gen.take(1)
 			m.Items = append(m.Items, &warifuv1.ClaimRequest{
-				Consumer: consumer, EventId: ev.id(at), AttemptId: uuid.NewString(),
-				Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, at)}},
+				Consumer: consumer, EventId: gen.id(at), AttemptId: uuid.NewString(),
+				Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: gen.appendDigest(nil, at)}},
 			})
 		}
 		var err error

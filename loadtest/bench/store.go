@@ -40,9 +40,9 @@ func withStore(ctx context.Context, j *job, fn func(context.Context, *pebble.Sto
 
 // insertFresh claims at least n new events, in whole batches.
 func insertFresh(ctx context.Context, store storage.Store, n int) error {
-	ev := newEventGenerator()
+	gen := newEventGenerator()
 	return parallel(ctx, runtime.NumCPU(), (n+batchLen-1)/batchLen, func(int) error {
-		_, err := store.InsertOrGet(ctx, ev.requests(batchLen))
+		_, err := store.InsertOrGet(ctx, gen.requests(batchLen))
 		return err
 	})
 }

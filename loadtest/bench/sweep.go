@@ -59,7 +59,7 @@ func sqlSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 			if err := applyMigrations(ctx, url); err != nil {
 				return measure.Sample{}, err
 			}
-			fill := db.job(roleSweepFill, url, submitters)
+			fill := db.job(roleSweepFill, url, callersStore)
 			fill.Keys = keys
 			if _, err := fill.run(ctx); err != nil {
 				return measure.Sample{}, err

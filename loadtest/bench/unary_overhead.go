@@ -106,12 +106,12 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 	defer transport.CloseIdleConnections()
 	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(
 		connecthttp.NewTransport(&http.Client{Transport: transport}, j.Address, connecthttp.WithCompressors()), bearer(j.Key)))
-	ev := newEventGenerator()
+	gen := newEventGenerator()
 	return measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
-		n := ev.take(1)
+		n := gen.take(1)
 		resp, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
-			Consumer: consumer, EventId: ev.id(n), AttemptId: uuid.NewString(),
-			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: ev.appendDigest(nil, n)}},
+			Consumer: consumer, EventId: gen.id(n), AttemptId: uuid.NewString(),
+			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: gen.appendDigest(nil, n)}},
 		})
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {
 			return 0, nil // the server shed this request under load, so do not count it

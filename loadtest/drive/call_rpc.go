@@ -16,27 +16,27 @@ const digestScheme = "sha256/loadtest.v1"
 
 // callUnary claims an event with one RPC and completes it with another, without the SDK.
 func (s *Stream) callUnary(ctx context.Context, batch []Arrival) {
-	a := claimResult{Arrival: batch[0]}
-	s.oracle.Asking(a.N)
-	m := s.request(a.N, uuid.New())
-	a.claim.Sent = s.clock()
+	result := claimResult{Arrival: batch[0]}
+	s.oracle.Asking(result.N)
+	m := s.request(result.N, uuid.New())
+	result.claim.Sent = s.clock()
 	res, err := s.target.rpc.Claim(ctx, m)
-	a.claim.Answered = s.clock()
+	result.claim.Answered = s.clock()
 	if err != nil {
-		a.code = errorCode(err)
+		result.code = errorCode(err)
 	} else {
-		a.fromResponse(m, res)
+		result.fromResponse(m, res)
 	}
-	s.check(&a)
-	if a.claim.Answer == oracle.Granted && s.complete && s.simulateHandler(ctx) {
-		s.oracle.Completing(a.N)
+	s.check(&result)
+	if result.claim.Answer == oracle.Granted && s.complete && s.simulateHandler(ctx) {
+		s.oracle.Completing(result.N)
 		sent := s.clock()
-		res, err := s.target.rpc.Complete(ctx, s.completion(&a, m.GetAttemptId()))
+		res, err := s.target.rpc.Complete(ctx, s.completion(&result, m.GetAttemptId()))
 		code := completionCode(res)
 		if err != nil {
 			code = errorCode(err)
 		}
-		s.recordCompletion(a.N, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: a.claim.Fence, Acknowledged: code == ""}, code)
+		s.recordCompletion(result.N, &oracle.Completion{Sent: sent, Answered: s.clock(), Fence: result.claim.Fence, Acknowledged: code == ""}, code)
 	}
 }
 
@@ -56,17 +56,17 @@ func (s *Stream) callBatch(ctx context.Context, batch []Arrival) {
 	}
 	granted := make([]int, 0, len(batch))
 	for i := range results {
-		a := &results[i]
-		a.claim.Sent, a.claim.Answered = sent, now
+		result := &results[i]
+		result.claim.Sent, result.claim.Answered = sent, now
 		switch {
 		case err != nil:
-			a.code = errorCode(err)
+			result.code = errorCode(err)
 		case res.GetResults()[i].GetClaim() == nil:
-			a.code = res.GetResults()[i].GetError().GetCode()
+			result.code = res.GetResults()[i].GetError().GetCode()
 		default:
-			a.fromResponse(m.GetItems()[i], res.GetResults()[i].GetClaim())
+			result.fromResponse(m.GetItems()[i], res.GetResults()[i].GetClaim())
 		}
-		if a.claim.Answer == oracle.Granted {
+		if result.claim.Answer == oracle.Granted {
 			granted = append(granted, i)
 		}
 	}
@@ -123,10 +123,10 @@ func (s *Stream) request(n uint64, attempt uuid.UUID) *warifuv1.ClaimRequest {
 	return m
 }
 
-func (s *Stream) completion(a *claimResult, attempt string) *warifuv1.CompleteRequest {
+func (s *Stream) completion(result *claimResult, attempt string) *warifuv1.CompleteRequest {
 	return &warifuv1.CompleteRequest{
-		Consumer: s.Consumer, EventId: s.events.ID(a.N), AttemptId: attempt, Fence: a.claim.Fence,
-		Completion: &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: s.events.Result(a.N, a.claim.Fence)},
+		Consumer: s.Consumer, EventId: s.events.ID(result.N), AttemptId: attempt, Fence: result.claim.Fence,
+		Completion: &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: s.events.Result(result.N, result.claim.Fence)},
 	}
 }
 

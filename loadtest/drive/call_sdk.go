@@ -14,15 +14,15 @@ import (
 
 // callSDK claims through the SDK, waits as long as a handler would take, and completes.
 func (s *Stream) callSDK(ctx context.Context, batch []Arrival) {
-	a := claimResult{Arrival: batch[0]}
-	s.oracle.Asking(a.N)
-	a.claim.Sent = s.clock()
-	got, err := s.target.sdk.Claim(ctx, s.event(a.N), s.leaseOption()...)
-	a.claim.Answered = s.clock()
-	a.fromSDK(&got, err)
-	s.check(&a)
+	result := claimResult{Arrival: batch[0]}
+	s.oracle.Asking(result.N)
+	result.claim.Sent = s.clock()
+	got, err := s.target.sdk.Claim(ctx, s.event(result.N), s.leaseOption()...)
+	result.claim.Answered = s.clock()
+	result.fromSDK(&got, err)
+	s.check(&result)
 	if got.Decision == warifu.Granted && err == nil && s.complete && s.simulateHandler(ctx) {
-		s.completeSDK(ctx, a.N, &got.Grant)
+		s.completeSDK(ctx, result.N, &got.Grant)
 	}
 }
 
@@ -36,18 +36,18 @@ func (s *Stream) completeSDK(ctx context.Context, n uint64, g *warifu.Grant) {
 // callDo runs a simulated handler through the SDK's Do, which renews the lease.
 func (s *Stream) callDo(ctx context.Context, batch []Arrival) {
 	n := batch[0].N
-	a := claimResult{Arrival: batch[0]}
+	result := claimResult{Arrival: batch[0]}
 	s.oracle.Asking(n)
-	a.claim.Sent = s.clock()
+	result.claim.Sent = s.clock()
 	ran, sent := false, time.Duration(0)
 	res, err := s.target.sdk.Do(ctx, s.event(n), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		ran, a.claim.Answered = true, s.clock()
+		ran, result.claim.Answered = true, s.clock()
 		got := warifu.Claim{Decision: warifu.Granted, Grant: g}
 		if g.Unprotected {
 			got.Decision = warifu.Unprotected
 		}
-		a.fromSDK(&got, nil)
-		s.check(&a)
+		result.fromSDK(&got, nil)
+		s.check(&result)
 		sent = s.clock() // used only if the handler is canceled
 		if !s.simulateHandler(ctx) {
 			return warifu.Completion{}, context.Cause(ctx)
@@ -58,11 +58,11 @@ func (s *Stream) callDo(ctx context.Context, batch []Arrival) {
 	}, s.leaseOption()...)
 	switch {
 	case !ran:
-		a.claim.Answered = s.clock()
-		a.fromDo(&res, err)
-		s.check(&a)
-	case a.claim.Answer == oracle.Granted:
-		s.recordSDKCompletion(n, a.claim.Fence, sent, err)
+		result.claim.Answered = s.clock()
+		result.fromDo(&res, err)
+		s.check(&result)
+	case result.claim.Answer == oracle.Granted:
+		s.recordSDKCompletion(n, result.claim.Fence, sent, err)
 	case err != nil: // an unprotected run sends no completion, so only its failure is counted
 		s.record.completed(0, errorCode(err))
 	}

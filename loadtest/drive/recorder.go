@@ -107,32 +107,32 @@ func (r *recorder) answered(all []claimResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range all {
-		a := &all[i]
+		result := &all[i]
 		// Failed claims count too. Otherwise a stall that makes calls time out would not show in
 		// the latency.
-		intended := a.claim.Answered - a.Due
+		intended := result.claim.Answered - result.Due
 		r.stage.Intended.Record(intended)
 		r.interval.Intended.Record(intended)
-		if a.claim.Answer == oracle.Failed {
+		if result.claim.Answer == oracle.Failed {
 			r.stage.Failed++
 			r.interval.Failed++
-			r.stage.Errors[a.code]++
+			r.stage.Errors[result.code]++
 			continue
 		}
 		r.stage.Answered++
 		r.interval.Answered++
-		if a.claim.Answered <= r.stageEnd {
+		if result.claim.Answered <= r.stageEnd {
 			r.stage.InTime++
 		}
-		r.stage.Decisions[a.claim.Word]++
-		r.interval.Decisions[a.claim.Word]++
-		if a.claim.Takeover {
+		r.stage.Decisions[result.claim.Word]++
+		r.interval.Decisions[result.claim.Word]++
+		if result.claim.Takeover {
 			r.stage.Takeovers++
 		}
-		if a.claim.Answer == oracle.Duplicate && !a.claim.Omitted {
+		if result.claim.Answer == oracle.Duplicate && !result.claim.Omitted {
 			r.stage.Replays++
 		}
-		service := a.claim.Answered - a.claim.Sent
+		service := result.claim.Answered - result.claim.Sent
 		r.stage.Service.Record(service)
 		r.interval.Service.Record(service)
 	}

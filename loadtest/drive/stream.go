@@ -161,17 +161,17 @@ func (s *Stream) reportNoWinner(n uint64) {
 }
 
 // check checks a response for guarantee violations and records it.
-func (s *Stream) check(a *claimResult) {
-	one := [1]claimResult{*a}
+func (s *Stream) check(result *claimResult) {
+	one := [1]claimResult{*result}
 	s.checkAll(one[:])
 }
 
 func (s *Stream) checkAll(all []claimResult) {
 	for i := range all {
-		a := &all[i]
-		s.reportViolation(s.oracle.Claimed(a.N, &a.claim), a.claim.Sent, a.claim.Answered)
-		if a.code == codeWrongEvent {
-			s.reportViolation(&oracle.Violation{Event: a.N, Rule: oracle.RuleAnswer, What: "the response names a different event or attempt"}, a.claim.Sent, a.claim.Answered)
+		result := &all[i]
+		s.reportViolation(s.oracle.Claimed(result.N, &result.claim), result.claim.Sent, result.claim.Answered)
+		if result.code == codeWrongEvent {
+			s.reportViolation(&oracle.Violation{Event: result.N, Rule: oracle.RuleAnswer, What: "the response names a different event or attempt"}, result.claim.Sent, result.claim.Answered)
 		}
 	}
 	s.record.answered(all)

@@ -28,31 +28,31 @@ type builder struct{ *capacity.Measurement }
 // Of extracts a measurement from a report. It skips warm-up stages and stages in which the server
 // did not keep up.
 func Of(r *report.Report) (*capacity.Measurement, error) {
-	m := builder{&capacity.Measurement{
+	b := builder{&capacity.Measurement{
 		About: fmt.Sprintf("scenario %q, %s, %s, %d cores, %s", r.Scenario.Name, cmp.Or(r.Server.Version, r.Generator.Version),
 			cmp.Or(r.Generator.CPU, r.Generator.OS), r.Generator.Cores, r.Began.UTC().Format(time.DateOnly)),
 		Store: r.Server.Store, Cores: float64(r.Server.Cores),
 	}}
 	if r.Server.Rest != nil {
 		rest := max(0, *r.Server.Rest) // timing noise can make it negative
-		m.Rest = &rest
+		b.Rest = &rest
 	}
 	var t tally
 	for i := range r.Stages {
 		if s := &r.Stages[i]; !s.WarmUp && s.KeptUp && s.Seconds >= stageDurationMin.Seconds() {
-			m.addStage(s, r.Usage, &t)
+			b.addStage(s, r.Usage, &t)
 		}
 	}
-	if len(m.Points) == 0 || len(m.Levels) == 0 {
+	if len(b.Points) == 0 || len(b.Levels) == 0 {
 		return nil, fmt.Errorf("no stage kept up and recorded a usable server CPU time; run the load test with --metrics: %w", ErrNotEnough)
 	}
-	slices.SortStableFunc(m.Levels, func(a, b capacity.Level) int { return cmp.Compare(a.Rate, b.Rate) })
-	m.RateMost = m.Levels[len(m.Levels)-1].Rate
-	m.setWorkload(&r.Scenario, &t)
-	m.setGrowth(r)
-	m.addCaveats(r)
-	m.setKnee(r)
-	return m.Measurement, nil
+	slices.SortStableFunc(b.Levels, func(a, b capacity.Level) int { return cmp.Compare(a.Rate, b.Rate) })
+	b.RateMost = b.Levels[len(b.Levels)-1].Rate
+	b.setWorkload(&r.Scenario, &t)
+	b.setGrowth(r)
+	b.addCaveats(r)
+	b.setKnee(r)
+	return b.Measurement, nil
 }
 
 // setKnee copies the knee, the highest sustainable rate, from the report. The load test finds it

@@ -21,16 +21,16 @@ type stageSummary struct {
 }
 
 func (s *Stage) summary() stageSummary {
-	f := stageSummary{all: s.All(), achieved: s.Achieved()}
-	f.serverCPU, _ = s.Price(s.Costs.ServerCPU)
-	f.generatorCPU, _ = s.Price(s.Costs.GeneratorCPU)
-	f.intended50, f.intended99 = f.all.Intended.Quantile(0.5), f.all.Intended.Quantile(0.99)
-	f.service99 = f.all.Service.Quantile(0.99)
-	if f.all.Arrivals > 0 {
-		f.failedFraction = float64(f.all.Failed) / float64(f.all.Arrivals)
-		f.unstartedFraction = float64(f.all.Unstarted) / float64(f.all.Arrivals)
+	sum := stageSummary{all: s.All(), achieved: s.Achieved()}
+	sum.serverCPU, _ = s.Price(s.Costs.ServerCPU)
+	sum.generatorCPU, _ = s.Price(s.Costs.GeneratorCPU)
+	sum.intended50, sum.intended99 = sum.all.Intended.Quantile(0.5), sum.all.Intended.Quantile(0.99)
+	sum.service99 = sum.all.Service.Quantile(0.99)
+	if sum.all.Arrivals > 0 {
+		sum.failedFraction = float64(sum.all.Failed) / float64(sum.all.Arrivals)
+		sum.unstartedFraction = float64(sum.all.Unstarted) / float64(sum.all.Arrivals)
 	}
-	return f
+	return sum
 }
 
 func stageChange(a, b *Stage, tolerance float64) StageChange {

@@ -30,152 +30,152 @@ type validator []error
 
 const errorsMax = 10
 
-func (f *validator) failIf(invalid bool, format string, args ...any) {
-	if invalid && len(*f) < errorsMax {
-		*f = append(*f, fmt.Errorf(format, args...))
+func (v *validator) failIf(invalid bool, format string, args ...any) {
+	if invalid && len(*v) < errorsMax {
+		*v = append(*v, fmt.Errorf(format, args...))
 	}
 }
 
 // check returns an error if any value of a decoded report is out of bounds.
 func (r *Report) check() error {
-	var f validator
-	f.failIf(len(r.Stages) > stagesMax, "there are more than %d stages", stagesMax)
-	f.failIf(len(r.Intervals) > intervalsMax || len(r.Usage) > intervalsMax || len(r.Settled) > stagesMax, "there are more than %d intervals", intervalsMax)
-	f.failIf(len(r.Faults) > faultsMax, "there are more than %d faults", faultsMax)
-	f.failIf(len(r.ViolationsFirst) > listMax || len(r.Thresholds) > listMax, "there are more than %d violations or thresholds", listMax)
-	if f != nil {
-		return errors.Join(f...)
+	var v validator
+	v.failIf(len(r.Stages) > stagesMax, "there are more than %d stages", stagesMax)
+	v.failIf(len(r.Intervals) > intervalsMax || len(r.Usage) > intervalsMax || len(r.Settled) > stagesMax, "there are more than %d intervals", intervalsMax)
+	v.failIf(len(r.Faults) > faultsMax, "there are more than %d faults", faultsMax)
+	v.failIf(len(r.ViolationsFirst) > listMax || len(r.Thresholds) > listMax, "there are more than %d violations or thresholds", listMax)
+	if v != nil {
+		return errors.Join(v...)
 	}
-	r.checkScenario(&f)
-	f.count("violations", r.Violations)
-	f.count("cores and processes", int64(r.Generator.Cores), int64(r.Generator.GOMAXPROCS), int64(r.Generator.Processes), int64(r.Server.Cores))
-	f.failIf(max(r.Generator.Cores, r.Generator.GOMAXPROCS, r.Generator.Processes, r.Server.Cores) > coresMax, "a machine has more than %d cores", coresMax)
-	f.amount("generator", r.Generator.IdleRate, float64(r.Generator.Memory))
+	r.checkScenario(&v)
+	v.count("violations", r.Violations)
+	v.count("cores and processes", int64(r.Generator.Cores), int64(r.Generator.GOMAXPROCS), int64(r.Generator.Processes), int64(r.Server.Cores))
+	v.failIf(max(r.Generator.Cores, r.Generator.GOMAXPROCS, r.Generator.Processes, r.Server.Cores) > coresMax, "a machine has more than %d cores", coresMax)
+	v.amount("generator", r.Generator.IdleRate, float64(r.Generator.Memory))
 	if r.Server.Rest != nil {
 		// Rest is the idle server's CPU use. Timing noise can make it negative.
-		f.failIf(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
+		v.failIf(!(*r.Server.Rest >= -coresMax && *r.Server.Rest <= coresMax), "idle cores: %v is out of bounds", *r.Server.Rest)
 	}
 	if r.Knee != nil {
-		f.amount("knee", r.Knee.Rate, r.Knee.Broke)
+		v.amount("knee", r.Knee.Rate, r.Knee.Broke)
 	}
 	for i := range r.Stages {
-		r.Stages[i].check(&f)
+		r.Stages[i].check(&v)
 	}
-	r.checkTimes(&f)
+	r.checkTimes(&v)
 	for i := range r.Thresholds {
-		f.failIf(!finite(r.Thresholds[i].Value) || !finite(r.Thresholds[i].Threshold.Value), "threshold %d has a value out of bounds", i+1)
+		v.failIf(!finite(r.Thresholds[i].Value) || !finite(r.Thresholds[i].Threshold.Value), "threshold %d has a value out of bounds", i+1)
 	}
-	return errors.Join(f...)
+	return errors.Join(v...)
 }
 
-func (r *Report) checkScenario(f *validator) {
+func (r *Report) checkScenario(v *validator) {
 	for i := range r.Scenario.Streams {
 		s := &r.Scenario.Streams[i]
-		f.failIf(s.ResultBytes == nil || s.DigestBytes == nil, "scenario: stream %d has no result_bytes or digest_bytes", i+1)
+		v.failIf(s.ResultBytes == nil || s.DigestBytes == nil, "scenario: stream %d has no result_bytes or digest_bytes", i+1)
 	}
-	if *f != nil {
+	if *v != nil {
 		return
 	}
 	if err := r.Scenario.Validate(); err != nil {
-		f.failIf(true, "scenario: %w", err)
+		v.failIf(true, "scenario: %w", err)
 	}
 }
 
 // checkTimes validates the intervals, usage samples, faults and violations.
-func (r *Report) checkTimes(f *validator) {
+func (r *Report) checkTimes(v *validator) {
 	last := time.Duration(0)
 	for i := range r.Intervals {
 		s := &r.Intervals[i]
-		f.failIf(s.At <= last || s.At > runDurationMax, "interval %d: time is out of order or out of bounds", i+1)
+		v.failIf(s.At <= last || s.At > runDurationMax, "interval %d: time is out of order or out of bounds", i+1)
 		last = s.At
-		f.amount("interval", s.Offered)
-		f.count("interval", s.Arrivals, s.Answered, s.Failed, s.Unstarted, s.Waiting)
-		f.names("interval", s.Decisions)
-		f.latency("interval", s.IntendedP50, s.IntendedP99, s.ServiceP50, s.ServiceP99)
+		v.amount("interval", s.Offered)
+		v.count("interval", s.Arrivals, s.Answered, s.Failed, s.Unstarted, s.Waiting)
+		v.names("interval", s.Decisions)
+		v.latency("interval", s.IntendedP50, s.IntendedP99, s.ServiceP50, s.ServiceP99)
 	}
 	last = -1
 	for i := range r.Usage {
-		f.failIf(r.Usage[i].At <= last || r.Usage[i].At > runDurationMax, "usage %d: time is out of order or out of bounds", i+1)
+		v.failIf(r.Usage[i].At <= last || r.Usage[i].At > runDurationMax, "usage %d: time is out of order or out of bounds", i+1)
 		last = r.Usage[i].At
-		r.Usage[i].check(f)
+		r.Usage[i].check(v)
 	}
 	for i := range r.Settled {
-		f.elapsed("settled", r.Settled[i].At)
-		r.Settled[i].check(f)
+		v.elapsed("settled", r.Settled[i].At)
+		r.Settled[i].check(v)
 	}
 	for i := range r.Faults {
 		x := &r.Faults[i]
-		f.elapsed("fault", x.Began, x.Ended)
-		f.failIf(x.Ended < x.Began, "fault %d ends before it starts", i+1)
+		v.elapsed("fault", x.Began, x.Ended)
+		v.failIf(x.Ended < x.Began, "fault %d ends before it starts", i+1)
 		if x.Recovered != nil {
 			// Negative values are accepted, although the load test does not produce them.
-			f.failIf(*x.Recovered < -runDurationMax || *x.Recovered > runDurationMax, "fault %d: recovery time is out of bounds", i+1)
+			v.failIf(*x.Recovered < -runDurationMax || *x.Recovered > runDurationMax, "fault %d: recovery time is out of bounds", i+1)
 		}
 	}
 	for i := range r.ViolationsFirst {
-		f.elapsed("violation", r.ViolationsFirst[i].At)
+		v.elapsed("violation", r.ViolationsFirst[i].At)
 	}
 }
 
-func (s *Stage) check(f *validator) {
-	f.failIf(len(s.Name) > nameBytesMax || s.Step < 0 || s.Step > stagesMax, "stage %.64q: the name is too long or step %d is out of bounds", s.Name, s.Step)
-	f.elapsed("stage", s.From)
-	f.failIf(!(s.Seconds >= 0 && s.Seconds <= runDurationMax.Seconds()), "stage %.64q: duration %v s is out of bounds", s.Name, s.Seconds)
-	f.failIf(len(s.Streams) > streamsMax, "stage %.64q has more than %d streams", s.Name, streamsMax)
+func (s *Stage) check(v *validator) {
+	v.failIf(len(s.Name) > nameBytesMax || s.Step < 0 || s.Step > stagesMax, "stage %.64q: the name is too long or step %d is out of bounds", s.Name, s.Step)
+	v.elapsed("stage", s.From)
+	v.failIf(!(s.Seconds >= 0 && s.Seconds <= runDurationMax.Seconds()), "stage %.64q: duration %v s is out of bounds", s.Name, s.Seconds)
+	v.failIf(len(s.Streams) > streamsMax, "stage %.64q has more than %d streams", s.Name, streamsMax)
 	for i := range s.Streams {
-		s.Streams[i].check(f)
+		s.Streams[i].check(v)
 	}
 	c := &s.Costs
-	f.amount("costs", c.GeneratorCPU, c.ServerCPU, c.ServerCPUAfter, c.DatabaseCPU, c.Trips, c.Items, c.TripSeconds, c.RPCs, c.Written,
+	v.amount("costs", c.GeneratorCPU, c.ServerCPU, c.ServerCPUAfter, c.DatabaseCPU, c.Trips, c.Items, c.TripSeconds, c.RPCs, c.Written,
 		c.NetworkIn, c.NetworkOut, c.Skipped, c.Read)
 }
 
-func (s *Stream) check(f *validator) {
-	f.failIf(len(s.Name) > nameBytesMax, "stream %.64q: its name is too long", s.Name)
-	f.amount("stream", s.Offered)
-	f.count("stream", s.Arrivals, s.Answered, s.InTime, s.Failed, s.Unstarted, s.Completed, s.Replays, s.Takeovers, s.InFlightMost)
-	f.names("decisions", s.Decisions)
-	f.names("errors", s.Errors)
+func (s *Stream) check(v *validator) {
+	v.failIf(len(s.Name) > nameBytesMax, "stream %.64q: its name is too long", s.Name)
+	v.amount("stream", s.Offered)
+	v.count("stream", s.Arrivals, s.Answered, s.InTime, s.Failed, s.Unstarted, s.Completed, s.Replays, s.Takeovers, s.InFlightMost)
+	v.names("decisions", s.Decisions)
+	v.names("errors", s.Errors)
 	for _, h := range []*latency.Histogram{&s.Intended, &s.Service, &s.Completion, &s.Late} {
-		f.failIf(h.Count() > countMax || h.Max() < 0 || h.Max() > latencyMax, "stream %.64q has a histogram out of bounds", s.Name)
+		v.failIf(h.Count() > countMax || h.Max() < 0 || h.Max() > latencyMax, "stream %.64q has a histogram out of bounds", s.Name)
 	}
 }
 
-func (u *Usage) check(f *validator) {
-	f.amount("usage", u.CPU, u.Memory, u.Disk, u.Log, u.Records, u.FilterBytes, u.Goroutines, u.RPCs, u.Trips, u.TripSeconds)
-	f.count("usage", u.Answered)
+func (u *Usage) check(v *validator) {
+	v.amount("usage", u.CPU, u.Memory, u.Disk, u.Log, u.Records, u.FilterBytes, u.Goroutines, u.RPCs, u.Trips, u.TripSeconds)
+	v.count("usage", u.Answered)
 }
 
 func finite(v float64) bool { return v >= -amountMax && v <= amountMax }
 
-func (f *validator) amount(what string, all ...float64) {
-	for _, v := range all {
-		f.failIf(!(v >= 0 && v <= amountMax), "%s: %v is out of bounds", what, v)
+func (v *validator) amount(what string, all ...float64) {
+	for _, value := range all {
+		v.failIf(!(value >= 0 && value <= amountMax), "%s: %v is out of bounds", what, value)
 	}
 }
 
-func (f *validator) count(what string, all ...int64) {
+func (v *validator) count(what string, all ...int64) {
 	for _, n := range all {
-		f.failIf(n < 0 || n > countMax, "%s: count %d is out of bounds", what, n)
+		v.failIf(n < 0 || n > countMax, "%s: count %d is out of bounds", what, n)
 	}
 }
 
-func (f *validator) latency(what string, all ...time.Duration) {
+func (v *validator) latency(what string, all ...time.Duration) {
 	for _, d := range all {
-		f.failIf(d < 0 || d > latencyMax, "%s: latency %v is out of bounds", what, d)
+		v.failIf(d < 0 || d > latencyMax, "%s: latency %v is out of bounds", what, d)
 	}
 }
 
-func (f *validator) elapsed(what string, all ...time.Duration) {
+func (v *validator) elapsed(what string, all ...time.Duration) {
 	for _, d := range all {
-		f.failIf(d < 0 || d > runDurationMax, "%s: time %v is out of bounds", what, d)
+		v.failIf(d < 0 || d > runDurationMax, "%s: time %v is out of bounds", what, d)
 	}
 }
 
-func (f *validator) names(what string, counts map[string]int64) {
-	f.failIf(len(counts) > namesMax, "%s: more than %d names", what, namesMax)
+func (v *validator) names(what string, counts map[string]int64) {
+	v.failIf(len(counts) > namesMax, "%s: more than %d names", what, namesMax)
 	for name, n := range counts {
-		f.failIf(len(name) > nameBytesMax, "%s: a name of %d bytes is too long", what, len(name))
-		f.count(what, n)
+		v.failIf(len(name) > nameBytesMax, "%s: a name of %d bytes is too long", what, len(name))
+		v.count(what, n)
 	}
 }

@@ -39,9 +39,9 @@ func findRecoveries(r *report.Report) {
 	for i := range r.Faults {
 		f := &r.Faults[i]
 		f.Recovered = nil
-		over := faultsEndAt(r.Faults, f.Ended)
-		if from, ok := keptUpFrom(r.Intervals, &r.Scenario.Knee, over); ok {
-			took := from - over
+		endedAt := faultsEndAt(r.Faults, f.Ended)
+		if from, ok := keptUpFrom(r.Intervals, &r.Scenario.Knee, endedAt); ok {
+			took := from - endedAt
 			f.Recovered = &took
 		}
 	}

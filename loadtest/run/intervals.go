@@ -28,17 +28,17 @@ func (r *Run) recordIntervals(ctx context.Context) {
 			waiting += s.AddInterval(&sum)
 		}
 		r.mu.Lock()
-		at, violations := r.current, r.report.Violations
+		current, violations := r.current, r.report.Violations
 		r.answered += sum.Answered
 		if usage != nil {
 			usage.Answered = r.answered
 			r.samples = append(r.samples, *usage)
 		}
-		i := intervalOf(r.clock(), at.offered, &sum, waiting)
+		i := intervalOf(r.clock(), current.offered, &sum, waiting)
 		r.report.Intervals = append(r.report.Intervals, i)
 		r.mu.Unlock()
 		r.config.Observe(Progress{
-			Stage: at.stage, Step: at.step, Interval: i, Violations: violations, Usage: usage, Left: max(0, at.ends-i.At),
+			Stage: current.stage, Step: current.step, Interval: i, Violations: violations, Usage: usage, Left: max(0, current.ends-i.At),
 		})
 	}
 }

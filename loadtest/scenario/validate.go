@@ -45,24 +45,24 @@ func within(v, lo, hi float64) bool { return v >= lo && v <= hi }
 // Validate returns all errors in the scenario. The defaults must already be applied, as [Read]
 // does.
 func (s *Scenario) Validate() error {
-	var f validator
-	f.failIf(!namePattern.MatchString(s.Name), "name %q must be 1-64 characters of a-z, 0-9 and -", s.Name)
-	f.failIf(len(s.Streams) == 0 || len(s.Streams) > streamsMax, "the scenario has %d streams; it needs 1-%d", len(s.Streams), streamsMax)
-	f.failIf(len(s.Stages) == 0 || len(s.Stages) > stagesMax, "the scenario has %d stages; it needs 1-%d", len(s.Stages), stagesMax)
-	f.failIf(len(s.Thresholds) > thresholdsMax, "the scenario has more than %d thresholds", thresholdsMax)
-	f.failIf(!within(s.Knee.Achieved, 0.01, 1), "knee: achieved %v is outside the range 0.01-1", s.Knee.Achieved)
-	f.failIf(s.Knee.P99 < time.Millisecond || s.Knee.P99 > time.Hour, "knee: p99 %v is outside the range 1ms-1h", s.Knee.P99)
-	s.checkStages(&f)
+	var v validator
+	v.failIf(!namePattern.MatchString(s.Name), "name %q must be 1-64 characters of a-z, 0-9 and -", s.Name)
+	v.failIf(len(s.Streams) == 0 || len(s.Streams) > streamsMax, "the scenario has %d streams; it needs 1-%d", len(s.Streams), streamsMax)
+	v.failIf(len(s.Stages) == 0 || len(s.Stages) > stagesMax, "the scenario has %d stages; it needs 1-%d", len(s.Stages), stagesMax)
+	v.failIf(len(s.Thresholds) > thresholdsMax, "the scenario has more than %d thresholds", thresholdsMax)
+	v.failIf(!within(s.Knee.Achieved, 0.01, 1), "knee: achieved %v is outside the range 0.01-1", s.Knee.Achieved)
+	v.failIf(s.Knee.P99 < time.Millisecond || s.Knee.P99 > time.Hour, "knee: p99 %v is outside the range 1ms-1h", s.Knee.P99)
+	s.checkStages(&v)
 	names := map[string]bool{}
 	for i := range s.Streams {
 		st := &s.Streams[i]
-		f.failIf(names[st.Name], "stream %q is defined twice", st.Name)
+		v.failIf(names[st.Name], "stream %q is defined twice", st.Name)
 		names[st.Name] = true
-		st.check(&f, s.stageNames())
+		st.check(&v, s.stageNames())
 	}
-	s.checkFaults(&f)
-	s.checkThresholds(&f, names)
-	return errors.Join(f...)
+	s.checkFaults(&v)
+	s.checkThresholds(&v, names)
+	return errors.Join(v...)
 }
 
 func (s *Scenario) stageNames() []string {
@@ -73,44 +73,44 @@ func (s *Scenario) stageNames() []string {
 	return names
 }
 
-func (s *Scenario) checkStages(f *validator) {
+func (s *Scenario) checkStages(v *validator) {
 	seen, ramped, counted := map[string]bool{}, false, false
 	for i := range s.Stages {
 		st := &s.Stages[i]
 		shared := slices.ContainsFunc(s.Streams, func(x Stream) bool { return x.Rate == 0 && x.RunsIn(st.Name) })
-		f.failIf(!shared && !slices.ContainsFunc(s.Streams, func(x Stream) bool { return x.RunsIn(st.Name) }),
+		v.failIf(!shared && !slices.ContainsFunc(s.Streams, func(x Stream) bool { return x.RunsIn(st.Name) }),
 			"stage %q: no stream runs in it", st.Name)
-		f.failIf(!namePattern.MatchString(st.Name), "stage %q: the name must be 1-64 characters of a-z, 0-9 and -", st.Name)
-		f.failIf(seen[st.Name], "stage %q is defined twice", st.Name)
+		v.failIf(!namePattern.MatchString(st.Name), "stage %q: the name must be 1-64 characters of a-z, 0-9 and -", st.Name)
+		v.failIf(seen[st.Name], "stage %q is defined twice", st.Name)
 		seen[st.Name], counted = true, counted || !st.WarmUp
-		f.failIf(st.For < 100*time.Millisecond || st.For > durationMax, "stage %q: for %v is outside the range 100ms-7d", st.Name, st.For)
+		v.failIf(st.For < 100*time.Millisecond || st.For > durationMax, "stage %q: for %v is outside the range 100ms-7d", st.Name, st.For)
 		rateFields := 0
 		if st.Rate != 0 {
 			rateFields++
-			f.failIf(!within(st.Rate, 0.001, rateMax), "stage %q: rate %v is outside the range 0.001-%.0f per second", st.Name, st.Rate, rateMax)
+			v.failIf(!within(st.Rate, 0.001, rateMax), "stage %q: rate %v is outside the range 0.001-%.0f per second", st.Name, st.Rate, rateMax)
 		}
 		if st.OfKnee != 0 {
 			rateFields++
-			f.failIf(!within(st.OfKnee, 0.01, 10), "stage %q: of_knee %v is outside the range 0.01-10", st.Name, st.OfKnee)
-			f.failIf(!ramped, "stage %q: of_knee needs an earlier ramp stage that finds the knee", st.Name)
+			v.failIf(!within(st.OfKnee, 0.01, 10), "stage %q: of_knee %v is outside the range 0.01-10", st.Name, st.OfKnee)
+			v.failIf(!ramped, "stage %q: of_knee needs an earlier ramp stage that finds the knee", st.Name)
 		}
 		if st.Ramp != nil {
 			rateFields++
 			ramped = ramped || !st.WarmUp
-			f.failIf(!within(st.Ramp.From, 0.001, rateMax) || !within(st.Ramp.To, st.Ramp.From, rateMax),
+			v.failIf(!within(st.Ramp.From, 0.001, rateMax) || !within(st.Ramp.To, st.Ramp.From, rateMax),
 				"stage %q: the ramp from %v to %v must ascend within 0.001-%.0f per second", st.Name, st.Ramp.From, st.Ramp.To, rateMax)
-			f.failIf(st.Ramp.Refines() < 0 || st.Ramp.Refines() > refineMax, "stage %q: refine %d is outside the range 0-%d", st.Name, st.Ramp.Refines(), refineMax)
-			f.failIf(st.Ramp.Steps < 2 || st.Ramp.Steps > rampStepsMax, "stage %q: steps %d is outside the range 2-%d", st.Name, st.Ramp.Steps, rampStepsMax)
+			v.failIf(st.Ramp.Refines() < 0 || st.Ramp.Refines() > refineMax, "stage %q: refine %d is outside the range 0-%d", st.Name, st.Ramp.Refines(), refineMax)
+			v.failIf(st.Ramp.Steps < 2 || st.Ramp.Steps > rampStepsMax, "stage %q: steps %d is outside the range 2-%d", st.Name, st.Ramp.Steps, rampStepsMax)
 		}
-		f.failIf(shared && rateFields != 1, "stage %q: set exactly one of rate, of_knee and ramp", st.Name)
-		f.failIf(!shared && rateFields != 0, "stage %q: all of its streams set their own rate, so the stage must not set one", st.Name)
+		v.failIf(shared && rateFields != 1, "stage %q: set exactly one of rate, of_knee and ramp", st.Name)
+		v.failIf(!shared && rateFields != 0, "stage %q: all of its streams set their own rate, so the stage must not set one", st.Name)
 	}
-	f.failIf(!counted && len(s.Stages) > 0, "every stage is a warm-up, so nothing would be measured")
+	v.failIf(!counted && len(s.Stages) > 0, "every stage is a warm-up, so nothing would be measured")
 }
 
-func (s *Stream) check(f *validator, stages []string) {
+func (s *Stream) check(v *validator, stages []string) {
 	failIf := func(invalid bool, format string, args ...any) {
-		f.failIf(invalid, "stream %q: "+format, append([]any{s.Name}, args...)...)
+		v.failIf(invalid, "stream %q: "+format, append([]any{s.Name}, args...)...)
 	}
 	failIf(!namePattern.MatchString(s.Name), "the name must be 1-64 characters of a-z, 0-9 and -")
 	failIf(s.Tenant != "" && !namePattern.MatchString(s.Tenant), "tenant %q must be 1-64 characters of a-z, 0-9 and -", s.Tenant)
@@ -164,31 +164,31 @@ func (s *Stream) checkKeys(failIf func(bool, string, ...any)) {
 	failIf(s.Duplicates.Share != 0 && !within(s.Duplicates.Lag.Seconds(), 0.001, durationMax.Seconds()), "duplicates.lag %v is outside the range 1ms-7d", s.Duplicates.Lag)
 }
 
-func (s *Scenario) checkFaults(f *validator) {
-	f.failIf(len(s.Faults) > faultsMax, "the scenario has more than %d faults", faultsMax)
-	f.failIf(len(s.Faults) > 0 && s.Lab == nil, "faults require a lab section, so that the load test starts the servers itself")
+func (s *Scenario) checkFaults(v *validator) {
+	v.failIf(len(s.Faults) > faultsMax, "the scenario has more than %d faults", faultsMax)
+	v.failIf(len(s.Faults) > 0 && s.Lab == nil, "faults require a lab section, so that the load test starts the servers itself")
 	if lab := s.Lab; lab != nil {
-		f.failIf(lab.Store != "embedded" && lab.Store != "postgresql", "lab: store %q is not one of embedded, postgresql", lab.Store)
-		f.failIf(lab.Replicas < 1 || lab.Replicas > 8, "lab: replicas %d is outside the range 1-8", lab.Replicas)
-		f.failIf(lab.Store == "embedded" && lab.Replicas > 1, "lab: the embedded store supports only one replica")
+		v.failIf(lab.Store != "embedded" && lab.Store != "postgresql", "lab: store %q is not one of embedded, postgresql", lab.Store)
+		v.failIf(lab.Replicas < 1 || lab.Replicas > 8, "lab: replicas %d is outside the range 1-8", lab.Replicas)
+		v.failIf(lab.Store == "embedded" && lab.Replicas > 1, "lab: the embedded store supports only one replica")
 	}
 	for i := range s.Faults {
-		x := &s.Faults[i]
+		fault := &s.Faults[i]
 		known := []FaultKind{FaultKillReplica, FaultPauseReplica, FaultRestartDatabase, FaultSlowDisk}
-		f.failIf(!slices.Contains(known, x.Kind), "fault %d: kind %q is not one of %v", i+1, x.Kind, known)
-		f.failIf(x.At < 0 || x.For <= 0 || x.At > durationMax || x.For > durationMax, "fault %d: at must be within 0-7d, and for must be above 0 and at most 7d", i+1)
-		f.failIf((x.Kind == FaultSlowDisk) != (x.Delay > 0) || x.Delay < 0 || x.Delay > time.Minute, "fault %d: slow_disk requires a delay of at most 1m, and other kinds take no delay", i+1)
-		f.failIf(x.At+x.For >= s.SlowestPass(), "fault %d: it ends at %v, but the stages last only %v, so recovery could not be measured", i+1, x.At+x.For, s.SlowestPass())
-		f.failIf(s.Lab != nil && (x.Replica < 0 || x.Replica >= s.Lab.Replicas), "fault %d: replica %d does not exist", i+1, x.Replica)
-		f.failIf(s.Lab != nil && x.Kind == FaultRestartDatabase && s.Lab.Store == "embedded", "fault %d: restart_database requires store: postgresql", i+1)
+		v.failIf(!slices.Contains(known, fault.Kind), "fault %d: kind %q is not one of %v", i+1, fault.Kind, known)
+		v.failIf(fault.At < 0 || fault.For <= 0 || fault.At > durationMax || fault.For > durationMax, "fault %d: at must be within 0-7d, and for must be above 0 and at most 7d", i+1)
+		v.failIf((fault.Kind == FaultSlowDisk) != (fault.Delay > 0) || fault.Delay < 0 || fault.Delay > time.Minute, "fault %d: slow_disk requires a delay of at most 1m, and other kinds take no delay", i+1)
+		v.failIf(fault.At+fault.For >= s.SlowestPass(), "fault %d: it ends at %v, but the stages last only %v, so recovery could not be measured", i+1, fault.At+fault.For, s.SlowestPass())
+		v.failIf(s.Lab != nil && (fault.Replica < 0 || fault.Replica >= s.Lab.Replicas), "fault %d: replica %d does not exist", i+1, fault.Replica)
+		v.failIf(s.Lab != nil && fault.Kind == FaultRestartDatabase && s.Lab.Store == "embedded", "fault %d: restart_database requires store: postgresql", i+1)
 	}
 }
 
-func (s *Scenario) checkThresholds(f *validator, streams map[string]bool) {
+func (s *Scenario) checkThresholds(v *validator, streams map[string]bool) {
 	for i := range s.Thresholds {
 		t := &s.Thresholds[i]
-		f.failIf(t.Stage != "" && !slices.Contains(s.stageNames(), t.Stage), "threshold %q: unknown stage %q", t.Text, t.Stage)
-		f.failIf(t.Stream != "" && !streams[t.Stream], "threshold %q: unknown stream %q", t.Text, t.Stream)
-		f.failIf(t.Metric == MetricRecovery && len(s.Faults) == 0, "threshold %q: recovery requires a fault", t.Text)
+		v.failIf(t.Stage != "" && !slices.Contains(s.stageNames(), t.Stage), "threshold %q: unknown stage %q", t.Text, t.Stage)
+		v.failIf(t.Stream != "" && !streams[t.Stream], "threshold %q: unknown stream %q", t.Text, t.Stream)
+		v.failIf(t.Metric == MetricRecovery && len(s.Faults) == 0, "threshold %q: recovery requires a fault", t.Text)
 	}
 }

@@ -38,21 +38,21 @@ func bucketIntervals(all []report.Interval) (out []bucket, stride int) {
 
 func newBucket(group []report.Interval, began time.Duration) bucket {
 	last := &group[len(group)-1]
-	s := bucket{at: last.At.Seconds(), seconds: (last.At - began).Seconds(), offered: last.Offered, decisions: map[string]float64{}}
+	b := bucket{at: last.At.Seconds(), seconds: (last.At - began).Seconds(), offered: last.Offered, decisions: map[string]float64{}}
 	for i := range group {
 		x := &group[i]
-		s.arrivals += float64(x.Arrivals) / s.seconds
-		s.answered += float64(x.Answered) / s.seconds
-		s.failed += float64(x.Failed) / s.seconds
-		s.unstarted += float64(x.Unstarted) / s.seconds
-		s.waiting = max(s.waiting, float64(x.Waiting))
+		b.arrivals += float64(x.Arrivals) / b.seconds
+		b.answered += float64(x.Answered) / b.seconds
+		b.failed += float64(x.Failed) / b.seconds
+		b.unstarted += float64(x.Unstarted) / b.seconds
+		b.waiting = max(b.waiting, float64(x.Waiting))
 		for decision, n := range x.Decisions {
-			s.decisions[decision] += float64(n) / s.seconds
+			b.decisions[decision] += float64(n) / b.seconds
 		}
-		s.p50, s.p99 = max(s.p50, x.IntendedP50), max(s.p99, x.IntendedP99)
-		s.service50, s.service99 = max(s.service50, x.ServiceP50), max(s.service99, x.ServiceP99)
+		b.p50, b.p99 = max(b.p50, x.IntendedP50), max(b.p99, x.IntendedP99)
+		b.service50, b.service99 = max(b.service50, x.ServiceP50), max(b.service99, x.ServiceP99)
 	}
-	return s
+	return b
 }
 
 func bucketSeries(all []bucket, name string, colour int, value func(*bucket) float64) series {
