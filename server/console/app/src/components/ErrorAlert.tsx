@@ -5,23 +5,23 @@ import { formatMillis } from "../format/time";
 
 /** Shows an API error, including the request ID for finding it in the server log. */
 export function ErrorAlert({ error, onRetry }: { readonly error: unknown; readonly onRetry?: () => void }): ReactNode {
-  const p = describeError(error);
+  const details = describeError(error);
   return (
-    <Alert color="red" title={p.title} role="alert" variant="light">
-      <Text size="sm">{p.message}</Text>
-      {p.field !== "" && (
+    <Alert color="red" title={details.title} role="alert" variant="light">
+      <Text size="sm">{details.message}</Text>
+      {details.field !== "" && (
         <Text size="sm">
-          {p.field}: {p.limit}
+          {details.field}: {details.limit}
         </Text>
       )}
       <Text size="sm">
-        {p.notApplied && "Nothing was changed. "}
-        {p.retryMs !== undefined && `Try again in ${formatMillis(p.retryMs)}.`}
+        {details.notApplied && "Nothing was changed. "}
+        {details.retryMs !== undefined && `Try again in ${formatMillis(details.retryMs)}.`}
       </Text>
       <Group mt="xs" gap="xs">
-        <Code>{p.code}</Code>
-        {p.reason !== "" && <Code>{p.reason}</Code>}
-        {p.requestId !== "" && <Code>request {p.requestId}</Code>}
+        <Code>{details.code}</Code>
+        {details.reason !== "" && <Code>{details.reason}</Code>}
+        {details.requestId !== "" && <Code>request {details.requestId}</Code>}
         {onRetry !== undefined && (
           <Button size="compact-sm" variant="default" onClick={onRetry}>
             Try again
