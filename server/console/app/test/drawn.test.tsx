@@ -17,7 +17,7 @@ import { ClaimRecordSchema, ClaimService, OnLeaseLoss, Outcome, State } from "..
 import { ErrorInfoSchema, Reason } from "../src/gen/warifu/v1/error_pb";
 import { KeysView } from "../src/keys/KeysView";
 import { OverviewService } from "../src/gen/warifu/v1/overview_pb";
-import { Servers } from "../src/platform/Servers";
+import { ServersPanel } from "../src/platform/ServersPanel";
 import { CapacityView } from "../src/capacity/CapacityView";
 import { PlanService, type PlanCapacityRequest } from "../src/gen/warifu/v1/plan_pb";
 import { draw, owner } from "./render";
@@ -209,7 +209,7 @@ describe("a plan of capacity", () => {
 
 describe("servers", () => {
   test("one that is silent is said to be so, and two versions are noticed", async () => {
-    draw(<Servers />, (router) => {
+    draw(<ServersPanel />, (router) => {
       router.rpc(OverviewService.method.listServers, () => ({
         servers: [
           {

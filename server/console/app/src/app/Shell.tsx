@@ -6,7 +6,7 @@ import { Fragment, useCallback, type ReactNode } from "react";
 import { EventSearch } from "../history/EventSearch";
 import { InstallationBanners } from "../platform/InstallationBanners";
 import { Logo } from "../components/Logo";
-import { AccountMenu, RefreshMenu } from "./menus";
+import { AccountMenu, RefreshMenu } from "./header-menus";
 import { navItemsFor } from "./navigation";
 import { useSettings } from "./settings";
 import classes from "./Shell.module.css";

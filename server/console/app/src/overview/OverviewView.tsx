@@ -12,7 +12,7 @@ import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
 import { OverviewService } from "../gen/warifu/v1/overview_pb";
 import { PlatformHome } from "../platform/PlatformHome";
-import { Consumers } from "./Consumers";
+import { ConsumersPanel } from "./ConsumersPanel";
 import { MostRedelivered, RecentProblems } from "./event-panels";
 import classes from "./overview.module.css";
 import { Panel } from "./Panel";
@@ -86,7 +86,7 @@ function TenantOverview({ range, consumer }: { readonly range: Range; readonly c
             <DecisionChart traffic={traffic.data} />
             <DecisionChart traffic={traffic.data} problemsOnly />
           </div>
-          <Consumers traffic={traffic} />
+          <ConsumersPanel traffic={traffic} />
         </>
       )}
       {canRead ? (

@@ -10,10 +10,10 @@ import { type Range } from "../overview/traffic";
 import { useTraffic } from "../overview/useTraffic";
 import { DecisionChart, RangePicker, Tiles } from "../overview/traffic-widgets";
 import { MonthlyUsage } from "../usage/MonthlyUsage";
-import { Latency, ServerHealth, StoreHealth } from "./Health";
-import { Servers } from "./Servers";
-import { Sweeps } from "./Sweeps";
-import { Tenants } from "./Tenants";
+import { Latency, ServerHealth, StoreHealth } from "./health-panels";
+import { ServersPanel } from "./ServersPanel";
+import { SweepsPanel } from "./SweepsPanel";
+import { TenantsPanel } from "./TenantsPanel";
 
 /** The overview for a platform admin key that has selected no tenant. */
 export function PlatformHome({ range }: { readonly range: Range }): ReactNode {
@@ -35,10 +35,10 @@ export function PlatformHome({ range }: { readonly range: Range }): ReactNode {
       )}
       <div className={classes["split"]}>
         <Stack>
-          <Tenants traffic={traffic} />
-          <Servers />
+          <TenantsPanel traffic={traffic} />
+          <ServersPanel />
           <MonthlyUsage />
-          <Sweeps />
+          <SweepsPanel />
         </Stack>
         <Stack>
           <StoreHealth />

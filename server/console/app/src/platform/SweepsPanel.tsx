@@ -17,7 +17,7 @@ const states: Readonly<Partial<Record<SweepState, readonly [label: string, color
   [SweepState.FAILING]: ["Failing", "red"],
 };
 
-export function Sweeps(): ReactNode {
+export function SweepsPanel(): ReactNode {
   const { zone } = useSettings();
   const query = useQuery(RetentionAdminService.method.getSweep, {}, useAutoRefresh());
   const sweeps = query.data?.sweeps;

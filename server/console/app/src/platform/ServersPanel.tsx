@@ -11,7 +11,7 @@ import { formatDuration } from "../format/time";
 import { formatLatency } from "./server-metrics";
 
 /** The servers that share the store. */
-export function Servers(): ReactNode {
+export function ServersPanel(): ReactNode {
   const query = useQuery(OverviewService.method.listServers, {}, useAutoRefresh());
   const servers = query.data?.servers;
   const versions = [...new Set(servers?.map((s) => s.version).filter((v) => v !== ""))].sort();

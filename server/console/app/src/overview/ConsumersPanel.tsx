@@ -10,7 +10,7 @@ import { type Traffic } from "./useTraffic";
 
 const isUndeclared = (c: ConsumerTraffic): boolean => c.consumer !== "" && !c.declared;
 
-export function Consumers({ traffic }: { readonly traffic: Traffic }): ReactNode {
+export function ConsumersPanel({ traffic }: { readonly traffic: Traffic }): ReactNode {
   const rows = traffic.data?.consumers;
   const undeclared = rows?.some(isUndeclared) === true;
   return (

@@ -12,7 +12,7 @@ import { trafficColumns } from "../overview/traffic-widgets";
 import { TenantBadge } from "../tenants/TenantBadge";
 import { type TenantRow, tenantRows } from "./tenant-rows";
 
-export function Tenants({ traffic }: { readonly traffic: Traffic }): ReactNode {
+export function TenantsPanel({ traffic }: { readonly traffic: Traffic }): ReactNode {
   const query = useQuery(PlatformAdminService.method.listTenants, { pageSize: 200 }, useAutoRefresh());
   const rows = tenantRows(traffic.data?.tenants ?? [], query.data?.tenants ?? []);
   const rate = (t: TenantRow): string => traffic.rate((recent) => recent.tenants.find((r) => r.tenant === t.name)?.totals);
