@@ -90,9 +90,8 @@ type Store interface {
 	// Bloom filter of the stored keys.
 	Scan(ctx context.Context, visit func(claim.Key) error) error
 
-	// Tally counts one page of a tenant's records, in any order, without loading result bodies. Sum
-	// the pages until Cursor is nil. Records written or deleted meanwhile may be missed. All others
-	// are counted once.
+	// Tally counts one page of a tenant's records, in any order. Sum the pages until Cursor is nil.
+	// Records written or deleted meanwhile may be missed. All others are counted once.
 	Tally(ctx context.Context, step TenantStep) (Tallied, error)
 
 	// Purge deletes one page of a tenant's records and results, in any state. Use it only for a

@@ -165,8 +165,7 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	return out, nil
 }
 
-// partition splits the requests' indexes into those whose keys the filter has not seen and those
-// whose keys it may have seen.
+// partition splits the requests' indexes by whether the filter may have seen their keys.
 func (s *Store) partition(reqs []claim.Request) (unseen, maybe []int) {
 	for i := range reqs {
 		if s.filter.MaybeHas(reqs[i].Key) {

@@ -13,10 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The filter predicts whether a claim's key is already stored, so that a likely duplicate can be
-// read instead of inserted. A Bloom filter cannot delete keys, so it is kept as two generations,
-// and the older one is dropped from time to time. If the store has too many keys, the filter is
-// bypassed.
+// The filter predicts whether a key is already stored. A Bloom filter cannot delete keys, so there
+// are two of them, called generations. If the store has too many keys, both are bypassed.
 
 const (
 	// headroom is how many keys a generation is sized for, per stored key.
@@ -24,8 +22,7 @@ const (
 	// A scan of the store sleeps for scanPause after every scanBatch keys, which limits it to
 	// 100,000 keys/s.
 	scanBatch, scanPause = 1000, 10 * time.Millisecond
-	// retryMax caps the exponential backoff after failed scans.
-	retryMax = time.Hour
+	retryMax             = time.Hour
 	// recheckEvery is how often a bypassed filter checks whether the store has shrunk.
 	recheckEvery = time.Hour
 )
@@ -72,7 +69,6 @@ func (r *rotating) Add(k claim.Key) {
 	}
 }
 
-// run builds and maintains the filter until ctx is done.
 func (r *rotating) run(ctx context.Context) error {
 	for fails := 0; ctx.Err() == nil; {
 		err := r.build(ctx)

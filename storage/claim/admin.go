@@ -40,7 +40,6 @@ func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 	return SwapAllowed, s
 }
 
-// isOperatorKind reports whether an operator may request this kind of swap.
 func (v *Verb) isOperatorKind() bool {
 	return v.Kind == ResolveComplete || v.Kind == ResolveRetry || v.Kind == Forget
 }

@@ -40,8 +40,7 @@ func (t Time) Add(d time.Duration) Time {
 // Sub returns t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t-u) * time.Microsecond }
 
-// Fence is a fencing token: it strictly increases with every grant of an event. Workers pass it to
-// downstream resources, which reject a token smaller than one they have seen.
+// Fence is a fencing token: it strictly increases with every grant of an event.
 type Fence int64
 
 // TenantID identifies a tenant. A request's tenant comes only from its credential. An ID is never
@@ -55,8 +54,7 @@ type Key struct {
 	EventID  string // opaque, compared byte for byte
 }
 
-// AttemptID is the UUID of one attempt to handle an event. The client generates it before the first
-// send and reuses it on every resend.
+// AttemptID is the UUID of one attempt. The client reuses it on every resend.
 type AttemptID [16]byte
 
 // IsZero reports whether a is the nil UUID, which is not a valid attempt ID.

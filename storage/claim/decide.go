@@ -56,8 +56,7 @@ type Request struct {
 	Caller Caller
 }
 
-// Answer is a decision and its details. A field labeled with a decision applies only to that
-// decision.
+// Answer is a decision and its details. A field labeled with a decision applies only to it.
 type Answer struct {
 	Decision   Decision
 	Recorded   bool // GRANTED: the one-shot claim's completion is stored

@@ -21,7 +21,6 @@ func (r *Record) shouldSlide(now Time) bool {
 	return r.slidable(now) && now.Add(r.Policy.Retention) >= r.ExpiresAt.Add(step)
 }
 
-// slidable reports whether the record's expiry may be postponed.
 func (r *Record) slidable(now Time) bool { return r.State == Completed && now < r.ExpiresAt }
 
 // withSlide returns the answer to a claim, together with a write that postpones the record's expiry

@@ -2,15 +2,14 @@ package claim
 
 import "slices"
 
-// The limits of a record's history, its list of attempts and operator actions. The oldest entries
-// are dropped first.
+// The limits of a record's history, its list of attempts and operator actions. Beyond them, the
+// oldest entries are dropped, except for the first attempt.
 const (
 	TimelineEntriesMax = 32
 	HistoryBytesMax    = 4 << 10
 )
 
-// AttemptStatus says how an attempt ended. The numeric values are persisted, so they must not
-// change.
+// AttemptStatus says how an attempt ended. The values are stored and must not change.
 type AttemptStatus uint8
 
 // The statuses of an attempt.

@@ -12,8 +12,7 @@ const (
 	Release
 )
 
-// Transition is a write by the grant's owner. It applies only if Attempt and Fence match the
-// record.
+// Transition is a write by a grant's owner. Attempt and Fence must match the record.
 type Transition struct {
 	Kind       TransitionKind
 	Key        Key

@@ -35,7 +35,6 @@ func digestsBytes(ds []claim.Digest) int64 {
 	return n
 }
 
-// metadataBytes returns the encoded size of ps.
 func metadataBytes(ps []claim.Pair) int64 {
 	n := uvarintBytes(len(ps))
 	for i := range ps {

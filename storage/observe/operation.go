@@ -136,8 +136,7 @@ func (s *Store) begin(ctx context.Context, op operation) activeCall {
 	return o
 }
 
-// countItems adds individually failed items to the metrics, and returns the number of applied
-// items.
+// countItems adds failed items to the metrics, and returns the number of applied items.
 func (c *activeCall) countItems(found []storage.Found) (applied int) {
 	for i := range found {
 		if found[i].Err != nil {

@@ -58,7 +58,6 @@ func (m *Manifest) checkNoExtraFiles(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// readBackup opens a backup read-only and verifies its entries.
 func readBackup(ctx context.Context, fs vfs.FS, dir string) (records int64, err error) {
 	s := &Store{cfg: Config{Dir: dir, FS: noLockFS{fs}, readOnly: true}.withDefaults()}
 	if err := s.openDB(true); err != nil {
@@ -73,7 +72,6 @@ type noLockFS struct{ vfs.FS }
 
 func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// cancelCheckEvery is the number of keys between checks of the context.
 const cancelCheckEvery = 1024
 
 // verifyEngine decodes every entry and counts the records. It returns ErrBackup for a bad entry.

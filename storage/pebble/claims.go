@@ -148,8 +148,7 @@ func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		})
 }
 
-// change atomically reads n records, passes each to the update function, and writes back those that
-// it changed.
+// change atomically reads n records, passes each to the callback, and writes the changed ones.
 func (s *Store) change(ctx context.Context, n int, key func(int) *claim.Key,
 	update func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error),
 ) ([]storage.Found, error) {

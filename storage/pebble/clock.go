@@ -19,9 +19,9 @@ import (
 type clock struct {
 	wall func() time.Time
 	*storetime.Clock
-	// After a long downtime, the stopped field holds the last store time before the restart, and
-	// the started field holds the monotonic time of the restart. The stopped field is zero if there
-	// was no such downtime, or once an operator confirms the clock.
+	// After a long downtime, clock.stopped is the last store time before the restart, and
+	// clock.started is the monotonic time of the restart. clock.stopped is zero if there was no
+	// such downtime, or if an operator confirmed the clock while it was suspect.
 	stopped atomic.Int64
 	started time.Duration
 	marker  jumpMarker

@@ -118,7 +118,6 @@ func isUnfinished(value []byte) bool {
 	return len(value) > stateOffset && claim.State(value[stateOffset]) != claim.Completed
 }
 
-// hasSeparateBody reports whether the record's result body is stored under a separate key.
 func hasSeparateBody(value []byte) bool { return len(value) > 1 && value[1]&flagBodySeparate != 0 }
 
 // isFirstVersion reports whether the encoded record has not been updated since its insert.
@@ -140,7 +139,6 @@ func summarize(r *claim.Record, value []byte) error {
 	return nil
 }
 
-// decoder reads the parts of a record.
 type decoder struct{ codec.Reader }
 
 // head reads everything before the digests.

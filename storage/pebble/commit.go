@@ -14,16 +14,15 @@ import (
 )
 
 // A write has two phases. Under Store.mu, its operations go into the memtable, where other calls
-// see them at once. A background goroutine, the syncer, then appends them to the write-ahead log
-// and syncs it. The call responds only after that sync.
+// see them at once. The syncer then appends them to the write-ahead log and syncs it, on a
+// background goroutine or inline on the caller's. The call responds only after that sync.
 
 // Fencing tokens are derived from the clock, and each commit persists a ceiling above all tokens
 // issued so far. A restarted store continues from that ceiling, so it never reuses a token, even an
 // unacknowledged one. fenceReserve is how far ahead of the clock the ceiling is set.
 const fenceReserve = time.Minute
 
-// frameOpsMax bounds the size in bytes up to which several commits are combined in one log record
-// (a frame).
+// frameOpsMax bounds the bytes of the commits that are combined in one log record (a frame).
 const frameOpsMax = 4 << 20
 
 const pooledOpsBytesMax = 4 << 20

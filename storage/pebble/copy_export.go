@@ -52,7 +52,6 @@ func (s copyStore) exportRange(ctx context.Context, lower, upper []byte, visit f
 	}
 }
 
-// nextBatch reads from v until a batch is full or v has no more keys.
 func (s copyStore) nextBatch(v *view) (*transfer.Batch, error) {
 	b := &transfer.Batch{}
 	for size := 0; size < transfer.BatchBytes && b.Len() < transfer.BatchItems && v.next(); size += len(v.value) {
@@ -92,7 +91,6 @@ func (s copyStore) exportRecord(rec *claim.Record, encoded, value []byte) (int, 
 	return len(rec.Completion.Body), err
 }
 
-// exportRegistry decodes one key-value pair of the registry and adds it to b.
 func exportRegistry(b *transfer.Batch, key, value []byte) error {
 	payload, err := checkedPayload(key, value)
 	if err != nil {

@@ -19,8 +19,7 @@ const (
 	filterHashes     = 6
 	// One in auditEvery of the filter's "not present" answers is audited: it is checked against the
 	// store, to detect a corrupt filter.
-	auditEvery = 1024
-	// rebuildRetry is how long to wait after a rebuild that failed.
+	auditEvery   = 1024
 	rebuildRetry = 10 * time.Second
 )
 

@@ -17,12 +17,10 @@ import (
 // identityName is the file that marks a store as fully created and records its format.
 const identityName = "STORE"
 
-// identityFormat is the version of the on-disk format (keys, records and log) that this binary
-// writes.
+// identityFormat is the on-disk format (keys, records and log) that this binary writes.
 const identityFormat = 3
 
-// identityFormatMin is the oldest format that this binary opens. In that format, records do not
-// include their event's history.
+// identityFormatMin is the oldest format that this binary opens. Its records have no history.
 const identityFormatMin = 2
 
 type identity struct {
@@ -64,7 +62,6 @@ func (s *Store) readIdentity() (exists bool, err error) {
 	return true, nil
 }
 
-// writeIdentity durably creates the identity file with a new random ID.
 func (s *Store) writeIdentity() error {
 	var raw [16]byte
 	if _, err := rand.Read(raw[:]); err != nil {

@@ -9,8 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The first byte of a key gives its type. The comments below have the form "rest of the key →
-// value".
+// The first byte of a key gives its type. The comments show the rest of the key → the value.
 const (
 	registryPrefix = 'a' // see registry_keys.go
 	recordPrefix   = 'r' // tenant, consumer, 0, event ID → record

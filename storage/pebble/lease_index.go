@@ -59,7 +59,6 @@ func (l *leaseIndex) due(now claim.Time, after lease, limit int) (found []lease,
 	return found, more
 }
 
-// leaseChange adds or removes one index entry.
 type leaseChange struct {
 	lease
 	removed bool

@@ -97,8 +97,7 @@ func listOne(v *view, states []claim.State, page *storage.Page) error {
 	return nil
 }
 
-// addToPage adds rec without its result body, if it is in one of the given states or none are
-// given.
+// addToPage adds rec without its result body, unless the state filter excludes it.
 func addToPage(page *storage.Page, rec *claim.Record, states []claim.State) {
 	if len(states) > 0 && !slices.Contains(states, rec.Effective(page.Now)) {
 		return
@@ -111,7 +110,6 @@ func addToPage(page *storage.Page, rec *claim.Record, states []claim.State) {
 	page.Records = append(page.Records, *rec)
 }
 
-// listBounds returns the range of keys that a list may show.
 func listBounds(l storage.List) (lower, upper []byte, err error) {
 	if l.Prefix != "" && l.Consumer == "" {
 		return nil, nil, errors.New("list: a prefix requires a consumer")

@@ -196,8 +196,7 @@ func (m *memtable) prefetchSlots(hashes []uint64) {
 	runtime.KeepAlive(sum)
 }
 
-// prefetchOps loads the start of each operation into the CPU cache, so that the cache misses
-// overlap.
+// prefetchOps is like prefetchSlots, for the start of each operation.
 func (m *memtable) prefetchOps(items []sortItem) {
 	const line, lines = 64, 8
 	var sum byte

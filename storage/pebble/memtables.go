@@ -25,8 +25,8 @@ func (ms *memtables) get(hash uint64, key []byte) (op, bool) {
 	return op{}, false
 }
 
-// dueMin returns the earliest time bucket in which an unflushed record expires. Such records are
-// not yet in the on-disk expiry index that the sweep reads.
+// dueMin returns the earliest expiry, as a time bucket, that is missing from the on-disk index that
+// sweeps read. Records enter that index only when they are flushed.
 func (ms *memtables) dueMin() int64 {
 	earliest := ms.active.dueMin
 	for _, m := range ms.frozen {

@@ -44,7 +44,6 @@ func (r *keyRange) compare(a, b []byte) int {
 	return bytes.Compare(a, b)
 }
 
-// view returns an ascending view.
 func (s *Store) view(ctx context.Context, lower, upper []byte) (*view, error) {
 	return s.orderedView(ctx, lower, upper, false)
 }

@@ -37,7 +37,6 @@ type purgeBatch struct {
 	leases []leaseChange
 }
 
-// add adds the record that the iterator v is positioned on.
 func (p *purgeBatch) add(v *view) (bool, error) {
 	x, ok, err := storedLease(v.key, v.value)
 	if ok {
@@ -72,7 +71,6 @@ func (s *Store) purge(ctx context.Context, step storage.TenantStep, batch *purge
 	return nil
 }
 
-// purgeKeys deletes records, their bodies and their leases.
 func (s *Store) purgeKeys(ctx context.Context, lower []byte, batch *purgeBatch) (*commit, error) {
 	if err := s.lockToWrite(ctx); err != nil {
 		return nil, err

@@ -14,9 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Recent writes are in the store's memtables, which Store.mu guards. A flush moves them to the
-// Pebble database, called the engine. A large result body is stored under a separate key from its
-// record.
+// Recent writes are in the store's memtables, which Store.mu guards. A flush moves them to Pebble
+// (the engine). A large result body is stored under a separate key from its record.
 
 // readAll reads the records and result bodies for the keys, without holding Store.mu for the engine
 // reads. It checks the memtables before the engine, so a concurrent flush cannot hide a record.

@@ -124,7 +124,6 @@ func (s *Store) refresh(ks *keyset) error {
 	return nil
 }
 
-// fetch reads the records in ks.engine and their separate bodies.
 func (s *Store) fetch(ctx context.Context, ks *keyset) (err error) {
 	if err := s.readEngine(ctx, ks); err != nil {
 		return err
@@ -182,8 +181,7 @@ func (s *Store) decodeLoaded(ks *keyset, i int, key claim.Key, rec *claim.Record
 	return separateBody, nil
 }
 
-// readValue returns a copy of the engine's value for key, or the empty sentinel `deleted` if there
-// is none.
+// readValue returns a copy of the engine's value for key, or an empty slice if there is none.
 func (s *Store) readValue(key []byte) ([]byte, error) {
 	value, closer, err := s.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {

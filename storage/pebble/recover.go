@@ -13,7 +13,6 @@ import (
 // files, and to a memtable. It later flushes the memtable into the Pebble database, called the
 // engine. On startup, it applies the logged commits that were never flushed.
 
-// firstSegment is the number of a new store's first log segment.
 const firstSegment = 1
 
 // engineMeta records the last flushed commit and the first log segment that recovery must read.
@@ -37,8 +36,7 @@ func (s *Store) readMeta() (engineMeta, error) {
 	return engineMeta{m, binary.BigEndian.Uint64(v[metaLen:])}, errors.Join(err, closer.Close())
 }
 
-// recover applies the log's unflushed commits to the engine, starts a new log and returns the last
-// commit.
+// recover flushes the logged commits, starts a new log and returns the last commit.
 func (s *Store) recover() (meta, error) {
 	m, err := s.readMeta()
 	if err != nil {

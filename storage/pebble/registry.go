@@ -215,7 +215,6 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	return w.Next, wait, err
 }
 
-// readPlanInput reads the state that p.Plan needs.
 func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, error) {
 	a, err := s.state()
 	if err != nil {
@@ -273,7 +272,6 @@ func (s registryStore) proof(id registry.ID) (*registry.Applied, error) {
 	return &a, nil
 }
 
-// putChange writes a change as one commit.
 func putChange(b *builder, p *registry.Prepared, w *registry.World, next []registry.Next) {
 	a := registryState{last: w.Next, lastTenant: w.LastTenant}
 	for i := range next {

@@ -123,7 +123,6 @@ func badRegistryValue(key []byte) error {
 	return fmt.Errorf("%w: registry key %x", errBadRecord, key)
 }
 
-// registryState holds the last applied change and the highest tenant ID.
 type registryState struct {
 	last       registry.Applied
 	lastTenant claim.TenantID

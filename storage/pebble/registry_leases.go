@@ -53,8 +53,7 @@ func (s registryStore) Unlease(ctx context.Context, name string, fence claim.Fen
 	return err
 }
 
-// changeLease passes the named lease to the callback. If the callback returns true, it durably
-// stores the modified lease.
+// changeLease lets the callback edit a lease, and durably stores the edit if it returns true.
 func (s registryStore) changeLease(ctx context.Context, name string, change func(*registry.Lease, claim.Time) bool) (registry.Lease, error) {
 	l, wait, err := s.commitLease(ctx, name, change)
 	if err == nil {

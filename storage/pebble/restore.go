@@ -97,7 +97,6 @@ func (r *RestoreConfig) checkDirEmpty() error {
 	return nil
 }
 
-// finish verifies the store's contents, calls r.Finish and removes the marker file.
 func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
 	s, err := Open(Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock, restoring: true})
 	if errors.Is(err, storage.ErrDamaged) {
@@ -119,7 +118,6 @@ func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
 	return syncDir(r.FS, r.Dir)
 }
 
-// copyFiles copies and verifies the files in the manifest.
 func (r *RestoreConfig) copyFiles(ctx context.Context, m *Manifest) error {
 	from, to := r.FS.PathJoin(r.From, backupDB), r.FS.PathJoin(r.Dir, "db")
 	if err := m.checkNoExtraFiles(r.FS, from); err != nil {

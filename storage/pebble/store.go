@@ -225,7 +225,6 @@ func (s *Store) Ready(context.Context) error {
 
 func (s *Store) isClosing() bool { return isClosed(s.closing) }
 
-// checkUsable returns an error if the store is closed, corrupt or stalled.
 func (s *Store) checkUsable() error {
 	if s.isClosing() {
 		return storage.ErrClosed

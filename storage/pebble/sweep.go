@@ -40,8 +40,7 @@ type candidates struct {
 	oldest  *memtable
 }
 
-// candidate is a record that may be due. If its result body is stored under a separate key, the
-// body is not loaded.
+// candidate is a record that may be due. A separately stored result body is not loaded.
 type candidate struct {
 	claim.Record
 	separateBody bool
@@ -181,8 +180,7 @@ func parseSweepCursor(b []byte) (sweepCursor, error) {
 	return sweepCursor{slices.Clone(b[:expiryKeyLen]), int(n &^ cursorAllDue), n&cursorAllDue != 0}, nil
 }
 
-// readCandidates reads the candidates' records from the engine in key order, without blocking
-// claims.
+// readCandidates reads the candidates from the engine in key order, without blocking claims.
 func (s *Store) readCandidates(ctx context.Context, cand *candidates) (err error) {
 	// A record whose expiry moved appears in several entries.
 	slices.SortFunc(cand.keys, bytes.Compare)
@@ -276,12 +274,11 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 	return c, nil
 }
 
-// sweepFlushMin is the number of scanned keys that justifies a flush.
 const sweepFlushMin = 1000
 
-// flushAfterSweep requests a flush after the last step of a sweep. The deletion of consumed entries
-// takes effect only when it is flushed, and until then later sweeps would scan them again. Store.mu
-// is held.
+// flushAfterSweep requests a flush after a sweep's last step, if sweeps have scanned at least
+// sweepFlushMin keys since the previous request. The deletion of consumed entries takes effect only
+// when it is flushed, and until then later sweeps scan them again. Store.mu is held.
 func (s *Store) flushAfterSweep(cand candidates) {
 	if s.mu.swept += len(cand.keys); cand.cursor == nil && s.mu.swept >= sweepFlushMin {
 		s.mu.swept = 0

@@ -37,8 +37,7 @@ var (
 // backfillStep bounds the number of records that one step of a rebuild reads.
 const backfillStep = 256 << 10
 
-// appendUnfinishedKey appends the index key that corresponds to a record key, or to a bound of a
-// range of record keys.
+// appendUnfinishedKey appends the index key for a record key, or for a bound of a key range.
 func appendUnfinishedKey(dst, recordKey []byte) []byte {
 	if recordKey[0] != recordPrefix {
 		return append(dst, unfinishedUpper...)
@@ -51,8 +50,7 @@ func appendIndexedKey(dst, entry []byte) []byte {
 	return append(append(dst, recordPrefix), entry[len(unfinishedLower):]...)
 }
 
-// appendSummary encodes an index entry's value: the fields that decide a record's state at any
-// time.
+// appendSummary encodes an index entry's value: the fields that determine a record's state.
 func appendSummary(dst []byte, r *claim.Record) []byte {
 	var flags byte
 	if r.Policy.Hold {
@@ -91,8 +89,7 @@ type unfinishedIndex struct {
 	stale bool   // the next flush has to delete all older entries
 }
 
-// loadIndexState reads the index's stored state. seq is the sequence number of the engine's last
-// commit.
+// loadIndexState reads the index's stored state. seq identifies the engine's last commit.
 func (s *Store) loadIndexState(seq uint64) error {
 	x := &s.unfinished
 	value, closer, err := s.db.Get(indexStateKey)

@@ -59,7 +59,6 @@ const walPrefix = "wal."
 
 func segmentName(number uint64) string { return fmt.Sprintf("%s%06d", walPrefix, number) }
 
-// segment is one file of the log.
 type segment struct {
 	segmentHeader
 	off  int64    // where the next frame goes
@@ -67,8 +66,8 @@ type segment struct {
 	last uint64   // sequence number of its last commit, once sealed
 }
 
-// wal is the write-ahead log. Only the goroutine that syncs commits calls wal.write. mu guards the
-// state shared with the goroutine that flushes memtables.
+// wal is the write-ahead log. Calls of wal.write must not be concurrent. mu guards the state shared
+// with the goroutine that flushes memtables.
 type wal struct {
 	fs       vfs.FS
 	dir      string
@@ -104,7 +103,6 @@ func newWAL(cfg *Config) *wal {
 	return &wal{fs: cfg.FS, dir: cfg.Dir, sizeMax: cfg.LogSegmentBytes, elapsed: cfg.Monotonic}
 }
 
-// begin starts the log in a new segment.
 func (w *wal) begin(number uint64) error {
 	s, err := w.create(number, min(segmentBytesMin, w.sizeMax))
 	if err == nil {
@@ -297,8 +295,7 @@ func (w *wal) writeHeader(number uint64, size int64) (segment, error) {
 
 func (w *wal) path(number uint64) string { return w.fs.PathJoin(w.dir, segmentName(number)) }
 
-// replayStart returns the first segment that crash recovery must read once commits up to seq are
-// flushed.
+// replayStart returns the first segment that recovery needs once commits up to seq are flushed.
 func (w *wal) replayStart(seq uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -331,7 +328,6 @@ func (w *wal) releaseBefore(first uint64) error {
 	return errors.Join(errs...)
 }
 
-// bytes is the size of all segments.
 func (w *wal) bytes() (n int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

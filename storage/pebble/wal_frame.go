@@ -19,7 +19,6 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// frame holds the commits of one sync.
 type frame struct {
 	nonce uint64 // must match segmentHeader.nonce
 	first uint64 // sequence number of the first commit; in a sealing frame, of the next commit

@@ -37,7 +37,6 @@ func replay(fs vfs.FS, dir string, number, seq uint64, visit func(segment uint64
 	}
 }
 
-// readSegment returns a segment's whole file and its nonce.
 func readSegment(fs vfs.FS, dir string, number uint64) ([]byte, uint64, error) {
 	name := segmentName(number)
 	data, err := readFile(fs, fs.PathJoin(dir, name))

@@ -36,7 +36,6 @@ func invalid(field, format string, args ...any) error {
 	return &InvalidError{Field: field, Rule: fmt.Sprintf(format, args...)}
 }
 
-// checkName requires 1–128 characters from [A-Za-z0-9._/-].
 func checkName(field, name string) error {
 	if name == "" || len(name) > NameCharsMax {
 		return invalid(field, "has %d characters; it must have 1 to %d", len(name), NameCharsMax)

@@ -44,7 +44,6 @@ func (c *Change) Prepare() (*Prepared, error) {
 	return p, p.check()
 }
 
-// addRows encodes all writes and sorts them by Ref.
 func (p *Prepared) addRows(c *Change) (size int, err error) {
 	err = cmp.Or(
 		addWrites(p, c.Tenants, func(t *Tenant) row { return t }), addWrites(p, c.Consumers, func(v *Consumer) row { return v }),

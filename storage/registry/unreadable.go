@@ -72,7 +72,6 @@ func appendFault(faults *[]Fault, s *Stored, err error) {
 	*faults = append(*faults, f)
 }
 
-// decodeError returns nil if the row's document can be decoded.
 func (s *Stored) decodeError() error {
 	switch s.Ref.Kind {
 	case KindTenant:

@@ -10,7 +10,7 @@ import (
 )
 
 // Limits on data keys, which encrypt stored results. A tenant's or consumer's row holds them
-// wrapped (encrypted by a master key). The limits keep the row's size within DocumentMax.
+// wrapped (encrypted by a key-encryption key), and must fit in DocumentMax.
 const (
 	DataKeysMax     = 32
 	WrappedBytesMax = 512

@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Encrypting ("sealing") a completion replaces its body with ciphertext. The digest of the
-// plaintext could reveal a guessable result, so it is encrypted too. It is kept in the stored
+// Encrypting ("sealing") a completion replaces its body with ciphertext. The body's digest,
+// Completion.Sum, could reveal a guessable result, so it is encrypted too. It is kept in the stored
 // content type, where it remains available if the body is omitted.
 
 // A stored content type that starts with reservedByte has one of these prefixes.
@@ -28,7 +28,6 @@ var (
 
 func hasReservedPrefix(contentType string) bool { return strings.HasPrefix(contentType, reservedByte) }
 
-// isSealed reports whether a stored content type marks its body as encrypted.
 func isSealed(contentType string) bool { return strings.HasPrefix(contentType, sealedPrefix) }
 
 func escape(contentType string) string {

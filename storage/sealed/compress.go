@@ -11,8 +11,7 @@ import (
 )
 
 const (
-	// compressBytesMin is the smallest result body that is worth zstd's framing overhead and CPU
-	// time.
+	// compressBytesMin is the smallest body that is worth zstd's overhead and CPU time.
 	compressBytesMin = 512
 	// compressedPercentMax is the largest compressed size that is kept, relative to the original.
 	compressedPercentMax = 90

@@ -89,7 +89,6 @@ func (b binding) flag() byte {
 	return 0
 }
 
-// bindingOf returns the binding of a record's envelope, given the envelope's flags.
 func bindingOf(rec *claim.Record, flags byte) binding {
 	return binding{attempt: rec.AttemptID, fence: rec.Fence, byFence: flags&flagByFence != 0}
 }
@@ -150,7 +149,6 @@ func (r *recordCipher) seal(dst []byte, flags, payloadType byte, plain, sum []by
 	return r.gcm.Seal(dst, nonce[:], plain, r.aad(dst[at:at+headLen], payloadType, sum))
 }
 
-// open authenticates and decrypts an envelope.
 func (r *recordCipher) open(e *envelope, payloadType byte, sum []byte) ([]byte, error) {
 	plain, err := r.gcm.Open(nil, e.nonce, e.ciphertext, r.aad(e.head, payloadType, sum))
 	if err != nil {

@@ -25,7 +25,6 @@ type KEK interface {
 	Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error)
 }
 
-// kekLen is the length of a local key, in bytes.
 const kekLen = 32
 
 // ErrKEK means that a key-encryption key is malformed.
@@ -96,7 +95,6 @@ func (k *LocalKEK) Unwrap(_ context.Context, wrapped, aad []byte) ([]byte, error
 	return plain, nil
 }
 
-// newSecret generates a data key.
 func newSecret() (secret [32]byte) {
 	_, _ = rand.Read(secret[:]) // crypto/rand never returns an error
 	return secret

@@ -54,7 +54,6 @@ func (t *snapshot) keysForWrite(tenant claim.TenantID, consumer string) (o owner
 	return owner{tenant: tenant}, row.DataKeys, ok && !row.Deleted
 }
 
-// keys returns an owner's keys, and whether its row exists.
 func (t *snapshot) keys(o owner) ([]registry.DataKey, bool) {
 	if o.consumer != "" {
 		c, ok := t.consumers[o]

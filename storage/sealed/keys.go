@@ -9,8 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// ErrShredded means that a [DataKey] was destroyed, so the results that it encrypted are
-// permanently unreadable.
+// ErrShredded means that a [DataKey] was destroyed, so its results are permanently unreadable.
 var ErrShredded = errors.New("the data key was shredded")
 
 // KeyRing provides data keys. Implementations are safe for concurrent use. Any error other than

@@ -42,7 +42,6 @@ type omissionLog struct {
 	}
 }
 
-// report logs an omitted result, unless its cause was logged recently.
 func (l *omissionLog) report(ctx context.Context, reason cause, key *claim.Key, err error) {
 	if l.logger == nil {
 		return

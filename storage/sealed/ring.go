@@ -14,17 +14,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Stored results are encrypted with data keys. Each data key is itself stored wrapped (encrypted)
-// by a key-encryption key, or KEK. Shredding a data key destroys it, which makes its results
-// unreadable for good.
+// Stored results are encrypted with data keys, which are stored wrapped (encrypted) by a
+// key-encryption key, or KEK. Shredding a data key destroys it and makes its results unreadable.
 
 const (
 	// CallTimeoutDefault is the default of RingConfig.CallTimeout.
 	CallTimeoutDefault = 2 * time.Second
 	// RetryAfterDefault is the default of RingConfig.RetryAfter.
 	RetryAfterDefault = time.Second
-	// SecretsMax bounds the cache of unwrapped keys. A full cache is cleared and refilled on
-	// demand.
+	// SecretsMax bounds the cache of unwrapped keys. A full cache is cleared.
 	SecretsMax = 1 << 16
 	// conflictsMax bounds the tries of a registry write that conflicts with other writers.
 	conflictsMax = 8

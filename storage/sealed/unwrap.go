@@ -13,9 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// Data keys encrypt stored results. Each is kept in the registry row of its owner, a tenant or a
-// consumer, and is wrapped (encrypted) by a key-encryption key (KEK), which may be a remote
-// service.
+// Data keys encrypt stored results. Each is kept in the registry row of its owner, a tenant or
+// consumer, wrapped (encrypted) by a key-encryption key (KEK), which may be a remote service.
 
 // wrapAAD returns the additional authenticated data for wrapping a data key. It includes the owner
 // and the key's ID, so a wrapped key that is copied to another row cannot be unwrapped.
@@ -88,7 +87,6 @@ func (r *Ring) cacheSecret(id secretID, dk DataKey) {
 	r.mu.secrets[id] = dk
 }
 
-// inBackoff reports whether the key or its KEK failed recently.
 func (r *Ring) inBackoff(id secretID, kek string) bool {
 	now := r.cfg.Clock()
 	r.mu.RLock()
@@ -112,7 +110,6 @@ func (r *Ring) startBackoff(id secretID, kek string, timedOut bool) {
 	r.mu.keyBackoff[id] = until
 }
 
-// wrap encrypts a data key.
 func (r *Ring) wrap(ctx context.Context, kek KEK, o owner, dk DataKey, created claim.Time) (registry.DataKey, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()

@@ -42,7 +42,6 @@ func (timestamps) element() uint32 { return pgtype.TimestamptzOID }
 func (intervals) element() uint32  { return pgtype.IntervalOID }
 
 const (
-	// arrayHead is the size of the header of an array, in bytes.
 	arrayHead = 20
 	// sizeLen is the size of each element's length prefix, in bytes.
 	sizeLen = 4
@@ -157,7 +156,6 @@ func (a intervals) appendTo(buf []byte) []byte {
 // arrayCodec encodes this package's arrays, and delegates all other values to pgx's codec.
 type arrayCodec struct{ pgtype.Codec }
 
-// arrayTypes are the types of parameters whose codecs are replaced.
 var arrayTypes = []uint32{
 	pgtype.Int2ArrayOID, pgtype.Int8ArrayOID, pgtype.BoolArrayOID, pgtype.TextArrayOID, pgtype.ByteaArrayOID,
 	pgtype.UUIDArrayOID, pgtype.TimestamptzArrayOID, pgtype.IntervalArrayOID,

@@ -238,7 +238,6 @@ func (s *Store) bounds() storetime.Bounds {
 	return storetime.Bounds{Low: now, Expected: 1} // no real reading is near Expected, so statements ignore the database's clock and use Low
 }
 
-// observeClock records a reading of the database's clock.
 func (s *Store) observeClock(reading claim.Time) {
 	if s.cfg.Clock == nil {
 		s.shared.reading.Store(int64(reading))

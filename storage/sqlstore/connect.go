@@ -184,7 +184,6 @@ func (c *connector) parameterError(name string) error {
 		ErrMismatch, name, pgx.Identifier{c.config.ConnConfig.User}.Sanitize(), setting)
 }
 
-// checkDialect rejects a connection to another kind of database.
 func (c *connector) checkDialect(_ context.Context, conn *pgx.Conn) error {
 	if got := serverDialect(conn.PgConn()); got != c.dialect {
 		return fmt.Errorf("sqlstore: %w: the URL scheme is for %s, but the server is %s", ErrMismatch, c.dialect, got)

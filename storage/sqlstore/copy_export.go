@@ -205,7 +205,6 @@ func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []cla
 	return page, outOfLine, err
 }
 
-// loadBodies reads out-of-line bodies into their records.
 func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, outOfLine []int64) error {
 	var wanted []int
 	for i := range records {

@@ -33,7 +33,6 @@ const (
 	PostgresMajorMin  = 15
 )
 
-// isolation returns c, or the dialect's default if c is empty.
 func (d Dialect) isolation(c Isolation) Isolation {
 	switch {
 	case c != "":

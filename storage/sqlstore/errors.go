@@ -33,7 +33,8 @@ const (
 	classStale
 	// classOverloaded: retry after a longer backoff.
 	classOverloaded
-	// classBusy: no pooled connection became free in time. Retry only if an earlier try was sent.
+	// classBusy: no pooled connection became free in time, or claims are paused after a failover
+	// lost commits. Retry only if an earlier try was sent.
 	classBusy
 	// classCorrupt: stored data cannot be read.
 	classCorrupt
@@ -122,7 +123,6 @@ func classOf(pg *pgconn.PgError) errorClass {
 	return classPermanent
 }
 
-// sqlState returns the SQLSTATE of err, or "".
 func sqlState(err error) string {
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) {

@@ -104,8 +104,8 @@ func readRows(rows pgx.Rows, q query) error {
 }
 
 // retry calls fn on a connection of p until it succeeds, fails permanently, or runs out of retries
-// or time. Canceling ctx takes effect only between tries. A running try is bounded by
-// Config.CallTimeout.
+// or time. Canceling ctx takes effect only between tries. A running try is bounded by ctx's
+// deadline and the pool's call timeout.
 //
 // Most code should use exec or transact instead. Only the startup checks and the code that
 // maintains store time call retry directly, because exec depends on them.

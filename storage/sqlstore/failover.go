@@ -19,8 +19,7 @@ import (
 // and transaction IDs of its latest commits, and verifies that each new primary has them. A
 // timeline is PostgreSQL's number for a branch of the WAL, and changes at every failover.
 
-// lossesMax bounds the detected losses that are kept until AcknowledgeLoss. Further ones are only
-// logged.
+// lossesMax bounds the losses that are kept until AcknowledgeLoss. Further ones are only logged.
 const lossesMax = 16
 
 var (
@@ -115,9 +114,9 @@ type walTracker struct {
 	mu struct {
 		sync.Mutex
 		walPosition
-		// xids is a ring buffer of the latest transaction IDs, as long as the number of
-		// connections. These transactions may have committed beyond lsn, so they are verified by ID
-		// instead.
+		// xids is a ring buffer of the latest transaction IDs. Its size is the store's maximum
+		// number of connections. These transactions' commit records may lie beyond lsn, so a new
+		// primary is checked for them by ID.
 		xids   []int64
 		losses []HistoryLoss
 	}

@@ -47,8 +47,8 @@ type recordReader struct {
 	bounds storetime.Bounds  // converts the database's clock to store time, as the statement does
 	sentAt claim.Time        // store time when the statement was sent
 	clock  claim.Time        // the latest database clock reading in a row
-	now    claim.Time        // that reading, converted to store time
-	at     storetime.Reading // the store time and clock offset that the statement derived from that reading
+	now    claim.Time        // statementTime.Now, or a later store time that another call has observed; see asOf
+	at     storetime.Reading // that reading as store time, exactly as the statement computed it for its writes
 }
 
 func (s *Store) newRecordReader(k *keyArrays, b storetime.Bounds, results *batchResults) *recordReader {

@@ -12,8 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pings is how many times Inspect reads the database's clock. It uses the reading with the shortest
-// round trip.
+// pings is how many times Inspect reads the database's clock. It uses the fastest round trip.
 const pings = 5
 
 // Inspection describes a database for diagnostics, including settings that Open would reject.
@@ -173,7 +172,6 @@ func withDiagnosticConn(ctx context.Context, c Config, fn func(context.Context, 
 	return fn(ctx, conn)
 }
 
-// tlsVersion is empty for a connection without TLS.
 func tlsVersion(c net.Conn) string {
 	if secure, ok := c.(*tls.Conn); ok {
 		return tls.VersionName(secure.ConnectionState().Version)

@@ -92,7 +92,6 @@ func smallTables(ctx context.Context, conn *pgx.Conn) (map[string]bool, error) {
 	return small, nil
 }
 
-// splitScans separates the scans of small tables from the others.
 func splitScans(names []string, isSmall map[string]bool) (large, small []string) {
 	for _, name := range names {
 		if table, _, _ := strings.Cut(name, "@"); isSmall[table] {
@@ -104,7 +103,6 @@ func splitScans(names []string, isSmall map[string]bool) (large, small []string)
 	return large, small
 }
 
-// claimStatements returns the names of the statements that read or write claim tables.
 func claimStatements(d Dialect) []string {
 	return slices.DeleteFunc(statementNames(), func(name string) bool { return !readsClaims.MatchString(statement(name).of(d)) })
 }
@@ -233,7 +231,6 @@ var examples = map[string]string{
 	"INTERVAL[]":    `{"1 second","2 seconds"}`,
 }
 
-// withExamples puts example values in the place of parameters.
 func withExamples(sql string) (string, error) {
 	types := parameterTypes(sql)
 	for i, t := range types {

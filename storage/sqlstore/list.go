@@ -168,8 +168,7 @@ func (l *listing) queries() []query {
 	return queries
 }
 
-// readHorizon reads the last key examined in one shard, and keeps the smallest such key in
-// l.horizon.
+// readHorizon reads the last key examined in one shard, and keeps the smallest in l.horizon.
 func (l *listing) readHorizon(r row) error {
 	k := claim.Key{Tenant: l.Tenant, Consumer: r.text(), EventID: r.text()}
 	if l.horizon == nil || less(&k, l.horizon) {

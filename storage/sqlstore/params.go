@@ -74,7 +74,6 @@ func sortKeys(count int, key func(int) *claim.Key) *keyArrays {
 	return k
 }
 
-// subset returns the keys at the given positions.
 func (k *keyArrays) subset(positions []int) *keyArrays {
 	if len(positions) == len(k.position) && slices.IsSorted(positions) {
 		return k
@@ -95,10 +94,8 @@ func (k *keyArrays) item(n int16) (int, error) {
 	return k.order[n], nil
 }
 
-// args returns the positions and the key columns.
 func (k *keyArrays) args() []any { return []any{k.position, k.shard, k.tenant, k.consumer, k.event} }
 
-// columns returns the key columns without the positions.
 func (k *keyArrays) columns() []any { return []any{k.shard, k.tenant, k.consumer, k.event} }
 
 // scalars replaces each one-element array with its element. It is for batches of one item, whose

@@ -13,7 +13,6 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// registryStore implements the registry on a Store's connection pools.
 type registryStore struct{ *Store }
 
 var _ registry.Registry = registryStore{}

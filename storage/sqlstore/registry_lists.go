@@ -36,8 +36,7 @@ func (c registryCursor) encode(list byte, kind registry.Kind, scope registry.Sco
 	return appendChecksum(b)
 }
 
-// decodeRegistryCursor returns storage.ErrCursor for an invalid cursor. An empty one starts the
-// list.
+// decodeRegistryCursor is the inverse of encode. An empty cursor starts the list.
 func decodeRegistryCursor(list byte, kind registry.Kind, scope registry.Scope, b []byte) (registryCursor, error) {
 	if len(b) == 0 {
 		return listStart, nil

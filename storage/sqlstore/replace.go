@@ -106,7 +106,6 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, suspect bo
 	return g
 }
 
-// swapCompletion returns the completion that a swap stores, or nil.
 func swapCompletion(sw *claim.Swap) *claim.Completion {
 	switch {
 	case sw.Kind == claim.ResolveComplete:

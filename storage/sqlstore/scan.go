@@ -9,8 +9,7 @@ import (
 // scanPage is how many keys one statement of a scan reads.
 const scanPage = 1000
 
-// Scan implements storage.Store, a page at a time in the order of the primary
-// key.
+// Scan implements storage.Store, a page at a time in primary key order.
 func (s *Store) Scan(ctx context.Context, visit func(claim.Key) error) error {
 	var last claim.Key
 	shard := int16(-1)
@@ -34,7 +33,6 @@ func (s *Store) Scan(ctx context.Context, visit func(claim.Key) error) error {
 	}
 }
 
-// scanPage reads the page of keys that follows the given shard and key.
 func (s *Store) scanPage(ctx context.Context, shard int16, after claim.Key) (page []claim.Key, last int16, err error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, 0, err

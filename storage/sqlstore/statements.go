@@ -140,8 +140,7 @@ func fileText(name string) (string, error) {
 	return strings.TrimSpace(strings.Join(body, "")), nil
 }
 
-// shardJoin matches a join condition on the shard column, which is the first column of the primary
-// key.
+// shardJoin matches a join condition on the shard, the first column of the primary key.
 var shardJoin = regexp.MustCompile(`\b([cr])\.shard = ([ir])\.shard\b`)
 
 // forceKeyLookup rewrites "a.shard = b.shard" as "= ANY (ARRAY[...])", which forces PostgreSQL to
@@ -153,7 +152,6 @@ func forceKeyLookup(sql string) string {
 	return shardJoin.ReplaceAllString(sql, "$1.shard = ANY (ARRAY[$2.shard])")
 }
 
-// statementNames lists the statements in queries/.
 func statementNames() []string {
 	files, err := fs.Glob(queryFiles, "queries/*.sql")
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Transition implements storage.Store: it completes, extends or releases claims. It takes one
-// database round trip, and a second one if a completion's conditional update matches no row.
+// Transition implements storage.Store: it completes, extends or releases claims, with one
+// concurrent round trip for each of the three. A completion that updates no row needs a second.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
 }

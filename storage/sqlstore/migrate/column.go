@@ -36,7 +36,6 @@ END $migration$`
 // blocking, so it does not need addColumnBlock.
 func (s Step) addsColumn() bool { return s.dialect == Postgres && addColumn.MatchString(s.SQL) }
 
-// statement returns the SQL to send for the step.
 func (s Step) statement() string {
 	if !s.addsColumn() {
 		return s.SQL

@@ -85,7 +85,6 @@ func isTransient(err error) bool {
 		errors.Is(err, context.DeadlineExceeded) // the try's own timeout; retry has already checked the caller's context
 }
 
-// sqlState returns the SQLSTATE of err, or "".
 func sqlState(err error) string {
 	var pgErr *pgconn.PgError
 	if errors.As(err, &pgErr) {

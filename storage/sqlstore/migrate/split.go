@@ -36,7 +36,6 @@ func split(text string) ([]string, error) {
 	return statements, nil
 }
 
-// withoutComment strips a line's comment and trailing whitespace.
 func withoutComment(line string) (string, error) {
 	var quote byte // the open quote character, or 0
 scan:

@@ -20,7 +20,6 @@ const (
 	offersMax     = 2                // a client may request TLS and GSSAPI encryption once each
 )
 
-// accept takes connections until the listener is closed.
 func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
 	for {
 		client, err := listener.Accept()

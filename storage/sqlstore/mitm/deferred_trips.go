@@ -61,7 +61,6 @@ func (p *Proxy) Redeliver(ctx context.Context) (int, error) {
 	return len(duplicates), nil
 }
 
-// saveDuplicate stores a trip for Redeliver.
 func (p *Proxy) saveDuplicate(startup *pgproto3.StartupMessage, t *trip) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,7 +173,6 @@ func (s *session) twiceLate(t *trip) error {
 	return s.write(r.all())
 }
 
-// finishDeferred records the result of a pending trip.
 func (p *Proxy) finishDeferred(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

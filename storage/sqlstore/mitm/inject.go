@@ -110,7 +110,6 @@ func (s *session) lose(t *trip, f Fault) error {
 	return s.fail(f, s.status)
 }
 
-// fail sends the fault's error, followed by ReadyForQuery unless the error is fatal.
 func (s *session) fail(f Fault, status byte) error {
 	if f.fatal() {
 		return s.write(encode(f.response()))
@@ -175,7 +174,6 @@ func (s *session) send(t *trip, raw []byte, stream bool) (*reply, error) {
 	}
 }
 
-// copyIn forwards the client's COPY data.
 func (s *session) copyIn(t *trip, r *reply) error {
 	for {
 		f, err := s.readCopy()

@@ -61,7 +61,6 @@ func (r *reply) add(f frame) (toClient bool, err error) {
 
 func (r *reply) all() []byte { return slices.Concat(r.frames...) }
 
-// untilReady is the reply without ReadyForQuery.
 func (r *reply) untilReady() []byte {
 	return slices.Concat(r.frames[:max(0, len(r.frames)-1)]...)
 }

@@ -87,7 +87,6 @@ func (s *session) serve() {
 
 var errTerminated = errors.New("the client sent Terminate")
 
-// readTrip collects the client's messages to the end of a trip.
 func (s *session) readTrip() (*trip, error) {
 	t := &trip{rewrite: s.proxy.config.Rewrite}
 	for {
@@ -124,7 +123,6 @@ func (s *session) read() (frame, error) {
 	return readFrame(s.fromClient)
 }
 
-// flush forwards the trip's unsent messages.
 func (s *session) flush(t *trip) error {
 	if _, err := s.expectReply(true, false); err != nil {
 		return err

@@ -57,7 +57,6 @@ type nameChange struct {
 // statement can have this name, because names end at their first zero byte.
 const portalClosed = "\x00"
 
-// names are the prepared statements and portals of a connection.
 type names struct {
 	statements map[string]*statement
 	portals    map[string]string // SQL by portal name; stale entries are harmless
@@ -74,7 +73,6 @@ func (n *names) confirm(changes []nameChange, confirmed int) {
 	}
 }
 
-// add appends a message to the trip.
 func (t *trip) add(f frame, known *names) (err error) {
 	switch f.kind() {
 	case toServerParse:
@@ -185,7 +183,6 @@ var (
 	beginsWithBegin  = regexp.MustCompile(`(?is)^\s*(begin|start\s+transaction)\b`)
 )
 
-// endsTransaction reports whether the trip's last statement is COMMIT or ROLLBACK.
 func (t *trip) endsTransaction() bool {
 	return len(t.SQL) > 0 && endOfTransaction.MatchString(t.SQL[len(t.SQL)-1])
 }

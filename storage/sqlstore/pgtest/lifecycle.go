@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// shutdownTimeout is long enough for PostgreSQL to flush its buffers to disk during a clean
-// shutdown.
+// shutdownTimeout gives PostgreSQL time to flush its buffers during a clean shutdown.
 const shutdownTimeout = time.Minute
 
 // Kill simulates a crash, so the next Start recovers from the WAL. A paused server exits without

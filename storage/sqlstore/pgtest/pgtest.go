@@ -169,7 +169,6 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// makeDir creates a temporary directory with a data subdirectory, both owned by the account.
 func makeDir(parent string, owner account) (_ string, err error) {
 	tmp, err := os.MkdirTemp(parent, "pgtest-")
 	if err != nil {
@@ -198,7 +197,6 @@ func (s *Server) dataDir() string { return filepath.Join(s.dir, "data") }
 
 func (s *Server) logFile() string { return filepath.Join(s.dir, "log") }
 
-// url returns the URL of a database, with extra runtime parameters.
 func (s *Server) url(database string, parameters url.Values) string {
 	u := url.URL{Scheme: "postgres", User: url.User(role), Host: s.Addr(), RawQuery: "sslmode=disable"}
 	if s.external != nil {

@@ -56,7 +56,6 @@ type postmaster struct {
 	exited chan struct{} // closed once cmd.ProcessState is set
 }
 
-// create runs initdb, starts the server on a free port and creates the database.
 func (s *Server) create(ctx context.Context) error {
 	if err := s.initdb(ctx); err != nil {
 		return err
@@ -168,7 +167,6 @@ func (s *Server) args() []string {
 	return args
 }
 
-// awaitReady polls until the server responds or exits, for at most readyWait.
 func (s *Server) awaitReady(ctx context.Context, main *postmaster) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWait)
 	defer cancel()
@@ -224,7 +222,6 @@ func (m *postmaster) exitReport() string {
 	return fmt.Sprintf("%v; its log ends with:\n%s", m.cmd.ProcessState, m.logTail())
 }
 
-// logTail returns the last log lines of this process.
 func (m *postmaster) logTail() string {
 	info, err := m.log.Stat()
 	if err != nil {

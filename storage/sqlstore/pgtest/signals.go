@@ -26,7 +26,6 @@ type process struct {
 	state byte // as in proc(5): T is stopped by a signal
 }
 
-// freeze stops all processes of the server.
 func (m *postmaster) freeze() error {
 	ticker := time.NewTicker(freezePoll)
 	defer ticker.Stop()
