@@ -73,96 +73,96 @@ func New(c Config) (*Store, error) {
 // InsertOrGet implements storage.Store. An item counts as applied if this call created its record,
 // judging by the version, attempt ID and claim time.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	o := s.begin(ctx, insertOrGet)
-	found, err := s.Store.InsertOrGet(o.ctx, reqs)
+	call := s.begin(ctx, insertOrGet)
+	found, err := s.Store.InsertOrGet(call.ctx, reqs)
 	applied := 0
 	for i := range min(len(found), len(reqs)) {
 		if r := &found[i].Record; found[i].Err == nil && r.State != claim.Absent && r.Version == 1 && r.AttemptID == reqs[i].Attempt && r.ClaimedAt == found[i].Now {
 			applied++
 		}
 	}
-	o.countItems(found)
-	o.end(len(reqs), applied, err)
+	call.countItems(found)
+	call.end(len(reqs), applied, err)
 	return found, err
 }
 
 // Get implements storage.Store.
 func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
-	o := s.begin(ctx, get)
-	found, err := s.Store.Get(o.ctx, keys)
-	o.countItems(found)
-	o.end(len(keys), 0, err)
+	call := s.begin(ctx, get)
+	found, err := s.Store.Get(call.ctx, keys)
+	call.countItems(found)
+	call.end(len(keys), 0, err)
 	return found, err
 }
 
 // Transition implements storage.Store.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	o := s.begin(ctx, transition)
-	found, err := s.Store.Transition(o.ctx, ts)
-	o.end(len(ts), o.countItems(found), err)
+	call := s.begin(ctx, transition)
+	found, err := s.Store.Transition(call.ctx, ts)
+	call.end(len(ts), call.countItems(found), err)
 	return found, err
 }
 
 // Replace implements storage.Store.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	o := s.begin(ctx, replace)
-	found, err := s.Store.Replace(o.ctx, swaps)
-	o.end(len(swaps), o.countItems(found), err)
+	call := s.begin(ctx, replace)
+	found, err := s.Store.Replace(call.ctx, swaps)
+	call.end(len(swaps), call.countItems(found), err)
 	return found, err
 }
 
 // Sweep implements storage.Store. It counts scanned candidates as items.
 func (s *Store) Sweep(ctx context.Context, step storage.Sweep) (storage.Swept, error) {
-	o := s.begin(ctx, sweep)
-	swept, err := s.Store.Sweep(o.ctx, step)
-	o.end(swept.Looked, swept.Deleted, err)
+	call := s.begin(ctx, sweep)
+	swept, err := s.Store.Sweep(call.ctx, step)
+	call.end(swept.Looked, swept.Deleted, err)
 	return swept, err
 }
 
 // Lapsed implements storage.Store. It counts scanned candidates as items.
 func (s *Store) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lapses, error) {
-	o := s.begin(ctx, lapsed)
-	lapses, err := s.Store.Lapsed(o.ctx, step)
-	o.end(lapses.Looked, 0, err)
+	call := s.begin(ctx, lapsed)
+	lapses, err := s.Store.Lapsed(call.ctx, step)
+	call.end(lapses.Looked, 0, err)
 	return lapses, err
 }
 
 // List implements storage.Store. It counts returned records as items.
 func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) {
-	o := s.begin(ctx, list)
-	page, err := s.Store.List(o.ctx, l)
-	o.end(len(page.Records), 0, err)
+	call := s.begin(ctx, list)
+	page, err := s.Store.List(call.ctx, l)
+	call.end(len(page.Records), 0, err)
 	return page, err
 }
 
 // Scan implements storage.Store. It counts visited keys as items.
-func (s *Store) Scan(ctx context.Context, each func(claim.Key) error) error {
-	o := s.begin(ctx, scan)
+func (s *Store) Scan(ctx context.Context, visit func(claim.Key) error) error {
+	call := s.begin(ctx, scan)
 	keys := 0
-	err := s.Store.Scan(o.ctx, func(k claim.Key) error {
+	err := s.Store.Scan(call.ctx, func(k claim.Key) error {
 		keys++
-		return each(k)
+		return visit(k)
 	})
-	o.end(keys, 0, err)
+	call.end(keys, 0, err)
 	return err
 }
 
 // Tally implements storage.Store. It counts tallied records as items.
 func (s *Store) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
-	o := s.begin(ctx, tally)
-	tallied, err := s.Store.Tally(o.ctx, step)
+	call := s.begin(ctx, tally)
+	tallied, err := s.Store.Tally(call.ctx, step)
 	keys := 0
 	for _, counts := range tallied.Counts {
 		keys += int(counts.Keys)
 	}
-	o.end(keys, 0, err)
+	call.end(keys, 0, err)
 	return tallied, err
 }
 
 // Purge implements storage.Store. It counts scanned records as items.
 func (s *Store) Purge(ctx context.Context, step storage.TenantStep) (storage.Purged, error) {
-	o := s.begin(ctx, purge)
-	purged, err := s.Store.Purge(o.ctx, step)
-	o.end(purged.Looked, purged.Deleted, err)
+	call := s.begin(ctx, purge)
+	purged, err := s.Store.Purge(call.ctx, step)
+	call.end(purged.Looked, purged.Deleted, err)
 	return purged, err
 }

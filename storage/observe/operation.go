@@ -128,12 +128,12 @@ type activeCall struct {
 }
 
 func (s *Store) begin(ctx context.Context, op operation) activeCall {
-	o := activeCall{ctx: ctx, store: s, metrics: &s.ops[op]}
+	call := activeCall{ctx: ctx, store: s, metrics: &s.ops[op]}
 	if s.tracer != nil && trace.SpanContextFromContext(ctx).IsSampled() {
-		o.ctx, o.span = s.tracer.Start(ctx, "store "+o.metrics.label, trace.WithSpanKind(trace.SpanKindInternal))
+		call.ctx, call.span = s.tracer.Start(ctx, "store "+call.metrics.label, trace.WithSpanKind(trace.SpanKindInternal))
 	}
-	o.start = s.clock()
-	return o
+	call.start = s.clock()
+	return call
 }
 
 // countItems adds failed items to the metrics, and returns the number of applied items.

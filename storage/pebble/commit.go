@@ -66,7 +66,7 @@ func (b *builder) put(key []byte, rec, old *claim.Record, oldSeparateBody bool) 
 	case separateBody:
 		b.bodyKey = appendBodyKey(b.bodyKey[:0], key)
 		start := len(b.ops)
-		b.ops = append(beginOp(b.ops, opBody, 0, b.bodyKey), rec.Completion.Body...)
+		b.ops = append(beginOp(b.ops, opValue, 0, b.bodyKey), rec.Completion.Body...)
 		endOp(b.ops, start)
 	case oldSeparateBody:
 		b.bodyKey = appendBodyKey(b.bodyKey[:0], key)
@@ -101,12 +101,12 @@ func (s *Store) lockToWrite(ctx context.Context) error {
 	if !full() {
 		return nil
 	}
-	wake := context.AfterFunc(ctx, func() {
+	stopWaking := context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.flushDone.Broadcast()
 	})
-	defer wake()
+	defer stopWaking()
 	for full() {
 		if s.isClosing() {
 			s.mu.Unlock()

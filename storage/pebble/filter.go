@@ -209,7 +209,7 @@ func (s *Store) RebuildFilter(ctx context.Context) error {
 	f.next = next
 	before := f.records.Load()
 	s.mu.Unlock()
-	count, err := s.readKeys(ctx, next)
+	count, err := s.fillFilter(ctx, next)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.next = nil

@@ -14,19 +14,19 @@ import (
 // registry rows, result bodies, store metadata, the index of unfinished claims, records, and the
 // expiry index.
 func (s *Store) writeTable(w *sstable.Writer, m *memtable, segment uint64) error {
-	var bodies []sortItem
+	var others []sortItem
 	records := make([]sortItem, 0, m.used)
 	m.eachNewest(func(r ref, o op) {
 		if o.key[0] != recordPrefix { // registry keys and body keys are adjacent, so they are sorted together
-			bodies = append(bodies, sortItem{eightBytes(o.key), r})
+			others = append(others, sortItem{eightBytes(o.key), r})
 		} else {
 			records = append(records, sortItem{eightBytes(o.key[len(m.shared):]), r})
 		}
 	})
-	m.sort(bodies, 0)
+	m.sort(others, 0)
 	m.sort(records, len(m.shared))
 	index := expiryIndex{seq: m.meta.seq, buckets: map[int64]*bucketEntries{}}
-	if err := writeOps(w, m, bodies, &index); err != nil {
+	if err := writeOps(w, m, others, &index); err != nil {
 		return err
 	}
 	if err := w.Set(metaKey, binary.BigEndian.AppendUint64(m.meta.append(nil), segment)); err != nil {

@@ -23,7 +23,7 @@ func TestOpsAreReadAsWritten(t *testing.T) {
 	t.Parallel()
 	var b []byte
 	want := []op{
-		{kind: opBody, key: []byte("bk"), value: []byte("body")},
+		{kind: opValue, key: []byte("bk"), value: []byte("body")},
 		{kind: opRecord, bucket: -3, key: []byte("rk"), value: []byte("v")},
 		{kind: opRecordDue, bucket: 1 << 60, key: []byte("rk2"), value: bytes.Repeat([]byte("v"), 70_000)},
 		{kind: opDelete, key: []byte("rk")},

@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// memtables holds the recent writes that have not been flushed to Pebble yet. The active memtable
+// memtableSet holds the recent writes that have not been flushed to Pebble yet. The active memtable
 // receives new writes, and the frozen ones await a flush, oldest first. Store.mu guards the struct.
-type memtables struct {
+type memtableSet struct {
 	active *memtable
 	frozen []*memtable
 }
 
 // get returns the newest operation on key in any memtable.
-func (ms *memtables) get(hash uint64, key []byte) (op, bool) {
+func (ms *memtableSet) get(hash uint64, key []byte) (op, bool) {
 	if o, ok := ms.active.get(hash, key); ok {
 		return o, true
 	}
@@ -27,7 +27,7 @@ func (ms *memtables) get(hash uint64, key []byte) (op, bool) {
 
 // dueMin returns the earliest expiry, as a time bucket, that is missing from the on-disk index that
 // sweeps read. Records enter that index only when they are flushed.
-func (ms *memtables) dueMin() int64 {
+func (ms *memtableSet) dueMin() int64 {
 	earliest := ms.active.dueMin
 	for _, m := range ms.frozen {
 		earliest = min(earliest, m.dueMin)
@@ -36,12 +36,12 @@ func (ms *memtables) dueMin() int64 {
 }
 
 // all returns the memtables, oldest first.
-func (ms *memtables) all() []*memtable { return append(slices.Clip(ms.frozen), ms.active) }
+func (ms *memtableSet) all() []*memtable { return append(slices.Clip(ms.frozen), ms.active) }
 
 // snapshot returns the encoded operations that a scan of a key range needs, oldest first for each
 // key. It may include operations outside the range. Registry rows and activity rows (traffic counts
 // and event history) have separate lists, so that scanning them skips the operations on claims.
-func (ms *memtables) snapshot(lower, upper []byte) (chunks [][]byte) {
+func (ms *memtableSet) snapshot(lower, upper []byte) (chunks [][]byte) {
 	for _, m := range ms.all() {
 		if lower[0] != registryPrefix {
 			chunks = append(chunks, m.chunks...)

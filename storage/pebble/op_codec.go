@@ -6,7 +6,7 @@ import "encoding/binary"
 // log and memtables hold in the same encoding. Flushing a memtable converts them to Pebble's
 // format.
 const (
-	opBody        = 1 + iota // put a value other than a record: a result body, or a registry or activity row
+	opValue       = 1 + iota // put a value other than a record: a result body, or a registry or activity row
 	opRecord                 // put a record
 	opRecordDue              // put a record that needs a new entry in the expiry index
 	opDelete                 // delete one key
@@ -63,7 +63,7 @@ func parseOp(b []byte) (o op, ok bool) {
 		o.bucket = int64(binary.LittleEndian.Uint64(b[at:]))
 		at += opBucketLen
 	}
-	if o.kind < opBody || o.kind > opDeleteRange {
+	if o.kind < opValue || o.kind > opDeleteRange {
 		return op{}, false
 	}
 	klen, vlen := int(binary.LittleEndian.Uint16(b[1:])), int(binary.LittleEndian.Uint32(b[3:]))

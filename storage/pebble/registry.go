@@ -114,22 +114,22 @@ func (s registryStore) write(ctx context.Context, fill func(*builder)) (wait fun
 // set adds an operation that stores a registry value.
 func (b *builder) set(key, payload []byte) {
 	start := len(b.ops)
-	b.ops = append(beginOp(b.ops, opBody, 0, key), withChecksum(key, payload)...)
+	b.ops = append(beginOp(b.ops, opValue, 0, key), withChecksum(key, payload)...)
 	endOp(b.ops, start)
 }
 
-func (s registryStore) state() (a registryState, err error) {
+func (s registryStore) state() (state registryState, err error) {
 	key := registryKey(tagState, 0)
 	payload, err := s.read(key)
 	if payload == nil || err != nil {
-		return a, err
+		return state, err
 	}
 	r := codec.NewReader(payload)
-	a.last, a.lastTenant = readApplied(&r), claim.TenantID(r.Varint())
+	state.last, state.lastTenant = readApplied(&r), claim.TenantID(r.Varint())
 	if !r.Done() {
-		return a, s.wrapError("read the registry", badRegistryValue(key))
+		return state, s.wrapError("read the registry", badRegistryValue(key))
 	}
-	return a, nil
+	return state, nil
 }
 
 // Load implements registry.Registry.
@@ -139,11 +139,11 @@ func (s registryStore) Load(ctx context.Context, since registry.Revision) (regis
 		return registry.Changes{}, err
 	}
 	defer end()
-	a, err := s.state()
+	state, err := s.state()
 	if err != nil {
 		return registry.Changes{}, err
 	}
-	c := registry.Changes{Revision: a.last.Revision, LastTenant: a.lastTenant}
+	c := registry.Changes{Revision: state.last.Revision, LastTenant: state.lastTenant}
 	if since <= 0 || since > c.Revision {
 		c.Full, since = true, 0
 	}
@@ -216,16 +216,16 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 }
 
 func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, error) {
-	a, err := s.state()
+	state, err := s.state()
 	if err != nil {
 		return nil, err
 	}
 	now := s.clock.read().Latest()
-	if s.cfg.Monotonic == nil || a.last.At.Sub(now) <= storetime.JumpMax { // keep times monotonic, unless the last one came from a wrong clock
-		now = max(now, a.last.At)
+	if s.cfg.Monotonic == nil || state.last.At.Sub(now) <= storetime.JumpMax { // keep times monotonic, unless the last one came from a wrong clock
+		now = max(now, state.last.At)
 	}
-	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}, LastTenant: a.lastTenant}
-	w.Next = registry.Applied{Revision: a.last.Revision + 1, At: now}
+	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}, LastTenant: state.lastTenant}
+	w.Next = registry.Applied{Revision: state.last.Revision + 1, At: now}
 	for _, ref := range p.Reads() {
 		row, ok, err := s.row(ref)
 		if err != nil {
@@ -273,10 +273,10 @@ func (s registryStore) proof(id registry.ID) (*registry.Applied, error) {
 }
 
 func putChange(b *builder, p *registry.Prepared, w *registry.World, next []registry.Next) {
-	a := registryState{last: w.Next, lastTenant: w.LastTenant}
+	state := registryState{last: w.Next, lastTenant: w.LastTenant}
 	for i := range next {
 		if next[i].Ref.Kind == registry.KindTenant {
-			a.lastTenant = max(a.lastTenant, next[i].Tenant)
+			state.lastTenant = max(state.lastTenant, next[i].Tenant)
 		}
 		if o := next[i].Old; o != nil && o.Label != "" && o.Label != next[i].Label {
 			b.delete(labelKey(o.Ref.Kind, o.Label))
@@ -295,7 +295,7 @@ func putChange(b *builder, p *registry.Prepared, w *registry.World, next []regis
 		b.set(append(registryKey(tagProof, len(p.ID)), p.ID[:]...), appliedPayload(w.Next))
 	}
 	key := registryKey(tagState, 0)
-	b.set(key, a.payload())
+	b.set(key, state.payload())
 }
 
 func putRow(b *builder, n *registry.Next) {

@@ -255,7 +255,7 @@ func TestRegistryValuesAreChecked(t *testing.T) {
 			}
 			wait, err := registryStore{s}.write(t.Context(), func(b *builder) {
 				start := len(b.ops)
-				b.ops = append(beginOp(b.ops, opBody, 0, row), spoil(row, payload)...)
+				b.ops = append(beginOp(b.ops, opValue, 0, row), spoil(row, payload)...)
 				endOp(b.ops, start)
 			})
 			if err = errors.Join(err, wait()); err != nil {

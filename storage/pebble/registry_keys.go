@@ -30,7 +30,7 @@ const (
 	tagKeyUsed     = 's' // API key ID → when it was last used
 	tagNote        = 'x' // name → note, a small document with an expiry
 
-	tagActivity = 'y' // tenant, key → traffic statistics; memtables.snapshot assumes that this tag sorts last
+	tagActivity = 'y' // tenant, key → traffic statistics; memtableSet.snapshot assumes that this tag sorts last
 )
 
 // registryFormat is the first byte of every value.

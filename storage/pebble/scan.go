@@ -17,8 +17,8 @@ const scanChunk = 256
 // of work.
 const scanPauseEvery = 4 * scanChunk
 
-// readKeys adds every stored key to the Bloom filter being built, and returns the number of keys.
-func (s *Store) readKeys(ctx context.Context, filter *blockedBloom) (count int64, err error) {
+// fillFilter adds every stored key to the Bloom filter being built, and returns the number of keys.
+func (s *Store) fillFilter(ctx context.Context, filter *blockedBloom) (count int64, err error) {
 	hashes := make([]uint64, 0, scanChunk)
 	add := func() {
 		s.mu.Lock()

@@ -160,7 +160,7 @@ type Store struct {
 	// lockAndLoad.
 	mu struct {
 		sync.Mutex
-		memtables   memtables
+		memtables   memtableSet
 		leases      leaseIndex
 		last        meta        // last commit
 		floor       claim.Fence // minimum for new fencing tokens

@@ -72,8 +72,8 @@ func (v *view) summary(rec *claim.Record) ([]byte, error) { return v.key, summar
 // indexView merges the index with the unfinished records of the memtables.
 type indexView struct {
 	s         *Store
-	memtables memtables // captured before the iterator was created
-	memory    [][]byte  // sorted keys of the memtables' unfinished records
+	memtables memtableSet // captured before the iterator was created
+	memory    [][]byte    // sorted keys of the memtables' unfinished records
 	it        *pebble.Iterator
 	valid     bool
 	key       []byte
@@ -83,7 +83,7 @@ type indexView struct {
 // indexView returns a view that is complete for the first limit+1 keys of the range.
 func (s *Store) indexView(ctx context.Context, lower, upper []byte, limit int) (*indexView, error) {
 	s.mu.Lock()
-	tables := memtables{active: s.mu.memtables.active, frozen: slices.Clone(s.mu.memtables.frozen)}
+	tables := memtableSet{active: s.mu.memtables.active, frozen: slices.Clone(s.mu.memtables.frozen)}
 	active := memtable{chunks: slices.Clone(tables.active.chunks), unfinished: maps.Clone(tables.active.unfinished)}
 	s.mu.Unlock()
 	it, err := s.db.NewIterWithContext(ctx, &pebble.IterOptions{

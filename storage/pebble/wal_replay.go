@@ -20,7 +20,7 @@ var errCorruptLog = errors.New("the write-ahead log is corrupt")
 // after sequence number seq to the callback, in order. It returns errCorruptLog if an acknowledged
 // commit may be missing.
 func replay(fs vfs.FS, dir string, number, seq uint64, visit func(segment uint64, m meta, ops []byte) error) error {
-	r := replayer{seq: seq, each: visit}
+	r := replayer{seq: seq, visit: visit}
 	for {
 		data, nonce, err := readSegment(fs, dir, number)
 		if err != nil {
@@ -71,9 +71,9 @@ func readHeader(data []byte) (h segmentHeader, ok bool) {
 }
 
 type replayer struct {
-	seq  uint64 // last commit that was flushed or replayed
-	next uint64 // expected first commit of the next frame; 0 before the first frame
-	each func(segment uint64, m meta, ops []byte) error
+	seq   uint64 // last commit that was flushed or replayed
+	next  uint64 // expected first commit of the next frame; 0 before the first frame
+	visit func(segment uint64, m meta, ops []byte) error
 }
 
 // segment replays one segment and reports whether another follows.
@@ -151,7 +151,7 @@ func (r *replayer) frame(number uint64, f frame) error {
 			return fmt.Errorf("%w: a frame's contents do not match its header", errCorruptLog)
 		}
 		if m.seq > r.seq {
-			if err := r.each(number, m, body[:n]); err != nil {
+			if err := r.visit(number, m, body[:n]); err != nil {
 				return err
 			}
 			r.seq = m.seq

@@ -63,11 +63,11 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMetho
 			out[i] = found[j]
 		}
 		c, _ := method.completion(&items[i])
-		var w *claim.Completion
+		var written *claim.Completion
 		if stored != nil {
-			w = stored[i]
+			written = stored[i]
 		}
-		s.decryptFound(ctx, &out[i], c, w)
+		s.decryptFound(ctx, &out[i], c, written)
 	}
 	return out, nil
 }
@@ -88,10 +88,10 @@ func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, 
 		if stored == nil {
 			stored = make([]*claim.Completion, n)
 		}
-		w, err := s.seal(ctx, key, c, b)
+		encrypted, err := s.seal(ctx, key, c, b)
 		switch {
 		case err == nil:
-			stored[i] = w
+			stored[i] = encrypted
 		case b.isOperator():
 			s.count.unavailable.Add(1)
 			if out == nil {
@@ -123,22 +123,22 @@ func (s *Store) needsRewrite(c *claim.Completion) bool {
 // seal returns the stored form of a completion.
 func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b binding) (*claim.Completion, error) {
 	if len(c.Body) == 0 || s.plain {
-		w := *c
-		w.ContentType = escape(c.ContentType)
-		return &w, nil
+		stored := *c
+		stored.ContentType = escape(c.ContentType)
+		return &stored, nil
 	}
 	dk, err := s.keys.DataKey(ctx, key.Tenant, key.Consumer)
 	if err != nil {
 		return nil, keyUnavailable("encrypt a result", err)
 	}
-	w, err := sealCompletion(dk, key, b, c)
+	stored, err := sealCompletion(dk, key, b, c)
 	if err != nil {
 		return nil, fmt.Errorf("encrypt a result: %w", err)
 	}
 	s.count.sealed.Add(1)
 	s.count.plainBytes.Add(int64(len(c.Body)))
-	s.count.storedBytes.Add(int64(len(w.Body)))
-	return w, nil
+	s.count.storedBytes.Add(int64(len(stored.Body)))
+	return stored, nil
 }
 
 // keyUnavailable wraps err in storage.ErrUnavailable, because the item was never sent to the store.

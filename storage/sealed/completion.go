@@ -81,15 +81,15 @@ func sealCompletion(dk DataKey, key *claim.Key, b binding, c *claim.Completion) 
 	} else {
 		flags |= flagZstd
 	}
-	w := *c
-	w.Body = r.seal(make([]byte, 0, Overhead+len(plain)), flags, payloadBody, plain, c.Sum[:])
-	w.Sum = sha256.Sum256(w.Body)
+	stored := *c
+	stored.Body = r.seal(make([]byte, 0, Overhead+len(plain)), flags, payloadBody, plain, c.Sum[:])
+	stored.Sum = sha256.Sum256(stored.Body)
 	var buf [Overhead + sha256.Size]byte
 	sumEnvelope := r.seal(buf[:0], b.flag(), payloadSum, c.Sum[:], nil)
 	text := make([]byte, 0, markerLen+len(c.ContentType))
 	text = sumText.AppendEncode(append(text, sealedPrefix...), sumEnvelope)
-	w.ContentType = string(append(text, c.ContentType...))
-	return &w, nil
+	stored.ContentType = string(append(text, c.ContentType...))
+	return &stored, nil
 }
 
 // openCompletion decrypts a record's completion. If the driver dropped or did not load the body, it

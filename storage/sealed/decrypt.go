@@ -109,9 +109,9 @@ func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Comp
 // withoutKey returns what to store when no encryption key is available: the completion without its
 // body. It drops the digest too, because a short body could be guessed from it.
 func withoutKey(c *claim.Completion) *claim.Completion {
-	w := c.Without(claim.Unreadable)
-	w.ContentType, w.Sum = escape(c.ContentType), [32]byte{}
-	return w
+	stored := c.Without(claim.Unreadable)
+	stored.ContentType, stored.Sum = escape(c.ContentType), [32]byte{}
+	return stored
 }
 
 // storedWithoutKey reports whether withoutKey produced c.

@@ -37,37 +37,37 @@ func newSnapshot() *snapshot {
 
 // hasUnreadableRow reports whether the consumer's or the tenant's row cannot be decoded, in which
 // case a key lookup may wrongly find nothing.
-func (t *snapshot) hasUnreadableRow(tenant claim.TenantID, consumer string) bool {
-	_, own := t.unreadable[owner{tenant, consumer}]
-	_, shared := t.unreadable[owner{tenant: tenant}]
+func (snap *snapshot) hasUnreadableRow(tenant claim.TenantID, consumer string) bool {
+	_, own := snap.unreadable[owner{tenant, consumer}]
+	_, shared := snap.unreadable[owner{tenant: tenant}]
 	return own || shared
 }
 
 // keysForWrite returns the keys for a consumer's new results: its own if it has a row, and
 // otherwise its tenant's. ok is false if neither row exists.
-func (t *snapshot) keysForWrite(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
+func (snap *snapshot) keysForWrite(tenant claim.TenantID, consumer string) (o owner, keys []registry.DataKey, ok bool) {
 	o = owner{tenant, consumer}
-	if c, ok := t.consumers[o]; ok && !c.Deleted {
+	if c, ok := snap.consumers[o]; ok && !c.Deleted {
 		return o, c.DataKeys, true
 	}
-	row, ok := t.tenants[tenant]
+	row, ok := snap.tenants[tenant]
 	return owner{tenant: tenant}, row.DataKeys, ok && !row.Deleted
 }
 
-func (t *snapshot) keys(o owner) ([]registry.DataKey, bool) {
+func (snap *snapshot) keys(o owner) ([]registry.DataKey, bool) {
 	if o.consumer != "" {
-		c, ok := t.consumers[o]
+		c, ok := snap.consumers[o]
 		return c.DataKeys, ok && !c.Deleted
 	}
-	row, ok := t.tenants[o.tenant]
+	row, ok := snap.tenants[o.tenant]
 	return row.DataKeys, ok && !row.Deleted
 }
 
 // find looks up a key by ID. It checks the consumer's row first, because that row can mark one of
 // the tenant's keys as shredded for this consumer alone.
-func (t *snapshot) find(tenant claim.TenantID, consumer string, id uint32) (owner, registry.DataKey, bool) {
+func (snap *snapshot) find(tenant claim.TenantID, consumer string, id uint32) (owner, registry.DataKey, bool) {
 	for _, o := range [...]owner{{tenant, consumer}, {tenant: tenant}} {
-		keys, _ := t.keys(o)
+		keys, _ := snap.keys(o)
 		if i := indexOf(keys, id); i >= 0 {
 			return o, keys[i], true
 		}
@@ -76,8 +76,8 @@ func (t *snapshot) find(tenant claim.TenantID, consumer string, id uint32) (owne
 }
 
 // live reports whether a key exists and was not shredded.
-func (t *snapshot) live(id secretID) bool {
-	keys, _ := t.keys(id.owner)
+func (snap *snapshot) live(id secretID) bool {
+	keys, _ := snap.keys(id.owner)
 	i := indexOf(keys, id.id)
 	return i >= 0 && keys[i].Shredded == 0
 }
@@ -149,29 +149,29 @@ func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bo
 
 // trackUnreadable records which of the changed rows are unreadable, and keeps their versions from
 // the previous snapshot.
-func (t *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
+func (snap *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
 	if !c.Full {
-		maps.Copy(t.unreadable, old.unreadable)
+		maps.Copy(snap.unreadable, old.unreadable)
 		for _, row := range c.Tenants {
-			delete(t.unreadable, owner{tenant: row.ID})
+			delete(snap.unreadable, owner{tenant: row.ID})
 		}
 		for _, row := range c.Consumers {
-			delete(t.unreadable, owner{row.Tenant, row.Name})
+			delete(snap.unreadable, owner{row.Tenant, row.Name})
 		}
 	}
 	for _, f := range c.Unreadable {
 		switch f.Ref.Kind {
 		case registry.KindTenant:
-			t.unreadable[owner{tenant: f.Tenant}] = struct{}{}
+			snap.unreadable[owner{tenant: f.Tenant}] = struct{}{}
 			if row, known := old.tenants[f.Tenant]; known {
-				t.tenants[f.Tenant] = row
+				snap.tenants[f.Tenant] = row
 			}
 		case registry.KindConsumer:
 			_, name, _ := f.Ref.Parts()
 			o := owner{f.Tenant, name}
-			t.unreadable[o] = struct{}{}
+			snap.unreadable[o] = struct{}{}
 			if row, known := old.consumers[o]; known {
-				t.consumers[o] = row
+				snap.consumers[o] = row
 			}
 		case registry.KindKey, registry.KindFinding, registry.KindJob: // these have no data keys
 		}
@@ -189,23 +189,23 @@ type refreshState struct {
 // refresh loads changes from the registry. On success, the cache has every change that was
 // committed before the call.
 func (r *Ring) refresh(ctx context.Context) error {
-	l := &r.refreshes
-	before := l.started.Load()
-	l.Lock()
-	defer l.Unlock()
-	if l.started.Load() > before {
-		return l.err // share the refresh that started after this call
+	state := &r.refreshes
+	before := state.started.Load()
+	state.Lock()
+	defer state.Unlock()
+	if state.started.Load() > before {
+		return state.err // share the refresh that started after this call
 	}
-	l.started.Add(1)
+	state.started.Add(1)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.CallTimeout)
 	defer cancel()
 	since := r.cache.Load().revision
 	c, err := r.cfg.Registry.Load(ctx, since)
 	if err != nil {
-		l.err = fmt.Errorf("load data keys: %w", err)
-		return l.err
+		state.err = fmt.Errorf("load data keys: %w", err)
+		return state.err
 	}
-	l.err = nil
+	state.err = nil
 	r.mergeRefresh(c, since)
 	return nil
 }

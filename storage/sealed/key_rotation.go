@@ -106,8 +106,8 @@ func (r *Ring) Rotate(ctx context.Context, tenant claim.TenantID, consumer strin
 // addKey appends a new key to the cached row, writes the row and refreshes the cache.
 func (r *Ring) addKey(ctx context.Context, o owner, audit registry.AuditEntry) (uint32, error) {
 	audit = withAuditDefaults(audit, audit.Action)
-	t := r.cache.Load()
-	keys, ok := t.keys(o)
+	snap := r.cache.Load()
+	keys, ok := snap.keys(o)
 	if !ok {
 		return 0, fmt.Errorf("%w: %s", ErrNoRow, o)
 	}
@@ -124,7 +124,7 @@ func (r *Ring) addKey(ctx context.Context, o owner, audit registry.AuditEntry) (
 	if err != nil {
 		return 0, err
 	}
-	if err := r.writeKeys(ctx, t, o, append(keys, k), audit, 0); err != nil {
+	if err := r.writeKeys(ctx, snap, o, append(keys, k), audit, 0); err != nil {
 		return 0, err
 	}
 	return id, nil
@@ -181,10 +181,10 @@ func withAuditDefaults(audit registry.AuditEntry, action string) registry.AuditE
 }
 
 // writeKeys stores a row's keys and refreshes the cache. The write fails unless the stored row has
-// the given version. Pass 0 to use the version in the cache snapshot t.
-func (r *Ring) writeKeys(ctx context.Context, t *snapshot, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
+// the given version. Pass 0 to use the version in the cache snapshot.
+func (r *Ring) writeKeys(ctx context.Context, snap *snapshot, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
 	c := registry.Change{ID: audit.Change}
-	if err := t.appendWrite(&c, o, keys, audit, version); err != nil {
+	if err := snap.appendWrite(&c, o, keys, audit, version); err != nil {
 		return err
 	}
 	if err := r.apply(ctx, c); err != nil {
@@ -194,8 +194,8 @@ func (r *Ring) writeKeys(ctx context.Context, t *snapshot, o owner, keys []regis
 }
 
 // appendWrite adds the updated row to c, with an audit entry that omits the key material.
-func (t *snapshot) appendWrite(c *registry.Change, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
-	before, _ := t.keys(o)
+func (snap *snapshot) appendWrite(c *registry.Change, o owner, keys []registry.DataKey, audit registry.AuditEntry, version int64) error {
+	before, _ := snap.keys(o)
 	audit.Tenant = o.tenant
 	if audit.Target == "" {
 		audit.Target = o.String()
@@ -208,14 +208,14 @@ func (t *snapshot) appendWrite(c *registry.Change, o owner, keys []registry.Data
 		return fmt.Errorf("audit data keys: %w", err)
 	}
 	if o.consumer != "" {
-		row := t.consumers[o]
+		row := snap.consumers[o]
 		row.DataKeys = keys
 		if version != 0 {
 			row.Version = version
 		}
 		c.Consumers = append(c.Consumers, registry.Put(row))
 	} else {
-		row := t.tenants[o.tenant]
+		row := snap.tenants[o.tenant]
 		row.DataKeys = keys
 		if version != 0 {
 			row.Version = version

@@ -174,21 +174,21 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 // Replace implements storage.Store.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return runBatch(ctx, s, swaps, batchMethod[claim.Swap]{
-		key: func(w *claim.Swap) *claim.Key { return &w.Key },
-		completion: func(w *claim.Swap) (*claim.Completion, binding) {
-			if w.Request != nil && w.Request.Record != nil {
-				return w.Request.Record, binding{attempt: w.Request.Attempt}
+		key: func(swap *claim.Swap) *claim.Key { return &swap.Key },
+		completion: func(swap *claim.Swap) (*claim.Completion, binding) {
+			if swap.Request != nil && swap.Request.Record != nil {
+				return swap.Request.Record, binding{attempt: swap.Request.Attempt}
 			}
-			return w.Result, binding{byFence: true, fence: w.Fence}
+			return swap.Result, binding{byFence: true, fence: swap.Fence}
 		},
-		withCompletion: func(w claim.Swap, c *claim.Completion) claim.Swap {
-			if w.Request == nil || w.Request.Record == nil {
-				w.Result = c
-				return w
+		withCompletion: func(swap claim.Swap, c *claim.Completion) claim.Swap {
+			if swap.Request == nil || swap.Request.Record == nil {
+				swap.Result = c
+				return swap
 			}
-			req := *w.Request
-			req.Record, w.Request = c, &req
-			return w
+			req := *swap.Request
+			req.Record, swap.Request = c, &req
+			return swap
 		},
 		call: s.Store.Replace,
 	})

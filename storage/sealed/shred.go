@@ -48,15 +48,15 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit regis
 		if err := r.refresh(ctx); err != nil {
 			return err
 		}
-		t := r.cache.Load()
-		if _, ok := t.keys(o); !ok {
+		snap := r.cache.Load()
+		if _, ok := snap.keys(o); !ok {
 			return fmt.Errorf("%w: %s", ErrNoRow, o)
 		}
-		keys, err := t.tombstones(o, claim.FromTime(r.cfg.Clock()))
+		keys, err := snap.tombstones(o, claim.FromTime(r.cfg.Clock()))
 		if err != nil {
 			return err
 		}
-		err = r.writeKeys(ctx, t, o, keys, audit, version)
+		err = r.writeKeys(ctx, snap, o, keys, audit, version)
 		if version != 0 || !errors.Is(err, registry.ErrConflict) {
 			return err
 		}
@@ -69,8 +69,8 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit regis
 func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit registry.AuditEntry) error {
 	remaining := r.cache.Load().liveConsumerKeys(tenant)
 	for conflicts := 0; len(remaining) > 0; {
-		t := r.cache.Load()
-		remaining = slices.DeleteFunc(remaining, func(id secretID) bool { return !t.live(id) })
+		snap := r.cache.Load()
+		remaining = slices.DeleteFunc(remaining, func(id secretID) bool { return !snap.live(id) })
 		var owners []owner
 		for _, id := range remaining {
 			if len(owners) < shredRows && !slices.Contains(owners, id.owner) {
@@ -80,7 +80,7 @@ func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit 
 		if len(owners) == 0 {
 			return nil
 		}
-		err := r.shredSome(ctx, t, owners, remaining, audit)
+		err := r.shredSome(ctx, snap, owners, remaining, audit)
 		if err != nil && !errors.Is(err, registry.ErrConflict) {
 			return err
 		}
@@ -96,20 +96,20 @@ func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit 
 	return nil
 }
 
-func (r *Ring) shredSome(ctx context.Context, t *snapshot, owners []owner, ids []secretID, audit registry.AuditEntry) error {
+func (r *Ring) shredSome(ctx context.Context, snap *snapshot, owners []owner, ids []secretID, audit registry.AuditEntry) error {
 	audit.Change, audit.Target = registry.ID{}, "" // these were for the earlier write to the tenant's row
 	audit = withAuditDefaults(audit, audit.Action)
 	c := registry.Change{ID: audit.Change}
 	now := claim.FromTime(r.cfg.Clock())
 	for _, o := range owners {
-		keys, _ := t.keys(o)
+		keys, _ := snap.keys(o)
 		keys = slices.Clone(keys)
 		for i := range keys {
 			if slices.Contains(ids, secretID{o, keys[i].ID}) {
 				keys[i].Wrapped, keys[i].Shredded = nil, now
 			}
 		}
-		if err := t.appendWrite(&c, o, keys, audit, 0); err != nil {
+		if err := snap.appendWrite(&c, o, keys, audit, 0); err != nil {
 			return err
 		}
 	}
@@ -118,8 +118,8 @@ func (r *Ring) shredSome(ctx context.Context, t *snapshot, owners []owner, ids [
 
 // tombstones returns a row's keys after shredding. A consumer's row also gets tombstones for the
 // tenant's live keys, which block those keys for this consumer alone.
-func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
-	own, _ := t.keys(o)
+func (snap *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
+	own, _ := snap.keys(o)
 	keys := slices.Clone(own)
 	for i := range keys {
 		if keys[i].Shredded == 0 {
@@ -129,7 +129,7 @@ func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, erro
 	if o.consumer == "" {
 		return keys, nil
 	}
-	shared := t.tenants[o.tenant].DataKeys
+	shared := snap.tenants[o.tenant].DataKeys
 	// Such a tombstone, recognized by its empty KEK, is redundant once the tenant's key is
 	// shredded.
 	keys = slices.DeleteFunc(keys, func(k registry.DataKey) bool {
@@ -143,9 +143,9 @@ func (t *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, erro
 	return pruneTombstones(keys, registry.DataKeysMax)
 }
 
-func (t *snapshot) liveConsumerKeys(tenant claim.TenantID) []secretID {
+func (snap *snapshot) liveConsumerKeys(tenant claim.TenantID) []secretID {
 	var ids []secretID
-	for o, c := range t.consumers {
+	for o, c := range snap.consumers {
 		for _, k := range c.DataKeys {
 			if o.tenant == tenant && k.Shredded == 0 {
 				ids = append(ids, secretID{o, k.ID})
@@ -187,8 +187,8 @@ func (r *Ring) Rewrap(ctx context.Context, kek string, audit registry.AuditEntry
 func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, audit registry.AuditEntry) (n int, err error) {
 	audit.Change = registry.ID{} // each row gets a separate change ID
 	for range conflictsMax {
-		t := r.cache.Load()
-		old, _ := t.keys(o)
+		snap := r.cache.Load()
+		old, _ := snap.keys(o)
 		keys := slices.Clone(old)
 		n = 0
 		for i, k := range keys {
@@ -207,7 +207,7 @@ func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, audit registry.Au
 		if n == 0 {
 			return 0, nil
 		}
-		err = r.writeKeys(ctx, t, o, keys, withAuditDefaults(audit, "data_key.rewrap"), 0)
+		err = r.writeKeys(ctx, snap, o, keys, withAuditDefaults(audit, "data_key.rewrap"), 0)
 		if !errors.Is(err, registry.ErrConflict) {
 			return n, err
 		}
@@ -219,15 +219,15 @@ func (r *Ring) rewrapRow(ctx context.Context, to KEK, o owner, audit registry.Au
 }
 
 // needingRewrap returns the owners of live keys that another KEK has wrapped.
-func (t *snapshot) needingRewrap(kek string) []owner {
+func (snap *snapshot) needingRewrap(kek string) []owner {
 	var owners []owner
 	other := func(k registry.DataKey) bool { return k.Shredded == 0 && k.KEK != kek }
-	for id, row := range t.tenants {
+	for id, row := range snap.tenants {
 		if slices.ContainsFunc(row.DataKeys, other) {
 			owners = append(owners, owner{tenant: id})
 		}
 	}
-	for o, row := range t.consumers {
+	for o, row := range snap.consumers {
 		if slices.ContainsFunc(row.DataKeys, other) {
 			owners = append(owners, o)
 		}

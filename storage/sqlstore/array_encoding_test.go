@@ -133,7 +133,7 @@ func TestInsertedInAnyOrder(t *testing.T) {
 		ids[i] = claim.Key{Tenant: 1, Consumer: "c", EventID: string(rune('A' + i))}
 	}
 	k := sortKeys(len(ids), func(i int) *claim.Key { return &ids[i] })
-	g := &uniformReader{recordReader: &recordReader{k: k}}
+	g := &uniformReader{recordReader: &recordReader{keys: k}}
 	backward := slices.Clone(k.order)
 	slices.Reverse(backward)
 	for _, order := range [][]int{k.order, r.Perm(len(ids)), backward} {

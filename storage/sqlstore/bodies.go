@@ -18,48 +18,48 @@ import (
 // request supplied the same body. If a read fails, only the affected items fail, and their error
 // wraps the sentinel argument. A caller that has committed a write must not pass ErrUnavailable,
 // which means that nothing was applied.
-func (s *Store) fillRecords(ctx context.Context, k *keyArrays, f *batchResults, key func(int) *claim.Key, supplied func(int) *claim.Completion, sentinel error) {
-	for i := range f.items {
-		rec := &f.items[i].Record
+func (s *Store) fillRecords(ctx context.Context, k *keyArrays, results *batchResults, key func(int) *claim.Key, supplied func(int) *claim.Completion, sentinel error) {
+	for i := range results.items {
+		rec := &results.items[i].Record
 		if rec.State != claim.Absent {
 			rec.Key = *key(i)
 		}
-		if c := supplied(i); c != nil && f.outOfLine[i] > 0 && f.outOfLine[i] == int64(len(c.Body)) && c.Sum == rec.Completion.Sum {
-			rec.Completion.Body, f.outOfLine[i] = c.Body, 0
+		if c := supplied(i); c != nil && results.outOfLine[i] > 0 && results.outOfLine[i] == int64(len(c.Body)) && c.Sum == rec.Completion.Sum {
+			rec.Completion.Body, results.outOfLine[i] = c.Body, 0
 		}
 	}
-	if err := s.fillBodies(ctx, k, f, key); err != nil {
+	if err := s.fillBodies(ctx, k, results, key); err != nil {
 		sentinel = fmt.Errorf("%w: read a result: %v", sentinel, err) //nolint:errorlint // err may wrap ErrUnavailable, which must not leak
 	}
-	for i, size := range f.outOfLine {
+	for i, size := range results.outOfLine {
 		if size > 0 {
-			f.items[i] = storage.Found{Err: storage.KeySeen(sentinel)}
+			results.items[i] = storage.Found{Err: storage.KeySeen(sentinel)}
 		}
 	}
 }
 
 // fillBodies reads the pending bodies. A missing body normally means that its record was just
 // forgotten, replaced or swept, so the record is read again.
-func (s *Store) fillBodies(ctx context.Context, k *keyArrays, f *batchResults, key func(int) *claim.Key) error {
-	s.omitExcessBodies(k, f)
+func (s *Store) fillBodies(ctx context.Context, k *keyArrays, results *batchResults, key func(int) *claim.Key) error {
+	s.omitExcessBodies(k, results)
 	for range rereadsMax {
-		lost, err := s.readBodies(ctx, k, f)
+		lost, err := s.readBodies(ctx, k, results)
 		if err != nil || len(lost) == 0 {
 			return err
 		}
-		again, before := k.subset(lost), slices.Clone(f.items)
-		err = s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(again, t.bounds, f)} })
+		again, before := k.subset(lost), slices.Clone(results.items)
+		err = s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(again, t.bounds, results)} })
 		if err != nil {
 			return err
 		}
 		for _, p := range lost {
 			i := k.order[p]
-			rec := &f.items[i].Record
+			rec := &results.items[i].Record
 			if rec.State != claim.Absent {
 				rec.Key = *key(i)
 			}
-			if f.outOfLine[i] > 0 && rec.Version == before[i].Record.Version {
-				f.set(i, storage.Found{Err: storage.KeySeen(fmt.Errorf("%w: the result of a completed record is missing", storage.ErrDamaged))})
+			if results.outOfLine[i] > 0 && rec.Version == before[i].Record.Version {
+				results.set(i, storage.Found{Err: storage.KeySeen(fmt.Errorf("%w: the result of a completed record is missing", storage.ErrDamaged))})
 			}
 		}
 	}
@@ -68,48 +68,48 @@ func (s *Store) fillBodies(ctx context.Context, k *keyArrays, f *batchResults, k
 
 // omitExcessBodies limits the bodies that one call reads to callBytesMax in total. The remaining
 // records are returned without their bodies.
-func (s *Store) omitExcessBodies(k *keyArrays, f *batchResults) {
+func (s *Store) omitExcessBodies(k *keyArrays, results *batchResults) {
 	total := int64(0)
 	for _, i := range k.order {
-		if total += f.outOfLine[i]; f.outOfLine[i] > 0 && total > callBytesMax {
-			f.items[i].Record.Completion = f.items[i].Record.Completion.Without(claim.BatchBudget)
-			f.outOfLine[i] = 0
+		if total += results.outOfLine[i]; results.outOfLine[i] > 0 && total > callBytesMax {
+			results.items[i].Record.Completion = results.items[i].Record.Completion.Without(claim.BatchBudget)
+			results.outOfLine[i] = 0
 		}
 	}
 }
 
 // readBodies reads the pending bodies in chunks, and returns the positions of missing ones.
-func (s *Store) readBodies(ctx context.Context, k *keyArrays, f *batchResults) (lost []int, err error) {
+func (s *Store) readBodies(ctx context.Context, k *keyArrays, results *batchResults) (lost []int, err error) {
 	var positions []int
 	bytes := int64(0)
 	flush := func() error {
 		if len(positions) == 0 {
 			return nil
 		}
-		missing, err := s.readBodyChunk(ctx, k, f, positions)
+		missing, err := s.readBodyChunk(ctx, k, results, positions)
 		lost, positions, bytes = append(lost, missing...), nil, 0
 		return err
 	}
 	for p, i := range k.order {
-		if f.outOfLine[i] == 0 {
+		if results.outOfLine[i] == 0 {
 			continue
 		}
-		if bytes+f.outOfLine[i] > bodyBytesMax {
+		if bytes+results.outOfLine[i] > bodyBytesMax {
 			if err := flush(); err != nil {
 				return nil, err
 			}
 		}
-		positions, bytes = append(positions, p), bytes+f.outOfLine[i]
+		positions, bytes = append(positions, p), bytes+results.outOfLine[i]
 	}
 	err = flush()
 	return lost, err
 }
 
-func (s *Store) readBodyChunk(ctx context.Context, k *keyArrays, f *batchResults, positions []int) (lost []int, err error) {
+func (s *Store) readBodyChunk(ctx context.Context, k *keyArrays, results *batchResults, positions []int) (lost []int, err error) {
 	some := k.subset(positions)
 	fences := make([]int64, len(positions))
 	for j, p := range positions {
-		fences[j] = int64(f.items[k.order[p]].Record.Fence)
+		fences[j] = int64(results.items[k.order[p]].Record.Fence)
 	}
 	bodies := map[int][]byte{}
 	err = s.exec(ctx, s.traffic, readsUnconfirmed, func(*txn) []query {
@@ -129,11 +129,11 @@ func (s *Store) readBodyChunk(ctx context.Context, k *keyArrays, f *batchResults
 	for _, p := range positions {
 		i := k.order[p]
 		body, ok := bodies[i]
-		if !ok || int64(len(body)) != f.outOfLine[i] {
+		if !ok || int64(len(body)) != results.outOfLine[i] {
 			lost = append(lost, p)
 			continue
 		}
-		f.items[i].Record.Completion.Body, f.outOfLine[i] = body, 0
+		results.items[i].Record.Completion.Body, results.outOfLine[i] = body, 0
 	}
 	return lost, nil
 }

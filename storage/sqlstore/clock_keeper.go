@@ -93,13 +93,13 @@ func (s *Store) checkNotBehind(ctx context.Context) error {
 // failIfBehind fails a batch's items if the latest clock reading is behind store time. Items for
 // which the callback returns true keep their results, because a client must learn of its own
 // committed write.
-func (s *Store) failIfBehind(f *batchResults, keep func(item int) bool) {
+func (s *Store) failIfBehind(results *batchResults, keep func(item int) bool) {
 	if !s.clockBehind() {
 		return
 	}
-	for i := range f.items {
-		if f.items[i].Err == nil && !keep(i) {
-			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
+	for i := range results.items {
+		if results.items[i].Err == nil && !keep(i) {
+			results.set(i, storage.Found{Err: storage.ErrClockSuspect})
 		}
 	}
 }

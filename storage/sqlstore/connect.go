@@ -55,12 +55,12 @@ func newConnector(c Config, use purpose, r *route) (*connector, error) {
 		return nil, fmt.Errorf("sqlstore: parse the URL: %w", err)
 	}
 	conn := config.ConnConfig
-	k := &connector{route: r, dialect: dialect, config: config}
-	if k.session, err = newSession(conn.RuntimeParams, dialect, c, use); err != nil {
+	dialer := &connector{route: r, dialect: dialect, config: config}
+	if dialer.session, err = newSession(conn.RuntimeParams, dialect, c, use); err != nil {
 		return nil, err
 	}
 	config.PingTimeout = pingTimeout // 0 would wait for ever on a half-open connection
-	config.BeforeConnect = func(_ context.Context, cfg *pgx.ConnConfig) error { k.prepare(cfg); return nil }
+	config.BeforeConnect = func(_ context.Context, cfg *pgx.ConnConfig) error { dialer.prepare(cfg); return nil }
 	conn.ConnectTimeout = c.ConnectTimeout
 	conn.OnNotice = noteMissedReplication
 	keepOpen := conn.OnPgError
@@ -73,7 +73,7 @@ func newConnector(c Config, use purpose, r *route) (*connector, error) {
 	if conn.ValidateConnect == nil { // accept only a primary, because a standby returns stale reads
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
-	return k, nil
+	return dialer, nil
 }
 
 // connect returns one connection outside any pool. Each host of the URL gets

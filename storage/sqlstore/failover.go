@@ -160,27 +160,27 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 	old, xids := m.walPosition, slices.Clone(m.xids[:min(m.writes, len(m.xids))])
 	m.Unlock()
 
-	var n walState
+	var primary walState
 	err := s.send(ctx, conn, []query{{sql: sqlWALState, args: []any{xids}, row: func(r row) (err error) {
-		n.server, n.now = r.time(), r.time()
-		n.timeline, err = strconv.ParseInt(r.text(), 16, 64)
-		n.lsn, n.recoveredLSN, n.recoveredAt, n.missing = r.int8(), r.int8(), r.time(), r.int8()
+		primary.server, primary.now = r.time(), r.time()
+		primary.timeline, err = strconv.ParseInt(r.text(), 16, 64)
+		primary.lsn, primary.recoveredLSN, primary.recoveredAt, primary.missing = r.int8(), r.int8(), r.time(), r.int8()
 		return errors.Join(err, r.end())
 	}}})
 	if err != nil {
 		return err
 	}
-	if n.server == 0 {
+	if primary.server == 0 {
 		return errReadOnly
 	}
 
 	m.Lock()
 	defer m.Unlock()
-	if m.walPosition != old || n.server == old.server {
+	if m.walPosition != old || primary.server == old.server {
 		return nil // another call got here first; the caller's retry checks again
 	}
-	loss, lost := n.lostSince(old)
-	if m.server, m.timeline = n.server, n.timeline; !lost {
+	loss, lost := primary.lostSince(old)
+	if m.server, m.timeline = primary.server, primary.timeline; !lost {
 		return nil // keep the position, to check the next primary against it too
 	}
 	m.lsn, m.writes = 0, 0

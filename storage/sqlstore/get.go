@@ -41,33 +41,33 @@ func (s *Store) getQuery(k *keyArrays, b storetime.Bounds, results *batchResults
 
 // recordReader decodes the rows of one statement into batchResults.
 type recordReader struct {
-	s      *Store
-	k      *keyArrays
-	f      *batchResults
-	bounds storetime.Bounds  // converts the database's clock to store time, as the statement does
-	sentAt claim.Time        // store time when the statement was sent
-	clock  claim.Time        // the latest database clock reading in a row
-	now    claim.Time        // statementTime.Now, or a later store time that another call has observed; see asOf
-	at     storetime.Reading // that reading as store time, exactly as the statement computed it for its writes
+	s             *Store
+	keys          *keyArrays
+	results       *batchResults
+	bounds        storetime.Bounds  // converts the database's clock to store time, as the statement does
+	sentAt        claim.Time        // store time when the statement was sent
+	clock         claim.Time        // the latest database clock reading in a row
+	statementTime storetime.Reading // that reading as store time, exactly as the statement computed it for its writes
+	latestTime    claim.Time        // statementTime.Now, or a later store time that another call has observed; see asOf
 }
 
 func (s *Store) newRecordReader(k *keyArrays, b storetime.Bounds, results *batchResults) *recordReader {
-	return &recordReader{s: s, k: k, f: results, bounds: b, sentAt: s.time.Bounds().Low}
+	return &recordReader{s: s, keys: k, results: results, bounds: b, sentAt: s.time.Bounds().Low}
 }
 
 // row decodes one row: the key's index in the sorted batch, the database's time and the record.
 func (rd *recordReader) row(r row) error {
-	i, err := rd.k.item(r.int2())
+	i, err := rd.keys.item(r.int2())
 	if err != nil {
 		return err
 	}
-	it := &rd.f.items[i]
+	it := &rd.results.items[i]
 	*it = storage.Found{Now: rd.asOf(r.time()), Applied: it.Applied}
-	rd.f.outOfLine[i] = 0
+	rd.results.outOfLine[i] = 0
 	if r.values[r.next] == nil {
 		return nil // nothing is stored
 	}
-	rd.f.outOfLine[i] = r.record(&it.Record, true)
+	rd.results.outOfLine[i] = r.record(&it.Record, true)
 	it.Now = rd.timeOf(&it.Record)
 	return r.end()
 }
@@ -77,7 +77,7 @@ func (rd *recordReader) row(r row) error {
 // raised to the time of that write. A write time more than claim.SkewMax ahead came from a wrong
 // clock, and is ignored.
 func (rd *recordReader) timeOf(rec *claim.Record) claim.Time {
-	now := max(rd.now, rd.at.For(rec))
+	now := max(rd.latestTime, rd.statementTime.For(rec))
 	if written := max(rec.GrantedAt, rec.EndedAt); written <= now.Add(claim.SkewMax) {
 		return max(now, written)
 	}
@@ -89,17 +89,17 @@ func (rd *recordReader) timeOf(rec *claim.Record) claim.Time {
 // other calls have observed, unless the clock has stepped back or is distrusted after a jump.
 func (rd *recordReader) asOf(clock claim.Time) claim.Time {
 	if clock == rd.clock && clock != 0 {
-		return rd.now
+		return rd.latestTime
 	}
 	rd.s.observeClock(clock)
-	rd.clock, rd.now = clock, rd.bounds.Hold(clock)
-	if rd.at = (storetime.Reading{Now: rd.now}); rd.s.cfg.Clock == nil {
-		rd.at.Offset = clock.Sub(rd.now)
+	rd.clock, rd.latestTime = clock, rd.bounds.Hold(clock)
+	if rd.statementTime = (storetime.Reading{Now: rd.latestTime}); rd.s.cfg.Clock == nil {
+		rd.statementTime.Offset = clock.Sub(rd.latestTime)
 	}
-	if rd.s.cfg.Clock == nil && clock >= rd.sentAt && !rd.at.Suspect() {
-		rd.now = max(rd.now, rd.s.time.Bounds().Low)
+	if rd.s.cfg.Clock == nil && clock >= rd.sentAt && !rd.statementTime.Suspect() {
+		rd.latestTime = max(rd.latestTime, rd.s.time.Bounds().Low)
 	}
-	return rd.now
+	return rd.latestTime
 }
 
 // Get implements storage.Store.

@@ -31,13 +31,13 @@ func isUniform(reqs []claim.Request) bool {
 // but rebuilds them from the request and the time that the statement returns.
 //
 // The statement returns no row for a key that another transaction commits while it runs. That key's
-// result in f stays empty, and the caller retries.
-func (s *Store) insertUniform(ctx context.Context, k *keyArrays, f *batchResults, reqs []claim.Request) error {
+// result stays empty, and the caller retries.
+func (s *Store) insertUniform(ctx context.Context, k *keyArrays, results *batchResults, reqs []claim.Request) error {
 	args := append(uniformArgs(k, reqs), k.position)
 	return s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
-		clear(f.items) // exec may retry, so discard the results of a failed try
-		clear(f.outOfLine)
-		rd := &uniformReader{recordReader: s.newRecordReader(k, t.bounds, f), reqs: reqs}
+		clear(results.items) // exec may retry, so discard the results of a failed try
+		clear(results.outOfLine)
+		rd := &uniformReader{recordReader: s.newRecordReader(k, t.bounds, results), reqs: reqs}
 		return []query{{sql: sqlInsertAlike, args: clockArgs(t.bounds, args...), row: rd.row}}
 	})
 }
@@ -56,7 +56,7 @@ func (rd *uniformReader) row(r row) error {
 	i, ok := rd.itemOf(event)
 	if _, now := r.value(), r.time(); ok && !r.bad {
 		rd.asOf(now)
-		rd.f.set(i, rd.granted(&rd.reqs[i], claim.Fence(fence)))
+		rd.results.set(i, rd.granted(&rd.reqs[i], claim.Fence(fence)))
 		return nil
 	}
 	return errRow
@@ -65,11 +65,11 @@ func (rd *uniformReader) row(r row) error {
 // itemOf returns the index of the request with the given event ID. It must search, because SQL does
 // not guarantee that rows arrive in the order sent, although they normally do.
 func (rd *uniformReader) itemOf(event []byte) (item int, ok bool) {
-	for range rd.k.event {
+	for range rd.keys.event {
 		p := rd.next
-		rd.next = (p + 1) % len(rd.k.event)
-		if rd.k.event[p] == string(event) {
-			return rd.k.order[p], true
+		rd.next = (p + 1) % len(rd.keys.event)
+		if rd.keys.event[p] == string(event) {
+			return rd.keys.order[p], true
 		}
 	}
 	return 0, false
@@ -77,7 +77,7 @@ func (rd *uniformReader) itemOf(event []byte) (item int, ok bool) {
 
 // granted builds the result for an inserted request, exactly as reading it back would.
 func (rd *recordReader) granted(r *claim.Request, fence claim.Fence) storage.Found {
-	rec := claim.FreshDated(r, rd.at.Now, rd.at.Latest(), fence)
+	rec := claim.FreshDated(r, rd.statementTime.Now, rd.statementTime.Latest(), fence)
 	if len(rec.Digests) == 0 {
 		rec.Digests = nil
 	}

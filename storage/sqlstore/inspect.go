@@ -146,15 +146,15 @@ func (i *Inspection) measureClock(ctx context.Context, conn *pgx.Conn, now func(
 // primary and falls back to a standby. Behind a pooler, fn starts inside a transaction that is
 // never committed.
 func withDiagnosticConn(ctx context.Context, c Config, fn func(context.Context, *pgx.Conn) error) (err error) {
-	k, err := newConnector(c, poolTraffic, &route{})
+	dialer, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {
 		return err
 	}
-	k.pinned["lock_timeout"] = millis(c.CallTimeout) // wait longer for locks than a store does, because diagnostics do not retry
-	conn, err := k.connect(ctx)
+	dialer.pinned["lock_timeout"] = millis(c.CallTimeout) // wait longer for locks than a store does, because diagnostics do not retry
+	conn, err := dialer.connect(ctx)
 	if errors.Is(err, pgconn.ErrReadOnlyConnection) {
-		k.config.ConnConfig.ValidateConnect = nil
-		conn, err = k.connect(ctx)
+		dialer.config.ConnConfig.ValidateConnect = nil
+		conn, err = dialer.connect(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("sqlstore: connect: %w", err)
@@ -163,7 +163,7 @@ func withDiagnosticConn(ctx context.Context, c Config, fn func(context.Context, 
 	ctx, cancel := context.WithTimeout(ctx, c.SweepTimeout)
 	defer cancel()
 	if behindPooler(conn) {
-		for _, q := range []query{k.begin(), k.setLocal()} {
+		for _, q := range []query{dialer.begin(), dialer.setLocal()} {
 			if _, err := conn.Exec(ctx, q.sql.postgres, q.args...); err != nil {
 				return fmt.Errorf("sqlstore: apply the settings: %w", err)
 			}

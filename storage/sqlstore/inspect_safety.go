@@ -114,11 +114,11 @@ func InspectThrottling(ctx context.Context, c Config) (out Throttling, err error
 	if c, err = c.withDefaults(); err != nil {
 		return out, fmt.Errorf("sqlstore: %w", err)
 	}
-	k, err := newConnector(c, poolTraffic, &route{})
+	dialer, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {
 		return out, err
 	}
-	k.config.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+	dialer.config.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if strings.Contains(strings.ToLower(n.Message), "throttl") {
 			out.Message = n.Message
 		}
@@ -126,7 +126,7 @@ func InspectThrottling(ctx context.Context, c Config) (out Throttling, err error
 	ctx, cancel := context.WithTimeout(ctx, c.SweepTimeout)
 	defer cancel()
 	for range throttleProbes {
-		conn, err := k.connect(ctx)
+		conn, err := dialer.connect(ctx)
 		if err == nil {
 			defer conn.Close(ctx) //nolint:errcheck // all connections stay open until the function returns, and none has written
 			_, err = conn.Exec(ctx, "BEGIN; SELECT 1")

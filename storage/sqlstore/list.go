@@ -50,7 +50,7 @@ type listing struct {
 
 // List implements storage.Store.
 func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) {
-	p, err := newListing(l)
+	list, err := newListing(l)
 	if err != nil {
 		return storage.Page{}, err
 	}
@@ -59,47 +59,47 @@ func (s *Store) List(ctx context.Context, l storage.List) (storage.Page, error) 
 	}
 	defer s.leave()
 	// A record's state depends on whether its lease has expired, so read the clock first.
-	p.now, err = s.readClock(ctx)
-	if err == nil && p.indexed {
-		err = s.listUnfinished(ctx, p)
+	list.now, err = s.readClock(ctx)
+	if err == nil && list.indexed {
+		err = s.listUnfinished(ctx, list)
 	}
-	if err == nil && !p.indexed {
-		err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query { return p.queries() })
+	if err == nil && !list.indexed {
+		err = s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query { return list.queries() })
 	}
 	if err != nil {
 		return storage.Page{}, err
 	}
-	return p.page(), nil
+	return list.page(), nil
 }
 
-// listUnfinished reads a page from the partial indexes. It clears p.indexed if there are too many
+// listUnfinished reads a page from the partial indexes. It clears list.indexed if there are too many
 // in-progress records to sort.
-func (s *Store) listUnfinished(ctx context.Context, p *listing) error {
-	scanLimit := p.Limit + 2 // add the cursor's own record, and one to detect a further page
-	if p.Prefix != validPrefix(p.Prefix) {
+func (s *Store) listUnfinished(ctx context.Context, list *listing) error {
+	scanLimit := list.Limit + 2 // add the cursor's own record, and one to detect a further page
+	if list.Prefix != validPrefix(list.Prefix) {
 		scanLimit = shards * filteredScanLimit
 	}
 	var leases int64
 	read := query{
 		sql: sqlListUnfinished,
 		args: []any{
-			p.states, int64(p.Tenant), timestamp(p.now), p.from.Consumer, p.from.EventID, p.to.Consumer, p.to.EventID,
+			list.states, int64(list.Tenant), timestamp(list.now), list.from.Consumer, list.from.EventID, list.to.Consumer, list.to.EventID,
 			int64(scanLimit), s.listLeasesMax,
 		},
 		row: func(r row) error {
 			if leases = r.int8(); r.values[r.next] == nil {
 				return nil
 			}
-			return p.readRecord(r)
+			return list.readRecord(r)
 		},
 	}
 	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(*txn) []query {
-		p.records = p.records[:0]
+		list.records = list.records[:0]
 		return []query{read}
 	})
-	if p.indexed = leases < s.listLeasesMax; len(p.records) == scanLimit {
-		last := slices.MaxFunc(p.records, byKey).Key
-		p.horizon = &last
+	if list.indexed = leases < s.listLeasesMax; len(list.records) == scanLimit {
+		last := slices.MaxFunc(list.records, byKey).Key
+		list.horizon = &last
 	}
 	return err
 }
@@ -118,27 +118,27 @@ func newListing(l storage.List) (*listing, error) {
 	if len(l.Cursor) > 0 && after.key.Tenant != l.Tenant {
 		return nil, storage.ErrCursor
 	}
-	p := &listing{List: l, after: after.key, to: claim.Key{Consumer: maxText}, states: everyState}
+	list := &listing{List: l, after: after.key, to: claim.Key{Consumer: maxText}, states: everyState}
 	if l.Consumer != "" {
-		p.restrict(l.Consumer, l.Prefix)
+		list.restrict(l.Consumer, l.Prefix)
 	}
-	if less(&p.from, &p.after) {
-		p.from = p.after
+	if less(&list.from, &list.after) {
+		list.from = list.after
 	}
 	// Keys spread evenly over the shards. From each, read twice its average share of the page plus
 	// a margin, to allow for variance.
-	p.scanLimit = l.Limit/shards*2 + shards
+	list.scanLimit = l.Limit/shards*2 + shards
 	if len(l.States) > 0 || l.Prefix != validPrefix(l.Prefix) {
-		p.scanLimit = filteredScanLimit
+		list.scanLimit = filteredScanLimit
 	}
 	if len(l.States) > 0 {
-		p.states = nil
-		p.indexed = !slices.Contains(l.States, claim.Completed) && after.expiry != primaryKeyScan
+		list.states = nil
+		list.indexed = !slices.Contains(l.States, claim.Completed) && after.expiry != primaryKeyScan
 		for _, state := range l.States {
-			p.states = append(p.states, int16(state))
+			list.states = append(list.states, int16(state))
 		}
 	}
-	return p, nil
+	return list, nil
 }
 
 // restrict limits the range to a consumer and an event ID prefix. The prefix may end in a partial

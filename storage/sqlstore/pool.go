@@ -42,16 +42,16 @@ type pool struct {
 
 // newPool creates one of a store's pools. It connects in the background.
 func newPool(ctx context.Context, c Config, use purpose, r *route) (*pool, error) {
-	k, err := newConnector(c, use, r)
+	dialer, err := newConnector(c, use, r)
 	if err != nil {
 		return nil, err
 	}
-	cfg := k.config
+	cfg := dialer.config
 	mode := cfg.ConnConfig.DefaultQueryExecMode
 	if mode != pgx.QueryExecModeCacheStatement && mode != pgx.QueryExecModeCacheDescribe {
 		return nil, fmt.Errorf("sqlstore: %w: default_query_exec_mode must be cache_statement or cache_describe", ErrMismatch)
 	}
-	p := &pool{acquireTimeout: c.AcquireTimeout, connectTimeout: c.ConnectTimeout, callTimeout: c.timeout(use), begin: k.begin(), setLocal: k.setLocal()}
+	p := &pool{acquireTimeout: c.AcquireTimeout, connectTimeout: c.ConnectTimeout, callTimeout: c.timeout(use), begin: dialer.begin(), setLocal: dialer.setLocal()}
 	switch use {
 	case poolSweeps:
 		cfg.MaxConns = c.SweepConns
@@ -73,10 +73,10 @@ func newPool(ctx context.Context, c Config, use purpose, r *route) (*pool, error
 	cfg.MaxConnIdleTime = c.ConnLifetime
 	cfg.HealthCheckPeriod = healthCheckPeriod
 	cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
-		if err := k.checkDialect(ctx, conn); err != nil || k.dialect == Postgres { // verifySession has checked PostgreSQL's settings
+		if err := dialer.checkDialect(ctx, conn); err != nil || dialer.dialect == Postgres { // verifySession has checked PostgreSQL's settings
 			return err
 		}
-		return checkIsolation(ctx, conn, k.dialect.isolation(c.Isolation))
+		return checkIsolation(ctx, conn, dialer.dialect.isolation(c.Isolation))
 	}
 	if p.Pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), cfg); err != nil {
 		return nil, fmt.Errorf("sqlstore: create a pool: %w", err)
@@ -107,12 +107,12 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	k, err := newConnector(c, poolMaintenance, &route{})
+	dialer, err := newConnector(c, poolMaintenance, &route{})
 	if err != nil {
 		return nil, err
 	}
-	cfg := k.config
-	cfg.MinConns, cfg.MaxConns, cfg.AfterConnect = 0, maintenanceConns, k.checkDialect
+	cfg := dialer.config
+	cfg.MinConns, cfg.MaxConns, cfg.AfterConnect = 0, maintenanceConns, dialer.checkDialect
 	// Avoid named statements. If a prepare is interrupted, its retry could fail because the name is
 	// taken.
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
@@ -122,12 +122,12 @@ func NewMaintenancePool(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	var discovered atomic.Bool
 	cfg.BeforeConnect = func(ctx context.Context, conn *pgx.ConnConfig) error {
 		if !discovered.Load() {
-			if err := k.discover(ctx); err != nil {
+			if err := dialer.discover(ctx); err != nil {
 				return err
 			}
 			discovered.Store(true)
 		}
-		k.prepare(conn)
+		dialer.prepare(conn)
 		return nil
 	}
 	p, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), cfg)

@@ -27,23 +27,23 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 		return nil, err
 	}
 	key := func(i int) *claim.Key { return &swaps[i].Key }
-	k, f := sortKeys(len(swaps), key), newBatchResults(len(swaps))
+	k, results := sortKeys(len(swaps), key), newBatchResults(len(swaps))
 	suspect := s.time.Suspect()
 	var groups []updateGroup
 	for _, kind := range swapKinds {
 		groups = append(groups, swapGroup(kind, k, swaps, suspect))
 	}
-	if err := s.updateAll(ctx, k, f, groups, func(i int) bool { return swapOutcomeKnown(&swaps[i], &f.items[i].Record) }); err != nil {
+	if err := s.updateAll(ctx, k, results, groups, func(i int) bool { return swapOutcomeKnown(&swaps[i], &results.items[i].Record) }); err != nil {
 		return nil, err
 	}
 	for i := range swaps {
 		if suspect && storetime.TrustsClock(swaps[i].Kind, swaps[i].From) {
-			f.set(i, storage.Found{Err: storage.ErrClockSuspect})
+			results.set(i, storage.Found{Err: storage.ErrClockSuspect})
 		}
 	}
-	s.failIfBehind(f, func(i int) bool { return f.items[i].Applied })
-	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return swapCompletion(&swaps[i]) }, storage.ErrUnknown)
-	return f.items, nil
+	s.failIfBehind(results, func(i int) bool { return results.items[i].Applied })
+	s.fillRecords(ctx, k, results, key, func(i int) *claim.Completion { return swapCompletion(&swaps[i]) }, storage.ErrUnknown)
+	return results.items, nil
 }
 
 // swapOutcomeKnown is used when it is unknown whether a commit succeeded. It reports whether the
@@ -96,7 +96,7 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, suspect bo
 		a.digests = append(a.digests, digestBytes(sw.Digests))
 		a.history = append(a.history, sw.History)
 		a.window, a.retain = append(a.window, sw.Window), append(a.retain, sw.Retention)
-		g.cs.add(p, swapCompletion(sw))
+		g.completions.add(p, swapCompletion(sw))
 		if sw.Request != nil {
 			a.attempt, a.lease = append(a.attempt, sw.Request.Attempt), append(a.lease, sw.Request.Lease)
 			a.requests.add(sw.Request)
@@ -118,7 +118,7 @@ func swapCompletion(sw *claim.Swap) *claim.Completion {
 
 func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 	g.args = []any{a.fence, a.version}
-	completed := g.cs.args()
+	completed := g.completions.args()
 	switch kind {
 	case claim.BeginAnew:
 		g.sql, g.dropsBodies = sqlBeginAnew, true

@@ -174,20 +174,20 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	k, err := newConnector(c, poolTraffic, &route{})
+	dialer, err := newConnector(c, poolTraffic, &route{})
 	if err != nil {
 		return nil, err
 	}
 	// Fail now on a timeout or an unsuitable database. Other errors are left to checkDatabase
 	// below, which retries them but whose timeout is too short to wait for unresponsive hosts.
-	if err := k.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
+	if err := dialer.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}
-	s := &Store{cfg: c, dialect: k.dialect, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
+	s := &Store{cfg: c, dialect: dialer.dialect, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
 	s.fences.Store(&fenceOffset{})
 	s.wal.mu.xids = make([]int64, c.Conns+c.SweepConns+probeConns+activityConns)
 	for use, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe, poolActivity: &s.activity} {
-		if *p, err = newPool(ctx, c, purpose(use), k.route); err != nil {
+		if *p, err = newPool(ctx, c, purpose(use), dialer.route); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 	}

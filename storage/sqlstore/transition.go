@@ -21,18 +21,18 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 			return nil, errNoOutcome
 		}
 	}
-	k, f := sortKeys(len(ts), key), newBatchResults(len(ts))
+	k, results := sortKeys(len(ts), key), newBatchResults(len(ts))
 	var groups []updateGroup
 	for _, kind := range []claim.TransitionKind{claim.Complete, claim.Extend, claim.Release} {
 		groups = append(groups, transitionGroup(kind, k, ts))
 	}
-	outcomeKnown := func(i int) bool { return transitionOutcomeKnown(&ts[i], &f.items[i].Record) }
-	if err := s.updateAll(ctx, k, f, groups, outcomeKnown); err != nil {
+	outcomeKnown := func(i int) bool { return transitionOutcomeKnown(&ts[i], &results.items[i].Record) }
+	if err := s.updateAll(ctx, k, results, groups, outcomeKnown); err != nil {
 		return nil, err
 	}
-	s.failIfBehind(f, func(i int) bool { return f.items[i].Applied || ts[i].Kind != claim.Extend })
-	s.fillRecords(ctx, k, f, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
-	return f.items, nil
+	s.failIfBehind(results, func(i int) bool { return results.items[i].Applied || ts[i].Kind != claim.Extend })
+	s.fillRecords(ctx, k, results, key, func(i int) *claim.Completion { return ts[i].Completion }, storage.ErrUnknown)
+	return results.items, nil
 }
 
 // transitionOutcomeKnown reports whether rec, read after a commit with an unknown outcome, proves
@@ -71,13 +71,13 @@ func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transit
 		attempts, fences = append(attempts, t.Attempt), append(fences, int64(t.Fence))
 		leases = append(leases, t.Lease)
 		if kind == claim.Complete {
-			g.cs.add(p, t.Completion)
+			g.completions.add(p, t.Completion)
 		}
 	}
 	g.args = []any{attempts, fences}
 	switch kind {
 	case claim.Complete:
-		g.sql, g.args = sqlComplete, append(g.args, g.cs.args()...)
+		g.sql, g.args = sqlComplete, append(g.args, g.completions.args()...)
 		g.completion = func(i int) *claim.Completion { return ts[i].Completion }
 	case claim.Extend:
 		g.sql, g.args = sqlExtend, append(g.args, leases)

@@ -18,8 +18,8 @@ type updateGroup struct {
 	positions []int
 	// args are the parameters specific to this statement. They follow those that every update has:
 	// the bounds on store time and the record keys.
-	args []any
-	cs   completionArrays
+	args        []any
+	completions completionArrays
 	// dropsBodies is set if the update may discard results. Large result bodies are in a separate
 	// table, and must then be deleted too.
 	dropsBodies bool
@@ -29,18 +29,18 @@ type updateGroup struct {
 
 // updateAll runs the groups concurrently, each in a separate transaction. A single transaction
 // would lock keys out of order and could deadlock. It passes outcomeKnown on to update.
-func (s *Store) updateAll(ctx context.Context, k *keyArrays, f *batchResults, groups []updateGroup, outcomeKnown func(int) bool) error {
+func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResults, groups []updateGroup, outcomeKnown func(int) bool) error {
 	groups = k.nonEmptyGroups(groups)
 	if len(groups) == 1 {
-		return s.update(ctx, k, f, &groups[0], outcomeKnown)
+		return s.update(ctx, k, results, &groups[0], outcomeKnown)
 	}
 	var wg sync.WaitGroup
 	for i := range groups {
 		wg.Go(func() {
 			g := &groups[i]
-			if err := s.update(ctx, k, f, g, outcomeKnown); err != nil {
+			if err := s.update(ctx, k, results, g, outcomeKnown); err != nil {
 				for _, p := range g.positions {
-					f.set(k.order[p], storage.Found{Err: err})
+					results.set(k.order[p], storage.Found{Err: err})
 				}
 			}
 		})
@@ -55,41 +55,41 @@ func (s *Store) updateAll(ctx context.Context, k *keyArrays, f *batchResults, gr
 // The transaction is retried even if it is unknown whether it committed. A guard may then fail only
 // because the earlier try was applied. Such an item fails with ErrUnknown, unless the outcomeKnown
 // callback can tell from the item's record what happened.
-func (s *Store) update(ctx context.Context, k *keyArrays, f *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
+func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
 	groupKeys := k.subset(g.positions)
 	var ambiguous bool
 	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
 		ambiguous = t.ambiguous
 		for _, p := range g.positions {
-			f.set(k.order[p], storage.Found{})
+			results.set(k.order[p], storage.Found{})
 		}
 		if g.completion != nil {
-			return append([]query{s.completeQuery(groupKeys, t.bounds, f, g)}, g.cs.putBodies(k, t.bounds)...)
+			return append([]query{s.completeQuery(groupKeys, t.bounds, results, g)}, g.completions.putBodies(k, t.bounds)...)
 		}
-		return append(g.queries(k, groupKeys, t.bounds, f), s.getQuery(groupKeys, t.bounds, f))
+		return append(g.queries(k, groupKeys, t.bounds, results), s.getQuery(groupKeys, t.bounds, results))
 	})
 	if err != nil {
 		return err
 	}
 	if g.completion != nil {
-		s.readUnapplied(ctx, k, f, g.positions)
+		s.readUnapplied(ctx, k, results, g.positions)
 	}
 	for _, p := range g.positions {
-		if i := k.order[p]; ambiguous && f.items[i].Err == nil && !f.items[i].Applied && !outcomeKnown(i) {
-			f.set(i, storage.Found{Err: storage.KeySeen(storage.ErrUnknown)})
+		if i := k.order[p]; ambiguous && results.items[i].Err == nil && !results.items[i].Applied && !outcomeKnown(i) {
+			results.set(i, storage.Found{Err: storage.KeySeen(storage.ErrUnknown)})
 		}
 	}
 	return nil
 }
 
-func (s *Store) completeQuery(k *keyArrays, b storetime.Bounds, f *batchResults, g *updateGroup) query {
-	read := s.newRecordReader(k, b, f)
+func (s *Store) completeQuery(k *keyArrays, b storetime.Bounds, results *batchResults, g *updateGroup) query {
+	read := s.newRecordReader(k, b, results)
 	q := query{sql: sqlComplete, args: slices.Concat(clockArgs(b), k.args(), g.args), row: func(r row) error {
 		i, err := k.item(r.int2())
 		if err != nil {
 			return err
 		}
-		it := &f.items[i]
+		it := &results.items[i]
 		it.Applied, it.Now = true, read.asOf(r.time())
 		r.grant(&it.Record)
 		it.Record.Completion = g.completion(i)
@@ -104,23 +104,23 @@ func (s *Store) completeQuery(k *keyArrays, b storetime.Bounds, f *batchResults,
 
 // readUnapplied reads the records of the items whose guard failed. An error fails only those items,
 // because the others are committed.
-func (s *Store) readUnapplied(ctx context.Context, k *keyArrays, f *batchResults, positions []int) {
+func (s *Store) readUnapplied(ctx context.Context, k *keyArrays, results *batchResults, positions []int) {
 	var missed []int
 	for _, p := range positions {
-		if !f.items[k.order[p]].Applied {
+		if !results.items[k.order[p]].Applied {
 			missed = append(missed, p)
 		}
 	}
 	if len(missed) == 0 {
 		return
 	}
-	err := s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(k.subset(missed), t.bounds, f)} })
+	err := s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(k.subset(missed), t.bounds, results)} })
 	if err == nil {
 		return
 	}
 	err = storage.KeySeen(fmt.Errorf("%w: read a record: %v", storage.ErrUnknown, err)) //nolint:errorlint // wrapping could match ErrUnavailable, which means that nothing was applied
 	for _, p := range missed {
-		f.set(k.order[p], storage.Found{Err: err})
+		results.set(k.order[p], storage.Found{Err: err})
 	}
 }
 
@@ -148,7 +148,7 @@ func (k *keyArrays) nonEmptyGroups(groups []updateGroup) []updateGroup {
 	return out
 }
 
-func (g *updateGroup) queries(k, groupKeys *keyArrays, b storetime.Bounds, f *batchResults) []query {
+func (g *updateGroup) queries(k, groupKeys *keyArrays, b storetime.Bounds, results *batchResults) []query {
 	if g.sql == (sqlText{}) {
 		return nil
 	}
@@ -159,11 +159,11 @@ func (g *updateGroup) queries(k, groupKeys *keyArrays, b storetime.Bounds, f *ba
 			if err != nil {
 				return err
 			}
-			f.items[i].Applied = true
+			results.items[i].Applied = true
 			return r.end()
 		},
 	}}
-	queries = append(queries, g.cs.putBodies(k, b)...)
+	queries = append(queries, g.completions.putBodies(k, b)...)
 	if g.dropsBodies {
 		queries = append(queries, query{sql: sqlBodyDelete, args: groupKeys.columns()})
 	}

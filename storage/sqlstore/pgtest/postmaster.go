@@ -218,18 +218,18 @@ func freePort(ctx context.Context) (int, error) {
 }
 
 // exitReport returns the exit status and the end of the log. The process must have exited.
-func (m *postmaster) exitReport() string {
-	return fmt.Sprintf("%v; its log ends with:\n%s", m.cmd.ProcessState, m.logTail())
+func (pm *postmaster) exitReport() string {
+	return fmt.Sprintf("%v; its log ends with:\n%s", pm.cmd.ProcessState, pm.logTail())
 }
 
-func (m *postmaster) logTail() string {
-	info, err := m.log.Stat()
+func (pm *postmaster) logTail() string {
+	info, err := pm.log.Stat()
 	if err != nil {
 		return err.Error()
 	}
-	from := max(m.from, info.Size()-logBytes)
+	from := max(pm.from, info.Size()-logBytes)
 	output := make([]byte, info.Size()-from)
-	n, _ := m.log.ReadAt(output, from) // a short read is acceptable
+	n, _ := pm.log.ReadAt(output, from) // a short read is acceptable
 	return lastLines(output[:n])
 }
 

@@ -26,12 +26,12 @@ type process struct {
 	state byte // as in proc(5): T is stopped by a signal
 }
 
-func (m *postmaster) freeze() error {
+func (pm *postmaster) freeze() error {
 	ticker := time.NewTicker(freezePoll)
 	defer ticker.Stop()
 	quiet := 0
 	for range freezePollsMax {
-		running, err := m.stopRunning()
+		running, err := pm.stopRunning()
 		if err != nil {
 			return err
 		}
@@ -42,8 +42,8 @@ func (m *postmaster) freeze() error {
 			return nil
 		}
 		select {
-		case <-m.exited:
-			return fmt.Errorf("the server ended: %s", m.exitReport())
+		case <-pm.exited:
+			return fmt.Errorf("the server ended: %s", pm.exitReport())
 		case <-ticker.C:
 		}
 	}
@@ -51,12 +51,12 @@ func (m *postmaster) freeze() error {
 }
 
 // stopRunning sends SIGSTOP to the processes that are still running, and returns their number.
-func (m *postmaster) stopRunning() (int, error) {
+func (pm *postmaster) stopRunning() (int, error) {
 	// Stop the postmaster first, so that it forks no more children.
-	if err := m.signal(syscall.SIGSTOP); err != nil {
+	if err := pm.signal(syscall.SIGSTOP); err != nil {
 		return 0, err
 	}
-	all, err := m.processes()
+	all, err := pm.processes()
 	if err != nil {
 		return 0, err
 	}
@@ -71,8 +71,8 @@ func (m *postmaster) stopRunning() (int, error) {
 }
 
 // signal signals only the postmaster.
-func (m *postmaster) signal(sig syscall.Signal) error {
-	if err := m.cmd.Process.Signal(sig); err != nil {
+func (pm *postmaster) signal(sig syscall.Signal) error {
+	if err := pm.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("signal the server: %w", err)
 	}
 	return nil
@@ -80,17 +80,17 @@ func (m *postmaster) signal(sig syscall.Signal) error {
 
 // signalAll signals the children first and the postmaster last. A frozen postmaster thus stays
 // frozen meanwhile, and cannot fork a child that would miss the signal.
-func (m *postmaster) signalAll(sig syscall.Signal) error {
-	all, err := m.processes()
+func (pm *postmaster) signalAll(sig syscall.Signal) error {
+	all, err := pm.processes()
 	if err != nil {
 		return err
 	}
 	for _, p := range all {
-		if p.pid != m.cmd.Process.Pid {
+		if p.pid != pm.cmd.Process.Pid {
 			err = errors.Join(err, p.signal(sig))
 		}
 	}
-	return errors.Join(err, m.signal(sig))
+	return errors.Join(err, pm.signal(sig))
 }
 
 // signal ignores a process that has already exited.
@@ -102,7 +102,7 @@ func (p process) signal(sig syscall.Signal) error {
 }
 
 // processes lists the postmaster and its children. There are no grandchildren.
-func (m *postmaster) processes() ([]process, error) {
+func (pm *postmaster) processes() ([]process, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (m *postmaster) processes() ([]process, error) {
 		if err != nil {
 			return nil, err
 		}
-		if pid == m.cmd.Process.Pid || parent == m.cmd.Process.Pid {
+		if pid == pm.cmd.Process.Pid || parent == pm.cmd.Process.Pid {
 			if state != 'Z' && state != 'X' { // skip zombie and dead processes
 				all = append(all, process{pid, state})
 			}
