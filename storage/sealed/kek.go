@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/rand"
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
@@ -93,9 +92,4 @@ func (k *LocalKEK) Unwrap(_ context.Context, wrapped, aad []byte) ([]byte, error
 		return nil, fmt.Errorf("unwrap: the data key was not wrapped with key-encryption key %q, or belongs to another row", k.id)
 	}
 	return plain, nil
-}
-
-func newSecret() (secret [32]byte) {
-	_, _ = rand.Read(secret[:]) // crypto/rand never returns an error
-	return secret
 }

@@ -24,10 +24,6 @@ import (
 // leaves room for tombstones.
 const KeysMax = registry.DataKeysMax / 2
 
-// shredRows bounds the number of consumers whose keys are shredded in one registry change, so that
-// the change stays within registry.ChangeBytesMax.
-const shredRows = 50
-
 var (
 	// ErrNoRow means that the registry has no such tenant or consumer. An undeclared consumer has
 	// no row, and uses its tenant's keys.
@@ -237,4 +233,9 @@ func (r *Ring) apply(ctx context.Context, c registry.Change) (err error) {
 		}
 	}
 	return err
+}
+
+func newSecret() (secret [32]byte) {
+	_, _ = rand.Read(secret[:]) // crypto/rand never returns an error
+	return secret
 }

@@ -64,6 +64,10 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit regis
 	return fmt.Errorf("%w: %w", registry.ErrConflict, errTooManyConflicts)
 }
 
+// shredRows bounds the number of consumers whose keys are shredded in one registry change, so that
+// the change stays within registry.ChangeBytesMax.
+const shredRows = 50
+
 // shredConsumers shreds the current keys of the tenant's consumers. Keys created meanwhile encrypt
 // only later results, and are kept.
 func (r *Ring) shredConsumers(ctx context.Context, tenant claim.TenantID, audit registry.AuditEntry) error {

@@ -14,6 +14,15 @@ import (
 // such bodies after a batch's records have been read. batchResults.outOfLine holds the size of each
 // body that is still pending.
 
+const (
+	// bodyBytesMax limits the total size of the result bodies that one statement reads. The largest
+	// allowed body fits.
+	bodyBytesMax = 4 << 20
+	// callBytesMax bounds the body bytes that one call returns. Further records are returned
+	// without their bodies. Responses to clients have a separate, smaller limit.
+	callBytesMax = 16 << 20
+)
+
 // fillRecords sets each record's key and loads its out-of-line body. It skips the read if the
 // request supplied the same body. If a read fails, only the affected items fail, and their error
 // wraps the sentinel argument. A caller that has committed a write must not pass ErrUnavailable,

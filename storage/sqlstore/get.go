@@ -8,16 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-const (
-	// bodyBytesMax limits the total size of the result bodies that one statement reads. The largest
-	// allowed body fits.
-	bodyBytesMax = 4 << 20
-	// callBytesMax bounds the body bytes that one call returns. Further records are returned
-	// without their bodies. Responses to clients have a separate, smaller limit.
-	callBytesMax = 16 << 20
-	// rereadsMax bounds the rereads of a key that changed or vanished between two statements.
-	rereadsMax = 3
-)
+// rereadsMax bounds the rereads of a key that changed or vanished between two statements.
+const rereadsMax = 3
 
 // batchResults collects the results of one store call, with one element for each item of its batch.
 type batchResults struct {
