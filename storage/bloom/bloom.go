@@ -9,6 +9,7 @@
 package bloom
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,21 +63,11 @@ type Config struct {
 }
 
 func (c Config) withDefaults() (Config, error) {
-	if c.Capacity == 0 {
-		c.Capacity = CapacityDefault
-	}
-	if c.FalsePositives == 0 {
-		c.FalsePositives = FalsePositivesDefault
-	}
-	if c.MemoryMaxBytes == 0 {
-		c.MemoryMaxBytes = MemoryDefault
-	}
-	if c.TenantShareMax == 0 {
-		c.TenantShareMax = 1
-	}
-	if c.RetryAfter == 0 {
-		c.RetryAfter = RetryAfterDefault
-	}
+	c.Capacity = cmp.Or(c.Capacity, CapacityDefault)
+	c.FalsePositives = cmp.Or(c.FalsePositives, FalsePositivesDefault)
+	c.MemoryMaxBytes = cmp.Or(c.MemoryMaxBytes, MemoryDefault)
+	c.TenantShareMax = cmp.Or(c.TenantShareMax, 1)
+	c.RetryAfter = cmp.Or(c.RetryAfter, RetryAfterDefault)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

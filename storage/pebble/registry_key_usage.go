@@ -47,7 +47,7 @@ func (s registryStore) commitKeyUses(ctx context.Context, used map[string]claim.
 		}
 	}
 	if len(updates) == 0 {
-		return nil, nil //nolint:nilnil // nothing was written, and there is nothing to wait for
+		return nil, nil // nothing was written, and there is nothing to wait for
 	}
 	return s.write(ctx, func(b *builder) {
 		for id, at := range updates {

@@ -33,12 +33,7 @@ func CheckLabels(labels []string) error {
 // SortedLabels returns a sorted copy of labels, or nil if there are none. The registry stores
 // labels in this form.
 func SortedLabels(labels []string) []string {
-	if len(labels) == 0 {
-		return nil
-	}
-	sorted := slices.Clone(labels)
-	slices.Sort(sorted)
-	return sorted
+	return slices.Sorted(slices.Values(labels))
 }
 
 func validLabel(label string) bool {

@@ -1,6 +1,7 @@
 package sealed
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -164,14 +165,10 @@ func keyIDForChange(change registry.ID) uint32 {
 }
 
 func withAuditDefaults(audit registry.AuditEntry, action string) registry.AuditEntry {
-	if audit.Action == "" {
-		audit.Action = action
-	}
-	if audit.Actor == "" {
-		audit.Actor = "warifu"
-	}
+	audit.Action = cmp.Or(audit.Action, action)
+	audit.Actor = cmp.Or(audit.Actor, "warifu")
 	if audit.Change == (registry.ID{}) {
-		_, _ = rand.Read(audit.Change[:]) // crypto/rand never returns an error
+		audit.Change = registry.NewID()
 	}
 	return audit
 }
@@ -206,16 +203,12 @@ func (snap *snapshot) appendWrite(c *registry.Change, o owner, keys []registry.D
 	if o.consumer != "" {
 		row := snap.consumers[o]
 		row.DataKeys = keys
-		if version != 0 {
-			row.Version = version
-		}
+		row.Version = cmp.Or(version, row.Version)
 		c.Consumers = append(c.Consumers, registry.Put(row))
 	} else {
 		row := snap.tenants[o.tenant]
 		row.DataKeys = keys
-		if version != 0 {
-			row.Version = version
-		}
+		row.Version = cmp.Or(version, row.Version)
 		c.Tenants = append(c.Tenants, registry.Put(row))
 	}
 	c.Audit = append(c.Audit, audit)

@@ -1,6 +1,7 @@
 package sealed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,12 +106,8 @@ func NewRing(c RingConfig) (*Ring, error) {
 			errs = append(errs, fmt.Errorf("sealed: "+format, args...))
 		}
 	}
-	if c.CallTimeout == 0 {
-		c.CallTimeout = CallTimeoutDefault
-	}
-	if c.RetryAfter == 0 {
-		c.RetryAfter = RetryAfterDefault
-	}
+	c.CallTimeout = cmp.Or(c.CallTimeout, CallTimeoutDefault)
+	c.RetryAfter = cmp.Or(c.RetryAfter, RetryAfterDefault)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -189,5 +189,5 @@ type arrayPlan struct{}
 
 // Encode implements pgtype.EncodePlan.
 func (arrayPlan) Encode(value any, buf []byte) ([]byte, error) {
-	return value.(array).appendTo(buf), nil //nolint:forcetypeassert // PlanEncode checked the type
+	return value.(array).appendTo(buf), nil // PlanEncode checked the type
 }

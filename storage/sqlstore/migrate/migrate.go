@@ -17,6 +17,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,21 +102,15 @@ func New(c Config) (*Migrator, error) {
 			errs = append(errs, fmt.Errorf("step %s does not follow the one before it", s.ID()))
 		}
 	}
-	if c.Lease == 0 {
-		c.Lease = LeaseDefault
-	}
+	c.Lease = cmp.Or(c.Lease, LeaseDefault)
 	if c.Lease < leaseMin {
 		errs = append(errs, fmt.Errorf("a Lease of %s is shorter than the minimum of %s", c.Lease, leaseMin))
 	}
-	if c.WaitMax == 0 {
-		c.WaitMax = WaitMaxDefault
-	}
+	c.WaitMax = cmp.Or(c.WaitMax, WaitMaxDefault)
 	if c.WaitMax < 0 {
 		errs = append(errs, fmt.Errorf("WaitMax is %s; it must not be negative", c.WaitMax))
 	}
-	if c.Owner == "" {
-		c.Owner = "warifu"
-	}
+	c.Owner = cmp.Or(c.Owner, "warifu")
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -1,6 +1,7 @@
 package mitm
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -93,10 +94,7 @@ func (f Fault) String() string {
 func (f Fault) fatal() bool { return strings.HasPrefix(f.Code, "57P") }
 
 func (f Fault) response() *pgproto3.ErrorResponse {
-	code, message, severity := f.Code, f.Message, "ERROR"
-	if code == "" {
-		code = "XX000"
-	}
+	code, message, severity := cmp.Or(f.Code, "XX000"), f.Message, "ERROR"
 	if message == "" {
 		message = "injected fault: " + f.Kind.String()
 		if code == "40001" {

@@ -16,11 +16,14 @@
 package mitm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
+	"slices"
 	"sync"
 )
 
@@ -78,9 +81,7 @@ func New(config Config) (*Proxy, error) {
 	if _, _, err := net.SplitHostPort(config.Upstream); err != nil {
 		errs = append(errs, fmt.Errorf("the upstream is not host:port: %w", err))
 	}
-	if config.Listen == "" {
-		config.Listen = "127.0.0.1:0"
-	}
+	config.Listen = cmp.Or(config.Listen, "127.0.0.1:0")
 	if _, _, err := net.SplitHostPort(config.Listen); err != nil {
 		errs = append(errs, fmt.Errorf("the address to listen on is not host:port: %w", err))
 	}
@@ -169,10 +170,7 @@ func (p *Proxy) URL(database string) (string, error) {
 // notice. Decide may call it.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
-	sessions := make([]*session, 0, len(p.mu.sessions))
-	for s := range p.mu.sessions {
-		sessions = append(sessions, s)
-	}
+	sessions := slices.Collect(maps.Keys(p.mu.sessions))
 	p.mu.Unlock()
 	for _, s := range sessions {
 		s.close()
