@@ -11,7 +11,6 @@ import { checkText } from "./transport/request.js";
 const jsonType = "application/json";
 /** The metadata key that marks a result that could not be encoded as JSON. The SDKs' own keys start with "warifu-". */
 const unencodableKey = "warifu-unencodable";
-/** The metadata key for a rejection's name. */
 const rejectionKey = "warifu-rejection";
 /** The maximum number of rejection types in one call, and the maximum length of a name in bytes. */
 const rejectionsMax = 64;
@@ -47,10 +46,7 @@ export interface Codec<T> {
 export interface JSONOptions<T, E extends Error> extends ClaimOptions {
   /** Validates or converts the stored value, and throws if it is not a T. By default the value is not checked. */
   readonly decode?: (value: unknown) => T;
-  /**
-   * Converts the value to and from JSON, so that duplicates get the same type as the first caller. It overrides
-   * `decode`.
-   */
+  /** Converts the value to and from JSON, so that duplicates get the first caller's type. It overrides `decode`. */
   readonly codec?: Codec<T>;
   /** The handler errors that reject the event permanently and are returned to duplicates. */
   readonly rejections?: readonly Rejection<E>[];

@@ -215,7 +215,6 @@ class DeliveryHandler {
   }
 }
 
-/** Returns the response to an accepted delivery and to its duplicates. */
 function acceptedReply(id: string): Reply {
   const headers: HeaderLines = new Map();
   set(headers, "Content-Type", "application/json");

@@ -107,7 +107,6 @@ export interface Logger {
   warn(message: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
-/** The options with their defaults. */
 export interface Config {
   readonly url: string;
   readonly apiKey: string;

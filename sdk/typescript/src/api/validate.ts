@@ -1,4 +1,4 @@
-/** The server's limits on names and event IDs, shared by the consumer loop, the inbox and the HTTP middleware. */
+/** The server's limits on names and event IDs. */
 
 import { utf8, wellFormed } from "../encoding/text.js";
 

@@ -18,7 +18,6 @@ const queueMax = 1 << 16;
 /** The protocol's limit of 1 MiB per request, less a margin for errors in the size estimates. */
 const batchBytesMax = (1 << 20) - (32 << 10);
 
-/** One item's response, and the time at which its request was sent. */
 export interface TimedResponse<R> {
   readonly reply: R;
   readonly sentAtMs: number;
@@ -84,10 +83,7 @@ export class Batcher<I, R extends object, O> {
     return this.#runner.withRetries(scope, once, first);
   }
 
-  /**
-   * Queues one try. If the call is canceled or times out, `wake` at once gets a failure that tells whether the item was
-   * sent.
-   */
+  /** Queues one try. If the call is canceled or times out, `wake` is called at once, even if the item was sent. */
   #submit(scope: Scope, item: I, bytes: number, lastTry: boolean, wake: Call<I, R>["wake"]): void {
     const { op } = this.#method;
     const { signal } = scope;
@@ -111,7 +107,6 @@ export class Batcher<I, R extends object, O> {
     this.#enqueue(call);
   }
 
-  /** Returns a failure if the circuit breaker rejects the call or the queue is full. */
   #admit(): Failure | undefined {
     const { op } = this.#method;
     const refused = op === "claim" ? this.#runner.checkBreaker() : undefined;
@@ -128,7 +123,6 @@ export class Batcher<I, R extends object, O> {
     this.#runner.background(this.#runSender());
   }
 
-  /** Sends batches until the queue is empty. */
   async #runSender(): Promise<void> {
     for (;;) {
       // Yield two microtasks, so that callers that are about to run, including those just woken, can join this batch.
@@ -141,7 +135,6 @@ export class Batcher<I, R extends object, O> {
     this.#senders--;
   }
 
-  /** Removes the next batch from the queue, within the limits on items and bytes. */
   #take(): Call<I, R>[] {
     const batch: Call<I, R>[] = [];
     let taken = 0;

@@ -27,10 +27,7 @@ export class AckLimitWatch {
   #checkAt = 0;
   #delivered = -1;
 
-  /**
-   * Call it after an empty pull. It throws if the limit is reached and no worker got a new message since the last
-   * check.
-   */
+  /** Call after an empty pull. Throws if the limit is reached and no worker got a new message since the last check. */
   async check(pull: Consumer): Promise<void> {
     if (performance.now() < this.#checkAt) return;
     this.#checkAt = performance.now() + idleCheckIntervalMs;

@@ -36,10 +36,7 @@ export class Requester {
     return api.async(connection, ...args);
   }
 
-  /**
-   * Fetches topic metadata. Unlike the client's `metadata` method, it returns per-topic and per-partition errors as
-   * data.
-   */
+  /** Unlike the client's `metadata` method, this returns per-topic and per-partition errors as data. */
   async topics(names: readonly string[]): Promise<Map<string, TopicMetadata>> {
     const { topics } = await this.send("any", "Metadata", [...names], false, true).catch((error: unknown) => {
       // A ResponseError carries the whole response; other errors have none.

@@ -32,8 +32,7 @@ export async function inspect(library: Library, connection: BaseOptions, names: 
 
 export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: string, operation: "READ" | "WRITE"): void {
   const { errorCode, topicAuthorizedOperations: allowed = 0 } = topics.get(name) ?? {};
-  // Reading the metadata required DESCRIBE. If even that is not listed as allowed, this broker does not report
-  // permissions.
+  // Reading the metadata required DESCRIBE. If even that is not listed, this broker does not report permissions.
   const omitted = (allowed & operationBits.DESCRIBE) !== 0 && (allowed & operationBits[operation]) === 0;
   if (errorCode === errorCodes.denied || omitted) {
     throw new ConfigError(`access to topic "${name}" is denied; grant ${operation} and DESCRIBE on it with kafka-acls.sh`);
@@ -52,10 +51,7 @@ async function describe(admin: Admin, resourceName: string): Promise<Configs> {
   return Object.fromEntries(topic?.configs.map(({ name, value }) => [name, value ?? undefined]) ?? []);
 }
 
-/**
- * Derives the redelivery window from retention, because a consumer group that loses its offsets rereads the whole
- * topic.
- */
+/** Derives the redelivery window from retention, because a group that loses its offsets rereads the whole topic. */
 function windowOf(topic: string, configs: Configs): BrokerSettings {
   const { "retention.ms": retention, "segment.ms": segment = "0", "cleanup.policy": cleanup = "delete" } = configs;
   if (retention === undefined) return { warnings: [] };

@@ -49,10 +49,7 @@ export class KafkaSession implements Session {
   #partitions: Partition[] = [];
   #fetchFailures = 0;
   #background: Promise<unknown> | undefined;
-  /**
-   * Set only in a replay. For each partition, the offset at which to stop, and whether the group has committed up to
-   * it.
-   */
+  /** Set only in a replay: each partition's end offset, and whether the group has committed up to it. */
   #replay: { readonly end: bigint; passed: boolean }[] | undefined;
 
   static async open(options: SessionOptions): Promise<Session> {
@@ -95,7 +92,6 @@ export class KafkaSession implements Session {
     await this.#changed.wait(this.options.stop);
   }
 
-  /** Commits the offsets of finished records and leaves the group. */
   async close(): Promise<void> {
     try {
       if (this.#replay) this.#ended.signal.throwIfAborted(); // a failed replay session cannot commit
@@ -136,10 +132,7 @@ export class KafkaSession implements Session {
     return revoked;
   }
 
-  /**
-   * Joins the group and consumes until the next rebalance. It then gives up all its partitions and commits their
-   * offsets.
-   */
+  /** Joins the group and consumes until the next rebalance. Then gives up all partitions and commits their offsets. */
   async #runGeneration(): Promise<void> {
     const unlessRebalancing = (error: unknown): void => {
       if (!needsRejoin(error)) throw error;
@@ -188,10 +181,7 @@ export class KafkaSession implements Session {
     await sleep(joining ? 1000 : backupIntervalMs, this.#ended.signal);
   }
 
-  /**
-   * Returns the committed offsets in the dead-letter topic: the dead-letter group's, or else their copy in the parking
-   * group.
-   */
+  /** Returns the dead-letter group's committed offsets, or else their backup in the parking group. */
   async #replayed(): Promise<Map<number, Commit>> {
     const { groups, names } = this.options;
     const read = async (group: string): Promise<Commit[]> => {

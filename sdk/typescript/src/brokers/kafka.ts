@@ -17,15 +17,9 @@ export type { KafkaRecord } from "./kafka-partition.js";
 export interface KafkaOptions {
   readonly topic: string;
   readonly group: string;
-  /**
-   * The dead-letter topic. Default: "TOPIC.GROUP.dead". A dead-letter replay reads it as the consumer group
-   * "GROUP.dead".
-   */
+  /** The dead-letter topic. Default: "TOPIC.GROUP.dead". A replay reads it as the consumer group "GROUP.dead". */
   readonly deadLetter?: string;
-  /**
-   * The topic for parked messages. Default: "TOPIC.GROUP.parked". The adapter reads it as the consumer group
-   * "GROUP.parked".
-   */
+  /** The topic for parked messages. Default: "TOPIC.GROUP.parked". It is read as the consumer group "GROUP.parked". */
   readonly parking?: string;
   /** Processes each partition's records one at a time. By default, only records with the same key wait for each other. */
   readonly orderByPartition?: boolean;

@@ -8,7 +8,6 @@ import { isUtf8 } from "node:buffer";
 
 type Table = Record<string, unknown>;
 
-/** A message's headers, in two forms. */
 export interface Headers {
   readonly text: Record<string, string>;
   /** In amqplib's notation for explicit types, so that a copy has the same values and types. */

@@ -21,10 +21,7 @@ const silenceMaxMs = 25_000;
 const closeTimeoutMs = 10_000;
 const ignore = (): undefined => undefined;
 
-/**
- * Whether `error` is a permission error. RabbitMQ uses the same code for a queue in exclusive use, which does not
- * count.
- */
+/** Whether `error` is a permission error. RabbitMQ uses the same code for a queue in exclusive use. */
 export function isDenied(error: unknown): error is Error {
   return hasCode(error, accessRefused) && !error.message.includes("exclusive use");
 }
@@ -167,8 +164,7 @@ export class RabbitSession implements Session {
         this.channel.ack(raw);
       },
       forward: (to, extra) => {
-        // Drop the priority of a message that returns to the dead-letter queue, so that it stays behind the unread
-        // ones.
+        // A message that returns to the dead-letter queue loses its priority, to stay behind the unread ones.
         const properties = deadLetters && to === "deadLetter" ? { ...raw.properties, priority: undefined } : raw.properties;
         return this.copier.publish(names[to], { ...raw, properties }, extra);
       },

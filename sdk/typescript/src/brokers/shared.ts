@@ -1,4 +1,4 @@
-/** Helpers that the broker adapters share. */
+/** Decides whether a broker's permission error stops the consumer or is retried. */
 
 import { ConfigError, isCopyHeader } from "../consumer/broker.js";
 

@@ -17,8 +17,7 @@ const newerMax = 10_000;
 const releaseMaxMs = 5000;
 
 export async function openReplay(client: SQSClient, names: Names, waitSeconds: number, stop: AbortSignal): Promise<Session> {
-  // The replay's start time comes from SQS, in whole seconds. Wait, so that it is later than every existing dead
-  // letter.
+  // SQS reports the replay's start time in whole seconds. Wait, so that it is later than every existing dead letter.
   await sleep(1000, stop);
   const queue = await describe(client, names.deadLetter);
   await probeReceipts(queue).catch(failStart);

@@ -148,8 +148,7 @@ export class AttemptRunner implements Supervisor {
   }
 
   #admit(): boolean {
-    // During a dead-letter replay, dead-letter the message again. If it were parked, it would crash the regular
-    // workers.
+    // A dead-letter replay dead-letters the message again. If parked, it would crash the regular workers.
     if (this.job.from === "deadLetter" && this.suspicion === "crashedOften") this.job.suspicion = "crashedParked";
     this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
     return !this.declined;

@@ -1,6 +1,6 @@
 /**
  * A circuit breaker for the consumer's handler. When several events fail in a row, a dependency is probably down, so
- * the circuit opens: the consumer loop pauses, and runs only one message at a time as a probe until one succeeds.
+ * the circuit opens: the consumer loop pauses, and tries single messages ("probes") at intervals until one succeeds.
  */
 
 import { isUnavailable } from "./handler.js";
@@ -43,7 +43,7 @@ export interface History {
  * the probes include new messages as well as those that have failed.
  */
 export class Circuit {
-  /** A lock that lets one message probe at a time. */
+  /** Failed messages hold this lock in turn for one probe interval, which spaces out their retries. */
   readonly turn = new Semaphore(1);
   pause: Pause | undefined;
   #clock = 0;

@@ -1,7 +1,7 @@
 /**
- * A message that is suspected of crashing the worker gets an isolated run: its handler runs while no other handler
- * does. A crash marker is an extra claim that is held during that run, so an expired marker proves a crash. The event's
- * own lease cannot prove one, because it also expires after a handler error.
+ * A message that is suspected of repeatedly crashing the worker gets an isolated run: its handler runs while no other
+ * handler does. A crash marker is an extra claim that is held during that run, so an expired marker indicates a crash.
+ * The event's own lease cannot serve that purpose, because it also expires after a handler error.
  */
 
 import type { Client } from "../client.js";

@@ -55,7 +55,6 @@ export class Suspects {
 
 function inherited(known: SuspectRecord, { suspicion, quarantined, parkedAt }: Suspect): Suspicion {
   if (!quarantined || known.suspicion === "crashedParked") return known.suspicion;
-  // Dead-letter a message that was already parked when the isolated crash was detected. One parked later gets one more
-  // run.
+  // Dead-letter a message that was parked before the isolated crash was detected. One parked later gets another run.
   return parkedAt > 0 && parkedAt < known.lapsedAt ? "crashedParked" : suspicion;
 }

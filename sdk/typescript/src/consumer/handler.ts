@@ -130,8 +130,7 @@ export function withService(
         if (grant === undefined) throw retryable(crashedMessage);
         const marker = lost || grant.unprotected ? undefined : await markIsolatedRun(client, call, lease);
         try {
-          // A retryable error would release the grant. The redelivery would then be attempt 2, and its effect would
-          // run.
+          // A retryable error would release the grant, and the redelivery would then run its effect as attempt 2.
           if (lost) throw new IdentityLostError();
           const work = completing((active) => handler(message, grant, active));
           return await supervisor.supervise(lease, work, (completion) => completeLate(client, grant, completion));
@@ -213,8 +212,7 @@ export function withInbox<P extends ConnectionPool>(
     try {
       return await supervisorOf(call).supervise(call.signal, work);
     } catch (error) {
-      // A failed commit is also FAILED. Otherwise a message that violates a deferred constraint would be retried
-      // forever.
+      // A failed commit is also FAILED, or a message that violates a deferred constraint would be retried forever.
       return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
     }
   };

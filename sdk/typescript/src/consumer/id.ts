@@ -5,9 +5,9 @@ import { eventIdLimit, isEventId } from "../api/validate.js";
 import { ConfigError, type Message } from "./broker.js";
 
 /**
- * Returns a message's event ID, or throws if it has none. The ID must be 1-512 bytes of UTF-8 without NUL, and the same
- * on every delivery and every resend of the event. A parked message keeps its original event ID, which the handler
- * finds in `grant.eventId`.
+ * Returns a message's event ID, or throws if it has none. The ID must be 1-512 bytes of UTF-8 without NUL or U+FFFD
+ * (the replacement character), and the same on every delivery and every resend of the event. A parked message keeps its
+ * original event ID, which the handler finds in `grant.eventId`.
  */
 export type IdSource = (message: Message) => string;
 

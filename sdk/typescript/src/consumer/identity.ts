@@ -15,10 +15,7 @@ import type { Settings } from "./options.js";
 export interface Identity {
   /** Empty if the message has no usable ID. */
   readonly id: string;
-  /**
-   * Absent if it could not be read yet. `time` is RFC 3339 text or empty, because a Date would drop a Go worker's
-   * nanoseconds.
-   */
+  /** Absent if it could not be read. `time` is RFC 3339 text or empty: a Date would drop a Go worker's nanoseconds. */
   readonly content?: { readonly digests: readonly Digest[]; readonly time: string };
 }
 

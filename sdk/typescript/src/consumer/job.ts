@@ -1,7 +1,4 @@
-/**
- * A job is the consumer loop's state for one delivery, from its fetch until it is acknowledged or returned to the
- * broker.
- */
+/** A job is the consumer loop's state for one delivery, until it is acknowledged or returned to the broker. */
 
 import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";

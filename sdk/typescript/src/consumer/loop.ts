@@ -81,10 +81,7 @@ export class Loop {
     return sleep(delay(pauseDelays, n, Math.random()), this.stop.signal);
   }
 
-  /**
-   * Runs one broker operation. An error is logged and returned rather than thrown, since at worst it causes a
-   * redelivery.
-   */
+  /** Runs one broker operation. An error is returned rather than thrown, since at worst it causes a redelivery. */
   async call(operation: string, run: () => Promise<void> | void, log: Pick<Loop, "warn"> = this): Promise<CallResult> {
     try {
       await within(brokerTimeoutMs, run);

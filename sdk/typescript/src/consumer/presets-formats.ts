@@ -99,10 +99,7 @@ export function openCloudEvent(message: Message): Opened {
   };
 }
 
-/**
- * Returns a reader of the CloudEvents attributes in the headers, or undefined if there are none. The prefix varies by
- * broker.
- */
+/** Returns a reader of the CloudEvents headers, whose prefix varies by broker, or undefined if there are none. */
 function binaryAttributes(message: Message): ((name: string) => string) | undefined {
   const prefix = ["ce_", "ce-", "cloudEvents_", "cloudEvents:"].find(
     (p) => headerOf(message, `${p}specversion`) !== "" && headerOf(message, `${p}id`) !== "",

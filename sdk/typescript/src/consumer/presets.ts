@@ -75,8 +75,7 @@ export function headerTime(name: string): (message: Message) => Date | undefined
 function envelope(scheme: string, open: (message: Message) => Opened): Envelope {
   const digests = async (message: Message): Promise<Digest[]> => {
     const { attributes, inner } = open(message);
-    // Length-prefix each attribute. `digest.key` would reject lone surrogates, which must become U+FFFD as in the Go
-    // SDK.
+    // Length-prefix each attribute. `digest.key` would reject lone surrogates, which must become U+FFFD as in Go.
     const head = utf8(attributes.map((value) => `${utf8(value).length}:${value}`).join(""));
     const payload = canonicalPayload(inner.body);
     const content = new Uint8Array(head.length + payload.length);

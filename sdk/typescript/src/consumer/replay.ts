@@ -8,10 +8,7 @@ import { headerOf } from "./id.js";
 
 /** Selects the dead letters for `Consumer.replay`. */
 export interface ReplayOptions {
-  /**
-   * Replays only messages dead-lettered for these reasons. "" selects those without a `warifu-reason` header. Default:
-   * all.
-   */
+  /** Replays only dead letters with these reasons. "" selects those without a `warifu-reason` header. Default: all. */
   readonly reasons?: readonly (Reason | "")[];
   /** The most dead letters to handle. Default: no limit. */
   readonly limit?: number;

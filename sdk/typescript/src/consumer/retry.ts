@@ -17,17 +17,13 @@ import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 import type { Job } from "./job.js";
 
-/**
- * A job that waits for another attempt to finish frees its slot after this many polls, about a second. Most waits end
- * sooner.
- */
+/** A job that waits for another attempt frees its slot after this many polls, about a second. Most waits end sooner. */
 const yieldAfterPolls = 6;
 /** The number of failed claims after which the consumer may blame the event itself rather than an outage. */
 const yieldAfterPauses = 3;
 
 /** A job's state between attempts. */
 interface Retries {
-  /** The number of handler failures. */
   failures: number;
   /** The failures that count towards `maxAttempts`. */
   counted: number;
@@ -83,7 +79,6 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   }
 }
 
-/** Updates the counters, and closes the circuit after a success. */
 function record(job: Job, attempt: Attempt, start: number): void {
   const { loop } = job;
   const { outcome } = attempt;

@@ -5,7 +5,6 @@ import { after, deadline } from "../runtime/clock.js";
 
 export type Signals = readonly (AbortSignal | undefined)[];
 
-/** Sleeps for `ms`, or until one of the signals aborts. */
 export async function sleepUnless(ms: number, signals: Signals): Promise<void> {
   if (ms <= 0 || signals.some((signal) => signal?.aborted)) return;
   let cleanups: (() => void)[] = [];

@@ -1,4 +1,4 @@
-/** Logs slow messages, and the pauses that a consumer takes when its handler keeps failing. */
+/** Logs slow messages and keeps them from stalling the consumer. Also logs pauses due to a failing handler. */
 
 import { durationText } from "../encoding/text.js";
 import type { Pause } from "./circuit.js";
@@ -37,10 +37,6 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
   return () => clearInterval(timer);
 }
 
-/**
- * Frees the window capacity taken by messages queued behind slow ones, and logs the oldest message that is due a
- * warning.
- */
 function inspect(window: Window<Job>, now: number): void {
   let overdue: Job | undefined;
   let oldest = 0;

@@ -127,7 +127,6 @@ export class Window<J extends Held> {
     }
   }
 
-  /** Changes the number of paused jobs and returns the new number. */
   addPaused(delta: number): number {
     this.changed.notify();
     return (this.paused += delta);

@@ -1,10 +1,7 @@
 import { DigestError, pointerTo } from "./error.js";
 import { isArray, isObject, type Node } from "./json-tree.js";
 
-/**
- * Serializes a document as canonical JSON (RFC 8785), which formats strings and numbers and sorts names as JavaScript
- * does.
- */
+/** Writes canonical JSON (RFC 8785), which formats strings and numbers and sorts names as JavaScript does. */
 export function canonicalText(root: Node, lossless = false): string {
   return write(root, [], lossless);
 }

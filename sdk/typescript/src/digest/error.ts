@@ -84,7 +84,6 @@ function textOf(f: DigestErrorFacts): string {
   return text;
 }
 
-/** Bounds the length of a pointer in an error message, in UTF-8 bytes. */
 const pointerBytesMax = 256;
 
 function truncatePointer(pointer: string): string {

@@ -146,14 +146,12 @@ class Parser {
     return { number: this.text.slice(start, this.pos) };
   }
 
-  /** Like `consume`, but does not skip white space. */
   private skip(c: string): boolean {
     if (this.text.charAt(this.pos) !== c) return false;
     this.pos++;
     return true;
   }
 
-  /** Skips one or more digits. */
   private digits(): void {
     const start = this.pos;
     while (isDigit(this.text.charAt(this.pos))) this.pos++;
@@ -165,7 +163,6 @@ function isDigit(c: string): boolean {
   return c >= "0" && c <= "9"; // false for "", the end of the input
 }
 
-/** Parses a JSON string and returns it unescaped. */
 function readString(p: Parser): string {
   p.pos++;
   let out = "";

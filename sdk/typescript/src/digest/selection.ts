@@ -2,7 +2,6 @@ import { wellFormed } from "../encoding/text.js";
 import { DigestError, quote } from "./error.js";
 import { isArray, isObject, type Node } from "./json-tree.js";
 
-/** The maximum number of JSON pointers in one `Selection`. */
 const pointersMax = 256;
 
 /** Selects the parts of a document that the digest covers. */
@@ -55,7 +54,6 @@ export class Selector {
     return new Selector(pointers, excluded);
   }
 
-  /** Returns the selected part of a document. */
   apply(root: Node): Node {
     for (const p of this.include) {
       if (!lookup(p, root) && !p.optional) throw new DigestError({ kind: "MISSING", pointer: p.text });

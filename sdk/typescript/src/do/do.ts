@@ -33,7 +33,6 @@ export function nextRoundDelay(round: number, jitter: number, retryAfterMs: numb
   return delay < leftMs ? delay : undefined;
 }
 
-/** The client operations that `do` uses. */
 export interface DoContext {
   readonly runner: CallRunner;
   readonly pending: PendingCompletions;

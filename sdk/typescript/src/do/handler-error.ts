@@ -78,7 +78,6 @@ export function consumeMark(error: unknown, noEffect: boolean): void {
   if (isObject(error)) consumed.set(error, noEffect);
 }
 
-/** The maximum depth of a search through causes. */
 const depthMax = 16;
 
 /** Finds an unconsumed mark in an error or its causes. */

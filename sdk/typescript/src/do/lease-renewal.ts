@@ -69,7 +69,6 @@ export class LeaseRenewer {
     return this.#controller.signal;
   }
 
-  /** The grant, with the latest known lease expiry. */
   get grant(): ProtectedGrant {
     return this.#current;
   }

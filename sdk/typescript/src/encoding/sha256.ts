@@ -32,7 +32,6 @@ export function sha256Hex(data: Uint8Array): string {
   return hash.end();
 }
 
-/** An incremental hash. */
 export class Sha256 {
   private readonly state = Int32Array.from(initial);
   private readonly words = new Int32Array(64);

@@ -22,12 +22,10 @@ const digestBytes = 48;
 const bodyBytes = 240;
 const metadataBytes = 80;
 
-/** Returns the consumer's redelivery window. */
 export function windowOf(policy: Pick<Policy, "windowMs">): number {
   return policy.windowMs > 0 ? policy.windowMs : windowUnknownMs;
 }
 
-/** A completion to cache. */
 export interface Completed {
   readonly stored: Stored;
   /** The attempt that completed the event, or empty if it is unknown. */
@@ -146,7 +144,6 @@ export class CompletedCache {
     this.#bytes += e.bytes;
   }
 
-  /** Removes the oldest entry. */
   #pop(): void {
     const e = this.#first;
     if (e === undefined) return;
@@ -191,7 +188,6 @@ function detach(strings: EntryStrings): EntryStrings {
 
 const emptyBody = new Uint8Array();
 
-/** Returns a deep copy. */
 export function copyOf(s: Stored): Stored {
   return {
     ...s,

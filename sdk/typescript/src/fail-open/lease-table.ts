@@ -1,4 +1,4 @@
-/** Tracks the events that this client is processing, so that two deliveries of one event do not run concurrently. */
+/** An in-memory table of events that an attempt holds, so that a client does not run them again during an outage. */
 
 import { leaseClock } from "../runtime/clock.js";
 
@@ -6,7 +6,6 @@ const keysMax = 1 << 16;
 /** The minimum interval between scans of a full table for expired leases. Each scan visits every entry. */
 const sweepEveryMs = 1000;
 
-/** The attempt that holds an event's lease. */
 export interface Holder {
   readonly attemptId: string;
   /** The remaining lease, which is positive and may be Infinity. */
@@ -43,7 +42,6 @@ export class LeaseTable {
     return true;
   }
 
-  /** Removes the key if this attempt holds it. */
   drop(key: string, attemptId: string): void {
     if (this.#keys.get(key)?.attemptId === attemptId) this.#keys.delete(key);
   }

@@ -11,10 +11,7 @@ import { CompletedCache, copyOf, digestsMatch, packDigests, windowOf } from "./c
 import { LeaseTable } from "./lease-table.js";
 import type { ActiveGrant } from "./unprotected-runs.js";
 
-/**
- * Caps the retry delay for an event that this client is already processing, because most handlers finish well before
- * their lease expires.
- */
+/** Caps the retry delay for an event that this client is processing. Most handlers end well before their lease. */
 const heldRetryAfterMs = 5000;
 /** The retry delay for a claim that cannot be decided until the consumer's policy is loaded. */
 const policyRetryAfterMs = 1000;
@@ -40,10 +37,7 @@ export class LocalState {
     this.#completed.put(key, digests, { stored, attemptId, windowMs: windowOf({ windowMs: 0 }), ageMs: Math.max(0, ageMs) });
   }
 
-  /**
-   * Decides a claim from cached completions, the journal and this client's leases. Returns undefined if none of them
-   * has the event.
-   */
+  /** Decides a claim from cached completions, the journal and this client's leases, if any of them has the event. */
   decideLocally(key: string, event: WarifuEvent, attemptId: string, policy: Policy): Claim | undefined {
     const { digests = [] } = event;
     const base = { local: true, expiresAt: undefined };

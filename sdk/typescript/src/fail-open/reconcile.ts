@@ -33,12 +33,10 @@ export class Reconciler {
     this.#pass = new ReconcilePass(runner, unprotected);
   }
 
-  /** The number of reconciled runs that are still in the journal. */
   get unremoved(): number {
     return this.#pass.unremoved;
   }
 
-  /** The number of reconciled runs, by result. */
   get counts(): ReconcilePass["counts"] {
     return this.#pass.counts;
   }
@@ -51,7 +49,7 @@ export class Reconciler {
     this.#runner.background(this.#run());
   }
 
-  /** Ends an outage backoff early. Called when the server responds to any request. */
+  /** Ends an outage backoff early, because another request got a response. */
   onResponse(): void {
     this.#outageBackoff?.abort();
   }

@@ -67,7 +67,6 @@ export class UnprotectedRuns {
     this.#runsPerEvent.set(key, (this.#runsPerEvent.get(key) ?? 0) + 1);
   }
 
-  /** Undoes one `track`. */
   untrack(key: string): void {
     const count = (this.#runsPerEvent.get(key) ?? 0) - 1;
     if (count > 0) this.#runsPerEvent.set(key, count);

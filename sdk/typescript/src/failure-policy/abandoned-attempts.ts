@@ -17,10 +17,7 @@ import { PendingCompletions } from "./pending-completions.js";
 
 const eventsMax = 10_000;
 const attemptsMax = 8;
-/**
- * The limit on a key, which joins the consumer and event ID. The server rejects longer ones, so they never have a
- * lease.
- */
+/** A key joins the consumer and event ID. The server rejects longer ones, so they never have a lease. */
 const keyLengthMax = 1024;
 
 /** The attempt ID of an unanswered claim, or a grant. */
@@ -28,7 +25,6 @@ type Entry = string | ProtectedGrant;
 type Decide = (attempt: Attempt) => Promise<Try<Claim>>;
 type Release = (scope: Scope, grant: ProtectedGrant) => Promise<Failure | undefined>;
 
-/** Remembers abandoned attempts and releases those that block a later claim. */
 export class AbandonedAttempts {
   readonly #events = new Map<string, readonly Entry[]>();
 

@@ -128,10 +128,7 @@ export class FailureHandler {
     return original.failClosed || this.#local.denied(key) || this.#pending.find(event) !== undefined;
   }
 
-  /**
-   * Handles a claim without a decision. `outage` is the call's failure, or undefined if the server returned
-   * UNPROTECTED.
-   */
+  /** Handles a claim without a decision. `outage` is undefined if the server returned UNPROTECTED. */
   #applyFailurePolicy(c: ClaimContext, policy: Policy, outage: Failure | undefined): Try<Claim> | Promise<Try<Claim>> {
     const closed = policy.onUnavailable === "FAIL_CLOSED";
     if (outage !== undefined) {
@@ -143,8 +140,7 @@ export class FailureHandler {
     if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) {
       return this.#failOpen(c, policy, storeOutage);
     }
-    // The server failed open: it ignored the request to fail closed, or our cached policy differs. The stricter policy
-    // wins.
+    // The server failed open: it ignored `failClosed`, or our cached policy differs. The stricter policy wins.
     storeOutage.detail += ", and this client fails closed";
     return this.#failClosed(c, policy, storeOutage);
   }

@@ -14,7 +14,6 @@ import { backoff, leaseClock, sleep } from "../runtime/clock.js";
 import { type Try, Failure, invalidResponse, fromRPCError } from "../transport/errors.js";
 import { checkVersion } from "../transport/response.js";
 
-/** How many consumers' policies are kept and refreshed. */
 const consumersMax = 256;
 /** How long an unused policy stays cached. It is long so that a quiet consumer still has its policy during an outage. */
 const idleMs = 3_600_000;
@@ -89,7 +88,6 @@ export class PolicyCache {
     return entry;
   }
 
-  /** Refreshes a policy until it has been idle for `idleMs`. */
   async #refreshLoop(consumer: string, entry: CachedPolicy, firstMs: number): Promise<void> {
     let usedAt = leaseClock();
     let delayMs = firstMs;
@@ -163,10 +161,7 @@ export class PolicyCache {
     return entry.failure ?? { ...entry.policy }; // a copy, so that the caller cannot change the cache
   }
 
-  /**
-   * Reports whether the policy is not loaded yet and may still turn out to be FAIL_OPEN. A rejected load rules that
-   * out.
-   */
+  /** Whether the policy is not loaded yet and may still turn out to be FAIL_OPEN. A rejected load rules that out. */
   awaitingPolicy(entry: CachedPolicy | undefined): boolean {
     if (entry === undefined || this.clientPolicy === "FAIL_CLOSED") return false;
     return entry.policy.version === "" && (entry.failure?.indeterminate ?? true);

@@ -1,4 +1,3 @@
-/** Byte array helpers. */
 
 import { utf8 } from "../encoding/text.js";
 

@@ -24,7 +24,6 @@ import { completionOf, readStored, replayReply, type CapturedResponse } from "./
 /** Bounds how long fetching an uncached policy delays the handler. */
 const policyTimeoutMs = 1000;
 
-/** The handler's latest run and its results. */
 interface LastRun {
   readonly run: RunState;
   action: KeyAction;
@@ -231,7 +230,6 @@ export class Exchange<R> {
     return { send: "REPLY", reply: this.#problemReply(problems.outcomeUnknown, "", problemForError(error).afterMs) };
   }
 
-  /** Builds the reply from an earlier request's stored response. */
   private async replay(stored: Parameters<typeof readStored>[1]): Promise<SendAction> {
     if (this.last?.response?.streaming === true) return { send: "ABORT" }; // this run's headers are already sent
     const headers = this.baseHeaders();

@@ -7,13 +7,11 @@ import { type Bytes, concat, joinKey, latin1, sha256 } from "./bytes.js";
 import { percent } from "./form-encoding.js";
 import type { RequestView } from "./key.js";
 
-// A scheme names the way a digest was computed, and is stored with it. Change its version when the hashed content
-// changes.
+// A scheme names how a digest was computed, and is stored with it. Change its version if the hashed content changes.
 const schemeRaw = "http-raw-sha256/v1";
 export const schemeForm = "http-form-sha256/v1";
 export const schemeIdOnly = "http-id-only/v1";
 
-/** Bounds a scheme's name, in bytes. */
 const schemeBytesMax = 64;
 
 /**
@@ -65,7 +63,6 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
   };
 }
 
-/** Returns the error messages for an invalid fingerprint. */
 export function validateFingerprint<R>(f: Fingerprint<R>): string[] {
   const length = utf8(f.scheme).length;
   if (length > 0 && length <= schemeBytesMax && typeof f.content === "function") return [];

@@ -16,12 +16,10 @@ export function canonicalName(name: string): string {
   return name.toLowerCase().replace(/(^|-)[a-z]/g, (start) => start.toUpperCase());
 }
 
-/** Replaces a header with a single value. */
 export function set(lines: HeaderLines, name: string, line: string): void {
   lines.set(name, [line]);
 }
 
-/** A header's values, joined with commas. */
 export function joined(lines: HeaderLines, name: string): string {
   return (lines.get(name) ?? []).join(", ");
 }
@@ -41,7 +39,6 @@ export function changedHeaders(before: HeaderLines, now: HeaderLines): HeaderLin
   return result;
 }
 
-/** Adds the missing names to Access-Control-Expose-Headers. */
 export function exposeHeaders(lines: HeaderLines, names: readonly string[]): void {
   const header = "Access-Control-Expose-Headers";
   const have = joined(lines, header);
@@ -74,7 +71,6 @@ export function fromNode(headers: Readonly<Record<string, string | number | read
   return lines;
 }
 
-/** Whether a response with this status has a body. */
 export function bodyAllowed(status: number): boolean {
   return status >= 200 && status !== 204 && status !== 205 && status !== 304;
 }

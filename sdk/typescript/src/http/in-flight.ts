@@ -1,7 +1,6 @@
 /**
- * Guards against one case: an HTTP handler is still running in this process after its lease has expired, and the client
- * retries. The server would grant the retry, so the handler would run twice and the first run's completion would be
- * rejected.
+ * Guards against a retry that arrives while its HTTP handler is still running in this process. If the lease has
+ * expired, the server could grant the retry. The handler would then run twice, and its first completion be rejected.
  */
 
 import type { Doer, Handler } from "../api/call.js";

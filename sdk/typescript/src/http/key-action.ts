@@ -23,7 +23,6 @@ export type ServerErrors = "LEAVE" | "RELEASE" | "REPLAY";
  */
 export type KeyAction = "LEFT" | "RELEASED" | "STORED" | "REJECTED";
 
-/** The settings that map a response status to a `KeyAction`. */
 export interface StatusRules {
   readonly serverErrors: ServerErrors;
   readonly finalStatuses: readonly number[];

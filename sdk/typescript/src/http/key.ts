@@ -71,7 +71,6 @@ export function headerKey(name: string): KeySource<unknown> {
   };
 }
 
-/** Reads the value of a key header. */
 export function parseKey(value: string): KeyFound {
   let key = value.replace(/^[ \t]+|[ \t]+$/g, "");
   if (key.startsWith('"')) {

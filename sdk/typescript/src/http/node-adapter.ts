@@ -16,7 +16,6 @@ import type { Reply } from "./problem.js";
 /** The largest status that Node sends. */
 export const nodeStatusMax = 999;
 
-/** The framework-specific inputs of `serveNode`. */
 export interface NodeAdapter {
   readonly response: ServerResponse;
   /** The framework's objects for this request. A handler may pass any of them to the SDK's `release` or `fail` function. */

@@ -211,7 +211,6 @@ export class NodeCapture {
     return response;
   }
 
-  /** Returns the status code, or throws if it is not valid for a final response. */
   private status(): number {
     const status = Math.trunc(this.response.statusCode); // Node truncates it too
     if (status >= 200 && status <= 999) return status;

@@ -21,10 +21,7 @@ export function shadow<T extends object, K extends keyof T>(target: T, name: K, 
   });
 }
 
-/**
- * Makes the response look connected until the returned function is called. `requests` are the framework's request
- * objects.
- */
+/** Makes the response and the framework's request objects look connected until the returned function is called. */
 export function hideDisconnect(response: ServerResponse, requests: readonly object[]): () => void {
   let hidden = true;
   const flag = (actual: boolean): boolean => actual && !hidden;

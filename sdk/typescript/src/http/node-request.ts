@@ -45,8 +45,7 @@ export async function readNodeBody(request: ParsedMessage, max: number, source: 
   if (declared > max || (kept !== undefined && kept.length > max)) return { read: "TOO_LARGE" };
   if (kept !== undefined) return { read: "BODY", body: copyOf(kept) };
   const none = declared === 0 || (Number.isNaN(declared) && request.headers["transfer-encoding"] === undefined);
-  // The headers prove that there is no body only for HTTP/1 from a socket. Synthetic requests lack the `complete`
-  // field.
+  // The headers prove that there is no body only for HTTP/1 from a socket. Synthetic requests lack `complete`.
   const announced = request.httpVersionMajor < 2 && "complete" in request;
   if (none && announced) return { read: "BODY", body: new Uint8Array() };
   if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };

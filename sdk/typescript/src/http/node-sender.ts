@@ -18,10 +18,7 @@ export class NodeSender {
    */
   private readonly drains: EventEmitter;
 
-  /**
-   * Create the sender after the headers are sent. `original` holds the response's methods from before they were
-   * intercepted.
-   */
+  /** Create the sender after the headers are sent. `original` holds the response's unpatched methods. */
   constructor(
     private readonly response: ServerResponse,
     private readonly original: Methods,

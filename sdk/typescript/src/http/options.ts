@@ -112,10 +112,7 @@ export interface IdempotencyOptions<R> {
   readonly denyHeaders?: readonly string[];
   /** The header that is set to "true" on replayed responses only. Default: Idempotent-Replayed. */
   readonly replayedHeader?: string;
-  /**
-   * The URI prefix of the "type" member in error responses (RFC 9457 problems). Default: the URL of Warifu's
-   * PROBLEMS.md.
-   */
+  /** The URI prefix of the "type" member in error responses (RFC 9457). Default: the URL of Warifu's PROBLEMS.md. */
   readonly problemBase?: string;
   /**
    * Responds as Stripe's API does. A key is scoped to the account only, and reusing it for
@@ -158,7 +155,6 @@ export interface Settings extends StatusRules {
 
 export type ResponseLimits = Pick<Settings, "responseBytesMax" | "slowClientTimeoutMs">;
 
-/** Adds the options that depend on the framework's request type `R`. */
 export interface RequestSettings<R> extends Settings {
   readonly principal: (request: R) => string | Promise<string>;
   readonly key: KeySource<R>;

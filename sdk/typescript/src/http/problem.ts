@@ -136,7 +136,6 @@ export interface Reply {
   readonly body: Bytes;
 }
 
-/** Builds a reply with the correct Content-Length. */
 export function completeReply(status: number, headers: HeaderLines, body: Bytes): Reply {
   headers.delete("Content-Length");
   if (!bodyAllowed(status)) return { status, headers, body: new Uint8Array() };

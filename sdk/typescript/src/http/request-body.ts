@@ -3,7 +3,6 @@
 import type { Settings } from "./options.js";
 import { type Problem, problems } from "./problem.js";
 
-/** The body, or why there is none. */
 export type BodyRead =
   | { readonly read: "BODY"; readonly body: Uint8Array }
   | { readonly read: ReadFailure };

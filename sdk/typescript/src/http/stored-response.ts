@@ -102,7 +102,6 @@ function encodeHeader(headers: HeaderLines): { readonly lines: string; readonly 
   return { lines: encodeForm(fit), dropped };
 }
 
-/** A stored response. */
 export interface Replay {
   /** 0 if no valid status was stored. */
   readonly status: number;

@@ -35,7 +35,6 @@ export function webView(request: Request, target?: string): RequestView {
   };
 }
 
-/** Reads a request's body, unless it is too long. */
 export async function readWebBody(request: Request, max: number): Promise<BodyRead> {
   const declared = declaredLength(request.headers.get("content-length") ?? "");
   if (declared > max) return { read: "TOO_LARGE" };
@@ -68,7 +67,6 @@ export function toResponse(reply: Reply): Response {
   return new Response(reply.body.length > 0 ? reply.body : null, { status: reply.status, headers: toFetch(reply.headers) });
 }
 
-/** The framework-specific inputs of `serveWeb`. */
 export interface WebAdapter {
   readonly client: AbortSignal;
   /** The headers that outer middleware has set. The framework merges them into the handler's response. */
@@ -201,10 +199,7 @@ class WebCapture {
     return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
-  /**
-   * After the client is gone, keeps reading the handler's stream for a limited time, so that a retry can get it
-   * replayed.
-   */
+  /** Keeps reading the handler's stream for a limited time, so that it can be replayed to the client's retry. */
   #continueWithoutClient(): void {
     this.out = undefined;
     this.#onPull();

@@ -69,7 +69,6 @@ export function memoryJournal(options: JournalOptions = {}): Journal {
   return { place: "", bytesMax: journalBytes(options), recover: () => [], put: done, remove: done, close: done };
 }
 
-/** Returns the size limit from the options. Throws a TypeError if it is invalid. */
 export function journalBytes({ bytesMax = journalBytesDefault }: JournalOptions): number {
   if (!Number.isSafeInteger(bytesMax) || bytesMax < journalBytesMin) {
     throw new TypeError(`warifu: journal: bytesMax must be an integer of at least ${String(journalBytesMin)}`);

@@ -160,10 +160,7 @@ export class RunLog {
     }
   }
 
-  /**
-   * Removes a run that had no effect. A failed removal is retried later. A crash before then leaves the run as
-   * MAY_HAVE_RUN.
-   */
+  /** Removes a run that had no effect. A failed removal is retried later. Until then, a crash leaves it MAY_HAVE_RUN. */
   async discard(run: Run): Promise<void> {
     this.#drop(this.#requireOpen(run));
     await withTimeout(this.#flushRemovals()).catch(ignored);
@@ -194,10 +191,7 @@ export class RunLog {
     return runs;
   }
 
-  /**
-   * Removes reconciled runs. Even if the write fails, `pending` no longer returns them, but a restart may bring them
-   * back.
-   */
+  /** Removes reconciled runs. If the write fails, a restart may bring them back. */
   async remove(runs: readonly Run[]): Promise<void> {
     if (this.#closed) throw closedError();
     for (const run of runs) {

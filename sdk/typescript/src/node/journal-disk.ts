@@ -15,7 +15,6 @@ export interface Disk {
   syncDir(dir: string): Promise<void>;
 }
 
-/** A file that is open for writing. */
 export interface DiskFile {
   write(data: Buffer, at: number): Promise<void>;
   truncate(size: number): Promise<void>;
@@ -24,7 +23,6 @@ export interface DiskFile {
   close(): Promise<void>;
 }
 
-/** The real file system. */
 export const disk: Disk = {
   async read(path) {
     try {

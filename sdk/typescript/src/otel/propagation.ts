@@ -1,7 +1,4 @@
-/**
- * One batched request carries several SDK calls. This links its span to theirs, and sends its trace context to the
- * server.
- */
+/** Links a batched request's span to the spans of the calls in it, and sends its trace context to the server. */
 
 import { type Link, type SpanContext, TraceFlags, isSpanContextValid } from "@opentelemetry/api";
 

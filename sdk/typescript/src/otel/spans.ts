@@ -18,7 +18,6 @@ import type { Tracing, TracingOutcome, TracingSpan } from "../tracing/tracing.js
 import { isWarifuError, textOf, typeOf } from "./error-attributes.js";
 import { headersOf, relate } from "./propagation.js";
 
-/** Implements the client's tracing hooks with an OpenTelemetry tracer. */
 export function newTracing(tracer: Tracer): Tracing {
   const start = (name: string, options: SpanOptions, parentContext: Context): Span =>
     guarded(() => tracer.startSpan(name, options, parentContext), trace.wrapSpanContext(INVALID_SPAN_CONTEXT));

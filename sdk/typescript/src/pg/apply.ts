@@ -45,7 +45,6 @@ export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
 export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
 
-/** The inputs of `applyEvent`. */
 export interface ApplyCall<C> {
   readonly settings: Settings;
   readonly tenant: string;
@@ -95,7 +94,6 @@ async function isInTransaction(tx: TransactionClient, query: QueryFn): Promise<b
   }
 }
 
-/** Returns whether the row reports a synchronous standby, and calls `onStandby` if so. */
 function noteStandby<C>(a: ApplyCall<C>, row: unknown): boolean {
   const synchronous = rowReader(row)("synchronous") === "true";
   if (synchronous) a.onStandby?.();
@@ -168,7 +166,6 @@ async function markInDoubtIfTxEnded<C>(a: ApplyCall<C>, key: Uint8Array, began: 
   await insert(a, key, query);
 }
 
-/** Runs the handler and completes the record. */
 async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promise<Applied> {
   const { statements, undoRejected, maxBody } = a.settings;
   if (undoRejected) await a.query(savepoint.set);

@@ -3,10 +3,7 @@
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { hex, utf8 } from "../encoding/text.js";
 
-/**
- * Hashes the tenant, consumer and event ID into the primary key. Length prefixes keep ("ab", "c") apart from ("a",
- * "bc").
- */
+/** Returns the row's primary key. Length prefixes keep ("ab", "c") apart from ("a", "bc"). */
 export async function keyHash(tenant: string, e: WarifuEvent): Promise<Uint8Array> {
   const parts = [tenant, e.consumer, e.id].map(utf8);
   const joined = new Uint8Array(parts.reduce((n, part) => n + 4 + part.length, 0));

@@ -42,7 +42,6 @@ export interface InboxConfig {
   readonly logger?: Pick<Logger, "warn">;
 }
 
-/** The configuration with its defaults. */
 export interface Settings {
   readonly table: string;
   readonly redeliveryWindowMs: number;

@@ -1,11 +1,11 @@
 /**
- * The inbox's queries, which mirror sdk/go/inbox/sql. Times are returned as Unix milliseconds in text, because the
- * decoding of a timestamp depends on driver and session settings. Rounding down changes no comparison with a `Date`.
+ * The inbox's queries, which mirror sdk/go/inbox/sql. Times are returned as text, because the decoding of a timestamp
+ * depends on driver and session settings. They are in whole Unix milliseconds, the precision of a `Date`.
  */
 
 /**
  * Claims the event. It waits for a concurrent transaction with the same key, and returns no row if that one commits. $7
- * is the application's time, so that a database clock that is behind cannot shorten the retention.
+ * is the application's time less a minute, so a slow database clock shortens the retention by at most a minute.
  */
 export const insert = `\
 INSERT INTO warifu_inbox (
@@ -60,7 +60,6 @@ export const savepoint = {
   checked: "RELEASE SAVEPOINT warifu_check",
 } as const;
 
-/** The database's time. */
 export const clock = `\
 SELECT floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS now_ms`;
 

@@ -16,7 +16,6 @@ const omissions: readonly Omission[] = [
   "UNPROTECTED",
 ];
 
-/** The fields that MISMATCH, TOO_OLD and IN_DOUBT results share. */
 export const notAccepted = { accepted: false, local: false, expiresAt: undefined } as const;
 
 /**

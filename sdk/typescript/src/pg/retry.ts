@@ -20,7 +20,6 @@ const retryStates = [
   "CR000", // CockroachDB's legacy retry code
 ];
 
-/** Bounds the search through an error's causes. */
 const depthMax = 16;
 
 /**

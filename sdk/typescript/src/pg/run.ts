@@ -65,10 +65,7 @@ export async function countAttempt(pool: ConnectionPool, run: Omit<RunCall, "han
   );
 }
 
-/**
- * Retries a transaction after transient errors. After a commit with an unknown outcome, it retries only if
- * `idempotent`.
- */
+/** Retries after transient errors. After a commit with an unknown outcome, it retries only if `idempotent` is set. */
 async function retry<T>(run: Pick<RunCall, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
   let maybeCommitted = false;
   for (let attempt = 1; ; attempt++) {

@@ -3,7 +3,6 @@
 import { clock, complete, countAdd, countDelete, forget, get, insert, lock, poison, sweep, sweepScan } from "./queries.js";
 import { expiry, table } from "./schema.js";
 
-/** The table's name when none is given. */
 export const defaultTable = "warifu_inbox";
 
 /** The SQL dialects for which `ddl` can generate a schema. */
@@ -51,7 +50,6 @@ export function ddl(dialect: Dialect = "postgres", name: string = defaultTable):
 
 const templates = { insert, get, lock, complete, forget, poison, sweepScan, sweep, clock, countAdd, countDelete } as const;
 
-/** The statements for one table. */
 export type Statements = Readonly<Record<keyof typeof templates, string>>;
 
 export function statementsOf(name: string): Statements {

@@ -28,7 +28,7 @@ async function databaseMs(s: Settings, db: Queryable): Promise<number> {
   return dateOf(rowReader(rows[0])("now_ms")).getTime();
 }
 
-/** Deletes records that have expired by both the database's clock and the local one. The former leads by `aheadMs`. */
+/** Deletes records that have expired by both clocks. `aheadMs` is the database's time minus this process's time. */
 async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<Swept> {
   const age = microseconds(sweepGraceMs + Math.max(0, aheadMs));
   const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);
@@ -38,7 +38,6 @@ async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: nu
   return { found: rows.length, deleted: rowCount ?? 0 };
 }
 
-/** Sweeps until the signal is aborted. */
 export async function sweepUntil(s: Settings, db: Queryable, signal: AbortSignal): Promise<void> {
   const sweep = oneAtATime(sweeperOf(s, db));
   do {
@@ -91,8 +90,7 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
   const jumps = new ClockJumpDetector();
   return async (limit) => {
     const nowMs = await databaseMs(s, db);
-    // Compare with the monotonic clock. The wall clock could jump together with the database's, which would hide the
-    // jump.
+    // Use the monotonic clock. The wall clock could jump together with the database's, which would hide the jump.
     const waitMs = jumps.observe(nowMs, performance.now());
     if (waitMs > 0) {
       throw new Error(`inbox: the database's clock jumped ahead; sweeping is paused for ${String(Math.ceil(waitMs / 1000))} s`);
@@ -103,7 +101,6 @@ function sweeperOf(s: Settings, db: Queryable): Sweep {
   };
 }
 
-/** Compares the database's clock with this process's monotonic clock. */
 class ClockJumpDetector {
   private last: { readonly database: number; readonly local: number } | undefined;
   private pausedUntil = 0; // on the local clock

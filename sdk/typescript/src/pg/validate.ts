@@ -19,7 +19,6 @@ export function invalid(field: string, limit: string): WarifuError {
   return new WarifuError({ op: "inbox", kind: "INVALID", field, limit, notApplied: true });
 }
 
-/** Throws INVALID if the event breaks a limit. */
 export function checkEvent(e: WarifuEvent): void {
   if (!isName(e.consumer)) throw invalid("consumer", nameLimit);
   if (!isEventId(e.id)) throw invalid("event_id", eventIdLimit);
@@ -49,14 +48,12 @@ export function isTooOld(eventTime: Date | undefined, nowMs: number, retentionMs
   return age === "old";
 }
 
-/** Classifies an event time relative to `nowMs`. */
 export function ageOf(eventTime: Date | undefined, nowMs: number, retentionMs: number): "old" | "current" | "future" {
   if (eventTime === undefined) return "current";
   if (eventTime.getTime() > nowMs + eventTimeSkewMaxMs) return "future";
   return eventTime.getTime() <= nowMs - retentionMs + eventTimeSkewMaxMs ? "old" : "current";
 }
 
-/** Throws INVALID if the completion breaks a limit. */
 export function checkCompletion(c: Completion): void {
   const entries = Object.entries(c.metadata ?? {});
   const contentType = c.contentType ?? "";

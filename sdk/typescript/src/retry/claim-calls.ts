@@ -10,7 +10,6 @@ import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from
 import { readClaim } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
 
-/** The time limit for releasing an unused grant. */
 export const releaseTimeoutMs = 5000;
 
 interface Item {

@@ -28,7 +28,6 @@ const reserveRefillPerSecond = 0.1;
 const costPlain = 1;
 const costTimeout = 2;
 
-/** The fields of a `Failure` that the budget reads and updates. */
 export interface FailedCall {
   readonly op: Op;
   /** The name of the Connect code. */
@@ -93,8 +92,8 @@ export class RetryBudget {
   }
 
   /**
-   * Records the results of one batch request, and clears `retryable` on the failed calls that the budget cannot cover.
-   * All failed calls get the same jitter, so that their retries are batched together again.
+   * Records the results of one request, and clears `retryable` on the failed calls that the budget cannot cover. All
+   * failed calls get the same jitter, so that their retries are batched together again.
    */
   record(succeeded: number, failed: readonly FailedCall[]): void {
     this.#age();

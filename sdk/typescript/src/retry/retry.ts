@@ -49,7 +49,6 @@ export class CallRunner {
     this.#closed.abort();
   }
 
-  /** Runs a call in a span, if tracing is enabled. */
   traced<T>(scope: Scope, op: Op, consumer: string, work: (scope: Scope) => Promise<Try<T>>): Promise<Try<T>> {
     return traced(this.config.tracing, scope, op, consumer, work);
   }
@@ -94,7 +93,6 @@ export class CallRunner {
     return false;
   }
 
-  /** Returns a failure if the circuit breaker rejects a new claim. */
   checkBreaker(): Failure | undefined {
     const admission = this.breaker.admit();
     return admission.refused ? breakerOpenError(admission.afterMs) : undefined;
@@ -161,10 +159,7 @@ export class CallRunner {
   }
 }
 
-/**
- * If the server rejected a claim and then became unreachable, reports the rejection, so that the claim does not fail
- * open.
- */
+/** If the server rejected a claim and then became unreachable, returns the rejection, so the claim cannot fail open. */
 function failureToReport(scope: Scope, last: Failure, received: Failure | undefined): Failure {
   return last.op === "claim" && received?.isOutage === false && scope.signal?.aborted !== true ? received : last;
 }

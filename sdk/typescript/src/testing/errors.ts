@@ -41,12 +41,10 @@ export class ServerError extends Error {
   }
 }
 
-/** Returns the error for a field that breaks a limit or rule. */
 export function invalid(field: string, limit: string): ServerError {
   return new ServerError(Reason.INVALID_FIELD, `${field}: must be ${limit}`, field, limit);
 }
 
-/** Reports any unexpected exception as INTERNAL. */
 export function toServerError(error: unknown): ServerError {
   if (error instanceof ServerError) return error;
   return new ServerError(Reason.INTERNAL, `internal error in the in-memory server: ${String(error)}`);

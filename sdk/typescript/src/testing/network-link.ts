@@ -195,13 +195,11 @@ async function delay(ms: number, signal: AbortSignal | undefined, timeoutMs: num
   if (timesOut) throw new ConnectError("the response timed out", Code.DeadlineExceeded);
 }
 
-/** Imitates Node's error for a refused connection. */
 function unreachable(): ConnectError {
   const cause = Object.assign(new Error("connection refused"), { code: "ECONNREFUSED", syscall: "connect" });
   return new ConnectError("the server cannot be reached", Code.Unavailable, undefined, undefined, cause);
 }
 
-/** Imitates Node's error for a connection reset. */
 function lost(): ConnectError {
   const cause = Object.assign(new Error("the response was lost"), { code: "ECONNRESET", syscall: "read" });
   return new ConnectError("the response was lost", Code.Unavailable, undefined, undefined, cause);

@@ -62,12 +62,10 @@ export class Store {
     return this.outages === 0;
   }
 
-  /** The number of claims that are waiting for a change. */
   get waiting(): number {
     return this.waiters.size;
   }
 
-  /** Wakes all waiting claims. */
   wake(): void {
     for (const notify of [...this.waiters]) notify();
   }

@@ -97,7 +97,6 @@ export function parseOwner(m: { readonly attemptId: string; readonly fence: bigi
   return { attemptId, fence: m.fence };
 }
 
-/** Returns the requested lease, or the consumer's default. */
 export function leaseOf(lease: Duration | undefined, p: ActivePolicy): Micros {
   if (lease === undefined) return p.lease;
   const micros = durationMicros(lease);
@@ -139,7 +138,6 @@ export function runOf(m: pb.ReconcileItem, p: ActivePolicy, now: Micros): Run {
   return { claim, evidence };
 }
 
-/** Returns the result to store for an unprotected run. */
 function runResult(m: pb.Completion | undefined, p: ActivePolicy): StoredResult {
   const unknown = { omitted: "UNPROTECTED", sum: "" } as const;
   if (m === undefined) {

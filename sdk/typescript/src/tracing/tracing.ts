@@ -55,7 +55,6 @@ export function withTrace(attempt: Attempt, span: TracedScope["span"]): Attempt 
   return span && attempt.traceId === "" ? { ...attempt, traceId: traceIdOf(span.headers()["traceparent"]) ?? "" } : attempt;
 }
 
-/** Runs one call in a new span. */
 export function traced<T>(
   tracing: Tracing | undefined,
   scope: Scope,

@@ -126,7 +126,6 @@ export class Breaker {
     return this.#roundTrip({ probe: true, limitMs: this.#probesInFlight > 1 ? probeTimeoutMs : 0 });
   }
 
-  /** Starts a request regardless of the breaker's state. */
   beginAlways(): RoundTrip {
     return this.#roundTrip({});
   }
@@ -158,7 +157,7 @@ export class Breaker {
   }
 
   /**
-   * If the latest probe took so long to fail that the next is already due, waits a full interval from now instead.
+   * If the latest probe took so long to fail that the next is already due, schedules the next from now instead.
    * Otherwise every claim of a sequential caller would be a probe and wait for its timeout.
    */
   #probeFailed(startedAt: number): void {

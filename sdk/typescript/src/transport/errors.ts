@@ -1,7 +1,4 @@
-/**
- * Classifies failed calls. Inside the client, a failure is a mutable return value. The public methods convert it to a
- * `WarifuError`.
- */
+/** Classifies failed calls. Internally a failure is a mutable return value. Public methods throw it as `WarifuError`. */
 
 import { type ErrorKind, type OnUnavailable, type Op, WarifuError } from "../api/error.js";
 import type { State } from "../api/event.js";
@@ -167,7 +164,6 @@ const byCode = parseTable({
   INTERNAL: "internal data_loss",
 });
 
-/** Parses a table of space-separated names. A "!" suffix marks a name as retryable. */
 function parseTable(table: Readonly<Partial<Record<ErrorKind, string>>>): ReadonlyMap<string, Classification> {
   return new Map(
     (Object.entries(table) as [ErrorKind, string][]).flatMap(([kind, text]) => // the table's keys are kinds
@@ -178,7 +174,6 @@ function parseTable(table: Readonly<Partial<Record<ErrorKind, string>>>): Readon
 
 export const codeTimeout = "deadline_exceeded";
 
-/** Ignores an error detail that cannot be decoded. */
 function tryDecode<T>(decode: () => T): T | undefined {
   try {
     return decode();

@@ -19,10 +19,7 @@ export type UnaryCall = (
   options: { readonly signal?: AbortSignal; readonly timeoutMs: number },
 ) => Promise<Uint8Array>;
 
-/**
- * Sends a POST request, and rejects unless the whole response arrives. It follows no redirects, which could leak the
- * API key.
- */
+/** Sends a POST, and rejects unless the whole response arrives. It follows no redirects, which could leak the API key. */
 export type Post = (
   url: string,
   headers: Readonly<Record<string, string>>,
@@ -45,7 +42,6 @@ export interface HTTPResponse {
   readonly body: Uint8Array | undefined;
 }
 
-/** Collects the chunks of a response body. */
 export class BodyBuffer {
   readonly #parts: Uint8Array[] = [];
   #length = 0;
@@ -135,7 +131,6 @@ function errorOf({ status, body }: HTTPResponse): RPCError {
   );
 }
 
-/** Skips a malformed detail. */
 function detailOf(detail: Partial<Record<string, unknown>> | null): Detail[] {
   const { type, value } = detail ?? {};
   if (typeof type !== "string" || typeof value !== "string") return [];
@@ -146,7 +141,6 @@ function detailOf(detail: Partial<Record<string, unknown>> | null): Detail[] {
   }
 }
 
-/** Returns an empty object if the body is not JSON. */
 function parseJSON(body: Uint8Array | undefined): Partial<Record<string, unknown>> {
   try {
     return (JSON.parse(new TextDecoder().decode(body)) ?? {}) as Partial<Record<string, unknown>>; // callers check each field

@@ -14,7 +14,6 @@ const itemBytes = 128;
 /** The protocol's limit for a result. */
 const resultBytesMax = 512 << 10;
 
-/** The parameters of one attempt. */
 export interface Attempt {
   readonly attemptId: string;
   /** True if the client generated the attempt ID, so the caller cannot reuse it. */
@@ -149,7 +148,6 @@ export function isTraceId(id: unknown): boolean {
   return typeof id === "string" && /^[\da-f]{32}$/i.test(id);
 }
 
-/** Checks the fields that identify an attempt. */
 export function checkNames(op: Op, consumer: string, eventId: string, attemptId: string): Failure | undefined {
   return checkText(op, "consumer", consumer) ?? checkText(op, "event_id", eventId) ?? checkText(op, "attempt_id", attemptId);
 }
@@ -159,7 +157,6 @@ export function checkText(op: Op, field: string, text: string): Failure | undefi
   return wellFormed(text) ? undefined : invalid(op, field, "valid UTF-8");
 }
 
-/** Checks that a duration can be encoded. */
 export function checkMs(op: Op, field: string, ms: number | undefined): Failure | undefined {
   if (ms === undefined || Math.abs(ms) <= Number.MAX_SAFE_INTEGER) return undefined;
   return invalid(op, field, "a number of milliseconds");

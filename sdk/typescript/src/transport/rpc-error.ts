@@ -59,7 +59,6 @@ export interface ParsedError {
   readonly message: string;
   readonly details: readonly Detail[];
   readonly cause: unknown;
-  /** Whether the network failed. */
   readonly network: boolean;
   /** Whether it is certain that the request was not sent. */
   readonly unsent: boolean;
@@ -102,7 +101,6 @@ function isUnsent(e: Error): boolean {
   return "syscall" in e && (e.syscall === "connect" || e.syscall === "getaddrinfo");
 }
 
-/** Returns the error and its chain of causes, up to eight in all. */
 function causes(error: unknown): Error[] {
   const found: Error[] = [];
   for (let e = error; e instanceof Error && found.length < 8; ) {

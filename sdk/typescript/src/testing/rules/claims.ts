@@ -171,7 +171,6 @@ function completeIfRecording(entry: Entry, input: ClaimInput, now: Micros): Entr
   return input.record === undefined ? entry : completed(entry, input.record, now);
 }
 
-/** Puts a record whose lease has expired in doubt. */
 export function inDoubt(found: Entry, now: Micros): Entry {
   if (!lapsed(found, now)) throw new Error("only an expired lease can put an event in doubt");
   return { ...found, state: "IN_DOUBT", endedAt: now };

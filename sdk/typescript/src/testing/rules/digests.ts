@@ -1,7 +1,4 @@
-/**
- * Compares an event's digests. Each digest names the scheme that computed it, and only digests of one scheme are
- * comparable.
- */
+/** Compares an event's digests. Two digests are comparable only if the same hashing scheme computed them. */
 
 import type { Digest } from "../../api/event.js";
 

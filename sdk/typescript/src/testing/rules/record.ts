@@ -68,7 +68,6 @@ export interface Entry {
   readonly result: StoredResult | undefined;
 }
 
-/** The result of reading a key. */
 export type Found = Entry | undefined;
 
 /** How long an expired record is kept before it is deleted. */

@@ -19,7 +19,6 @@ export interface Reply {
   readonly expiresAt: Micros | undefined;
 }
 
-/** Returns the record after the transition, and the reply. */
 export function transition(found: Found, t: Transition, now: Micros): { readonly entry: Found; readonly reply: Reply } {
   const refused = (status: "STALE" | "RESULT_CONFLICT"): { entry: Found; reply: Reply } => ({
     entry: found,
