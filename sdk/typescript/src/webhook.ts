@@ -127,8 +127,8 @@ class DeliveryHandler {
 
   async receive(view: RequestView, readBody: (max: number) => Promise<BodyRead>, client: AbortSignal): Promise<Reply> {
     if (view.method !== "POST") return { status: 405, headers: new Map([["Allow", ["POST"]]]), body: new Uint8Array() };
-    const d = await this.read(view, await readBody(this.s.requestBytesMax));
-    if (d.read === "REFUSED") return d.reply;
+    const delivery = await this.read(view, await readBody(this.s.requestBytesMax));
+    if (delivery.read === "REFUSED") return delivery.reply;
     const call = new AbortController();
     const onDisconnect = (): void => {
       call.abort(client.reason);
@@ -136,9 +136,9 @@ class DeliveryHandler {
     if (client.aborted) onDisconnect();
     client.addEventListener("abort", onDisconnect, { once: true });
     const run = { begun: false };
-    const digests = [await requestDigest(this.s.fingerprint.scheme, "", "", d.content)];
+    const digests = [await requestDigest(this.s.fingerprint.scheme, "", "", delivery.content)];
     if (this.s.defaultFingerprint) digests.push(await requestDigest(schemeIdOnly, "", "", new Uint8Array()));
-    const first = { consumer: this.s.consumer, id: await eventId(d.sender, "", "", d.id), digests };
+    const first = { consumer: this.s.consumer, id: await eventId(delivery.sender, "", "", delivery.id), digests };
     try {
       const { result, relaxed } = await doRelaxed(first, (event, differs) => this.s.guarded.do(
         event,
@@ -146,17 +146,17 @@ class DeliveryHandler {
           client.removeEventListener("abort", onDisconnect); // a disconnect must not abort a running handler
           if (!run.begun && call.signal.aborted) throw retryable(new Error("the client disconnected"));
           run.begun = true;
-          await this.o.handle({ id: d.id, sender: d.sender, request: view, body: d.body, grant }, signal);
+          await this.o.handle({ id: delivery.id, sender: delivery.sender, request: view, body: delivery.body, grant }, signal);
           return differs ? { metadata: { [metaBodyVaries]: "true" } } : undefined;
         },
         { ...this.s.claim, signal: call.signal, traceId: traceIdOf(view.lines("traceparent")[0]) },
       ));
-      return this.conclude(d.id, result, relaxed);
+      return this.conclude(delivery.id, result, relaxed);
     } catch (error) {
       const { problem, afterMs } = problemForError(error);
       // Once the handler has started, ignore the error's kind: the handler may have called Warifu for another event.
       const reported = !run.begun ? problem : isRetryable(error) ? problems.unavailable : problems.outcomeUnknown;
-      return this.denied(reported, d.id, afterMs, error);
+      return this.denied(reported, delivery.id, afterMs, error);
     } finally {
       client.removeEventListener("abort", onDisconnect);
     }

@@ -158,19 +158,19 @@ export class WarifuError extends Error {
 }
 brand(WarifuError, "WarifuError");
 
-function textOf(f: ErrorFacts): string {
-  let text = `warifu: ${f.op}`;
-  for (const part of [advice[f.kind], f.reason, f.detail]) {
+function textOf(facts: ErrorFacts): string {
+  let text = `warifu: ${facts.op}`;
+  for (const part of [advice[facts.kind], facts.reason, facts.detail]) {
     if (part) text += `: ${part}`;
   }
   // The server's own message already states the quota, or the field and its limit.
-  if (f.field && f.kind !== "QUOTA_EXCEEDED" && !f.detail?.startsWith(`${f.field}: `)) {
-    text += `: field ${f.field} must be ${f.limit ?? ""}`;
+  if (facts.field && facts.kind !== "QUOTA_EXCEEDED" && !facts.detail?.startsWith(`${facts.field}: `)) {
+    text += `: field ${facts.field} must be ${facts.limit ?? ""}`;
   }
-  if (f.state !== undefined && f.state !== "UNKNOWN") text += `: state is ${f.state}`;
-  if (f.cause !== undefined && !f.detail) text += `: ${messageOf(f.cause)}`;
-  if (!f.notApplied && f.kind !== "REPLY") text += "; outcome unknown";
-  if (f.retryAfterMs !== undefined && f.retryAfterMs > 0) text += `; retry after ${durationText(Math.ceil(f.retryAfterMs))}`;
-  if (f.requestId) text += `; request ${f.requestId}`;
+  if (facts.state !== undefined && facts.state !== "UNKNOWN") text += `: state is ${facts.state}`;
+  if (facts.cause !== undefined && !facts.detail) text += `: ${messageOf(facts.cause)}`;
+  if (!facts.notApplied && facts.kind !== "REPLY") text += "; outcome unknown";
+  if (facts.retryAfterMs !== undefined && facts.retryAfterMs > 0) text += `; retry after ${durationText(Math.ceil(facts.retryAfterMs))}`;
+  if (facts.requestId) text += `; request ${facts.requestId}`;
   return text;
 }

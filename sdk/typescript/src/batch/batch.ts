@@ -60,10 +60,10 @@ export class Batcher<I, R extends object, O> {
   /** Sends an item, with retries. `bytes` is its estimated size. */
   do(scope: Scope, item: I, bytes: number): Promise<Try<O>> {
     if (bytes > batchBytesMax) {
-      const f = notAppliedError(this.#method.op, "INVALID");
-      f.detail = "request is too large";
-      f.limit = "1 MiB";
-      return Promise.resolve(f);
+      const failure = notAppliedError(this.#method.op, "INVALID");
+      failure.detail = "request is too large";
+      failure.limit = "1 MiB";
+      return Promise.resolve(failure);
     }
     // The first try is the hot path, so it uses a callback and allocates only one promise.
     return new Promise((resolve) => {
@@ -111,9 +111,9 @@ export class Batcher<I, R extends object, O> {
     const { op } = this.#method;
     const refused = op === "claim" ? this.#runner.checkBreaker() : undefined;
     if (refused !== undefined || this.#queue.length < queueMax) return refused;
-    const f = notAppliedError(op, "OVERLOADED");
-    f.detail = "the client's queue is full";
-    return f;
+    const failure = notAppliedError(op, "OVERLOADED");
+    failure.detail = "the client's queue is full";
+    return failure;
   }
 
   #enqueue(call: Call<I, R>): void {
@@ -170,7 +170,7 @@ export class Batcher<I, R extends object, O> {
       failed.push(result);
     });
     // The request counts as an outage only if every item reports one.
-    const outage = failed.length === batch.length && failed.every((f) => f.isOutage);
+    const outage = failed.length === batch.length && failed.every((failure) => failure.isOutage);
     runner.endRoundTrip(roundTrip, outage ? failed[0] : undefined);
     runner.budget.record(batch.length - failed.length, failed);
     batch.forEach((call, i) => {

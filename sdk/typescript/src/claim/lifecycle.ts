@@ -79,10 +79,10 @@ export class ClaimLifecycle {
 
   async release(scope: Scope, grant: Grant): Promise<Failure | undefined> {
     if (grant.unprotected) return checkGrant("release", grant) ?? this.failures.release(grant);
-    const f = await this.calls.release(scope, grant);
-    if (f === undefined) this.failures.released(grant);
-    if (f === undefined || f.kind === "STALE") this.failures.ended(grant, undefined);
-    return f;
+    const failure = await this.calls.release(scope, grant);
+    if (failure === undefined) this.failures.released(grant);
+    if (failure === undefined || failure.kind === "STALE") this.failures.ended(grant, undefined);
+    return failure;
   }
 
   /**
@@ -90,9 +90,9 @@ export class ClaimLifecycle {
    * caller that chose the ID may claim with it again, and a late release would then end a grant that is in use.
    */
   async releaseUnused(grant: Grant, span: ReturnType<typeof spanOf>, generatedId: boolean): Promise<Failure | undefined> {
-    const f = await this.calls.releaseUnused(grant, (scope) => this.release(withSpan(span, scope), grant));
-    if (generatedId && !grant.unprotected && f !== undefined && !isConclusive(f)) await this.#abandoned.resend(grant);
-    return f;
+    const failure = await this.calls.releaseUnused(grant, (scope) => this.release(withSpan(span, scope), grant));
+    if (generatedId && !grant.unprotected && failure !== undefined && !isConclusive(failure)) await this.#abandoned.resend(grant);
+    return failure;
   }
 
   /** Resends pending completions and releases, and then reconciles the journal. See `Client.close` for the errors. */

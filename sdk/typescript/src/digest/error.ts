@@ -75,12 +75,12 @@ export class DigestError extends Error {
   }
 }
 
-function textOf(f: DigestErrorFacts): string {
-  let text = f.scheme === undefined ? "" : `scheme ${f.scheme}: `;
-  text += `digest: ${kindTexts[f.kind]}`;
-  if (f.pointer !== "") text += ` at ${quote(truncatePointer(f.pointer))}`;
-  if (f.offset !== undefined) text += `, byte ${String(f.offset)}`;
-  if (f.cause instanceof Error) text += `: ${f.cause.message}`;
+function textOf(facts: DigestErrorFacts): string {
+  let text = facts.scheme === undefined ? "" : `scheme ${facts.scheme}: `;
+  text += `digest: ${kindTexts[facts.kind]}`;
+  if (facts.pointer !== "") text += ` at ${quote(truncatePointer(facts.pointer))}`;
+  if (facts.offset !== undefined) text += `, byte ${String(facts.offset)}`;
+  if (facts.cause instanceof Error) text += `: ${facts.cause.message}`;
   return text;
 }
 

@@ -109,10 +109,10 @@ async function storeCompletion<T>(
 /** Returns the error for a grant that arrived after the caller canceled or the lease expired. */
 function lateGrantError(scope: Scope): Error {
   if (scope.signal?.aborted === true) return abortFailure(scope, "do", false).error();
-  const f = new Failure("do", "UNAVAILABLE");
-  f.detail = "the lease expired before the grant arrived";
-  f.notApplied = true;
-  return f.error();
+  const failure = new Failure("do", "UNAVAILABLE");
+  failure.detail = "the lease expired before the grant arrived";
+  failure.notApplied = true;
+  return failure.error();
 }
 
 /** Runs the handler without a lease, and journals its outcome. */

@@ -107,10 +107,10 @@ export class CompletedCache {
   }
 
   find(key: string, digests: readonly Digest[], policy: Pick<Policy, "windowMs" | "acceptNoCommonScheme">): CacheLookup {
-    const e = this.#withinWindow(key, policy);
-    if (e === undefined) return { found: "NONE" };
-    if (!digestsMatch(e.digests, digests, policy.acceptNoCommonScheme)) return { found: "OTHER" };
-    return { found: "SAME", stored: copyOf(e.stored), attemptId: e.attemptId };
+    const entry = this.#withinWindow(key, policy);
+    if (entry === undefined) return { found: "NONE" };
+    if (!digestsMatch(entry.digests, digests, policy.acceptNoCommonScheme)) return { found: "OTHER" };
+    return { found: "SAME", stored: copyOf(entry.stored), attemptId: entry.attemptId };
   }
 
   /** Reports whether `find` would hit, without copying the result. */
@@ -121,13 +121,13 @@ export class CompletedCache {
   /** Checks the entry against the current redelivery window, which may have been unknown or different at `put`. */
   #withinWindow(key: string, policy: Pick<Policy, "windowMs">): Entry | undefined {
     const now = this.#clock();
-    const e = this.#live(key, now);
-    return e !== undefined && now - e.completedMs < windowOf(policy) ? e : undefined;
+    const entry = this.#live(key, now);
+    return entry !== undefined && now - entry.completedMs < windowOf(policy) ? entry : undefined;
   }
 
   #live(key: string, now: number): Entry | undefined {
-    const e = this.#entries.get(key);
-    return e !== undefined && now < e.expiresMs ? e : undefined;
+    const entry = this.#entries.get(key);
+    return entry !== undefined && now < entry.expiresMs ? entry : undefined;
   }
 
   /** Removes expired entries from the front. It stops at the first live entry, even if expired ones follow. */
@@ -136,21 +136,21 @@ export class CompletedCache {
   }
 
   /** Appends an entry. An expired one with the same key stays in the list and in `#bytes` until it reaches the front. */
-  #push(e: Entry): void {
-    if (this.#last === undefined) this.#first = e;
-    else this.#last.next = e;
-    this.#last = e;
-    this.#entries.set(e.key, e);
-    this.#bytes += e.bytes;
+  #push(entry: Entry): void {
+    if (this.#last === undefined) this.#first = entry;
+    else this.#last.next = entry;
+    this.#last = entry;
+    this.#entries.set(entry.key, entry);
+    this.#bytes += entry.bytes;
   }
 
   #pop(): void {
-    const e = this.#first;
-    if (e === undefined) return;
-    this.#first = e.next;
+    const entry = this.#first;
+    if (entry === undefined) return;
+    this.#first = entry.next;
     if (this.#first === undefined) this.#last = undefined;
-    this.#bytes -= e.bytes;
-    if (this.#entries.get(e.key) === e) this.#entries.delete(e.key);
+    this.#bytes -= entry.bytes;
+    if (this.#entries.get(entry.key) === entry) this.#entries.delete(entry.key);
   }
 }
 
@@ -198,11 +198,11 @@ export function copyOf(s: Stored): Stored {
 }
 
 /** Estimates an entry's memory, at two bytes per character. */
-function entrySize(t: EntryStrings, bodyLength: number): number {
-  let chars = t.key.length + t.attemptId.length + t.contentType.length;
-  let bytes = entryBytes + (t.digests.length / 2) * digestBytes;
-  for (const text of t.digests) chars += text.length;
-  for (const [name, value] of Object.entries(t.metadata)) {
+function entrySize(strings: EntryStrings, bodyLength: number): number {
+  let chars = strings.key.length + strings.attemptId.length + strings.contentType.length;
+  let bytes = entryBytes + (strings.digests.length / 2) * digestBytes;
+  for (const text of strings.digests) chars += text.length;
+  for (const [name, value] of Object.entries(strings.metadata)) {
     chars += name.length + value.length;
     bytes += metadataBytes;
   }

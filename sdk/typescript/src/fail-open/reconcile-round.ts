@@ -80,8 +80,8 @@ export class ReconcilePass {
    * Halves the batch size if a single run may have caused the request's failure. Returns true once that run has failed
    * alone, so that the pass skips it.
    */
-  #bisect(runs: number, f: Failure): boolean {
-    if (f.kind !== "INTERNAL" && f.kind !== "INVALID" && f.kind !== "REPLY") return false;
+  #bisect(runs: number, failure: Failure): boolean {
+    if (failure.kind !== "INTERNAL" && failure.kind !== "INVALID" && failure.kind !== "REPLY") return false;
     this.#batchSize = Math.max(1, Math.floor(runs / 2));
     return runs === 1;
   }
@@ -97,10 +97,10 @@ export class ReconcilePass {
       return undefined;
     } catch (e) {
       // These runs may be resent after a restart.
-      const f = new Failure("reconcile", "UNAVAILABLE");
-      f.notApplied = true;
-      f.cause = e;
-      return f;
+      const failure = new Failure("reconcile", "UNAVAILABLE");
+      failure.notApplied = true;
+      failure.cause = e;
+      return failure;
     }
   }
 
@@ -155,28 +155,29 @@ export class ReconcilePass {
     const run = { consumer, eventId, attemptId, ran: item.evidence === Evidence.RAN, at: new Date(runAt(item)) };
     const result = response?.result;
     if (result?.case === "error") {
-      const f = fromItemError("reconcile", result);
-      if (!permanentlyRejected(f)) {
-        this.#lastFailure = f;
+      const failure = fromItemError("reconcile", result);
+      if (!permanentlyRejected(failure)) {
+        this.#lastFailure = failure;
         return false;
       }
-      const error = f.error();
+      const error = failure.error();
       this.#runner.config.logger.warn("warifu: dropped an unprotected run that cannot be reconciled", { consumer, error });
       this.#report({ ...run, settlement: "NOT_SETTLED", error });
       return true;
     }
-    const a = result?.value;
+    const answer = result?.value;
     if (
-      a === undefined ||
-      a.settlement === WireSettlement.UNSPECIFIED ||
-      a.consumer !== consumer ||
-      a.eventId !== eventId ||
-      a.attemptId !== attemptId
+      answer === undefined ||
+      answer.settlement === WireSettlement.UNSPECIFIED ||
+      answer.consumer !== consumer ||
+      answer.eventId !== eventId ||
+      answer.attemptId !== attemptId
     ) {
       this.#lastFailure = invalidResponse("reconcile", "the result is empty or for another run");
       return false;
     }
-    this.#report({ ...run, settlement: settlementOf(a.settlement), state: stateOf(a.state), findingId: a.findingId });
+    const { settlement, state, findingId } = answer;
+    this.#report({ ...run, settlement: settlementOf(settlement), state: stateOf(state), findingId });
     return true;
   }
 
@@ -210,8 +211,8 @@ function limitBytes(runs: readonly Run[]): readonly Run[] {
 function stripRejectedResult(item: ReconcileItem, response: ReconcileResult | undefined): ReconcileItem | undefined {
   const { completion } = item;
   if (response?.result.case !== "error" || completion === undefined) return undefined;
-  const f = fromItemError("reconcile", response.result);
-  if (completion.resultOmitted === ResultOmitted.UNPROTECTED || !permanentlyRejected(f) || !fieldOf(f).startsWith("completion")) {
+  const failure = fromItemError("reconcile", response.result);
+  if (completion.resultOmitted === ResultOmitted.UNPROTECTED || !permanentlyRejected(failure) || !fieldOf(failure).startsWith("completion")) {
     return undefined;
   }
   return { ...item, completion: withoutResult({ ...completion, resultOmitted: ResultOmitted.UNPROTECTED }) };
@@ -221,11 +222,11 @@ function stripRejectedResult(item: ReconcileItem, response: ReconcileResult | un
  * Reports whether a resend can never succeed. Two kinds of rejection are not permanent: a `ran_at` time ahead of the
  * server's clock becomes valid later, and an operator can fix errors about the API key, tenant or consumer.
  */
-function permanentlyRejected(f: Failure): boolean {
-  return f.kind === "INVALID" ? fieldOf(f) !== "ran_at" : f.kind === "ATTEMPT_ENDED";
+function permanentlyRejected(failure: Failure): boolean {
+  return failure.kind === "INVALID" ? fieldOf(failure) !== "ran_at" : failure.kind === "ATTEMPT_ENDED";
 }
 
 /** Returns the rejected field without its batch index: "items[3].ran_at" becomes "ran_at". */
-function fieldOf(f: Failure): string {
-  return f.field.replace(/^items\[\d+\]\./, "");
+function fieldOf(failure: Failure): string {
+  return failure.field.replace(/^items\[\d+\]\./, "");
 }

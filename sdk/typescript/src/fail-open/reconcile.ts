@@ -73,19 +73,19 @@ export class Reconciler {
   }
 
   /** Waits after a failure, or until an outage ends. Returns false if the client is closing. */
-  async #backOff(f: Failure, failures: number): Promise<boolean> {
+  async #backOff(failure: Failure, failures: number): Promise<boolean> {
     const { signal } = this.#runner.closing;
     if (failures === 0 && !signal.aborted) {
-      this.#runner.config.logger.warn("warifu: cannot reconcile unprotected runs yet", { error: f.error() });
+      this.#runner.config.logger.warn("warifu: cannot reconcile unprotected runs yet", { error: failure.error() });
     }
     if (!(await sleep(retryMinMs / 2, signal, true))) return false;
     const bound = backoff(retryMinMs, retryMaxMs, failures);
-    const delayMs = Math.max(Math.min(f.retryAfterMs, retryAfterMaxMs), (bound * (1 + Math.random())) / 2);
+    const delayMs = Math.max(Math.min(failure.retryAfterMs, retryAfterMaxMs), (bound * (1 + Math.random())) / 2);
     const interrupt = new AbortController();
     const unsubscribe = onAbort(signal, () => {
       interrupt.abort();
     });
-    if (f.isOutage) this.#outageBackoff = interrupt;
+    if (failure.isOutage) this.#outageBackoff = interrupt;
     await sleep(delayMs - retryMinMs / 2, interrupt.signal, true);
     unsubscribe();
     this.#outageBackoff = undefined;

@@ -106,8 +106,8 @@ export class UnprotectedRuns {
     return existing.active;
   }
 
-  put(r: OpenRun): void {
-    this.#open.set(attemptKey(r.active), r);
+  put(openRun: OpenRun): void {
+    this.#open.set(attemptKey(openRun.active), openRun);
   }
 
   find(runKey: string): ActiveGrant | undefined {
@@ -117,13 +117,13 @@ export class UnprotectedRuns {
   /** Removes and returns an open run, so that only one caller can end it. */
   take(g: UnprotectedGrant): OpenRun | undefined {
     const runKey = attemptKey(g);
-    const r = this.#open.get(runKey);
+    const openRun = this.#open.get(runKey);
     this.#open.delete(runKey);
-    return r;
+    return openRun;
   }
 
   openGrants(): UnprotectedGrant[] {
-    return [...this.#open.values()].map((r) => grantOf(r.active));
+    return [...this.#open.values()].map((openRun) => grantOf(openRun.active));
   }
 }
 

@@ -50,8 +50,8 @@ export class AbandonedAttempts {
 
   /** Resends failed releases for the last time. A lost release cannot repeat an effect, so a failure is only logged. */
   async close(): Promise<void> {
-    const f = await this.#releases.close();
-    if (f !== undefined) this.#runner.config.logger.warn("warifu: cannot release a grant", { error: f.cause });
+    const failure = await this.#releases.close();
+    if (failure !== undefined) this.#runner.config.logger.warn("warifu: cannot release a grant", { error: failure.cause });
   }
 
   /**
@@ -81,11 +81,11 @@ export class AbandonedAttempts {
     if (["GRANTED", "DUPLICATE"].includes(claim.decision)) this.#remove(key, entries);
     if (!["IN_PROGRESS", "IN_DOUBT"].includes(claim.decision)) return claim;
     for (const entry of entries) {
-      const f = await (typeof entry === "string"
+      const failure = await (typeof entry === "string"
         ? this.#withdraw(scope, event, { ...attempt, attemptId: entry }, claim)
         : this.#release(scope, entry));
-      if (f !== undefined && f.kind !== "STALE" && f.kind !== "ATTEMPT_ENDED") {
-        this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: f.error() });
+      if (failure !== undefined && failure.kind !== "STALE" && failure.kind !== "ATTEMPT_ENDED") {
+        this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: failure.error() });
         break;
       }
       this.#remove(key, [entry]);

@@ -146,11 +146,11 @@ export class FailureHandler {
   }
 
   /** Adds the effective policy to the failure, and arranges to release a grant whose response may have been lost. */
-  #failClosed(c: ClaimContext, policy: Policy, f: Failure): Failure {
-    if (f.kind === "UNAVAILABLE") f.onUnavailable ??= f.isOutage ? policy.onUnavailable : "FAIL_CLOSED";
-    if (c.attempt.waitMs !== undefined) this.#claimCalls.withdrawIfUnknown(c.event, c.attempt, c.record, f);
-    if (c.attempt.generatedId && c.record === undefined && !f.notApplied) this.#abandoned.add(c.key, c.attempt.attemptId);
-    return f;
+  #failClosed(c: ClaimContext, policy: Policy, failure: Failure): Failure {
+    if (failure.kind === "UNAVAILABLE") failure.onUnavailable ??= failure.isOutage ? policy.onUnavailable : "FAIL_CLOSED";
+    if (c.attempt.waitMs !== undefined) this.#claimCalls.withdrawIfUnknown(c.event, c.attempt, c.record, failure);
+    if (c.attempt.generatedId && c.record === undefined && !failure.notApplied) this.#abandoned.add(c.key, c.attempt.attemptId);
+    return failure;
   }
 
   /**
@@ -204,11 +204,11 @@ export class FailureHandler {
     if (prepared instanceof Failure) return prepared;
     const tooLarge = resultBytesMax > 0 && prepared.stored.body.length > resultBytesMax;
     const { stored, message } = tooLarge ? await encodeCompletion(prepared.stored, true) : prepared;
-    const f = await this.#endRun("complete", grant, async ({ run, active }) => {
+    const failure = await this.#endRun("complete", grant, async ({ run, active }) => {
       await this.#unprotected.runs.complete(run, message);
       this.#local.done(active, stored);
     });
-    if (f !== undefined) return f;
+    if (failure !== undefined) return failure;
     this.#reconciler.wake();
     return stored;
   }
@@ -224,31 +224,31 @@ export class FailureHandler {
 
   /** Ends an unprotected run whose effect is unknown. */
   endUnknown(grant: UnprotectedGrant): void {
-    const r = this.#unprotected.take(grant);
+    const openRun = this.#unprotected.take(grant);
     try {
-      if (r === undefined) throw stale("complete").error();
-      this.#unprotected.runs.endUnknown(r.run);
-      this.#local.done(r.active, undefined);
+      if (openRun === undefined) throw stale("complete").error();
+      this.#unprotected.runs.endUnknown(openRun.run);
+      this.#local.done(openRun.active, undefined);
       this.#reconciler.wake();
     } catch (error) {
       // The next client that opens the journal treats an unfinished run as unknown anyway.
-      if (r !== undefined) this.#unprotected.put(r);
+      if (openRun !== undefined) this.#unprotected.put(openRun);
       this.#runner.config.logger.warn("warifu: cannot journal an unprotected run as unknown", { consumer: grant.consumer, error });
     }
   }
 
   /** Ends an unprotected run with `journalEnd`. If that fails, the run stays open so that the caller can retry. */
-  async #endRun(op: Op, grant: UnprotectedGrant, journalEnd: (r: OpenRun) => Promise<void>): Promise<Failure | undefined> {
-    const r = this.#unprotected.take(grant);
-    if (r === undefined) return stale(op);
+  async #endRun(op: Op, grant: UnprotectedGrant, journalEnd: (openRun: OpenRun) => Promise<void>): Promise<Failure | undefined> {
+    const openRun = this.#unprotected.take(grant);
+    if (openRun === undefined) return stale(op);
     try {
-      await journalEnd(r);
+      await journalEnd(openRun);
       return undefined;
     } catch (e) {
-      this.#unprotected.put(r);
-      const f = new Failure(op, "UNAVAILABLE");
-      f.cause = e;
-      return f;
+      this.#unprotected.put(openRun);
+      const failure = new Failure(op, "UNAVAILABLE");
+      failure.cause = e;
+      return failure;
     }
   }
 
@@ -284,9 +284,9 @@ function unprotectedClaim(active: ActiveGrant | undefined): Claim {
 }
 
 function stale(op: Op): Failure {
-  const f = notAppliedError(op, "STALE");
-  f.detail = "the unprotected run has ended or belongs to another client";
-  return f;
+  const failure = notAppliedError(op, "STALE");
+  failure.detail = "the unprotected run has ended or belongs to another client";
+  return failure;
 }
 
 function journalFailure(scope: Scope, outage: Failure, e: unknown): Failure {

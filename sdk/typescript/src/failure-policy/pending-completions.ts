@@ -38,8 +38,8 @@ interface Entry {
 type Send = (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion) => Promise<Try<object | undefined>>;
 
 /** Reports whether a resend is pointless. An authorization error is not conclusive, because an operator can correct it. */
-export function isConclusive(f: Failure): boolean {
-  return f.kind === "STALE" || f.kind === "RESULT_CONFLICT" || f.kind === "INVALID";
+export function isConclusive(failure: Failure): boolean {
+  return failure.kind === "STALE" || failure.kind === "RESULT_CONFLICT" || failure.kind === "INVALID";
 }
 
 /** Holds at most one completion for each event, from its latest grant. */
@@ -106,9 +106,9 @@ export class PendingCompletions {
       if (entry === undefined) return claim;
       await this.retain(entry.grant, entry.prepared);
     }
-    const f = this.#runner.checkBreaker() ?? (await this.#deliver(scope, entry));
-    if (f?.kind === "UNAVAILABLE") f.onUnavailable = "FAIL_CLOSED";
-    return f ?? decide(true);
+    const failure = this.#runner.checkBreaker() ?? (await this.#deliver(scope, entry));
+    if (failure?.kind === "UNAVAILABLE") failure.onUnavailable = "FAIL_CLOSED";
+    return failure ?? decide(true);
   }
 
   /**
@@ -129,12 +129,12 @@ export class PendingCompletions {
     const cause = await this.#resend(scope, true);
     scope.close();
     if (cause === undefined) return undefined;
-    const f = new Failure("complete", cause.kind);
-    f.reason = "NOT_RECORDED";
-    f.detail = `${String(this.#entries.size)} completions are not recorded; their events may run again`;
-    f.cause = cause.error();
+    const failure = new Failure("complete", cause.kind);
+    failure.reason = "NOT_RECORDED";
+    failure.detail = `${String(this.#entries.size)} completions are not recorded; their events may run again`;
+    failure.cause = cause.error();
     this.#entries.clear();
-    return f;
+    return failure;
   }
 
   /** Resends until nothing is left or `scope` is cancelled. When closing, it gives up on errors that need an operator. */
@@ -142,12 +142,13 @@ export class PendingCompletions {
     const [first, limit] = this.#releasing ? [1, releaseBatchMax] : [batchMax, batchMax];
     for (let n = first; this.#bytes > 0; ) {
       const failures = await Promise.all(this.#next(n).map((entry) => this.#deliver(scope, entry)));
-      const [f] = failures;
+      const [failure] = failures;
       n = limit;
-      if (f === undefined || failures.includes(undefined)) continue;
-      if (f.isOutage || f.kind === "OVERLOADED") n = 1;
-      const ms = f.indeterminate ? Math.min(Math.max(f.retryAfterMs, delayMs), delayMaxMs) : delayMaxMs;
-      if ((closing && !f.indeterminate) || !(await sleep(ms + Math.random() * delayMs, scope.signal, !closing))) return f;
+      if (failure === undefined || failures.includes(undefined)) continue;
+      if (failure.isOutage || failure.kind === "OVERLOADED") n = 1;
+      const ms = failure.indeterminate ? Math.min(Math.max(failure.retryAfterMs, delayMs), delayMaxMs) : delayMaxMs;
+      if (closing && !failure.indeterminate) return failure;
+      if (!(await sleep(ms + Math.random() * delayMs, scope.signal, !closing))) return failure;
     }
     this.#resending = false;
     return undefined;

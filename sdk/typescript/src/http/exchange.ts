@@ -234,20 +234,20 @@ export class Exchange<R> {
     if (this.last?.response?.streaming === true) return { send: "ABORT" }; // this run's headers are already sent
     const headers = this.baseHeaders();
     set(headers, this.settings.replayedHeader, "true");
-    let p = readStored(this.settings, stored);
-    if (p.error !== "") this.log(problems.internal, new Error(p.error));
-    if (p.status === 0) {
+    let replay = readStored(this.settings, stored);
+    if (replay.error !== "") this.log(problems.internal, new Error(replay.error));
+    if (replay.status === 0) {
       // The event is completed, but has no usable HTTP response.
-      if (stored.outcome !== "SUCCEEDED" || p.error !== "" || stored.omitted === "UNPROTECTED") {
+      if (stored.outcome !== "SUCCEEDED" || replay.error !== "" || stored.omitted === "UNPROTECTED") {
         return { send: "REPLY", reply: this.#problemReply(problems.responseGone, "", 0, headers) };
       }
       const type: HeaderLines = new Map(stored.contentType === "" ? [] : [["Content-Type", [stored.contentType]]]);
-      p = { ...p, status: 200, headers: type };
+      replay = { ...replay, status: 200, headers: type };
     }
-    if (this.settings.stripe && p.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // a retry gets the same replay
-    const reply = replayReply(await decodeFor(this.view, p), headers, (h) => {
+    if (this.settings.stripe && replay.status >= 500) set(headers, "Stripe-Should-Retry", "false"); // a retry gets the same replay
+    const reply = replayReply(await decodeFor(this.view, replay), headers, (h) => {
       this.#addCommonHeaders(h);
-      setExpires(h, p.expires);
+      setExpires(h, replay.expires);
     });
     return { send: "REPLY", reply };
   }

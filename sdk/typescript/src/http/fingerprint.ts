@@ -63,9 +63,9 @@ export function jsonContent(scheme: Scheme): Fingerprint<unknown> {
   };
 }
 
-export function validateFingerprint<R>(f: Fingerprint<R>): string[] {
-  const length = utf8(f.scheme).length;
-  if (length > 0 && length <= schemeBytesMax && typeof f.content === "function") return [];
+export function validateFingerprint<R>(fingerprint: Fingerprint<R>): string[] {
+  const length = utf8(fingerprint.scheme).length;
+  if (length > 0 && length <= schemeBytesMax && typeof fingerprint.content === "function") return [];
   return [`the fingerprint needs content and a scheme of 1-${String(schemeBytesMax)} characters`];
 }
 

@@ -42,21 +42,21 @@ export interface CapturedResponse {
 /** Returns the stored form of a response, and the names of the headers that did not fit. */
 export function completionOf(
   s: Settings,
-  r: CapturedResponse,
+  response: CapturedResponse,
   expires: Date | undefined,
 ): { readonly completion: Completion; readonly dropped: readonly string[] } {
-  const { lines, dropped } = encodeHeader(storableHeaders(s, r.headers));
-  const metadata: Record<string, string> = { [metaStatus]: String(r.status), [metaHeader]: lines };
+  const { lines, dropped } = encodeHeader(storableHeaders(s, response.headers));
+  const metadata: Record<string, string> = { [metaStatus]: String(response.status), [metaHeader]: lines };
   if (expires !== undefined) metadata[metaExpires] = `${expires.toISOString().slice(0, 19)}Z`;
-  let body = r.body;
-  if (r.tooLarge !== undefined) {
+  let body = response.body;
+  if (response.tooLarge !== undefined) {
     // This placeholder exceeds every result size limit, so the SDK omits it as TOO_LARGE and sends only its hash. The
     // real body's hash is in the metadata, so different responses stay distinguishable.
     body = new Uint8Array(responseBytesMax + 1);
-    metadata[metaLength] = String(r.tooLarge.size);
-    metadata[metaSum] = r.tooLarge.sha256;
+    metadata[metaLength] = String(response.tooLarge.size);
+    metadata[metaSum] = response.tooLarge.sha256;
   }
-  const contentType = storableType(r.headers.get("Content-Type")?.[0] ?? "");
+  const contentType = storableType(response.headers.get("Content-Type")?.[0] ?? "");
   return { completion: { body, metadata, ...(contentType === "" ? {} : { contentType }) }, dropped };
 }
 
@@ -139,12 +139,12 @@ const bodyHeaders = [
  * Builds the reply for a replay, adding to the given headers. If the body was omitted, a header gives the reason. The
  * status stays the original one, so that the client does not repeat the request with a new key.
  */
-export function replayReply(p: Replay, headers: HeaderLines, addHeaders: (headers: HeaderLines) => void): Reply {
-  for (const [name, values] of p.headers) headers.set(name, values);
-  if (p.omitted !== "NONE") {
+export function replayReply(replay: Replay, headers: HeaderLines, addHeaders: (headers: HeaderLines) => void): Reply {
+  for (const [name, values] of replay.headers) headers.set(name, values);
+  if (replay.omitted !== "NONE") {
     for (const name of bodyHeaders) headers.delete(name);
-    set(headers, headerOmitted, p.omitted);
+    set(headers, headerOmitted, replay.omitted);
   }
   addHeaders(headers);
-  return completeReply(p.status, headers, p.body);
+  return completeReply(replay.status, headers, replay.body);
 }

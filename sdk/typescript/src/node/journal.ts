@@ -94,10 +94,10 @@ class FileJournal implements Journal {
    */
   async open(): Promise<void> {
     try {
-      const b = await this.disk.read(this.#path);
-      if (b !== undefined) {
-        this.#live = scan(b).live;
-        this.#recovered = [...this.#live].map(([id, { at, length }]) => ({ id, data: b.subarray(at, at + length) }));
+      const contents = await this.disk.read(this.#path);
+      if (contents !== undefined) {
+        this.#live = scan(contents).live;
+        this.#recovered = [...this.#live].map(([id, { at, length }]) => ({ id, data: contents.subarray(at, at + length) }));
         this.#recovered.sort((x, y) => x.id - y.id);
       }
       await this.#rewrite(this.#recovered);
@@ -141,12 +141,12 @@ class FileJournal implements Journal {
     await Promise.resolve(); // lets writes from the same tick join the group
     for (let group = this.#takeGroup(); group.length > 0; group = this.#takeGroup()) {
       try {
-        await this.#commit(group.flatMap((w) => w.changes));
-        for (const w of group) w.resolve();
+        await this.#commit(group.flatMap((write) => write.changes));
+        for (const write of group) write.resolve();
         if (this.#live.size === 0 && this.#size > emptyBytesMax) await this.#rewrite([]).catch(() => undefined);
       } catch (e) {
         const failed = this.#failure(e);
-        for (const w of group) w.reject(failed);
+        for (const write of group) write.reject(failed);
       }
     }
     this.#writer = undefined;
@@ -189,8 +189,8 @@ class FileJournal implements Journal {
   /** Compacts the file before an append of `length` bytes. If that fails, the file may grow to three times `bytesMax`. */
   async #compact(length: number): Promise<void> {
     try {
-      const b = (await this.disk.read(this.#path)) ?? Buffer.alloc(0);
-      await this.#rewrite([...this.#live].map(([id, { at, length: n }]) => ({ id, data: b.subarray(at, at + n) })));
+      const contents = (await this.disk.read(this.#path)) ?? Buffer.alloc(0);
+      await this.#rewrite([...this.#live].map(([id, { at, length: n }]) => ({ id, data: contents.subarray(at, at + n) })));
     } catch (e) {
       if (this.#broken !== undefined) throw e;
       if (this.#size + length <= 3 * this.bytesMax) return;

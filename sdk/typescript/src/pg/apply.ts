@@ -94,48 +94,48 @@ async function isInTransaction(tx: TransactionClient, query: QueryFn): Promise<b
   }
 }
 
-function noteStandby<C>(a: ApplyCall<C>, row: unknown): boolean {
+function noteStandby<C>(call: ApplyCall<C>, row: unknown): boolean {
   const synchronous = rowReader(row)("synchronous") === "true";
-  if (synchronous) a.onStandby?.();
+  if (synchronous) call.onStandby?.();
   return synchronous;
 }
 
 /** Runs the handler if the event is new, and otherwise returns the decision for its record. */
-export async function applyEvent<C>(a: ApplyCall<C>): Promise<InboxResult> {
-  const key = await keyHash(a.tenant, a.event);
+export async function applyEvent<C>(call: ApplyCall<C>): Promise<InboxResult> {
+  const key = await keyHash(call.tenant, call.event);
   for (let i = 0; i < insertTries; i++) {
-    const result = await runIfNew(a, key);
+    const result = await runIfNew(call, key);
     if (result !== undefined) return result;
-    const { rows } = await a.query(a.settings.statements.get, [key]);
+    const { rows } = await call.query(call.settings.statements.get, [key]);
     if (rows.length === 0) continue;
     // The record may not be replicated yet. Locking it makes this transaction's commit wait until the standby has it.
-    if (noteStandby(a, rows[0]) && (await a.query(a.settings.statements.lock, [key])).rows.length === 0) continue;
-    return replay(rows[0], a.event);
+    if (noteStandby(call, rows[0]) && (await call.query(call.settings.statements.lock, [key])).rows.length === 0) continue;
+    return replay(rows[0], call.event);
   }
   // The SQLSTATE of a serialization failure, so that the caller's retry logic recognizes the error.
   throw Object.assign(new Error("inbox: the record was deleted concurrently; retry the transaction"), { code: "40001" });
 }
 
 /** Inserts the record and runs the handler, or returns undefined if the record exists. An error undoes the writes. */
-async function runIfNew<C>(a: ApplyCall<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
+async function runIfNew<C>(call: ApplyCall<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
   try {
-    const { settings, event } = a;
-    const { rows } = await insert(a, key, a.query);
+    const { settings, event } = call;
+    const { rows } = await insert(call, key, call.query);
     if (rows.length === 0) return undefined;
-    noteStandby(a, rows[0]);
+    noteStandby(call, rows[0]);
     const now = dateOf(rowReader(rows[0])("recorded_ms"));
     if (isTooOldByBoth(event.time, now, new Date(), settings.retentionMs + sweepGraceMs)) {
-      const { rowCount } = await a.query(settings.statements.forget, [key]);
+      const { rowCount } = await call.query(settings.statements.forget, [key]);
       if (rowCount !== 1) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
       return { decision: "TOO_OLD", ...notAccepted };
     }
-    return await runHandler(a, key, now).catch(async (error: unknown) => {
-      if (!(error instanceof TransactionControlError)) await markInDoubtIfTxEnded(a, key, now);
+    return await runHandler(call, key, now).catch(async (error: unknown) => {
+      if (!(error instanceof TransactionControlError)) await markInDoubtIfTxEnded(call, key, now);
       throw error;
     });
   } catch (error) {
     try {
-      await a.undo();
+      await call.undo();
     } catch (undoError) {
       throw new AggregateError([error, undoError], String(undoError instanceof Error ? undoError.message : undoError));
     }
@@ -154,34 +154,34 @@ function insert<C>({ settings, tenant, event }: ApplyCall<C>, key: Uint8Array, q
  * Puts the event in doubt, by inserting a record without an outcome, if the handler ended the transaction. The proxy
  * `tx` blocks COMMIT and ROLLBACK, but a handler can still send them on the underlying connection.
  */
-async function markInDoubtIfTxEnded<C>(a: ApplyCall<C>, key: Uint8Array, began: Date): Promise<void> {
-  const query: QueryFn = (text, values) => withTimeout(a.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
-  if (!a.ended()) {
-    if (a.tx.getTransactionStatus !== undefined || a.signal.aborted) return;
+async function markInDoubtIfTxEnded<C>(call: ApplyCall<C>, key: Uint8Array, began: Date): Promise<void> {
+  const query: QueryFn = (text, values) => withTimeout(call.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
+  if (!call.ended()) {
+    if (call.tx.getTransactionStatus !== undefined || call.signal.aborted) return;
     // now() is constant within a transaction, so a different time means that the transaction has ended.
-    const now = await query(a.settings.statements.clock).then(({ rows }) => dateOf(rowReader(rows[0])("now_ms")), () => began);
+    const now = await query(call.settings.statements.clock).then(({ rows }) => dateOf(rowReader(rows[0])("now_ms")), () => began);
     if (now.getTime() === began.getTime()) return;
     await query("ROLLBACK"); // the handler may have begun another transaction
   }
-  await insert(a, key, query);
+  await insert(call, key, query);
 }
 
-async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promise<Applied> {
-  const { statements, undoRejected, maxBody } = a.settings;
-  if (undoRejected) await a.query(savepoint.set);
-  const handling = withoutTransactionControl(a.tx, (tx) => callHandler(a, tx));
+async function runHandler<C>(call: ApplyCall<C>, key: Uint8Array, now: Date): Promise<Applied> {
+  const { statements, undoRejected, maxBody } = call.settings;
+  if (undoRejected) await call.query(savepoint.set);
+  const handling = withoutTransactionControl(call.tx, (tx) => callHandler(call, tx));
   const { result: done, check } = await handling.catch(async (error: unknown) => {
-    await classifyHandlerError(error, () => withTimeout(a.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
+    await classifyHandlerError(error, () => withTimeout(call.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
     throw error;
   });
-  if (a.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
+  if (call.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
   checkCompletion(done);
   if (undoRejected) {
-    if (done.outcome === "REJECTED") await a.query(savepoint.undo);
-    await a.query(savepoint.release);
+    if (done.outcome === "REJECTED") await call.query(savepoint.undo);
+    await call.query(savepoint.release);
   }
   const stored = storedOf(done, maxBody, now);
-  const { rowCount } = await a.query(statements.complete, [key, ...completionValues(stored)]);
+  const { rowCount } = await call.query(statements.complete, [key, ...completionValues(stored)]);
   check(); // throws if a query that the handler did not await has misused `tx` in the meantime
   if (rowCount !== 1) {
     throw new Error(
@@ -195,9 +195,9 @@ async function runHandler<C>(a: ApplyCall<C>, key: Uint8Array, now: Date): Promi
  * Returns the handler's completion or rejection, and rethrows any other error. A `reject` or `retryable` mark on that
  * error applies only to this event, so `consumeMark` hides it from enclosing handlers.
  */
-async function callHandler<C>(a: ApplyCall<C>, tx: C): Promise<Completion> {
+async function callHandler<C>(call: ApplyCall<C>, tx: C): Promise<Completion> {
   try {
-    return (await a.handler(tx, a.signal)) ?? {};
+    return (await call.handler(tx, call.signal)) ?? {};
   } catch (error) {
     const mark = findMark(error);
     if (mark instanceof RejectError) return mark.completion;

@@ -131,9 +131,9 @@ function inboxOf(settings: Settings, tenant: string): Inbox & CountsAttempts {
     retentionMs: settings.retentionMs,
     apply: async (client, event, handler, options) => {
       checkCall(event, handler);
-      const a = inTransaction(settings, tenant, client, options?.signal);
-      await checkTransaction(client, a.query);
-      return applyEvent({ ...a, event, handler });
+      const call = inTransaction(settings, tenant, client, options?.signal);
+      await checkTransaction(client, call.query);
+      return applyEvent({ ...call, event, handler });
     },
     run: (pool, event, handler, options) =>
       runEvent(pool, {

@@ -90,8 +90,8 @@ export class ClaimCalls {
   }
 
   /** After an unbatched claim fails, releases any grant that the server may have made, if the retry budget allows it. */
-  withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, f: Failure): void {
-    if (attempt.generatedId && record === undefined && !f.notApplied && this.#runner.budget.spend(f)) {
+  withdrawIfUnknown(event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined, failure: Failure): void {
+    if (attempt.generatedId && record === undefined && !failure.notApplied && this.#runner.budget.spend(failure)) {
       this.#withdraw(event, attempt);
     }
   }

@@ -93,13 +93,13 @@ export class LifecycleCalls {
   /** Releases a grant whose attempt had no effect, and logs any failure. It has its own timeout, independent of the caller's. */
   async releaseUnused(grant: Grant, release: (scope: Scope) => Promise<Failure | undefined>): Promise<Failure | undefined> {
     const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
-    const f = await release(scope);
+    const failure = await release(scope);
     scope.close();
-    if (f !== undefined) {
-      const fields = { consumer: grant.consumer, error: f.error() };
+    if (failure !== undefined) {
+      const fields = { consumer: grant.consumer, error: failure.error() };
       this.#runner.config.logger.warn("warifu: cannot release a grant", fields);
     }
-    return f;
+    return failure;
   }
 
   async lookup(scope: Scope, consumer: string, eventId: string): Promise<Try<EventRecord>> {

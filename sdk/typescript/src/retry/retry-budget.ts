@@ -101,9 +101,9 @@ export class RetryBudget {
     this.#reserve.earn(succeeded);
     if (succeeded > 0) this.#successes++;
     const jitter = this.#random();
-    for (const f of failed) {
-      f.retryable &&= f.retryAfterMs <= this.#retryAfterMaxMs && this.spend(f);
-      f.jitter = jitter;
+    for (const call of failed) {
+      call.retryable &&= call.retryAfterMs <= this.#retryAfterMaxMs && this.spend(call);
+      call.jitter = jitter;
     }
   }
 

@@ -67,19 +67,19 @@ export class CallRunner {
       unknown ||= !result.notApplied;
       if (result.reason !== "" || !result.isOutage) received = result;
       if (!result.retryable || !(await this.#backOff(scope, result, n))) {
-        const f = failureToReport(scope, result, received);
-        f.notApplied = !unknown;
-        return f;
+        const failure = failureToReport(scope, result, received);
+        failure.notApplied = !unknown;
+        return failure;
       }
     }
   }
 
   /** Waits before the next try. Returns false if the caller cancels or its deadline would pass first. */
-  async #backOff(scope: Scope, f: Failure, n: number): Promise<boolean> {
+  async #backOff(scope: Scope, failure: Failure, n: number): Promise<boolean> {
     const { delayMinMs, delayMaxMs, logger } = this.config;
-    const ms = f.retryAfterMs + f.jitter * backoff(delayMinMs, delayMaxMs, n - 1);
+    const ms = failure.retryAfterMs + failure.jitter * backoff(delayMinMs, delayMaxMs, n - 1);
     if (scope.deadline - leaseClock() <= ms) return false;
-    logger.debug("warifu: retrying", { op: f.op, reason: f.reason, code: f.code, try: n + 1, afterMs: ms });
+    logger.debug("warifu: retrying", { op: failure.op, reason: failure.reason, code: failure.code, try: n + 1, afterMs: ms });
     // Calls that failed in one batch have the same delay. They share a timer so that they are batched together again.
     // Separate timers would wake them one at a time.
     let wait = this.#backoffs.get(ms);
@@ -88,8 +88,8 @@ export class CallRunner {
       this.#backoffs.set(ms, wait);
     }
     if (await waitUnlessAborted(wait, scope.signal)) return true;
-    const { kind, cause } = abortFailure(scope, f.op, true);
-    Object.assign(f, { kind, cause });
+    const { kind, cause } = abortFailure(scope, failure.op, true);
+    Object.assign(failure, { kind, cause });
     return false;
   }
 
@@ -109,8 +109,8 @@ export class CallRunner {
   }
 
   /** Reports a request's outcome to the breaker. An outage error does not count if the caller canceled the request. */
-  endRoundTrip(roundTrip: RoundTrip, f: Failure | undefined, canceled = false): void {
-    if (f?.isOutage === true) {
+  endRoundTrip(roundTrip: RoundTrip, failure: Failure | undefined, canceled = false): void {
+    if (failure?.isOutage === true) {
       if (canceled) roundTrip.canceled();
       else roundTrip.failed();
       return;
@@ -148,14 +148,14 @@ export class CallRunner {
     });
   }
 
-  #unbatchedFailed(scope: Scope, op: Op, roundTrip: RoundTrip, f: Failure, last: boolean): Failure {
+  #unbatchedFailed(scope: Scope, op: Op, roundTrip: RoundTrip, failure: Failure, last: boolean): Failure {
     const canceled = scope.signal?.aborted === true;
     if (op === "lookup") roundTrip.canceled();
-    else this.endRoundTrip(roundTrip, f, canceled);
+    else this.endRoundTrip(roundTrip, failure, canceled);
     if (canceled) return abortFailure(scope, op, true);
-    f.retryable &&= !last;
-    this.budget.record(0, [f]);
-    return f;
+    failure.retryable &&= !last;
+    this.budget.record(0, [failure]);
+    return failure;
   }
 }
 
@@ -165,8 +165,8 @@ function failureToReport(scope: Scope, last: Failure, received: Failure | undefi
 }
 
 export function breakerOpenError(afterMs = breakerRetryAfterMs): Failure {
-  const f = notAppliedError("claim", "UNAVAILABLE");
-  f.retryAfterMs = afterMs;
-  f.detail = "the circuit breaker is open";
-  return f;
+  const failure = notAppliedError("claim", "UNAVAILABLE");
+  failure.retryAfterMs = afterMs;
+  failure.detail = "the circuit breaker is open";
+  return failure;
 }

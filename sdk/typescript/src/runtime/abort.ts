@@ -13,15 +13,15 @@ const subscribers = new WeakMap<AbortSignal, Subscribers>();
 /** Calls `callback` when the signal aborts, unless it has already aborted. Returns a function that unsubscribes. */
 export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
   if (signal === undefined) return () => undefined;
-  const w = subscribers.get(signal) ?? listen(signal);
+  const entry = subscribers.get(signal) ?? listen(signal);
   // The wrapper lets the same function subscribe more than once.
   const wrapper = (): void => {
     callback();
   };
-  w.callbacks.add(wrapper);
+  entry.callbacks.add(wrapper);
   return () => {
-    if (!w.callbacks.delete(wrapper) || w.callbacks.size > 0) return;
-    signal.removeEventListener("abort", w.dispatch);
+    if (!entry.callbacks.delete(wrapper) || entry.callbacks.size > 0) return;
+    signal.removeEventListener("abort", entry.dispatch);
     subscribers.delete(signal);
   };
 }
@@ -32,8 +32,8 @@ function listen(signal: AbortSignal): Subscribers {
     subscribers.delete(signal);
     for (const wrapper of callbacks) wrapper();
   };
-  const w = { callbacks, dispatch };
-  subscribers.set(signal, w);
+  const entry = { callbacks, dispatch };
+  subscribers.set(signal, entry);
   signal.addEventListener("abort", dispatch, { once: true });
-  return w;
+  return entry;
 }

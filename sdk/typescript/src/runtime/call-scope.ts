@@ -29,10 +29,10 @@ export function scopeOf(options: CallOptions | undefined): Scope {
 export function abortFailure(scope: Scope, op: Op, sent: boolean): Failure {
   const reason: unknown = scope.signal?.reason;
   const timedOut = reason instanceof Error && reason.name === "TimeoutError";
-  const f = new Failure(op, timedOut ? "UNAVAILABLE" : "CANCELED");
-  f.cause = reason;
-  f.notApplied = !sent;
-  return f;
+  const failure = new Failure(op, timedOut ? "UNAVAILABLE" : "CANCELED");
+  failure.cause = reason;
+  failure.notApplied = !sent;
+  return failure;
 }
 
 /** Waits for `work`. Returns false if the signal aborts first. */

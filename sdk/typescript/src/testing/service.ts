@@ -115,12 +115,12 @@ interface Item<C extends string, V> {
 }
 
 async function claimOne(server: ServiceContext, m: pb.ClaimRequest, call: Call): Promise<ReturnType<typeof claimReply>> {
-  const r = requestOf(server, m, call);
+  const input = requestOf(server, m, call);
   const until = performance.now() + waitOf(m.wait);
   let held: Entry | undefined;
   for (;;) {
     const decidedAt = server.clock.micros();
-    const answer = decide(server, m, r, held);
+    const answer = decide(server, m, input, held);
     if (answer.decision === "IN_PROGRESS" && server.store.available) held = server.store.read(m);
     const left = until - performance.now();
     if (answer.decision !== "IN_PROGRESS" || left <= 0 || server.stopping.aborted) {
@@ -170,14 +170,14 @@ function requestOf(server: ServiceContext, m: pb.ClaimRequest, call: Call): Clai
  * Decides a claim from the store, or during an outage by the consumer's fail-open or fail-closed policy. If the claim
  * has been waiting for another attempt to finish, `held` is the record that it last read.
  */
-function decide(server: ServiceContext, m: pb.ClaimRequest, r: ClaimInput, held?: Entry): ClaimAnswer {
+function decide(server: ServiceContext, m: pb.ClaimRequest, input: ClaimInput, held?: Entry): ClaimAnswer {
   const lastSeen = server.store.available ? undefined : held;
   if (lastSeen !== undefined && !live(lastSeen, server.store.now())) throw keySeen;
   let answer: Answer;
   try {
     ({ answer } = lastSeen === undefined
-      ? server.store.change(m, (found, now) => claim(found, r, now))
-      : claim(lastSeen, r, server.store.now()));
+      ? server.store.change(m, (found, now) => claim(found, input, now))
+      : claim(lastSeen, input, server.store.now()));
   } catch (error) {
     const opens = server.policy(m.consumer).onUnavailable === "FAIL_OPEN" && m.onUnavailable !== OnUnavailable.FAIL_CLOSED;
     if (error !== storeUnavailable || !opens) throw error;

@@ -64,45 +64,45 @@ const outageReasons: ReadonlySet<string> = new Set(["", "STORE_UNAVAILABLE", "OU
 
 /** Returns the failure of a call that certainly changed nothing. */
 export function notAppliedError(op: Op, kind: ErrorKind): Failure {
-  const f = new Failure(op, kind);
-  f.notApplied = true;
-  return f;
+  const failure = new Failure(op, kind);
+  failure.notApplied = true;
+  return failure;
 }
 
 /** Returns the failure of a request that did not pass client-side validation. */
 export function invalid(op: Op, field: string, limit: string): Failure {
-  const f = notAppliedError(op, "INVALID");
-  f.field = field;
-  f.limit = limit;
-  return f;
+  const failure = notAppliedError(op, "INVALID");
+  failure.field = field;
+  failure.limit = limit;
+  return failure;
 }
 
 export function invalidResponse(op: Op, detail: string): Failure {
-  const f = new Failure(op, "REPLY");
-  f.detail = detail;
-  return f;
+  const failure = new Failure(op, "REPLY");
+  failure.detail = detail;
+  return failure;
 }
 
 /** Converts the error of a whole request. */
 export function fromRPCError(op: Op, error: unknown): Failure {
   const parsed = parseError(error);
-  const f = new Failure(op, "REPLY");
-  f.code = parsed.code;
-  f.detail = parsed.message;
-  f.cause = parsed.cause;
+  const failure = new Failure(op, "REPLY");
+  failure.code = parsed.code;
+  failure.detail = parsed.message;
+  failure.cause = parsed.cause;
   let info: ErrorInfo | undefined;
   for (const { type, value } of parsed.details) {
     if (type === "warifu.v1.ErrorInfo") info = tryDecode(() => readErrorInfo(new Reader(value), value.length));
-    if (type === "google.rpc.RetryInfo") f.retryAfterMs = tryDecode(() => retryDelayMs(value)) ?? 0;
+    if (type === "google.rpc.RetryInfo") failure.retryAfterMs = tryDecode(() => retryDelayMs(value)) ?? 0;
   }
-  classify(f, info, parsed.code);
-  if (f.kind === "REPLY" && parsed.network) {
-    f.kind = "UNAVAILABLE";
-    f.code = "unavailable";
-    f.retryable = true;
+  classify(failure, info, parsed.code);
+  if (failure.kind === "REPLY" && parsed.network) {
+    failure.kind = "UNAVAILABLE";
+    failure.code = "unavailable";
+    failure.retryable = true;
   }
-  if (parsed.unsent) f.notApplied = true;
-  return f;
+  if (parsed.unsent) failure.notApplied = true;
+  return failure;
 }
 
 /** Converts a batch item that has an error or no result. */
@@ -115,25 +115,25 @@ function isItemError(r: { readonly case?: string | undefined }): r is { readonly
 }
 
 function itemFailure(op: Op, item: ItemError): Failure {
-  const f = new Failure(op, "REPLY");
-  f.code = item.code;
-  f.detail = item.message;
-  classify(f, item.info, isCode(item.code) ? item.code : "");
-  return f;
+  const failure = new Failure(op, "REPLY");
+  failure.code = item.code;
+  failure.detail = item.message;
+  classify(failure, item.info, isCode(item.code) ? item.code : "");
+  return failure;
 }
 
-function classify(f: Failure, info: ErrorInfo | undefined, code: CodeName | ""): void {
+function classify(failure: Failure, info: ErrorInfo | undefined, code: CodeName | ""): void {
   if (info !== undefined) {
-    if (info.reason !== Reason.UNSPECIFIED) f.reason = enumName(Reason, info.reason) ?? String(info.reason);
-    f.field = info.field;
-    f.limit = info.limit;
-    f.requestId = info.requestId;
-    f.notApplied = info.notApplied;
-    if (info.retryAfter !== undefined) f.retryAfterMs = Math.ceil(msOf(info.retryAfter));
+    if (info.reason !== Reason.UNSPECIFIED) failure.reason = enumName(Reason, info.reason) ?? String(info.reason);
+    failure.field = info.field;
+    failure.limit = info.limit;
+    failure.requestId = info.requestId;
+    failure.notApplied = info.notApplied;
+    if (info.retryAfter !== undefined) failure.retryAfterMs = Math.ceil(msOf(info.retryAfter));
   }
-  [f.retryable, f.kind] = byReason.get(f.reason) ?? byCode.get(code) ?? [false, "REPLY"];
+  [failure.retryable, failure.kind] = byReason.get(failure.reason) ?? byCode.get(code) ?? [false, "REPLY"];
   // If a completion is lost, the handler may run again. So also retry it after internal errors and invalid responses.
-  if (f.op === "complete" && (f.kind === "INTERNAL" || f.kind === "REPLY")) f.retryable = true;
+  if (failure.op === "complete" && (failure.kind === "INTERNAL" || failure.kind === "REPLY")) failure.retryable = true;
 }
 
 type Classification = readonly [retryable: boolean, kind: ErrorKind];

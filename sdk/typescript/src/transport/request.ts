@@ -89,9 +89,9 @@ export async function encodeCompletion(c: Completion, omit: boolean): Promise<Pr
 }
 
 /** Reports whether the server rejected the body for exceeding the consumer's limit. */
-export function isResultTooLarge(f: unknown, prepared: PreparedCompletion): boolean {
-  if (!(f instanceof Failure) || f.kind !== "INVALID") return false;
-  return prepared.stored.body.length > 0 && /(^|\.)result$/.test(f.field);
+export function isResultTooLarge(result: unknown, prepared: PreparedCompletion): boolean {
+  if (!(result instanceof Failure) || result.kind !== "INVALID") return false;
+  return prepared.stored.body.length > 0 && /(^|\.)result$/.test(result.field);
 }
 
 export function claimRequest(
