@@ -6,7 +6,7 @@ import type { Delivery, Names, Session } from "../consumer/broker.js";
 import { EndOfReplayError, isCopyHeader, TooLargeError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
 import { type AckLimitWatch, ping, responseTimeoutMs } from "./jetstream-health.js";
-import { DeniedError } from "./shared.js";
+import { DeniedError } from "./permissions.js";
 
 export const nanosPerMs = 1e6;
 export const ackWaitDefaultNanos = 30e9;

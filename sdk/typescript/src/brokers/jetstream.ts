@@ -11,7 +11,7 @@ import type { Broker, BrokerSettings, CopyWarning, Names, Session, Subscription,
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
 import { AckLimitWatch, ping } from "./jetstream-health.js";
 import { ackWaitDefaultNanos, denial, explain, hasCode, JetStreamSession, nanosPerMs } from "./jetstream-session.js";
-import { Access, failStart } from "./shared.js";
+import { Access, failStart } from "./permissions.js";
 
 /**
  * Names a durable pull consumer and the subjects to which dead-lettered and parked messages are copied. A stream other

@@ -8,7 +8,7 @@ import { EndOfReplayError, nameFor } from "../consumer/broker.js";
 import { Wakeup, within } from "../consumer/wait.js";
 import { type Copier, countHeader, disconnect, hasCode } from "./rabbitmq-copier.js";
 import { headersOf, text } from "./rabbitmq-headers.js";
-import { DeniedError, failStart } from "./shared.js";
+import { DeniedError, failStart } from "./permissions.js";
 
 const accessRefused = 403;
 const callTimeoutMs = 15_000;

@@ -12,7 +12,7 @@ import { within } from "../consumer/wait.js";
 import { Copier, disconnect, hasCode } from "./rabbitmq-copier.js";
 import { readExactly } from "./rabbitmq-headers.js";
 import { isDenied, RabbitSession } from "./rabbitmq-session.js";
-import { Access } from "./shared.js";
+import { Access } from "./permissions.js";
 
 /** Names the queues. All three must exist. */
 export interface RabbitMQOptions {

@@ -13,9 +13,9 @@ import {
 } from "@aws-sdk/client-sqs";
 import { deadline } from "../runtime/clock.js";
 import type { Delivery, Names } from "../consumer/broker.js";
-import { TooLargeError } from "../consumer/broker.js";
+import { isCopyHeader, TooLargeError } from "../consumer/broker.js";
 import { utf8 } from "../encoding/text.js";
-import { DeniedError, originalHeaders } from "./shared.js";
+import { DeniedError } from "./permissions.js";
 import { pack, textAttributes, unpack } from "./sqs-attributes.js";
 
 const batchMax = 10;
@@ -149,4 +149,9 @@ function failCopy(cause: unknown): never {
   // Only the AWS SDK's own errors have metadata, so every property in the cast is optional.
   const status = (cause as { $metadata?: { httpStatusCode?: number } }).$metadata?.httpStatusCode;
   throw status === 413 || /^Invalid(?:ParameterValue|MessageContents)/.test(cause.name) ? new TooLargeError(cause.message, { cause }) : cause;
+}
+
+/** Returns a message's headers without those that Warifu adds when it parks or dead-letters a message. */
+function originalHeaders<T>(headers: Readonly<Record<string, T>>): Record<string, T> {
+  return Object.fromEntries(Object.entries(headers).filter(([name]) => !isCopyHeader(name)));
 }

@@ -7,7 +7,7 @@
 import type { SQSClient } from "@aws-sdk/client-sqs";
 import { sleep } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Names, type Session } from "../consumer/broker.js";
-import { failStart } from "./shared.js";
+import { failStart } from "./permissions.js";
 import { delivery, describe, hide, probeReceipts, type Queue, receive } from "./sqs-queue.js";
 
 /** How long the queue must be empty for a replay to end. */

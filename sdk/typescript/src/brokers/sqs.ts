@@ -8,7 +8,7 @@
 import type { SQSClient } from "@aws-sdk/client-sqs";
 import type { Broker, CopyWarning } from "../consumer/broker.js";
 import { checkNames, ConfigError, nameFor } from "../consumer/broker.js";
-import { Access, failStart } from "./shared.js";
+import { Access, failStart } from "./permissions.js";
 import { delivery, describe, probeReceipts, probeSend, type Queue, receive } from "./sqs-queue.js";
 import { openReplay } from "./sqs-replay.js";
 

@@ -2,7 +2,7 @@
 
 import type { CallOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
-import { type Scope, promiseTry, scopeOf } from "../runtime/call-scope.js";
+import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { type Try, Failure, notAppliedError } from "../transport/errors.js";
 import { checkMs } from "../transport/request.js";
 
@@ -44,5 +44,14 @@ export class CallGate {
   async close(): Promise<void> {
     this.#closed = true;
     while (this.#calls > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve));
+  }
+}
+
+/** Calls `work`, and turns a synchronous exception, such as one from invalid arguments, into a rejection. */
+function promiseTry<T>(work: (scope: Scope) => Promise<T>, scope: Scope): Promise<T> {
+  try {
+    return work(scope);
+  } catch (error) {
+    return Promise.reject(error instanceof Error ? error : new Error(String(error)));
   }
 }

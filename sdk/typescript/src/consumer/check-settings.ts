@@ -1,8 +1,7 @@
 /** Compares the broker's settings with the consumer's policy. */
 
 import { type ErrorKind, WarifuError } from "../api/error.js";
-import { type BrokerSettings, ConfigError } from "./broker.js";
-import { compare } from "./decide.js";
+import { type BrokerSettings, ConfigError, type Warning } from "./broker.js";
 import type { Settings } from "./options.js";
 import { within } from "./wait.js";
 
@@ -17,4 +16,26 @@ export async function check({ broker, handler, name, parkDelayMs }: Settings, st
   } catch (cause) {
     throw cause instanceof WarifuError && misconfigured.includes(cause.kind) ? new ConfigError(cause.message, { cause }) : cause;
   }
+}
+
+/** Compares the broker's redelivery window with the retention. */
+function compare(broker: BrokerSettings, kept: { retentionMs: number; windowMs: number }, parkDelayMs: number): Warning[] {
+  const warnings: Warning[] = [];
+  const text = (ms: number): string => (ms % 3_600_000 === 0 ? `${ms / 3_600_000}h` : `${Math.ceil(ms / 1000)}s`);
+  if (broker.window !== undefined && broker.window.ms > kept.retentionMs) {
+    const window = text(broker.window.ms);
+    warnings.push({
+      code: "RETENTION_TOO_SHORT",
+      message: `the broker can redeliver for ${window} (${broker.window.basis}), but events are retained for ${text(kept.retentionMs)}; raise the consumer's redelivery window to ${window}`,
+    });
+  }
+  // After an operator resolves an event, its record may last only one more window. The parked message must return
+  // before then.
+  if (kept.windowMs < 2 * parkDelayMs) {
+    warnings.push({
+      code: "PARKING_TOO_LONG",
+      message: `a resolved event is retained for ${text(kept.windowMs)}, but its message is parked for ${text(parkDelayMs)}; raise the consumer's redelivery window to ${text(2 * parkDelayMs)}, or lower parkDelayMs`,
+    });
+  }
+  return warnings;
 }

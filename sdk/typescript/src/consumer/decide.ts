@@ -3,7 +3,7 @@
 import { backoff } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
-import type { BrokerSettings, Delivery, Destination, Warning } from "./broker.js";
+import type { Delivery, Destination } from "./broker.js";
 import { crashedMessage, type Suspicion } from "./crash.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 
@@ -87,26 +87,4 @@ export const retryDelayMaxMs = 60_000;
 /** The backoff before retry `n`, counted from 0. `random` is in [0,1). */
 export function delay([baseMs, maxMs]: Delays, n: number, random: number): number {
   return (backoff(baseMs, Math.max(baseMs, maxMs), n) * (1 + random)) / 2;
-}
-
-/** Compares the broker's redelivery window with the retention. */
-export function compare(broker: BrokerSettings, kept: { retentionMs: number; windowMs: number }, parkDelayMs: number): Warning[] {
-  const warnings: Warning[] = [];
-  const text = (ms: number): string => (ms % 3_600_000 === 0 ? `${ms / 3_600_000}h` : `${Math.ceil(ms / 1000)}s`);
-  if (broker.window !== undefined && broker.window.ms > kept.retentionMs) {
-    const window = text(broker.window.ms);
-    warnings.push({
-      code: "RETENTION_TOO_SHORT",
-      message: `the broker can redeliver for ${window} (${broker.window.basis}), but events are retained for ${text(kept.retentionMs)}; raise the consumer's redelivery window to ${window}`,
-    });
-  }
-  // After an operator resolves an event, its record may last only one more window. The parked message must return
-  // before then.
-  if (kept.windowMs < 2 * parkDelayMs) {
-    warnings.push({
-      code: "PARKING_TOO_LONG",
-      message: `a resolved event is retained for ${text(kept.windowMs)}, but its message is parked for ${text(parkDelayMs)}; raise the consumer's redelivery window to ${text(2 * parkDelayMs)}, or lower parkDelayMs`,
-    });
-  }
-  return warnings;
 }

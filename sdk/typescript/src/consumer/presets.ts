@@ -7,7 +7,7 @@ import type { Digest } from "../api/event.js";
 import { utf8 } from "../encoding/text.js";
 import type { Message } from "./broker.js";
 import { checkId, headerOf, type IdSource } from "./id.js";
-import { openCloudEvent, type Opened, openEventBridge, openSns } from "./presets-formats.js";
+import { openCloudEvent, type Opened, openEventBridge, openSns } from "./envelopes.js";
 
 /**
  * Reads a standard format that wraps a payload in metadata. Pass its `id`, `digests` and `time` as the consumer options

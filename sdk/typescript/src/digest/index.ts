@@ -34,7 +34,7 @@
 
 export type { Digest } from "../api/event.js";
 export { DigestError, type DigestErrorFacts, type DigestErrorKind } from "./error.js";
-export { key } from "./key.js";
+export { key } from "./event-id.js";
 export { depthMax } from "./json-tree.js";
 export {
   canonical,

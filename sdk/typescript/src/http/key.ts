@@ -1,6 +1,6 @@
 /** Extracts the idempotency key from a request. */
 
-import { key as joinParts } from "../digest/key.js";
+import { key as joinParts } from "../digest/event-id.js";
 import { messageOf, utf8, wellFormed } from "../encoding/text.js";
 import { canonicalName, isToken } from "./headers.js";
 import { lookUp, parsePointer } from "./json-pointer.js";

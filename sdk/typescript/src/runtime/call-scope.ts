@@ -49,12 +49,3 @@ export async function waitUnlessAborted(work: Promise<void>, signal: AbortSignal
   unsubscribe();
   return result;
 }
-
-/** Calls `work`, and turns a synchronous exception, such as one from invalid arguments, into a rejection. */
-export function promiseTry<T>(work: (scope: Scope) => Promise<T>, scope: Scope): Promise<T> {
-  try {
-    return work(scope);
-  } catch (error) {
-    return Promise.reject(error instanceof Error ? error : new Error(String(error)));
-  }
-}

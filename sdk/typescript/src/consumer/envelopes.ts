@@ -3,7 +3,7 @@
  * headers (binary mode) or in a JSON body (structured mode).
  */
 
-import { key } from "../digest/key.js";
+import { key } from "../digest/event-id.js";
 import { lookUp, members } from "../http/json-pointer.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { base64Decode, utf8, wellFormed } from "../encoding/text.js";

@@ -1,6 +1,6 @@
 /** Decides whether a broker's permission error stops the consumer or is retried. */
 
-import { ConfigError, isCopyHeader } from "../consumer/broker.js";
+import { ConfigError } from "../consumer/broker.js";
 
 /** The broker denied access. The message names the permission. */
 export class DeniedError extends Error {}
@@ -22,9 +22,4 @@ export class Access {
     this.#granted.add(queue);
     return result;
   }
-}
-
-/** Returns a message's headers without those that Warifu adds when it parks or dead-letters a message. */
-export function originalHeaders<T>(headers: Readonly<Record<string, T>>): Record<string, T> {
-  return Object.fromEntries(Object.entries(headers).filter(([name]) => !isCopyHeader(name)));
 }
