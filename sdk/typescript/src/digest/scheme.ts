@@ -73,7 +73,11 @@ export interface Scheme {
  *   contradictory or without effect.
  */
 export function createScheme(config: SchemeConfig): Scheme {
-  return newScheme(config);
+  const errors: string[] = [];
+  const name = schemeName(config.schema, config.version, errors);
+  const selector = Selector.of(config, errors);
+  if (errors.length > 0) throw new TypeError(`digest: new scheme: ${errors.join("\n")}`);
+  return new JSONScheme(name, selector);
 }
 
 class JSONScheme implements Scheme {
@@ -101,14 +105,6 @@ class JSONScheme implements Scheme {
   write(root: Node): string {
     return canonicalText(this.selector.apply(root));
   }
-}
-
-function newScheme(config: SchemeConfig): JSONScheme {
-  const errors: string[] = [];
-  const name = schemeName(config.schema, config.version, errors);
-  const selector = Selector.of(config, errors);
-  if (errors.length > 0) throw new TypeError(`digest: new scheme: ${errors.join("\n")}`);
-  return new JSONScheme(name, selector);
 }
 
 function schemeName(schema: string, version: number, errors: string[]): string {

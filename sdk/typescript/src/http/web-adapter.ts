@@ -22,11 +22,11 @@ import type { CapturedResponse } from "./stored-response.js";
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;
 
-/** Adapts a web request. Pass the path and query as sent (`target`) if available, because `request.url` is normalized. */
-export function webView(request: Request, target?: string): RequestView {
+/** The runtime has normalized `request.url`, so the target may differ from the one that the client sent. */
+export function webView(request: Request): RequestView {
   return {
     method: request.method,
-    target: target ?? request.url.replace(/#.*$/s, ""),
+    target: request.url.replace(/#.*$/s, ""),
     joinsLines: true,
     lines: (name) => {
       const line = request.headers.get(name);

@@ -3,6 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import type { Completion, EventRecord } from "../api/event.js";
+import { isName, nameLimit } from "../api/validate.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { utf8 } from "../encoding/text.js";
 import { ClaimService, LookupResponseSchema } from "../gen/warifu/v1/claim_pb.js";
@@ -17,7 +18,6 @@ import { forgotten, resolvedDone, resolvedRetry } from "./rules/operator-actions
 import { type Entry, type Found, type Micros, type StoredResult, effectiveState, overdue } from "./rules/record.js";
 import { serviceOf } from "./service.js";
 import { Store } from "./store.js";
-import { consumerLimit, isConsumer } from "./validate.js";
 
 /** Options for `createMemoryServer`. */
 export interface MemoryServerOptions {
@@ -82,7 +82,7 @@ export class MemoryServer extends Link {
    * @throws TypeError if the name or the policy is invalid. It lists every rule that the policy breaks.
    */
   consumer(name: string, policy: ConsumerPolicy): void {
-    if (!isConsumer(name)) throw new TypeError(`warifu: consumer "${name}" must be ${consumerLimit}`);
+    if (!isName(name)) throw new TypeError(`warifu: consumer "${name}" must be ${nameLimit}`);
     this.policies.set(name, policyOf(policy, true, this.policies.get(name), this.store.now()));
   }
 

@@ -14,7 +14,7 @@ import { needsFinding, reconcile } from "./rules/reconcile.js";
 import { type Entry, type Micros, effectiveState, expired, live } from "./rules/record.js";
 import { type Reply, transition } from "./rules/transitions.js";
 import type { Store } from "./store.js";
-import { checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf } from "./validate.js";
+import { checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf, withinField } from "./validate.js";
 import {
   BatchClaimRequestSchema, BatchCompleteRequestSchema, ExtendRequestSchema, ReconcileRequestSchema,
   OnUnavailable, Settlement, State, Status,
@@ -194,16 +194,8 @@ function completeOne(server: ServiceContext, m: pb.CompleteRequest): Reply {
   const size = m.completion?.result.length ?? 0;
   let bytesMax = policy.terms.resultBytesMax;
   if (size > bytesMax && size <= resultBytesMax) bytesMax = Math.max(bytesMax, server.store.read(m)?.terms.resultBytesMax ?? 0);
-  const result = withinCompletion(() => parseCompletion(m.completion, policy, bytesMax));
+  const result = withinField("completion", () => parseCompletion(m.completion, policy, bytesMax));
   return server.store.change(m, (found, now) => transition(found, { kind: "COMPLETE", ...owner, result }, now)).reply;
-}
-
-function withinCompletion<T>(check: () => T): T {
-  try {
-    return check();
-  } catch (error) {
-    throw toServerError(error).within("completion");
-  }
 }
 
 function extendOne(server: ServiceContext, m: pb.ExtendItem): ReturnType<typeof extendAnswer> {

@@ -2,6 +2,7 @@
 
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Digest, Outcome } from "../api/event.js";
+import { isName, nameLimit } from "../api/validate.js";
 import { sha256Hex } from "../encoding/sha256.js";
 import { durationText, hex, utf8 } from "../encoding/text.js";
 import type * as pb from "../gen/warifu/v1/claim_pb.js";
@@ -16,7 +17,6 @@ import { type Found, type Micros, type StoredResult, live, never } from "./rules
 const second: Micros = 1_000_000;
 const day: Micros = 86_400 * second;
 const skewMax: Micros = 300 * second;
-export const consumerLimit = "1-128 characters of [A-Za-z0-9._/-]";
 export const resultBytesMax = 512 << 10;
 const batchBytesMax = 1 << 20;
 const uuid = "a non-nil UUID (36 characters or 32 hexadecimal digits)";
@@ -28,11 +28,7 @@ export function checkEvent(m: { readonly consumer: string; readonly eventId: str
 }
 
 export function checkConsumer(name: string): void {
-  if (!isConsumer(name)) throw invalid("consumer", consumerLimit);
-}
-
-export function isConsumer(name: string): boolean {
-  return /^[A-Za-z0-9._/-]{1,128}$/.test(name);
+  if (!isName(name)) throw invalid("consumer", nameLimit);
 }
 
 export function checkBatch(items: readonly unknown[], bytes: number): void {
@@ -221,7 +217,7 @@ function metadataOf(metadata: Readonly<Record<string, string>>): readonly (reado
   return pairs.sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-function withinField<T>(outer: string, check: () => T): T {
+export function withinField<T>(outer: string, check: () => T): T {
   try {
     return check();
   } catch (error) {
