@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// queueMax bounds the calls that wait in a batcher's queue for a sender goroutine to send them.
+	// queueMax bounds the calls that wait for a sender goroutine.
 	queueMax = 1 << 16
 	// batchBytesMax is the API's 1 MiB request limit, less a margin for estimation error.
 	batchBytesMax = 1<<20 - 32<<10
@@ -59,8 +59,7 @@ type batcher[I, R any] struct {
 	itemsMax int
 	senders  int
 	// send makes one RPC; it returns one reply for each call, in order.
-	send func(context.Context, []*call[I, R]) ([]R, error)
-	// errorOf returns the error in one reply, or nil.
+	send    func(context.Context, []*call[I, R]) ([]R, error)
 	errorOf func(R) *Error
 	// onResults reports each request to the retry budget before its callers wake.
 	onResults func(succeeded int, failed []*Error)
@@ -196,8 +195,7 @@ func (b *batcher[I, R]) worthSending() bool {
 	return false
 }
 
-// expireHold sends the queued calls after holdMax, so that a stuck request cannot delay them
-// further.
+// expireHold sends the queued calls after holdMax, even if an earlier request is stuck.
 func (b *batcher[I, R]) expireHold() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -223,7 +221,6 @@ func (b *batcher[I, R]) run() {
 	}
 }
 
-// yield lets other goroutines run and then returns the queue length.
 func (b *batcher[I, R]) yield() int {
 	runtime.Gosched()
 	b.mu.Lock()
@@ -341,7 +338,6 @@ func (b *batcher[I, R]) startSpan(ctx context.Context, batch []*call[I, R]) (con
 	return b.client.startRequestSpan(ctx, b.op, items)
 }
 
-// wake hands a call back to its caller.
 func (b *batcher[I, R]) wake(c *call[I, R]) {
 	if c.state.CompareAndSwap(callSent, callDone) {
 		c.done <- struct{}{}

@@ -36,7 +36,6 @@ func (c *Client) sendExtends(ctx context.Context, batch []*call[extendItem, *war
 	return reply.GetResults(), err
 }
 
-// replyError returns a function that extracts the error, if any, from one reply of a batch.
 func replyError[R interface{ GetError() *warifuv1.ItemError }](op string) func(R) *Error {
 	return func(r R) *Error {
 		if item := r.GetError(); item != nil {

@@ -64,8 +64,7 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 		return err
 	}
 	ctx, span := c.startSpan(ctx, opClaim, e.Consumer)
-	// Each claim carries its own trace ID, because all claims in a batch share one traceparent
-	// header.
+	// Each claim carries its trace ID, because a batch has only one traceparent header.
 	if s.worker = c.worker; s.traceID == "" {
 		s.traceID = traceText(trace.SpanContextFromContext(ctx).TraceID())
 	}

@@ -182,7 +182,6 @@ func (g *callGate) exit() {
 	}
 }
 
-// singleCaller reports whether exactly one call is in flight.
 func (g *callGate) singleCaller() bool { return g.state.Load()>>1 == 1 }
 
 // close waits for the calls in flight.

@@ -36,8 +36,7 @@ func (c *preparedCompletion) fill(m *warifuv1.Completion, omit bool) {
 	}
 }
 
-// dropBody replaces the body with its SHA-256. The server uses the hash to recognize a resent
-// completion.
+// dropBody replaces the body with its SHA-256, by which the server recognizes a resend.
 func (c *preparedCompletion) dropBody() {
 	if len(c.Body) > 0 {
 		sum := sha256.Sum256(c.Body)
@@ -91,15 +90,13 @@ func violatedLimit(done *Completion) (field, limit string) {
 	return "", ""
 }
 
-// message converts the completion to its protobuf form. See fill.
 func (c *Completion) message(omit bool) *warifuv1.Completion {
 	m := &warifuv1.Completion{}
 	c.fill(m, omit)
 	return m
 }
 
-// fill copies the completion into the empty message m. If omit is set or the body exceeds
-// resultBytesMax, the body is replaced by its SHA-256, by which the server recognizes a resend.
+// fill copies the completion into the empty message m. An omitted body is sent as its SHA-256.
 func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 	m.Outcome, m.ContentType, m.Metadata = warifuv1.Outcome(c.stored().Outcome), c.ContentType, maps.Clone(c.Metadata)
 	if omit || len(c.Body) > resultBytesMax {
@@ -110,8 +107,6 @@ func (c *Completion) fill(m *warifuv1.Completion, omit bool) {
 	m.Result = append(m.Result[:0], c.Body...)
 }
 
-// storedOmitting converts the completion to a Stored. It drops the body unless the argument is
-// NotOmitted.
 func (c *Completion) storedOmitting(omitted Omission) Stored {
 	s := c.stored()
 	if omitted != NotOmitted {

@@ -20,9 +20,8 @@ const (
 	completeBackoffMax = 8 * time.Second
 )
 
-// completeWithinLease sends a handler's completion, and starts new rounds until it gets a definite
-// answer or the lease expires. Losing the completion would repeat the effect or put the event in
-// doubt.
+// completeWithinLease sends rounds until it gets a definite answer or the lease expires. Losing the
+// completion would repeat the effect or put the event in doubt.
 func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Completion, until time.Time) (Result, error) {
 	deadline := time.Now().Add(completeTimeout)
 	if until.After(deadline) {

@@ -40,7 +40,6 @@ type rejection struct{ rejected *RejectedError }
 func (e *rejection) Error() string { return e.rejected.Error() }
 func (e *rejection) Unwrap() error { return e.rejected }
 
-// retryableError marks an error from Retryable.
 type retryableError struct{ error }
 
 func (e *retryableError) Unwrap() error { return e.error }
@@ -67,7 +66,6 @@ func scopeError[E error](err E, retryable bool) error {
 	return &scopedError{err, retryable}
 }
 
-// hasCallError reports whether err contains an *Error or a *RejectedError.
 func hasCallError(err error) bool {
 	_, failed := findMark[*Error](err)
 	_, rejected := findMark[*RejectedError](err)

@@ -11,8 +11,7 @@ import (
 
 const jsonType = "application/json"
 
-// unencodableKey is the metadata key that flags a completion whose result could not be encoded as
-// JSON.
+// unencodableKey is the metadata key that flags a result that could not be encoded as JSON.
 const unencodableKey = "warifu-unencodable"
 
 // ErrNoResult matches a [*ResultError]. The event is completed and must not be
@@ -113,7 +112,6 @@ func (s *Stored) decode(into any) error {
 
 func isNull(body []byte) bool { return string(bytes.TrimSpace(body)) == "null" }
 
-// readable returns nil if the body is present and has the JSON content type.
 func (s *Stored) readable() error {
 	kind, _, err := mime.ParseMediaType(s.ContentType)
 	switch {

@@ -12,7 +12,6 @@ import (
 // SDKs' own keys start with "warifu-".
 const rejectionKey = "warifu-rejection"
 
-// Limits on the number of RejectionKinds per call, and on the bytes in the name of each.
 const (
 	rejectionsMax    = 64
 	rejectionNameMax = 64
@@ -57,7 +56,6 @@ func Rejection[E error](name string) RejectionKind {
 	}
 }
 
-// isNil reports whether err is a typed nil pointer.
 func isNil(err error) bool {
 	v := reflect.ValueOf(err)
 	return v.Kind() == reflect.Pointer && v.IsNil()
@@ -73,7 +71,6 @@ type rejections []RejectionKind
 
 func (rejections) applyClaim(*claimSettings) {}
 
-// rejectionsOf collects and validates the kinds in opts.
 func rejectionsOf(opts []ClaimOption) (rejections, *Error) {
 	var all rejections
 	for _, o := range opts {

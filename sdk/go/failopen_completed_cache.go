@@ -39,8 +39,8 @@ func newCompletedCache(bytesMax int64) (*completedCache, error) {
 	return &completedCache{keys}, err
 }
 
-// loadJournal reads the unprotected runs that an earlier process journaled but did not reconcile.
-// It registers them as pending, and caches their completions.
+// loadJournal tracks the unprotected runs that an earlier process journaled but did not reconcile,
+// and caches their completions.
 func (c *Client) loadJournal() {
 	waiting := c.unprotected.journal.Stats().Waiting
 	if waiting == 0 {

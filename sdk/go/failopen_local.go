@@ -15,8 +15,7 @@ import (
 // journal of unprotected runs, a cache of completed events, and a table of the leases that its own
 // handlers hold.
 
-// policyRetryAfter is the retry delay for a claim that cannot be decided until the client has
-// fetched the consumer's policy.
+// policyRetryAfter is the retry delay for a claim that needs a policy that is not fetched yet.
 const policyRetryAfter = time.Second
 
 // heldRetryAfter caps RetryAfter for an event that this client is processing, because most handlers
@@ -71,8 +70,7 @@ func replayRun(run *runjournal.Entry, e *Event, attempt string, policy *Policy) 
 		stored := storedOf(completionOf(run.Completion))
 		return Claim{Decision: Duplicate, Accepted: true, Local: true, Stored: stored.clone(), OwnAttempt: run.AttemptID == attempt}
 	case policy.Version == "" && eventcache.Agree(ran, given, true):
-		// The policy is not known yet and may accept these digests, so do not dead-letter the
-		// event.
+		// The policy is not known yet and may accept these digests, so do not report a mismatch.
 		return Claim{Decision: InProgress, Local: true, RetryAfter: policyRetryAfter}
 	}
 	return Claim{Decision: Mismatch, Local: true}
@@ -140,7 +138,6 @@ func (g *activeGrant) key() leases.Key { return keyOf(g.consumer, g.eventID) }
 
 func (g *activeGrant) runKey() runKey { return runKey{g.key(), g.attempt} }
 
-// grant returns the Grant that the caller receives for an unprotected run.
 func (g *activeGrant) grant() Grant {
 	return Grant{Consumer: g.consumer, EventID: g.eventID, AttemptID: g.attempt, Unprotected: true, active: g}
 }

@@ -12,10 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
-// After an outage, the reconciler reports the unprotected runs in the client's journal to the
-// server. A round sends one batch, and a pass is the series of rounds that covers the whole
-// journal. A run is settled, and leaves the journal, once the server has accepted or permanently
-// rejected it.
+// The reconciler reports the journal's unprotected runs to the server. A round sends one batch, and
+// a pass is the series of rounds that covers the whole journal. A run is settled, and leaves the
+// journal, once the server has accepted or permanently rejected it.
 
 type roundResult struct {
 	more       bool // there may be runs left
@@ -31,9 +30,8 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 		return roundResult{}, journalError(cause)
 	}
 	if len(entries) == 0 {
-		// Pending skips runs whose handler is still running, and such a run may have ended behind
-		// the cursor. The journal is known to be drained only if a read from its start finds
-		// nothing.
+		// Pending skips runs that are still in flight, and one may have ended behind the cursor. So
+		// the journal is drained only if a read from its start finds nothing.
 		passErr, more := r.passErr, r.cursor.Any()
 		r.cursor, r.passErr = runjournal.Mark{}, nil
 		return roundResult{more: more}, passErr

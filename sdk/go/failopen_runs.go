@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
-// unprotectedRuns tracks the handlers that run while failing open, from their start until they are
-// reconciled with the server. A run is "open" until its outcome is in the journal.
+// unprotectedRuns tracks unprotected runs from their start until they are reconciled with the
+// server. A run is "open" until its outcome is in the journal.
 type unprotectedRuns struct {
 	journal *runjournal.Journal
 	path    string
@@ -37,7 +37,6 @@ type runKey struct {
 	attempt string
 }
 
-// openRun is a run in flight.
 type openRun struct {
 	*activeGrant
 	handle *runjournal.Handle
@@ -110,7 +109,6 @@ func (u *unprotectedRuns) put(r *openRun) (first *openRun) {
 	return first
 }
 
-// find returns the grant of a run in flight, or nil.
 func (u *unprotectedRuns) find(k runKey) *activeGrant {
 	u.mu.Lock()
 	defer u.mu.Unlock()

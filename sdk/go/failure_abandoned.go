@@ -113,9 +113,8 @@ func (c *Client) releaseOrphan(call *call[claimItem, *warifuv1.BatchClaimResult]
 	}
 }
 
-// withdrawIfUnknown undoes an unbatched claim that failed but may have been granted. The extra
-// request counts against the client's retry budget. If that budget is empty, any lease is left to
-// expire.
+// withdrawIfUnknown undoes an unbatched claim that failed but may have been granted. If the
+// client's retry budget cannot pay for the extra request, any lease is left to expire.
 func (c *Client) withdrawIfUnknown(e *Event, s claimSettings, record *warifuv1.Completion, err *Error) {
 	if s.generatedID && record == nil && !err.NotApplied && c.budget.spend(err) {
 		c.withdraw(e, s)

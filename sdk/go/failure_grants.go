@@ -9,9 +9,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// complete sends a completion to the server, or journals it if the grant was made while failing
-// open. Like the extend and release methods, it also updates the client's caches of leases and
-// results, which decide claims during an outage.
+// complete sends a completion to the server, or journals it for an unprotected grant. Like extend
+// and release, it also updates the local leases and results that decide claims during an outage.
 func (c *Client) complete(ctx context.Context, g *Grant, done *preparedCompletion) (completeResult, *Error) {
 	ctx, span := c.startSpan(ctx, opComplete, g.Consumer)
 	if g.Unprotected {

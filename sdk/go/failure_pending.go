@@ -8,8 +8,7 @@ import (
 )
 
 // A completion is pending from the end of its handler until the server acknowledges it. If
-// Client.Do returns before that, the client retains the completion and resends it in the
-// background.
+// Client.Do returns before that, the client retains it and resends it in the background.
 
 // Bounds on the completions that are retained after Do has returned.
 const (
@@ -19,7 +18,6 @@ const (
 	pendingEntryBytes = 512 // overhead of one entry
 )
 
-// pendingCompletion is finished work that the server has not acknowledged.
 type pendingCompletion struct {
 	grant Grant
 	done  preparedCompletion

@@ -8,9 +8,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// decide gets the decision for a claim. If this client ran the event while failing open and has not
-// reconciled that run yet, its journal decides. Otherwise the server does, or the fail-open or
-// fail-closed policy if the server cannot.
+// decide gets a claim's decision from the journal if the event has an unreconciled run, and
+// otherwise from the server. If the server cannot decide, the failure policy applies.
 func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	entry := c.policies.use(e.Consumer)
 	policy := c.policies.current(entry)
@@ -56,8 +55,7 @@ func (c *Client) applyFailurePolicy(
 	closed := policy.OnUnavailable == FailClosed
 	switch {
 	case claimErr == nil && closed && (c.policies.clientPolicy == FailClosed || policy.Version != ""):
-		// The server failed open, but this client's policy is to fail closed. The stricter one
-		// wins.
+		// The server failed open, but this client fails closed. The stricter policy wins.
 		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
 	case claimErr == nil:
 		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}

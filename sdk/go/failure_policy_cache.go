@@ -128,9 +128,8 @@ func (p *policyCache) refreshLoop(consumer string, entry *policyEntry) {
 	}
 }
 
-// refresh fetches the policy and returns the delay before the next fetch. After a transient error,
-// it keeps the last known policy. If the server rejects the request, it switches to the client's
-// fallback policy.
+// refresh fetches the policy and returns the delay before the next fetch. A transient error keeps
+// the last known policy, and a rejection switches to the client's fallback.
 func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration {
 	policy, after, err := p.fetch(p.ctx, consumer)
 	if err == nil {
@@ -152,8 +151,7 @@ func (p *policyCache) refresh(consumer string, entry *policyEntry) time.Duration
 	return refreshDelay(wait, rand.Float64())
 }
 
-// refreshDelay shortens the refresh interval d by 12.5-25%, so that the new policy arrives before d
-// has passed.
+// refreshDelay shortens the interval d by 12.5-25%, so that the new policy arrives within d.
 func refreshDelay(d time.Duration, jitter float64) time.Duration {
 	return d - time.Duration(float64(d)*refreshJitter*(1+jitter)/2)
 }

@@ -14,19 +14,16 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
-// A completion is pending if its handler has finished but the server has not acknowledged it, for
-// example during an outage. The client keeps resending it, because the event could otherwise be
-// granted again.
+// A completion is pending if its handler has finished but the server has not acknowledged it. The
+// client keeps resending it, because the event could otherwise be granted again.
 
 const (
 	// resendInterval is the longest normal pause between resends; half of it is random. It is short
 	// because another client can take an event over as soon as the server is back.
 	resendInterval = time.Second
-	// resendBatch bounds the completions that are resent together. During an outage, only one is
-	// sent at a time.
+	// resendBatch bounds the completions that are resent together, once the server is back.
 	resendBatch = 256
-	// releaseBatch bounds the releases that are resent together. It is smaller because each needs
-	// its own request.
+	// releaseBatch is smaller than resendBatch, because each release needs its own request.
 	releaseBatch = 16
 )
 

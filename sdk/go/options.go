@@ -15,7 +15,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Environment variables that supply defaults for New.
 const (
 	envURL    = "WARIFU_URL"
 	envAPIKey = "WARIFU_API_KEY" //nolint:gosec // the name of the variable, not a key
@@ -252,7 +251,6 @@ func setDefault[T comparable](v *T, d T) {
 	}
 }
 
-// validate reports all invalid settings at once.
 func (c *config) validate() error {
 	var errs []error
 	check := func(bad bool, format string, args ...any) {

@@ -22,7 +22,7 @@ func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, re
 	call.item.fill(e, &s, record)
 	call.bytes = sizeOfClaim(e, &s, record)
 	if err := c.claims.do(ctx, call); err != nil {
-		return err // the call is not returned to its pool, because the batcher may still be using it
+		return err // a failed call is never returned to its pool, because the batcher may still be using it
 	}
 	*result, err = readClaim(&call.item.request, call.reply.GetClaim(), call.sentAt)
 	call.item.reset()
@@ -30,14 +30,11 @@ func (c *Client) requestClaim(ctx context.Context, e *Event, s claimSettings, re
 	return err
 }
 
-// completeResult describes how a completion was stored.
 type completeResult struct {
 	omitted   Omission  // why the body was left out
 	expiresAt time.Time // on the store's clock
 }
 
-// requestComplete sends a completion with retries, and leaves out its body if omitBody is true. A
-// failed call is not returned to its pool, because the batcher may still be using it.
 func (c *Client) requestComplete(ctx context.Context, g *Grant, done *preparedCompletion, omitBody bool) (completeResult, *Error) {
 	if err := checkGrant(opComplete, g); err != nil {
 		return completeResult{}, err

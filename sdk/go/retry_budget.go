@@ -18,9 +18,8 @@ const (
 	// budgetDecay is the time constant with which the surplus decays. A busy client has enough
 	// recent tokens to retry a large failed batch, but adds little load during a long outage.
 	budgetDecay = 10 * time.Second
-	// reserveFraction is the relative size of a second bucket, the reserve, that only completions
-	// may use. A failed claim only causes a redelivery, but a lost completion repeats a side
-	// effect.
+	// reserveFraction is the relative size of a second bucket, the reserve, for completions only. A
+	// failed claim just causes a redelivery, but a lost completion can repeat an effect.
 	reserveFraction = 0.5
 	// reserveRefillRate is the tokens per second that the reserve gains even without successes.
 	// Otherwise a client whose workers are all waiting to complete would stop retrying, and never

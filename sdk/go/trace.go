@@ -97,8 +97,7 @@ func (s span) endCall(err *Error) {
 	s.End()
 }
 
-// recordDo records the result of Client.Do. Ending the span is left to endDo, which also runs after
-// a panic.
+// recordDo leaves ending the span to endDo, which also runs after a panic.
 func (s span) recordDo(r *Result, err error) {
 	if s.Span == nil {
 		return
@@ -115,7 +114,6 @@ func (s span) recordDo(r *Result, err error) {
 	}
 }
 
-// endDo ends the span of a Do whose handler may have panicked.
 func (s span) endDo(returned bool) {
 	if s.Span == nil {
 		return

@@ -86,16 +86,14 @@ func newHTTPTransport() *http.Transport {
 // bufferBytes fits a request or response of about 300 claims.
 const bufferBytes = 64 << 10
 
-// connsPerSender sizes the idle connection pool. Each kind of batched call can have
-// Batching.Senders requests in flight, so it allows one connection per kind, plus some for
-// unbatched calls.
+// connsPerSender, times Batching.Senders, is the size of the idle connection pool. It allows one
+// connection for each kind of batched call, plus some for unbatched calls.
 const connsPerSender = 8
 
 // singleWriteTransport sends a request's headers and body in one write. Unless net/http knows that
 // the body is in memory, it flushes the headers first, which wakes the server twice.
 type singleWriteTransport struct{ *http.Transport }
 
-// RoundTrip implements http.RoundTripper.
 func (t singleWriteTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.ContentLength <= 0 {
 		return t.Transport.RoundTrip(r)
@@ -135,7 +133,6 @@ func authorize(apiKey string) connect.ClientInterceptor {
 	}
 }
 
-// requestHeader returns the header of the call that is about to be made.
 func requestHeader(ctx context.Context) (context.Context, *connect.Header) {
 	info, ok := connect.CallInfoForClientContext(ctx)
 	if !ok {

@@ -29,7 +29,6 @@ type codec struct{ connect.StableCodec }
 
 func newCodec() connect.Codec { return &codec{connectproto.NewBinaryCodec()} }
 
-// MarshalWrite implements connect.Codec.
 func (c *codec) MarshalWrite(ctx context.Context, dst io.Writer, msg any) error {
 	fast, ok := msg.(vtMessage)
 	buffer, inMemory := dst.(*bytes.Buffer)

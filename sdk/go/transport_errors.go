@@ -23,7 +23,6 @@ func isOutage(e *Error) bool {
 		(e.Reason == "" || e.Reason == "STORE_UNAVAILABLE" || e.Reason == "OUTCOME_UNKNOWN")
 }
 
-// fromRPCError converts the error of a whole RPC to an Error.
 func fromRPCError(op string, err error) *Error {
 	e := &Error{Op: op, cause: err}
 	ce, ok := errors.AsType[*connect.Error](err)

@@ -47,7 +47,6 @@ func nilIfZero(t *timestamppb.Timestamp) *timestamppb.Timestamp {
 	return t
 }
 
-// completeBuffer is like claimBuffer for a completion response.
 type completeBuffer struct {
 	result   warifuv1.BatchCompleteResult
 	complete warifuv1.BatchCompleteResult_Complete
@@ -108,8 +107,7 @@ type replyBuffer[R any] interface {
 	clearUnset()
 }
 
-// readInto decodes a batch response into n buffers. It returns false unless data consists of
-// exactly n results.
+// readInto decodes a batch response of exactly n results into n buffers, or returns false.
 func readInto[R interface{ UnmarshalVTUnsafe([]byte) error }](data []byte, n int, at func(i int) replyBuffer[R]) ([]R, bool) {
 	results := make([]R, n)
 	for i := range results {

@@ -75,7 +75,6 @@ func (i *claimItem) reset() {
 	i.buffer = claimBuffer{}
 }
 
-// completeItem is like claimItem for a completion.
 type completeItem struct {
 	request    warifuv1.CompleteRequest
 	completion warifuv1.Completion
@@ -88,7 +87,6 @@ func (i *completeItem) fill(g *Grant, done *preparedCompletion, omit bool) {
 	done.fill(&i.completion, omit)
 }
 
-// resultBufferMax is the largest result buffer that a pooled completeItem keeps.
 const resultBufferMax = 4 << 10
 
 // reset drops all references, except a small result buffer for reuse.

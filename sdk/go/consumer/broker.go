@@ -27,8 +27,7 @@ var ErrTooLarge = errors.New("the copy exceeds a limit of the broker")
 // left to the loop.
 type Broker interface {
 	// Inspect reads the broker's settings without consuming. It returns [ErrConfig] if the source
-	// (the queue or topic to consume), the dead-letter destination or the parking destination is
-	// missing.
+	// queue or topic, the dead-letter destination or the parking destination is missing.
 	Inspect(ctx context.Context) (Settings, error)
 	// Connect starts consuming. ctx is cancelled when the loop stops fetching. Receipts
 	// must keep working until Session.Close.
@@ -53,8 +52,7 @@ type Settings struct {
 // Subscription selects what a session consumes.
 type Subscription struct {
 	// Parked selects the parking destination instead of the source. The session must deliver all
-	// parked copies and no messages from producers, because only on this subscription does the loop
-	// trust the [HeaderIdentity] header to identify a message's event.
+	// parked copies and no messages from producers, because the loop trusts their [HeaderIdentity].
 	Parked bool
 	// MaxInFlight is the number of messages that the loop works on at once. The adapter should
 	// prefetch no more than that. While messages wait for a retry, the loop calls Fetch for more.

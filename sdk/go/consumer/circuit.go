@@ -18,9 +18,8 @@ import (
 const (
 	// outageEvents is how many events must fail, with no success between them, to start a pause.
 	outageEvents = 3
-	// By default, a pause lasts at most pausePerEvent × Config.RetryDelay × the number of failed
-	// events. Many failures are probably an outage, but a few can be poison messages on a quiet
-	// queue.
+	// By default, a pause lasts at most pausePerEvent × Config.RetryDelay per failed event. Many
+	// failures are probably an outage, but a few can be poison messages on a quiet queue.
 	pausePerEvent = 60
 	// slowProbe multiplies the probe interval if the handler reported an outage, or failed with an
 	// unknown outcome. A probe is then unlikely to succeed, or costly.

@@ -63,8 +63,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	return nil
 }
 
-// loop is the state of one call of Run or Replay. Its subscriptions (for Run, new messages and
-// parked ones) share it.
+// loop is the state of one call of Run or Replay, which its subscriptions share.
 type loop struct {
 	*Consumer
 	stop        context.CancelCauseFunc

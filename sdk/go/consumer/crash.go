@@ -117,8 +117,7 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	return a.admit()
 }
 
-// convict marks the message for parking or dead-lettering, because its previous isolated run
-// crashed.
+// convict marks the message for parking or dead-lettering after its isolated run crashed.
 func (a *attempt) convict() {
 	j := a.job
 	if j.suspicion = crashedOften; j.quarantined() {

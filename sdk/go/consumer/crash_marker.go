@@ -11,7 +11,7 @@ import (
 
 // A message that is suspected of crashing the worker gets an isolated run, during which no other
 // handler runs. To tell whether that run crashes too, the worker holds a grant on a marker, an
-// auxiliary event that it releases after the run. Only a crash leaves the marker unreleased.
+// auxiliary event that it releases after the run. An unreleased marker counts as a crash.
 
 // markerLease is short, so that after a crash it has expired by the time the real event can be
 // granted again.

@@ -9,8 +9,7 @@ import (
 const suspectsMax = 1024
 
 // An event whose attempts keep ending without an outcome is suspected of crashing the worker. As
-// the suspicion rises, the consumer runs the event alone, then parks it, and finally dead-letters
-// it.
+// the suspicion rises, the consumer runs it alone, then parks it, then dead-letters it.
 
 // suspects remembers the suspicion of such events. The evidence of a crash is an expired lease,
 // which only the next claim sees. Without this table, a duplicate message would look harmless and

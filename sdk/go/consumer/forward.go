@@ -26,7 +26,6 @@ func nearLimit(count, limit int) bool { return limit > 0 && count > 1 && count >
 
 func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
 
-// deadLetter copies the message to the dead-letter destination and reports whether that succeeded.
 func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) bool {
 	headers := j.copyHeaders(reason, cause)
 	if errors.Is(cause, errIdentityLost) {

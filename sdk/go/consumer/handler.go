@@ -99,8 +99,8 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled error
 	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// This message was parked, so its event must have been claimed before. Attempt 1 means
-			// that the message no longer yields its original event ID. The error is not Retryable:
+			// This is a parked or dead-lettered copy, so its event should have a record. Attempt 1
+			// suggests that the copy has lost its original event ID. The error is not Retryable:
 			// that would release the claim, and a redelivery would pass this check as attempt 2.
 			return warifu.Completion{}, errIdentityLost
 		}

@@ -11,9 +11,8 @@ import (
 )
 
 // A message's identity is its event ID, digests and event time. To park or dead-letter a message,
-// the consumer publishes a copy to another queue. The broker gives the copy a new offset and
-// timestamp, from which the identity may be derived, so HeaderIdentity carries the original
-// identity.
+// the consumer publishes a copy. The identity may be derived from an offset or timestamp, which the
+// broker assigns again to the copy, so HeaderIdentity carries the original identity.
 
 // dueField starts the last field of a parked copy's HeaderIdentity, which repeats the value of
 // HeaderRetryAt. A match shows that this SDK wrote HeaderIdentity. Earlier SDK versions park a
@@ -98,8 +97,7 @@ func (c *Config) complete(i *identity.Identity, m *Message) (reason Reason, err 
 	return reason, err
 }
 
-// portable reports whether a copy of the message would get the same identity without
-// HeaderIdentity.
+// portable reports whether a copy would get the same identity without HeaderIdentity.
 func (j *job) portable() bool {
 	var copied identity.Identity
 	_, _ = j.cfg.complete(&copied, withoutOrigin(j.Message)) // an error leaves the identity incomplete, which the comparison detects
@@ -125,8 +123,7 @@ func (j *job) warnIfRenamed() {
 	}
 }
 
-// dependsOnRaw reports whether the event ID is derived from a broker-assigned value in Message.Raw,
-// such as an offset.
+// dependsOnRaw reports whether the event ID comes from a broker-assigned value, like an offset.
 func dependsOnRaw(source IDSource, m Message, id string) (depends bool) {
 	defer func() { depends = recover() != nil || depends }()
 	without, err := source(withoutOrigin(m))

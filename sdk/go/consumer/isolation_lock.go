@@ -7,9 +7,8 @@ import (
 )
 
 // gate lets an attempt that is suspected of crashing the worker run alone, so that a crash can be
-// blamed on it. It works like a read-write lock: normal attempts share it, and a suspect holds it
-// exclusively. Unlike a lock, it stops waiting for a holder after a time limit, because a handler
-// can hang.
+// blamed on it. Normal attempts share the lock, and a suspect holds it exclusively. Unlike a
+// sync.RWMutex, it waits for a holder only up to a limit, because a handler can hang.
 type gate struct {
 	turn chan struct{} // a semaphore, held by the attempt that runs alone
 
@@ -19,8 +18,7 @@ type gate struct {
 	reopened chan struct{} // closed when wanted returns to 0
 }
 
-// cohort counts the normal attempts that are running and that entered since the last call of
-// gate.drain.
+// cohort counts the running normal attempts that entered since the last call of drain.
 type cohort struct {
 	size    int
 	drained chan struct{} // created by drain; closed when size reaches 0
@@ -52,7 +50,7 @@ func (g *gate) enter(ctx context.Context) (leave func()) {
 	}
 }
 
-// enterAlone acquires the gate exclusively. After earlier suspects have had their turn, it waits
+// enterAlone acquires the lock exclusively. After earlier suspects have had their turn, it waits
 // for the running attempts to leave, and then keeps others out. The time limit applies to each of
 // these two phases. It returns early if ctx ends.
 func (g *gate) enterAlone(ctx context.Context, limit time.Duration) (leave func()) {

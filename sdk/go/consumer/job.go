@@ -132,7 +132,6 @@ func (j *job) stopLoop(ctx context.Context, cause error) (settled bool) {
 	return false
 }
 
-// log returns a logger with attributes that identify the message and its event.
 func (j *job) log() *slog.Logger {
 	attrs := []any{"topic", j.Message.Topic}
 	if j.identified.Load() && j.identity.ID != "" && !j.cfg.HideEventIDs {

@@ -27,9 +27,8 @@ type Message struct {
 	Raw any
 
 	attempt *attempt
-	// needsRecord marks a parked message whose event ID had to be derived again, and so may differ
-	// from its ID before parking. The event already has a record under that earlier ID, so a grant
-	// for attempt 1 proves that the ID has changed.
+	// needsRecord marks a parked or dead-lettered copy whose event ID had to be derived again, and
+	// so may differ from the original's. A Service handler runs it only if that ID has a record.
 	needsRecord bool
 }
 
@@ -41,8 +40,7 @@ func (m *Message) Header(name string) string {
 	}
 	var match, value string
 	for k, v := range m.Headers {
-		// Map order is random, so pick the name that sorts first. Every delivery then gets the same
-		// value.
+		// Map order is random, so pick the name that sorts first, the same on every delivery.
 		if strings.EqualFold(k, name) && (match == "" || k < match) {
 			match, value = k, v
 		}

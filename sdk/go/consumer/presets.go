@@ -25,7 +25,6 @@ type Envelope struct {
 	open   func(*Message) (opened, error)
 }
 
-// opened is a parsed envelope.
 type opened struct {
 	id, time   string
 	attributes []string // the part of the envelope that the digest covers

@@ -17,8 +17,7 @@ func SNS() Envelope {
 	}}
 }
 
-// openSNS unwraps an SNS notification. Any other message is a raw delivery and is returned
-// unchanged.
+// openSNS unwraps an SNS notification, and returns any other message unchanged.
 func openSNS(m *Message, body jsonptr.Object) (o opened, wrapped bool) {
 	o.inner = *m
 	if body.Text("Type") != "Notification" || body.Text("TopicArn") == "" || !body.IsString("Message") {

@@ -25,8 +25,7 @@ func openCloudEvent(m *Message) (o opened, err error) {
 	inner, body := withoutSNS(m)
 	attribute := binaryAttributes(&inner)
 	// The event is structured if it has no CloudEvents headers, or if they only repeat the body's
-	// attributes. The content type would tell the mode, but not every broker exposes it as a
-	// header.
+	// attributes. The content type would tell the mode, but not every broker exposes it.
 	if attribute == nil || body.IsString("specversion") && body.Text("id") == attribute("id") && body.Text("source") == attribute("source") {
 		if !body.IsString("id") {
 			delete(body, "id") // a value such as {} would give different events the same ID

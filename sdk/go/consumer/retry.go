@@ -9,9 +9,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// A job processes one fetched message, and this file holds its retry loop. When the handlers of all
-// events fail, a circuit breaker (j.circuit) assumes an outage, and the failures do not count
-// towards MaxAttempts. When claims fail, the consumer pauses fetching.
+// A job processes one fetched message, and this file holds its retry loop. When the handler fails
+// for several events in a row, a circuit breaker (j.circuit) assumes an outage, and the failures do
+// not count towards MaxAttempts. When claims fail, the consumer pauses fetching.
 
 const (
 	// yieldAfterPolls is how often a job repeats a claim that returns IN_PROGRESS before it stops
@@ -60,8 +60,7 @@ func (j *job) handle(ctx, work context.Context) bool {
 			j.result = &a.Result.Stored
 			return true
 		case actionDeadLetter:
-			// Do not dead-letter if shutdown canceled the handler. The message is redelivered
-			// instead.
+			// If shutdown canceled the handler, let the broker redeliver the message instead.
 			return work.Err() == nil && j.deadLetter(ctx, work, reason, a.Err)
 		case actionPark:
 			return j.park(ctx, work, reason, a.Err)

@@ -9,14 +9,14 @@ import (
 // others count since New.
 type Stats struct {
 	Received     int64 // deliveries; a parked message counts again each time it is retried
-	Applied      int64 // handler runs that finished
+	Applied      int64 // handler runs that completed or rejected their event
 	Duplicates   int64 // deliveries that already had a stored result
 	Failures     int64 // handler errors and panics
 	DeadLettered int64
 	Parked       int64 // messages moved from the source to the parking destination
 	Reconnects   int64
 	BrokerErrors int64 // failures to extend, acknowledge, release, park or dead-letter a message
-	Skipped      int64
+	Skipped      int64 // messages that Config.Skip selected
 	InFlight     int64 // messages that are fetched and not yet finished
 	Paused       int64 // in-flight messages that wait for an outage to end
 	Waiting      int64 // in-flight messages that are delayed, and do not count towards Config.Concurrency

@@ -13,8 +13,7 @@ import (
 // brokerTimeout bounds one broker operation, such as acknowledging or republishing a message.
 const brokerTimeout = 15 * time.Second
 
-// subscriber fetches from one subscription and starts a job
-// for each message.
+// subscriber fetches from one subscription and starts a job for each message.
 type subscriber struct {
 	*loop
 	Subscription

@@ -7,8 +7,7 @@ import (
 )
 
 const (
-	// Limits on the messages that wait for a retry, and so do not count toward the concurrency
-	// limit.
+	// Limits on the messages that wait for a retry, outside the concurrency limit.
 	waitingMax      = 4096
 	waitingBytesMax = 64 << 20
 	// When more than overflowAt messages wait, the consumer loop makes room by parking. It parks a
@@ -149,7 +148,6 @@ func (w *window) vacate(j *job) {
 	}
 }
 
-// addPaused changes the number of paused jobs and returns the new number.
 func (w *window) addPaused(delta int) int {
 	defer notify(w.changed)
 	w.mu.Lock()
@@ -165,7 +163,6 @@ func (w *window) allowProbe() {
 	w.probing = true
 }
 
-// addGauges adds this window's gauges to s.
 func (w *window) addGauges(s *Stats) {
 	now := time.Now()
 	w.mu.Lock()

@@ -83,7 +83,6 @@ func (w *writer) child(needsComma bool, token step, n *node) error {
 	return nil
 }
 
-// sortedIndexes returns the indexes of names in canonical order.
 func sortedIndexes(names []string) []int {
 	order := make([]int, len(names))
 	for i := range order {
@@ -118,8 +117,7 @@ func firstUnit(r rune) rune {
 	return r
 }
 
-// canonicalNumber formats a number as ECMAScript does, or returns the Kind of error that rejects
-// it.
+// canonicalNumber formats a number as ECMAScript does, or returns why it is rejected.
 func canonicalNumber(text string) (string, Kind) {
 	isInteger := !strings.ContainsAny(text, ".eE")
 	if isInteger && len(text) <= safeIntegerCharsMax && text != "-0" {

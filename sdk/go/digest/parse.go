@@ -174,7 +174,6 @@ func (p *parser) key(seen map[string]bool) (step, error) {
 	return token, nil
 }
 
-// number parses a number by the grammar of RFC 8259.
 func (p *parser) number() (node, error) {
 	start := p.pos
 	if p.peek() == '-' {

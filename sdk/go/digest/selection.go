@@ -16,7 +16,6 @@ type selector struct {
 	excluded *trie // nil if exclude is empty
 }
 
-// pointer is a parsed JSON pointer.
 type pointer struct {
 	text     string
 	names    []string
@@ -121,7 +120,6 @@ func buildTrie(pointers []pointer) *trie {
 	return root
 }
 
-// apply returns the selected part of a document.
 func (s *selector) apply(root *node) (*node, error) {
 	anyFound := len(s.include) == 0
 	for i := range s.include {

@@ -42,8 +42,7 @@ func (c *capture) streamIfGinCommitted() {
 	}
 }
 
-// closeGin copies into the capture any status and headers that the handler set directly on Gin's
-// writer.
+// closeGin captures any status and headers that the handler set directly on Gin's writer.
 func (c *capture) closeGin() {
 	if c.gin == nil {
 		return

@@ -61,8 +61,7 @@ func newCapture(out *sender, watch *watchdog, before http.Header, limit int, add
 // Header returns the handler's private copy of the headers.
 func (c *capture) Header() http.Header { return c.mu.header }
 
-// WriteHeader records the first final status. It forwards a 1xx status at once and does not store
-// it.
+// WriteHeader records the first final status. A 1xx status is sent at once and not stored.
 func (c *capture) WriteHeader(status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,15 +195,12 @@ func (c *capture) FlushError() error {
 	return nil // a lost client must not stop the handler
 }
 
-// Flush implements http.Flusher.
 func (c *capture) Flush() { _ = c.FlushError() }
 
-// SetReadDeadline forwards to the underlying writer.
 func (c *capture) SetReadDeadline(t time.Time) error {
 	return http.NewResponseController(c.w).SetReadDeadline(t)
 }
 
-// SetWriteDeadline forwards to the underlying writer.
 func (c *capture) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(c.w).SetWriteDeadline(t)
 }

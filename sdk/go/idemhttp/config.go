@@ -169,7 +169,6 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// validate returns an error that lists every invalid setting.
 func (c *Config) validate() error {
 	var errs []error
 	failIf := func(invalid bool, format string, args ...any) {

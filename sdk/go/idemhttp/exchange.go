@@ -43,8 +43,7 @@ type exchange struct {
 	awaitsEcho bool
 }
 
-// serve claims the key, and sends the handler's response, the stored response or an error (an RFC
-// 9457 problem).
+// serve claims the key, and sends the handler's response, the stored response or an error.
 func (x *exchange) serve() {
 	ctx, begin, end := detachContext(x.r)
 	defer end()
@@ -243,7 +242,6 @@ func (x *exchange) respond(accepted bool, err error) {
 	}
 }
 
-// replay sends the stored response of an earlier request.
 func (x *exchange) replay(s *warifu.Stored) {
 	if x.ran && x.response.streaming {
 		x.abort() // this run's headers are already sent
@@ -274,8 +272,7 @@ func (x *exchange) replay(s *warifu.Stored) {
 	p.write(x.w, func() { x.addCommonHeaders(h); setExpires(h, x.expires) })
 }
 
-// writeProblem sends a problem response. It includes the text of cause, except for an internal
-// error.
+// writeProblem sends an RFC 9457 error. It includes the cause, except for an internal error.
 func (x *exchange) writeProblem(p *problem, cause error, retryAfter time.Duration) {
 	detail := ""
 	if cause != nil && p != &internal {
@@ -295,8 +292,7 @@ func (x *exchange) addHandlerHeaders(h http.Header, status int) {
 	}
 }
 
-// addCommonHeaders echoes the idempotency key and exposes the middleware's headers to cross-origin
-// scripts.
+// addCommonHeaders echoes the idempotency key and exposes the middleware's headers for CORS.
 func (x *exchange) addCommonHeaders(h http.Header) {
 	if name := x.m.cfg.Key.header; name != "" && len(x.r.Header.Values(name)) == 1 {
 		h.Set(name, x.r.Header.Get(name))
@@ -304,8 +300,7 @@ func (x *exchange) addCommonHeaders(h http.Header) {
 	exposeHeaders(h, x.m.expose)
 }
 
-// request returns a copy of the request. If the middleware has read the body, the copy reads it
-// from memory.
+// request returns a copy of the request, with the body restored if the middleware has read it.
 func (x *exchange) request(ctx context.Context) *http.Request {
 	r := x.r.WithContext(ctx)
 	if x.body == nil {

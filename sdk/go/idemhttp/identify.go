@@ -51,8 +51,7 @@ func (x *exchange) identify() (*problem, error) {
 	return x.buildEvent(principal, key)
 }
 
-// identifyWebhook is identify for a webhook. It verifies the signature before it extracts the event
-// ID.
+// identifyWebhook verifies the signature before it extracts the event ID.
 func (x *exchange) identifyWebhook() (p *problem, err error) {
 	if x.body, p, err = readBody(x.w, x.r, x.m.cfg.RequestBytesMax); p != nil {
 		x.logFailure(p, err)
@@ -102,7 +101,6 @@ func (x *exchange) eventID(principal, path, key string) string {
 	return EventID(principal, x.r.Method, path, key)
 }
 
-// buildEvent sets x.event to the request's event ID, digests and time.
 func (x *exchange) buildEvent(principal, key string) (*problem, error) {
 	m := x.m
 	path := m.cfg.Path(x.r)
@@ -137,7 +135,6 @@ var errBodyBroken = errors.New("the body is incomplete")
 // key that is reused with different content would go undetected.
 var errBodyRead = errors.New("idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body")
 
-// readBody reads the whole request body, up to limit bytes.
 func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, *problem, error) {
 	if r.Body == nil { // never from net/http, but possible with framework adapters
 		return []byte{}, nil, nil

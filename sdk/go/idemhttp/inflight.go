@@ -40,8 +40,7 @@ type handlerRun struct {
 	leaseLost func() bool
 	deadline  func() time.Time // when the run stops blocking retries: overdueMax after deadline is first called
 	done      chan struct{}
-	// The handler's outcome, valid once done is closed. final means that there is a result to
-	// store.
+	// The handler's outcome, valid once done is closed. final means that it must be stored.
 	final      bool
 	completion warifu.Completion
 	err        error

@@ -162,8 +162,7 @@ func unquote(s string) (string, bool) {
 
 func notPrintable(r rune) bool { return r < ' ' || r > '~' }
 
-// keyOf converts a JSON value to a key. The error text completes the sentence "the value must be
-// ...".
+// keyOf converts a JSON value to a key. Its error text describes a valid value.
 func keyOf(value any) (string, error) {
 	if n, ok := value.(json.Number); ok {
 		if n == "-0" || len(n) > keyBytesMax || strings.ContainsAny(string(n), ".eE") {

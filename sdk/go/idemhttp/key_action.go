@@ -55,7 +55,6 @@ var transientStatuses = []int{
 	http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests,
 }
 
-// keyAction returns the configured action for a response status.
 func (c *Config) keyAction(status int) keyAction {
 	final := slices.Contains(c.FinalStatuses, status)
 	retry := slices.Contains(c.RetryStatuses, status) || slices.Contains(transientStatuses, status) ||

@@ -88,8 +88,7 @@ func (x *exchange) alreadyClaimed(eventID string) bool {
 // policyTimeout bounds how long a request waits for the consumer's policy to be fetched.
 const policyTimeout = time.Second
 
-// expiry returns the earliest expiry of a record that is created now, or zero if the retention is
-// unknown.
+// expiry returns the earliest expiry of a record that is created now, or zero if unknown.
 func (m *Middleware) expiry(ctx context.Context) time.Time {
 	backend, ok := m.cfg.Backend.(policySource)
 	if !ok {

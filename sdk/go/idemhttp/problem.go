@@ -80,9 +80,8 @@ var errorProblems = []struct {
 	{warifu.ErrInternal, &internal},
 }
 
-// problemForError returns the problem and the retry delay for a failed claim. An error that is not
-// in errorProblems (an outage, overload, exceeded quota or database error) gives the "unavailable"
-// problem.
+// problemForError returns the problem and the retry delay for a failed claim. Unlisted errors (an
+// outage, overload, exceeded quota or database error) give the "unavailable" problem.
 func problemForError(err error) (*problem, time.Duration) {
 	var callErr *warifu.Error
 	retryAfter := time.Duration(0)

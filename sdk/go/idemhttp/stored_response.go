@@ -28,8 +28,7 @@ const (
 )
 
 const (
-	// headerBytesMax bounds the encoded headers, so that the metadata stays below the server's 4
-	// KiB limit.
+	// headerBytesMax keeps the metadata with the encoded headers below the server's 4 KiB limit.
 	headerBytesMax = 3 << 10
 	// contentTypeMax is the longest content type, in bytes, that the Warifu server accepts.
 	contentTypeMax = 255

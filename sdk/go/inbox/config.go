@@ -43,7 +43,6 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Bounds of a Config.
 const (
 	windowMin       = time.Second
 	windowMax       = 400 * 24 * time.Hour

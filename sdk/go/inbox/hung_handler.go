@@ -9,8 +9,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// revokeAfter is how long a cancelled handler has to return before its database connection is taken
-// away.
+// revokeAfter is how long a cancelled handler has before it loses its database connection.
 const revokeAfter = 250 * time.Millisecond
 
 // supervise wraps a handler. If the handler has not returned within revokeAfter of its context

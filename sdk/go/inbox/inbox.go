@@ -154,7 +154,6 @@ func (a *applyCall) apply(ctx context.Context, handler Handler) (warifu.Result, 
 	return warifu.Result{}, errRecordDeleted
 }
 
-// applyCall is the state of one Apply call.
 type applyCall struct {
 	in         *Inbox
 	tx         sqltx.Tx
@@ -210,7 +209,6 @@ func (a *applyCall) runIfNew(ctx context.Context, digests string, handler Handle
 	return warifu.Result{Stored: stored, Applied: true, Accepted: true}, nil
 }
 
-// runHandler runs the handler and completes the record.
 func (a *applyCall) runHandler(ctx context.Context, handler Handler) (warifu.Stored, error) {
 	undo := savepoint{tx: a.tx}
 	if a.in.cfg.UndoRejected {

@@ -135,7 +135,6 @@ func findRejection(err error) (warifu.Completion, bool) {
 // dbTime scans a PostgreSQL timestamp, or Unix milliseconds from SQLite.
 type dbTime time.Time
 
-// Scan implements sql.Scanner.
 func (d *dbTime) Scan(src any) error {
 	switch v := src.(type) {
 	case time.Time:

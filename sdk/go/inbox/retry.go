@@ -33,8 +33,7 @@ var retryStates = []string{
 // Sets of SQLSTATE classes. conflictStates indicate a conflict with another transaction.
 var (
 	conflictStates = []string{"40", "55", "CR"}
-	// serverStates indicate a problem with the server or session, not with the transaction's
-	// content.
+	// serverStates blame the server or session, not the transaction's content.
 	serverStates = []string{"08", "25", "40", "53", "55", "57", "58", "CR", "XX"}
 )
 
@@ -124,8 +123,7 @@ func matchesState(state string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
 }
 
-// isConnectionLost excludes context errors, which can look like network timeouts but must not be
-// retried.
+// isConnectionLost excludes context errors, which can look like network timeouts.
 func isConnectionLost(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return false

@@ -46,9 +46,8 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	return deleted, err
 }
 
-// sweep deletes one batch of records that have expired by both clocks. It also reports whether to
-// continue with another batch, which is false if no expired records remain or a concurrent sweeper
-// deleted this whole batch first.
+// sweep deletes one batch of records that have expired by both clocks. It reports that more remain
+// only if the batch was full and a concurrent sweeper did not delete all of it first.
 func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
 	age := sweepGrace + max(0, now.ahead())
 	if age < sweepGrace { // overflow: the clocks are centuries apart

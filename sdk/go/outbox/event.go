@@ -16,7 +16,6 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 )
 
-// The bounds of an event.
 const (
 	keyBytesMax     = 512
 	topicBytesMax   = 255

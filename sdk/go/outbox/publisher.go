@@ -16,9 +16,9 @@ type Publisher interface {
 	// Publish must return when ctx is done, and must be safe for concurrent use. The relay does not
 	// recover from a panic.
 	//
-	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. This also applies when
-	// RelayConfig.PublishTimeout expires, because the relay cannot tell whether the broker or the
-	// message caused the timeout. An error that wraps [ErrPoison] parks the message at once.
+	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. Even an error caused by
+	// RelayConfig.PublishTimeout counts without that wrapping, because the relay cannot tell
+	// whether the broker or the message is at fault. [ErrPoison] parks the message at once.
 	Publish(ctx context.Context, messages []Message) []error
 }
 

@@ -76,7 +76,6 @@ type RelayConfig struct {
 	Logger *slog.Logger
 }
 
-// Bounds of a relay.
 const (
 	batchMax         = 1000
 	batchBytesMax    = 8 << 20 // total size of a batch's bodies, divided among its slots; a slot may exceed its share by one event

@@ -10,10 +10,9 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// The relay reads events from the outbox table and publishes them in order for each key, so an
-// event that cannot be published blocks the later ones with its key. Keys are hashed into
-// partitions called slots. This file makes the relay skip failing topics and blocked slots for a
-// while.
+// The relay publishes each key's events in order, so an event that cannot be published blocks the
+// later ones with its key. Keys are hashed into partitions called slots. This file makes the relay
+// skip failing topics and blocked slots for a while.
 
 const (
 	// suspendedMax bounds the number of topics that are skipped (suspended) at once. At that limit,
@@ -94,8 +93,8 @@ func (b *topicBreaker) suspended(now time.Time) (topics []string) {
 	return topics
 }
 
-// blockedSlots tracks the slots (hash partitions of keys) whose waiting events were all blocked.
-// The relay skips them for a while, so that other slots can fill its batches.
+// blockedSlots tracks the slots whose waiting events were all blocked. The relay skips them so that
+// other slots can fill its batches.
 type blockedSlots struct {
 	mu struct {
 		sync.Mutex

@@ -22,7 +22,6 @@ type counters struct {
 	sent, refused, parked, lost, failures, swept atomic.Uint64
 }
 
-// add counts publish results. A result that was not recorded counts as lost.
 func (c *counters) add(results []publishResult, recorded map[string]bool) {
 	for _, m := range results {
 		switch {

@@ -9,7 +9,6 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// Bounds of a sweep.
 const (
 	sweepBatch      = 500
 	sweepBatchesMax = 1000                  // at most 500,000 events per sweep

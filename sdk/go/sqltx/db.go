@@ -17,9 +17,8 @@ const endTimeout = 10 * time.Second
 // *sql.Conn for SQLite. A DB is safe for concurrent use if it wraps a pool.
 type DB[T any] struct {
 	begin func(ctx context.Context) (Begun[T], error)
-	// beginPinned, if set, is like begin but also takes the connection out of the pool. The
-	// transaction can then be revoked: ended by closing its connection while a handler still uses
-	// it.
+	// beginPinned, if set, is like begin but reserves the connection, so that the transaction can
+	// be revoked: ended by closing that connection while a handler still uses it.
 	beginPinned func(ctx context.Context) (Begun[T], error)
 }
 

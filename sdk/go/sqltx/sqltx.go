@@ -229,8 +229,7 @@ type pgx[R Row, Q Rows, C interface{ RowsAffected() int64 }] interface {
 	Exec(ctx context.Context, query string, args ...any) (C, error)
 }
 
-// Postgres wraps a pgx.Tx, *pgx.Conn or *pgxpool.Pool on PostgreSQL or
-// CockroachDB.
+// Postgres wraps a pgx.Tx, *pgx.Conn or *pgxpool.Pool on PostgreSQL or CockroachDB.
 func Postgres[R Row, Q Rows, C interface{ RowsAffected() int64 }](tx pgx[R, Q, C]) Tx {
 	kind, rollback := kindOf(tx)
 	var begin beginner

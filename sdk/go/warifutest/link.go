@@ -72,10 +72,8 @@ func (l *Link) nextEffects(c Call) (f effects) {
 	return effects{next.unreachable, f.lost || next.lost, f.delay + next.delay}
 }
 
-// linkTransport sends a client's requests through a Link.
 type linkTransport struct{ link *Link }
 
-// NewClientStream implements connect.Transport.
 func (l linkTransport) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 	f := l.link.nextEffects(callKinds[spec.Procedure])
 	p := l.link.server.running.Load()
@@ -97,7 +95,6 @@ type stream struct {
 	effects effects
 }
 
-// Receive implements connect.ClientStream.
 func (s *stream) Receive(msg any) error {
 	err := s.ClientStream.Receive(msg)
 	if s.effects.delay > 0 && backoff.Sleep(s.ctx, s.effects.delay) != nil {

@@ -49,7 +49,6 @@ type crashWriter struct {
 	process *process
 }
 
-// Write implements http.ResponseWriter.
 func (w *crashWriter) Write(b []byte) (int, error) {
 	if w.process.crashed.Load() {
 		panic(http.ErrAbortHandler)

@@ -10,8 +10,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// operator reads and resolves events. It has a separate Link (a simulated connection) to the test
-// server, so injected faults do not affect it.
+// operator reads and resolves events. It has its own connection, free of injected network faults.
 type operator struct {
 	apiKey string
 	client *warifu.Client

@@ -37,9 +37,8 @@ type Config struct {
 	Address string
 	// DeadLetter and Parking default to Address + ".dead" and Address + ".parked".
 	DeadLetter, Parking string
-	// DeliveryLimit is the lowest delivery limit of the three queues. You must supply it, unless it
-	// is the default of 5, because AMQP offers no way to read it. The consumer parks a message
-	// before it reaches the limit. A negative value means no limit.
+	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot report. The
+	// consumer parks a message before it reaches the limit. Negative means no limit. Default: 5.
 	DeliveryLimit int
 }
 

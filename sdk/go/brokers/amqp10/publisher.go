@@ -129,9 +129,8 @@ func (c *connection) send(ctx context.Context, address string, batch []*amqp.Mes
 	return errs
 }
 
-// outcome returns nil only if the broker accepted the message. The AMQP library's Sender.Send is
-// not used because it also reports success for the "released" state, in which no queue received the
-// message.
+// outcome returns nil only if the broker accepted the message. The library's Sender.Send would also
+// report success for the "released" state, in which no queue received the message.
 func outcome(state amqp.DeliveryState, err error) error {
 	switch state := state.(type) {
 	case *amqp.StateAccepted:

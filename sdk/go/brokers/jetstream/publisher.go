@@ -50,8 +50,7 @@ func (p *publisher) publish(ctx context.Context, m *outbox.Message) error {
 	for name, value := range adapter.Headers(m, true) {
 		msg.Header.Set(name, value)
 	}
-	// Leave retries to the outbox relay. Retries inside the NATS client would hold up the rest of
-	// the batch.
+	// Leave retries to the outbox relay. In the NATS client, they would hold up the batch.
 	_, err := p.js.PublishMsg(ctx, msg, natsjs.WithMsgID(m.ID), natsjs.WithRetryAttempts(0))
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, nats.ErrPermissionViolation) {
 		return adapter.Forbidden(cause)

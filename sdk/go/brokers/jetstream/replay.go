@@ -12,13 +12,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// A dead-letter replay reads the dead-letter subject through its own JetStream consumer. It stops at
-// the last message that existed when it started, so a message that fails again is not replayed
-// forever.
+// A dead-letter replay reads through its own JetStream consumer. It stops at the last message that
+// existed when it started, so a message that fails again is not replayed forever.
 
 // replayIdleMax is the idle time after which NATS deletes that consumer from a work queue stream.
-// Such a stream allows one consumer per subject, so nothing else can read the dead letters until
-// then.
+// Such a stream allows one consumer per subject, so it locks out other readers until then.
 const replayIdleMax = 5 * time.Minute
 
 type replay struct {

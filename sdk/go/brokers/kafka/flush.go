@@ -16,8 +16,7 @@ import (
 
 const (
 	flushInterval = 250 * time.Millisecond
-	// flushLinger is a short wait before each flush, so that concurrent handlers can share a
-	// commit.
+	// flushLinger is a wait before each flush, so that concurrent handlers can share a commit.
 	flushLinger  = 10 * time.Millisecond
 	flushTimeout = 30 * time.Second
 )
@@ -76,9 +75,8 @@ func (s *session) flush(ctx context.Context) error {
 	return err
 }
 
-// update runs the callback and removes the finished outputs without releasing the lock in between.
-// If the callback wakes a goroutine that waits for an output, that goroutine then sees both
-// changes.
+// update runs the callback and removes the finished outputs under one lock, so that a goroutine
+// that the callback wakes sees both changes.
 func (s *session) update(change func()) {
 	defer s.fetchable.notify()
 	s.mu.Lock()
@@ -105,8 +103,7 @@ func (s *session) pending() []*output {
 	return outputs
 }
 
-// admit selects the outputs to produce in this flush. It leaves out those whose topic is missing or
-// forbidden.
+// admit selects the outputs to produce in this flush, except those with an unwritable topic.
 func (s *session) admit(ctx context.Context) error {
 	outputs := slices.DeleteFunc(s.pending(), func(o *output) bool { return time.Now().Before(o.retryAt) })
 	if err := s.checkTopics(ctx, outputs); err != nil {

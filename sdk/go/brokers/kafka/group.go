@@ -9,8 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// groupOptions returns the consumer group's options and rebalance callbacks. ctx must last as long
-// as the session.
+// groupOptions includes the rebalance callbacks, so ctx must last as long as the session.
 func (s *session) groupOptions(ctx context.Context) []kgo.Opt {
 	release := func(commit bool) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { s.release(ctx, lost[s.topic], commit) }
@@ -54,9 +53,8 @@ func (s *session) assign(_ context.Context, client *kgo.Client, offsets *kmsg.Of
 	return nil
 }
 
-// release gives up partitions in a rebalance. It waits for any offset commit (flush) in progress.
-// That commit could otherwise be sent after the rebalance, when another member may own the
-// partitions.
+// release gives up partitions in a rebalance. It waits for any offset commit in progress, which
+// could otherwise be sent when another member already owns the partitions.
 func (s *session) release(ctx context.Context, partitions []int32, commit bool) {
 	if len(partitions) == 0 {
 		return

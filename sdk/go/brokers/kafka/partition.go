@@ -26,8 +26,7 @@ const (
 	overtakeAfter = 2 * time.Second
 )
 
-// partition is the state of one Kafka partition, from its assignment to this worker until it is
-// revoked.
+// partition is the state of one Kafka partition while it is assigned to this worker.
 type partition struct {
 	id      int32
 	member  string // the group member that it was assigned to
@@ -47,8 +46,7 @@ type partition struct {
 	outputBytes   int
 }
 
-// slot tracks a delivered record. It is settled once the record is acknowledged, parked or
-// dead-lettered.
+// slot tracks a delivered record. Acknowledging, parking or dead-lettering it settles the slot.
 type slot struct {
 	offset      int64
 	orderKey    string

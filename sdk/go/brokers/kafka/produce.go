@@ -17,16 +17,14 @@ import (
 // below the broker's default size limit.
 const chunkBytesMax = 768 << 10
 
-// outgoing is a record to produce.
 type outgoing struct {
 	record *kgo.Record
 	codecs []kgo.CompressionCodec // codecs to try if the record is too large
 	err    error                  // why Kafka rejected it or its topic
 }
 
-// fallbackCodecs returns the compression codecs to try if the parked or dead-lettered copy of a
-// record is too large. The original may have met the size limit only because its producer
-// compressed it.
+// fallbackCodecs returns the codecs to try if the parked or dead-lettered copy of a record is too
+// large. The original may have fit only because its producer compressed it.
 func fallbackCodecs(original *kgo.Record) []kgo.CompressionCodec {
 	codecs := []kgo.CompressionCodec{kgo.GzipCompression().WithLevel(gzip.BestCompression)}
 	switch original.Attrs.CompressionType() {

@@ -23,8 +23,7 @@ import (
 // that the handler wants produced (its "output"). Forward parks or dead-letters the record by
 // producing a copy to another topic.
 
-// headerOrigin is the header in which a copy carries the original record's
-// "topic/partition/offset".
+// headerOrigin carries the original record's "topic/partition/offset" on a copy.
 const headerOrigin = "warifu-origin"
 
 // originKey is the key for the original's position in kgo.Record.Context.

@@ -53,9 +53,8 @@ func (b *broker) newReplay(ctx context.Context, client *kgo.Client) (*replay, er
 	return &replay{starts: starts, ends: ends}, cmp.Or(kerr.ErrorForCode(topics[topic].ErrorCode), err)
 }
 
-// watchReplay updates replay.passed from the consumer group's committed offsets, and then sleeps
-// until the next poll. Local progress is not enough, because a concurrent replay may own some of
-// the partitions.
+// watchReplay polls the consumer group's committed offsets to update replay.passed. Local progress
+// is not enough, because a concurrent replay may own some of the partitions.
 func (s *session) watchReplay(ctx context.Context) error {
 	partitions := slices.Collect(maps.Keys(s.replay.ends))
 	passed, err := listOffsets(ctx, s.client, s.topic, partitions, earliest)

@@ -69,8 +69,7 @@ func (b *broker) replayed(ctx context.Context, client *kgo.Client) (map[int32]ch
 	return merged, nil
 }
 
-// checkpoints returns the committed progress in each of the topic's partitions. It omits partitions
-// that have no committed offset.
+// checkpoints returns the progress of each partition that has a committed offset.
 func checkpoints(resp *kmsg.OffsetFetchResponse, topic string) map[int32]checkpoint {
 	found := map[int32]checkpoint{}
 	for _, t := range resp.Topics {
@@ -83,8 +82,7 @@ func checkpoints(resp *kmsg.OffsetFetchResponse, topic string) map[int32]checkpo
 	return found
 }
 
-// restore makes a replay start each partition at its committed offset, which may come from the
-// backup.
+// restore starts each partition of a replay at its committed or backed-up offset.
 func (s *session) restore(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -28,9 +28,8 @@ type Config struct {
 	Queue string
 	// DeadLetter and Parking default to Queue + ".dead" and Queue + ".parked".
 	DeadLetter, Parking string
-	// DeliveryLimit is the lowest delivery limit of the three queues. You must supply it, because
-	// AMQP offers no way to read it. The consumer parks a message before it reaches the limit. A
-	// negative value means no limit. Default: 5.
+	// DeliveryLimit is the lowest delivery limit of the three queues, which AMQP cannot report. The
+	// consumer parks a message before it reaches the limit. Negative means no limit. Default: 5.
 	DeliveryLimit int
 }
 
@@ -109,6 +108,5 @@ func isDenied(err error) bool {
 		!strings.Contains(e.Reason, "exclusive use") && !strings.Contains(e.Reason, "connection limit")
 }
 
-// disconnect closes the connection. That also unblocks calls of the AMQP client, which take no
-// context.
+// disconnect also unblocks calls of the AMQP client, which take no context.
 func disconnect(conn *amqp.Connection) { _ = conn.CloseDeadline(time.Now().Add(2 * time.Second)) }

@@ -48,8 +48,7 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 	for name, value := range extra {
 		headers[name], reserve = value, brokerHeadersSize
 	}
-	// Omit Expiration, so that the copy cannot expire, and UserId, which must match the publishing
-	// user.
+	// Omit Expiration, so that the copy cannot expire, and UserId, which must match the publisher.
 	copied := amqp.Publishing{
 		Headers: headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: amqp.Persistent,
 		Priority: d.Priority, CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, MessageId: d.MessageId,

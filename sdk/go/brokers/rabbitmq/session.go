@@ -33,8 +33,7 @@ type session struct {
 	// unread counts the dead letters that existed at Connect and are not yet fetched.
 	unread int
 
-	// calls serializes synchronous calls on the channel, which could otherwise receive each other's
-	// replies.
+	// calls serializes synchronous calls on the channel, so that their replies cannot be mixed up.
 	calls  sync.Mutex
 	window *window // only Fetch replaces it, with the calls lock held
 }

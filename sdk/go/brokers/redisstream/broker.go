@@ -184,8 +184,7 @@ func (s *session) message(entry redis.XMessage) consumer.Message {
 		delete(m.Headers, s.cfg.BodyField)
 		return m
 	}
-	// Build the body from the fields, except metadata that can differ between deliveries of one
-	// event.
+	// Build the body from the fields, except metadata that can differ between deliveries.
 	fields := maps.Clone(m.Headers)
 	maps.DeleteFunc(fields, func(name, _ string) bool {
 		return strings.HasPrefix(name, "warifu-") || name == "traceparent" || name == "tracestate"

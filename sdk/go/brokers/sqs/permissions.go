@@ -19,8 +19,7 @@ func errorCode(err error) string {
 	return ""
 }
 
-// explain wraps an access error with errDenied and names the missing permission. It returns other
-// errors unchanged.
+// explain adds errDenied and the missing permission to an access error.
 func explain(action, url string, err error) error {
 	switch errorCode(err) {
 	case "AccessDenied", "AccessDeniedException", "NotAuthorized":
@@ -34,8 +33,7 @@ func explain(action, url string, err error) error {
 	return err
 }
 
-// SQS has no dry run, so the probes below test permissions with invalid requests, which change
-// nothing.
+// SQS has no dry run, so these probes test permissions with harmless invalid requests.
 
 func (b *broker) probeReceipts(ctx context.Context, url string) error {
 	r := receipt{session: &session{broker: b, url: url}, message: &types.Message{ReceiptHandle: new("warifu-permission-check")}}

@@ -29,7 +29,6 @@ const (
 	newerMax = 10_000
 )
 
-// replay is the session of one dead-letter replay.
 type replay struct {
 	*session
 	newer  map[string]*string // receipt handles of the skipped messages, by message ID

@@ -162,7 +162,6 @@ func (h *script) count(name string) int {
 	return h.runs[name]
 }
 
-// gate blocks a handler until the test opens it.
 type gate struct{ entered, opened chan struct{} }
 
 func (h *script) gate(name string) *gate {

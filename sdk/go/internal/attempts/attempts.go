@@ -43,8 +43,7 @@ func add[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, 
 	}
 	defer func() { _ = begun.Rollback(ctx) }() // does nothing after the commit
 	tx, cfg, key := begun.Tx, in.Config(), tables.InboxKey(in.Tenant(), consumer, id)
-	// An attempt is counted before the inbox validates the event ID, so the ID may not be valid
-	// text.
+	// The inbox has not validated the event ID yet, so it may not be valid text.
 	text := strings.ToValidUTF8(strings.ReplaceAll(id, "\x00", "\uFFFD"), "\uFFFD")
 	err = tx.QueryRow(ctx, statement("add", tx.Dialect(), cfg.Table),
 		key, in.Tenant(), consumer, text, strconv.Itoa(delta), cfg.Retention.Microseconds()).Scan(&count)

@@ -11,15 +11,13 @@ type Digest struct {
 // digest is the cache's immutable copy of a Digest.
 type digest struct{ scheme, value string }
 
-// Agree reports whether two sets of digests describe the same content, by the rule that cache
-// lookups use.
+// Agree reports whether two sets of digests describe the same content. Every scheme that they share
+// must match. Two empty sets agree.
 func Agree(a, b []Digest, acceptNoCommonScheme bool) bool {
 	_, kept := copyKey(Key{}, a)
 	return agree(kept, b, acceptNoCommonScheme)
 }
 
-// agree reports whether two sets of digests describe the same content. Every scheme that they share
-// must match. Two empty sets agree.
 func agree(kept []digest, given []Digest, acceptNoCommonScheme bool) bool {
 	if len(kept) == 0 && len(given) == 0 {
 		return true
@@ -39,7 +37,6 @@ func agree(kept []digest, given []Digest, acceptNoCommonScheme bool) bool {
 	return common || acceptNoCommonScheme
 }
 
-// textBytes returns the total length of the strings in a key and its digests.
 func textBytes(k Key, digests []Digest) int64 {
 	n := len(k.Consumer) + len(k.EventID)
 	for i := range digests {

@@ -45,7 +45,6 @@ func WithWait(ctx context.Context, wait time.Duration) context.Context {
 	return context.WithValue(ctx, waitKey{}, wait)
 }
 
-// RoundTrip implements http.RoundTripper.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var used atomic.Pointer[net.Conn]
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
@@ -93,8 +92,7 @@ func (t *transport) stale(info httptrace.GotConnInfo) bool {
 
 func (t *transport) now() time.Duration { return time.Since(t.start) }
 
-// abort closes a connection without sending TLS's closing alert, which can block if the peer does
-// not read.
+// abort closes a connection without TLS's closing alert, which can block on a frozen peer.
 func abort(conn net.Conn) {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()

@@ -56,14 +56,12 @@ func (s *items) finish(it *item, c *Completion) {
 	it.entry.Ran, it.entry.Completion = true, c
 }
 
-// add assigns the next ID to an item and appends it.
 func (s *items) add(it *item) {
 	s.lastID++
 	it.id = s.lastID
 	s.list = append(s.list, it)
 }
 
-// find returns the item with this ID, or nil.
 func (s *items) find(id uint64) *item {
 	i, ok := slices.BinarySearchFunc(s.list, id, func(it *item, id uint64) int { return cmp.Compare(it.id, id) })
 	if !ok || s.list[i].state == removed {
@@ -86,8 +84,7 @@ func (s *items) remove(it *item) {
 	}
 }
 
-// oldest returns the first log position that is still needed, or the given limit if that is
-// earlier.
+// oldest returns the first log position that is still needed, but at most the given limit.
 func (s *items) oldest(limit filelog.Cursor) filelog.Cursor {
 	for _, it := range s.list {
 		if it.state != removed {
@@ -140,8 +137,7 @@ func (s *items) replayBegun(id uint64, r Run, at filelog.Cursor) {
 	s.lastID = max(s.lastID, id)
 }
 
-// replayEnded sets a run's completion. If a retried write left several end records, the last one
-// wins.
+// replayEnded sets a run's completion. After a retried write, the last end record wins.
 func (s *items) replayEnded(id uint64, c *Completion) {
 	s.lastID = max(s.lastID, id)
 	it := s.find(id)

@@ -9,12 +9,11 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// Journal holds unprotected runs (handler executions while failing open) until they are reconciled
-// with the server. It is safe for concurrent use.
+// Journal holds unprotected runs until they are reconciled. It is safe for concurrent use.
 //
-// Each run is an item in memory. On disk, it has a begin record, then an end record with its
-// outcome, and finally a forget record that deletes it. Compaction copies the remaining runs to the
-// end of the log, so that old files can be deleted.
+// Each run is an item in memory. On disk, it has a begin record, an end record if its handler
+// finished, and finally a forget record that deletes it. Compaction copies the remaining runs to
+// the end of the log, so that old files can be deleted.
 type Journal struct {
 	cfg Config
 	log *filelog.Log // nil for an in-memory journal

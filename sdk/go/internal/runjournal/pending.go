@@ -26,10 +26,9 @@ func (m Mark) last() uint64 {
 	return m.ids[len(m.ids)-1]
 }
 
-// Pending returns the runs that have ended but are not yet reconciled with the server, oldest
-// first, up to the limit. It starts after the last entry of the given Mark, or at the beginning for
-// a zero Mark. Runs stay pending until they are passed to Settled. After Close, it returns
-// ErrBroken.
+// Pending returns the runs that have ended but are not yet reconciled, oldest first, up to the
+// limit. It starts after the given Mark, or at the beginning for a zero Mark. After Close, it
+// returns ErrBroken.
 func (j *Journal) Pending(after Mark, limit int) ([]Entry, Mark, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

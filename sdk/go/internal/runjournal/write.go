@@ -7,10 +7,9 @@ import (
 	"github.com/warifu/warifu/internal/filelog"
 )
 
-// The journal is an append-only log of unprotected runs, with an in-memory index of the live ones
-// (those not yet removed). Each run has a begin record, an end record and finally a forget record,
-// which removes it. Forget records are queued and go out with the next write. Compaction copies
-// live runs to the end of the log, so that old files can be deleted.
+// The journal is an append-only log of unprotected runs, with an in-memory index of the live ones.
+// Each run has a begin record, an end record if its handler finished, and finally a forget record,
+// which removes it. Forget records are queued and go out with the next write.
 
 // compactBytesMax is the target size of one compaction batch.
 const compactBytesMax = 256 << 10
@@ -48,7 +47,6 @@ func (j *Journal) write(ctx context.Context, rec []byte, apply func(at filelog.C
 	return nil
 }
 
-// flushForgets writes all queued forget records.
 func (j *Journal) flushForgets(ctx context.Context) error {
 	if j.log == nil {
 		return nil

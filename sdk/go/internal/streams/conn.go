@@ -34,8 +34,7 @@ type conn struct {
 
 func (c *conn) close() { _ = c.body.Close() } // no call is in flight, so the error does not matter
 
-// call sends one request and reads its response. After an error, the connection cannot be used
-// again.
+// call sends one request and reads its response. An error leaves the connection unusable.
 func (c *conn) call(ctx context.Context, codec connect.Codec, procedure string, header *connect.Header, request, response any) error {
 	deadline, _ := ctx.Deadline()
 	c.out.Reset()

@@ -185,8 +185,7 @@ func (t *Transport) reap() {
 	t.mu.reaper.Reset(time.Until(t.mu.idle[0].used.Add(idleTimeout)))
 }
 
-// closeIdle closes the idle streams whose last use was at or before the cutoff time. The caller
-// holds mu.
+// closeIdle closes the idle streams that were not used after the cutoff. The caller holds mu.
 func (t *Transport) closeIdle(cutoff time.Time) {
 	for len(t.mu.idle) > 0 && !t.mu.idle[0].used.After(cutoff) {
 		t.mu.idle[0].close()

@@ -127,8 +127,7 @@ var (
 // FreePort returns an unused port below the ephemeral range, so that no outgoing
 // connection takes it while its server restarts.
 func FreePort(ctx context.Context) string {
-	// Block forks. A child would inherit the test listener below and occupy the port until its
-	// exec.
+	// Block forks: a child would inherit the listener below and hold the port until its exec.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	var port string
