@@ -161,9 +161,9 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 	if err != nil {
 		return Result{Unprotected: true}, scopeError(err, false)
 	}
-	d, invalid := c.prepareCompletion(ctx, g, &done)
-	result := Result{Stored: d.stored(), Applied: true, Unprotected: true}
-	completed, failed := c.complete(ctx, g, &d)
+	prepared, invalid := c.prepareCompletion(ctx, g, &done)
+	result := Result{Stored: prepared.stored(), Applied: true, Unprotected: true}
+	completed, failed := c.complete(ctx, g, &prepared)
 	if failed != nil {
 		return result, failed
 	}

@@ -30,12 +30,12 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 	detached := c.deadlines.detach(ctx, deadline)
 	defer c.deadlines.release(detached)
 	ctx = detached
-	d, invalid := c.prepareCompletion(ctx, g, done)
-	result := Result{Stored: d.stored(), Applied: true}
-	p := newPendingCompletion(g, &d)
+	prepared, invalid := c.prepareCompletion(ctx, g, done)
+	result := Result{Stored: prepared.stored(), Applied: true}
+	p := newPendingCompletion(g, &prepared)
 	p.grant.LeaseUntil = until
 	c.pending.track(p)
-	completed, err := c.complete(ctx, g, &d)
+	completed, err := c.complete(ctx, g, &prepared)
 	unknown := false
 	round := 0
 	for err != nil && err.indeterminate() {
@@ -44,7 +44,7 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 			break
 		}
 		c.log.WarnContext(ctx, "warifu: retrying a completion", "consumer", g.Consumer, "fence", g.Fence, "error", err)
-		completed, err = c.complete(ctx, g, &d)
+		completed, err = c.complete(ctx, g, &prepared)
 	}
 	if conclusive(err) {
 		c.pending.remove(p)
@@ -90,9 +90,9 @@ func nextRoundDelay(round int, jitter float64, retryAfter, left time.Duration) (
 // prepareCompletion replaces an invalid completion with one that omits the result. It logs the
 // validation error as well as returning it, because Do may end up returning a different error.
 func (c *Client) prepareCompletion(ctx context.Context, g *Grant, done *Completion) (preparedCompletion, *Error) {
-	d, invalid := sanitizeCompletion(done)
+	prepared, invalid := sanitizeCompletion(done)
 	if invalid != nil {
 		c.log.WarnContext(ctx, "warifu: invalid completion; its result is omitted", "consumer", g.Consumer, "field", invalid.Field)
 	}
-	return d, invalid
+	return prepared, invalid
 }

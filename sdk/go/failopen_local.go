@@ -100,9 +100,9 @@ func (c *Client) cacheDecision(e *Event, attempt string, record *warifuv1.Comple
 			c.completed.put(keyOf(e.Consumer, e.ID), cacheDigests(e.Digests), windowOf(policy), 0, attempt, &stored)
 			return
 		}
-		h := newActiveGrant(e, attempt, policy)
-		result.Grant.active = h
-		c.leases.Add(h.key(), attempt, result.Grant.LeaseUntil)
+		active := newActiveGrant(e, attempt, policy)
+		result.Grant.active = active
+		c.leases.Add(active.key(), attempt, result.Grant.LeaseUntil)
 	case InProgress:
 		// The response omits the lease's expiry time, so assume that a full lease remains.
 		lease := max(result.RetryAfter, cmp.Or(policy.LeaseDefault, fallbackLease))
@@ -123,15 +123,15 @@ type activeGrant struct {
 }
 
 func newActiveGrant(e *Event, attempt string, p *Policy) *activeGrant {
-	h := &activeGrant{
+	active := &activeGrant{
 		consumer: e.Consumer, eventID: e.ID, attempt: attempt, window: windowOf(p), holdMax: p.HoldMax, resultMax: p.ResultBytesMax,
 	}
-	setDefault(&h.holdMax, fallbackHoldMax)
-	h.digests = cacheDigests(e.Digests)
-	for i := range h.digests { // the caller may reuse its slices
-		h.digests[i].Value = bytes.Clone(h.digests[i].Value)
+	setDefault(&active.holdMax, fallbackHoldMax)
+	active.digests = cacheDigests(e.Digests)
+	for i := range active.digests { // the caller may reuse its slices
+		active.digests[i].Value = bytes.Clone(active.digests[i].Value)
 	}
-	return h
+	return active
 }
 
 func (g *activeGrant) key() leases.Key { return keyOf(g.consumer, g.eventID) }
@@ -144,11 +144,11 @@ func (g *activeGrant) grant() Grant {
 
 // endGrant caches the completion s, if any, and then drops the local lease. In this order, a
 // concurrent claim never sees the event as new.
-func (c *Client) endGrant(h *activeGrant, s *Stored) {
+func (c *Client) endGrant(active *activeGrant, s *Stored) {
 	if s != nil {
-		c.completed.put(h.key(), h.digests, h.window, 0, h.attempt, s)
+		c.completed.put(active.key(), active.digests, active.window, 0, active.attempt, s)
 	}
-	c.leases.Drop(h.key(), h.attempt)
+	c.leases.Drop(active.key(), active.attempt)
 }
 
 func digestsOfRun(run *runjournal.Entry) []eventcache.Digest {

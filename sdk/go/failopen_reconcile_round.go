@@ -212,14 +212,14 @@ func (r *reconciler) recordResult(e *runjournal.Entry, result *warifuv1.Reconcil
 		reconciled.Err = callErr
 		r.client.log.Warn("warifu: dropped an unprotected run that cannot be reconciled", "consumer", e.Consumer, "error", callErr)
 	} else {
-		a := result.GetReconcile()
-		if a.GetSettlement() == warifuv1.Settlement_SETTLEMENT_UNSPECIFIED ||
-			a.GetConsumer() != e.Consumer || a.GetEventId() != e.EventID || a.GetAttemptId() != e.AttemptID {
+		reply := result.GetReconcile()
+		if reply.GetSettlement() == warifuv1.Settlement_SETTLEMENT_UNSPECIFIED ||
+			reply.GetConsumer() != e.Consumer || reply.GetEventId() != e.EventID || reply.GetAttemptId() != e.AttemptID {
 			r.passErr = invalidResponse(opReconcile, "the response is for a different run or has no settlement")
 			return false
 		}
-		reconciled.Settlement, reconciled.State = Settlement(a.GetSettlement()), stateOf(a.GetState()) //nolint:gosec // a small enum
-		reconciled.FindingID = strings.Clone(a.GetFindingId())
+		reconciled.Settlement, reconciled.State = Settlement(reply.GetSettlement()), stateOf(reply.GetState()) //nolint:gosec // a small enum
+		reconciled.FindingID = strings.Clone(reply.GetFindingId())
 	}
 	if int(reconciled.Settlement) < len(r.counts) {
 		r.counts[reconciled.Settlement].Add(1)

@@ -79,24 +79,24 @@ func (u *unprotectedRuns) hasUnreconciled(k leases.Key) bool {
 	return u.mu.keys[k] > 0
 }
 
-// begin journals a run before it starts. It returns h, or the existing grant if a concurrent call
-// began the same run. After an error, the event must not be processed.
-func (u *unprotectedRuns) begin(ctx context.Context, h *activeGrant, e *Event) (*activeGrant, error) {
-	r := runjournal.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: h.attempt, At: time.Now()}
-	for i := range h.digests {
-		r.Digests = append(r.Digests, runjournal.Digest(h.digests[i]))
+// begin journals a run before it starts. It returns the given grant, or that of a concurrent call
+// that began the same run. After an error, the event must not be processed.
+func (u *unprotectedRuns) begin(ctx context.Context, active *activeGrant, e *Event) (*activeGrant, error) {
+	r := runjournal.Run{Consumer: e.Consumer, EventID: e.ID, AttemptID: active.attempt, At: time.Now()}
+	for i := range active.digests {
+		r.Digests = append(r.Digests, runjournal.Digest(active.digests[i]))
 	}
-	begun, err := u.journal.Begin(ctx, r)
+	handle, err := u.journal.Begin(ctx, r)
 	u.unwritable.Store(errors.Is(err, runjournal.ErrFull) || errors.Is(err, runjournal.ErrBroken))
 	if err != nil {
 		return nil, err
 	}
-	u.track(h.key())
-	if first := u.put(&openRun{h, begun}); first != nil {
-		u.untrack(h.key())
-		return first.activeGrant, begun.Void()
+	u.track(active.key())
+	if first := u.put(&openRun{active, handle}); first != nil {
+		u.untrack(active.key())
+		return first.activeGrant, handle.Void()
 	}
-	return h, nil
+	return active, nil
 }
 
 // put adds r and returns nil, or returns the existing run with the same key.
@@ -131,11 +131,11 @@ func (u *unprotectedRuns) take(g *Grant) *openRun {
 func (u *unprotectedRuns) openGrants() []Grant {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	var gs []Grant
+	var grants []Grant
 	for _, r := range u.mu.open {
-		gs = append(gs, r.grant())
+		grants = append(grants, r.grant())
 	}
-	return gs
+	return grants
 }
 
 // endRun ends a run, using the callback to journal its outcome. If that fails, the run stays open.

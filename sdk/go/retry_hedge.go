@@ -31,9 +31,9 @@ func hedge[R any](ctx context.Context, c *Client, delay time.Duration, read func
 	defer timer.Stop()
 	for {
 		select {
-		case a := <-results:
-			if inFlight--; a.err == nil || inFlight == 0 {
-				return a.reply, a.err
+		case r := <-results:
+			if inFlight--; r.err == nil || inFlight == 0 {
+				return r.reply, r.err
 			}
 		case <-timer.C:
 			if c.budget.spend(&Error{Op: opLookup}) {

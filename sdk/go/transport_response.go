@@ -198,27 +198,27 @@ func readLookup(consumer, eventID string, r *warifuv1.LookupResponse) (Record, *
 	if err := checkVersion(opLookup, r.GetProtocolVersion()); err != nil {
 		return Record{}, err
 	}
-	k := r.GetRecord()
+	m := r.GetRecord()
 	switch {
-	case k.GetConsumer() != consumer || k.GetEventId() != eventID:
+	case m.GetConsumer() != consumer || m.GetEventId() != eventID:
 		return Record{}, invalidResponse(opLookup, "the response is for a different event")
-	case k.GetState() == warifuv1.State_STATE_UNSPECIFIED:
+	case m.GetState() == warifuv1.State_STATE_UNSPECIFIED:
 		return Record{}, invalidResponse(opLookup, "the response has no state")
-	case stateOf(k.GetState()) == StateUnknown:
-		return Record{}, invalidResponse(opLookup, "unknown state "+k.GetState().String())
+	case stateOf(m.GetState()) == StateUnknown:
+		return Record{}, invalidResponse(opLookup, "unknown state "+m.GetState().String())
 	}
 	rec := Record{
-		State: stateOf(k.GetState()), AttemptID: k.GetAttemptId(), Attempt: k.GetAttempt(), Fence: k.GetFence(),
-		Takeover: Takeover(k.GetTakeover()), DigestSchemes: k.GetDigestSchemes(), //nolint:gosec // a small enum
-		ClaimedAt: timeOf(k.GetClaimedAt()), GrantedAt: timeOf(k.GetGrantedAt()), LeaseUntil: timeOf(k.GetLeaseUntil()),
-		ExpiresAt: timeOf(k.GetExpiresAt()), EventTime: timeOf(k.GetEventTime()),
-		Hold: k.GetOnLeaseLoss() == warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD,
+		State: stateOf(m.GetState()), AttemptID: m.GetAttemptId(), Attempt: m.GetAttempt(), Fence: m.GetFence(),
+		Takeover: Takeover(m.GetTakeover()), DigestSchemes: m.GetDigestSchemes(), //nolint:gosec // a small enum
+		ClaimedAt: timeOf(m.GetClaimedAt()), GrantedAt: timeOf(m.GetGrantedAt()), LeaseUntil: timeOf(m.GetLeaseUntil()),
+		ExpiresAt: timeOf(m.GetExpiresAt()), EventTime: timeOf(m.GetEventTime()),
+		Hold: m.GetOnLeaseLoss() == warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD,
 	}
 	if rec.State != StateCompleted {
 		return rec, nil
 	}
 	var err *Error
-	rec.Stored, err = readStored(opLookup, k.GetResult())
+	rec.Stored, err = readStored(opLookup, m.GetResult())
 	return rec, err
 }
 

@@ -62,10 +62,10 @@ func (j *job) attempt(ctx, work context.Context, e *warifu.Event, alone bool) *a
 	a := &attempt{job: j, message: j.Message, alone: alone, aborted: work.Done()}
 	a.message.attempt = a
 	if alone {
-		a.leave = j.gate.enterAlone(ctx, fullIsolation)
+		a.leave = j.isolation.enterAlone(ctx, fullIsolation)
 		j.wait(ctx, j.suspects.untilSettled(), nil)
 	} else {
-		a.leave = j.gate.enter(ctx)
+		a.leave = j.isolation.enter(ctx)
 	}
 	defer func() { a.leave() }()
 	if ctx.Err() != nil || j.revoked() {

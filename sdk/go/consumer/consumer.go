@@ -70,7 +70,7 @@ type loop struct {
 	handlers    chan struct{} // a semaphore that limits concurrent handlers
 	guard       *idGuard
 	circuit     *circuit
-	gate        *gate
+	isolation   *isolationLock
 	suspects    suspects
 	counting    sync.Map // IDs of running events whose attempt is counted in the inbox, for crash detection
 	subscribers []*subscriber
@@ -83,7 +83,7 @@ type loop struct {
 func newLoop(c *Consumer, stop context.CancelCauseFunc, subscriptions ...Subscription) *loop {
 	l := &loop{
 		Consumer: c, stop: stop, handlers: make(chan struct{}, c.cfg.Concurrency),
-		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), gate: newGate(),
+		guard: newIDGuard(c.cfg.MaxMissingIDs), circuit: newCircuit(&c.cfg), isolation: newIsolationLock(),
 	}
 	for _, s := range subscriptions {
 		l.subscribers = append(l.subscribers, newSubscriber(l, s))

@@ -110,15 +110,15 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 		waitCtx, cancel := context.WithTimeout(ctx, 2*briefIsolation)
 		defer cancel()
 		a.leave()
-		a.leave = j.gate.enterAlone(waitCtx, briefIsolation)
+		a.leave = j.isolation.enterAlone(waitCtx, briefIsolation)
 		a.declined = ctx.Err() != nil
 		return !a.declined
 	}
 	return a.admit()
 }
 
-// convict marks the message for parking or dead-lettering after its isolated run crashed.
-func (a *attempt) convict() {
+// confirmCrash marks the message for parking or dead-lettering after its isolated run crashed.
+func (a *attempt) confirmCrash() {
 	j := a.job
 	if j.suspicion = crashedOften; j.quarantined() {
 		j.suspicion = crashedParked

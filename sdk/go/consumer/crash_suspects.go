@@ -72,7 +72,7 @@ func (v verdict) inherited(quarantined bool, retryAt int64) suspicion {
 	return unsuspected // a quarantined message gets one more try
 }
 
-func (s *suspects) acquit(id string) {
+func (s *suspects) remove(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byID, id)

@@ -31,7 +31,7 @@ func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) 
 	if errors.Is(cause, errIdentityLost) {
 		headers[HeaderIdentity] = "lost" // invalid, so that a dead-letter replay does not use the copy's message ID instead
 	}
-	if !j.store(ctx, work, headers) {
+	if !j.storeDeadLetter(ctx, work, headers) {
 		return false
 	}
 	j.stats.deadLettered.Add(1)
@@ -39,8 +39,8 @@ func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) 
 	return true
 }
 
-// store retries until the dead-letter destination accepts the copy or the job must give up.
-func (j *job) store(ctx, work context.Context, headers map[string]string) bool {
+// storeDeadLetter retries until the dead-letter destination accepts the copy or the job must give up.
+func (j *job) storeDeadLetter(ctx, work context.Context, headers map[string]string) bool {
 	for {
 		err := j.forward(ctx, work, DeadLetter, shrink(headers))
 		if !errors.Is(err, ErrTooLarge) {

@@ -111,7 +111,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			crashed, unmark := markIsolatedRun(ctx, h.client, &e)
 			defer unmark()
 			if a.declined = ctx.Err() != nil; crashed {
-				a.convict()
+				a.confirmCrash()
 			}
 			if a.declined {
 				return warifu.Completion{}, warifu.Retryable(errCrashed)

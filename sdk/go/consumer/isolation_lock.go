@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// gate lets an attempt that is suspected of crashing the worker run alone, so that a crash can be
+// isolationLock lets an attempt that is suspected of crashing the worker run alone, so that a crash can be
 // blamed on it. Normal attempts share the lock, and a suspect holds it exclusively. Unlike a
 // sync.RWMutex, it waits for a holder only up to a limit, because a handler can hang.
-type gate struct {
+type isolationLock struct {
 	turn chan struct{} // a semaphore, held by the attempt that runs alone
 
 	mu       sync.Mutex
@@ -24,26 +24,28 @@ type cohort struct {
 	drained chan struct{} // created by drain; closed when size reaches 0
 }
 
-func newGate() *gate { return &gate{turn: make(chan struct{}, 1), running: &cohort{}} }
+func newIsolationLock() *isolationLock {
+	return &isolationLock{turn: make(chan struct{}, 1), running: &cohort{}}
+}
 
 // enter waits until no attempt wants to run alone, or ctx ends.
-func (g *gate) enter(ctx context.Context) (leave func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for g.wanted > 0 && ctx.Err() == nil {
-		reopened := g.reopened
-		g.mu.Unlock()
+func (l *isolationLock) enter(ctx context.Context) (leave func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.wanted > 0 && ctx.Err() == nil {
+		reopened := l.reopened
+		l.mu.Unlock()
 		select {
 		case <-reopened:
 		case <-ctx.Done():
 		}
-		g.mu.Lock()
+		l.mu.Lock()
 	}
-	c := g.running
+	c := l.running
 	c.size++
 	return func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
+		l.mu.Lock()
+		defer l.mu.Unlock()
 		if c.size--; c.size == 0 && c.drained != nil {
 			close(c.drained)
 		}
@@ -53,22 +55,22 @@ func (g *gate) enter(ctx context.Context) (leave func()) {
 // enterAlone acquires the lock exclusively. After earlier suspects have had their turn, it waits
 // for the running attempts to leave, and then keeps others out. The time limit applies to each of
 // these two phases. It returns early if ctx ends.
-func (g *gate) enterAlone(ctx context.Context, limit time.Duration) (leave func()) {
-	g.want(1)
+func (l *isolationLock) enterAlone(ctx context.Context, limit time.Duration) (leave func()) {
+	l.want(1)
 	select {
-	case g.turn <- struct{}{}:
+	case l.turn <- struct{}{}:
 	case <-ctx.Done():
-		g.want(-1)
+		l.want(-1)
 		return func() {}
 	}
 	select {
-	case <-g.drain():
+	case <-l.drain():
 	case <-time.After(limit):
 	case <-ctx.Done():
 	}
 	reopen := sync.OnceFunc(func() {
-		<-g.turn
-		g.want(-1)
+		<-l.turn
+		l.want(-1)
 	})
 	timer := time.AfterFunc(limit, reopen)
 	return func() {
@@ -77,24 +79,24 @@ func (g *gate) enterAlone(ctx context.Context, limit time.Duration) (leave func(
 	}
 }
 
-func (g *gate) want(delta int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.wanted == 0 {
-		g.reopened = make(chan struct{})
+func (l *isolationLock) want(delta int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.wanted == 0 {
+		l.reopened = make(chan struct{})
 	}
-	if g.wanted += delta; g.wanted == 0 {
-		close(g.reopened)
+	if l.wanted += delta; l.wanted == 0 {
+		close(l.reopened)
 	}
 }
 
 // drain returns a channel that is closed when the running attempts have left. It starts a new
 // cohort, so that a hung attempt delays only one isolated run.
-func (g *gate) drain() <-chan struct{} {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	c := g.running
-	g.running, c.drained = &cohort{}, make(chan struct{})
+func (l *isolationLock) drain() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.running
+	l.running, c.drained = &cohort{}, make(chan struct{})
 	if c.size == 0 {
 		close(c.drained)
 	}

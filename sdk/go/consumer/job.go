@@ -48,7 +48,7 @@ func (j *job) run(ctx, work context.Context) {
 	switch {
 	case settled || !atLimit(j.Count, j.Limit):
 	case j.DeadLetters:
-		settled = j.keep(ctx, work)
+		settled = j.putBack(ctx, work)
 	case j.renewable:
 		settled = j.park(ctx, work, ReasonDeliveryLimit, errDeliveryLimit)
 	}
@@ -70,7 +70,7 @@ func (j *job) run(ctx, work context.Context) {
 func (j *job) process(ctx, work context.Context) bool {
 	if j.DeadLetters && !j.replay.selects(j.Delivery) {
 		j.awaitTurnBriefly(work)
-		return j.keep(ctx, work)
+		return j.putBack(ctx, work)
 	}
 	if callOr(j, "Skip", j.cfg.Skip, false) {
 		j.stats.skipped.Add(1)

@@ -22,10 +22,10 @@ import (
 // To change its digest, see [Envelope.MigrationDigests].
 type Envelope struct {
 	scheme string
-	open   func(*Message) (opened, error)
+	open   func(*Message) (parsedEnvelope, error)
 }
 
-type opened struct {
+type parsedEnvelope struct {
 	id, time   string
 	attributes []string // the part of the envelope that the digest covers
 	inner      Message
@@ -33,16 +33,16 @@ type opened struct {
 
 // ID returns the event ID that the envelope carries.
 func (e Envelope) ID(m *Message) (string, error) {
-	o, err := e.open(m)
+	parsed, err := e.open(m)
 	switch {
 	case err != nil:
 		return "", err
-	case o.id == "":
+	case parsed.id == "":
 		return "", errors.New("the message has no envelope ID, as with SNS raw message delivery; read the ID from the payload with InnerID")
-	case strings.ContainsRune(o.id, utf8.RuneError): // decoding turns invalid text into U+FFFD, which would merge IDs
+	case strings.ContainsRune(parsed.id, utf8.RuneError): // decoding turns invalid text into U+FFFD, which would merge IDs
 		return "", errors.New("the envelope's ID is not valid Unicode")
 	}
-	return o.id, nil
+	return parsed.id, nil
 }
 
 // InnerID returns an IDSource that unwraps a message and reads the ID from its payload with the
@@ -60,11 +60,11 @@ func (e Envelope) InnerID(source IDSource) IDSource {
 
 // Unwrap returns a copy of m whose Body is the payload. SNS message attributes become headers.
 func (e Envelope) Unwrap(m *Message) (*Message, error) {
-	o, err := e.open(m)
+	parsed, err := e.open(m)
 	if err != nil {
 		return nil, err
 	}
-	return &o.inner, nil
+	return &parsed.inner, nil
 }
 
 // wholeDocument is a digest scheme that is used only to canonicalize JSON payloads. Its
@@ -74,18 +74,18 @@ var wholeDocument, _ = digest.New(digest.Config{Schema: "payload", Version: 1})
 // Digests returns a digest that ignores delivery metadata. It also ignores the member order
 // and white space of a JSON payload. Integers of any size stay exact.
 func (e Envelope) Digests(m *Message) ([]warifu.Digest, error) {
-	o, err := e.open(m)
+	parsed, err := e.open(m)
 	if err != nil {
 		return nil, err
 	}
-	payload, err := wholeDocument.CanonicalLossless(o.inner.Body)
+	payload, err := wholeDocument.CanonicalLossless(parsed.inner.Body)
 	if err != nil {
-		payload = o.inner.Body
+		payload = parsed.inner.Body
 	}
 	if string(payload) == "null" { // serializers either omit an absent payload or write null
 		payload = nil
 	}
-	sum := digest.Raw(append([]byte(digest.Key(o.attributes...)), payload...))
+	sum := digest.Raw(append([]byte(digest.Key(parsed.attributes...)), payload...))
 	return []warifu.Digest{{Scheme: e.scheme, Value: sum.Value}}, nil
 }
 
@@ -103,11 +103,11 @@ func (e Envelope) MigrationDigests(m *Message) ([]warifu.Digest, error) {
 
 // Time returns the envelope's time, or the zero time if it has none.
 func (e Envelope) Time(m *Message) (time.Time, error) {
-	o, err := e.open(m)
+	parsed, err := e.open(m)
 	if err != nil {
 		return time.Time{}, err
 	}
-	return parseEventTime(o.time, "the envelope's time")
+	return parseEventTime(parsed.time, "the envelope's time")
 }
 
 // HeaderTime returns a Config.Time that reads an RFC 3339 header, such as [HeaderEventTime].

@@ -11,35 +11,35 @@ import (
 // "Timestamp", and the digest from "Message". With SNS raw message delivery the digest is the same,
 // but there is no time or ID, so read the ID from the payload with [Envelope.InnerID].
 func SNS() Envelope {
-	return Envelope{"sns-sha256.v1", func(m *Message) (opened, error) {
-		o, _ := openSNS(m, jsonptr.ParseObject(m.Body))
-		return o, nil
+	return Envelope{"sns-sha256.v1", func(m *Message) (parsedEnvelope, error) {
+		parsed, _ := openSNS(m, jsonptr.ParseObject(m.Body))
+		return parsed, nil
 	}}
 }
 
 // openSNS unwraps an SNS notification, and returns any other message unchanged.
-func openSNS(m *Message, body jsonptr.Object) (o opened, wrapped bool) {
-	o.inner = *m
+func openSNS(m *Message, body jsonptr.Object) (parsed parsedEnvelope, wrapped bool) {
+	parsed.inner = *m
 	if body.Text("Type") != "Notification" || body.Text("TopicArn") == "" || !body.IsString("Message") {
-		return o, false
+		return parsed, false
 	}
-	o.id, o.time = body.Text("MessageId"), body.Text("Timestamp")
-	o.inner.Body, o.inner.Headers = []byte(body.Text("Message")), map[string]string{}
-	maps.Copy(o.inner.Headers, m.Headers)
+	parsed.id, parsed.time = body.Text("MessageId"), body.Text("Timestamp")
+	parsed.inner.Body, parsed.inner.Headers = []byte(body.Text("Message")), map[string]string{}
+	maps.Copy(parsed.inner.Headers, m.Headers)
 	for name, attribute := range jsonptr.ParseObject(body["MessageAttributes"]) {
-		o.inner.Headers[name] = jsonptr.ParseObject(attribute).Text("Value")
+		parsed.inner.Headers[name] = jsonptr.ParseObject(attribute).Text("Value")
 	}
-	return o, true
+	return parsed, true
 }
 
 // withoutSNS removes an SNS envelope, if there is one, and parses the remaining body.
 func withoutSNS(m *Message) (Message, jsonptr.Object) {
 	body := jsonptr.ParseObject(m.Body)
-	o, wrapped := openSNS(m, body)
+	parsed, wrapped := openSNS(m, body)
 	if wrapped {
-		body = jsonptr.ParseObject(o.inner.Body)
+		body = jsonptr.ParseObject(parsed.inner.Body)
 	}
-	return o.inner, body
+	return parsed.inner, body
 }
 
 // EventBridge reads Amazon EventBridge events, which may be wrapped in an SNS notification. It
@@ -49,13 +49,13 @@ func withoutSNS(m *Message) (Message, jsonptr.Object) {
 // EventBridge archive keeps its digest. Its "id" may change, so to deduplicate it, read the ID from
 // the payload with [Envelope.InnerID].
 func EventBridge() Envelope {
-	return Envelope{"eventbridge-sha256.v1", func(m *Message) (opened, error) {
+	return Envelope{"eventbridge-sha256.v1", func(m *Message) (parsedEnvelope, error) {
 		inner, body := withoutSNS(m)
 		if !body.IsString("source") || !body.IsString("detail-type") || body["detail"] == nil {
-			return opened{}, errors.New("the body is not an EventBridge event with source, detail-type and detail; make the rule send the whole event")
+			return parsedEnvelope{}, errors.New("the body is not an EventBridge event with source, detail-type and detail; make the rule send the whole event")
 		}
 		inner.Body = body["detail"]
 		attributes := []string{body.Text("account"), body.Text("source"), body.Text("detail-type")}
-		return opened{body.Text("id"), body.Text("time"), attributes, inner}, nil
+		return parsedEnvelope{body.Text("id"), body.Text("time"), attributes, inner}, nil
 	}}
 }

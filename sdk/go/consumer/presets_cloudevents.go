@@ -21,7 +21,7 @@ import (
 // event has the same ID and digest in either mode.
 func CloudEvents() Envelope { return Envelope{"cloudevents-sha256.v1", openCloudEvent} }
 
-func openCloudEvent(m *Message) (o opened, err error) {
+func openCloudEvent(m *Message) (parsed parsedEnvelope, err error) {
 	inner, body := withoutSNS(m)
 	attribute := binaryAttributes(&inner)
 	// The event is structured if it has no CloudEvents headers, or if they only repeat the body's
@@ -32,20 +32,20 @@ func openCloudEvent(m *Message) (o opened, err error) {
 		}
 		attribute = body.Text
 		if inner.Body, err = structuredData(body); err != nil {
-			return opened{}, err
+			return parsedEnvelope{}, err
 		}
 	}
 	for _, name := range []string{"specversion", "id", "source", "type"} {
 		// Decoding turns invalid text into U+FFFD, which could make different IDs equal.
 		if value := attribute(name); value == "" || strings.ContainsRune(value, utf8.RuneError) {
-			return opened{}, fmt.Errorf("the message has no valid CloudEvents attribute %q; send one event per message, in binary or structured JSON mode", name)
+			return parsedEnvelope{}, fmt.Errorf("the message has no valid CloudEvents attribute %q; send one event per message, in binary or structured JSON mode", name)
 		}
 	}
 	id := digest.Key(attribute("source"), attribute("id"))
 	if validate.EventID(id) != nil {
 		id = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(id))) // no clash with unhashed IDs, which start with a digit
 	}
-	return opened{id, attribute("time"), []string{attribute("source"), attribute("type"), attribute("subject")}, inner}, nil
+	return parsedEnvelope{id, attribute("time"), []string{attribute("source"), attribute("type"), attribute("subject")}, inner}, nil
 }
 
 // binaryAttributes returns a function that reads attributes from the CloudEvents headers of a

@@ -78,16 +78,16 @@ func (r *replay) selects(d *Delivery) bool {
 	return !nearLimit(d.Count, d.Limit) && (len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(d.Message.Header(HeaderReason))))
 }
 
-// keep puts an unhandled dead letter back at the end of its queue, since not every broker can skip
+// putBack puts an unhandled dead letter back at the end of its queue, since not every broker can skip
 // a message.
-func (j *job) keep(ctx, work context.Context) bool {
+func (j *job) putBack(ctx, work context.Context) bool {
 	headers := map[string]string{}
 	for _, name := range copyHeaders {
 		if value := j.Message.Header(name); value != "" {
 			headers[name] = value
 		}
 	}
-	if !j.store(ctx, work, headers) {
+	if !j.storeDeadLetter(ctx, work, headers) {
 		return false
 	}
 	j.replay.kept.Add(1)

@@ -91,7 +91,7 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 		j.ran = true
 		j.handlerRuns.Add(1)
 		if j.suspicion != unsuspected {
-			j.suspects.acquit(j.identity.ID)
+			j.suspects.remove(j.identity.ID)
 		}
 	}
 	if a.Result.Applied {

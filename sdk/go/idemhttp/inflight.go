@@ -47,15 +47,15 @@ type handlerRun struct {
 }
 
 func newInFlightGuard(next Backend, wait time.Duration) *inFlightGuard {
-	f := &inFlightGuard{next: next, wait: wait}
-	f.mu.keys = map[string]*activeKey{}
-	return f
+	g := &inFlightGuard{next: next, wait: wait}
+	g.mu.keys = map[string]*activeKey{}
+	return g
 }
 
-func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error) {
-	key := f.enter(e.ID)
-	defer f.exit(e.ID, key)
-	switch last := f.last(key); {
+func (g *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error) {
+	key := g.enter(e.ID)
+	defer g.exit(e.ID, key)
+	switch last := g.last(key); {
 	case last == nil:
 	case last.leaseLost():
 		if last.blocks() {
@@ -66,32 +66,32 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 		// the server. A stalled server could grant the retry's claim after this process had given
 		// up on that claim.
 		start := time.Now()
-		if !last.awaitReturn(ctx, f.wait) {
+		if !last.awaitReturn(ctx, g.wait) {
 			return warifu.Result{}, warifu.ErrInProgress
 		}
-		opts = append(slices.Clip(opts), warifu.WithWait(max(0, f.wait-time.Since(start))))
+		opts = append(slices.Clip(opts), warifu.WithWait(max(0, g.wait-time.Since(start))))
 	}
 	adopted, returned := false, make(chan struct{})
 	defer close(returned)
-	result, err := f.next.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		if g.Fence == 0 { // there is no lease: the backend is transactional, or is failing open
-			if last := f.last(key); last != nil && (last.blocks() || last.wait()) {
+	result, err := g.next.Do(ctx, e, func(ctx context.Context, grant warifu.Grant) (warifu.Completion, error) {
+		if grant.Fence == 0 { // there is no lease: the backend is transactional, or is failing open
+			if last := g.last(key); last != nil && (last.blocks() || last.wait()) {
 				return warifu.Completion{}, warifu.Retryable(warifu.ErrInProgress)
 			}
-			return handler(ctx, g)
+			return handler(ctx, grant)
 		}
-		run, previous := f.start(ctx, key, e.Digests, returned)
+		run, previous := g.start(ctx, key, e.Digests, returned)
 		defer close(run.done)
 		// The previous run may have lost its lease while this claim was in flight. It can then no
 		// longer store its result, so store that result under the new grant instead of running the
 		// handler again.
-		switch tookOver := previous != nil && g.Takeover == warifu.LeaseLapsed; {
+		switch tookOver := previous != nil && grant.Takeover == warifu.LeaseLapsed; {
 		case tookOver && previous.wait():
 			adopted, run.completion, run.err = true, previous.completion, previous.err
 		case tookOver && ctx.Err() != nil:
 			run.err = warifu.Retryable(context.Cause(ctx))
 		default:
-			run.completion, run.err = handler(ctx, g)
+			run.completion, run.err = handler(ctx, grant)
 		}
 		run.final = run.err == nil || errors.Is(run.err, warifu.ErrRejected)
 		return run.completion, run.err
@@ -102,41 +102,41 @@ func (f *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 	return result, err
 }
 
-func (f *inFlightGuard) enter(id string) *activeKey {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	key := f.mu.keys[id]
+func (g *inFlightGuard) enter(id string) *activeKey {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	key := g.mu.keys[id]
 	if key == nil {
 		key = &activeKey{}
-		f.mu.keys[id] = key
+		g.mu.keys[id] = key
 	}
 	key.calls++
 	return key
 }
 
-func (f *inFlightGuard) exit(id string, key *activeKey) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (g *inFlightGuard) exit(id string, key *activeKey) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	if key.calls--; key.calls == 0 {
-		delete(f.mu.keys, id)
+		delete(g.mu.keys, id)
 	}
 }
 
-func (f *inFlightGuard) last(key *activeKey) *handlerRun {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (g *inFlightGuard) last(key *activeKey) *handlerRun {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	return key.last
 }
 
-func (f *inFlightGuard) start(ctx context.Context, key *activeKey, digests []warifu.Digest, returned <-chan struct{}) (run, previous *handlerRun) {
+func (g *inFlightGuard) start(ctx context.Context, key *activeKey, digests []warifu.Digest, returned <-chan struct{}) (run, previous *handlerRun) {
 	run = &handlerRun{
 		digests: digests, returned: returned,
 		leaseLost: func() bool { return errors.Is(context.Cause(ctx), warifu.ErrLeaseLost) },
 		deadline:  sync.OnceValue(func() time.Time { return time.Now().Add(overdueMax) }),
 		done:      make(chan struct{}),
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	previous, key.last = key.last, run
 	return run, previous
 }

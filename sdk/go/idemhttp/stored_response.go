@@ -134,31 +134,31 @@ type replay struct {
 // readStored decodes a stored response. A result from another source, such as an operator who
 // resolved the event, has no status or headers.
 func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
-	p := replay{header: http.Header{}, body: s.Body, omitted: s.Omitted}
-	if _, ok := s.Metadata[metaSum]; ok && p.omitted == warifu.NotOmitted {
-		p.omitted = warifu.TooLarge
+	stored := replay{header: http.Header{}, body: s.Body, omitted: s.Omitted}
+	if _, ok := s.Metadata[metaSum]; ok && stored.omitted == warifu.NotOmitted {
+		stored.omitted = warifu.TooLarge
 	}
-	if p.omitted != warifu.NotOmitted {
-		p.body = nil
+	if stored.omitted != warifu.NotOmitted {
+		stored.body = nil
 	}
 	status, ok := s.Metadata[metaStatus]
 	if !ok {
-		return p, nil
+		return stored, nil
 	}
 	lines, err := url.ParseQuery(s.Metadata[metaHeader])
 	if err != nil {
-		return p, fmt.Errorf("read stored header: %w", err)
+		return stored, fmt.Errorf("read stored header: %w", err)
 	}
-	if p.status, err = strconv.Atoi(status); err != nil || p.status < 200 || p.status > 999 {
-		return p, fmt.Errorf("read stored status %q: out of range", status)
+	if stored.status, err = strconv.Atoi(status); err != nil || stored.status < 200 || stored.status > 999 {
+		return stored, fmt.Errorf("read stored status %q: out of range", status)
 	}
-	p.header = m.storableHeaders(http.Header(lines)) // the deny list may have grown since the response was stored
+	stored.header = m.storableHeaders(http.Header(lines)) // the deny list may have grown since the response was stored
 	if at, ok := s.Metadata[metaExpires]; ok {
-		if p.expires, err = time.Parse(time.RFC3339, at); err != nil {
-			return p, fmt.Errorf("read stored expiry: %w", err)
+		if stored.expires, err = time.Parse(time.RFC3339, at); err != nil {
+			return stored, fmt.Errorf("read stored expiry: %w", err)
 		}
 	}
-	return p, nil
+	return stored, nil
 }
 
 // bodyHeaders describe the body, so a replay without its body omits them.

@@ -74,7 +74,7 @@ type Receiver struct {
 
 // NewReceiver returns a Receiver, or an error that lists the invalid settings in c.
 func NewReceiver(c ReceiverConfig) (*Receiver, error) {
-	v := &Receiver{errorLog: cmp.Or(c.Logger, slog.Default())}
+	rc := &Receiver{errorLog: cmp.Or(c.Logger, slog.Default())}
 	if c.Webhook != nil {
 		if err := c.Webhook.check(); err != nil {
 			return nil, fmt.Errorf("idemhttp: receiver: %w", err)
@@ -87,7 +87,7 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 			c.Fingerprint = IDOnly()
 		}
 	}
-	v.defaultFingerprint = c.Fingerprint.unset()
+	rc.defaultFingerprint = c.Fingerprint.unset()
 	filled := Config{
 		Backend: c.Backend, Consumer: c.Consumer, Key: c.ID, Fingerprint: c.Fingerprint, Lease: c.Lease,
 		RequestBytesMax: c.RequestBytesMax, ProblemBase: c.ProblemBase, Logger: c.Logger,
@@ -111,33 +111,33 @@ func NewReceiver(c ReceiverConfig) (*Receiver, error) {
 		return nil, fmt.Errorf("idemhttp: receiver: %w", err)
 	}
 	c.Backend = newInFlightGuard(c.Backend, 0)
-	v.cfg = c
-	return v, nil
+	rc.cfg = c
+	return rc, nil
 }
 
 // ServeHTTP handles one delivery.
-func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
 		w.WriteHeader(http.StatusMethodNotAllowed)
 		return
 	}
-	d, event, p, err := v.identify(w, r)
+	d, event, p, err := rc.identify(w, r)
 	if p != nil {
 		if p == &internal {
-			v.logFailure(r.Context(), p, err)
+			rc.logFailure(r.Context(), p, err)
 		}
-		v.writeProblem(w, p, d.ID, err, 0)
+		rc.writeProblem(w, p, d.ID, err, 0)
 		return
 	}
 	ctx, begin, end := detachContext(r)
 	defer end()
 	ran, differs := false, false
 	var opts []warifu.ClaimOption
-	if v.cfg.Lease > 0 {
-		opts = append(opts, warifu.WithLease(v.cfg.Lease))
+	if rc.cfg.Lease > 0 {
+		opts = append(opts, warifu.WithLease(rc.cfg.Lease))
 	}
-	result, err := doRelaxed(ctx, v.cfg.Backend, event, &differs, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+	result, err := doRelaxed(ctx, rc.cfg.Backend, event, &differs, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if !ran && !begin() {
 			return warifu.Completion{}, warifu.Retryable(context.Cause(r.Context()))
 		}
@@ -147,7 +147,7 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if differs {
 			done.Metadata = map[string]string{metaBodyVaries: "true"}
 		}
-		return done, v.cfg.Handle(ctx, d)
+		return done, rc.cfg.Handle(ctx, d)
 	}, opts)
 	if differs && result.Replayed && result.Metadata[metaBodyVaries] == "" {
 		result, err = warifu.Result{}, warifu.ErrMismatch
@@ -162,51 +162,51 @@ func (v *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p = &unavailable
 		}
 	}
-	v.logFailure(ctx, p, err)
-	v.writeProblem(w, p, d.ID, nil, retryAfter)
+	rc.logFailure(ctx, p, err)
+	rc.writeProblem(w, p, d.ID, nil, retryAfter)
 }
 
-func (v *Receiver) logFailure(ctx context.Context, p *problem, err error) {
-	logger := v.cfg.Logger
+func (rc *Receiver) logFailure(ctx context.Context, p *problem, err error) {
+	logger := rc.cfg.Logger
 	if p == &internal {
-		logger = v.errorLog
+		logger = rc.errorLog
 	}
-	logger.WarnContext(ctx, "idemhttp: webhook delivery was not accepted", "consumer", v.cfg.Consumer, "problem", p.slug, "error", err)
+	logger.WarnContext(ctx, "idemhttp: webhook delivery was not accepted", "consumer", rc.cfg.Consumer, "problem", p.slug, "error", err)
 }
 
 // identify reads the body, authenticates the sender and builds the delivery's event.
-func (v *Receiver) identify(w http.ResponseWriter, r *http.Request) (Delivery, warifu.Event, *problem, error) {
+func (rc *Receiver) identify(w http.ResponseWriter, r *http.Request) (Delivery, warifu.Event, *problem, error) {
 	d := Delivery{Header: r.Header}
 	none := warifu.Event{}
-	body, p, err := readBody(w, r, v.cfg.RequestBytesMax)
+	body, p, err := readBody(w, r, rc.cfg.RequestBytesMax)
 	if p != nil {
 		return d, none, p, err
 	}
 	d.Body = body
-	if d.Sender, err = v.cfg.Sender(r, body); err != nil || d.Sender == "" {
-		v.cfg.Logger.WarnContext(r.Context(), "idemhttp: webhook sender could not be identified", "error", err)
+	if d.Sender, err = rc.cfg.Sender(r, body); err != nil || d.Sender == "" {
+		rc.cfg.Logger.WarnContext(r.Context(), "idemhttp: webhook sender could not be identified", "error", err)
 		return d, none, &callerUnknown, nil
 	}
-	if d.ID, err = v.cfg.ID.extract(r, body); err != nil {
+	if d.ID, err = rc.cfg.ID.extract(r, body); err != nil {
 		return d, none, keyProblem(err), err
 	}
-	content, err := v.cfg.Fingerprint.Content(r, body)
+	content, err := rc.cfg.Fingerprint.Content(r, body)
 	if err != nil {
 		return d, none, &bodyInvalid, err
 	}
-	digests := []warifu.Digest{requestDigest(v.cfg.Fingerprint.Scheme, "", "", content)}
-	if v.defaultFingerprint {
+	digests := []warifu.Digest{requestDigest(rc.cfg.Fingerprint.Scheme, "", "", content)}
+	if rc.defaultFingerprint {
 		digests = append(digests, requestDigest(schemeIDOnly, "", "", nil))
 	}
-	return d, warifu.Event{Consumer: v.cfg.Consumer, ID: EventID(d.Sender, "", "", d.ID), Digests: digests}, nil, nil
+	return d, warifu.Event{Consumer: rc.cfg.Consumer, ID: EventID(d.Sender, "", "", d.ID), Digests: digests}, nil, nil
 }
 
-func (v *Receiver) writeProblem(w http.ResponseWriter, p *problem, id string, cause error, retryAfter time.Duration) {
+func (rc *Receiver) writeProblem(w http.ResponseWriter, p *problem, id string, cause error, retryAfter time.Duration) {
 	detail := ""
 	if cause != nil && p != &internal {
 		detail = cause.Error()
 	}
-	d := p.document(v.cfg.ProblemBase, false, detail)
+	d := p.document(rc.cfg.ProblemBase, false, detail)
 	no := false
 	d.ID, d.Accepted = id, &no
 	p.write(w, &d, retryAfter)

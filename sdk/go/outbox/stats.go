@@ -23,15 +23,15 @@ type counters struct {
 }
 
 func (c *counters) add(results []publishResult, recorded map[string]bool) {
-	for _, m := range results {
+	for _, result := range results {
 		switch {
-		case !recorded[m.ID]:
+		case !recorded[result.ID]:
 			c.lost.Add(1)
-		case m.State == stateSent:
+		case result.State == stateSent:
 			c.sent.Add(1)
-		case m.State == stateParked:
+		case result.State == stateParked:
 			c.parked.Add(1)
-		case !m.Uncounted:
+		case !result.Uncounted:
 			c.refused.Add(1)
 		}
 	}

@@ -51,9 +51,9 @@ type effects struct {
 
 // nextEffects counts a request and combines the faults that apply to it. It stops at the first
 // fault that makes the server unreachable.
-func (l *Link) nextEffects(c Call) (f effects) {
+func (l *Link) nextEffects(c Call) (e effects) {
 	if l == nil {
-		return f
+		return e
 	}
 	l.requests[c].Add(1)
 	l.mu.Lock()
@@ -63,28 +63,28 @@ func (l *Link) nextEffects(c Call) (f effects) {
 		if !fault.hit(c) {
 			continue
 		}
-		f.unreachable, f.lost, f.delay = fault.unreachable, f.lost || fault.lost, f.delay+fault.delay
-		if f.unreachable {
-			return f
+		e.unreachable, e.lost, e.delay = fault.unreachable, e.lost || fault.lost, e.delay+fault.delay
+		if e.unreachable {
+			return e
 		}
 	}
 	next := l.outer.nextEffects(c)
-	return effects{next.unreachable, f.lost || next.lost, f.delay + next.delay}
+	return effects{next.unreachable, e.lost || next.lost, e.delay + next.delay}
 }
 
 type linkTransport struct{ link *Link }
 
 func (l linkTransport) NewClientStream(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-	f := l.link.nextEffects(callKinds[spec.Procedure])
+	e := l.link.nextEffects(callKinds[spec.Procedure])
 	p := l.link.server.running.Load()
-	if f.unreachable || p == nil {
+	if e.unreachable || p == nil {
 		return nil, dialError()
 	}
 	inner, err := p.transport.NewClientStream(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
-	return &stream{ClientStream: inner, ctx: ctx, process: p, effects: f}, nil
+	return &stream{ClientStream: inner, ctx: ctx, process: p, effects: e}, nil
 }
 
 // stream wraps one request to delay or drop its response.

@@ -17,19 +17,19 @@ func encodeClaim(c *warifu.Claim, err error) response {
 	if err != nil {
 		return encodeError(err)
 	}
-	a := response{"decision": c.Decision.String(), "accepted": c.Accepted, "local": c.Local}
+	resp := response{"decision": c.Decision.String(), "accepted": c.Accepted, "local": c.Local}
 	switch c.Decision {
 	case warifu.Granted:
 		g := &c.Grant
-		a["fence"], a["attempt"] = strconv.FormatInt(g.Fence, 10), g.Attempt
-		a["takeover"], a["recorded"] = g.Takeover.String(), g.Recorded
+		resp["fence"], resp["attempt"] = strconv.FormatInt(g.Fence, 10), g.Attempt
+		resp["takeover"], resp["recorded"] = g.Takeover.String(), g.Recorded
 	case warifu.Duplicate:
-		a["own_attempt"], a["stored"], a["expires_at_ms"] = c.OwnAttempt, encodeStored(&c.Stored), encodeTime(c.ExpiresAt)
+		resp["own_attempt"], resp["stored"], resp["expires_at_ms"] = c.OwnAttempt, encodeStored(&c.Stored), encodeTime(c.ExpiresAt)
 	case warifu.InProgress, warifu.InDoubt:
-		a["retry_after"] = c.RetryAfter > 0
+		resp["retry_after"] = c.RetryAfter > 0
 	case warifu.Undecided, warifu.Mismatch, warifu.TooOld, warifu.Unprotected:
 	}
-	return a
+	return resp
 }
 
 func encodeStored(s *warifu.Stored) response {
@@ -42,16 +42,16 @@ func encodeStored(s *warifu.Stored) response {
 }
 
 func encodeRecord(r *warifu.Record) response {
-	a := response{
+	resp := response{
 		"state": r.State.String(), "attempt_id": r.AttemptID, "attempt": r.Attempt, "fence": strconv.FormatInt(r.Fence, 10),
 		"takeover": r.Takeover.String(), "schemes": append([]string{}, r.DigestSchemes...), "hold": r.Hold,
 		"claimed_at_ms": encodeTime(r.ClaimedAt), "granted_at_ms": encodeTime(r.GrantedAt), "lease_until_ms": encodeTime(r.LeaseUntil),
 		"expires_at_ms": encodeTime(r.ExpiresAt), "event_time_ms": encodeTime(r.EventTime),
 	}
 	if r.State == warifu.StateCompleted {
-		a["stored"] = encodeStored(&r.Stored)
+		resp["stored"] = encodeStored(&r.Stored)
 	}
-	return a
+	return resp
 }
 
 // encodeTime rounds to milliseconds, as protobuf-es does for a JavaScript Date.
@@ -81,9 +81,9 @@ func encodeDoError(ran bool, err error) response {
 			return response{"ran": ran, "decision": decision.String()}
 		}
 	}
-	a := encodeError(err)
-	a["ran"] = ran
-	return a
+	resp := encodeError(err)
+	resp["ran"] = ran
+	return resp
 }
 
 // requestID matches the part of an error message that differs on every call.
@@ -93,18 +93,18 @@ func encodeError(err error) response {
 	if err == nil {
 		return response{}
 	}
-	a := response{"error": "OTHER"}
+	resp := response{"error": "OTHER"}
 	for name, kind := range errorKinds {
 		if errors.Is(err, kind) {
-			a["error"] = name
+			resp["error"] = name
 		}
 	}
 	failed, ok := errors.AsType[*warifu.Error](err)
 	if !ok {
 		return response{"error": err.Error()}
 	}
-	a["message"] = requestID.ReplaceAllString(err.Error(), "")
-	a["code"], a["reason"], a["field"], a["limit"] = failed.Code, failed.Reason, failed.Field, failed.Limit
-	a["state"], a["not_applied"] = failed.State.String(), failed.NotApplied
-	return a
+	resp["message"] = requestID.ReplaceAllString(err.Error(), "")
+	resp["code"], resp["reason"], resp["field"], resp["limit"] = failed.Code, failed.Reason, failed.Field, failed.Limit
+	resp["state"], resp["not_applied"] = failed.State.String(), failed.NotApplied
+	return resp
 }

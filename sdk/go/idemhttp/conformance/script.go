@@ -53,50 +53,50 @@ type instructions struct {
 const panicAfterResponse = "after the response"
 
 func parseInstructions(header http.Header) (instructions, error) {
-	var o instructions
+	var instr instructions
 	text := header.Get("X-Script")
 	if text == "" {
 		text = "{}"
 	}
 	d := json.NewDecoder(strings.NewReader(text))
 	d.DisallowUnknownFields()
-	if err := d.Decode(&o); err != nil {
-		return o, err
+	if err := d.Decode(&instr); err != nil {
+		return instr, err
 	}
-	if o.Status == 0 {
-		o.Status = http.StatusOK
+	if instr.Status == 0 {
+		instr.Status = http.StatusOK
 	}
-	return o, nil
+	return instr, nil
 }
 
 // serve writes the scripted response and returns 0, or returns an HTTP status for the caller to
 // raise as an error.
-func (h *script) serve(w http.ResponseWriter, r *http.Request) int {
-	o, err := parseInstructions(r.Header)
+func (s *script) serve(w http.ResponseWriter, r *http.Request) int {
+	instr, err := parseInstructions(r.Header)
 	body, readErr := io.ReadAll(r.Body)
 	if err = errors.Join(err, readErr); err != nil {
 		http.Error(w, err.Error(), http.StatusNotImplemented)
 		return 0
 	}
-	run := h.count(r.Header.Get("X-Account") + " " + r.URL.Path)
-	if !o.Flush {
-		h.awaitGate(o.Gate)
+	run := s.count(r.Header.Get("X-Account") + " " + r.URL.Path)
+	if !instr.Flush {
+		s.awaitGate(instr.Gate)
 	}
-	if o.Release {
+	if instr.Release {
 		idemhttp.Release(r.Context())
 	}
-	if o.Fail {
+	if instr.Fail {
 		idemhttp.Fail(r.Context(), errors.New("told to"))
 	}
-	if o.Error != 0 {
-		return o.Error
+	if instr.Error != 0 {
+		return instr.Error
 	}
-	parts := o.Parts
-	if o.Body != "" {
-		parts = append(parts, strings.Repeat(o.Body, max(o.Repeat, 1)))
+	parts := instr.Parts
+	if instr.Body != "" {
+		parts = append(parts, strings.Repeat(instr.Body, max(instr.Repeat, 1)))
 	}
-	h.write(w, &o, parts, strings.NewReplacer("{run}", strconv.Itoa(run), "{body}", string(body), "{encodings}", r.Header.Get("Accept-Encoding")))
-	if o.Throw == "after" {
+	s.write(w, &instr, parts, strings.NewReplacer("{run}", strconv.Itoa(run), "{body}", string(body), "{encodings}", r.Header.Get("Accept-Encoding")))
+	if instr.Throw == "after" {
 		panic(panicAfterResponse)
 	}
 	return 0
@@ -110,41 +110,41 @@ func compress(text string) string {
 	return b.String()
 }
 
-func (h *script) write(w http.ResponseWriter, o *instructions, parts []string, fill *strings.Replacer) {
+func (s *script) write(w http.ResponseWriter, instr *instructions, parts []string, fill *strings.Replacer) {
 	length := 0
 	for i := range parts {
 		parts[i] = fill.Replace(parts[i])
-		if o.Gzip {
+		if instr.Gzip {
 			parts[i] = compress(parts[i])
 			w.Header().Set("Content-Encoding", "gzip")
 		}
 		length += len(parts[i])
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	for name, values := range o.Headers {
+	for name, values := range instr.Headers {
 		w.Header()[http.CanonicalHeaderKey(name)] = values
 	}
-	if o.Declare {
+	if instr.Declare {
 		w.Header().Set("Content-Length", strconv.Itoa(length))
 	}
-	w.WriteHeader(o.Status)
+	w.WriteHeader(instr.Status)
 	for i, p := range parts {
 		_, _ = io.WriteString(w, p)
-		if i == 0 && o.Flush {
+		if i == 0 && instr.Flush {
 			_ = http.NewResponseController(w).Flush()
-			h.awaitGate(o.Gate)
+			s.awaitGate(instr.Gate)
 		}
 	}
 }
 
 // deliver is the scripted handler for webhook deliveries.
-func (h *script) deliver(_ context.Context, d idemhttp.Delivery) error {
-	o, err := parseInstructions(d.Header)
+func (s *script) deliver(_ context.Context, d idemhttp.Delivery) error {
+	instr, err := parseInstructions(d.Header)
 	if err != nil {
 		return err
 	}
-	h.awaitGate(o.Gate)
-	switch o.Throw {
+	s.awaitGate(instr.Gate)
+	switch instr.Throw {
 	case "":
 		return nil
 	case "reject":
@@ -155,39 +155,39 @@ func (h *script) deliver(_ context.Context, d idemhttp.Delivery) error {
 	return errors.New("told to")
 }
 
-func (h *script) count(name string) int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.runs[name]++
-	return h.runs[name]
+func (s *script) count(name string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.runs[name]++
+	return s.runs[name]
 }
 
 type gate struct{ entered, opened chan struct{} }
 
-func (h *script) gate(name string) *gate {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.gates[name] == nil {
-		h.gates[name] = &gate{make(chan struct{}), make(chan struct{})}
+func (s *script) gate(name string) *gate {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.gates[name] == nil {
+		s.gates[name] = &gate{make(chan struct{}), make(chan struct{})}
 	}
-	return h.gates[name]
+	return s.gates[name]
 }
 
 // awaitGate blocks until the gate opens. Only one handler may use each gate.
-func (h *script) awaitGate(name string) {
+func (s *script) awaitGate(name string) {
 	if name == "" {
 		return
 	}
-	g := h.gate(name)
+	g := s.gate(name)
 	close(g.entered)
 	<-g.opened
 }
 
 // entered responds once a handler is waiting at the gate.
-func (h *script) entered(_ http.ResponseWriter, r *http.Request) {
-	<-h.gate(r.URL.Query().Get("gate")).entered
+func (s *script) entered(_ http.ResponseWriter, r *http.Request) {
+	<-s.gate(r.URL.Query().Get("gate")).entered
 }
 
-func (h *script) open(_ http.ResponseWriter, r *http.Request) {
-	close(h.gate(r.URL.Query().Get("gate")).opened)
+func (s *script) open(_ http.ResponseWriter, r *http.Request) {
+	close(s.gate(r.URL.Query().Get("gate")).opened)
 }

@@ -77,9 +77,9 @@ func New[T any](bytesMax int64, clock func() time.Time) (*Cache[T], error) {
 		return nil, errors.Join(errs...)
 	}
 	structBytes := int64(reflect.TypeFor[entry[T]]().Size()) //nolint:gosec // the size of a struct fits
-	m := &Cache[T]{bytesMax: bytesMax, entryBytes: structBytes + slotBytes + roundBytes, clock: clock, start: clock()}
-	m.mu.entries = map[Key]*entry[T]{}
-	return m, nil
+	c := &Cache[T]{bytesMax: bytesMax, entryBytes: structBytes + slotBytes + roundBytes, clock: clock, start: clock()}
+	c.mu.entries = map[Key]*entry[T]{}
+	return c, nil
 }
 
 // Put caches v for ttl. It does not replace an unexpired entry for k, because completions never

@@ -66,9 +66,9 @@ func (t *Table) Add(k Key, attempt string, until time.Time) bool {
 	s := t.shard(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h, known := s.mu.keys[k]
+	l, known := s.mu.keys[k]
 	switch {
-	case known && h.attempt != attempt && !h.expired(now):
+	case known && l.attempt != attempt && !l.expired(now):
 		return false
 	case !known && !s.ensureCapacity(now):
 		t.full.Add(1)
@@ -90,8 +90,8 @@ func (s *shard) ensureCapacity(now time.Time) bool {
 		return false
 	}
 	s.mu.swept = now
-	for k, h := range s.mu.keys {
-		if h.expired(now) {
+	for k, l := range s.mu.keys {
+		if l.expired(now) {
 			delete(s.mu.keys, k)
 		}
 	}
@@ -112,15 +112,15 @@ func (t *Table) Drop(k Key, attempt string) {
 func (t *Table) Held(k Key, now time.Time) (attempt string, left time.Duration, ok bool) {
 	s := t.shard(k)
 	s.mu.Lock()
-	h, known := s.mu.keys[k]
+	l, known := s.mu.keys[k]
 	s.mu.Unlock()
-	if !known || h.expired(now) {
+	if !known || l.expired(now) {
 		return "", 0, false
 	}
-	if !h.until.IsZero() {
-		left = h.until.Sub(now)
+	if !l.until.IsZero() {
+		left = l.until.Sub(now)
 	}
-	return h.attempt, left, true
+	return l.attempt, left, true
 }
 
 // Untracked returns how many Add calls failed because the table was full.
