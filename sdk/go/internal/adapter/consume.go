@@ -1,22 +1,47 @@
+// Package adapter has the helpers that the broker adapters share.
 package adapter
 
 import (
 	"cmp"
+	"fmt"
 	"sync"
 
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// OriginalHeaders returns a copy of headers without those that parking or dead-lettering added.
-func OriginalHeaders[M ~map[string]V, V any](headers M) M {
-	kept := make(M, len(headers))
-	for name, value := range headers {
-		if !consumer.IsCopyHeader(name) {
-			kept[name] = value
-		}
+// Names holds a consumer's queue or topic names: the source that it reads, and the two destinations
+// to which it forwards dead letters and parked messages.
+type Names struct{ Source, DeadLetter, Parking string }
+
+// From returns the queue or topic that a subscription reads.
+func (n Names) From(s consumer.Subscription) string {
+	switch {
+	case s.DeadLetters:
+		return n.DeadLetter
+	case s.Parked:
+		return n.Parking
 	}
-	return kept
+	return n.Source
 }
+
+// To returns the name of a destination.
+func (n Names) To(d consumer.Destination) string {
+	if d == consumer.Parking {
+		return n.Parking
+	}
+	return n.DeadLetter
+}
+
+// Check rejects equal names, which would forward messages in a loop.
+func (n Names) Check() error {
+	if n.Source == n.DeadLetter || n.Source == n.Parking || n.DeadLetter == n.Parking {
+		return consumer.ConfigError("the source %q, DeadLetter %q and Parking %q must differ", n.Source, n.DeadLetter, n.Parking)
+	}
+	return nil
+}
+
+// TooLarge marks a forwarding error as a size rejection, so a retry with fewer headers may succeed.
+func TooLarge(err error) error { return fmt.Errorf("%w: %w", consumer.ErrTooLarge, err) }
 
 // assumedDeliveryLimit is how many times a broker is assumed to deliver a message before it drops
 // it. The consumer loop parks a message before that happens. A low guess is safe, because parking
