@@ -1,6 +1,7 @@
 package warifu
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -221,12 +222,8 @@ func newConfig(rawURL string, opts []Option) (config, error) {
 }
 
 func (c *config) fromEnvironment() {
-	if c.url == "" {
-		c.url = os.Getenv(envURL)
-	}
-	if c.apiKey == "" {
-		c.apiKey = os.Getenv(envAPIKey)
-	}
+	c.url = cmp.Or(c.url, os.Getenv(envURL))
+	c.apiKey = cmp.Or(c.apiKey, os.Getenv(envAPIKey))
 	c.apiKey = strings.TrimSpace(c.apiKey) // a key read from a file may end in a newline
 }
 
@@ -239,9 +236,7 @@ func (c *config) setDefaults() {
 	setDefault(&c.batching.Senders, sendersDefault)
 	setDefault(&c.journalBytes, journalDefault)
 	setDefault(&c.closeTimeout, closeDefault)
-	if c.logger == nil {
-		c.logger = slog.New(slog.DiscardHandler)
-	}
+	setDefault(&c.logger, slog.New(slog.DiscardHandler))
 }
 
 func setDefault[T comparable](v *T, d T) {

@@ -1,6 +1,7 @@
 package warifu
 
 import (
+	"cmp"
 	"context"
 
 	"connectrpc.com/connect/v2"
@@ -128,10 +129,7 @@ func (s span) endDo(returned bool) {
 
 // fail marks the span as failed, using only fixed strings and enum names.
 func (s span) fail(e *Error) {
-	text := e.kindText()
-	if text == "" {
-		text = "the caller's context is done"
-	}
+	text := cmp.Or(e.kindText(), "the caller's context is done")
 	kind, code := e.Reason, connect.Code(0)
 	switch {
 	case kind != "":

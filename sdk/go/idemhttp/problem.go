@@ -83,9 +83,8 @@ var errorProblems = []struct {
 // problemForError returns the problem and the retry delay for a failed claim. Unlisted errors (an
 // outage, overload, exceeded quota or database error) give the "unavailable" problem.
 func problemForError(err error) (*problem, time.Duration) {
-	var callErr *warifu.Error
 	retryAfter := time.Duration(0)
-	if errors.As(err, &callErr) {
+	if callErr, ok := errors.AsType[*warifu.Error](err); ok {
 		retryAfter = callErr.RetryAfter
 	}
 	for _, r := range errorProblems {

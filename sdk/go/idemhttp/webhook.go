@@ -207,8 +207,7 @@ func (rc *Receiver) writeProblem(w http.ResponseWriter, p *problem, id string, c
 		detail = cause.Error()
 	}
 	d := p.document(rc.cfg.ProblemBase, false, detail)
-	no := false
-	d.ID, d.Accepted = id, &no
+	d.ID, d.Accepted = id, new(false)
 	p.write(w, &d, retryAfter)
 }
 
@@ -232,12 +231,6 @@ var ErrNoProof = errors.New("the response does not confirm the delivery")
 
 const confirmationBytesMax = 64 << 10
 
-// The JSON paths of the fields in a Receiver's response.
-var (
-	pathID       = []string{"id"}
-	pathAccepted = []string{"accepted"}
-)
-
 // Accepted reports whether resp confirms the delivery with this ID, so that the sender can
 // stop retrying. That requires a 2xx status and a JSON body in which "id" is this ID, as a
 // string, and "accepted" is the boolean true.
@@ -255,14 +248,14 @@ func Accepted(resp *http.Response, id string) (bool, error) {
 	case id == "":
 		return false, fmt.Errorf("%w: the delivery has no ID", ErrNoProof)
 	}
-	idValue, _, err := jsonptr.Lookup(body, pathID)
+	idValue, _, err := jsonptr.Lookup(body, []string{"id"})
 	if err != nil {
 		return false, fmt.Errorf("%w: status %d: %w", ErrNoProof, resp.StatusCode, err)
 	}
 	if text, ok := idValue.(string); !ok || text != id {
 		return false, fmt.Errorf("%w: status %d: id is missing or does not match the delivery", ErrNoProof, resp.StatusCode)
 	}
-	acceptedValue, _, err := jsonptr.Lookup(body, pathAccepted)
+	acceptedValue, _, err := jsonptr.Lookup(body, []string{"accepted"})
 	accepted, ok := acceptedValue.(bool)
 	switch {
 	case err != nil:

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -45,9 +46,7 @@ type Outbox struct {
 // New validates cfg and returns an outbox. It does not access the database or start any
 // goroutines.
 func New(cfg Config) (*Outbox, error) {
-	if cfg.Table == "" {
-		cfg.Table = DefaultTable
-	}
+	cfg.Table = cmp.Or(cfg.Table, DefaultTable)
 	if err := table.Check(cfg.Table); err != nil {
 		return nil, fmt.Errorf("outbox: %w", err)
 	}

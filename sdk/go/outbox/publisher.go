@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"errors"
+	"slices"
 )
 
 // Publisher sends messages to a broker or another destination. The outbox relay calls it and
@@ -55,11 +56,8 @@ func publish(ctx context.Context, p Publisher, messages []Message) []error {
 	if len(errs) == len(messages) {
 		return errs
 	}
-	all := make([]error, len(messages))
-	if len(errs) != 0 {
-		for i := range all {
-			all[i] = errResults
-		}
+	if len(errs) == 0 {
+		return make([]error, len(messages))
 	}
-	return all
+	return slices.Repeat([]error{errResults}, len(messages))
 }

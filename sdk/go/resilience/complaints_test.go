@@ -91,7 +91,7 @@ func TestComplaints(t *testing.T) {
 	seen := map[int]bool{}
 	for _, it := range complaints {
 		seen[it.number] = true
-		t.Run(fmt.Sprintf("%02d %s", it.number, it.right), func(t *testing.T) { //nolint:paralleltest // the clock is one for all
+		t.Run(fmt.Sprintf("%02d %s", it.number, it.right), func(t *testing.T) { // not parallel: the cases share a clock
 			if it.shown == nil && len(it.elsewhere) == 0 {
 				t.Error("is shown nowhere")
 			}

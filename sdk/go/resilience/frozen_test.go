@@ -159,7 +159,7 @@ func mustClaim(t *testing.T, c *warifu.Client, id string) warifu.Claim {
 
 // The clients have two tries, so a frozen server may cost only one.
 //
-//nolint:paralleltest,tparallel // replaces http.DefaultTransport
+// Not parallel, because it replaces http.DefaultTransport.
 func TestFrozenServerCostsOneTry(t *testing.T) {
 	for name, tt := range map[string]struct {
 		protocol                    string
@@ -200,7 +200,7 @@ func TestFrozenServerCostsOneTry(t *testing.T) {
 	}
 }
 
-//nolint:paralleltest // replaces http.DefaultTransport
+// Not parallel, because it replaces http.DefaultTransport.
 func TestAbandonedWaitKeepsItsConnection(t *testing.T) {
 	b := newBalancer(t, "h2")
 	c := b.client(t, true)

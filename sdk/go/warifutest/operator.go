@@ -1,6 +1,7 @@
 package warifutest
 
 import (
+	"cmp"
 	"context"
 
 	"connectrpc.com/connect/v2"
@@ -44,10 +45,7 @@ func (s *Server) Lookup(consumer, id string) warifu.Record {
 // the given completion as the stored result.
 func (s *Server) ResolveDone(consumer, id string, done warifu.Completion) {
 	s.t.Helper()
-	outcome := done.Outcome
-	if outcome == warifu.NoOutcome {
-		outcome = warifu.Succeeded
-	}
+	outcome := cmp.Or(done.Outcome, warifu.Succeeded)
 	s.resolve(consumer, id, warifuv1.Resolution_RESOLUTION_COMPLETE, &warifuv1.Completion{
 		Outcome: warifuv1.Outcome(outcome), Result: done.Body, ContentType: done.ContentType, Metadata: done.Metadata,
 	})

@@ -1,6 +1,7 @@
 package warifutest
 
 import (
+	"slices"
 	"time"
 
 	"github.com/warifu/warifu/server/tenant"
@@ -61,12 +62,7 @@ func (s *Server) Consumer(name string, p Policy) {
 	s.t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	others := s.mu.config.Consumers[:0:0]
-	for _, c := range s.mu.config.Consumers {
-		if c.Name != name {
-			others = append(others, c)
-		}
-	}
+	others := slices.DeleteFunc(slices.Clone(s.mu.config.Consumers), func(c tenant.ConsumerConfig) bool { return c.Name == name })
 	others = append(others, p.config(name))
 	s.mu.config.Consumers = others
 	s.dir.Swap(s.table())

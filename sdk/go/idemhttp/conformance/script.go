@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -54,18 +55,13 @@ const panicAfterResponse = "after the response"
 
 func parseInstructions(header http.Header) (instructions, error) {
 	var instr instructions
-	text := header.Get("X-Script")
-	if text == "" {
-		text = "{}"
-	}
+	text := cmp.Or(header.Get("X-Script"), "{}")
 	d := json.NewDecoder(strings.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&instr); err != nil {
 		return instr, err
 	}
-	if instr.Status == 0 {
-		instr.Status = http.StatusOK
-	}
+	instr.Status = cmp.Or(instr.Status, http.StatusOK)
 	return instr, nil
 }
 

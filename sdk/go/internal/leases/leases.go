@@ -5,6 +5,7 @@ package leases
 import (
 	"errors"
 	"hash/maphash"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -90,11 +91,7 @@ func (s *shard) ensureCapacity(now time.Time) bool {
 		return false
 	}
 	s.mu.swept = now
-	for k, l := range s.mu.keys {
-		if l.expired(now) {
-			delete(s.mu.keys, k)
-		}
-	}
+	maps.DeleteFunc(s.mu.keys, func(_ Key, l lease) bool { return l.expired(now) })
 	return len(s.mu.keys) < shardKeysMax
 }
 

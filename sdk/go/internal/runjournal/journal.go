@@ -1,6 +1,7 @@
 package runjournal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,9 +41,7 @@ const unwrittenMax = 1 << 16
 // Open opens the journal. Runs that an earlier process began but never ended have an unknown
 // outcome. Open can return ErrLocked, ErrDamaged, or a configuration or file system error.
 func Open(cfg Config) (*Journal, error) {
-	if cfg.BytesMax == 0 {
-		cfg.BytesMax = BytesDefault
-	}
+	cfg.BytesMax = cmp.Or(cfg.BytesMax, BytesDefault)
 	if cfg.Clock == nil {
 		return nil, errors.New("journal of unprotected runs: a clock is required")
 	}

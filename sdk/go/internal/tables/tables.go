@@ -3,6 +3,7 @@
 package tables
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"regexp"
@@ -79,9 +80,7 @@ func (s *Set) ReadStatement(file string) string {
 
 // DDL returns the statements that create the tables. They are idempotent.
 func (s *Set) DDL(dialect, table string) (string, error) {
-	if table == "" {
-		table = s.Default
-	}
+	table = cmp.Or(table, s.Default)
 	if !slices.Contains(Dialects, dialect) {
 		return "", fmt.Errorf("%s: dialect %q must be one of %s", s.Name, dialect, strings.Join(Dialects, ", "))
 	}
