@@ -75,8 +75,8 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 		err = c.claimWithPending(ctx, e, s, record, result)
 	}
 	// A claim that failed with an unknown outcome may have been granted. Remember its attempt as
-	// abandoned, so that the event's next claim can release it. Other values of err.Op come from
-	// resending the completion of finished work, whose attempt must not be released.
+	// abandoned, so that the event's next claim can release it. If err.Op is not opClaim, the error
+	// came from resending a completion. That work is done, so its attempt must not be released.
 	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
 		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
 	}

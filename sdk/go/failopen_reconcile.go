@@ -132,7 +132,7 @@ func (r *reconciler) onResponse() {
 	}
 }
 
-// drain reconciles the remaining runs until ctx is done. The run goroutine must have exited.
+// drain reconciles the remaining runs until ctx is done. The background goroutine must have exited.
 func (r *reconciler) drain(ctx context.Context) error {
 	var last *Error
 	for failures := 0; ; {

@@ -11,7 +11,7 @@ import (
 )
 
 // claimBuffer holds one protobuf claim response and all its submessages. Each call in a batch owns
-// one, and calls are reused through a pool, so decoding a response allocates no messages.
+// a buffer, and the call structs are pooled, so decoding a response allocates no messages.
 type claimBuffer struct {
 	result    warifuv1.BatchClaimResult
 	claim     warifuv1.BatchClaimResult_Claim

@@ -30,7 +30,7 @@ var (
 // belong to a deleted tenant. An address that sends many invalid keys gets a throttling error
 // instead, but its valid keys still work.
 //
-// It then rejects the call if the key lacks the method's scope, if the method needs a tenant and
+// A valid key is rejected if it lacks the method's scope, if the method needs a tenant and
 // the key has none, or if a suspended tenant starts new work.
 //
 // The optional Throttle counts invalid keys by address. The default is NewThrottle(0).

@@ -40,7 +40,7 @@ type counters struct {
 	stored     ledger
 	counts     histogram     // the ledger's counts, cached from stored.best()
 	read       time.Duration // monotonic time at which the ledger was read
-	sending    batch         // frozen by seal, and resent until the ledger lists its receipt
+	sending    batch         // frozen by seal, and resent until the ledger confirms that it was merged
 	pending    batch
 	upperBound Counts // cheap overestimate of total(): it ignores expiries since the last read
 
@@ -76,16 +76,16 @@ func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, ex
 	if len(changes) >= changesMax {
 		changes = compactChanges(changes, epoch.Add(now))
 	}
-	if epoch != 0 { // use the middle of the second, so that a small change of epoch does not move it to another
+	if epoch != 0 { // use the middle of the second, so that the timestamp stays in that second if epoch drifts
 		now = (current*slot + slot/2).Sub(epoch)
 	}
 	changes = append(changes, change{name, now, b})
 	c.pending.changes = changes
 }
 
-// compactChanges combines changes to bound memory. They all get the timestamp of the last one. That
-// matters only if an audit began between them, because timestamps decide which changes the audit
-// has already counted.
+// compactChanges combines changes to bound memory. They all get the timestamp of the last one.
+// Timestamps decide which changes an audit has already counted, so the lost precision matters only
+// if an audit began between the first change and the last.
 func compactChanges(changes []change, now claim.Time) []change {
 	h, at := histogram{}, changes[len(changes)-1].at
 	for i := range changes {

@@ -82,8 +82,8 @@ func (u *unfinished) grant(now, until time.Duration, n int64) {
 	}
 }
 
-// mergeClosest merges one cohort into the next, which makes its leases appear to expire later. It
-// picks the cohort for which the sum of these delays is smallest.
+// mergeClosest merges one cohort into the next, which delays the apparent expiry of its leases. It
+// picks the cohort with the smallest total delay over all its leases.
 func mergeClosest(cs []cohort) []cohort {
 	cost := func(i int) float64 { return float64(cs[i+1].until-cs[i].until) * float64(cs[i].n) }
 	best := 0

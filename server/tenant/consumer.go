@@ -44,8 +44,8 @@ type ConsumerConfig struct {
 	HoldMax time.Duration
 	// Hold leaves a claim in doubt when its lease expires, instead of granting the next claim.
 	Hold bool
-	// AttemptsMax caps takeovers. If the lease of this attempt number or a later one expires, the
-	// event is left in doubt. 0 means no cap.
+	// AttemptsMax caps takeovers. Once an event has had this many attempts, an expired lease leaves
+	// it in doubt. 0 means no cap.
 	AttemptsMax   uint32
 	OnUnavailable OnUnavailable
 	// AcceptHoldFailOpen permits Hold together with FailOpen. They conflict, because Hold avoids

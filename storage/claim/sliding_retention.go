@@ -9,7 +9,7 @@ const (
 	// SlideShare sets the minimum step to Retention/SlideShare, so a record is rewritten at most
 	// SlideShare times per retention period.
 	SlideShare = 16
-	// SlideMin is the lower bound of the step, unless half the retention is shorter.
+	// SlideMin keeps steps from being tiny: a step is at least min(SlideMin, Retention/2).
 	SlideMin = time.Second
 )
 

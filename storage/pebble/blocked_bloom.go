@@ -29,7 +29,7 @@ func (b *blockedBloom) bitCount() uint64 { return uint64(len(b.blocks)) * blockB
 // at blockShift bits each.
 func (b *blockedBloom) locate(hash uint64) (block *[blockWords]uint64, probes uint64) {
 	at, _ := bits.Mul64(hash, uint64(len(b.blocks)))
-	// Keys in one block share their upper hash bits, so remix the hash for the probes.
+	// Keys in one block share their upper hash bits, so remix the hash to get the bit positions.
 	probes = hash ^ hash>>32
 	probes *= 0x9e3779b97f4a7c15
 	return &b.blocks[at], probes ^ probes>>32

@@ -49,8 +49,9 @@ func (s *Store) resumeClock(last claim.Time) {
 }
 
 // sweepTime returns the time that sweeps compare expiries with. What looks like a long downtime may
-// be a wrong clock, and deletions cannot be undone. Sweeps therefore keep using the time from
-// before the downtime for storetime.SteadyMin, even once claims use the new time.
+// be a wrong clock, and deletions cannot be undone. Until storetime.SteadyMin has passed since the
+// restart, sweeps therefore use the time at which the store stopped, even if claims use a later
+// one.
 func (s *Store) sweepTime() (claim.Time, error) {
 	now, suspect := s.clock.now()
 	if suspect {

@@ -20,7 +20,8 @@ const identityName = "STORE"
 // identityFormat is the on-disk format (keys, records and log) that this binary writes.
 const identityFormat = 3
 
-// identityFormatMin is the oldest format that this binary opens. Its records have no history.
+// identityFormatMin is the oldest format that this binary opens. In that format, records do not
+// store a history of their attempts.
 const identityFormatMin = 2
 
 type identity struct {

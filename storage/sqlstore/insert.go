@@ -61,9 +61,9 @@ func (s *Store) insert(ctx context.Context, k *keyArrays, results *batchResults,
 	})
 }
 
-// needsReinsert reports whether a key still has no record, although only a TOO_OLD event should be
-// left without one. Either a sweep deleted the record between the insert and the read,
-// insertUniform missed a concurrent commit, or insertOptimistic hit a conflict.
+// needsReinsert reports whether an event that is not TOO_OLD still has no record. That happens if a
+// sweep deleted the record between the insert and the read, insertUniform missed a concurrent
+// commit, or insertOptimistic hit a conflict.
 func needsReinsert(results *batchResults, reqs []claim.Request) bool {
 	for i := range results.items {
 		if results.items[i].Record.State == claim.Absent && !tooOld(&results.items[i], &reqs[i]) {
@@ -79,9 +79,9 @@ func tooOld(item *storage.Found, r *claim.Request) bool {
 	return item.Now != 0 && item.Now >= r.InsertBefore
 }
 
-// failUnexplainedAbsent sets an error on items without a record that the caller would wrongly
-// report as TOO_OLD. These are keys that every try failed to insert or find, and events that are
-// too old only by a clock that may have jumped.
+// failUnexplainedAbsent keeps the caller from wrongly reporting an item that has no record as
+// TOO_OLD. It sets an error on such an item if the event is not too old, or if the store's clock
+// may have jumped.
 func (s *Store) failUnexplainedAbsent(results *batchResults, reqs []claim.Request) {
 	suspect := s.time.Suspect()
 	for i := range results.items {

@@ -151,8 +151,8 @@ type Stop struct {
 	Generator float64 `json:"generator_cores"`
 }
 
-// Share returns the point at which both lines together reach cores × utilisation, or false if they
-// never do.
+// Share returns the point at which the server and the load generator together use cores ×
+// utilisation, or false if they never do.
 func Share(server, generator *Line, cores, utilisation float64) (Stop, bool) {
 	both := Line{Intercept: server.Intercept + generator.Intercept, Slope: server.Slope + generator.Slope}
 	rate, ok := both.FullAt(cores, utilisation)

@@ -11,9 +11,9 @@ const suspectsMax = 1024
 // An event whose attempts keep ending without an outcome is suspected of crashing the worker. As
 // the suspicion rises, the consumer runs it alone, then parks it, then dead-letters it.
 
-// suspects remembers the suspicion of such events. The evidence of a crash is an expired lease,
-// which only the next claim sees. Without this table, a duplicate message would look harmless and
-// crash the worker again.
+// suspects remembers how strongly each such event is suspected. The evidence of a crash is an
+// expired lease, which only the next claim sees. Without this table, a duplicate message would look
+// harmless and crash the worker again.
 type suspects struct {
 	mu      sync.Mutex
 	byID    map[string]verdict
@@ -22,7 +22,7 @@ type suspects struct {
 
 type verdict struct {
 	suspicion suspicion
-	lapsedAt  int64 // when an expired lease showed that the event crashed while running alone, in Unix milliseconds; 0 for an inbox
+	lapsedAt  int64 // when a crash during an isolated run was first detected, in Unix milliseconds; 0 if the handler uses an inbox
 }
 
 // compareWithDuplicates raises this delivery's suspicion to that of earlier deliveries of its
@@ -51,9 +51,9 @@ func (j *job) compareWithDuplicates(leased bool) {
 	}
 }
 
-// untilSettled returns how long to wait before risking another crash, so that the broker can store
-// the acknowledgement of the last message that was parked or dead-lettered as a suspect. An earlier
-// crash would cause that message to be redelivered.
+// untilSettled returns how long to wait before risking another crash. After a suspect message is
+// parked or dead-lettered, the broker needs time to store its acknowledgement. A crash during that
+// time would cause the message to be redelivered.
 func (s *suspects) untilSettled() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,9 +52,9 @@ func (l *isolationLock) enter(ctx context.Context) (leave func()) {
 	}
 }
 
-// enterAlone acquires the lock exclusively. After earlier suspects have had their turn, it waits
-// for the running attempts to leave, and then keeps others out. The time limit applies to each of
-// these two phases. It returns early if ctx ends.
+// enterAlone acquires the lock exclusively. After earlier suspects have had their turn, it waits up
+// to the time limit for the running attempts to leave. It then keeps others out, again up to the
+// time limit. It returns early if ctx ends.
 func (l *isolationLock) enterAlone(ctx context.Context, limit time.Duration) (leave func()) {
 	l.want(1)
 	select {

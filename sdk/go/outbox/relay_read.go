@@ -33,7 +33,7 @@ func (r *Relay) read(ctx context.Context, leased []int) (batch []Message, failed
 }
 
 // readSlot returns a slot's oldest ready events. If most of its oldest events are blocked, it
-// searches the rest of the slot for keys that are not.
+// searches the rest of the slot for unblocked keys.
 func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message, error) {
 	s := slotReader{relay: r, slot: slot, bytes: bytes, suspended: r.listParam(r.topics.suspended(time.Now()))}
 	if r.cfg.Parking == KeyWaits {

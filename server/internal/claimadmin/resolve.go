@@ -127,9 +127,9 @@ func (s *Service) applyVerb(
 
 type verbCounts struct{ done, conflicts int }
 
-// applyVerbs applies operator actions ("verbs"), such as completing or forgetting a claim. It
-// writes their audit entries first, so that no change goes unlogged. An action that then fails gets
-// a second entry. It returns the counts and the last record that it examined.
+// applyVerbs applies operator actions ("verbs"), such as completing or forgetting a claim, and
+// returns counts of their outcomes and the last record examined. It writes their audit entries
+// first, so that no change goes unlogged. An action that then fails gets a second entry.
 func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.Verb, action, reason string) (n verbCounts, last storage.Found, err error) {
 	if s.cfg.Registry == nil {
 		return n, last, errNoAudit

@@ -22,9 +22,9 @@ func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 	}
 }
 
-// withholdGrants blocks new grants if the restored store's clock was behind the server's. Fencing
-// tokens derive from the store's clock, so new ones could be smaller than those issued before the
-// restore. It alters the requests so that they get TOO_OLD instead of a grant.
+// withholdGrants alters the requests so that they get TOO_OLD instead of a grant, if the restored
+// store's clock was behind the server's. Fencing tokens derive from the store's clock, so new ones
+// could be smaller than those issued before the restore.
 func (s *Service) withholdGrants(rs []claim.Request) {
 	if !s.cfg.Directory.Table().Restored().ClockBehind {
 		return

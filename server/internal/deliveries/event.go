@@ -172,8 +172,8 @@ func (e *event) add(d *delta, found *storage.Found, now claim.Time) {
 	}
 }
 
-// schedule sets the time of the event's next cleanup. It keeps an earlier time that has not passed
-// yet, because events are indexed by that time and a change costs an index write.
+// schedule sets the time of the event's next cleanup. It does not postpone a cleanup that is still
+// in the future, because events are indexed by cleanup time and a change costs an index write.
 func (e *event) schedule(now claim.Time) {
 	due := now.Add(recheckMax)
 	for _, expires := range []claim.Time{e.recordExpires, e.tooOldExpires} {

@@ -127,8 +127,8 @@ type head struct {
 	writers      []writer // oldest write first
 }
 
-// writer holds the revision at which a server last added counts. After a write with an unknown
-// outcome, it tells the server whether that write was applied.
+// writer holds the head's revision when a server last added counts. After a write with an unknown
+// outcome, the server checks this revision to learn whether the write was applied.
 type writer struct{ id, revision int64 }
 
 // recordWriter notes that the given server adds counts in the current revision.

@@ -61,8 +61,8 @@ func (e *event) message(table *tenant.Table, key claim.Key) *warifuv1.EventHisto
 }
 
 // orderedTime returns a delivery's arrival time, clamped so that it does not precede the first
-// grant. The delivery log records when a call started, so a duplicate could otherwise appear before
-// the concurrent grant that it lost to.
+// grant. The delivery log records when a call started, so the loser of two concurrent claims could
+// otherwise appear before the winner's grant.
 func orderedTime(d *deliveries.Entry, entries []claim.Entry) claim.Time {
 	if d.Decision != claim.TooOld && len(entries) > 0 {
 		return max(d.First, entries[0].At)

@@ -50,7 +50,7 @@ func (c *conn) drain(closing bool) {
 	c.mu.draining, c.mu.closing = true, c.mu.closing || closing
 	switch {
 	case c.mu.idle:
-		_ = c.mu.socket.SetReadDeadline(deadlineIn(0)) // wakes the idle read; fails only on a closed socket, which does so too
+		_ = c.mu.socket.SetReadDeadline(deadlineIn(0)) // wakes the idle read; fails only on a closed socket
 	case closing && c.mu.socket != nil:
 		_ = c.mu.socket.SetDeadline(deadlineIn(closeTimeout)) // fails only on a closed socket
 	}

@@ -129,8 +129,8 @@ func (l *lease) release(ctx context.Context) {
 func (l *lease) owns(cur schemaRow) bool { return cur.owner == l.owner && cur.fence == l.fence }
 
 // compareAndSet runs a conditional update of the lease's row, with retries. If no row changes, an
-// earlier try may have succeeded and only its response been lost. The callback decides that from
-// the current row.
+// earlier try may have succeeded and lost its response. The callback then gets the current row and
+// reports whether the update is already applied.
 func (l *lease) compareAndSet(ctx context.Context, action string, done func(cur schemaRow) bool, sql string, args ...any) error {
 	return retry(ctx, action, func() error {
 		ctx, cancel := context.WithTimeout(ctx, callMax)
@@ -150,9 +150,10 @@ func (l *lease) compareAndSet(ctx context.Context, action string, done func(cur 
 	})
 }
 
-// keepAlive renews the lease until stop is called, which waits for the renewer to exit. It cancels
-// the returned context with ErrLeaseLost if the lease is taken over or expires. The expiry timer
-// starts before each renewal is sent, so it never fires later than the database's expiry.
+// keepAlive renews the lease until stop is called, and cancels the returned context with
+// ErrLeaseLost if the lease is taken over or expires. stop waits for the renewals to end. A local
+// timer detects expiry. It counts from before each renewal is sent, so it fires no later than the
+// lease expires in the database.
 func (l *lease) keepAlive(ctx context.Context) (held context.Context, stop func(), err error) {
 	held, cancel := context.WithCancelCause(ctx)
 	startExpiry := func() *time.Timer {

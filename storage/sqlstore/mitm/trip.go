@@ -62,7 +62,7 @@ type names struct {
 	portals    map[string]string // SQL by portal name; stale entries are harmless
 }
 
-// confirm applies a trip's changes in order, as many as the database has acknowledged.
+// confirm applies, in order, those of a trip's changes that the database has acknowledged.
 func (n *names) confirm(changes []nameChange, confirmed int) {
 	for _, c := range changes[:min(confirmed, len(changes))] {
 		if c.statement != nil {

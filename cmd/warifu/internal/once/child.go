@@ -131,8 +131,8 @@ func (c *child) stop(sig syscall.Signal) {
 }
 
 // stopDescendants stops the processes that the exited command left behind, and waits for them, so
-// that none is still working on the event when the caller retries it. Processes started since the
-// stop signal get it too. After killDelay, the rest get SIGKILL.
+// that none is still working on the event when the caller retries it. It sends the stop signal to
+// those that have not had it yet. Any that still run after killDelay get SIGKILL.
 func (c *child) stopDescendants() {
 	c.mu.Lock()
 	if c.mu.stopSignal == 0 {

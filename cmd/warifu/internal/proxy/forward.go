@@ -95,8 +95,8 @@ func (f *forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.proxy.ServeHTTP(w, r)
 }
 
-// detachWhenConnected takes a context that is canceled when the lease is lost. It returns one that
-// follows that cancellation only until the request gets a connection. Canceling later would not
+// detachWhenConnected takes a context that is canceled when the lease is lost. The returned context
+// is canceled with it, unless the request already has a connection. By then, canceling would not
 // stop the service. It would only lose the response, which Warifu can still store after the lease
 // has expired.
 func detachWhenConnected(leased context.Context) (context.Context, func()) {

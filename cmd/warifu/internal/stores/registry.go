@@ -85,8 +85,8 @@ type DataKey struct {
 	ID       uint32
 }
 
-// LiveKeys finds the key-encryption keys that are still needed. It maps each one to an example of a
-// data key that it encrypts and that has not been destroyed (shredded).
+// LiveKeys finds the key-encryption keys that still protect a live data key, meaning one that has
+// not been destroyed (shredded). It maps each of them to one such data key.
 func LiveKeys(c *registry.Changes) map[string]DataKey {
 	found := map[string]DataKey{}
 	add := func(t claim.TenantID, consumer string, keys []registry.DataKey) {

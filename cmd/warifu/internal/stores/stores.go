@@ -61,9 +61,9 @@ func Open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog
 	return &Store{Store: store, Time: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store, Run: store.Run, Embedded: store}, nil
 }
 
-// Limits on the batches of claims in flight to a SQL store; the higher one applies to full batches.
-// Each batch takes one or two network round trips, so a database needs more of them to stay busy
-// than the embedded store does.
+// Limits on the batches of claims in flight to a SQL store; the higher limit applies to full
+// batches. Each batch takes one or two network round trips, so a database needs more concurrent
+// batches to stay busy than the embedded store does.
 const (
 	sqlSenders     = 8
 	sqlSendersFull = 16

@@ -59,8 +59,8 @@ func (b *broker) violationSince(before error, subjects ...string) error {
 	return fmt.Errorf("%w; give the user this permission", err)
 }
 
-// probe tests the permission to publish to a subject. Its message names the wrong stream as the
-// expected one, so JetStream never stores it.
+// probe tests the permission to publish to a subject. Its message deliberately has a wrong
+// expected-stream header, so JetStream never stores it.
 func (b *broker) probe(ctx context.Context, subject string) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

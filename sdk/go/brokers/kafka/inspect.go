@@ -86,8 +86,8 @@ func (m topicMetadata) check(name string, operations ...kmsg.ACLOperation) error
 	err := kerr.ErrorForCode(m[name].ErrorCode)
 	allows := func(op kmsg.ACLOperation) bool { return m[name].AuthorizedOperations&(1<<op) != 0 }
 	for _, op := range operations {
-		// Reading the metadata required DESCRIBE. If even that is not listed as allowed, this
-		// broker does not report permissions, and the list is ignored.
+		// Reading the metadata requires DESCRIBE. If the read succeeded but DESCRIBE is not among
+		// the allowed operations, this broker does not report permissions, so skip the check.
 		if errors.Is(err, kerr.TopicAuthorizationFailed) || allows(kmsg.ACLOperationDescribe) && !allows(op) {
 			return fmt.Errorf("access to topic %q is denied; grant %s and DESCRIBE on it with kafka-acls.sh", name, op)
 		}

@@ -25,8 +25,8 @@ const (
 )
 
 // backUpReplay copies the replay group's offsets to the parking group. Kafka drops the offsets of a
-// group that has had no members for a week, even if they are committed again. Without the backup,
-// the next replay would then repeat old events.
+// group that has had no members for a week, however recently they were committed. Without the
+// backup, the next replay would then repeat old events.
 func (s *session) backUpReplay(ctx context.Context) error {
 	member, generation := s.client.GroupMetadata()
 	if generation <= 0 {

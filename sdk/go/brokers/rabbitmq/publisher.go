@@ -141,7 +141,7 @@ func (c *connection) publish(ctx context.Context, exchange string, batch []outgo
 	confirms := make([]*amqp.DeferredConfirmation, len(batch))
 	for i := range batch {
 		if len(batch[i].MessageId) > shortStringMax {
-			batch[i].MessageId = "" // the event ID header has no such limit
+			batch[i].MessageId = "" // a header still carries the full event ID
 		}
 		if err := checkHeaders(conn, &batch[i].Publishing); err != nil {
 			errs[i] = adapter.Poison(err)

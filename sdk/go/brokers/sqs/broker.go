@@ -252,9 +252,9 @@ func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map
 		in.MessageGroupId = new(cmp.Or(r.message.Attributes["MessageGroupId"], aws.ToString(r.message.MessageId)))
 	}
 	_, err := r.session.client.SendMessage(ctx, in)
-	// SQS has no error code specific to an oversized message, so all of these count as one. The
-	// consumer then retries with fewer headers. That also helps if the header with the handler's
-	// error text contains forbidden characters.
+	// SQS has no error code specific to an oversized message, so treat each error below as "too
+	// large". The consumer then retries with fewer headers, which also helps if the header with the
+	// handler's error text contains forbidden characters.
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if code := errorCode(err); code == "InvalidParameterValue" || code == "InvalidMessageContents" || ok && response.HTTPStatusCode() == http.StatusRequestEntityTooLarge {
 		return adapter.TooLarge(err)

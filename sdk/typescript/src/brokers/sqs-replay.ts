@@ -12,12 +12,12 @@ import { delivery, describe, hide, probeReceipts, type Queue, receive } from "./
 
 /** How long the queue must be empty for a replay to end. */
 const replayWaitSeconds = 3;
-/** Limits on how many newer messages are released, and for how long. The rest reappear after their visibility timeout. */
+/** Limits on the number of newer messages to release and the time spent on it. The rest reappear by themselves. */
 const newerMax = 10_000;
 const releaseMaxMs = 5000;
 
 export async function openReplay(client: SQSClient, names: Names, waitSeconds: number, stop: AbortSignal): Promise<Session> {
-  // SQS reports the replay's start time in whole seconds. Wait, so that it is later than every existing dead letter.
+  // The replay's start time is SQS's clock, rounded down to a second. Wait, so that existing dead letters predate it.
   await sleep(1000, stop);
   const queue = await describe(client, names.deadLetter);
   await probeReceipts(queue).catch(failStart);
@@ -54,7 +54,7 @@ class Replay implements Session {
       }
     }
     if (hidden) this.#streak = 0;
-    // Also stop after a long streak, because newer messages can reappear so quickly that the queue is never empty.
+    // Also stop after many newer messages in a row. They can reappear so quickly that the queue is never empty.
     else this.#ended = messages.length === 0 || this.#streak > 2 * this.#newer.size;
   }
 

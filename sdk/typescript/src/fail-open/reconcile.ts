@@ -16,8 +16,8 @@ const retryAfterMaxMs = 60_000;
 const drainRetryMaxMs = 1000;
 
 /**
- * Runs a background loop for as long as there are runs to reconcile. To limit the load on the server, it sends one
- * request at a time and then waits for as long as that request took.
+ * Runs a background loop until all unprotected runs are reconciled. To limit the load on the server, it sends one
+ * request at a time, and follows each with a pause of the same duration.
  */
 export class Reconciler {
   readonly #pass: ReconcilePass;

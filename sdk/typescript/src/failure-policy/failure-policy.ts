@@ -116,8 +116,8 @@ export class FailureHandler {
   }
 
   /**
-   * Decides a claim locally if the event ran unprotected and the server does not know yet, so would grant it again.
-   * This applies under either failure policy, because the policy may have changed since the run or not be loaded yet.
+   * Decides a claim locally if the event has an unreconciled run, because the server would grant the event again. It
+   * ignores the failure policy, which may have changed since the run or may not be loaded yet.
    */
   #decideFromJournal(key: string, event: WarifuEvent, original: Attempt, policy: Policy): Claim | undefined {
     return this.#unprotected.has(key) ? this.#local.decideLocally(key, event, original.attemptId, policy) : undefined;

@@ -45,7 +45,7 @@ export async function readNodeBody(request: ParsedMessage, max: number, source: 
   if (declared > max || (kept !== undefined && kept.length > max)) return { read: "TOO_LARGE" };
   if (kept !== undefined) return { read: "BODY", body: copyOf(kept) };
   const none = declared === 0 || (Number.isNaN(declared) && request.headers["transfer-encoding"] === undefined);
-  // The headers prove that there is no body only for HTTP/1 from a socket. Synthetic requests lack `complete`.
+  // Headers can rule out a body only in a real HTTP/1 request. A request without a `complete` property is synthetic.
   const announced = request.httpVersionMajor < 2 && "complete" in request;
   if (none && announced) return { read: "BODY", body: new Uint8Array() };
   if (source.readableDidRead || source.readableEnded) return { read: "READ_BEFORE" };
