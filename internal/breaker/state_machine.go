@@ -19,13 +19,13 @@ const (
 	probeIntervalMin = 250 * time.Millisecond
 	probeIntervalMax = 1500 * time.Millisecond
 	// probeTimeout limits a probe that starts while another is in flight, so that lost packets do
-	// not block later probes. The first probe has no limit, so that a slow peer can respond.
+	// not block later probes. A lone probe is exempt, so that a slow peer can respond.
 	probeTimeout = 500 * time.Millisecond
 )
 
-// machine is the breaker's state machine. A call passes it twice: the admit method before the call
-// is queued, and the begin method when it is sent. The machine has no clock, lock or random source.
-// Callers pass times as offsets from a fixed instant, and jitter in [0, 1).
+// machine is the breaker's state machine. It checks each call twice: in machine.admit before the
+// call is queued, and in machine.begin when it is sent. The machine has no clock, lock or random
+// source. Callers pass times as offsets from a fixed instant, and jitter in [0, 1).
 type machine struct {
 	open        bool
 	lastSuccess time.Duration

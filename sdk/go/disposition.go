@@ -88,10 +88,11 @@ var errorRules = map[error]actionRule{
 	ErrReply: ruleNeedsOperator, ErrInternal: ruleNeedsOperator,
 }
 
-// Disposition returns the action for a message after [Client.Claim] or [Client.Record]
-// returned c and err. It returns ActionKeep for Granted and Unprotected unless
-// c.Accepted is set. In that case, process the event and ack once the completion
-// succeeds or the unprotected work has finished.
+// Disposition returns the action for a message after [Client.Claim] or [Client.Record] returned c
+// and err.
+//
+// It returns ActionKeep for Granted and Unprotected unless c.Accepted is set. After ActionKeep,
+// process the event and ack once the completion succeeds or the unprotected work has finished.
 func Disposition(c Claim, err error) Action { return disposition(&c, err, rand.Float64()) }
 
 func disposition(c *Claim, err error, jitter float64) Action {

@@ -147,8 +147,9 @@ func (s *slotStream) outcome(err error) overload.Outcome {
 	return overload.Answered
 }
 
-// outcomeOf classifies a failed call. Dropped counts as a sign of overload, and Silent is ignored.
-// Abandoned counts only if the call was also slow, since an unavailable store usually fails fast.
+// outcomeOf classifies a failed call. The limiter treats overload.Dropped as a sign of overload,
+// and ignores overload.Silent. It treats overload.Abandoned as such a sign only if the call was
+// slow, since a store that is down, rather than overloaded, usually fails fast.
 func outcomeOf(r warifuv1.Reason) overload.Outcome {
 	switch r {
 	case warifuv1.Reason_REASON_OVERLOADED, warifuv1.Reason_REASON_OUTCOME_UNKNOWN:

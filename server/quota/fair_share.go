@@ -26,8 +26,8 @@ type fairness struct {
 	mu    struct {
 		sync.Mutex
 		all int64
-		// last is the most recent tenant to call, at lastAt. otherAt is the time of the most recent
-		// call by any other tenant.
+		// The last field is the tenant that called most recently, and lastAt is the time of its
+		// call. otherAt is the time of the most recent call by any other tenant.
 		last            *entry
 		lastAt, otherAt time.Duration
 		other           bool // otherAt is set

@@ -49,8 +49,8 @@ type ledger struct {
 // receipt identifies a merged batch by its writer's ID and a random number.
 type receipt [2]uint32
 
-// audit is a recount in progress. It counts the records first claimed before Cutoff by scanning the
-// store, and later records from the changes that servers merge. Each record is therefore counted
+// audit is a recount in progress. Records first claimed before Cutoff are counted by scanning the
+// store. Later records are counted as servers merge their changes. Each record is therefore counted
 // once, however long the audit takes.
 type audit struct {
 	Cutoff claim.Time `json:"cutoff_us"`
@@ -96,7 +96,8 @@ func (l *ledger) encode(now claim.Time) ([]byte, error) {
 
 func (l *ledger) has(r receipt) bool { return slices.Contains(l.Receipts, r) }
 
-// merge adds a server's changes. Their times are offsets from epoch, which is in store time.
+// merge adds a server's changes. Each change's time is relative to the epoch argument, a store
+// time.
 func (l *ledger) merge(b *batch, epoch, now claim.Time) {
 	for i := range b.changes {
 		c := &b.changes[i]

@@ -6,11 +6,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// After a tenant hits a rate limit, the server uses Peek to reject its further calls cheaply,
-// before the normal request handling and without logging them.
-//
-// pressureWindow is how long that lasts. The next call is then handled normally, so about one
-// rejection is logged per tenant in each window.
+// For the duration of pressureWindow after a tenant hits a rate limit, the server uses Peek to
+// reject the tenant's excess calls early, without logging them. The first call after the window is
+// handled normally, so about one rejection is logged per tenant in each window.
 const pressureWindow = time.Second
 
 func (q *Quotas) recordRejection(e *entry, now time.Duration) {

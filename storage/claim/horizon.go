@@ -3,8 +3,8 @@ package claim
 import "time"
 
 // An event without a record is either new, or so old that its record is gone. Its event time tells
-// the two apart. The horizon is the latest event time for which a record may be gone. An event
-// without a record that is not newer than the horizon is TOO_OLD.
+// the two apart. The horizon is the latest event time for which a record may be gone. An event is
+// TOO_OLD if it has no record and its time is at or before the horizon.
 
 // History holds the inputs of the horizon: a consumer's retention, its past increases, and the last
 // restore from a backup. It is unrelated to Record.History.

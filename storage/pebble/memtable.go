@@ -142,8 +142,8 @@ func (m *memtable) at(r ref) op {
 // insert makes r, given with its encoded bytes, the newest operation on key. It returns the kind of
 // the operation that r replaces, or 0 if there is none.
 //
-// An opRecordDue writes a record like opRecord, and also has the flush add it to the expiry index.
-// An opRecord that replaces one takes over its kind, so that the index entry is not lost.
+// The kinds opRecord and opRecordDue both write a record, but only opRecordDue gets an expiry index
+// entry at the flush. An opRecord that replaces an opRecordDue therefore becomes an opRecordDue.
 func (m *memtable) insert(key []byte, r ref, raw []byte) (replaced byte) {
 	if m.used >= len(m.slots)/2 {
 		m.grow()

@@ -3,19 +3,19 @@
 //
 // # Encrypted fields
 //
-// The result body is encrypted. So is its hash (Completion.Sum), which would let an attacker guess
-// a short body. The outcome, content type and metadata stay readable for listings, but are
-// authenticated. Record keys, including event IDs, and payload digests are not encrypted. Neither
-// is a completion without a body. It may hold the hash of a body that was too large to store, but
-// such a body is also too large to guess.
+// The result body is encrypted. So is its hash (Completion.Sum), from which an attacker could
+// otherwise guess a short body. The outcome, content type and metadata stay readable for listings,
+// but are authenticated. Record keys (including event IDs), payload digests and completions without
+// a body are not encrypted. Such a completion may hold the hash of a body that was too large to
+// store, and therefore too large to guess.
 //
 // # Stored format
 //
 // The stored body is an envelope: a header followed by the ciphertext (see envelope.go). A reserved
 // prefix on the content type marks it as encrypted. The envelope itself cannot be the marker,
 // because a client could send a body that looks like one. Clients cannot forge the prefix, which
-// starts with a control character: the server rejects those in content types, and this package also
-// escapes it. Results without the prefix are returned unchanged.
+// starts with a control character: the server rejects control characters in content types, and this
+// package escapes a forged prefix. Results without the prefix are returned unchanged.
 //
 // Drivers check Completion.Sum against the stored body, so that field holds the envelope's hash.
 // The plaintext's hash is still needed to recognize a resent completion. It is encrypted and stored
@@ -52,7 +52,7 @@
 //	ring.Update(changes) // after every registry Load, including the first
 //	store, err = sealed.New(sealed.Config{Store: driver, Keys: ring})
 //
-// If a bloom.Store is used, it should wrap this store. It answers likely duplicates with a read
+// Wrap any bloom.Store around this store. The Bloom filter answers likely duplicates with a read
 // instead of an insert, so their results are not encrypted needlessly. Without key-encryption keys
 // (KEKs), set Config.WritePlain. Never remove this decorator from a store with encrypted results,
 // or clients will receive ciphertext.

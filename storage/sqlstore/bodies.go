@@ -23,10 +23,10 @@ const (
 	callBytesMax = 16 << 20
 )
 
-// fillRecords sets each record's key and loads its out-of-line body. It skips the read if the
-// request supplied the same body. If a read fails, only the affected items fail, and their error
-// wraps the sentinel argument. A caller that has committed a write must not pass ErrUnavailable,
-// which means that nothing was applied.
+// fillRecords sets each record's key and loads its out-of-line body, unless the request supplied
+// the same body. If a read fails, only the affected items fail, and their error wraps the sentinel
+// argument. After a committed write, the sentinel must not be ErrUnavailable, because that error
+// promises that nothing was applied.
 func (s *Store) fillRecords(ctx context.Context, k *keyArrays, results *batchResults, key func(int) *claim.Key, supplied func(int) *claim.Completion, sentinel error) {
 	for i := range results.items {
 		rec := &results.items[i].Record

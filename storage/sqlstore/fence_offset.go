@@ -22,8 +22,10 @@ var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\
 
 // fenceOffset is how far fences run ahead of the database's clock. It is zero unless larger fences
 // were already issued: by a clock that was ahead and has been repaired, or by a store whose data
-// was copied here. A fixed minimum fence would not work, because an event would get that same
-// minimum again after its record was deleted. Servers load it at startup and in txn.syncClock.
+// was copied here. Servers load the offset at startup and in txn.syncClock.
+//
+// A fixed minimum fence could not replace the offset, because an event would get the same fence
+// again after its record was deleted.
 type fenceOffset struct {
 	micros     int64
 	statements map[string]string // maps each statement that generates fences to its text with the offset added

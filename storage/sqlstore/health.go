@@ -50,9 +50,9 @@ func (s *Store) checkDatabase(ctx context.Context) error {
 	if err := s.retry(ctx, s.sweeps, readsUnconfirmed, s.readInitialState); err != nil || !s.sharesClock() {
 		return err
 	}
-	// Agree with the other servers on whether the database's clock has jumped. This write fails if
-	// the schema or a synchronous standby is missing. Ignoring that is safe, because a claim then
-	// does the same before it returns.
+	// Agree with the other servers on whether the database's clock has jumped. syncClock writes, so
+	// it fails if the schema or a synchronous standby is missing. The failure is safe to ignore,
+	// because a claim then runs syncClock before it returns.
 	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, followClock) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}

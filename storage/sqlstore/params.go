@@ -122,8 +122,8 @@ func scalars(args []any) []any {
 	return args
 }
 
-// clockArgs prepends the two bounds with which a statement converts the database's clock to store
-// time. They are $1 and $2 of every statement that uses store time.
+// clockArgs prepends $1 and $2 of every statement that uses store time. $1 is the minimum store
+// time. $2 is the expected time, which replaces the database's clock if the two are far apart.
 func clockArgs(b storetime.Bounds, args ...any) []any {
 	return append([]any{nullableTimestamp(b.Low), nullableTimestamp(b.Expected)}, args...)
 }

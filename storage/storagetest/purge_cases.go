@@ -167,7 +167,7 @@ func insertKeys(e *env, n int) []claim.Key {
 	return keys
 }
 
-// purgeStates checks that a purge deletes records in every state, and only those of its tenant.
+// purgeStates checks that a purge deletes its tenant's records in every state, and no others.
 func purgeStates(e *env, limit int) {
 	others := otherTenantRecords(e)
 	var keys []claim.Key

@@ -153,8 +153,8 @@ func (s *series) layout(x, y axis) svgSeries {
 	return d
 }
 
-// path returns the line's SVG path, with gaps at missing values. It skips hollow dots. Their x
-// value is a throughput, which falls under overload, so the line would double back.
+// path returns the line's SVG path, with gaps at missing values. It skips hollow dots, because
+// their x value (throughput) drops when the server is overloaded, so the line would double back.
 func (s *series) path(x, y axis) string {
 	var b strings.Builder
 	pen := "M"

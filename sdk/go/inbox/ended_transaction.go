@@ -58,7 +58,7 @@ func (a *applyCall) lacksOutcome(ctx context.Context) bool {
 }
 
 // rolledBackBySQLite reports whether SQLite, not the handler, may have rolled back after err.
-// SQLite also does so when a cancellation interrupts a write.
+// Cancellation errors count too, because SQLite rolls back an interrupted write.
 func rolledBackBySQLite(ctx context.Context, err error) bool {
 	code, _ := sqliteCode(err)
 	return slices.Contains(sqliteRollbackCodes, code) ||

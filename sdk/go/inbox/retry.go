@@ -68,9 +68,9 @@ func (a *applyCall) isRetryableHandlerError(ctx context.Context, err error) bool
 	if _, coded := sqliteCode(err); a.tx.Dialect() == sqltx.DialectSQLite {
 		return coded
 	}
-	// Always retry a conflict. For other errors, run a test query to see whether this transaction's
-	// connection is the one that failed. That test would miss a conflict inside a savepoint, which
-	// leaves the transaction usable.
+	// Always retry a conflict, even one inside a savepoint, which leaves the transaction usable.
+	// For other errors, run a test query to see whether this transaction's connection is the one
+	// that failed.
 	if state, _ := sqlState(err); matchesState(state, conflictStates) || errors.Is(err, errRecordDeleted) {
 		return true
 	}

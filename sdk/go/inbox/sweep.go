@@ -47,7 +47,7 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 }
 
 // sweep deletes one batch of records that have expired by both clocks. It reports that more remain
-// only if the batch was full and a concurrent sweeper did not delete all of it first.
+// only if it found a full batch and deleted at least one record before a concurrent sweeper did.
 func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
 	age := sweepGrace + max(0, now.ahead())
 	if age < sweepGrace { // overflow: the clocks are centuries apart

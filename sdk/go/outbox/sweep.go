@@ -18,12 +18,12 @@ const (
 
 // Sweep deletes events that were sent or skipped longer ago than the keep duration. It also deletes
 // the rows of ordering keys ([Event.Key]) that have no events and have been idle for that long. The
-// limit applies to each of the two. Sweep returns the total number of deleted rows. A relay sweeps
-// automatically, so call Sweep only if none is running.
+// limit applies separately to events and keys. Sweep returns the total number of deleted rows. A
+// relay sweeps automatically, so call Sweep only if no relay is running.
 //
 // The keep duration must be at least a minute, and longer than any transaction that writes events.
-// A key's row holds its last [Message.Position]. Without the row, positions restart from the clock,
-// so an older transaction could write a position that is too low.
+// Once a key's row is deleted, the key's next [Message.Position] comes from the clock, so a
+// transaction that began long ago could write a position below those already used.
 func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, limit int) (int64, error) {
 	if keep < retentionMin || limit < 1 {
 		return 0, fmt.Errorf("outbox: sweep: keep (%v) must be at least %v, and limit (%d) must be at least 1", keep, retentionMin, limit)

@@ -30,9 +30,9 @@ type row struct {
 }
 
 // rows is the error table. An error may match several sentinels, and the first match wins. The
-// first five rows are on top because they must never count as an outage, even if the error also
-// matches storage.ErrUnknown (outcome unknown). Since it may, their messages do not promise that
-// nothing was applied.
+// errors in the first five rows may also match storage.ErrUnknown (outcome unknown). They come
+// first so that they never count as an outage, and their messages do not promise that nothing was
+// applied.
 var rows = []row{
 	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
 		"the store is low on disk space and is rejecting new claims"},

@@ -14,8 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// The lease and retention of every test claim, and the size of a clock jump, which exceeds the
-// retention.
+// The lease and retention of every test claim, and the size of a clock jump. A jump is longer than
+// the retention.
 const (
 	Lease     = 30 * time.Minute
 	Retention = claim.RetentionDefault

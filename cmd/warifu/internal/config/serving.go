@@ -145,8 +145,8 @@ func parseKEKFiles(text string) (files []kekFile, err error) {
 	return files, nil
 }
 
-// KEKs reads the key-encryption keys, which protect the data keys that encrypt results. The first
-// one protects new data keys.
+// KEKs reads the key-encryption keys, which protect the data keys that encrypt results. New data
+// keys are protected by the first KEK.
 func (c *Config) KEKs() ([]sealed.KEK, error) {
 	files, err := parseKEKFiles(c.SealKeys)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// State is a store's role and progress in its latest copy, the operation that transfers all data
-// from a source store to a target store. The values are persisted.
+// State is a store's role and progress in its latest copy operation. A copy transfers all data from
+// a source store to a target store. The values are persisted.
 type State string
 
 // The states. Sending and Sent apply to a source, and Receiving and Received to a target. A

@@ -54,9 +54,9 @@ type broker struct {
 	cfg    Config
 	opts   []kgo.Opt
 	topics adapter.Names
-	// A commit's metadata can record which later records are already finished. prefixOnly is set
-	// once Kafka has rejected that metadata as too large. Commits then carry only the offset of the
-	// first unfinished record.
+	// A commit holds the offset of the first unfinished record, and its metadata can list the
+	// finished records beyond that offset. prefixOnly is set once Kafka has rejected the metadata
+	// as too large. Commits then omit the list.
 	prefixOnly atomic.Bool
 }
 

@@ -38,8 +38,8 @@ func fallbackCodecs(original *kgo.Record) []kgo.CompressionCodec {
 	return codecs
 }
 
-// writer produces records in order, and finds those that Kafka rejects. It is its client's only
-// producer, and flushes manually, so that it knows which records share a batch.
+// writer produces records in order, and finds those that Kafka rejects. To know which records share
+// a batch, it flushes manually, and nothing else produces through its client.
 type writer struct {
 	client     *kgo.Client
 	compressor atomic.Pointer[kgo.Compressor]

@@ -11,8 +11,8 @@ export function failStart(error: unknown): never {
 }
 
 /**
- * Tracks which queues have been read successfully. If access to a queue is denied before that, `read` throws a
- * configuration error. A later denial may be brief, so it stays an ordinary error, which the consumer retries.
+ * Tracks which queues have been read successfully. If access is denied to a queue that was never read, `read` throws a
+ * configuration error. Any other denial may be brief, so it stays an ordinary error, which the consumer retries.
  */
 export class Access {
   readonly #granted = new Set<string>();

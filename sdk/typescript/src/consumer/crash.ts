@@ -28,9 +28,8 @@ export const fullIsolationMs = 30_000;
 export const settleTimeMs = 1000;
 const parkAtCrashes = 3;
 /**
- * If the broker does not count deliveries, an inbox consumer assumes that its first messages after startup may be
- * redeliveries from a crash. That lasts for `earlyRuns * concurrency` handler runs, or at most `earlyDeliveries`
- * deliveries.
+ * If the broker does not count deliveries, an inbox consumer treats every message after startup as a possible
+ * redelivery from a crash, until it reaches `earlyRuns * concurrency` handler runs or `earlyDeliveries` deliveries.
  */
 export const earlyRuns = 4;
 export const earlyDeliveries = 10_000;

@@ -94,8 +94,8 @@ export function isUnavailable(error: unknown): boolean {
 }
 
 /**
- * Whether any cause of `error` is an instance of `type`. The search starts at the causes, because `findCause` would
- * stop at `error` itself once `client.do` has thrown it.
+ * Whether any cause of `error` is an instance of `type`. The search starts at the causes, because `findCause` does not
+ * look inside an error that `client.do` has thrown.
  */
 function hasMark(error: unknown, type: new () => Error): boolean {
   if (!(error instanceof Error)) return false;
@@ -104,9 +104,9 @@ function hasMark(error: unknown, type: new () => Error): boolean {
 }
 
 /**
- * Deduplicates with `client.do`; `handler` follows its rules. Throw `retryable(error)` if the
- * handler had no effect. Otherwise the next attempt waits for the lease to expire, or under
- * HOLD for an operator. The loop needs `claim` and `release` to park a message that kills the process.
+ * Deduplicates by running `handler` in `client.do`. Throw `retryable(error)` if the handler had no effect. After other
+ * errors, the next attempt waits until the lease expires or, under HOLD, until an operator resolves the event. The loop
+ * needs `client.claim` and `client.release` to park a message that kills the process.
  */
 export function withService(
   client: Pick<Client, "do" | "policy"> & Partial<Pick<Client, "claim" | "complete" | "release">>,
@@ -226,7 +226,7 @@ export function withInbox<P extends ConnectionPool>(
       const supervisor = supervisorOf(call);
       if (!supervisor.mayHaveCrashed()) return attempt(call);
       const { counting } = supervisor;
-      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // a running duplicate would count as a crash
+      if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
       counting.add(call.event.id);
       return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
     },

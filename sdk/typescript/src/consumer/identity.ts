@@ -29,9 +29,9 @@ export interface Identified extends Identity {
 }
 
 /**
- * A parked copy's identity header ends with this field, which repeats the copy's retry-time header. A match shows that
- * this SDK wrote the identity header. Older SDKs pass that header on unchanged, so without a match it may be a
- * producer's.
+ * A parked copy's identity header ends with this field, which repeats the copy's retry-time header. If the two times
+ * match, this SDK wrote the identity header. Otherwise a producer may have written it, because older SDKs pass an
+ * identity header on unchanged.
  */
 export const dueField = "&due=";
 const digestsMax = 8;

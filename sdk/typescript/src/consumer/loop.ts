@@ -29,8 +29,8 @@ export class Loop {
   readonly isolation = new IsolationLock();
   readonly suspects = new Suspects();
   /**
-   * The IDs of the events whose running attempt is counted in the inbox. A leftover count is taken as a sign of a
-   * crash, so a concurrent duplicate must check this set first.
+   * The IDs of the events for which a running attempt has raised the inbox's count of unfinished attempts. A concurrent
+   * duplicate must check this set first, or it would mistake the raised count for a crash.
    */
   readonly counting = new Set<string>();
   readonly handlers: Semaphore;

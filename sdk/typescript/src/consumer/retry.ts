@@ -17,7 +17,7 @@ import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 import type { Job } from "./job.js";
 
-/** A job that waits for another attempt frees its slot after this many polls, about a second. Most waits end sooner. */
+/** A job that waits for another attempt to finish frees its slot after this many polls (about a second), which is rare. */
 const yieldAfterPolls = 6;
 /** The number of failed claims after which the consumer may blame the event itself rather than an outage. */
 const yieldAfterPauses = 3;

@@ -12,8 +12,9 @@ import { Wakeup } from "./wait.js";
 const waitingMax = 4096;
 const waitingBytesMax = 64 << 20;
 /**
- * When more messages than this are waiting, a failed message is parked instead of waiting too, provided that it has no
- * order key and its failure does not count towards `maxAttempts`. The value is below JetStream's default MaxAckPending.
+ * The number of waiting messages above which a failed message is parked instead of waiting. Parking requires that it
+ * has no order key and that its failure does not count towards `maxAttempts`. The value is below JetStream's default
+ * MaxAckPending.
  */
 const overflowAt = 256;
 
@@ -55,7 +56,7 @@ export class Window<J extends Held> {
   #waitingBytes = 0;
   /** True if one probe may be fetched although `paused` is above zero. */
   #probing = false;
-  /** When the last job arrived that could run at once, and so could serve as a probe. */
+  /** The latest arrival time of a job that was first in its lane. Only such a job can serve as a probe. */
   #probedAt = -Infinity;
 
   constructor(private readonly slots: number) {}

@@ -1,8 +1,8 @@
 /**
  * A handler tells `client.do` how to treat a failure by throwing an error from `reject` or `retryable`. Such an error
- * is "marked". The mark applies only to that handler's event, so `do` consumes it before it rethrows the error. If that
- * `do` was called by another event's handler, the error then counts as unmarked for the outer event, whose handler may
- * already have had an effect.
+ * is "marked". The mark applies only to that handler's event, so `do` consumes the mark before it rethrows the error.
+ * When `do` calls are nested, the outer call must see an unmarked error, because its own handler may already have had
+ * an effect.
  */
 
 import { WarifuError } from "../api/error.js";

@@ -77,8 +77,8 @@ export class ReconcilePass {
   }
 
   /**
-   * Halves the batch size if a single run may have caused the request's failure. Returns true once that run has failed
-   * alone, so that the pass skips it.
+   * Halves the batch size if a single run may have caused the request's failure. Returns true if such a request held
+   * only one run, which the pass then skips.
    */
   #bisect(runs: number, failure: Failure): boolean {
     if (failure.kind !== "INTERNAL" && failure.kind !== "INVALID" && failure.kind !== "REPLY") return false;

@@ -29,7 +29,7 @@ const refreshMaxMs = 3_600_000;
 export interface CachedPolicy {
   /** Whether the entry was used since the last refresh. */
   used: boolean;
-  /** The latest loaded policy, or a fallback if none could be loaded. `failure` then holds the load's error. */
+  /** The latest loaded policy. If none could be loaded, this is a fallback and `failure` holds the error. */
   policy: Policy;
   failure: Failure | undefined;
   /** Resolves when the first load has succeeded or failed. `attempted` is then true. */

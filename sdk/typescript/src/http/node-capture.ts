@@ -169,7 +169,7 @@ export class NodeCapture {
     this.started = true;
     this.addHeaders(headers, response.statusCode);
     replaceHeaders(response, headers);
-    original.flushHeaders(); // needed even after a disconnect: compression middleware holds back "drain" listeners until then
+    original.flushHeaders(); // even after a disconnect: compression middleware defers "drain" listeners until this call
     this.sender = new NodeSender(response, original, this.limits.slowClientTimeoutMs);
     if (this.disconnected) this.continueWithoutClient();
     this.forward(first, undefined);

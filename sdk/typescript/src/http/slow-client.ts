@@ -1,7 +1,7 @@
 /**
- * A slow client makes the handler wait to write its response. The slow-client timeout limits the sum of those waits,
- * and these constants limit a single wait. For every `stallBytes` of unsent data, it may last a tenth of the timeout or
- * `stallMinMs`, whichever is longer.
+ * A slow client makes the handler wait to write its response. The slow-client timeout limits the sum of those waits. A
+ * single wait may last a tenth of the timeout or `stallMinMs`, whichever is longer. If more than `stallBytes` are
+ * unsent, the limit on a single wait grows in proportion.
  */
 const stallDivisor = 10;
 const stallMinMs = 15_000;
