@@ -59,7 +59,7 @@ func (r *Run) repeatWindow(s *scenario.Stream) time.Duration {
 	case s.Keys != scenario.KeysFresh:
 		window := r.config.Scenario.SlowestPass() + r.drainTimeout()
 		for _, stage := range r.config.Scenario.Stages {
-			if stage.Ramp != nil { // each step of a ramp may be repeated, and SlowestPass counts only one repeat
+			if stage.Ramp != nil { // every step of a ramp may be retried, but SlowestPass allows for one retry per ramp
 				window += stage.For * time.Duration(stage.Ramp.Steps-1)
 			}
 		}

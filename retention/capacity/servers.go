@@ -42,9 +42,9 @@ func (p *planner) perClaim(batch float64) float64 {
 	return p.cost.Claim + p.cost.Batch/batch
 }
 
-// batchSize returns the claims per batch at the highest measured rate that the planned server can
-// reach, so a plan never assumes larger batches than were measured. It returns 0 without batch
-// data.
+// batchSize returns the claims per batch to plan with, or 0 without batch data. It takes the value
+// from the fastest load test sample whose rate the planned server can reach, so a plan never
+// assumes larger batches than were measured.
 func (p *planner) batchSize() float64 {
 	var points []model.Point
 	for _, x := range p.measured.Points {

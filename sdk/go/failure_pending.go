@@ -21,7 +21,7 @@ const (
 type pendingCompletion struct {
 	grant Grant
 	done  preparedCompletion
-	// Both are zero while Do itself is still sending the completion.
+	// expires and bytes are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int
 }

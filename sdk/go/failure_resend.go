@@ -18,8 +18,8 @@ import (
 // client keeps resending it, because the event could otherwise be granted again.
 
 const (
-	// resendInterval is the longest normal pause between resends; half of it is random. It is short
-	// because another client can take an event over as soon as the server is back.
+	// resendInterval is the longest normal pause between resends; jitter shortens it by up to half.
+	// It is short because another client can take an event over as soon as the server is back.
 	resendInterval = time.Second
 	// resendBatch bounds the completions that are resent together, once the server is back.
 	resendBatch = 256

@@ -15,9 +15,9 @@ import (
 )
 
 // Restoring the store from a backup loses the newer records, so their events could run twice. To
-// prevent that, an operator stores a restore mark, which holds a time. By default, an event without
-// a record is then TOO_OLD if its event time precedes the mark's, allowing for clock skew. If it
-// has no event time, its claims fail until the operator accepts the restore.
+// prevent that, an operator stores a restore mark: the time up to which records may be missing. By
+// default, an event without a record is then TOO_OLD if it is dated before the mark, allowing for
+// clock skew. If it has no event time, its claims fail until the operator accepts the restore.
 
 // restoreAheadMax limits how far in the future a mark's time may be. An operator sets a future time
 // if producers' clocks run fast, because lost events may then carry future event times. The cost is
@@ -75,8 +75,8 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 }
 
 // AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
-// If the store's clock was behind the server's when the restore was marked, the mark's time is too
-// early, so it is advanced to the present. Accepting twice has no effect.
+// A mark that was set while the store's clock lagged the server's is dated too early, so
+// AcceptRestore moves such a mark to the present. Accepting twice has no effect.
 func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// Limits on the console sessions of one API key. Above them, the session that expires first is
-	// evicted. People who sign in by entering the API key cannot be told apart, so they count as
-	// one user. The limit per key is below registry.NotesMax, the size of one registry read, so one
-	// read sees all of a key's sessions.
+	// Limits on the console sessions per user and per API key. Above a limit, the session that
+	// expires first is evicted. People who sign in by entering the same API key count as one user.
+	// The limit per key is below registry.NotesMax, the size of one registry read, so one read sees
+	// all of a key's sessions.
 	sessionsPerUserMax = 64
 	sessionsPerKeyMax  = registry.NotesMax - 100
 	// outageMax is how long a cached session stays usable while the store is unavailable, so that

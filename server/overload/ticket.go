@@ -87,7 +87,8 @@ func (t *Ticket) Work(ctx context.Context) error {
 	return err
 }
 
-// untimed replaces the time for calls that are not sampled, which saves reading the clock.
+// untimed is a placeholder timestamp that saves reading the clock if a call's latency is not
+// sampled.
 const untimed = time.Duration(math.MinInt64)
 
 func (l *Limiter) shouldSample(c Class) bool {

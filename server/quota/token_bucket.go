@@ -8,8 +8,9 @@ import (
 
 // Token bucket parameters.
 const (
-	// BurstDefault is a bucket's capacity, expressed as time at the tenant's rate. A tenant has one
-	// bucket for requests and one for batch items. The latter always fits one full batch.
+	// BurstDefault sets a bucket's capacity: the tokens that the tenant earns in this time. A
+	// tenant has a bucket for requests and one for batch items. The item bucket always fits a full
+	// batch.
 	BurstDefault = 2 * time.Second
 	// DebtMax limits how far a bucket can be overdrawn by calls that are charged but never
 	// rejected, such as completions. The debt is repaid within this time.

@@ -14,8 +14,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A tenant's usage is kept as counters in the registry, which each server caches. The background job
-// Census syncs them, and occasionally corrects them by counting the tenant's records (an "audit").
+// A tenant's usage is kept as counters in the registry. The background job Census syncs each
+// server's cached copy, and occasionally corrects the counters by counting the records (an
+// "audit").
 
 // JobKind is the kind of the registry rows that hold usage.
 const JobKind = "usage"

@@ -34,7 +34,7 @@ const (
 	// historyInterval is the longest time between two checks of whether the registry was restored
 	// from a backup. A failed Load, which is typical during a restore, triggers an earlier check.
 	historyInterval = 30 * time.Second
-	// historyTimeout limits that check, so that changes still take effect within 5 s.
+	// historyTimeout limits a check for a restore, so that changes still take effect within 5 s.
 	historyTimeout = time.Second
 	// invalidRowLogsMax limits the invalid rows that are logged per Load.
 	invalidRowLogsMax = 10

@@ -26,11 +26,11 @@ func (r *Record) retainable(s *Swap, now Time) bool {
 // after the first claim, for example by a late completion. It also keeps the record for a full
 // retention after its first claim, which the TOO_OLD check relies on (see History.Horizon).
 //
-// As after every write, the caller then extends the expiry to at least one window from now. That
-// protects messages in flight that were sent under a longer window.
+// As after every write, the caller then extends the expiry to at least one redelivery window from
+// now, so that a shorter retention does not expire a record at once while duplicates are in flight.
 //
-// If an operator has forgotten the event, its expiry is never shortened. The record must remain to
-// reject delayed requests from its last attempt.
+// A Forgotten record, whose event an operator has allowed to run again, never has its expiry
+// shortened. It must remain to reject delayed requests from its last attempt.
 func (r *Record) retain(s *Swap) {
 	before := r.ExpiresAt
 	r.ExpiresAt = before.Add(s.Retention - r.Policy.Retention)

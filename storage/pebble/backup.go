@@ -73,8 +73,9 @@ func (m *Manifest) sum() uint32 {
 // Backup writes an online backup into dir, which must not exist. If dir is on the store's disk, the
 // SSTables are hard links, so copy the backup elsewhere to survive a disk failure.
 //
-// Backup reads every file once to checksum it. To leave disk bandwidth for claims, rate limits
-// these reads, in bytes per second (0 = unlimited). After an error, the caller should delete dir.
+// Backup reads every file once to checksum it. The rate argument caps these reads, in bytes per
+// second (0 = unlimited), to leave disk bandwidth for claims. After an error, the caller should
+// delete dir.
 func (s *Store) Backup(ctx context.Context, dir string, rate int64) (*Manifest, error) {
 	if err := s.enter(ctx, 0); err != nil {
 		return nil, err

@@ -195,7 +195,7 @@ func (s *Store) commitChanges(ctx context.Context, ks *keyset, key func(int) *cl
 		case err != nil:
 			*f = storage.Found{Err: err}
 		case changed:
-			if next.Completion != f.Record.Completion { // only a new completion: a stored body was already acknowledged
+			if next.Completion != f.Record.Completion { // never drop a body that was already stored and acknowledged
 				s.dropBodyIfFull(&next)
 			}
 			b.put(ks.key(i), &next, &f.Record, separateBody)

@@ -21,8 +21,8 @@ import (
 const (
 	// frozenMax bounds the flush queue. Writers block if the active memtable is also full.
 	frozenMax = 3
-	// compactSublevels is how many flushed tables one compaction merges. More of them
-	// mean fewer rewrites, but a read of an older record checks each one's filter.
+	// compactSublevels is how many flushed tables one compaction merges. A higher value means fewer
+	// rewrites but slower reads, which check each unmerged table's Bloom filter.
 	compactSublevels = 8
 	// sublevelsMax is the number of L0 sublevels at which flushes wait for compactions. Each
 	// sublevel slows down every read.

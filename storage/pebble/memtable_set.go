@@ -25,8 +25,8 @@ func (ms *memtableSet) get(hash uint64, key []byte) (op, bool) {
 	return op{}, false
 }
 
-// dueMin returns the earliest expiry, as a time bucket, that is missing from the on-disk index that
-// sweeps read. Records enter that index only when they are flushed.
+// dueMin returns the earliest expiry, as a time bucket, of the records in the memtables. Sweeps
+// cannot find these records until a flush adds them to the on-disk expiry index.
 func (ms *memtableSet) dueMin() int64 {
 	earliest := ms.active.dueMin
 	for _, m := range ms.frozen {

@@ -8,11 +8,11 @@ import (
 )
 
 // failedAfterReads builds the result of a batch of claims or reads that failed partway. reqs is nil
-// for reads. If the batch had already found a record or rejected an item, the result has an error
-// for each item instead of one for the whole call.
+// for reads.
 //
-// The error of a key that has a record is wrapped in storage.KeySeen. That stops its claim from
-// failing open, which would run a known event again.
+// If the batch had already found a record or rejected an item, the result has an error for each
+// item instead of one for the whole call. If an item's record was found, its error is wrapped in
+// storage.KeySeen, so that the claim does not fail open and run a known event again.
 func failedAfterReads(found []storage.Found, reqs []claim.Request, err error) ([]storage.Found, error) {
 	perItem := false
 	for i := range found {

@@ -20,8 +20,8 @@ import (
 // stored under a separate key. A Bloom filter saves the read for most new keys, and a sample of the
 // keys that it rules out is read anyway ("audited") to detect a faulty filter.
 
-// loadTries is how many times a write reads the engine without Store.mu. It then reads once more
-// under the lock, so that frequent flushes cannot starve it.
+// loadTries is how many times a write tries to load its records without holding Store.mu. A
+// concurrent flush forces a retry, so one last try holds the lock to avoid starvation.
 const loadTries = 3
 
 // lockAndLoad takes Store.mu for a write and fills ks.values and ks.bodies. With useFilter, it

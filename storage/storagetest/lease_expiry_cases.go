@@ -32,9 +32,9 @@ var lapseCases = []testCase{
 				keys = append(keys, recs[i].Key)
 			}
 		}
-		e.wantOverdueOf(6, keys) // short leases have expired: three under HOLD, three at the cap
+		e.wantOverdueOf(6, keys) // the records with short leases: three under HOLD, three at the attempt cap
 		e.clock.Advance(testLease)
-		e.wantOverdueOf(12, keys) // so have six more of the default length
+		e.wantOverdueOf(12, keys) // plus six records with leases of the default length
 		e.clock.Advance(100 * testRetention)
 		e.wantOverdueOf(6, keys) // the records at the attempt cap have expired
 	}},

@@ -73,7 +73,7 @@ var registryApplyCases = []registryCase{
 				e.Fatalf("%+v follows %+v, %v", b, a, err)
 			}
 			a = b
-			e.Registry = e.Reopen(e.T) // acts like another server, which never saw the time before the clock stepped back
+			e.Registry = e.Reopen(e.T) // like another server, the reopened registry has no earlier clock reading in memory
 		}
 	}},
 	{"apply/sent-again-it-is-made-once", func(e *registryEnv) {

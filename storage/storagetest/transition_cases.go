@@ -108,8 +108,7 @@ func transitionMatrix(e *env) {
 		func(rec *claim.Record) { rec.Fence++ },
 	} {
 		for _, makeTransition := range []func(claim.Record) claim.Transition{
-			// The matrix's completed records already store this result, so for them this is a
-			// resend.
+			// For a record that is already completed, this resends the stored result.
 			func(rec claim.Record) claim.Transition { return complete(rec, result("of "+rec.Key.EventID)) },
 			func(rec claim.Record) claim.Transition { return complete(rec, result("another")) },
 			func(rec claim.Record) claim.Transition { return extend(rec, time.Second) },

@@ -18,8 +18,8 @@ import (
 const markerLease = time.Second
 
 // markIsolatedRun claims the event's marker, and returns a function that releases it. It reports a
-// crash if the marker's previous lease expired. The event's own lease cannot show that, because it
-// also expires after a handler error. If the claim fails, the run proceeds without a marker.
+// crash if the marker's previous lease expired. The event's own lease is no evidence of a crash,
+// because it also expires after a handler error. If the claim fails, the run has no marker.
 func markIsolatedRun(ctx context.Context, client *warifu.Client, e *warifu.Event) (crashed bool, unmark func()) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()

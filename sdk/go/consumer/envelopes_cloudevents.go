@@ -24,7 +24,7 @@ func CloudEvents() Envelope { return Envelope{"cloudevents-sha256.v1", openCloud
 func openCloudEvent(m *Message) (parsed parsedEnvelope, err error) {
 	inner, body := withoutSNS(m)
 	attribute := binaryAttributes(&inner)
-	// The event is structured if it has no CloudEvents headers, or if they only repeat the body's
+	// Assume structured mode if the CloudEvents headers are absent or only repeat the body's
 	// attributes. The content type would tell the mode, but not every broker exposes it.
 	if attribute == nil || body.IsString("specversion") && body.Text("id") == attribute("id") && body.Text("source") == attribute("source") {
 		if !body.IsString("id") {

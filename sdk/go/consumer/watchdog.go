@@ -12,13 +12,13 @@ const (
 	// Messages with the same order key run one at a time. Once one has run for blockAfter, those
 	// waiting behind it stop counting towards Config.Concurrency, so that other messages can run.
 	blockAfter = 5 * time.Second
-	// The interval between warnings about one message doubles between these bounds.
+	// The interval between warnings about a slow message doubles from warnAfterMin to warnAfterMax.
 	warnAfterMin = 30 * time.Second
 	warnAfterMax = 10 * time.Minute
 )
 
-// watch logs slow messages and pauses until ctx ends. The consumer pauses when its handler fails
-// for several events in a row.
+// watch runs until ctx ends. It logs slow messages, and logs when the consumer is paused because
+// its handler has failed for several consecutive events.
 func (l *loop) watch(ctx context.Context) {
 	var previous, logged chan struct{}
 	for backoff.Sleep(ctx, watchInterval) == nil {

@@ -70,8 +70,8 @@ func JSONContent(scheme *digest.Scheme) Fingerprint {
 // event for an idempotency key that a client reports. The ID is a hash, so neither the key nor the
 // principal (the caller's account) is stored.
 //
-// Pass an empty method and path in [Config.Stripe] mode and for a webhook [Receiver]. Their event
-// IDs can collide, so do not use one consumer for both.
+// Pass an empty method and path in [Config.Stripe] mode and for a webhook [Receiver]. Stripe mode
+// and a Receiver can produce the same event ID, so give them separate consumers.
 func EventID(principal, method, path, key string) string {
 	sum := sha256.Sum256([]byte(digest.Key(principal, method, path, key)))
 	return "http/v1/" + hex.EncodeToString(sum[:])

@@ -62,9 +62,9 @@ func (g *inFlightGuard) Do(ctx context.Context, e warifu.Event, handler warifu.H
 			return warifu.Result{}, warifu.ErrInProgress
 		}
 	case last.sharesDigest(&e):
-		// An earlier run of the same request still has its lease. Wait for it locally instead of on
-		// the server. A stalled server could grant the retry's claim after this process had given
-		// up on that claim.
+		// An earlier run of the same request still has its lease. Wait for that run locally. If the
+		// retry's claim waited on the server, a stalled server could grant it after this process
+		// had timed out, and nobody would use the grant.
 		start := time.Now()
 		if !last.awaitReturn(ctx, g.wait) {
 			return warifu.Result{}, warifu.ErrInProgress

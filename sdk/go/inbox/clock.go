@@ -28,10 +28,10 @@ func (in *Inbox) readClocks(ctx context.Context, db sqltx.Tx) (clocks, error) {
 // ahead is how far the database's clock is ahead of the local one.
 func (c clocks) ahead() time.Duration { return c.database.Sub(c.local) }
 
-// checkTime checks an event time against both clocks. If only one rejects it and they differ by
-// more than clockTolerance, checkTime returns ErrUnavailable, so that the message is redelivered
-// instead of dead-lettered. An event that is in the future only by the local clock is accepted,
-// because its record cannot have expired.
+// checkTime rejects an event time that is too old or in the future by the database's clock. If the
+// local clock gives the opposite verdict and is more than clockTolerance away, checkTime returns
+// ErrUnavailable, so that the message is redelivered. As an exception, an event that is in the
+// future only by the local clock is accepted, because its record cannot have expired.
 func (c clocks) checkTime(eventTime time.Time, retention time.Duration) error {
 	database, local := checkTime(eventTime, c.database, retention), checkTime(eventTime, c.local, retention)
 	disputed := database != nil && local == nil || database == nil && errors.Is(local, warifu.ErrTooOld)

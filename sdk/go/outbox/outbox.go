@@ -21,7 +21,7 @@ var (
 	// work of an earlier transaction, you should usually roll it back.
 	//
 	// Do not acknowledge an incoming message as a duplicate because of this error: the existing
-	// event may not be replicated yet, so a failover could lose it. Use an inbox for that.
+	// event may not be replicated yet, so a failover could lose it. Deduplicate with an inbox.
 	ErrExists = errors.New("outbox: an event with this ID already exists")
 	// ErrNotParked means that no parked event has this ID. An event is parked when the relay gives
 	// up on publishing it.

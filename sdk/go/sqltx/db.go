@@ -105,9 +105,8 @@ func beginSQL(ctx context.Context, begin func(context.Context, *sql.TxOptions) (
 	}, nil
 }
 
-// txContext controls the context of a database/sql transaction. Commit takes no context and is
-// interrupted if the context passed to BeginTx is cancelled. That context therefore follows the
-// caller's only until the commit or rollback starts.
+// txContext controls the context passed to database/sql's BeginTx. Cancelling it would interrupt a
+// commit, so the caller's cancellation is forwarded to it only until the commit or rollback starts.
 type txContext struct {
 	cancel context.CancelFunc
 	detach func() bool // stops following the caller's context

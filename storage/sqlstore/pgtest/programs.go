@@ -24,7 +24,7 @@ const versionWait = 10 * time.Second
 // debianBinDirs matches Debian's PostgreSQL directories, which are not in PATH.
 const debianBinDirs = "/usr/lib/postgresql/*/bin"
 
-// accounts are the OS users to try when the tests run as root, which PostgreSQL refuses to do.
+// accounts are the OS users to try when the tests run as root. PostgreSQL refuses to run as root.
 var accounts = []string{"postgres", "nobody"}
 
 var errMissing = fmt.Errorf("no PostgreSQL %d or newer: run .ci/install postgres, or install the Debian package postgresql",

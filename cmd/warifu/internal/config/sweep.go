@@ -14,8 +14,8 @@ type sweepConfig struct {
 }
 
 const (
-	// The sweep grace is how long an expired record is kept before deletion. This minimum is for
-	// the embedded store. A shared database needs a margin for clock skew and delayed writes.
+	// The sweep grace is how long an expired record is kept before deletion. sweepGraceMin is for
+	// the embedded store. SQL stores have a higher minimum, to cover clock skew and delayed writes.
 	sweepGraceMin = time.Second
 	sweepGraceMax = 30 * 24 * time.Hour
 )

@@ -22,13 +22,14 @@ const historyLossPoll = 500 * time.Millisecond
 
 // lossReporter reports commits that PostgreSQL lost in a failover, as a finding and as metrics. If
 // configured, it also sets the restore mark: a stored declaration that records up to a given time
-// may be missing, which servers use to keep those events from running again.
+// may be missing. Servers use the mark to keep events with lost records from running again.
 type lossReporter struct {
 	store   *sqlstore.Store // nil for the embedded store, which cannot fail over
 	mark    bool
 	refresh func(context.Context) error // reloads the restore marks
-	// drain is how long claims stay paused after the restore mark is set, so that requests
-	// validated before the mark have failed by the time claims resume.
+	// The store rejects claims once it detects a loss. drain is how long it keeps doing so after
+	// the restore mark is set, so that in-flight claims that were not checked against the mark
+	// fail.
 	drain time.Duration
 	log   *slog.Logger
 

@@ -29,7 +29,8 @@ import (
 )
 
 const (
-	// startLead is how long after all child processes are ready the load test starts.
+	// startLead is the delay between the last child process becoming ready and the start of the
+	// test.
 	startLead = time.Second
 	// childStopTimeout is how long an interrupted child has to write its report before SIGKILL.
 	childStopTimeout = 20 * time.Second

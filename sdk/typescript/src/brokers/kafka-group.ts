@@ -42,7 +42,7 @@ export function needsRejoin(error: unknown): boolean {
 }
 
 export class GroupMember {
-  /** A client for group requests only, because a broker answers nothing else on a connection with an open fetch. */
+  /** A separate client for group requests. On a shared connection, they would wait behind a pending fetch. */
   readonly #client: Base;
   readonly #requester: Requester;
   #coordinator: Broker | undefined;

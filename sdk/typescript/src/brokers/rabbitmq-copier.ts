@@ -10,7 +10,7 @@ type Extra = Readonly<Record<string, string>>;
 
 /** The header in which a quorum queue counts a message's earlier deliveries. */
 export const countHeader = "x-delivery-count";
-/** The bytes reserved in a copy's frame. The broker adds x-delivery-count and x-death without checking the frame size. */
+/** Bytes left free in a copy's header frame, because the broker adds x-delivery-count and x-death without a size check. */
 const brokerHeadersSize = 1024;
 const preconditionFailed = 406;
 const closeTimeoutMs = 2000;
@@ -89,8 +89,8 @@ function send(channel: ConfirmChannel, queue: string, original: Message, extra: 
     return;
   }
   const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
-  // A copy without extra headers must fit whenever the original did. It therefore reserves nothing, and may exceed
-  // frameMax by the frame overhead, which RabbitMQ does not count.
+  // A copy without extra headers must fit in a frame if the original did. So leave no room for the broker's headers,
+  // and allow frameMax plus the frame overhead, which RabbitMQ does not count towards the limit.
   const reserve = Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead;
   output.write(addEntries(frames, entries, output.frameMax - reserve));
 }

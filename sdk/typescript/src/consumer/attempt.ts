@@ -44,8 +44,8 @@ export class AttemptRunner implements Supervisor {
 
   /**
    * Runs the handler. Returns undefined if the attempt is given up, because the loop stops or the broker takes the
-   * message back. The latter does not abort a running handler: its lease protects the event, and an interruption would
-   * leave it in doubt.
+   * message back. Losing the message does not abort a running handler: the lease protects the event, and an
+   * interruption would leave the event in doubt.
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
     const { job } = this;
@@ -148,7 +148,7 @@ export class AttemptRunner implements Supervisor {
   }
 
   #admit(): boolean {
-    // A dead-letter replay dead-letters the message again. If parked, it would crash the regular workers.
+    // In a dead-letter replay, dead-letter a crashing message again. If parked, it would crash the regular workers.
     if (this.job.from === "deadLetter" && this.suspicion === "crashedOften") this.job.suspicion = "crashedParked";
     this.declined = this.suspicion !== "unsuspected" && !(this.suspicion === "crashedAgain" && this.alone);
     return !this.declined;

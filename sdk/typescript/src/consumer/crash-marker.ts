@@ -25,8 +25,8 @@ export interface Marker {
 
 /**
  * Claims the marker for an isolated run. Returns undefined if the claim is not granted, and the run then goes ahead
- * without a marker. That includes a marker in doubt, which only an operator can clear. No marker is needed in that
- * case, because the HOLD policy also puts the event itself in doubt after a crash.
+ * without a marker. Under the HOLD policy, a crash leaves the marker in doubt until an operator clears it. Running
+ * without a marker is then harmless, because every crash also puts the event itself in doubt.
  */
 export async function claimMarker(client: MarkerClient, event: WarifuEvent, signal: AbortSignal): Promise<Marker | undefined> {
   if (client.claim === undefined || client.release === undefined) return undefined;

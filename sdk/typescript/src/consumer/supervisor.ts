@@ -22,7 +22,7 @@ export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 /** Links one `MessageHandler.handle` call to the loop. */
 export interface Supervisor {
   readonly suspicion: Suspicion;
-  /** The IDs of the events for which an inbox is now running an attempt that it has counted. */
+  /** The IDs of the events whose running attempt `withInbox` has counted as unfinished in the database. */
   readonly counting: Set<string>;
   /** Set if the handler failed and may have had an effect. */
   outcomeUnknown: boolean;

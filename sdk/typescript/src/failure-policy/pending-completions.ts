@@ -96,7 +96,8 @@ export class PendingCompletions {
 
   /**
    * Wraps a claim so that an event whose completion is pending does not run again. The callback `decide` sends the
-   * claim. If a completion is pending, that is sent first, and the callback receives true, which forbids failing open.
+   * claim. A pending completion is sent first, and `decide` is then called with true, meaning that it must not fail
+   * open.
    */
   async claim(scope: Scope, event: WarifuEvent, decide: (known: boolean) => Promise<Try<Claim>>): Promise<Try<Claim>> {
     let entry = this.find(event);
@@ -112,8 +113,8 @@ export class PendingCompletions {
   }
 
   /**
-   * Handles a claim that was granted although a completion is pending, because the old lease expired while the claim
-   * was in flight. Only the new grant can now record that completion, so this returns its entry with the new grant.
+   * Detects that an event with a pending completion was granted again, as happens if its lease expires while a claim is
+   * in flight. Returns the pending entry with the new grant, because the old grant can no longer complete the event.
    */
   #takenOver(event: WarifuEvent, claim: Try<Claim>): Entry | undefined {
     if (claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded) return undefined;

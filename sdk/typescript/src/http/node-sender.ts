@@ -13,8 +13,8 @@ export class NodeSender {
   private readonly pending = new Set<() => void>();
   private readonly timer: SlowClientTimer;
   /**
-   * The emitter of "drain" events. It is the response, unless compression middleware is mounted before this one. That
-   * middleware redirects "drain" listeners to its zlib stream, and returns that stream from `on`.
+   * The emitter of "drain" events, normally the response. Compression middleware that is mounted before Warifu's
+   * redirects "drain" listeners to a zlib stream. The emitter is then that stream, which `response.on` returns.
    */
   private readonly drains: EventEmitter;
 
@@ -32,9 +32,9 @@ export class NodeSender {
       this.full = false;
       this.stop();
     };
-    // Prepend `drained`, so that it runs before any listener that writes again. The `on` and `off` calls only find the
-    // emitter. They use `original`, because compression middleware mounted after this one may have replaced
-    // `response.on`.
+    // Prepend `drained`, so that it runs before any listener that writes again. `on` is called only because it returns
+    // the emitter, and `off` undoes it. Avoid `response.on`, which compression middleware mounted after Warifu's may
+    // have replaced.
     this.drains = original.on("drain", drained).off("drain", drained).prependListener("drain", drained);
   }
 

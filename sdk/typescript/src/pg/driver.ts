@@ -27,8 +27,9 @@ export interface PooledClient extends TransactionClient {
   /** Returns the connection to the pool, or closes it if `destroy` is true. */
   release(destroy?: boolean): void;
   /**
-   * Adds a listener for a connection that is lost while idle. If you wrap node-postgres and use a synchronous standby,
-   * also forward its "notice" event, which reveals a commit that the standby has not confirmed.
+   * Adds a listener that is called if the connection is lost while idle. If you wrap node-postgres and use a
+   * synchronous standby, also forward the driver's "notice" event, which reveals a commit that the standby has not
+   * confirmed.
    */
   on?(event: "error", listener: (error: Error) => void): unknown;
   /** Removes the listener. */

@@ -43,7 +43,7 @@ export async function withoutTransactionControl<C extends Queryable, T>(
   tx: C,
   handler: (tx: C) => Promise<T>,
 ): Promise<{ readonly result: T; readonly check: () => void }> {
-  // A nested handler is not counted, because the patch must be removed as soon as the outer handler ends.
+  // `state.handlers` excludes nested handlers, because `query` must be unpatched as soon as the outer handler ends.
   const outer = handles.get(tx);
   const state = outer ?? interceptions.get(tx) ?? intercept(tx);
   if (outer === undefined) state.handlers++;
@@ -83,8 +83,8 @@ function handleOf<C extends Queryable>(tx: C, state: Interception, ended: () => 
         apply: (method, _this, args: unknown[]) => call(name, args, () => Reflect.apply(method, tx, args)),
       });
     },
-    // Ignore assignments to `release` and `end`, and all assignments after the handler has ended. The assigned function
-    // may wrap this proxy's restricted method, which would break the connection for its owner or its next user.
+    // Ignore assignments to `release` and `end`, and all assignments after the handler has ended. Otherwise a wrapper
+    // around a disabled method of this proxy could end up on the real connection, and break it for later users.
     set: (_, name, value) => ended() || name === "release" || name === "end" || Reflect.set(tx, name, value),
   });
   handles.set(handle, state);

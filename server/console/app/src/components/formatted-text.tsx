@@ -59,7 +59,7 @@ export function TimeAgo({ at, now }: { readonly at: Timestamp | undefined; reado
   );
 }
 
-/** An API key's name above its ID, or the ID alone if it has no name. */
+/** Shows an API key's name above its ID, or only the ID if the key has no name. */
 export function KeyName({ name, id }: { readonly name: string; readonly id: string }): ReactNode {
   if (name === "") return <EscapedCode text={id} />;
   return (
