@@ -14,8 +14,8 @@ import (
 // deduplication. Each contender is a "side". Sides are measured in rounds, of which the first is a
 // warm-up.
 
-// withCooldown pauses after each measurement of a side, so that the server's pending flushes and
-// compactions do not slow the next one. Their CPU time is added to Sample.ServerCPUAfter.
+// withCooldown pauses after each measurement of a side, so that the server's flushes and
+// compactions end before the next measurement. Their CPU time is added to Sample.ServerCPUAfter.
 func (f *fixture) withCooldown(side ratio.Side, t *target) ratio.Side {
 	return afterEach(side, func(ctx context.Context, s *measure.Sample) error {
 		before, err := t.cpu()

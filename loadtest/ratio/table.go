@@ -38,8 +38,7 @@ func Table(results []*Result) string {
 	return b.String()
 }
 
-// Costs renders a Markdown table with the latency and CPU time of each side, which is one of the
-// systems that a benchmark compares.
+// Costs renders a Markdown table with the latency and CPU time of each compared system (side).
 func Costs(results []*Result) string {
 	var b strings.Builder
 	b.WriteString("| ID | side | per s | p50 ms | p99 ms | client CPU s / 1k | server CPU s / 1k | database part | server with deferred work | cores busy |\n")

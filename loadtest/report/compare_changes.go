@@ -9,8 +9,8 @@ import (
 // p99SamplesMin is the number of responses below which the 99th percentile is unreliable.
 const p99SamplesMin = 2000
 
-// stageSummary holds the values by which stages are compared. Zero means unknown, except in the two
-// fractions.
+// stageSummary holds the values by which load test stages are compared. Zero means unknown, except
+// for the fractions of failed and unsent claims.
 type stageSummary struct {
 	all                               Stream
 	achieved                          float64

@@ -60,7 +60,7 @@ func (r *Run) measureIdleCPU(ctx context.Context) *float64 {
 const (
 	settlePollInterval = reportInterval
 	settleTimeout      = 2 * time.Minute
-	settleCores        = 0.05 // an idle server uses at most this many cores more than before the load
+	settleCores        = 0.05 // the server counts as idle within this many cores of its CPU use before the test
 	// settleIdlePolls is how many consecutive polls must find the server idle. One is not enough,
 	// because the store flushes its memtable several seconds after the last write.
 	settleIdlePolls = 6

@@ -21,7 +21,7 @@ type Sample struct {
 	CPU, Memory, Goroutines           float64 // CPU is cumulative seconds, and Memory is resident bytes
 	NetworkIn, NetworkOut             float64 // cumulative bytes
 	Disk, Log, Records, FilterBytes   float64 // Disk includes Log, the size of the write-ahead log
-	Trips, Items, RPCs, Skipped, Read float64 // cumulative; Skipped counts store reads that the Bloom filter avoided, and Read those it did not
+	Trips, Items, RPCs, Skipped, Read float64 // cumulative store reads that the Bloom filter avoided (Skipped) and did not avoid (Read)
 	// TripSeconds is the total duration of the store calls for claims and completions. Trips counts
 	// those calls, and Items the items in them.
 	TripSeconds float64

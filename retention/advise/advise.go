@@ -27,7 +27,7 @@ const (
 	// Headroom is the safety factor: a shorter window is at least this many times the 99.9th
 	// percentile of redelivery age.
 	Headroom = 2
-	// shortenShare is the largest ratio of new to current window that is worth a change.
+	// A shorter window is recommended only if it is at most this fraction of the current window.
 	shortenShare = 0.75
 )
 

@@ -48,7 +48,7 @@ type pass struct {
 	now             claim.Time // when the pass began, by the store's clock
 	started         time.Time  // when the pass began, by the process's clock
 	expiring        float64    // keys expiring per second, summed over all shards
-	fullScanStarted bool       // some shard has started its daily scan of the whole expiry index in this pass
+	fullScanStarted bool       // this pass has started a shard's daily scan of its whole expiry index
 }
 
 func (p *pass) run(ctx context.Context) (err error) {

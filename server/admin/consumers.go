@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// raiseAllowance is how long after a retention increase the new value is assumed to be in
-	// effect everywhere. Servers keep using the old retention until they reload their cache. The
-	// allowance far exceeds the 5 s reload time plus clock skew.
+	// raiseAllowance is the time allowed for a retention increase to reach all servers, which use
+	// the old retention until they reload their cache. It far exceeds the 5 s reload time plus
+	// clock skew.
 	raiseAllowance = 5 * time.Minute
 	// These per-tenant limits exist because every server caches all consumers and keys.
 	consumersMax = 10_000

@@ -53,9 +53,9 @@ const (
 type Config struct {
 	// Store is required. Its methods must return when their context is done.
 	Store storage.Store
-	// Senders limits concurrent store calls, separately for claims, transitions and lookups. More
-	// senders would only shrink the batches, so the higher limit SendersFull applies only while a
-	// full batch is queued. The defaults are SendersDefault and SendersFullDefault.
+	// Senders limits concurrent store calls, separately for claims, transitions and lookups. While
+	// a full batch is queued, the higher limit SendersFull applies. At other times, more calls
+	// would only shrink the batches. The defaults are SendersDefault and SendersFullDefault.
 	Senders     int
 	SendersFull int
 	// QueueItemsMax limits queued items, separately for claims, transitions and lookups. The

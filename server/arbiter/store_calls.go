@@ -36,10 +36,8 @@ type claimSender struct {
 }
 
 // do calls InsertOrGet for all keys, and then Replace for the decisions that need a write. Items
-// that need a further write stay unfinished and are requeued.
-//
-// An unfinished item has written nothing, because a successful write would have finished it. A
-// later store error that means "not applied" is therefore accurate for that item.
+// that need a further write stay unfinished and are requeued. A successful write always finishes
+// its item, so a requeued item has written nothing and can still fail as "not applied".
 func (s *claimSender) do(ctx context.Context, b *claimBatch) {
 	reqs := b.storeRequests()
 	found, err := s.a.cfg.Store.InsertOrGet(ctx, reqs)

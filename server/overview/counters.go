@@ -41,8 +41,8 @@ func (m *Meter) Add(tenant claim.TenantID, d claim.Decision, n int) {
 	}
 }
 
-// lookup finds or optionally creates a tenant's counters. ok is false if the tenant has none and no
-// slot is free. Entries can be deleted, so probing continues past empty slots.
+// lookup finds or optionally creates a tenant's counters. ok is false if the tenant has no counters
+// and no slot is free. Entries can be deleted, so probing continues past empty slots.
 func (m *Meter) lookup(tenant claim.TenantID, create bool) (t *counters, ok bool) {
 	first := uint64(tenant) * 0x9e3779b97f4a7c15 >> 32 //nolint:gosec // overflow is harmless in a hash
 	free := -1

@@ -36,9 +36,8 @@ func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 	return q.standing(e, now, l, int64(want))
 }
 
-// standing implements Standing; the caller holds e's lock. It first checks a cheap upper bound on
-// the usage, which still includes expired records and leases. It subtracts those only if the bound
-// exceeds a quota.
+// standing implements Standing; the caller holds e's lock. It first checks a cheap overestimate of
+// the usage. Only if that exceeds a quota does it subtract the expired records and leases.
 func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Standing {
 	if !l.hasLevelQuota() {
 		return Standing{}

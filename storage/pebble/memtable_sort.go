@@ -13,14 +13,12 @@ type sortItem struct {
 	r      ref
 }
 
-// plainSortMax is the largest number of items with equal prefix fields that are sorted by comparing
-// their whole keys.
+// plainSortMax is the group size up to which sortEqual simply compares whole keys.
 const plainSortMax = 16
 
-// sort sorts a memtable's writes by key. Keys have long common beginnings and are scattered in
-// memory, so it compares only the items' prefix fields, and then re-sorts ties by later bytes. The
-// keys must be equal up to the given offset, and each prefix field must hold the 8 bytes from
-// there.
+// sort sorts a memtable's writes by key. Comparing whole keys is slow, because they begin alike and
+// are scattered in memory. So it sorts by the prefix fields, and breaks ties by later bytes. All
+// keys must be equal up to the given offset, and each prefix field must hold the next 8 bytes.
 func (m *memtable) sort(items []sortItem, offset int) {
 	slices.SortFunc(items, func(a, b sortItem) int { return cmp.Compare(a.prefix, b.prefix) })
 	for from, i := 0, 1; i <= len(items); i++ {

@@ -205,8 +205,8 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	next, done, err := p.Plan(w)
 	switch {
 	case err != nil:
-		// The change was rejected because of the rows just read. Report that only once a crash
-		// cannot lose them.
+		// The rows just read caused this rejection, so wait until they are durable before reporting
+		// it.
 		return registry.Applied{}, nil, errors.Join(s.waitDurable(ctx, s.latestCommit(nil)), err)
 	case done != nil:
 		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
@@ -221,7 +221,7 @@ func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, err
 		return nil, err
 	}
 	now := s.clock.read().Latest()
-	if s.cfg.Monotonic == nil || state.last.At.Sub(now) <= storetime.JumpMax { // keep times monotonic, unless the last one came from a wrong clock
+	if s.cfg.Monotonic == nil || state.last.At.Sub(now) <= storetime.JumpMax { // never go back before the previous change, unless its time came from a wrong clock
 		now = max(now, state.last.At)
 	}
 	w := &registry.World{Rows: map[registry.Ref]registry.Stored{}, Holders: map[string]registry.Ref{}, LastTenant: state.lastTenant}

@@ -76,7 +76,7 @@ func (s registryStore) auditEntry(key, payload []byte, allTenants bool) (e regis
 	if len(payload) < len(e.Change) {
 		return e, badRegistryValue(key)
 	}
-	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // the key has the tenant ID before the position
+	e.Tenant = claim.TenantID(binary.BigEndian.Uint64(key[len(key)-auditPositionLen-8:])) // the key ends with the tenant ID and the entry's position in the log
 	copy(e.Change[:], payload)
 	registry.DecodeAudit(payload[len(e.Change):], &e)
 	return e, nil

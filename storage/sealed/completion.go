@@ -11,8 +11,8 @@ import (
 )
 
 // Encrypting ("sealing") a completion replaces its body with ciphertext. The body's digest,
-// Completion.Sum, could reveal a guessable result, so it is encrypted too. It is kept in the stored
-// content type, where it remains available if the body is omitted.
+// Completion.Sum, could reveal a guessable result, so it is encrypted too. The encrypted digest is
+// stored in the ContentType field, where it remains available if the body is omitted.
 
 // A stored content type that starts with reservedByte has one of these prefixes.
 const (

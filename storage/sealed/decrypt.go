@@ -12,8 +12,9 @@ import (
 // ContentType. "Digest" here means Completion.Sum, the hash by which a resent completion is
 // recognized.
 
-// decryptFound replaces f's completion with its plaintext. If the call wrote a completion, the last
-// two arguments are its plaintext and the form that was sent to the store. Otherwise they are nil.
+// decryptFound replaces f's completion with its plaintext. If the store call that returned f wrote
+// a completion, the last two arguments are that completion before and after encryption. Otherwise
+// they are nil.
 func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, stored *claim.Completion) {
 	rec := &f.Record
 	if f.Err != nil || rec.Completion == nil {
@@ -62,7 +63,7 @@ func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.
 		s.count.unavailable.Add(1)
 		s.omissions.report(ctx, causeUnavailable, &rec.Key, err)
 	}
-	if c != nil { // only the body is corrupt; the digest authenticated the other fields
+	if c != nil { // only the body is corrupt; decrypting the digest verified the other fields
 		return c.Without(claim.Unreadable)
 	}
 	return omitBody(stored, claim.Unreadable, given)
@@ -92,8 +93,8 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 }
 
 // omitBody returns a stand-in for a completion whose body and digest cannot be decrypted. If the
-// caller sent a completion, the stand-in takes its digest. The two cannot be compared, and this
-// makes a resend count as the same result instead of a conflict.
+// caller sent a completion, its digest is copied to the stand-in, so that a resend counts as the
+// same result instead of a conflict.
 func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
 	c.ContentType, c.Sum, c.Body = originalContentType(c.ContentType), [32]byte{}, nil

@@ -24,8 +24,8 @@ const (
 	clockNote    = "store/clock"
 	clockNoteTTL = 200 * 365 * 24 * time.Hour
 	// Background work renews a verdict that is older than verdictRefresh, and claims renew one that
-	// is older than verdictAgeMax. Both are below storetime.JumpMax, so the time that has passed
-	// since a verdict in use is never mistaken for a jump.
+	// is older than verdictAgeMax. Both limits are below storetime.JumpMax, so a verdict's age is
+	// never mistaken for a jump of the clock.
 	verdictRefresh = time.Minute
 	verdictAgeMax  = 30 * time.Minute
 	// nodeSkewMax is the tolerated difference between the clocks of database nodes.
@@ -47,8 +47,7 @@ func (v clockVerdict) covers(reading claim.Time, ageMax time.Duration) bool {
 
 // next returns the verdict to adopt, given the stored one (v) and this server's measurement (own).
 // A running server detects a jump with its monotonic clock. A starting server cannot, so it
-// compares how far the database's clock and the servers' wall clocks have moved since the stored
-// verdict.
+// compares the age of v by the database's clock with the age of v by the servers' wall clocks.
 func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
 	age := own.Reading.Sub(v.Reading)
 	sinceStoreTime := age + v.Ahead
@@ -88,10 +87,9 @@ func (c *sharedClock) verdict() clockVerdict {
 
 func (s *Store) sharesClock() bool { return s.cfg.Monotonic != nil && s.cfg.Clock == nil }
 
-// checkClock returns errClockChanged if a finished transaction used a store time that disagrees
-// with the verdict. b holds the bounds with which that transaction converted the database's clock
-// to store time. It queries the database only if the clock is suspect or the verdict is older than
-// ageMax.
+// checkClock returns errClockChanged if the transaction, now finished, used a store time that
+// disagrees with the verdict. b is the result of Store.bounds that the transaction used. checkClock
+// queries the database only if the clock is suspect or the verdict is older than ageMax.
 func (t *txn) checkClock(ctx context.Context, b storetime.Bounds, ageMax time.Duration) error {
 	s := t.s
 	if !s.sharesClock() {
@@ -123,8 +121,8 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		return r.end()
 	}}
 	var fences []byte
-	// Fencing tokens derive from the clock, so repairClock raises a stored offset that keeps them
-	// increasing. Read that offset after the verdict, so that a repair is never seen without it.
+	// Fencing tokens are the time plus a stored offset, which repairClock raises to keep them
+	// increasing. Read the offset last, so that a repaired verdict never comes with the old offset.
 	readFences := noteQuery(fenceNote, &fences, new(claim.Time))
 	if err := t.run(ctx, readsUnconfirmed, read, readFences); err != nil {
 		return err
@@ -227,9 +225,9 @@ func (t *txn) now(ctx context.Context, b storetime.Bounds) (at storetime.Reading
 }
 
 // bounds returns the limits with which a statement converts the database's clock to store time.
-// There is no lower limit, so store time follows a small step back, which only makes leases last
-// longer. If this server instead stayed at the latest time that it had seen, it would be ahead of
-// servers that started after the step, and would treat their leases as expired too early.
+// There is no lower limit: if the clock steps back a little, so does store time, and leases merely
+// last longer. A server that refused to step back would be ahead of newly started servers, and
+// would treat their leases as expired too early.
 func (s *Store) bounds() storetime.Bounds {
 	if s.cfg.Clock == nil {
 		return storetime.Bounds{Expected: s.time.Bounds().Expected}

@@ -126,8 +126,7 @@ func (s CopyStore) Clock(ctx context.Context) (transfer.Clock, error) {
 }
 
 // Advance makes future fencing tokens exceed c.Fence. A token is the database's time plus an
-// offset. That clock cannot be moved, so Advance raises the offset, which servers read when they
-// open the store.
+// offset. Advance raises the offset, which servers read when they open the store.
 func (s CopyStore) Advance(ctx context.Context, c transfer.Clock) error {
 	own, err := s.Clock(ctx)
 	if err != nil || own.Fence > c.Fence {

@@ -38,8 +38,8 @@ type recordReader struct {
 	results       *batchResults
 	bounds        storetime.Bounds  // converts the database's clock to store time, as the statement does
 	sentAt        claim.Time        // store time when the statement was sent
-	clock         claim.Time        // the latest database clock reading in a row
-	statementTime storetime.Reading // that reading as store time, exactly as the statement computed it for its writes
+	clock         claim.Time        // the database's time in the row decoded last
+	statementTime storetime.Reading // the store time that the statement used for its writes
 	latestTime    claim.Time        // statementTime.Now, or a later store time that another call has observed; see asOf
 }
 
@@ -64,10 +64,10 @@ func (rd *recordReader) row(r row) error {
 	return r.end()
 }
 
-// timeOf returns the time at which to evaluate a record's lease and expiry. Call asOf first. A
-// transaction that waited may read a record that was written after it started, so the result is
-// raised to the time of that write. A write time more than claim.SkewMax ahead came from a wrong
-// clock, and is ignored.
+// timeOf returns the time at which to evaluate a record's lease and expiry. Call asOf first. The
+// result is no earlier than the record's last write, which may have happened while this transaction
+// waited. A write time more than claim.SkewMax in the future came from a wrong clock, and is
+// ignored.
 func (rd *recordReader) timeOf(rec *claim.Record) claim.Time {
 	now := max(rd.latestTime, rd.statementTime.For(rec))
 	if written := max(rec.GrantedAt, rec.EndedAt); written <= now.Add(claim.SkewMax) {
@@ -76,9 +76,9 @@ func (rd *recordReader) timeOf(rec *claim.Record) claim.Time {
 	return now
 }
 
-// asOf converts a row's clock reading to store time. The reading is the transaction's start time,
-// and the transaction may have waited since. The result is therefore raised to the latest time that
-// other calls have observed, unless the clock has stepped back or is distrusted after a jump.
+// asOf converts the database's time to store time. The database reports when the transaction began,
+// which is stale if the transaction had to wait. So if another call has seen a later store time,
+// asOf returns that instead, unless the database's clock has stepped back or jumped.
 func (rd *recordReader) asOf(clock claim.Time) claim.Time {
 	if clock == rd.clock && clock != 0 {
 		return rd.latestTime

@@ -156,7 +156,7 @@ func (s registryStore) lockAndRead(ctx context.Context, tx pgx.Tx, p *registry.P
 		}},
 	})
 	if err == nil && w.Next.Revision == 0 {
-		err = errRestart // another transaction has just created the row that holds the revision, and this one cannot see it
+		err = errRestart // the revision row was created concurrently, and is not visible to this transaction
 	}
 	return w, err
 }

@@ -120,9 +120,9 @@ func (r *row) end() error {
 	return nil
 }
 
-// record reads a record's columns in the order of queries/get.sql. Small result bodies are stored
-// in the record's row, and withResult tells whether the query selected that column. Large ones are
-// stored separately; record returns the size of such a body, or 0.
+// record reads a record's columns in the order of queries/get.sql. withResult tells whether they
+// include the column for a small result body. A large body is in a separate table. The return value
+// is the size of the large body, or 0 if there is none.
 func (r *row) record(rec *claim.Record, withResult bool) (outOfLine int64) {
 	r.grant(rec)
 	return r.completion(rec, withResult)

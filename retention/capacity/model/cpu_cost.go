@@ -150,8 +150,8 @@ func hasBatches(points []Point, by Batch) bool {
 	return !slices.ContainsFunc(points, func(p Point) bool { return p.Rate > 0 && by.of(&p) == 0 })
 }
 
-// Gather models batch size as Least + Seconds·x at x claims per second. A batch collects the claims
-// that arrive while the previous one is in flight, and Seconds is that time. Both coefficients are
+// Gather models batch size as Least + Seconds·x at x claims per second. Seconds is how long a batch
+// is in flight; the claims that arrive meanwhile form the next batch. Both coefficients are
 // non-negative.
 type Gather struct {
 	Least   float64 `json:"least"`

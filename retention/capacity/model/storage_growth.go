@@ -76,8 +76,8 @@ type Stored struct {
 	Low      float64 `json:"low"`
 	High     float64 `json:"high"`
 	Measured bool    `json:"interval_measured"`
-	// Peak is Bytes plus Growth.Swing. It is too low for a store larger than the one measured,
-	// which runs larger compactions. Multiply Bytes by size.OverheadDefault in that case.
+	// Peak is Bytes plus Growth.Swing. For a store larger than the one measured, Peak is too low,
+	// because compactions grow with the store. Multiply Bytes by size.OverheadDefault in that case.
 	Peak   float64     `json:"peak"`
 	Filter size.Filter `json:"filter"`
 	// Extrapolated is the ratio of Keys to the largest key count sampled.

@@ -11,9 +11,8 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// parkedInFlightMax limits the parked messages that are held at once while they wait for their
-// retry time. It can be small: they arrive in the order of that time, so none is delayed by those
-// before it.
+// parkedInFlightMax limits the parked messages that are held at once until their retry is due. A
+// small limit delays no retry, because the messages arrive in the order in which they become due.
 const parkedInFlightMax = 16
 
 // Consumer fetches messages from a broker and passes them to a deduplicating handler.

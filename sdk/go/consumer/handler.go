@@ -99,9 +99,9 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled error
 	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// This is a parked or dead-lettered copy, so its event should have a record. Attempt 1
-			// suggests that the copy has lost its original event ID. The error is not Retryable:
-			// that would release the claim, and a redelivery would pass this check as attempt 2.
+			// This message was parked or dead-lettered, so its event was claimed before. A grant
+			// for attempt 1 suggests that the message has lost its event ID. Do not return a
+			// Retryable error: it would release the claim, and a redelivery would run as attempt 2.
 			return warifu.Completion{}, errIdentityLost
 		}
 		if !a.admitGrant(ctx, &g) {

@@ -11,9 +11,9 @@ import (
 )
 
 // This file normalizes form bodies, so that a retry matches even if the client encodes the form
-// again. Digests of the result are stored, and the TypeScript SDK must produce the same bytes. The
-// code therefore avoids mime/multipart, whose handling of malformed input is not specified.
-// sdk/vectors/README.md defines the format.
+// differently. Digests of normalized bodies are stored, and the TypeScript SDK must produce the
+// same bytes. The code therefore avoids mime/multipart, whose handling of malformed input is not
+// specified. sdk/vectors/README.md defines the format.
 
 // formFieldsMax bounds the memory that a form of tiny fields can take.
 const formFieldsMax = 10_000

@@ -221,10 +221,10 @@ func (x *exchange) keyAction(ctx context.Context) keyAction {
 	return x.m.cfg.keyAction(x.response.status)
 }
 
-// respond sends the handler's response in three cases: it was stored, it released the key, or it is
-// an error that is not meant to be stored. Otherwise the client is told that the outcome is
-// unknown. A rejection counts as stored only if the backend accepted the event, because a backend
-// that rolled back may still return the rejection error.
+// respond sends the handler's response if the response was stored, if the key was released, or if
+// the response is an error that is not meant to be stored. Otherwise it tells the client that the
+// outcome is unknown. A RejectedError alone does not prove that a rejection was stored, because a
+// backend can return one after a rollback.
 func (x *exchange) respond(accepted bool, err error) {
 	var rejection *warifu.RejectedError
 	isStored := x.action == actionStore && err == nil || x.action == actionReject && accepted && errors.As(err, &rejection)

@@ -20,7 +20,7 @@ import (
 // front of it, for faults that affect only some clients.
 type Link struct {
 	server   *Server
-	outer    *Link // the Server's own link, which requests pass through next; nil for that link itself
+	outer    *Link // the Server's link, which requests pass through next; nil if this is the Server's link
 	requests [callsEnd]atomic.Int64
 
 	mu struct {

@@ -20,9 +20,9 @@ import (
 
 const (
 	rangeDefault = time.Hour
-	// A response lists at most this many consumers with a declared policy, other consumers, and
-	// tenants. Counts are stored per time interval with a limited number of names, but a long time
-	// range can combine many more.
+	// The most rows in a response for consumers with a declared policy, other consumers, and
+	// tenants. The store limits the names per time interval, but a response can span many
+	// intervals.
 	declaredRowsMax   = 500
 	undeclaredRowsMax = 100
 	tenantRowsMax     = 500
@@ -51,8 +51,8 @@ func (s *Service) GetTraffic(ctx context.Context, m *warifuv1.GetTrafficRequest)
 	if consumer != "" && !p.Consumer(consumer) {
 		return nil, wire.OtherConsumerFilter(p)
 	}
-	// Consumers beyond the limits are summed under the empty name. That row is therefore hidden if
-	// the request names a consumer, or the API key is restricted to a consumer prefix.
+	// The row with the empty name sums all consumers that exceed the row limits. Hide it if the
+	// request names a consumer, or the API key is restricted to a consumer prefix.
 	include := func(name string) bool { return p.Consumer(name) && (consumer == "" || name == consumer) }
 	report, err := s.cfg.Traffic.Report(ctx, actor.Tenant.ID, span, include)
 	if err != nil {

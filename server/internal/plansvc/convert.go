@@ -58,8 +58,8 @@ func webhook(m *warifuv1.WebhookUpstream) window.Webhook {
 	}
 }
 
-// load converts a PlanSize request. record_bytes overrides the store's measured record size, but
-// not its default replication factor.
+// load converts a PlanSize request. The chosen store determines the default record size and
+// replication factor. record_bytes overrides only the size.
 func load(m *warifuv1.PlanSizeRequest) size.Load {
 	l := size.Load{
 		EventsPerSecond: m.GetEventsPerSecond(), Retention: m.GetRetention().AsDuration(), SweepGrace: m.GetSweepGrace().AsDuration(),

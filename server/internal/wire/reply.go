@@ -27,8 +27,8 @@ type ClaimReply struct {
 	grant    warifuv1.Grant
 }
 
-// Times builds the durations and timestamps of responses. Consecutive equal
-// values share a message, as claims granted together usually have the same ones.
+// Times builds the durations and timestamps of responses. It reuses the previous protobuf message
+// when a value repeats, which is common among claims granted together.
 type Times struct {
 	lastDuration  *durationpb.Duration
 	durationValue time.Duration
@@ -112,8 +112,8 @@ func (out *ClaimReply) fillGrant(m *warifuv1.ClaimRequest, r *claim.Request, a *
 	out.Response.Grant = g
 }
 
-// SetWaited records in a grant how long the call waited before the store was
-// queried. Clients count the lease from then, so that waiting does not use it up.
+// SetWaited records in a grant how long the call waited before the store was queried. Clients count
+// the lease from the end of the wait, so that waiting does not shorten the lease.
 func (out *ClaimReply) SetWaited(d time.Duration) {
 	if d > 0 && out.grant.LeaseRemaining != nil {
 		out.grant.Waited = durationpb.New(d)

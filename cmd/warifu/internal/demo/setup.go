@@ -62,9 +62,8 @@ func (d *Demo) setUp(ctx context.Context) (err error) {
 	return err
 }
 
-// declare returns the name of a consumer that has the demo's label, and creates
-// it if necessary. A name that the user has declared or has records under is
-// left alone, and the demo uses a prefixed name instead.
+// declare finds or creates a consumer with the demo's label, and returns its name. If the user
+// already has a consumer or records with the given name, it adds the prefix "demo-".
 func declare(ctx context.Context, admin *connect.Client, name, note string, policy *warifuv1.ConsumerPolicy) (string, error) {
 	tenants, claims := warifuv1connect.NewTenantAdminServiceClient(admin), warifuv1connect.NewClaimAdminServiceClient(admin)
 	candidates := []string{name, "demo-" + name}
@@ -124,8 +123,8 @@ func (d *Demo) key(ctx context.Context, admin *connect.Client, name string, scop
 	return d.connect(created.GetSecret()), nil
 }
 
-// unusedOrders returns the first of a range of order numbers without records, one per scripted
-// scenario. The scenarios then touch neither the user's claims nor those of an earlier demo.
+// unusedOrders finds consecutive order numbers that have no records, one per scripted scenario, and
+// returns the first. The scenarios then touch neither the user's claims nor an earlier demo's.
 func (d *Demo) unusedOrders(ctx context.Context, admin *connect.Client) (int, error) {
 	api := warifuv1connect.NewClaimServiceClient(admin)
 	first := firstOrderDefault

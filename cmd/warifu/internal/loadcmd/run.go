@@ -228,7 +228,7 @@ func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func
 		target, err := drive.NewTarget(drive.TargetConfig{
 			URL: f.client.Server(), Key: key, Transport: transport, Through: f.balancer(), Timeout: f.client.Timeout,
 		})
-		if err != nil { // no request was sent yet, so a flag is invalid
+		if err != nil { // creating a client sends no request, so the cause must be an invalid flag
 			closeAll()
 			return nil, nil, exit.With(exit.Usage, err)
 		}

@@ -38,7 +38,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	}
 	var errs []error
 	empty, scanning := true, r.nextScan.IsZero()
-	if !scanning { // one scan for entries that earlier replays left pending is enough, so postpone the next
+	if !scanning { // scan only once for entries that earlier replays left pending
 		r.nextScan = time.Now().Add(time.Hour)
 	}
 	err := r.session.Fetch(ctx, limit, func(d consumer.Delivery) {

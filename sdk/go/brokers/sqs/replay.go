@@ -45,7 +45,7 @@ func (b *broker) connectReplay(ctx context.Context) (consumer.Session, error) {
 		return nil, b.access.Denied(url, err)
 	}
 	// The replay's start time comes from SQS's clock, rounded down to a second. Wait one second, so
-	// that it is later than every existing dead letter.
+	// that every existing dead letter is older than the start time.
 	if err := backoff.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}

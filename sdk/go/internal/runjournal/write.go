@@ -85,8 +85,8 @@ func (j *Journal) takeUnwritten() []uint64 {
 	return ids
 }
 
-// trim deletes the files before the oldest live run. A run that Begin is still writing is safe,
-// because the index already lists it at the earliest position that it can get.
+// trim deletes the log files before the oldest live run. It cannot delete a run that Begin is still
+// writing, because the index already holds a lower bound on that run's position in the log.
 func (j *Journal) trim() error {
 	if j.log == nil {
 		return nil

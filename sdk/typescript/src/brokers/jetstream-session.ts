@@ -77,7 +77,7 @@ export class JetStreamSession implements Session {
     });
     if (empty) await this.ackLimit?.check(this.#pull);
     if (this.last === Infinity) return;
-    for (const message of newer) message.nak(); // after the pull, which would otherwise receive them again
+    for (const message of newer) message.nak(); // only now, or the open pull request would receive them again
     // An empty pull alone does not end the replay: it also happens at the MaxAckPending limit and during an outage.
     this.#ended = newer.length > 0 || (empty && (await this.#pull.info()).num_pending === 0);
   }

@@ -34,8 +34,8 @@ interface Window {
   readonly tag: string;
   unacked: number;
   /**
-   * Set once this consumer is being replaced. Acknowledgements wait for the promise, because each would let RabbitMQ
-   * send this consumer another message.
+   * Set once this consumer is being replaced. Acknowledgements wait for the promise, or RabbitMQ would respond to them
+   * by sending this consumer more messages.
    */
   renewal?: Promise<unknown>;
 }

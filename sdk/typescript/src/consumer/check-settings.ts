@@ -29,8 +29,8 @@ function compare(broker: BrokerSettings, kept: { retentionMs: number; windowMs: 
       message: `the broker can redeliver for ${window} (${broker.window.basis}), but events are retained for ${text(kept.retentionMs)}; raise the consumer's redelivery window to ${window}`,
     });
   }
-  // After an operator resolves an event, its record may last only one more window. The parked message must return
-  // before then.
+  // Once an operator resolves an event, its record may expire after one more redelivery window. The parked message must
+  // be redelivered before the record expires.
   if (kept.windowMs < 2 * parkDelayMs) {
     warnings.push({
       code: "PARKING_TOO_LONG",

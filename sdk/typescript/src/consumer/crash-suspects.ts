@@ -30,7 +30,7 @@ export class Suspects {
   readonly #byId = new Map<string, SuspectRecord>();
   #movedAt = -Infinity;
 
-  /** Returns the delivery's suspicion, given what the loop knows about its duplicates. */
+  /** Returns how strongly a delivery is suspected, taking into account other deliveries of the same event. */
   compare(id: string, suspect: Suspect): Suspicion {
     const known = this.#byId.get(id) ?? { suspicion: "unsuspected", lapsedAt: 0 };
     const suspicion = stronger(suspect.suspicion, inherited(known, suspect));
@@ -43,7 +43,7 @@ export class Suspects {
     return suspicion;
   }
 
-  /** Returns how long to wait for the broker to store the latest parking or dead-lettering, which a crash could undo. */
+  /** Returns how much longer the broker may need to store the message that was last parked or dead-lettered. */
   untilSettledMs(): number {
     return this.#movedAt + settleTimeMs - performance.now();
   }
@@ -55,6 +55,6 @@ export class Suspects {
 
 function inherited(known: SuspectRecord, { suspicion, quarantined, parkedAt }: Suspect): Suspicion {
   if (!quarantined || known.suspicion === "crashedParked") return known.suspicion;
-  // Dead-letter a message that was parked before the isolated crash was detected. One parked later gets another run.
+  // Dead-letter the message if an isolated run of its event was found to have crashed after the message was parked.
   return parkedAt > 0 && parkedAt < known.lapsedAt ? "crashedParked" : suspicion;
 }

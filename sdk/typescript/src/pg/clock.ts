@@ -3,7 +3,7 @@
 import { WarifuError } from "../api/error.js";
 import { ageOf, isTooOld } from "./validate.js";
 
-/** The largest difference between the clocks at which the inbox relies on the database's clock alone. */
+/** If the two clocks differ by no more than this, the inbox relies on the database's clock alone. */
 export const clockToleranceMs = 60_000;
 
 /**

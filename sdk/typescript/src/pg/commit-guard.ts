@@ -9,8 +9,7 @@ export const undoTimeoutMs = 5000;
 
 /**
  * Aborts the transaction with `poison`, a statement that always fails. Throws if the handler's writes could still be
- * committed. Undoing them with a savepoint instead would cost two round trips for every event; this costs one per
- * failure.
+ * committed. Aborting costs one round trip per failure, whereas a savepoint would cost two for every event.
  */
 export async function abortTransaction(tx: TransactionClient, poison: string): Promise<void> {
   try {

@@ -10,8 +10,8 @@ import { codeTimeout } from "../transport/errors.js";
 const idleTokens = 10;
 const tokensPerSuccess = 0.1;
 /**
- * The time constant with which tokens above `idleTokens` decay. Under steady traffic, the budget is a tenth of the
- * calls in this period. A busy client can then retry a large batch, but adds little load during a long outage.
+ * Tokens above `idleTokens` decay with this time constant. Under steady traffic, the bucket holds one token per ten
+ * calls in the last `decayMs`. A busy client can then retry a large batch, but adds little load during a long outage.
  */
 const decayMs = 10_000;
 /**
