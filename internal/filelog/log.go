@@ -90,8 +90,8 @@ type Config struct {
 	// Oldest is called for each stored batch when the log is opened. It returns the batch's Oldest
 	// value, or [ErrDamaged] if the body does not contain the given number of records.
 	Oldest func(body []byte, count int) (int64, error)
-	// Name identifies this log in the Logger's messages. The Meanwhile field is a phrase for those
-	// messages that describes what happens while the log cannot be written.
+	// Name and Meanwhile appear in the Logger's messages. Name identifies this log. The Meanwhile
+	// field describes what happens while the log cannot be written.
 	Name, Meanwhile string
 	// Logger receives a message when the log fails, becomes full or truncates an incomplete
 	// write. By default nothing is logged.

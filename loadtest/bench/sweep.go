@@ -74,8 +74,8 @@ func sqlSweep(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 }
 
 // sweepExperiment builds an experiment that compares three workloads (sides): claims alone, claims
-// during a sweep, and a sweep alone. Its latency target is a minimum for this ratio: the median
-// claim latency without a sweep, divided by the median during one.
+// during a sweep, and a sweep alone. Its target limits how much a sweep may raise the median claim
+// latency.
 func sweepExperiment(id, store string, keys int, side func(name, role string) ratio.Side) *ratio.Experiment {
 	without := fmt.Sprintf("%s: claims, %d callers, no sweep", store, callersSweep)
 	during := fmt.Sprintf("%s: claims, %d callers, during a sweep", store, callersSweep)

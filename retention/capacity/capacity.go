@@ -160,7 +160,8 @@ func (p *planner) normalLevel() (Level, Basis) {
 	return l, p.rateBasis(ratePerServer)
 }
 
-// combineBases combines the bases of two inputs: it returns the first, unless the second is Extrapolated.
+// combineBases returns the Basis of a figure with two inputs: Extrapolated if the second input is
+// extrapolated, and otherwise the first input's Basis.
 func combineBases(a, b Basis) Basis {
 	if b == Extrapolated {
 		return b

@@ -108,7 +108,8 @@ func (n NATS) totalAckWait() time.Duration {
 	return add(sum(n.BackOff), times(n.MaxDeliver-len(n.BackOff), n.BackOff[len(n.BackOff)-1]))
 }
 
-// extraNakDelay is how much BackOff adds to the delayed NAKs of MaxDeliver deliveries.
+// extraNakDelay sums, over MaxDeliver deliveries, the time that NATS adds to each requested NAK
+// delay: the delivery's BackOff value minus the first BackOff value.
 func (n NATS) extraNakDelay() time.Duration {
 	excess := NATS{MaxDeliver: n.MaxDeliver}
 	for _, b := range n.BackOff {

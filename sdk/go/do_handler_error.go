@@ -56,8 +56,8 @@ type scopedError struct {
 func (e *scopedError) Unwrap() error { return e.error }
 
 // scopeError wraps an error in a scopedError if it was marked by Reject or Retryable, or comes from
-// a client call that the handler made. The type argument tells where the error arose: it is *Error
-// if Do's own request failed, and the error interface if the handler returned it.
+// a client call that the handler made. Callers show where the error arose through its static type
+// E: *Error for a failure of Do's own request, and plain error for one that the handler returned.
 func scopeError[E error](err E, retryable bool) error {
 	_, ownCall := any(&err).(**Error)
 	if !retryable && !IsRetryable(err) && (ownCall || !hasCallError(err)) {

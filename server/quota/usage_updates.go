@@ -30,9 +30,9 @@ func (q *Quotas) Note(tenant claim.TenantID, d Delta) {
 
 // NoteClaim counts the usage that a granted claim adds. It rarely allocates.
 //
-// It skips a resent claim, which it recognizes because less than the requested lease remains. A
-// one-shot claim, which claims and completes in one call, has no lease. If resent, it counts twice
-// until the record expires or the next audit.
+// It skips a resent claim, recognized by a remaining lease that is shorter than requested. A claim
+// that completes its event in the same call has no lease, so resending it counts the usage twice,
+// until the record expires or the next audit runs.
 func (q *Quotas) NoteClaim(tenant claim.TenantID, r *claim.Request, a *claim.Answer) {
 	if a.Decision != claim.Granted || !a.Recorded && a.Lease < r.Lease {
 		return

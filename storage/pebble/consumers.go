@@ -105,7 +105,7 @@ func (s *Store) engineConsumers(ctx context.Context, q storage.ConsumerQuery) (n
 		if next = successor(prefix); key.Consumer >= q.From && s.hasRecord(it, prefix) {
 			names = append(names, key.Consumer)
 		}
-		if err := it.Error(); err != nil { // the next seek would clear it
+		if err := it.Error(); err != nil { // the next seek would clear the error
 			return nil, err
 		}
 	}

@@ -64,8 +64,8 @@ type leaseChange struct {
 	removed bool
 }
 
-// trackLease adds to the commit being built the index changes for replacing the record old with
-// rec. For an insert, old is nil. For a deletion, rec is nil.
+// trackLease adds to the current commit the index changes caused by writing rec. The old parameter
+// is the previous record, or nil for an insert. For a deletion, rec is nil.
 func (b *builder) trackLease(key []byte, rec, old *claim.Record) {
 	was, is := old != nil && old.EndsInDoubt(), rec != nil && rec.EndsInDoubt()
 	if was && is && old.LeaseUntil == rec.LeaseUntil {

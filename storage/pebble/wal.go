@@ -122,9 +122,9 @@ func (w *wal) resetUsage() {
 	}
 }
 
-// busy reports whether the next segment should be larger. The fill time matters too, because
-// single-commit frames carry little payload, yet fill small segments fast and force many tiny
-// flushes.
+// busy reports whether the next segment should be larger, judging by the current segment's payload
+// and how fast it filled. Payload alone would miss single-commit frames, which are mostly padding
+// but fill small segments fast and force many tiny flushes.
 func (w *wal) busy() bool {
 	return w.opsBytes > w.mu.cur.off/segmentOpsDivisor || w.elapsed != nil && w.elapsed()-w.began < segmentFastFill
 }

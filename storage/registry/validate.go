@@ -185,9 +185,9 @@ func (e *AuditEntry) check() error {
 	)
 }
 
-// checkAudited keeps wrapped keys out of the audit log. Callers must strip them from a row with its
-// Audited method. A JSON string that merely mentions "wrapped_key" passes, because its quotes are
-// escaped.
+// checkAudited keeps wrapped keys out of the audit log. Callers must first strip them by calling
+// the row's Audited method. A JSON string that merely mentions "wrapped_key" passes, because its
+// quotes are escaped.
 func checkAudited(field string, doc json.RawMessage) error {
 	var compact bytes.Buffer
 	if len(doc) > 0 && json.Compact(&compact, doc) == nil && bytes.Contains(compact.Bytes(), []byte(`"wrapped_key":`)) {

@@ -134,7 +134,7 @@ func (snap *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, e
 		return keys, nil
 	}
 	shared := snap.tenants[o.tenant].DataKeys
-	// Such a tombstone, recognized by its empty KEK, is redundant once the tenant's key is
+	// A tombstone that blocks a tenant's key has an empty KEK. Drop it once that key itself is
 	// shredded.
 	keys = slices.DeleteFunc(keys, func(k registry.DataKey) bool {
 		return k.KEK == "" && !slices.ContainsFunc(shared, func(s registry.DataKey) bool { return s.ID == k.ID && s.Shredded == 0 })

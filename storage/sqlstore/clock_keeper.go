@@ -77,9 +77,9 @@ func (s *Store) acceptClock(ctx context.Context, action clockAction) error {
 
 func (s *Store) clockBehind() bool { return s.time.Ahead() < 0 }
 
-// checkNotBehind rejects a call while the clock is behind store time. Before rejecting, it reads
-// the clock again: since the last reading, the clock may have been set forward again, or an
-// operator may have repaired the jump through another server.
+// checkNotBehind rejects a call while the clock is behind store time. It rereads the clock before
+// rejecting, because the clock may have been corrected in the meantime, or an operator may have
+// repaired the jump through another server.
 func (s *Store) checkNotBehind(ctx context.Context) error {
 	if !s.clockBehind() {
 		return nil

@@ -161,8 +161,8 @@ func (c *connector) verifySession(ctx context.Context, pg *pgconn.PgConn, pooled
 // ROLE may add.
 var schemaList = strings.NewReplacer(" ", "", `"`, "").Replace
 
-// rejectedParameter returns the startup parameter that PgBouncer rejected. It
-// uses one SQLSTATE for all its errors, so only the message identifies this one.
+// rejectedParameter returns the startup parameter that PgBouncer rejected. It matches the error's
+// text, because PgBouncer uses one SQLSTATE for all errors.
 func rejectedParameter(err error) (name string, rejected bool) {
 	var pg *pgconn.PgError
 	if !errors.As(err, &pg) || !strings.HasPrefix(pg.Message, "unsupported startup parameter") {

@@ -114,9 +114,9 @@ type walTracker struct {
 	mu struct {
 		sync.Mutex
 		walPosition
-		// xids is a ring buffer of the latest transaction IDs. Its size is the store's maximum
-		// number of connections. These transactions' commit records may lie beyond lsn, so a new
-		// primary is checked for them by ID.
+		// xids is a ring buffer of the latest transaction IDs, with one entry per allowed database
+		// connection. A new primary can have the WAL up to lsn and still lack these transactions,
+		// whose commit records may come after lsn. They are therefore looked up by ID.
 		xids   []int64
 		losses []HistoryLoss
 	}

@@ -12,9 +12,9 @@ import (
 // store uses the normal statement for a while.
 
 const (
-	// optimisticBatchMin is the smallest batch that is inserted optimistically. For fewer claims, a
-	// wasted round trip costs more than the cheaper statement saves. A single claim is the
-	// exception, because its statement is much cheaper.
+	// Batches of at least optimisticBatchMin claims are inserted optimistically. Smaller ones save
+	// too little to risk a wasted round trip. A batch of one is also inserted optimistically,
+	// because it has a separate, much cheaper statement.
 	optimisticBatchMin = 8
 	// backoffBatchesMin and backoffBatchesMax bound how many batches skip the optimistic insert
 	// after a conflict. A conflict wastes a round trip, leaves dead rows and logs a database error.

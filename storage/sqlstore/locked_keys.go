@@ -18,8 +18,8 @@ import (
 // the locked keys, so that only their items fail.
 
 const (
-	// lockRoundsMax limits the retries for one batch. Finding one locked key in the largest batch
-	// by bisection takes 19.
+	// lockRoundsMax limits the retries for one batch. Bisecting the largest batch to find one
+	// locked key takes 19 retries.
 	lockRoundsMax = 32
 	// lockedKeysMax bounds the keys that are remembered as locked.
 	lockedKeysMax = 4096
@@ -186,7 +186,7 @@ func (b *batch[T]) retry(ctx context.Context, indexes []int) (blocked []int) {
 		if errors.Is(result.Err, errLocked) {
 			blocked = append(blocked, i)
 		}
-		if result.Err == nil || !errors.Is(b.out[i].Err, storage.ErrUnknown) { // a failed retry does not show that the earlier try was not applied
+		if result.Err == nil || !errors.Is(b.out[i].Err, storage.ErrUnknown) { // if the retry fails, keep ErrUnknown: the earlier try may have been applied
 			b.out[i] = result
 		}
 	}

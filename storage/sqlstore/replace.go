@@ -46,8 +46,8 @@ func (s *Store) replace(ctx context.Context, swaps []claim.Swap) ([]storage.Foun
 	return results.items, nil
 }
 
-// swapOutcomeKnown is used when it is unknown whether a commit succeeded. It reports whether the
-// reread record settles that, by being either unchanged or in the state that the swap produces.
+// swapOutcomeKnown reports whether a record, reread after a commit with an unknown outcome, shows
+// what happened: either it is unchanged, or it is in the state that the swap produces.
 func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 	if rec.Fence == sw.Fence && rec.Version == sw.Version {
 		return true

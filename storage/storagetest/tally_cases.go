@@ -121,7 +121,7 @@ func (e *env) tally(step storage.TenantStep, betweenSteps func()) map[string]sto
 	return nil
 }
 
-// wantRecords checks that the records of a step add up to its counts.
+// wantRecords checks that the records from one Tally call add up to that call's counts.
 func (e *env) wantRecords(step storage.TenantStep, tallied *storage.Tallied) {
 	e.Helper()
 	sum := map[string]storage.Counts{}
@@ -133,7 +133,7 @@ func (e *env) wantRecords(step storage.TenantStep, tallied *storage.Tallied) {
 	}
 }
 
-// wantTally checks the tenant's counts at several step sizes.
+// wantTally checks the tenant's counts at several page sizes.
 func (e *env) wantTally(tenant claim.TenantID, want map[string]storage.Counts) {
 	e.Helper()
 	n, unfinished := 0, map[string]storage.Counts{}

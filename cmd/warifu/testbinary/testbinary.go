@@ -34,9 +34,9 @@ var build = sync.OnceValues(func() (string, error) {
 	return path, err
 })
 
-// Track makes the test's cached result depend on the program's sources. Go's
-// test cache records the files that a running test touches, but not those that
-// a child process such as the compiler reads. It has no effect in TestMain.
+// Track makes the test's cached result depend on the program's sources. Go's test cache records the
+// files that a running test touches, but not those that a child process such as the compiler reads.
+// Calling Track from TestMain has no effect.
 func Track(t testing.TB) {
 	t.Helper()
 	if err := track(); err != nil {

@@ -18,11 +18,11 @@ import (
 const (
 	// outageEvents is how many events must fail, with no success between them, to start a pause.
 	outageEvents = 3
-	// By default, a pause lasts at most pausePerEvent × Config.RetryDelay per failed event. Many
-	// failures are probably an outage, but a few can be poison messages on a quiet queue.
+	// By default, each failed event adds pausePerEvent × Config.RetryDelay to a pause's time limit.
+	// Many failed events suggest an outage, whereas a few may just be poison messages.
 	pausePerEvent = 60
-	// slowProbe multiplies the probe interval if the handler reported an outage, or failed with an
-	// unknown outcome. A probe is then unlikely to succeed, or costly.
+	// slowProbe multiplies the probe interval if the handler reported an outage (a probe would
+	// probably fail) or failed with an unknown outcome (a probe could repeat an effect).
 	slowProbe = 5
 )
 
@@ -38,7 +38,7 @@ type circuit struct {
 		healthyAt int64    // logical start time of the latest successful attempt
 		streak    int      // identifies the current streak of failures; each success starts a new one
 		events    int      // how many events have failed in this streak
-		first     []string // IDs of its first outageEvents events, so that duplicates count once
+		first     []string // IDs of the streak's first outageEvents events, so that duplicates count once
 		openedAt  time.Time
 		state     circuitState
 	}
@@ -97,8 +97,8 @@ func (c *circuit) failed(h *history, id string, err error, outcomeUnknown bool) 
 	defer c.mu.Unlock()
 	m := &c.mu
 	h.firstStreak = cmp.Or(h.firstStreak, m.streak)
-	// Blame the message if a later one succeeded between two of its failures, or while its handler
-	// was hanging.
+	// Blame this message if a later message succeeded either between two failures of this one, or
+	// while this one's handler was hanging.
 	h.atFault = h.start <= m.healthyAt && (h.firstStreak != m.streak || errors.Is(err, ErrHandlerTimeout))
 	if !h.atFault && h.streak != m.streak && !slices.Contains(m.first, id) {
 		h.streak = m.streak

@@ -65,8 +65,8 @@ func (j *job) run(ctx, work context.Context) {
 }
 
 // process handles the message and reports whether it may be acknowledged. It gives up only when ctx
-// ends or the broker revokes the delivery. Either also stops the jobs queued behind this one, so
-// none of them overtakes it.
+// ends or the broker revokes the delivery. In both cases the jobs queued behind this one stop too,
+// so messages stay in order.
 func (j *job) process(ctx, work context.Context) bool {
 	if j.DeadLetters && !j.replay.selects(j.Delivery) {
 		j.awaitTurnBriefly(work)

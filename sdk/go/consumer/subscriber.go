@@ -46,7 +46,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 				failures = 0
 			}
 		}
-		if s.DeadLetters { // a dead-letter replay must not reconnect and refetch what it put back
+		if s.DeadLetters { // after reconnecting, a replay would refetch messages that it dead-lettered again
 			s.stop(err)
 		}
 		if !s.awaitRetry(ctx, "fetch", err, failures) {

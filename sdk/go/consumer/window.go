@@ -10,9 +10,9 @@ const (
 	// Limits on the messages that wait for a retry, outside the concurrency limit.
 	waitingMax      = 4096
 	waitingBytesMax = 64 << 20
-	// When more than overflowAt messages wait, the consumer loop makes room by parking. It parks a
-	// message that has no order key if its handler fails because of an outage. The value is below
-	// JetStream's default limit on unacknowledged messages (MaxAckPending).
+	// When more than overflowAt messages wait, a message whose handler fails because of an outage
+	// is parked to make room, unless it must be processed in order. overflowAt is below JetStream's
+	// default limit on unacknowledged messages (MaxAckPending).
 	overflowAt = 256
 )
 
@@ -34,7 +34,7 @@ type window struct {
 	waitingBytes int
 	paused       int       // jobs that are backing off because their claims fail
 	probing      bool      // one probe may be fetched although jobs are paused
-	probedAt     time.Time // when the latest message that could run at once, and so act as a probe, arrived
+	probedAt     time.Time // arrival time of the latest probe; any message that can run at once counts as one
 }
 
 // place is a job's state in its window, guarded by window.mu.

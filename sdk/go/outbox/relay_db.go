@@ -25,7 +25,7 @@ func (r *Relay) prepare(ctx context.Context) error {
 	r.strictIsolation.Store(strict)
 	r.synchronous.Store(synchronous)
 	var size uint64
-	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // the size only improves query plans
+	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // ignore errors: the table's size only serves to improve query plans
 		r.tableBytes.Store(size)
 	}
 	if leases > slots { // all present: one row per slot, plus one for the sweep's lease

@@ -28,7 +28,7 @@ func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
 	if err := r.prepare(ctx); err != nil {
 		return roundIdle, err
 	}
-	until := time.Now().Add(r.cfg.Lease) // taken before the query, so never later than the real expiry
+	until := time.Now().Add(r.cfg.Lease) // computed before leasing, so the lease lasts at least until then
 	leased, err := r.lease(ctx, token)
 	if err != nil || len(leased) == 0 {
 		return roundIdle, err

@@ -63,8 +63,8 @@ func (b *batch[M, Q, A]) run(items []M) {
 	if len(r.requests) > 0 {
 		answers := b.execute(r.requests)
 		for v, i := range r.index {
-			// A failed item, such as one that timed out, may still be in use by the goroutine that
-			// calls the store. The requests must then not return to the pool.
+			// After a failure such as a timeout, the goroutine that calls the store may still be
+			// reading the requests, so they must not return to the pool.
 			reusable = reusable && !answers[v].Failed()
 			if f := b.respond(i, &r.requests[v], &answers[v]); f != nil {
 				b.fail(i, f)

@@ -139,8 +139,8 @@ func (l *Log) evict(ctx context.Context, tx *transaction) error {
 	return nil
 }
 
-// transaction collects changes to one tenant's rows. It reads the head row first. Every writer
-// changes that row, so a successful commit proves that the later reads are still valid.
+// transaction collects changes to one tenant's rows. It reads the head row first, and commits only
+// if that row is unchanged. Every writer changes the head row, so this detects all conflicts.
 type transaction struct {
 	tenant    claim.TenantID
 	now       claim.Time

@@ -46,8 +46,8 @@ func (v *Validator) SetGrants(found []storage.Found, err error) {
 }
 
 // resultLimit returns the size limit for a completion's result: the larger of the consumer's
-// current limit and the one stored with the grant. It looks up the record only if the given size
-// requires that.
+// current limit and the one stored with the grant. It skips the record lookup if the result fits
+// the current limit, or is too large for any policy.
 func (v *Validator) resultLimit(key claim.Key, size int) (int32, *fault.Fault) {
 	limit := v.consumer.Policy.ResultBytesMax
 	if size <= int(limit) || size > claim.ResultBytesMax {

@@ -111,9 +111,9 @@ func (a *applier) compareKeys(ctx context.Context, tenantName string, exists boo
 
 // activeKeys returns the tenant's keys that are neither revoked nor expired.
 func (a *applier) activeKeys(ctx context.Context, tenantName string) ([]*warifuv1.Key, error) {
-	// If no tenant is named, the caller's API key must determine it. A platform admin key does not,
-	// and would list and create platform-wide keys by mistake. Call ListConsumers only because it
-	// fails in exactly that case.
+	// Without a tenant name, the server uses the tenant of the caller's API key. A platform admin
+	// key has no tenant, so the command would list and create platform-wide keys by mistake.
+	// ListConsumers fails for such a caller, and is called only as a check.
 	if tenantName == "" {
 		if _, err := client.Call(ctx, &a.client, a.tenantAPI.ListConsumers, &warifuv1.ListConsumersRequest{PageSize: 1}); err != nil {
 			return nil, err

@@ -94,7 +94,7 @@ func (f *Flags) loadContext() (*Context, error) {
 	return f.savedContext, f.contextErr
 }
 
-// Server returns the server's URL. It leaves reporting an unreadable context file to [Flags.Key].
+// Server returns the server's URL. It ignores an unreadable context file; [Flags.Key] reports it.
 func (f *Flags) Server() string {
 	savedURL, variable := "", f.sys.Env("WARIFU_URL")
 	if c, err := f.loadContext(); err == nil && c != nil {

@@ -212,8 +212,8 @@ const (
 	readyPollInterval = 5 * time.Millisecond
 )
 
-// awaitReady waits until the server can serve claims, so that the startup message is true. If it
-// stays unready, for example because the disk is full, it keeps running: it may recover, and it
+// awaitReady waits until the server can serve claims, so that the startup message is true. A server
+// that stays unready, for example because the disk is full, keeps running: it may recover, and it
 // still accepts completions.
 func (d *daemon) awaitReady(ctx context.Context, srv *server.Server) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)

@@ -17,10 +17,10 @@ const (
 	limitReportInterval = time.Minute
 )
 
-// checkIdle finds out why a session has received no messages. A pull ends without an error whether
-// the stream is empty, the connection is dead or the consumer has reached MaxAckPending. In the
-// last two cases, checkIdle returns an error. That restarts the session but causes no redelivery,
-// because fetched messages can still be acknowledged.
+// checkIdle finds out why a session has received no messages. A pull cannot distinguish an empty
+// stream from a dead connection or a consumer that has reached MaxAckPending. checkIdle returns an
+// error for either problem. The error restarts the session but causes no redelivery, because
+// fetched messages can still be acknowledged.
 func (s *session) checkIdle(ctx context.Context) error {
 	if time.Since(s.idleSince) < idleCheckInterval {
 		return nil

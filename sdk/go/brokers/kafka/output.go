@@ -65,9 +65,10 @@ func Output(m *consumer.Message, records ...*kgo.Record) (warifu.Completion, err
 	return warifu.Completion{ContentType: outputContentType, Body: body, Metadata: map[string]string{headerOrigin: origin}}, err
 }
 
-// outputs decodes the [Output] records in result. origin is the position of the delivered record.
-// If the result came from another position, the delivery is a duplicate and produces nothing. If
-// either position is unknown, outputs risks repeating the records rather than losing them.
+// outputs decodes the [Output] records in a stored result. origin is the delivered message's
+// position in Kafka. If the result was stored for a message at another position, this one is a
+// duplicate and yields no records. If either position is unknown, the records are returned, because
+// repeating them is better than losing them.
 func outputs(result *warifu.Stored, origin string) ([]*kgo.Record, error) {
 	if result == nil || result.ContentType != outputContentType {
 		return nil, nil

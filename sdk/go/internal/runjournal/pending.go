@@ -2,8 +2,8 @@ package runjournal
 
 import "fmt"
 
-// Mark identifies the journal entries, one per unprotected run, that a call of Pending returned.
-// Pass it to Pending to get the next entries, or to Settled to remove these.
+// Mark identifies a page of journal entries returned by Pending. Each entry is an unprotected run.
+// Pass the Mark to Pending to get the next page, or to Settled to remove the page's entries.
 type Mark struct{ ids []uint64 }
 
 // Of returns a Mark for the entries at the given indexes of m.

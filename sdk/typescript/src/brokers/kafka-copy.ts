@@ -6,8 +6,8 @@ import { explain, findCode } from "./kafka-client.js";
 import type { KafkaRecord } from "./kafka-partition.js";
 
 /**
- * The header with the original record's topic, partition and offset. A Go worker that consumes the copy needs it to
- * recognize the output records that a handler stored for the original.
+ * The header with the original record's topic, partition and offset. In the Go SDK, an event's stored result can hold
+ * records to produce. A Go worker uses this header to tell whether they belong to the copied message.
  */
 const originHeader = "warifu-origin";
 /** The compression codecs, indexed by their number in a record batch. */

@@ -157,7 +157,7 @@ export class KafkaSession implements Session {
     }
   }
 
-  /** Polls the group's committed offsets to learn when a concurrent replay has finished the partitions that it owns. */
+  /** Polls the group's committed offsets to learn when other workers in this replay have finished their partitions. */
   async #watchReplay(): Promise<void> {
     if (this.#replay === undefined || this.#partitions.length === this.#replay.length) return;
     const starts = await this.#starts([...this.#replay.keys()]);
@@ -166,9 +166,9 @@ export class KafkaSession implements Session {
   }
 
   /**
-   * Copies the offsets of the dead-letter group to the parking group, which stays active. The dead-letter group has no
-   * members between replays. After a week of that, Kafka drops its offsets, even if they are committed again. The next
-   * replay would then repeat old events.
+   * Backs up the dead-letter group's offsets in the parking group, which stays active. The dead-letter group is empty
+   * between replays, and Kafka drops the offsets of a group that has been empty for a week, even if they are committed
+   * again. Without a backup, the next replay would repeat old events.
    */
   async #backUpReplay(): Promise<void> {
     let joining = this.#partitions.length === 0;

@@ -99,8 +99,8 @@ export interface CopyWarning {
 /** What a session consumes. */
 export interface Subscription {
   /**
-   * Selects the parking destination instead of the source. Parked copies must arrive only here, and producers'
-   * messages never, because the loop trusts the header `warifu-identity` here.
+   * Selects the parking destination instead of the source. Only this subscription may receive parked copies. It must
+   * never receive messages directly from producers, because the loop trusts the header `warifu-identity` on it.
    */
   readonly parked: boolean;
   /** The loop's concurrency, and the prefetch limit. The loop fetches more while messages wait for a retry. */
@@ -136,8 +136,8 @@ export interface Delivery {
   /** The number of this delivery, from 1; absent or 0 if unknown. A broker that only flags redeliveries reports 2 for them. */
   readonly count?: number;
   /**
-   * The number of deliveries after which the broker removes the message; absent or 0 if it has no limit.
-   * The loop parks a message before that, because a copy starts a new count.
+   * The number of deliveries after which the broker removes the message; absent or 0 if it has no limit. The loop parks
+   * a message that nears the limit, because the parked copy's delivery count starts over.
    */
   readonly limit?: number;
   /** Locates the message in the broker, for logs. */
@@ -145,7 +145,7 @@ export interface Delivery {
   readonly keepAlive?: {
     /** How long the broker waits before it redelivers. */
     readonly timeoutMs: number;
-    /** Restarts that wait. */
+    /** Restarts the broker's redelivery timer. */
     readonly extend: () => Promise<void> | void;
   };
   /** Removes the message. */

@@ -11,8 +11,8 @@ import { type Signals, sleepUnless } from "./wait.js";
 import type { WindowState, Window } from "./window.js";
 
 /**
- * How long the loop keeps running after a configuration error. Stopping returns prefetched messages to the broker,
- * which counts as a delivery, so the loop needs time to park those that are near the broker's delivery limit.
+ * How long the loop keeps running after a configuration error, to park prefetched messages that are near the broker's
+ * limit on deliveries per message. Returning them to the broker would use up another delivery.
  */
 const stopGraceMs = 500;
 

@@ -43,13 +43,14 @@ export class LocalState {
     const base = { local: true, expiresAt: undefined };
     let cached = this.#completed.find(key, digests, policy);
     const run = this.#runs.finished(key);
-    // Prefer a complete, matching cache entry to the journal, which may have omitted the result body.
+    // Use the journal only if the cache has no matching entry with a result body. The journal may have omitted the
+    // body.
     if (run?.completion !== undefined && (cached.found !== "SAME" || cached.stored.omitted !== "NONE")) {
       const runDigests = packDigests(run.digests);
       const same = digestsMatch(runDigests, digests, policy.acceptNoCommonScheme);
       if (!same && policy.version === "" && digestsMatch(runDigests, digests, true)) {
-        // The digests share no hash scheme, and the policy that says whether to accept that is not loaded. Ask for a
-        // retry, because MISMATCH would dead-letter the event.
+        // The claim's and the run's digests share no hash scheme. The policy decides whether they then match, but it is
+        // not loaded yet. Ask for a retry, because MISMATCH would dead-letter the event.
         return { ...base, decision: "IN_PROGRESS", accepted: false, retryAfterMs: policyRetryAfterMs };
       }
       cached = same ? { found: "SAME", stored: copyOf(storedOf(run.completion)), attemptId: run.attemptId } : { found: "OTHER" };

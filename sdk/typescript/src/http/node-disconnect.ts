@@ -52,8 +52,8 @@ function asOpen(socket: Socket): Socket {
 
 /**
  * Express's `res.sendFile` stops when the on-finished package sees the socket close. That package does not watch the
- * socket if the response already has a listener queue, `__onFinished`. This installs a queue that runs on the
- * response's own "finish" or "close" event, which the middleware delays after a disconnect.
+ * socket if the response already has a listener queue, `__onFinished`. This function installs such a queue, and runs it
+ * on the response's own "finish" or "close" event, which the middleware delays after a disconnect.
  */
 function deferOnFinished(response: ServerResponse): void {
   const queue: ((error: null, response: ServerResponse) => void)[] = [];

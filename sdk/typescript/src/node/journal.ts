@@ -253,9 +253,9 @@ class FileJournal implements Journal {
   }
 
   /**
-   * Appends an empty frame on close. Opening discards a damaged last frame as an interrupted write, so real entries
-   * must not be last, or their corruption would go unnoticed. If no entries remain, it empties the file instead, to
-   * erase the reconciled runs.
+   * Appends an empty frame on close. When the file is next opened, a damaged last frame is discarded as an interrupted
+   * write, so corruption of real entries would go unnoticed if they came last. If no entries remain, this method
+   * empties the file instead, to erase the reconciled runs.
    */
   async #finalize(): Promise<void> {
     try {

@@ -4,8 +4,8 @@
  */
 
 /**
- * Claims the event. It waits for a concurrent transaction with the same key, and returns no row if that one commits. $7
- * is the application's time less a minute, so a slow database clock shortens the retention by at most a minute.
+ * Claims the event. It waits for a concurrent transaction with the same key, and returns no row if that one commits.
+ * Retention starts no earlier than $7, the application's time minus one minute, in case the database's clock is behind.
  */
 export const insert = `\
 INSERT INTO warifu_inbox (
