@@ -99,7 +99,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var cancelled error
 	result, err := h.client.Do(ctx, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-			// This message was parked or dead-lettered, so its event was claimed before. A grant
+			// This message was parked or dead-lettered, so its event should have a record. A grant
 			// for attempt 1 suggests that the message has lost its event ID. Do not return a
 			// Retryable error: it would release the claim, and a redelivery would run as attempt 2.
 			return warifu.Completion{}, errIdentityLost
