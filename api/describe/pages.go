@@ -165,7 +165,7 @@ func (a *api) link(from *protogen.Service, name string) string {
 	}
 	id := anchor(short)
 	if slices.ContainsFunc(home.Methods, func(m *protogen.Method) bool { return anchor(string(m.Desc.Name())) == id }) {
-		id += "-1" // a method with the same name has the plain anchor
+		id += "-1" // the anchor without a suffix belongs to a method of the same name
 	}
 	return fmt.Sprintf("[%s](%s#%s)", short, page, id)
 }

@@ -35,7 +35,8 @@ type TargetConfig struct {
 	// Timeout limits each RPC. The default is 10 s.
 	Timeout time.Duration
 	// Connections is the maximum number of idle connections. The default, 4,096, matches a
-	// scenario's default in_flight_max, so that reconnecting does not distort the results.
+	// scenario's default limit on calls in flight, so that reconnecting does not distort the
+	// results.
 	Connections int
 }
 

@@ -14,9 +14,9 @@ import (
 const dialCooldown = time.Second
 
 // Balancer is a client-side load balancer. It picks the replica with the fewest requests in flight,
-// and breaks ties round-robin. If a replica refuses the connection, the request goes to another
-// one, and the balancer avoids that replica for a second. It never retries a request that may have
-// been sent. It is safe for concurrent use.
+// and breaks ties round-robin. A replica that refuses the connection is avoided for one second, and
+// the request goes to another replica. The balancer never retries a request that may have been
+// sent. It is safe for concurrent use.
 type Balancer struct {
 	transport http.RoundTripper
 	clock     func() time.Time

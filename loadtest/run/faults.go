@@ -47,7 +47,7 @@ func findRecoveries(r *report.Report) {
 	}
 }
 
-// faultsEndAt returns the earliest time, from the given one onward, at which no fault is active.
+// faultsEndAt returns the first moment at or after the given time when no fault is active.
 func faultsEndAt(faults []report.Fault, at time.Duration) time.Duration {
 	for again := true; again; {
 		again = false

@@ -16,8 +16,8 @@ type Counters struct {
 	Looked   int64 // records that the scans examined
 	Failures int64 // failures to scan, to write a finding or to update the webhook outbox
 	Untold   int64 // claims whose webhook message was dropped
-	// Lag is an upper bound on how long an expired HOLD lease has gone unmarked. It is the maximum
-	// over all shards, based on each shard's scan position when this process last read it.
+	// Lag is an upper bound on how long an expired HOLD lease has waited to be marked as in doubt.
+	// It is the largest lag that this process last observed for any shard.
 	Lag    time.Duration
 	Shards int // shards that this process scans
 	// ClockSuspect is true while marking is suspended after a clock jump.

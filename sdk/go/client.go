@@ -131,7 +131,7 @@ func (c *Client) initFailurePolicy(cfg *config) (err error) {
 // Close waits for calls in flight, including handlers run by Do. New calls return
 // [ErrClosed]. To close sooner, cancel the contexts of those calls first.
 //
-// Close then resends pending completions and releases and reconciles unprotected runs,
+// Close then resends pending completions and pending releases, and reconciles unprotected runs,
 // each for up to the [WithCloseTimeout] duration. It returns an [*UnrecordedError] if
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
 // the same error.

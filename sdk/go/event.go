@@ -128,9 +128,8 @@ const (
 	BatchBudget
 	// StoreFull means that the store was low on space and kept only the outcome.
 	StoreFull
-	// Unreadable means that the server cannot decrypt the body, which may be
-	// temporary. It also means that the server had no encryption key when the event
-	// was completed and kept only the outcome.
+	// Unreadable means either that the server cannot decrypt the body, which may be temporary, or
+	// that it kept only the outcome because it had no encryption key when the event was completed.
 	Unreadable
 	// RanUnprotected means that the event was processed while the store was
 	// unavailable, and its result is unknown.

@@ -28,7 +28,7 @@ type abandonedTable struct {
 	}
 }
 
-// add remembers an attempt. If its event already has abandonedAttemptsMax attempts, it replaces the
+// add remembers an attempt. If the event already has abandonedAttemptsMax attempts, g replaces the
 // newest one. A full table evicts an arbitrary event.
 func (t *abandonedTable) add(g *Grant) {
 	if len(g.Consumer)+len(g.EventID) > abandonedKeyBytesMax {

@@ -9,9 +9,9 @@
 // # Changes
 //
 // Each handler reads the current rows, builds one registry.Change with its audit entry, and applies
-// it at the version that the caller last read. The registry checks that version, not the handler.
-// It recognizes a repeated change_id first, so a retry succeeds even though the original call has
-// already advanced the version.
+// it at the version that the caller last read. The handler leaves the version check to the
+// registry, which first looks for a repeated change_id. A retry therefore succeeds even though the
+// original call has already advanced the version.
 package admin
 
 import (

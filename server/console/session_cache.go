@@ -45,8 +45,8 @@ func (c *sessionCache) get(t *token, now time.Time, active bool) (cached cachedS
 		return cached, reload
 	}
 	due := active && entry.valid(t, now) && now.Sub(entry.renewedAt).Abs() >= renewEvery
-	// A renewal that is due normally triggers a reload at once. If the last reload failed or is
-	// still in flight, the next one waits for reloadEvery regardless.
+	// A session that is due for renewal is normally reloaded at once. But if the last reload failed
+	// or is still in flight, wait until reloadEvery has passed since it started.
 	if unanswered := !entry.triedAt.Equal(entry.loadedAt); now.Sub(entry.triedAt).Abs() < reloadEvery && (unanswered || !due) {
 		if entry.usable(t, now) {
 			return *entry, useCached

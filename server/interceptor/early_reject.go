@@ -29,8 +29,9 @@ const (
 	// It is under half the streams of an HTTP/2 connection, so that delayed calls cannot block
 	// other tenants that share the connection through a proxy.
 	delayedMax = 100
-	// delayedPerTenantMax keeps one tenant from using all of delayedMax. Other tenants would then
-	// be rejected without a delay, which would also reveal that tenant's load to them.
+	// delayedPerTenantMax keeps one busy tenant from using all of delayedMax. Without this limit,
+	// other tenants' rejections would lose their delay, which would also reveal the busy tenant's
+	// load.
 	delayedPerTenantMax = delayedMax / 2
 )
 

@@ -83,8 +83,8 @@ func sum(bins []bin, now claim.Time) (c Counts) {
 	return c
 }
 
-// compact drops expired bins and keeps only the given number of largest consumers. The rest are
-// counted together under one name. It then merges bins, to about five times that number in total.
+// compact drops expired bins. It keeps the given number of consumers, largest first, and counts the
+// rest together under one name. It then merges bins, aiming for about five per allowed consumer.
 func (h histogram) compact(now claim.Time, consumers int) {
 	if names := largest(h.byConsumer(now)); len(names) > consumers {
 		for _, name := range names[consumers:] {

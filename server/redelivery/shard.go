@@ -99,7 +99,7 @@ func (s *shard) add(d *delta, now claim.Time) (e *entry, evicted int, ok bool) {
 		at = len(s.Consumers) - 1
 	}
 	if e = &s.Consumers[at]; e.Window != d.series.window || e.Retention != d.series.retention {
-		// The policies differ, and the measurement that started later has the newer one.
+		// e and d were counted under different policies. Keep whichever began counting later.
 		if d.series.since < e.Since {
 			return nil, evicted, false
 		}

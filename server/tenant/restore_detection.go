@@ -36,7 +36,8 @@ func (cp checkpoint) orLater(h *registry.Head) checkpoint {
 // because new changes can raise it again before the next Load. The cache would then keep API keys
 // that no longer exist and cannot be revoked.
 type historyState struct {
-	// trusted is the newest change known at verifiedAt, the time of the last successful check.
+	// trusted is the newest change that the cache held at the last successful check. verifiedAt is
+	// the time of that check.
 	trusted    checkpoint
 	verifiedAt time.Time
 	// needsCheck is set when a Load returns rows or fails.
@@ -90,10 +91,9 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 	}
 }
 
-// loadAfter reloads all changes since the checkpoint. The last Load may have started from a later
-// revision, because writes to findings and jobs also raise the revision. A restored registry can
-// reuse the revisions in between for tenants, consumers or API keys, which that Load would have
-// missed.
+// loadAfter reloads all changes since the checkpoint, because the last Load may have skipped some.
+// Suppose the checkpoint is at revision 10, and writes to findings or jobs raised the revision to
+// 12. A restored registry can reuse 11 for an API key, which a Load of the changes after 12 misses.
 func (s *Syncer) loadAfter(ctx context.Context, since checkpoint) error {
 	if s.history.loadedSince <= since.revision {
 		return nil // the last Load covered this range

@@ -25,8 +25,8 @@ const (
 )
 
 // recordRestore counts a detected restore and queues a finding. It does not mark the store as
-// restored, because that blocks all new events without an event time. The operator, who knows
-// whether claims were lost, does so with `warifu restore mark`.
+// restored, because the mark blocks all new events without an event time. The operator, who knows
+// whether claims were lost, sets the mark with `warifu restore mark`.
 func (s *Syncer) recordRestore(lost checkpoint) {
 	s.restores.Add(1)
 	select {

@@ -48,13 +48,13 @@ type RestoreMark struct {
 const (
 	// A mark is stored in the registry as a running job of this kind, because all servers see jobs
 	// and a job is written atomically with its audit entry. The mark stays active after the
-	// operator accepts the loss, because claims for events older than it can still be refused as
+	// operator accepts the loss, because events from before the restore can still be refused as
 	// TOO_OLD.
 	restoreKind = "restore.mark"
 	// restorePagesMax limits the pages of jobs that ReadMarks searches.
 	restorePagesMax = 100
-	// restoreLagMax is how far a restored store's clock may lag. Any restore takes longer than
-	// this, so the clock is still past the time of every lost grant.
+	// restoreLagMax is how far a restored store's clock may be behind real time. A restore takes
+	// longer than restoreLagMax, so such a clock still shows a time after every lost grant.
 	restoreLagMax = 5 * time.Second
 )
 
@@ -139,7 +139,7 @@ func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	}
 }
 
-// Until returns the At for a new mark: the given time, or the current mark's At if that is later.
+// Until returns the At field for a new mark: the later of the given time and the current mark's At.
 // The new mark then also covers the losses of an earlier restore.
 func (m *Marks) Until(at claim.Time) claim.Time {
 	if m.Mark == nil {

@@ -228,10 +228,9 @@ func (r *Record) Expirable(now Time) bool {
 func (r *Record) Expired(now Time) bool { return now >= r.ExpiresAt && r.Expirable(now) }
 
 // Sweepable reports whether the record has been expired for the grace period, and may be deleted.
-//
-// The delay has two purposes. A new record takes its fencing token from the clock, which by then is
-// past the old token even after a small step back. And a delayed resend of the last attempt's claim
-// still finds the record, instead of being granted as new.
+// The grace period has two purposes. Fencing tokens come from the clock, so waiting gives the
+// event's next record a larger token even if the clock is set back a little. And a delayed resend
+// of the last attempt's claim still finds the record, instead of being granted as new.
 func (r *Record) Sweepable(now Time, grace time.Duration) bool {
 	return r.Expirable(now) && now >= r.ExpiresAt.Add(grace)
 }

@@ -15,9 +15,9 @@ func FreshDated(r *Request, now, dated Time, floor Fence) Record {
 	return rec
 }
 
-// extendExpiryDated extends the record's expiry for a write at the later time. If the two times
-// differ, it also restarts the retention period, which may have begun before the jump and would
-// otherwise be cut short by it.
+// extendExpiryDated extends the record's expiry after a write, counting from `dated`. After a clock
+// jump it also restarts the retention period, so that the skipped time does not count against the
+// record's retention.
 func (r *Record) extendExpiryDated(now, dated Time) {
 	r.extendExpiry(dated)
 	if dated > now {
@@ -25,8 +25,8 @@ func (r *Record) extendExpiryDated(now, dated Time) {
 	}
 }
 
-// postdated returns how far the lease exceeds the longest one that could be granted now. It is 0
-// unless the lease was granted while the clock was ahead.
+// postdated returns how much too late the lease ends, compared with the longest lease that could be
+// granted now. It is 0 unless the lease was granted while the clock was set to the future.
 func (r *Record) postdated(now Time) time.Duration {
 	longest := r.Policy.HoldMax
 	if r.LeaseUntil == r.HoldUntil { // a first lease may be longer than HoldMax, which only limits renewals
@@ -38,8 +38,8 @@ func (r *Record) postdated(now Time) time.Duration {
 	return 0
 }
 
-// leaseLeft returns how long the lease's owner can rely on it. It excludes any excess from a clock
-// jump, because redate may remove that.
+// leaseLeft returns the remaining lease time that the owner can rely on. It excludes time added by
+// a clock jump, which redate may take away.
 func (r *Record) leaseLeft(now Time) time.Duration {
 	return r.LeaseUntil.Sub(now) - r.postdated(now)
 }

@@ -123,9 +123,9 @@ func (s *Swap) Apply(cur *Record, now Time, floor Fence) (Record, bool) {
 	return s.ApplyDated(cur, now, now, floor)
 }
 
-// ApplyDated is like Apply, but takes two times. It checks the guard at store time (now), and
-// computes the record's new timestamps from the second time (dated). That time is later only while
-// the store's clock has jumped ahead of store time.
+// ApplyDated is like Apply, but checks the guard at `now`, the store time, and computes new
+// timestamps from `dated`. The two are equal unless the store's clock has jumped ahead, in which
+// case `dated` is the time after the jump.
 func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bool) {
 	if cur.State == Absent || cur.Fence != s.Fence || cur.Version != s.Version || !s.guard(cur, now) {
 		return Record{}, false

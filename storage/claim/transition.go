@@ -53,9 +53,9 @@ func (t *Transition) Apply(cur *Record, now Time) (next Record, changed bool, re
 	return t.ApplyDated(cur, now, now)
 }
 
-// ApplyDated is like Apply, with two times. It checks leases against now, but computes new
-// timestamps from the parameter dated. That time is later only while the store is unsure whether to
-// trust a clock jump, and using it ensures that nothing expires early.
+// ApplyDated is like Apply, but checks leases against `now` and computes new timestamps from
+// `dated`. The two are equal unless the store's clock has jumped ahead. `dated` is then the time
+// after the jump, so that nothing expires early if the jump turns out to be correct.
 func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, changed bool, reply Reply) {
 	if !cur.Owner(t.Attempt, t.Fence) {
 		return Record{}, false, t.stale(cur, now)

@@ -84,7 +84,9 @@ func newestOps(chunks [][]byte, span keyRange, limit int) (ops []op, rest keyRan
 	var all []numbered
 	rest = span
 	trim := func() {
-		slices.SortFunc(all, func(a, b numbered) int { // newest first per key; raw runs to the end of its chunk, so shorter is newer
+		// Sort by key, then newest first. The raw field holds the bytes from an operation to the
+		// end of its chunk, so within a chunk it is shorter for newer operations.
+		slices.SortFunc(all, func(a, b numbered) int {
 			return cmp.Or(span.compare(a.key, b.key), cmp.Compare(b.chunk, a.chunk), cmp.Compare(len(a.raw), len(b.raw)))
 		})
 		if all = slices.CompactFunc(all, func(a, b numbered) bool { return bytes.Equal(a.key, b.key) }); len(all) <= limit {

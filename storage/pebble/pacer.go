@@ -27,7 +27,8 @@ const (
 	busySublevels    = 12
 	busyPauseEvery   = 4 * pauseEvery
 	unpacedSublevels = 18
-	// Pauses also stop if a memtable fills within fastFillInterval, as all cores are then busy.
+	// Pauses also stop if a memtable fills within fastFillInterval, because such a write rate keeps
+	// all cores busy anyway.
 	fastFillInterval = time.Second
 	// backgroundWrites is Pebble's write category for compactions. Flushes use it too.
 	backgroundWrites vfs.DiskWriteCategory = "pebble-compaction"

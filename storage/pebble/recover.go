@@ -71,8 +71,8 @@ func (s *Store) recover() (meta, error) {
 }
 
 // beginLog starts a new segment, flushes the memtable and deletes the old segments. The deletion
-// must be durable before the next commit: the last old segment lacks the marker that says that
-// another segment follows, so a later recovery could stop there and miss the new commits.
+// must be durable before the next commit. Nothing in the old segments points to the new one, so a
+// later recovery that found them could stop at their end and miss the new commits.
 func (s *Store) beginLog(mem *memtable, segment uint64) error {
 	old, err := segments(s.cfg.FS, s.cfg.Dir)
 	if err != nil {

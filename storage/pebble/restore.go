@@ -17,17 +17,17 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A restored store must not reuse the fencing tokens that the original issued after the backup.
-// Each token is based on the store's time in microseconds, or on a stored minimum (the "floor"). A
-// restore therefore raises the floor far above both, which is safe even if the local clock is
-// wrong.
+// A restored store must not reuse the fencing tokens that the original store issued after the
+// backup. A new token is the store time in microseconds, but at least a stored minimum (the
+// "floor"). A restore sets the floor far above both the backup's floor and the store time, so
+// tokens are not reused even if the local clock is wrong.
 const (
-	// restoreFloorJump is added to the backup's floor. It exceeds what restarts and takeovers can
-	// have added in the original store since.
+	// The new floor is at least restoreFloorJump above the backup's floor. Restarts and takeovers
+	// cannot have raised the original store's tokens that far since the backup.
 	restoreFloorJump = 24 * time.Hour
-	// restoreClockJump is added to the store's time. It exceeds how long the original can have run
-	// after the backup. Unlike an addition to the floor, it does not accumulate over repeated
-	// restores.
+	// The new floor is also at least restoreClockJump above the store time. The original store
+	// cannot have run that long after the backup. The store time does not jump, so repeated
+	// restores do not add ten years each.
 	restoreClockJump = 10 * 365 * 24 * time.Hour
 )
 

@@ -34,8 +34,8 @@ type candidates struct {
 	consumedFrom []byte // first consumed entry
 	dryRun       bool
 
-	// records holds the engine's record for each key. The field oldest notes which memtable was
-	// next to be flushed when they were read, so that a flush since then can be detected.
+	// records holds the engine's record for each key. `oldest` was the oldest unflushed memtable
+	// when the records were read. If another memtable is now the oldest, a flush has happened.
 	records []candidate
 	oldest  *memtable
 }
@@ -300,9 +300,9 @@ func (s *Store) sweepOne(b *builder, encoded []byte, rec *candidate, dry bool, o
 	if dry {
 		return
 	}
-	// A future record for this key must get a larger fencing token than the deleted one. New tokens
-	// come from the clock, but are never below s.mu.floor. After a restart, tokens can be ahead of
-	// the clock, so raise that minimum.
+	// A future record for this key must get a larger fencing token than the deleted record had. New
+	// tokens come from the clock, which can be behind the old token after a restart. So raise
+	// s.mu.floor, the minimum for new tokens.
 	s.mu.floor = max(s.mu.floor, rec.Fence+1)
 	out.Deleted++
 	b.delete(encoded)

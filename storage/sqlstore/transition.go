@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Transition implements storage.Store: it completes, extends or releases claims, with one
-// concurrent round trip for each of the three. A completion that updates no row needs a second.
+// Transition implements storage.Store: it completes, extends or releases claims. Each kind of
+// transition takes one round trip, and the kinds run concurrently. A completion that updates no row
+// needs another round trip.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
 }
@@ -35,9 +36,9 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	return results.items, nil
 }
 
-// transitionOutcomeKnown reports whether rec, read after a commit with an unknown outcome, proves
-// what became of t. An attempt completes only once, so its completed record is proof. A release is
-// visible unless the attempt has completed since. An extension leaves no recognizable trace.
+// transitionOutcomeKnown reports whether rec, read after a commit with an unknown outcome, shows
+// the result of t. It does if t is a completion and rec is completed (an attempt completes only
+// once), or if t is a release and rec is still released. An extension leaves no recognizable trace.
 func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
 	if !rec.Owner(t.Attempt, t.Fence) {
 		return false // another attempt has overwritten the record

@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// ErrDirection means that an operator chose the wrong correction for a clock jump: ConfirmTime for
-// a clock that is behind store time, or RepairTime for one that is ahead.
+// ErrDirection means that an operator chose the wrong correction for a clock jump. A clock that is
+// ahead of store time needs ConfirmTime, and a clock that is behind needs RepairTime.
 var ErrDirection = errors.New("the clock jumped the other way; confirm a clock that is ahead, and repair one that is behind")
 
 // Keeper is a store whose time an operator can inspect and correct. When the store's clock jumps,

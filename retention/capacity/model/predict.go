@@ -9,8 +9,8 @@ import (
 )
 
 // A server's CPU use is modeled as an idle cost, a cost per claim and a cost per batch of claims.
-// The costs are fitted to points, which are load test samples. Batches grow with the load, so the
-// rate at which the CPU saturates depends on an assumption about their size at that rate.
+// The costs are fitted to points, which are load test samples. Batches grow with the load, so a
+// prediction must assume how large they will be when the CPU saturates.
 
 // Defaults of an Assumption.
 const (
@@ -49,8 +49,9 @@ const (
 	BasisFull Basis = "full"
 	// BasisGathered extrapolates the measured growth in batch size.
 	BasisGathered Basis = "gathered"
-	// BasisHeld keeps the batch size of the highest measured rate. It underestimates the rate, and
-	// is used when claim and batch costs cannot be separated.
+	// BasisHeld assumes that batches stay as large as at the highest measured load. It
+	// underestimates the saturation rate, and is used when claim and batch costs cannot be
+	// separated.
 	BasisHeld Basis = "held"
 )
 

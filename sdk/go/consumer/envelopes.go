@@ -46,8 +46,8 @@ func (e Envelope) ID(m *Message) (string, error) {
 }
 
 // InnerID returns an IDSource that unwraps a message and reads the ID from its payload with the
-// given source. Prefer it to ID for SNS and EventBridge, which assign a new envelope ID each time
-// that a producer publishes the same event.
+// given source. Prefer InnerID to [Envelope.ID] for SNS and EventBridge, which assign a new
+// envelope ID each time that a producer publishes the same event.
 func (e Envelope) InnerID(source IDSource) IDSource {
 	return func(m *Message) (string, error) {
 		inner, err := e.Unwrap(m)

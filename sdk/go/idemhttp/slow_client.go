@@ -10,8 +10,8 @@ import (
 
 const (
 	slowClientTimeoutDefault = 150 * time.Second
-	// A response is written in chunks. The time limit for one chunk is a tenth of the slow-client
-	// timeout or stallMin, whichever is longer.
+	// A response is written in chunks. Writing one chunk may take up to a tenth of the slow-client
+	// timeout, but the limit is never less than stallMin.
 	stallDivisor = 10
 	stallMin     = 15 * time.Second
 	chunkBytes   = 32 << 10

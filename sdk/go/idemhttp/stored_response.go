@@ -69,8 +69,8 @@ func (m *Middleware) completion(r *capturedResponse, expires time.Time) (c warif
 	return c, dropped
 }
 
-// isStorableContentType reports whether the server accepts contentType. An invalid one would fail
-// the completion, so it is stored only among the headers.
+// isStorableContentType reports whether the server accepts contentType. A content type that the
+// server would reject is stored only among the headers, so that the completion does not fail.
 func isStorableContentType(contentType string) bool {
 	return len(contentType) <= contentTypeMax && utf8.ValidString(contentType) &&
 		!strings.ContainsFunc(contentType, func(r rune) bool { return r < ' ' || r == 0x7f })

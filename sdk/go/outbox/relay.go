@@ -137,7 +137,7 @@ type Relay struct {
 	counts      counters
 	topics      topicBreaker
 	blocked     blockedSlots
-	cursors     [slots]atomic.Value // for each slot, the last ordering key read, after which the next read resumes
+	cursors     [slots]atomic.Value // for each slot, the last ordering key that was read; the next round continues after it
 	indexed     atomic.Bool         // the table has the optional index whose name ends in "_heads"
 	indexWarned atomic.Bool
 

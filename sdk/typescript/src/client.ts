@@ -213,8 +213,8 @@ export class Client implements Doer, AsyncDisposable {
 
   /**
    * Waits for calls in flight, including `do` handlers, and rejects new calls with CLOSED. To close faster, abort
-   * the calls' signals first. It then resends pending completions and releases and reconciles unprotected runs, each
-   * for up to `closeTimeoutMs`. Repeated calls have the same result.
+   * the calls' signals first. It then resends pending completions and pending releases, and reconciles unprotected runs,
+   * each for up to `closeTimeoutMs`. Repeated calls have the same result.
    *
    * @throws WarifuError with the reason NOT_RECONCILED if runs remain, or else NOT_RECORDED if completions remain.
    */

@@ -57,14 +57,14 @@ type batch struct {
 	tenant       claim.TenantID
 	deltas       []*delta
 	droppedUntil claim.Time
-	// revision is the revision of the tenant's stored counts in the first try whose outcome was
-	// unknown, or 0. A retry uses it to find out whether that try succeeded.
+	// revision is 0 until a write of this batch has an unknown outcome. It then holds the revision
+	// of the tenant's stored counts in that write, so that a retry can check whether it succeeded.
 	revision int64
 }
 
-// expiry returns the time until which later claims may join a delta. That is the record's expiry if
-// the decision reports it, and otherwise a short time (callMax). A TOO_OLD claim has no record, so
-// its delta gets a retention of its own.
+// expiry returns the time until which later claims may be added to a delta. It is the record's
+// expiry if the decision reports one, and otherwise callMax from now. A TOO_OLD claim has no
+// record, so its delta lasts for the consumer's retention, within fixed bounds.
 func expiry(r *claim.Request, a *claim.Answer, now claim.Time) claim.Time {
 	switch {
 	case a.Decision == claim.TooOld:

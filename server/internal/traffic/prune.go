@@ -58,9 +58,9 @@ func (r *Recorder) prune(ctx context.Context) error {
 	return nil
 }
 
-// cutoffs returns each tier's oldest row key to keep. It counts back a fixed number of the
-// installation-wide rows instead of subtracting from the current time, so a clock that jumps ahead
-// expires nothing.
+// cutoffs returns each tier's oldest row key to keep: the key of the nth newest installation-wide
+// row, where n is tier.keep. Because it counts rows instead of measuring their age, a clock that
+// jumps ahead expires nothing.
 func (r *Recorder) cutoffs(ctx context.Context) (map[tier]string, error) {
 	cutoffs := map[tier]string{}
 	for _, t := range allTiers {

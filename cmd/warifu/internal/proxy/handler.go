@@ -71,7 +71,7 @@ func (h *Handler) Close() { h.forward.close() }
 
 func (h *Handler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	target := segments(r.URL.Path)
-	route := &h.routes[slices.IndexFunc(h.routes, func(route compiledRoute) bool { return matches(route.pattern, target) })] // the last one matches all
+	route := &h.routes[slices.IndexFunc(h.routes, func(route compiledRoute) bool { return matches(route.pattern, target) })] // the last route matches every path
 	w, r := observe(out, r)
 	defer h.metrics.record(route.Path, cmp.Or(route.ReplayedHeader, "Idempotent-Replayed"), w, time.Now())
 	switch {

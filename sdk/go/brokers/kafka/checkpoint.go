@@ -8,9 +8,9 @@ import (
 )
 
 // Records can finish out of order, but Kafka commits only one offset per partition. The adapter
-// commits the first unfinished offset, and describes which later records are finished in the
-// commit's metadata string. The partition's next owner skips those records, so their output is not
-// produced twice.
+// commits the first unfinished offset, and the commit's metadata string says which later records
+// are finished. The partition's next owner skips those records, so their output is not produced
+// twice.
 
 const (
 	checkpointPrefix = "warifu1:"

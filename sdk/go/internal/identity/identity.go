@@ -40,8 +40,8 @@ func (i *Identity) Encode() string {
 	return strings.Join(append(fields, "time="+at), "&")
 }
 
-// Decode parses a header value and checks it against the server's limits. Otherwise the server
-// would reject the claim as invalid, which stops the consumer loop.
+// Decode parses a header value and checks it against the server's limits. A value beyond those
+// limits would make the server reject the claim as invalid, which stops the consumer loop.
 func Decode(header string) (Identity, error) {
 	fields, err := url.ParseQuery(header)
 	if err != nil || !fields.Has("id") {

@@ -87,8 +87,8 @@ func (j *Journal) open() (err error) {
 	return nil
 }
 
-// checkBatch validates a batch of records while the log opens. The log also asks for the time of
-// the batch's oldest record. checkBatch reports none, because the runs may already be reconciled.
+// checkBatch validates a batch of records while the log opens. In place of the time of the batch's
+// oldest record it returns filelog.Never, because the batch's runs may already be reconciled.
 func checkBatch(body []byte, count int) (int64, error) {
 	var s items
 	return filelog.Never, s.replay(body, count, 1)

@@ -137,7 +137,7 @@ async function inspect(jsm: JetStreamManager, consumer: string, names: Names): P
       const fix = `nats stream add WARIFU --subjects ${names.deadLetter},${names.parking} --retention work --defaults`;
       throw new ConfigError(`no separate stream stores "${subject}"; create one: ${fix}`);
     }
-    // These settings only produce warnings, so tolerate a worker that may not read them.
+    // This stream's settings are needed only for warnings, so the worker need not have permission to read them.
     const copies = await jsm.streams.info(name).catch(() => undefined);
     if (copies !== undefined) warnings.push(...copyWarnings(names, subject, stream.config, copies.config));
   }

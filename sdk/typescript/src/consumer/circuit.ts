@@ -34,7 +34,7 @@ export interface History {
   firstStreak?: number;
   /** The last failure streak that counted this message. */
   streak: number;
-  /** True if a later message succeeded between its failures, which therefore do not indicate an outage. */
+  /** True if a later message succeeded while this one kept failing. Its failures then do not indicate an outage. */
   atFault: boolean;
 }
 
@@ -77,8 +77,8 @@ export class Circuit {
     const unavailable = isUnavailable(cause);
     if (maxPauseMs === 0 && !unavailable) return true;
     history.firstStreak ??= this.#streak;
-    // Whether the message kept failing after another one succeeded. A timeout counts, because the handler hung
-    // meanwhile.
+    // Whether this message has failed both before and after another message succeeded. A handler timeout is treated the
+    // same way, because the handler was failing for as long as it hung.
     const outlasted = history.firstStreak !== this.#streak || cause instanceof HandlerTimeoutError;
     history.atFault = history.start <= this.#healthyAt && outlasted;
     if (!history.atFault && history.streak !== this.#streak && !this.#first.includes(id)) {

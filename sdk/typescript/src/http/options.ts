@@ -94,10 +94,10 @@ export interface IdempotencyOptions<R> {
    */
   readonly responseBytesMax?: number;
   /**
-   * The total time that a handler waits for the client to read a streamed response. One wait may take 15 s or a tenth
-   * of this, whichever is longer. A slower client is disconnected, and the handler finishes without it. If the handler
-   * keeps streaming for twice this time after the client has gone, the stream is stopped and the response is stored
-   * without its body. Default: 150 s.
+   * The total time that a handler waits for the client to read a streamed response. A single wait is limited to a tenth
+   * of the total, or to 15 s if that is longer. A slower client is disconnected, and the handler finishes without it.
+   * If the handler keeps streaming for twice the total after any disconnect, the stream is stopped and the response is
+   * stored without its body. Default: 150 s.
    */
   readonly slowClientTimeoutMs?: number;
   /** What happens to the key when the handler responds with 5xx. Default: LEAVE, or REPLAY in Stripe mode. */

@@ -50,8 +50,8 @@ export async function classifyHandlerError(error: unknown, probe: () => Promise<
   const all = causes(error);
   // A WarifuError comes from an SDK call inside the handler, which has already been retried.
   let retry = isTransient(all) && !all.some((e) => e instanceof WarifuError);
-  // Serialization and lock conflicts are retried without a probe. A conflict inside a savepoint leaves the transaction
-  // usable, so the probe could not show which connection it came from.
+  // Serialization and lock conflicts are retried without a probe. After a conflict inside a savepoint the transaction
+  // still works, so a successful probe would not prove that the conflict was on another connection.
   if (retry && !all.some((e) => /^(40|55|CR)/.test(sqlState(e) ?? ""))) {
     retry = await probe().then(() => false, (failure: unknown) => sqlState(failure) !== "25P02");
   }
