@@ -49,8 +49,8 @@ func (e *event) checkDuplicate(n uint64, c *Claim, result func(uint64, int64) []
 	case c.Omitted:
 		return "", ""
 	case !bytes.Equal(c.Result, result(n, e.fence)):
-		// The result must be that of the grant with e.fence: only the latest grant can complete,
-		// and the oracle sees each grant before its completion is sent.
+		// The result must come from the latest known grant (e.fence): only the latest grant can
+		// complete, and the oracle sees each grant before its completion is sent.
 		return RuleReplay, fmt.Sprintf("a replay of %d bytes differs from what the attempt with fence %d stored", len(c.Result), e.fence)
 	}
 	return "", ""
@@ -79,8 +79,9 @@ func (e *event) checkGrant(c *Claim) (rule, detail string) {
 	case c.Fence < e.fence && c.Sent > e.grantedAt:
 		return RuleFence, fmt.Sprintf("fence %d was granted after %d", c.Fence, e.fence)
 	}
-	// Fencing tokens give the order of the two grants, even if the responses were reordered. The
-	// second grant must not arrive before the first lease can have expired.
+	// Compare this grant with the latest known one. Responses can be reordered, so fencing tokens
+	// tell which came first. The second must not arrive before the first one's earliest lease
+	// expiry.
 	second, expiry := c.Answered, e.leaseEnd
 	if c.Fence < e.fence {
 		second, expiry = e.grantedAt, c.Sent+c.Lease

@@ -1,5 +1,5 @@
 // Package ratio benchmarks several systems in alternating rounds and reports the ratios of their
-// rates. A machine's speed varies, so only samples from the same round are compared.
+// rates. A machine's speed varies over time, so only samples from the same round are compared.
 package ratio
 
 import (

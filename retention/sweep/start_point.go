@@ -20,14 +20,12 @@ const (
 	headEvery, headRetry = 24 * time.Hour, time.Hour
 )
 
-// startPoint tracks where in the expiry index a shard's next run starts.
+// startPoint tracks where in the expiry index a shard's next run starts. Normal writes never set an
+// expiry before that point, because every write keeps its record for at least one more redelivery
+// window. A daily full scan finds records that an import or a clock jump gave an earlier expiry.
 //
-// Normal writes never set an expiry before that point, because every write keeps its record for at
-// least one more redelivery window. An import or a clock jump can, and a daily full scan finds
-// those records.
-//
-// Older Warifu versions drop these fields when they save the progress. That is safe, because the
-// zero value starts at the head.
+// Older Warifu versions drop these fields when they save a sweep's progress. Losing them is safe,
+// because the next run then starts at the head.
 type startPoint struct {
 	// After is the expiry at which the current run started, or 0 for a full scan.
 	After claim.Time `json:"after_us,omitempty"`

@@ -69,7 +69,7 @@ func (a *Arbiter) ClaimWait(ctx context.Context, req claim.Request, wait time.Du
 // that the waiter last saw is still live. Otherwise it wraps the error with storage.KeySeen, which
 // prevents failing open for an event that is known to have been claimed.
 func (ws *waitTable) orLastSeen(ctx context.Context, w *waiter, ans Answered) Answered {
-	// ErrKeySeen means that the failed claim read the record, so the cached lease is outdated.
+	// With ErrKeySeen, the claim read the record before failing, so w's cached lease is outdated.
 	if ans.Err == nil || errors.Is(ans.Err, ErrNotSent) || errors.Is(ans.Err, storage.ErrKeySeen) {
 		return ans
 	}
@@ -118,7 +118,7 @@ type waiter struct {
 	result     chan Answered
 	parked     bool // blocked on result, not querying the store
 	hasTurn    bool // chosen to repeat its claim; at most one waiter per key
-	missedPoll bool // a poll ran while the waiter was not parked
+	missedPoll bool // a poll ran while the waiter was not blocked on result
 
 	// The other attempt's lease and record expiry, as last read.
 	leaseEnd  time.Time

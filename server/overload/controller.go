@@ -19,9 +19,9 @@ const (
 	// tolerance is the ratio of latency to baseline that indicates overload. With group commits, a
 	// store at peak throughput already takes up to three times its unloaded latency.
 	tolerance = 4.0
-	// baselineMin is a floor for baselines. Without it, a period of duplicates, which only read,
-	// would lower the baseline so far that grants, which wait for the disk, would look like
-	// overload.
+	// baselineMin is a floor for baselines. Duplicates only read, but grants wait for the disk.
+	// Without a floor, a period with only duplicates would make the normal latency of grants look
+	// like overload.
 	baselineMin = 4 * time.Millisecond
 	// High latency multiplies the limit by a factor of at least gradientMin per window. Too many
 	// dropped calls multiply it by dropFactor.
@@ -158,10 +158,10 @@ func (c *Controller) updateBaselines(elapsed time.Duration) float64 {
 	return c.samples.median(func(s sample) float64 { return float64(s.latency) / c.expected(s.kind) })
 }
 
-// nextBaseline returns the baseline after a window with median latency m. The baseline falls
-// immediately. It rises only when load cannot explain the latency, so that a long overload never
-// counts as normal: slowly while more than half the slots are free, and straight to m/2 when the
-// limit is at its minimum. That jump corrects a baseline that is too low within seconds.
+// nextBaseline returns the baseline after a window with median latency m. A lower m replaces the
+// baseline at once. A long overload must never count as normal, so the baseline rises in only two
+// cases. While more than half the slots are free, it drifts toward m. When the limit is at its
+// minimum, it jumps up to m/2, so that an underestimate is corrected within seconds.
 //
 // If the very first median is measured under load, it may be inflated, so it is halved.
 func (c *Controller) nextBaseline(baseline, m, elapsed time.Duration) time.Duration {

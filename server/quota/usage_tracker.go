@@ -21,7 +21,7 @@ import (
 
 // Census tracks usage for quotas. Each server periodically merges its usage changes into a tenant's
 // ledger, a registry row of shared counters. An audit corrects a ledger by recounting the tenant's
-// records in steps. It is urgent if the ledger is known to be wrong.
+// records in steps. An audit is urgent if the ledger is known to be wrong, and routine otherwise.
 
 // LeaseName is the registry lease that servers of earlier releases hold while they recount all
 // records. Census only reads it, to learn when the last such server has stopped.
@@ -93,7 +93,7 @@ type Census struct {
 	writer  uint32 // identifies this process in ledgers
 	stats   struct{ rounds, tenants, steps, failures, findings atomic.Int64 }
 	started atomic.Bool
-	legacy  atomic.Int64 // store time at which a server of an earlier release last counted
+	legacy  atomic.Int64 // store time at which a server of an earlier release was last active
 
 	raised map[registry.ID]bool // findings raised this month; only syncLoop uses raised and month
 	month  string

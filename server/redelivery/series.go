@@ -50,8 +50,8 @@ func (h *histogram) observe(age time.Duration) {
 }
 
 func (h *histogram) read() (a advise.Ages) {
-	// observe updates a bucket before the maximum. Read them in the opposite order, so that the
-	// snapshot's buckets always include the sample that set its maximum.
+	// Read the maximum before the buckets. The observe method writes the bucket first, so the
+	// result's buckets always include the sample that set its maximum.
 	a.Max = time.Duration(h.max.Load())
 	for i := range h.buckets {
 		a.Counts[i] = h.buckets[i].Load()

@@ -144,9 +144,9 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 	return regrant(TakeOver, rec, r)
 }
 
-// regrant grants an unfinished record again, unless it is unchanged since a backup restore, which
-// may have lost its completion. The swap fails if the record changes after this check, so store
-// drivers need not repeat the check.
+// regrant grants an unfinished record again. If the record is unchanged since a backup restore, it
+// returns TOO_OLD instead, because the restore may have lost a completion. Store drivers need not
+// repeat this check, because the swap fails if the record has changed.
 func regrant(kind SwapKind, rec *Record, r *Request) Step {
 	if r.Restored != 0 && max(rec.GrantedAt, rec.EndedAt) <= r.Restored {
 		return finalStep(Answer{Decision: TooOld})

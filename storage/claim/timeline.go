@@ -95,7 +95,7 @@ func historyAfterGrant(rec *Record, req *Request) []byte {
 	if rec.History == nil && req.Caller == (Caller{}) {
 		return nil // without caller information, no history is kept
 	}
-	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // as of time Never, the old attempt has ended
+	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // Never is later than any lease, so the previous attempt is recorded as ended
 }
 
 // historyAfterVerb returns the history of rec once an operator has acted on it.

@@ -127,8 +127,8 @@ func decodeHistory(r *Record) (Timeline, Caller) {
 		return Timeline{Partial: true}, Caller{}
 	}
 	if binary.BigEndian.Uint32(head[2:]) != r.AttemptID.checksum() {
-		// An older server has granted the event. If the record had expired by then, the entries
-		// from before that new first claim no longer belong to it.
+		// A server of an older release made the latest grant. It may have replaced an expired
+		// record and kept its history, so drop the entries from before this record's first claim.
 		t.Entries = slices.DeleteFunc(t.Entries, func(e Entry) bool { return e.At < r.ClaimedAt })
 		t.Partial, caller = true, Caller{}
 	}

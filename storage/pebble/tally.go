@@ -91,9 +91,9 @@ func (s *Store) tallyOne(v *view, out *storage.Tallied) (separateBytes int64, er
 	return separateBytes, nil
 }
 
-// bodyBytes returns the size of a separately stored body, or 0 if it has been deleted. A concurrent
-// flush can move the body from the in-memory tables to Pebble, so it looks in that order to avoid
-// missing it.
+// bodyBytes returns the size of a separately stored body, or 0 if it has been deleted. It checks
+// the in-memory tables before Pebble, so that it cannot miss a body that a concurrent flush moves
+// to Pebble.
 func (s *Store) bodyBytes(recordKey []byte) (int64, error) {
 	bodyKey := appendBodyKey(nil, recordKey)
 	s.mu.Lock()

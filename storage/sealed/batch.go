@@ -22,7 +22,7 @@ type batchMethod[I any] struct {
 }
 
 // runBatch encrypts the items' results, calls the wrapped store and decrypts the returned records.
-// Items that sealAll fails are not sent to the store.
+// An item that gets an error from sealAll is not sent to the store.
 func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMethod[I]) ([]storage.Found, error) {
 	send, stored, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, binding) {
 		c, b := method.completion(&items[i])
@@ -73,8 +73,8 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMetho
 }
 
 // sealAll encrypts the items' completions. It returns the indexes of the items to send, each item's
-// completion as it will be stored, and each item's error. The first two are nil if no item changes,
-// and the third is nil if no item fails.
+// completion as it will be stored, and each item's error. The indexes and completions are nil if no
+// item changes, and the errors are nil if no item fails.
 //
 // If no encryption key is available, a worker's completion is stored without its body, because
 // rejecting it would rerun the event. An operator's completion fails instead, since the operator

@@ -110,15 +110,15 @@ func (r *Ring) Update(c registry.Changes) {
 	}
 }
 
-// merge applies the changes to the cache. The new snapshot gets the given revision, or that of a
-// full load if it is higher. After a restore, the old snapshot is discarded. The caller holds r.mu.
+// merge applies the changes to the cache, which it first empties if the store was restored. The new
+// snapshot gets the given revision, raised to c.Revision for a full load. The caller holds r.mu.
 func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bool) {
 	old, next := r.cache.Load(), newSnapshot()
 	if restored {
 		old, revision = newSnapshot(), 0
 	}
 	next.tenants, next.consumers = maps.Clone(old.tenants), maps.Clone(old.consumers)
-	if c.Full { // drop the rows that a full load omits, unless they are newer than it
+	if c.Full { // drop the rows that a full load omits, unless they were written after the load
 		revision = max(revision, c.Revision)
 		maps.DeleteFunc(next.tenants, func(_ claim.TenantID, row registry.Tenant) bool { return row.Revision <= c.Revision })
 		maps.DeleteFunc(next.consumers, func(_ owner, row registry.Consumer) bool { return row.Revision <= c.Revision })
@@ -210,10 +210,9 @@ func (r *Ring) refresh(ctx context.Context) error {
 	return nil
 }
 
-// mergeRefresh merges the changes that were loaded since the given revision. If they are a full
-// load with a revision below that one, the store was restored. The cache is then discarded, unless
-// its own revision is no higher than the load's, which means that Update has already handled the
-// restore.
+// mergeRefresh merges the changes that were loaded since the given revision. It discards the cache
+// if the store was restored, which shows as a full load older than both the given revision and the
+// cache. Comparing with the cache skips a restore that Update has already handled.
 func (r *Ring) mergeRefresh(c registry.Changes, since registry.Revision) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

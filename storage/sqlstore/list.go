@@ -13,9 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Records are spread over hash shards, which lead the primary key. To list them in key order, a
-// page reads a limited number from every shard and merges them. A list that excludes completed
-// records normally uses the partial indexes of unfinished claims instead.
+// Records are spread over hash shards, and the primary key starts with the shard. To list them in
+// key order, a page reads some records from every shard and merges them. A list that excludes
+// completed records normally uses the partial indexes of unfinished claims instead.
 
 const (
 	// filteredScanLimit is how many records per shard a filtered page examines.

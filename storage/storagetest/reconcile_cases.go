@@ -40,7 +40,7 @@ func reconcileRun(e *env, run *claim.Run) (claim.Settlement, storage.Found) {
 // reconcileStates reconciles runs against records in every state, and compares the store's results
 // with the rules in package claim.
 func reconcileStates(e *env, age time.Duration) {
-	const runs = 4 // by the record's attempt or another one, with evidence Ran or MayHaveRun
+	const runs = 4 // two attempts (the record's and another) times two kinds of evidence (Ran and MayHaveRun)
 	all := statesOf(e, runs)
 	e.clock.Advance(age)
 	for i := range all {

@@ -43,8 +43,9 @@ type Store interface {
 
 	// Mark returns the mark, which is empty if none was ever set.
 	Mark(ctx context.Context) (mark []byte, locked bool, err error)
-	// SetMark replaces oldMark with newMark, and locks or unlocks the store. After a crash the
-	// store may be locked with either mark, but it is unlocked only once newMark is stored.
+	// SetMark replaces oldMark with newMark, and locks or unlocks the store. It never unlocks
+	// before newMark is stored. A crash during the call may leave the store locked, with either
+	// mark.
 	SetMark(ctx context.Context, oldMark, newMark []byte, locked bool) error
 
 	// Clock returns how far the store's time and fencing tokens have advanced.

@@ -71,7 +71,7 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 		reason = ReasonCrashed
 	case reason != ReasonInDoubt:
 	case j.Parked && j.Message.Header(HeaderRetryAt) == "":
-		// HeaderRetryAt did not fit on this parked copy, so wait out the parking delay here.
+		// This message was parked before, with no room for HeaderRetryAt, so apply the delay here.
 		if !j.wait(ctx, j.cfg.ParkDelay, nil) {
 			return context.Canceled
 		}
@@ -109,8 +109,8 @@ func shrink(full map[string]string) []map[string]string {
 	return []map[string]string{full, brief, reason, {}}
 }
 
-// canPark reports whether a parked copy with only these headers keeps the original's identity,
-// topic and crash status.
+// canPark reports whether a parked copy with only these headers still shows the original's identity
+// and topic, and whether it was parked for ReasonCrashed.
 func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	if headers[HeaderIdentity] != "" {
 		return true

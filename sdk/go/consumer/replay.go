@@ -72,8 +72,8 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 }
 
 // selects reports whether to handle a dead letter. Each interrupted replay counts as a delivery, so
-// a dead letter can get close to the limit at which the broker drops it. It is then not handled,
-// but put back with a new count.
+// a dead letter can get close to the limit at which the broker drops it. Such a dead letter is put
+// back unhandled, which resets its delivery count.
 func (r *replay) selects(d *Delivery) bool {
 	return !nearLimit(d.Count, d.Limit) && (len(r.reasons) == 0 || slices.Contains(r.reasons, Reason(d.Message.Header(HeaderReason))))
 }

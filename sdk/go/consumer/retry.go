@@ -14,12 +14,12 @@ import (
 // not count towards MaxAttempts. When claims fail, the consumer pauses fetching.
 
 const (
-	// yieldAfterPolls is how often a job repeats a claim that returns IN_PROGRESS before it stops
-	// counting towards Config.Concurrency. That takes about a second, and most attempts finish
-	// sooner.
+	// yieldAfterPolls is how many times a job repeats an IN_PROGRESS claim before the job stops
+	// counting towards Config.Concurrency. The repeats take about a second, longer than most
+	// attempts.
 	yieldAfterPolls = 6
-	// yieldAfterPauses is how often a job's claim must fail before the consumer may conclude that
-	// the problem is this event, not an outage.
+	// yieldAfterPauses is how many times a job's claim must fail before the consumer may conclude
+	// that the problem is this event, not an outage.
 	yieldAfterPauses = 3
 )
 

@@ -50,10 +50,10 @@ type ReceiverConfig struct {
 	// policy applies when the lease expires.
 	Handle func(ctx context.Context, d Delivery) error
 
-	// Fingerprint defines what must be identical in every redelivery. Exclude attempt
-	// counters and timestamps, or use [IDOnly], as a Webhook does. By default the body may
-	// change until a delivery is accepted. If the first body was accepted, another body with
-	// the same ID is rejected as a different event.
+	// Fingerprint defines what must be identical in every redelivery. Exclude attempt counters and
+	// timestamps, or use [IDOnly], as the Webhook presets do. By default the body may change until
+	// a delivery is accepted. If the accepted body equals the first try's, a different body with
+	// the same ID is rejected from then on.
 	Fingerprint Fingerprint
 	// RequestBytesMax, ProblemBase, Logger and Lease are as in [Config].
 	RequestBytesMax int64

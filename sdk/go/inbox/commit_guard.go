@@ -11,13 +11,13 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// undoTimeout bounds the cleanup after a handler failure, which ignores the caller's cancellation.
+// undoTimeout bounds the cleanup after a handler failure. The caller cannot cancel the cleanup.
 const undoTimeout = 5 * time.Second
 
 // commitGuard ensures that a failed handler's writes are not stored, even if the application goes
-// on to commit the transaction. On SQLite it uses a savepoint. On other databases that would cost
-// two round trips per event. There, after a failure, it runs a "poison" statement that always fails
-// and so aborts the transaction.
+// on to commit the transaction. On SQLite it uses a savepoint. On other databases a savepoint would
+// cost two round trips per event, so the guard instead aborts a failed handler's transaction with a
+// "poison" statement, which always fails.
 type commitGuard struct {
 	savepoint
 	poison string

@@ -52,7 +52,7 @@ func disconnect(ctx context.Context, driverConn any) {
 	}); ok {
 		ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
 		defer cancel()
-		_ = c.CancelRequest(ctx) // closing the socket prevents a commit either way
+		_ = c.CancelRequest(ctx) // even if this fails, closing the socket prevents a commit
 		_ = c.Conn().Close()
 	}
 }

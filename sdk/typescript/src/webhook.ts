@@ -50,8 +50,8 @@ export interface Delivery {
  * supplies `sender`, `id` and `fingerprint`.
  *
  * `fingerprint` defines what must be identical in every redelivery. By default, the body may change until a delivery is
- * accepted. If the first body was accepted, another body with the same ID is rejected as a different event. Use
- * `idOnly()` to ignore the body.
+ * accepted. If the accepted body equals the first try's, a different body with the same ID is rejected from then on.
+ * Use `idOnly()` to ignore the body.
  */
 export interface ReceiverOptions
   extends Pick<

@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// After an outage, clients report their unprotected runs with the Reconcile RPC. It adds no
-// findings once a tenant has openFindingsMax open ones, since operators could not review them.
+// After an outage, clients report their unprotected runs with the Reconcile RPC. The RPC adds no
+// findings once a tenant has openFindingsMax open ones, since operators could not review more.
 // Responses and metrics still report every run's outcome. A skipped finding can be added later if
 // the client reports the run again.
 const openFindingsMax = registry.PageMax
@@ -87,7 +87,7 @@ func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, state
 // defined in the configuration file or is being deleted, so it cannot have findings.
 //
 // If some findings already exist, the insert fails with a conflict that names only one of them. To
-// avoid one retry for each, storeFindings lists the existing findings after the first conflict.
+// avoid a retry per existing finding, storeFindings lists them after the first conflict.
 func (s *Service) storeFindings(ctx context.Context, found []registry.Finding) (noTenantRow bool, err error) {
 	listed := false
 	for len(found) > 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// This file queries the delivery log. For each event and consumer, the log has one row with an
-// entry per decision, which counts the claims that got that decision. An index orders these rows by
+// This file queries the delivery log. The log has one row for each event and consumer. A row has an
+// entry per decision, with the number of claims that got the decision. An index orders the rows by
 // time. Entries expire with the event's claim record, so queries also read that record.
 
 const (
@@ -44,7 +44,7 @@ func (l *Log) Find(ctx context.Context, tenant claim.TenantID, eventID, first, l
 	if err != nil {
 		return Found{}, err
 	}
-	h, _, err := l.readHead(ctx, tenant) // after the rows, so that DroppedUntil covers any dropped meanwhile
+	h, _, err := l.readHead(ctx, tenant) // read last, so that DroppedUntil covers entries dropped while the rows were read
 	if err != nil {
 		return Found{}, err
 	}

@@ -10,9 +10,9 @@ import (
 )
 
 // Traffic counts wait in a backlog until they are flushed to the store. During a store outage, the
-// backlog bounds its memory by merging counts, never by dropping them. Each of the first three
-// constants is the size, in cells, at which one kind of merging starts. A cell holds one consumer's
-// counts for one minute.
+// backlog bounds its memory by merging counts, never by dropping them. Its size is measured in
+// cells, each holding one consumer's counts for one minute. When the size reaches a limit below,
+// the merging described beside that limit starts.
 const (
 	backlogUndeclaredMax = 50_000  // new consumers without a declared policy share the name Overflow
 	backlogMinutesMax    = 100_000 // counts for new minutes are added to the tenant's latest minute

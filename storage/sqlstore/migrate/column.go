@@ -14,9 +14,9 @@ var addColumn = regexp.MustCompile(`^ALTER TABLE ([a-z0-9_]+) ADD COLUMN\s`)
 // an ALTER TABLE statement.
 //
 // ALTER TABLE needs an exclusive lock, and all other statements queue behind it while it waits.
-// Each try therefore gives up after 50 ms, before those statements time out. A running autovacuum
-// yields only to a longer wait, so the block first evicts it with a weaker LOCK TABLE, which blocks
-// neither reads nor writes.
+// Each try therefore gives up after 50 ms, before those statements time out. Such a short wait does
+// not make PostgreSQL cancel a running autovacuum. So LOCK TABLE first waits for a weaker lock,
+// which cancels autovacuum but blocks neither reads nor writes.
 const addColumnBlock = `DO $migration$
 BEGIN
   LOCK TABLE %[1]s IN SHARE UPDATE EXCLUSIVE MODE;

@@ -46,8 +46,8 @@ func (s *Server) RequireStandby(ctx context.Context) error {
 	if s.external != nil {
 		return fmt.Errorf("require a standby: %w", ErrAttached)
 	}
-	// PostgreSQL's checkpointer process applies this setting for all sessions. Once it has served
-	// the CHECKPOINT, the setting is therefore in effect.
+	// PostgreSQL's checkpointer process applies synchronous_standby_names for all sessions.
+	// CHECKPOINT waits for that process, so the setting is in effect afterwards.
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()", "CHECKPOINT"} {
 		if err := s.execIn(ctx, role, sql); err != nil {
 			return fmt.Errorf("require a standby: %w", err)

@@ -15,8 +15,8 @@ import (
 // A dead-letter replay reads through its own JetStream consumer. It stops at the last message that
 // existed when it started, so a message that fails again is not replayed forever.
 
-// replayIdleMax is the idle time after which NATS deletes that consumer from a work queue stream.
-// Such a stream allows one consumer per subject, so it locks out other readers until then.
+// replayIdleMax is the idle time after which NATS deletes the replay's consumer from a work queue
+// stream. Such a stream allows one consumer per subject, so a leftover one blocks other readers.
 const replayIdleMax = 5 * time.Minute
 
 type replay struct {
@@ -68,7 +68,7 @@ func (s *session) fetchDeadLetters(ctx context.Context, limit int, deliver func(
 		}
 		deliver(s.delivery(m))
 	})
-	for _, m := range newer { // Nak only after the pull has ended, or it would receive them again
+	for _, m := range newer { // Nak only after the pull request has ended, or it would fetch these messages again
 		s.replay.ended = true
 		err = errors.Join(err, m.Nak())
 	}

@@ -15,7 +15,7 @@ const (
 	// countHeader is the header in which a quorum queue counts a message's earlier deliveries.
 	countHeader = "x-delivery-count"
 	// brokerHeadersSize is the number of bytes left free in the header frame of a parked or
-	// dead-lettered copy. The broker adds countHeader and x-death without checking the size, and
+	// dead-lettered message. The broker adds countHeader and x-death without checking the size, and
 	// clients disconnect on an oversized frame.
 	brokerHeadersSize = 1024
 )

@@ -105,7 +105,7 @@ func (s *session) watch(ctx context.Context, closed <-chan *amqp.Error) {
 	select {
 	case <-ctx.Done():
 		if !s.DeadLetters {
-			_ = s.call(func() error { return s.channel.Cancel(s.window.tag, false) }) // so that draining receives nothing new
+			_ = s.call(func() error { return s.channel.Cancel(s.window.tag, false) }) // receive no new messages during shutdown
 		}
 	case <-s.closing:
 	case <-closed:

@@ -23,7 +23,7 @@ func Forbidden(err error) error { return fmt.Errorf("%w: %w", outbox.ErrForbidde
 // NoTopic marks a publishing error as a missing topic.
 func NoTopic(err error) error { return fmt.Errorf("%w: %w", outbox.ErrNoTopic, err) }
 
-// publishConcurrency bounds both the topics published to at once and the messages in flight per
+// publishConcurrency bounds both the number of concurrent topics and the messages in flight per
 // topic.
 const publishConcurrency = 32
 

@@ -125,7 +125,7 @@ export function delivery(queue: Queue, names: Names, raw: Message): Delivery {
     ack: () => remove(queue, raw.ReceiptHandle),
     forward: async (to, extra) => {
       const inherited = originalHeaders(attributes);
-      // `pack` re-encodes attributes to fit SQS's limits, which can enlarge them. Skip it if nothing has changed.
+      // `pack` re-encodes attributes to fit SQS's limits, but may add bytes. Skip it if the attributes are unchanged.
       const unchanged = Object.keys(extra).length === 0 && Object.keys(inherited).length === Object.keys(attributes).length;
       const command = new SendMessageCommand({
         QueueUrl: names[to],
@@ -141,8 +141,8 @@ export function delivery(queue: Queue, names: Names, raw: Message): Delivery {
 
 /**
  * Rethrows a failure to park or dead-letter a message. Invalid-parameter errors become TooLargeError, because SQS has
- * no separate code for size. The consumer loop then retries with fewer headers, which also helps if the header with the
- * handler's error has characters that SQS forbids.
+ * no separate code for an oversized message. The consumer loop then retries with fewer headers. Dropping headers also
+ * helps when one of them contains characters that SQS forbids.
  */
 function failCopy(cause: unknown): never {
   if (!(cause instanceof Error)) throw cause;

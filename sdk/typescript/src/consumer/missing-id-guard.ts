@@ -5,7 +5,7 @@ import { ConfigError } from "./broker.js";
 
 /** Until the consumer has seen a usable ID, a message without one waits this long before it is dead-lettered. */
 export const guardGraceMs = 5000;
-/** How many consecutive messages without an ID stop the consumer by default: before its first usable ID, and after it. */
+/** By default, this many consecutive messages without an ID stop the consumer. The limit rises once it has seen an ID. */
 const missingAtStartMax = 3;
 const missingLaterMax = 100;
 

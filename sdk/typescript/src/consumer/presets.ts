@@ -114,7 +114,7 @@ function parseTime(text: string, field: string): Date | undefined {
   const [, seconds] = /^\{"!":"timestamp","value":(\d{1,11})\}$/.exec(text) ?? [];
   if (seconds !== undefined) return new Date(Number(seconds) * 1000);
   const [, local = "", fraction = "", zone = ""] = rfc3339.exec(text.toUpperCase()) ?? [];
-  // The round trip rejects a date that Date would roll over, such as 30 February.
+  // Parse and format again to detect a date that Date would roll over, such as 30 February.
   if (new Date(`${local}Z`).toJSON() !== `${local}.000Z`) throw new Error(`${field} must be in RFC 3339 format, such as 2026-01-02T15:04:05Z`);
   return new Date(`${local}.${fraction.padEnd(3, "0").slice(0, 3)}${zone}`);
 }

@@ -33,7 +33,7 @@ export async function settle(job: Job): Promise<void> {
 
 /**
  * Processes the message and returns whether it may be acknowledged. It gives up only when the loop stops or the broker
- * takes the message back. Both also stop the later messages that wait for this one, so their order is preserved.
+ * takes the message back. In either case the messages queued behind this one stop too, so none overtakes it.
  */
 async function advance(job: Job): Promise<boolean> {
   const { loop, message, delivery } = job;
@@ -66,8 +66,8 @@ async function advance(job: Job): Promise<boolean> {
 }
 
 /**
- * Reports whether the message may be parked, which publishes a copy of it. That is forbidden if its event ID is
- * uncertain, because the loop trusts the event ID in a parked copy.
+ * Reports whether the message may be parked, which publishes a copy of it. A message whose event ID may be wrong must
+ * not be parked, because the loop trusts the event ID in a parked copy.
  */
 function mayCopy({ from, identity }: Job): boolean {
   return from !== "deadLetter" && identity.needsRecord !== true && !(identity.cause instanceof IdentityLostError);

@@ -26,7 +26,7 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
       loop.warn("handler pause ended");
       logged = undefined;
     }
-    // A busy consumer with some poison messages pauses briefly and often, so log only a pause that spans two ticks.
+    // A few messages that always fail can cause many brief pauses, so log only a pause that spans two timer ticks.
     if (pause !== logged && pause === previous) {
       loop.warn("paused until the handler succeeds", { error: pause?.cause });
       logged = pause;

@@ -18,7 +18,7 @@ import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 const completeTimeoutMs = 10_000;
 /**
  * A completion that fails is sent again in rounds, each of which is one call with its usual retries. The backoff
- * between rounds doubles from the first of these values up to the second.
+ * between rounds doubles from `roundDelayMs` up to `roundDelayMaxMs`.
  */
 const roundDelayMs = 2000;
 const roundDelayMaxMs = 8000;

@@ -17,7 +17,7 @@ import { PendingCompletions } from "./pending-completions.js";
 
 const eventsMax = 10_000;
 const attemptsMax = 8;
-/** A key joins the consumer and event ID. The server rejects longer ones, so they never have a lease. */
+/** A key joins the consumer and event ID. Longer keys are not tracked, because the server rejects their claims. */
 const keyLengthMax = 1024;
 
 /** The attempt ID of an unanswered claim, or a grant. */
@@ -55,7 +55,7 @@ export class AbandonedAttempts {
   }
 
   /**
-   * Records an abandoned attempt. If its event already has `attemptsMax` attempts, it replaces the newest one. Beyond
+   * Records an abandoned attempt. If the event already has `attemptsMax` attempts, its last one is overwritten. Beyond
    * `eventsMax` events, the oldest event is evicted.
    */
   add(key: string, entry: Entry): void {
@@ -94,9 +94,9 @@ export class AbandonedAttempts {
   }
 
   /**
-   * Releases the attempt if it holds the event. That needs its fencing token. Repeating the claim returns the token
-   * while the lease is live. For an event in doubt only `lookup` returns it, which needs an API key with the read
-   * scope.
+   * Releases the attempt's grant, if it has one. A release needs the fencing token. While the lease is live, repeating
+   * the claim returns the token. For an event in doubt the token comes from `lookup`, which needs an API key with the
+   * read scope.
    */
   async #withdraw(scope: Scope, event: WarifuEvent, attempt: Attempt, held: Claim): Promise<Failure | undefined> {
     const resend: Attempt = { ...attempt, waitMs: undefined, failClosed: true };
@@ -105,7 +105,7 @@ export class AbandonedAttempts {
     if (claim.decision !== "GRANTED" && claim.decision !== "IN_DOUBT") return undefined;
     const holder = claim.decision === "GRANTED" ? claim.grant : await this.#lifecycleCalls.lookup(scope, event.consumer, event.id);
     if (holder instanceof Failure) return holder;
-    // Keep a grant that took over an expired lease. After a release, the next handler would not learn that an earlier
+    // Do not release a grant that took over an expired lease, or the next handler would not learn that an earlier
     // attempt may have run.
     if (holder.attemptId !== attempt.attemptId || holder.takeover === "LEASE_LAPSED") return undefined;
     const { consumer, id: eventId } = event;

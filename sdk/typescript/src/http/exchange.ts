@@ -176,7 +176,7 @@ export class Exchange<R> {
       throw outcomeUnknownError(error);
     }
     last.response = response;
-    // An inbox grant has no attempt ID. Fail its interrupted run, so that half of the handler's work is not committed.
+    // Fail an interrupted run in an inbox (whose grants have no attempt ID), so that partial work is not committed.
     if (response.interrupted === true && grant.attemptId === "" && !grant.unprotected) run.failed ??= { error: undefined };
     last.action = run.keyAction(response.status, this.settings);
     if (last.action === "RELEASED") throw retryable(new Error("warifu: the key was released"));

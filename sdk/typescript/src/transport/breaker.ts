@@ -17,7 +17,7 @@ import { leaseClock } from "../runtime/clock.js";
 const failuresMin = 2;
 /** The shortest streak that opens the breaker. A quick failover that drops all connections at once stays below it. */
 const streakMinMs = 1000;
-/** A streak ends when more than one in this many of its round trips gets a response. */
+/** A streak ends when the share of its round trips that got a response exceeds 1 divided by this value. */
 const responseOneIn = 10;
 /** A longer gap between failures starts a new streak. */
 const streakGapMaxMs = 10_000;
@@ -70,7 +70,7 @@ export class Breaker {
   // The current failure streak, while closed.
   #failed = 0;
   #responded = 0;
-  /** When the streak's first request started, or the time of the previous response if that is later. */
+  /** When the streak's first request started, but no earlier than the last response before the streak. */
   #streakStart = 0;
   #failedAt = 0;
 
@@ -157,8 +157,8 @@ export class Breaker {
   }
 
   /**
-   * If the latest probe took so long to fail that the next is already due, schedules the next from now instead.
-   * Otherwise every claim of a sequential caller would be a probe and wait for its timeout.
+   * Postpones the next probe if it became due while the failed probe was in flight. Otherwise a caller that sends one
+   * claim at a time would have every claim used as a probe, and would wait for a timeout each time.
    */
   #probeFailed(startedAt: number): void {
     const now = this.#clock();
