@@ -21,8 +21,8 @@ const (
 type Quantity string
 
 // The quantities compared for each stage (phase) of a load test. CPU time is per answered claim.
-// QuantityErrors and QuantityUnstarted are the fractions of all scheduled events that failed and
-// that were never sent.
+// QuantityErrors is the fraction of scheduled events that failed, and QuantityUnstarted is the
+// fraction that was never sent.
 const (
 	QuantityAchieved     Quantity = "achieved"
 	QuantityIntendedP50  Quantity = "intended_p50"

@@ -26,9 +26,8 @@ var ErrParts = errors.New("the reports do not form one complete run")
 // does not evaluate thresholds.
 //
 // It sums the counts and the generator CPU time, merges the latency histograms, and takes the
-// server metrics from process 0. The per-second intervals store percentiles instead of histograms,
-// which cannot be merged exactly. For those, Merge takes the maximum over all processes, an upper
-// bound.
+// server metrics from process 0. The per-second intervals store only percentiles, which cannot be
+// merged exactly, so Merge uses the highest value of any process as an upper bound.
 func Merge(parts []*Report) (*Report, error) {
 	parts = slices.Clone(parts)
 	slices.SortFunc(parts, func(a, b *Report) int { return cmp.Compare(a.Process, b.Process) })

@@ -35,9 +35,9 @@ const (
 	PeriodDefault = time.Second
 	PeriodMin     = 10 * time.Millisecond
 	PeriodMax     = time.Minute
-	// CapGrace is how long the monitor waits after the lease of a last allowed attempt expires.
-	// Until then, that attempt can renew the lease by resending its claim. HOLD has no grace
-	// period.
+	// CapGrace delays marking a claim as in doubt after the lease of its last allowed attempt
+	// expires. During the delay, the attempt can renew the lease by resending its claim. There is
+	// no delay under the HOLD policy.
 	CapGrace = time.Minute
 	// waitMax limits the backoff after failed scans, which doubles from Period.
 	waitMax = 30 * time.Second

@@ -31,8 +31,8 @@ const (
 	webhookFactorMax      = 1000
 	webhookAttemptsMax    = 1000
 
-	// webhookURL is cited in the calculation as the specification that many senders' retry schedules
-	// follow.
+	// webhookURL is the source shown to the user for the retry delays. Many senders follow this
+	// specification.
 	webhookURL = "https://www.standardwebhooks.com/"
 	// webhookExampleURL is cited as an example of a sender that documents its delays and timeouts.
 	webhookExampleURL = "https://docs.svix.com/retries"

@@ -30,8 +30,8 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 		return roundResult{}, journalError(cause)
 	}
 	if len(entries) == 0 {
-		// Pending skips runs that are still in flight, and one may have ended behind the cursor. So
-		// the journal is drained only if a read from its start finds nothing.
+		// Pending skips runs that are in flight, and such a run may have ended after the cursor
+		// passed it. So the journal is drained only if a read from its start finds nothing.
 		passErr, more := r.passErr, r.cursor.Any()
 		r.cursor, r.passErr = runjournal.Mark{}, nil
 		return roundResult{more: more}, passErr
@@ -50,8 +50,8 @@ func (r *reconciler) round(ctx context.Context) (roundResult, *Error) {
 	return roundResult{more: true, progressed: len(settled) > 0}, r.removeFromJournal(mark.Of(settled...))
 }
 
-// bisect halves the batch size if one of the n runs may have caused err. It returns true once that
-// run is alone in its batch, so that the reconciler can skip it.
+// bisect halves the batch size if one of the batch's n runs may have caused err. It returns true
+// once the failing batch has a single run, which the reconciler can then skip.
 func (r *reconciler) bisect(n int, err *Error) bool {
 	if !errors.Is(err, ErrInternal) && !errors.Is(err, ErrInvalid) && !errors.Is(err, ErrReply) {
 		return false
@@ -119,7 +119,7 @@ func (r *reconciler) reconcile(ctx context.Context, entries []runjournal.Entry) 
 }
 
 // resendStripped sends runs whose results were removed. indexes holds their positions in the
-// original batch, and it returns those of the settled runs.
+// original batch. It returns the positions of the runs that were settled.
 func (r *reconciler) resendStripped(ctx context.Context, resend []runjournal.Entry, indexes []int) (settled []int) {
 	if len(resend) == 0 {
 		return nil

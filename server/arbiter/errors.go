@@ -32,9 +32,9 @@ func (l *lane[Q, A]) checkResponse(method string, sent, returned int, err error)
 	return nil
 }
 
-// classify returns the known errors of package storage unchanged, and reports any other error as
-// l.fallbackErr. It keeps only the text of such an error, so that errors.Is cannot mistake the
-// store's context timeout for the caller's.
+// classify returns the known errors of package storage unchanged. Any other error becomes
+// l.fallbackErr with the original's text. The original is not wrapped, so that errors.Is cannot
+// mistake the store's context timeout for the caller's.
 func (l *lane[Q, A]) classify(err error) error {
 	for _, sentinel := range []error{
 		storage.ErrUnavailable, storage.ErrUnknown, storage.ErrFull, storage.ErrClockSuspect,

@@ -44,8 +44,8 @@ func (k *Keeper) due(now time.Time) bool {
 	return k.mu.running == "" && hasElapsed(k.mu.stats.Last, k.Every, now) && hasElapsed(k.mu.lastAttempt, min(k.Every, retryAfter), now)
 }
 
-// hasElapsed reports whether now is at least d after the earlier time. It also returns true if that
-// time is in the future, which means that the clock was set back.
+// hasElapsed reports whether at least d has passed since the given timestamp. It also returns true
+// for a timestamp in the future, which means that the clock was set back.
 func hasElapsed(earlier time.Time, d time.Duration, now time.Time) bool {
 	return earlier.After(now) || now.Sub(earlier) >= d
 }

@@ -12,9 +12,9 @@ import (
 
 const (
 	// rotateEvery is the age at which a session's token is replaced. The old token stays valid
-	// until the browser uses the new one, so a lost response does not end the session. After that
-	// first use, the old token works for another rotateGrace, for calls in flight. If the new token
-	// is still unused rotateGrace after it was issued, the server issues another.
+	// until the browser uses the new one, so a lost response does not end the session. rotateGrace
+	// is how much longer the old token then works, for calls in flight. It is also how long a new
+	// token may go unused before the server issues another.
 	rotateEvery = time.Hour
 	rotateGrace = time.Minute
 )

@@ -29,7 +29,7 @@ func (q *Quotas) TakeRequest(tenant claim.TenantID, l *Limits) Exceeded {
 	return Exceeded{}
 }
 
-// ChargeRequest counts a request that must not be rejected against the tenant's rate limit.
+// ChargeRequest counts a request against the tenant's rate limit, but never rejects it.
 func (q *Quotas) ChargeRequest(tenant claim.TenantID, l *Limits) {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -89,7 +89,7 @@ func ItemsExceeded(l *Limits, after time.Duration) Exceeded {
 	return Exceeded{What: Items, Limit: l.Items, RetryAfter: after}
 }
 
-// ChargeItems counts n items that must not be rejected against the tenant's rate limit.
+// ChargeItems counts n items against the tenant's rate limit, but never rejects them.
 func (q *Quotas) ChargeItems(tenant claim.TenantID, l *Limits, n int) {
 	if n <= 0 {
 		return

@@ -36,7 +36,7 @@ const (
 	// auditConsumersMax limits the consumers that an audit counts separately in memory.
 	auditConsumersMax = 10 * ConsumersMax
 	// Servers of earlier releases do not update ledgers, but store a full recount every
-	// IntervalDefault. After legacyQuiet without such a recount, they are assumed to have stopped.
+	// IntervalDefault. They are assumed to have stopped once no recount appears for legacyQuiet.
 	legacyQuiet = 3 * IntervalDefault
 )
 
@@ -65,7 +65,7 @@ type auditor struct {
 	*Census
 	lease   leasejob.Lease
 	renewAt time.Duration // on the monotonic clock; 0 while the lease is not held
-	round   claim.Time    // a round, counted in the metrics, ends once every tenant is audited after this time
+	round   claim.Time    // for the metrics: the current round of audits ends once every tenant has an audit newer than this
 	retryAt map[claim.TenantID]time.Duration
 }
 

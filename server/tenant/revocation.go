@@ -19,9 +19,9 @@ type revocations struct {
 	keys    map[string]keyEnd
 	tenants map[claim.TenantID]tenantSeen
 	deleted map[tenantIdentity]claim.Time
-	// unwritten holds the keys whose revocation the registry has lost and that must be written
-	// back. A key stays here until Registry.Load shows it as revoked, because that write can be
-	// lost too.
+	// unwritten holds the keys whose revocation the registry has lost. Each revocation must be
+	// written again. The new write can also be lost, so a key stays here until Registry.Load shows
+	// it as revoked.
 	unwritten map[string]struct{}
 }
 
@@ -105,9 +105,9 @@ func (r *revocations) recordTenant(row *registry.Tenant) (contradicts bool) {
 }
 
 // recordKey remembers and returns the key's earliest known revocation and expiry. If a rollback
-// undid its tenant's deletion, a key from before that deletion counts as revoked. The tenant is not
-// deleted again, because that would destroy its data for good, and the restore may have been meant
-// to recover it.
+// brought back a deleted tenant, keys created before the deletion count as revoked. The tenant
+// itself is kept: the restore may have been meant to recover its data, which a second deletion
+// would destroy.
 func (r *revocations) recordKey(row *registry.Key) keyEnd {
 	end := r.keys[row.ID]
 	end.revoked, end.expires = earliest(end.revoked, row.Revoked), earliest(end.expires, row.Expires)

@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The filter predicts whether a key is already stored. A Bloom filter cannot delete keys, so there
-// are two of them, called generations. If the store has too many keys, both are bypassed.
+// The filter predicts whether a key is already stored. Bloom filters cannot delete keys, so it
+// rotates two Bloom filters, called generations. If the store has too many keys, both are bypassed.
 
 const (
 	// headroom is how many keys a generation is sized for, per stored key.
@@ -165,10 +165,10 @@ func (r *rotating) rotateWhenFull(ctx context.Context) error {
 	}
 }
 
-// bypass frees the filter, and waits until ctx is done or the store has shrunk. The store's
-// estimated record count must first be seen above keysMax/2 and then fall to that value. An
-// estimate that is low from the start is wrong, since the keys did not fit, and trusting it would
-// only repeat the failed scan.
+// bypass frees the filter, and waits until ctx is done or the store has shrunk, meaning that its
+// estimated record count has dropped from above keysMax/2 to at most keysMax/2. A low estimate
+// alone is not enough. The keys have just overflowed the filter, so such an estimate is wrong, and
+// another scan would fail too.
 func (r *rotating) bypass(ctx context.Context) {
 	r.live.Store(nil)
 	r.ready.Store(false)

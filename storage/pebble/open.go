@@ -66,9 +66,9 @@ func (s *Store) corruptOnOpen(reason string) error {
 	return fmt.Errorf("open store: %w: %s: %s; restore it from a backup", storage.ErrDamaged, s.cfg.Dir, reason)
 }
 
-// create initializes a directory that has no identity file, the file that marks it as a store. That
-// file is durable before the first commit. A directory without it thus holds at most the remains of
-// an interrupted creation, which are overwritten. If it has commits, it is rejected as corrupt.
+// create initializes a directory that has no identity file, the file that marks it as a store. It
+// overwrites the remains of an interrupted creation. It rejects a directory that has commits as
+// corrupt, because a store always syncs its identity file before its first commit.
 func (s *Store) create() error {
 	if err := s.openDB(false); err != nil {
 		return err
@@ -93,7 +93,7 @@ func (s *Store) create() error {
 }
 
 // hasCommits reports whether the store has any commits. An unreadable log is not an error, because
-// an interrupted creation leaves one.
+// an interrupted creation can leave the log half written.
 func (s *Store) hasCommits() (bool, error) {
 	m, err := s.readMeta()
 	if err != nil || m.seq > 0 {
@@ -146,7 +146,7 @@ func (s *Store) wrapOpenError(err error) error {
 	return fmt.Errorf("open store: %s: %w", s.cfg.Dir, err)
 }
 
-// openDB opens the engine. Its own log is disabled, because it only ingests synced tables.
+// openDB opens the engine with Pebble's own log disabled, since it only ingests synced tables.
 func (s *Store) openDB(mustExist bool) error {
 	cache := pebble.NewCache(s.cfg.CacheBytes)
 	defer cache.Unref()

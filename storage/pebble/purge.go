@@ -99,7 +99,7 @@ func (s *Store) deleteInMemory(b *builder, key []byte) {
 	}
 }
 
-// flushNow waits until all earlier writes are in the engine. After an error, they are still in the
+// flushNow waits until all earlier writes are in the engine. If it fails, the writes remain in the
 // write-ahead log and are flushed later.
 func (s *Store) flushNow(ctx context.Context) error {
 	target := s.newestMemtable()
@@ -109,7 +109,7 @@ func (s *Store) flushNow(ctx context.Context) error {
 			s.freeze()
 		}
 		next := target
-		if s.mu.memtables.active == target { // the flush queue had no room for it, so wait for the oldest queued memtable
+		if s.mu.memtables.active == target { // the flush queue is full, so wait for the oldest queued memtable
 			next = s.mu.memtables.frozen[0]
 		}
 		s.mu.Unlock()

@@ -23,7 +23,7 @@ func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found
 	s.mu.Lock()
 	s.lookUp(ks)
 	s.mu.Unlock()
-	failure := s.readEngine(ctx, ks) // decode even after a failure: failedAfterReads uses the records that were read
+	failure := s.readEngine(ctx, ks) // decode even after a failure, so that the caller learns which records exist
 	for i := range found {
 		separateBody, err := s.decodeLoaded(ks, i, keys[i], &found[i].Record)
 		if err == nil && separateBody && failure == nil {
@@ -39,7 +39,7 @@ func (s *Store) readAll(ctx context.Context, ks *keyset, keys []claim.Key, found
 // iteratorReadsMin is the batch size from which one iterator is cheaper than point reads.
 const iteratorReadsMin = 8
 
-// readEngine reads the keys whose indexes are listed in ks.engine from the engine into ks.values.
+// readEngine fills ks.values from the engine. ks.engine lists the indexes of the keys to read.
 func (s *Store) readEngine(ctx context.Context, ks *keyset) (err error) {
 	if len(ks.engine) >= iteratorReadsMin {
 		return s.wrapError("read", s.readWithIterator(ctx, ks))

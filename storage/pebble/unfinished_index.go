@@ -129,8 +129,8 @@ func (x *unfinishedIndex) ranges(m *memtable) (ranges []op) {
 	return ranges
 }
 
-// indexChanges returns the newest write to each of m's records whose index entry may change, sorted
-// by key.
+// indexChanges finds the records in m whose index entries may change. It returns the newest write
+// to each, sorted by key.
 func (m *memtable) indexChanges() []sortItem {
 	items := make([]sortItem, 0, len(m.unfinished)+len(m.inherited))
 	for r := range m.unfinished {

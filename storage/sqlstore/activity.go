@@ -101,8 +101,8 @@ func (s activityStore) Write(ctx context.Context, b activity.Batch) (applied boo
 }
 
 // writeQueries returns a batch's statements. A batch is a compare-and-swap: it applies only if one
-// row, its guard, still has the expected value. The first statement checks and locks that row. The
-// last writes the batch's rows and the guard's new value.
+// row, its guard, still has the expected value. The first statement checks and locks the guard. The
+// last statement writes the batch's rows and the guard's new value.
 func writeQueries(b *activity.Batch) []query {
 	tenant, guard := int64(b.Tenant), []byte(b.Guard.Key)
 	queries := []query{{sql: sqlActivityLock, args: []any{tenant, guard, b.Was}}}

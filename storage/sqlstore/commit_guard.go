@@ -21,16 +21,16 @@ const serverChangedSetting = "warifu.retrying_after_restart_or_failover"
 
 // sqlGuard is the last statement of every PostgreSQL transaction. It does three things:
 //
-// It aborts if the database server's start time differs from $1, the last one seen. A restarted or
-// promoted server must be checked for lost commits before it is used.
+// It aborts if the database server's start time differs from the expected start time, $1. A
+// restarted or promoted server must be checked for lost commits before it is used.
 //
-// If the transaction wrote anything, it returns the transaction's ID and WAL position, for use in
-// that check.
+// If the transaction wrote anything, it returns the transaction's ID and WAL position, so that a
+// later check can tell whether this commit was lost.
 //
 // If $2 is true, it makes even a read-only commit wait for the synchronous standbys. The
-// transaction may have read data that exists only on the primary, because its writer's wait for the
-// standbys was canceled. WAL is replicated in order, so once this commit reaches the standbys, the
-// data that it read has too.
+// transaction may have read unreplicated data: a commit becomes visible early if its wait for the
+// standbys is canceled. WAL is replicated in order, so once this transaction reaches the standbys,
+// the data that it read has too.
 var sqlGuard = sqlText{postgres: `SELECT
   CASE WHEN pg_postmaster_start_time() <> $1::TIMESTAMPTZ THEN current_setting('` + serverChangedSetting + `') END,
   CASE WHEN $2::BOOL AND current_setting('synchronous_standby_names') <> '' THEN pg_logical_emit_message(true, 'warifu', '') IS NULL END,

@@ -10,8 +10,8 @@ import (
 
 var _ storage.ConsumerIndex = (*Store)(nil)
 
-// Consumers implements storage.ConsumerIndex, with one round trip for each name.
-// A recursive query would need only one, but CockroachDB may plan it as a full scan.
+// Consumers implements storage.ConsumerIndex, with one round trip for each name. A recursive query
+// could fetch all names at once, but CockroachDB may plan it as a full scan.
 func (s *Store) Consumers(ctx context.Context, q storage.ConsumerQuery) (names []string, err error) {
 	if err := q.Check(); err != nil {
 		return nil, err

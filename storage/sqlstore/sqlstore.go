@@ -84,14 +84,14 @@ type Config struct {
 	// behind a load balancer get traffic.
 	ConnLifetime time.Duration
 	// PauseOnLoss stops writes to claims once the store detects that the database has lost commits,
-	// for example in a failover. They fail with storage.ErrBusy until AcknowledgeLoss is called.
+	// for example in a failover. Writes fail with storage.ErrBusy until AcknowledgeLoss is called.
 	PauseOnLoss bool
 
 	// Monotonic returns the time elapsed since any fixed point. The store uses it to detect jumps
 	// of the database's clock. Nil disables detection.
 	Monotonic func() time.Duration
-	// WallClock returns the host's time. If it and Monotonic are set, Open compares it with the
-	// database's clock, to detect a jump that no running server has reported.
+	// WallClock returns the host's time. Open compares it with the database's clock, to detect a
+	// jump that no running server has reported. The check needs both WallClock and Monotonic.
 	WallClock func() time.Time
 	// Clock overrides the database's clock. It is for tests only.
 	Clock func() time.Time
@@ -178,8 +178,8 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Fail now on a timeout or an unsuitable database. Other errors are left to checkDatabase
-	// below, which retries them but whose timeout is too short to wait for unresponsive hosts.
+	// Find a host first, because checkDatabase's timeout is too short to get past unresponsive
+	// hosts. Only a timeout or an unsuitable database is fatal. checkDatabase retries other errors.
 	if err := dialer.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}
@@ -197,7 +197,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	return s, nil
 }
 
-// Close implements storage.Store. It waits for calls in flight, which their timeouts bound.
+// Close implements storage.Store. It waits for calls in flight to finish or time out.
 func (s *Store) Close() error {
 	s.closing.Store(true)
 	s.closeMu.Lock()

@@ -16,8 +16,8 @@ import (
 type updateGroup struct {
 	sql       sqlText
 	positions []int
-	// args are the parameters specific to this statement. They follow those that every update has:
-	// the bounds on store time and the record keys.
+	// args are the parameters specific to this statement. They come after the parameters common to
+	// all updates, which are the bounds on store time and the record keys.
 	args        []any
 	completions completionArrays
 	// dropsBodies is set if the update may discard results. Large result bodies are in a separate
@@ -27,8 +27,8 @@ type updateGroup struct {
 	completion func(item int) *claim.Completion
 }
 
-// updateAll runs the groups concurrently, each in a separate transaction. A single transaction
-// would lock keys out of order and could deadlock. It passes outcomeKnown on to update.
+// updateAll calls Store.update for all groups concurrently, each in a separate transaction. A
+// single transaction would lock keys out of order and could deadlock.
 func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResults, groups []updateGroup, outcomeKnown func(int) bool) error {
 	groups = k.nonEmptyGroups(groups)
 	if len(groups) == 1 {
@@ -52,9 +52,9 @@ func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResul
 // update runs one group and reads its records back in the same round trip. Completions return their
 // records directly, and need a second round trip only if a guard failed.
 //
-// The transaction is retried even if it is unknown whether it committed. A guard may then fail only
-// because the earlier try was applied. Such an item fails with ErrUnknown, unless the outcomeKnown
-// callback can tell from the item's record what happened.
+// The transaction is retried even if the previous try may have committed. If a guard fails on such
+// a retry, the cause may be the item's own earlier write. The item then fails with ErrUnknown,
+// unless the outcomeKnown callback can tell from its record what happened.
 func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
 	groupKeys := k.subset(g.positions)
 	var ambiguous bool

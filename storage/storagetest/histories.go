@@ -257,7 +257,7 @@ func (h *historyRun) boundary(t *rapid.T) {
 	t.Logf("clock to %v", at.Std())
 }
 
-// rewindClock moves the clock back. It reads first, so that all stores have seen the later time.
+// rewindClock moves the clock back, after a read that makes all stores observe the current time.
 func (h *historyRun) rewindClock(t *rapid.T) {
 	if _, err := h.stores.Get(t.Context(), historyKeys()[:1]); err != nil {
 		t.Fatalf("get: %v", err)
@@ -314,8 +314,8 @@ func (h *historyRun) purge(t *rapid.T) {
 	h.reopen(t)
 }
 
-// reopen restarts the stores. It first undoes any clock rewind, because a store need not persist a
-// time that only a read observed.
+// reopen restarts the stores. It first undoes any clock rewind, because reads need not persist
+// store time, so the stores could otherwise disagree about the time after the restart.
 func (h *historyRun) reopen(t *rapid.T) {
 	h.clock.Set(h.now().Std())
 	t.Logf("close and open again at %v", h.clock.Now())

@@ -10,8 +10,8 @@ import (
 )
 
 // Scribbler is an open registry whose stored JSON documents a test can overwrite, to simulate a
-// newer Warifu version or a manual edit. The Row function overwrites the document of a row, and
-// Audit that of an audit entry. Both must leave metadata, such as versions, unchanged.
+// newer Warifu version or a manual edit. Its functions overwrite the document of a row or of an
+// audit entry. Both must leave metadata, such as versions, unchanged.
 type Scribbler struct {
 	RegistryHandle
 	Row   func(t T, ref registry.Ref, doc string)

@@ -6,8 +6,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Reading is the current store time and its distance from the store's wall clock. The two are
-// normally equal. After the clock jumps, it is suspect, and store time stops following it.
+// Reading is the current store time and its distance from the store's wall clock. Store time
+// normally equals the clock, but stops following a clock that has jumped (a suspect clock).
 type Reading struct {
 	Now claim.Time
 	// Offset is the clock minus Now while the clock is suspect, and otherwise 0.
@@ -24,11 +24,10 @@ func (r Reading) Behind() bool { return r.Offset < -JumpMax }
 // Latest returns the later of store time and the clock. Writes use it as their timestamp.
 func (r Reading) Latest() claim.Time { return r.Now.Add(max(r.Offset, 0)) }
 
-// For returns the time at which callers should evaluate rec. While the clock is suspect, either it
-// or store time could be right. For therefore returns the time closest to Latest at which rec's
-// lease or record has not yet expired. Nothing expires early if store time is right. If the clock
-// is right, workers still renew their leases in time, and duplicates still extend a sliding
-// retention.
+// For returns the time at which callers should evaluate rec. It is as close to Latest as possible,
+// but before any expiry of rec or its lease that store time has not reached. This is safe whichever
+// time is right. If store time is right, nothing expires early. If the suspect clock is right,
+// workers still renew their leases in time, and duplicates still extend a sliding retention.
 func (r Reading) For(rec *claim.Record) claim.Time {
 	end := r.Now
 	switch {

@@ -4,8 +4,8 @@
 //
 // A forward jump is accepted once the clock has run steadily, or when an operator confirms it.
 // Until then, expiry checks use store time, while new writes are timestamped by the wall clock so
-// that they do not expire early if the jump is accepted. A backward jump is accepted only by an
-// operator's repair. Until then, store time may be wrong, so stores decide no claims.
+// that they do not expire early if the jump is accepted. After a backward jump, store time itself
+// may be wrong, so stores decide no claims. Only an operator can accept a backward jump.
 package storetime
 
 import (
@@ -39,7 +39,7 @@ type Clock struct {
 		mono    time.Duration // monotonic time at the last trusted reading
 		suspect bool
 		since   time.Duration // monotonic time at which the jump was seen
-		jumped  time.Duration // size of the jump at that moment
+		jumped  time.Duration // size of the jump when it was first seen
 		started bool
 		gap     bool          // the jump was seen at startup, so it may be downtime
 		credit  time.Duration // subtracted from SteadyMin for a jump in the first reading after Resume
@@ -56,7 +56,7 @@ func (c *Clock) Read(reading claim.Time) (now claim.Time, suspect bool) {
 	return r.Now, r.Suspect()
 }
 
-// Observe is like Read, but returns a suspect wall clock's offset from store time.
+// Observe is like Read, but also returns how far a suspect wall clock is from store time.
 func (c *Clock) Observe(reading claim.Time) Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -150,8 +150,8 @@ func (c *Clock) Resume(last claim.Time, steadyFor time.Duration) {
 	}
 }
 
-// MayBeDowntime reports whether the clock is suspect because of a jump in the first reading after
-// Resume, for which Resume shortened the wait. The store may simply have been stopped that long.
+// MayBeDowntime reports whether the suspect jump was seen at startup and will be accepted sooner
+// than SteadyMin (see Resume). Such a jump may just be the time for which the store was stopped.
 func (c *Clock) MayBeDowntime() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -212,9 +212,9 @@ func (c *Clock) Suspect() bool {
 	return c.mu.suspect
 }
 
-// TrustsClock reports whether a conditional update (swap) of this kind, on a record in the given
-// state, relies on store time: it acts on an expired lease or record, or changes expiries in bulk.
-// Drivers reject such swaps while the clock is suspect.
+// TrustsClock reports whether a conditional update (swap) of a record relies on store time. A swap
+// does if it acts on an expired lease or record, or changes expiries in bulk. Drivers reject such
+// swaps while the clock is suspect.
 func TrustsClock(kind claim.SwapKind, from claim.State) bool {
 	switch kind {
 	case claim.TakeOver:

@@ -42,9 +42,9 @@ type Config struct {
 	// RetryDelay is the backoff after the first failure. It doubles up to one minute.
 	// Default: 1 s.
 	RetryDelay time.Duration
-	// MaxPause limits the pause that starts when every event fails. The loop then assumes an
-	// outage, and does not count the failures towards MaxAttempts. With a negative value, it pauses
-	// only for [Unavailable] errors. Default: 60 times RetryDelay for each event that has failed.
+	// MaxPause limits how long the loop pauses when every event fails, which suggests an outage.
+	// Failures during a pause do not count towards MaxAttempts. If MaxPause is negative, only
+	// [Unavailable] errors cause a pause. Default: 60 times RetryDelay per failed event.
 	MaxPause time.Duration
 	// HandlerTimeout limits one run of a [Service] or [Inbox] handler. Exceeding it counts as a
 	// failure. The loop cancels the handler's context, and abandons a handler that ignores the

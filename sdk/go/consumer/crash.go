@@ -16,7 +16,7 @@ type suspicion uint8
 const (
 	unsuspected   suspicion = iota
 	crashedOnce             // the message is claimed as usual, and then its handler runs in isolation
-	crashedAgain            // isolation starts before the claim, so that another event's crash cannot make this one's lease expire
+	crashedAgain            // the claim waits for isolation too, so that this event holds no lease if another one crashes
 	crashedOften            // it is parked
 	crashedParked           // it also crashed after parking, and is dead-lettered
 )
@@ -26,13 +26,13 @@ const (
 	// message's fault, so the first isolation is brief.
 	briefIsolation = 5 * time.Second
 	fullIsolation  = 30 * time.Second
-	// settleTime is a wait before a handler that is likely to crash, so that the broker can store
-	// earlier acknowledgements.
+	// settleTime is the delay before running a handler that is likely to crash, so that the broker
+	// can store earlier acknowledgements.
 	settleTime    = time.Second
 	parkAtCrashes = 3
 	// If the broker has no delivery count, a consumer that uses an inbox treats the first messages
-	// after startup as possible redeliveries. That ends once earlyRuns × Config.Concurrency
-	// handlers have run, or the number of deliveries reaches earlyDeliveries.
+	// after startup as possible redeliveries. This startup period lasts for earlyRuns ×
+	// Config.Concurrency handler runs or earlyDeliveries deliveries, whichever comes first.
 	earlyRuns       = 4
 	earlyDeliveries = 10_000
 )
@@ -74,7 +74,7 @@ func (j *job) quarantined() bool {
 func (j *job) prepareIsolation(ctx context.Context) {
 	j.log().WarnContext(ctx, "warifu: message runs alone, because earlier attempts ended without an outcome")
 	if j.quarantined() {
-		j.wait(ctx, settleTime, nil) // parking acks the original message; a crash before the broker stores that ack would park it twice
+		j.wait(ctx, settleTime, nil) // let the broker store the original message's ack, or a crash would park the message twice
 	}
 }
 
@@ -97,8 +97,8 @@ func (a *attempt) admitGrant(ctx context.Context, g *warifu.Grant) bool {
 	}
 	if !j.granted {
 		j.granted = true
-		// g.Takeover describes only the previous attempt. From the third attempt on, that one may
-		// have been released after an earlier lease expired, so assume that a lease did expire.
+		// g.Takeover describes only the previous attempt. If there were several attempts before
+		// this one, an older attempt's lease may have expired, so assume that it did.
 		j.lapsed = g.Takeover == warifu.LeaseLapsed || g.Attempt > 2
 		j.suspicion = suspectGrant(g, j.quarantined())
 	}

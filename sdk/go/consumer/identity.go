@@ -11,12 +11,12 @@ import (
 )
 
 // A message's identity is its event ID, digests and event time. To park or dead-letter a message,
-// the consumer publishes a copy. The identity may be derived from an offset or timestamp, which the
-// broker assigns again to the copy, so HeaderIdentity carries the original identity.
+// the consumer publishes a copy. The copy gets a new offset and timestamp, which would change an
+// identity derived from them, so HeaderIdentity carries the original identity.
 
-// dueField starts the last field of a parked copy's HeaderIdentity, which repeats the value of
-// HeaderRetryAt. A match shows that this SDK wrote HeaderIdentity. Earlier SDK versions park a
-// message without rewriting that header, so without a match it may come from a producer.
+// dueField starts the last field of a parked copy's HeaderIdentity. This SDK sets the field to the
+// value of HeaderRetryAt, to show that it wrote HeaderIdentity. If the two values differ, the
+// header may come from a producer, because earlier SDK versions did not overwrite it when parking.
 const dueField = "&due="
 
 var errIdentityLost = errors.New("the copy does not have its original event ID, so the handler did not run; " +
@@ -49,9 +49,9 @@ func (j *job) identify() (Reason, error) {
 	return j.readIdentity()
 }
 
-// identifyDeadLetter prefers the functions Config.ID, Digests and Time to HeaderIdentity. They may
-// have been fixed since the message failed, and a message that the broker itself dead-lettered has
-// only the producer's headers.
+// identifyDeadLetter computes the identity with Config.ID, Digests and Time, which may have been
+// fixed since the message failed. HeaderIdentity is only a fallback. A message that the broker
+// itself dead-lettered has only the producer's headers.
 func (j *job) identifyDeadLetter() (Reason, error) {
 	reason, err := j.readIdentity()
 	if err == nil && j.portable() {

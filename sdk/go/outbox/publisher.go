@@ -11,15 +11,15 @@ import (
 // outbox, unsent, until an operator acts.
 type Publisher interface {
 	// Publish sends the messages and returns one error for each, in the same order. A nil error
-	// means that the broker confirmed the message. An empty slice means that it confirmed all of
-	// them. No two messages in a call have the same key.
+	// means that the broker confirmed the message. An empty slice confirms all messages. No two
+	// messages in a call have the same key.
 	//
 	// Publish must return when ctx is done, and must be safe for concurrent use. The relay does not
 	// recover from a panic.
 	//
-	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. Even an error caused by
-	// RelayConfig.PublishTimeout counts without that wrapping, because the relay cannot tell
-	// whether the broker or the message is at fault. [ErrPoison] parks the message at once.
+	// An error counts as a failed attempt unless it wraps [ErrUnavailable]. The relay makes no
+	// exception for timeouts (RelayConfig.PublishTimeout), because it cannot tell whether the
+	// broker or the message is at fault. [ErrPoison] parks the message at once.
 	Publish(ctx context.Context, messages []Message) []error
 }
 

@@ -42,8 +42,8 @@ const (
 	headsFile   = "schema/3_order_heads.sql"
 )
 
-// indexSuffixes are appended to the table's name to name its indexes. The first one is used to
-// limit the length of that name, so no suffix of an index or auxiliary table may be longer.
+// indexSuffixes are appended to the table's name to name its indexes. The length limit for table
+// names leaves room for "_waiting", so no index or auxiliary table may have a longer suffix.
 var indexSuffixes = []string{"_waiting", "_parked", "_order", "_done", "_idle", headsSuffix}
 
 // tableRenamer returns a replacer that puts the given table name in place of DefaultTable, and the
@@ -59,7 +59,7 @@ func tableRenamer(tableName, now string) *strings.Replacer {
 }
 
 // schema returns a dialect's DDL files in execution order. Where a file has .postgres.sql and
-// .cockroach.sql variants, SQLite uses the former.
+// .cockroach.sql variants, SQLite uses .postgres.sql.
 func schema(dialect string) []string {
 	names, err := fs.Glob(files, "schema/*.sql")
 	if err != nil {

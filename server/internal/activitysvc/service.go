@@ -31,8 +31,8 @@ type Config struct {
 // concurrent use.
 type Service struct {
 	cfg Config
-	// The latest store statistics and the latest search for a database failover. They are served
-	// from here during a store outage.
+	// These fields cache the store's statistics and the result of the last check for a database
+	// failover, so that both can be reported during a store outage.
 	stats    atomic.Pointer[storage.Stats]
 	failover atomic.Pointer[failoverSearch]
 }

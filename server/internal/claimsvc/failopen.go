@@ -23,8 +23,8 @@ type failedClaim struct {
 
 // failsOpen reports whether a failed claim becomes UNPROTECTED. The error must be an outage: the
 // store is unavailable, and it did not reveal a record for the event before it failed. Package
-// apierr uses the same table for IsOutage and for the errors that clients receive, so the SDKs and
-// the server agree on what an outage is.
+// apierr also classifies the errors that clients receive, so the SDKs and the server agree on what
+// an outage is.
 func failsOpen(c failedClaim) bool {
 	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }

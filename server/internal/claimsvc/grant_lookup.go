@@ -16,9 +16,9 @@ func (s *Service) readGrants(ctx context.Context, cs *callState) bool {
 	return true
 }
 
-// mayReadForClaims applies the circuit breaker and the rate limit before readGrants loads records
-// for claims that violate the current policy. Such reads are usually wasted, because few of those
-// claims are resends of a granted one.
+// mayReadForClaims reports whether the circuit breaker and the rate limit allow readGrants to load
+// records for claims. These reads are limited because most are wasted: a claim that violates the
+// current policy is valid only in the rare case that it was already granted and is being resent.
 func (s *Service) mayReadForClaims(cs *callState, items int) bool {
 	if s.arbiter.breaker.Away() {
 		return false

@@ -16,8 +16,8 @@ import (
 )
 
 // Each server counts traffic in memory, and periodically flushes this backlog by adding it to rows
-// that all servers share. Every write is a compare-and-set on the tenant's guard row. That row also
-// lists the recent flushes, so a retried flush is not counted twice.
+// that all servers share. Each tenant has one extra row, the guard, on which every write does a
+// compare-and-set. The guard lists the recent flushes, so a retried flush is not counted twice.
 
 const (
 	flushInterval = 2 * time.Second

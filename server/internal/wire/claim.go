@@ -63,8 +63,8 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 }
 
 // claimAttempt parses the attempt ID, or generates a missing one. Under HOLD the client must supply
-// it. Otherwise it could not recover its grant after a lost response, and the lease would expire
-// and leave the event in doubt.
+// the ID. A client that does not know it cannot recover its grant after a lost response, so the
+// lease would expire and leave the event in doubt.
 func (v *Validator) claimAttempt(text string, r *claim.Request) *fault.Fault {
 	if text == "" {
 		if v.consumer.Policy.Hold {
@@ -125,7 +125,7 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 			return fault.Invalid("event_time", limitTimeRequired)
 		}
 		if v.consumer.RestoreOpen {
-			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // no new grants until an operator accepts a backup restore's data loss
+			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // after a restore, grant nothing new until an operator accepts the data loss
 		}
 		return nil
 	}

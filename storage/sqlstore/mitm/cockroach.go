@@ -18,8 +18,8 @@ import (
 // proxy's COMMIT fails, the client gets that error for its RELEASE. The new transaction is then
 // aborted, so that ROLLBACK TO SAVEPOINT starts a fresh attempt.
 //
-// If an injected fault lets the RELEASE run, the proxy's COMMIT runs too. The RELEASE must be a
-// separate statement, and the last one of its round trip.
+// Faults that a test injects never come between the RELEASE and the proxy's COMMIT. The RELEASE
+// must be a separate statement, and the last one of its round trip.
 
 var releaseRestart = regexp.MustCompile(`(?is)^\s*release\s+(savepoint\s+)?"?cockroach_restart"?\s*;?\s*$`)
 

@@ -22,7 +22,7 @@ var watchdogScript string
 // exits, and leaves the directory behind.
 //
 // The watchdog finds the server's processes by their working directory. It runs as the server's
-// user, because root in a container may be unable to read that for other users' processes.
+// user, because root in a container may be unable to inspect other users' processes.
 type watchdog struct {
 	pipe   io.Closer
 	cmd    *exec.Cmd

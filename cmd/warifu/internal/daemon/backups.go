@@ -87,8 +87,8 @@ func (d *backupDir) Delete(name string) error { return pebble.RemoveBackup(d.fs,
 // Room returns the free disk space and the space that a backup needs: the store's full size, plus
 // the free space below which the store refuses new claims.
 //
-// A backup hard-links the store's files where it can, but they still count in full. It keeps them
-// alive after compaction replaces them, and must copy them if it is on another disk.
+// The full size counts even though a backup uses hard links where it can. A linked file keeps using
+// space after the store deletes it, and a backup on another disk must copy every file.
 func (d *backupDir) Room() (free, needs int64, err error) {
 	stats, err := d.store.Stats(context.Background())
 	if err != nil {

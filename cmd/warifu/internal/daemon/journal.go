@@ -26,8 +26,8 @@ func (d *daemon) openReconciler(comps *components, store *stores.Store) (err err
 	return err
 }
 
-// registerReconciler registers the reconciliation metrics. Those for the journal's backlog are
-// registered in package server.
+// registerReconciler registers the reconciliation metrics. Package server registers the metrics for
+// the journal's backlog.
 func (t *telemetry) registerReconciler(s *settle.Settler) error {
 	if s == nil {
 		return nil

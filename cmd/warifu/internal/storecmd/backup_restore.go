@@ -30,7 +30,7 @@ import (
 // restoreActor is the audit log's actor for an offline restore.
 const restoreActor = "restore"
 
-// backupInfo describes a backup in command output. Of is the time of the snapshot.
+// backupInfo describes a backup in command output. Its Of field is the time of the snapshot.
 type backupInfo struct {
 	Dir   string    `json:"dir"`
 	Of    time.Time `json:"of"`

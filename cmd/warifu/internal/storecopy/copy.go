@@ -146,8 +146,8 @@ func (c *Copy) checkContents(ctx context.Context) error {
 	return err
 }
 
-// compareClocks returns the source's clock. It fails if the target's is too far ahead, which would
-// expire leases and records early. A target that is behind only keeps them longer.
+// compareClocks returns the source's clock. It fails if the target's clock is too far ahead, which
+// would expire leases and records early. A target clock that is behind merely delays their expiry.
 func (c *Copy) compareClocks(ctx context.Context) (transfer.Clock, error) {
 	source, err := c.From.Clock(ctx)
 	if err != nil {

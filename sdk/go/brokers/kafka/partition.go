@@ -120,8 +120,8 @@ func (p *partition) compact() {
 }
 
 // plan returns the next checkpoint and the output to commit with it. Normally the checkpoint stops
-// at the first unfinished record. If that record was delivered before the given time, the
-// checkpoint moves on and lists the unfinished offsets as exceptions. Outputs with the same order
+// at the first unfinished record. If that record is overdue (delivered before the given time), the
+// checkpoint passes it and lists the unfinished offsets as exceptions. Outputs with the same order
 // key stay in order.
 func (p *partition) plan(overdue time.Time) (c checkpoint, outputs []*output) {
 	c.next = max(p.position(), p.committed.next)

@@ -25,9 +25,9 @@ const timeout = 10 * time.Second
 const positionQuery = `SELECT pg_current_wal_flush_lsn()::TEXT, pg_postmaster_start_time(),
   current_setting('synchronous_standby_names'), current_setting('synchronous_commit')`
 
-// standbysQuery counts the synchronous standbys that have reached WAL position $1. A role without
-// pg_read_all_stats sees a NULL state for each standby, so for that role it counts all connected
-// ones. It counts none if the primary's start time differs from $2, which reveals a failover since
+// standbysQuery counts the synchronous standbys that have reached WAL position $1. If the database
+// role lacks pg_read_all_stats, every state is NULL and the query counts all connected standbys.
+// The count is 0 if the primary's start time differs from $2, which reveals a failover since
 // positionQuery ran.
 const standbysQuery = `SELECT count(*) FROM pg_catalog.pg_stat_replication
 WHERE pg_postmaster_start_time() = $2::TIMESTAMPTZ AND (state IS NULL OR sync_priority > 0 AND
@@ -42,8 +42,8 @@ type Step func(ctx context.Context, tx sqltx.Tx) error
 // The commit callback must run a Step and commit its statements, together or one by one. The lock
 // callback must lock the rows to be confirmed, and fail if one is missing. A row lock assigns a
 // transaction ID and writes WAL, so its commit waits for the standbys. That wait can be canceled
-// too, so Confirm then checks the standbys' WAL positions or, if the role may not read them, that
-// enough standbys are connected.
+// too, so Confirm then checks the standbys' WAL positions. Without permission to read the
+// positions, it checks only that enough standbys are connected.
 func Confirm(ctx context.Context, commit func(context.Context, Step) error, lock Step) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

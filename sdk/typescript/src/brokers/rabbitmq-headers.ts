@@ -10,7 +10,7 @@ type Table = Record<string, unknown>;
 
 export interface Headers {
   readonly text: Record<string, string>;
-  /** In amqplib's notation for explicit types, so that a copy has the same values and types. */
+  /** The headers in amqplib's notation for explicit types, so that republishing keeps their values and types. */
   readonly typed: Table;
 }
 
@@ -25,7 +25,7 @@ const depthMax = 64;
 /** Maps each header table that this module decoded to its `Headers.typed` form. */
 const typedTables = new WeakMap<object, Table>();
 
-/** Maps the same tables to their raw bytes. */
+/** Maps each header table that this module decoded to its raw bytes. */
 const encodedTables = new WeakMap<object, Buffer>();
 
 export function isTable(value: unknown): value is Table {

@@ -37,7 +37,7 @@ export function unpack(attributes: Attributes): Attributes {
   const { [packedName]: packed, ...others } = attributes;
   if (packed?.StringValue === undefined) return attributes;
   try {
-    // The cast is unchecked. Other JSON either throws, which is caught below, or gives attributes without a value.
+    // The cast is unchecked. JSON of the wrong shape causes an error that is caught below, or gives empty attributes.
     const values = JSON.parse(packed.StringValue) as Record<string, Packed>;
     const unpacked = mapValues(values, ({ type, string, binary }): MessageAttributeValue => {
       return binary === undefined ? { DataType: type, StringValue: string } : { DataType: type, BinaryValue: Buffer.from(binary, "base64") };

@@ -60,7 +60,7 @@ export class Selector {
     }
     for (const p of this.exclude) lookup(p, root);
     const selected = prune(root, this.included, this.excluded);
-    // Otherwise all documents without a selected value would share a digest.
+    // Reject a document that has none of the selected values, because all such documents would share a digest.
     if (selected === undefined) throw new DigestError({ kind: "MISSING", pointer: "" });
     return selected;
   }

@@ -1,7 +1,7 @@
 /**
  * SHA-256 (FIPS 180-4) for the two cases that WebCrypto does not cover: hashing a stream, and hashing synchronously.
- * The SDK's in-memory test server needs the latter, because a test's fake timers would advance while WebCrypto works on
- * another thread.
+ * The SDK's in-memory test server must hash synchronously, because a test's fake timers would advance while WebCrypto
+ * works on another thread.
  */
 
 import { hex } from "./text.js";

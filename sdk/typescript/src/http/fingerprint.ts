@@ -74,8 +74,8 @@ export function validateFingerprint<R>(fingerprint: Fingerprint<R>): string[] {
  * that a client reports. `principal` identifies that client. The ID is a hash, so neither keys nor principals are
  * stored.
  *
- * Pass an empty method and path for a webhook receiver, and for middleware in Stripe-compatible mode. Give those two
- * separate consumers, because their IDs can collide.
+ * Pass an empty method and path for a webhook receiver, and for middleware in Stripe-compatible mode. If you use both,
+ * give each its own consumer, because their IDs can collide.
  */
 export async function eventId(principal: string, method: string, path: string, key: string): Promise<string> {
   return `http/v1/${hex(await sha256(joinKey(principal, method, path, key)))}`;
@@ -88,8 +88,8 @@ export async function requestDigest(scheme: string, method: string, path: string
 /**
  * Claims an event that has a byte-exact digest and, optionally, a relaxed one that ignores insignificant differences.
  *
- * The first claim sends both, because earlier SDK releases can compare only the exact one. The server reports MISMATCH
- * if either differs from the stored digest, so a second claim then sends only the relaxed one.
+ * The first claim sends both digests, because earlier SDK releases use only the exact one. The server reports MISMATCH
+ * if either digest differs from the record's. After a MISMATCH, a second claim sends only the relaxed digest.
  */
 export async function doRelaxed(
   event: WarifuEvent,

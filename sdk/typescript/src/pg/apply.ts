@@ -77,7 +77,10 @@ export async function checkTransaction(tx: TransactionClient, query: QueryFn): P
   throw new TypeError("inbox: apply requires a connection with an open transaction, not a pool or an idle connection");
 }
 
-/** Asks the driver. If it cannot tell, asks CockroachDB's session variable, and failing that, tries to set a savepoint. */
+/**
+ * Detects an open transaction by asking the driver, then CockroachDB's session variable, and finally by trying a
+ * savepoint.
+ */
 async function isInTransaction(tx: TransactionClient, query: QueryFn): Promise<boolean> {
   if (tx.getTransactionStatus?.() === "T") return true;
   // This also waits for a queued BEGIN, and throws in a failed transaction.
@@ -192,8 +195,8 @@ async function runHandler<C>(call: ApplyCall<C>, key: Uint8Array, now: Date): Pr
 }
 
 /**
- * Returns the handler's completion or rejection, and rethrows any other error. A `reject` or `retryable` mark on that
- * error applies only to this event, so `consumeMark` hides it from enclosing handlers.
+ * Returns the handler's completion or rejection, and rethrows any other error. `reject` and `retryable` mark an error
+ * for this event only, so `consumeMark` hides the mark from enclosing handlers.
  */
 async function callHandler<C>(call: ApplyCall<C>, tx: C): Promise<Completion> {
   try {

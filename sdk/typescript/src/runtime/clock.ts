@@ -2,7 +2,7 @@
 
 import { onAbort } from "./abort.js";
 
-/** If the wall clock gains more than this on the monotonic clock, the machine is assumed to have slept. */
+/** If the wall clock advances this much more than the monotonic clock, the machine is assumed to have slept. */
 const aheadMaxMs = 1000;
 /** The longest delay of `setTimeout`. A longer one fires immediately. */
 export const timerMaxMs = 2 ** 31 - 1;
@@ -13,8 +13,8 @@ const alarmPollMs = 10_000;
 export type Timer = ReturnType<typeof setTimeout> | number;
 
 /**
- * Returns a millisecond clock that never goes back and that counts system sleep. The monotonic clock stops during
- * sleep, so the result jumps forward when the wall clock gains more than `aheadMaxMs`. Setting the wall clock back has
+ * Returns a millisecond clock that never goes back and that counts system sleep. It follows the monotonic clock, which
+ * stops during sleep, and adds the length of each sleep as measured by the wall clock. Setting the wall clock back has
  * no effect.
  */
 export function clockOf(monotonic: () => number, wall: () => number): () => number {

@@ -2,7 +2,7 @@
 
 import { type Micros, never } from "./record.js";
 
-/** The current retention, and the time and previous value of each increase. */
+/** A consumer's current retention. `raises` lists when the retention was increased, and from what value. */
 export interface History {
   readonly retention: Micros;
   readonly raises: readonly { readonly at: Micros; readonly from: Micros }[];

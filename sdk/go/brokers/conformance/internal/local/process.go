@@ -124,8 +124,8 @@ var (
 	ports     atomic.Int64
 )
 
-// FreePort returns an unused port below the ephemeral range, so that no outgoing
-// connection takes it while its server restarts.
+// FreePort returns an unused port below the ephemeral range, so that no outgoing connection takes
+// the port while the server that uses it restarts.
 func FreePort(ctx context.Context) string {
 	// Block forks: a child would inherit the listener below and hold the port until its exec.
 	syscall.ForkLock.RLock()
