@@ -5,7 +5,7 @@ import { after } from "../runtime/clock.js";
 import { cancelGraceMs } from "./attempt.js";
 import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
 import { check } from "./check-settings.js";
-import { Loop } from "./loop.js";
+import { Loop } from "./loop-state.js";
 import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
 import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "./replay.js";
 import { Subscriber } from "./subscriber.js";

@@ -9,7 +9,7 @@ import { sha256Hex } from "../encoding/sha256.js";
 import { base64Decode, utf8, wellFormed } from "../encoding/text.js";
 import { isEventId } from "../api/validate.js";
 import type { Message } from "./broker.js";
-import { headerOf } from "./id.js";
+import { headerOf } from "./event-id.js";
 
 export interface Opened {
   readonly id: string;

@@ -9,7 +9,7 @@ import { hex, messageOf } from "../encoding/text.js";
 import { isEventId } from "../api/validate.js";
 import { copyHeaders, type Message, type Origin } from "./broker.js";
 import { IdentityLostError } from "./handler.js";
-import { checkId, headerOf, type IdSource } from "./id.js";
+import { checkId, headerOf, type IdSource } from "./event-id.js";
 import type { Settings } from "./options.js";
 
 export interface Identity {

@@ -4,11 +4,11 @@ import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
 import type { History } from "./circuit.js";
 import type { Suspicion } from "./crash.js";
-import { headerOf } from "./id.js";
+import { headerOf } from "./event-id.js";
 import type { Identified } from "./identity.js";
-import type { CallResult, Fields, Loop } from "./loop.js";
+import type { CallResult, Fields, Loop } from "./loop-state.js";
 import { type Signals, sleepUnless } from "./wait.js";
-import type { WindowState, Window } from "./window.js";
+import type { WindowState, Window } from "./fetch-window.js";
 
 /**
  * How long the loop keeps running after a configuration error, to park prefetched messages that are near the broker's

@@ -6,7 +6,7 @@ import type { Logger } from "../api/options.js";
 import { isName, nameLimit } from "../api/validate.js";
 import { type Broker, ConfigError, type Message } from "./broker.js";
 import type { MessageHandler } from "./handler.js";
-import type { IdSource } from "./id.js";
+import type { IdSource } from "./event-id.js";
 
 /** Configures a consumer. */
 export interface ConsumerOptions {

@@ -6,7 +6,7 @@ import { raw } from "../digest/scheme.js";
 import type { Digest } from "../api/event.js";
 import { utf8 } from "../encoding/text.js";
 import type { Message } from "./broker.js";
-import { checkId, headerOf, type IdSource } from "./id.js";
+import { checkId, headerOf, type IdSource } from "./event-id.js";
 import { openCloudEvent, type Opened, openEventBridge, openSns } from "./envelopes.js";
 
 /**

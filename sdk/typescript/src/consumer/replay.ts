@@ -4,7 +4,7 @@ import { brand } from "../runtime/dual-package.js";
 import { messageOf } from "../encoding/text.js";
 import { ConfigError, copyHeaders, type Delivery } from "./broker.js";
 import { nearLimit, type Reason } from "./decide.js";
-import { headerOf } from "./id.js";
+import { headerOf } from "./event-id.js";
 
 /** Selects the dead letters for `Consumer.replay`. */
 export interface ReplayOptions {

@@ -5,10 +5,10 @@ import { after } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Origin, type Session } from "./broker.js";
 import { pauseDelays } from "./decide.js";
 import { Job } from "./job.js";
-import type { Loop } from "./loop.js";
+import type { Loop } from "./loop-state.js";
 import type { ConsumerStats } from "./options.js";
 import { settle } from "./settle.js";
-import { Window } from "./window.js";
+import { Window } from "./fetch-window.js";
 
 export class Subscriber {
   readonly window: Window<Job>;

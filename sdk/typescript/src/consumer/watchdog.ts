@@ -3,8 +3,8 @@
 import { durationText } from "../encoding/text.js";
 import type { Pause } from "./circuit.js";
 import type { Job } from "./job.js";
-import type { Loop } from "./loop.js";
-import type { Window } from "./window.js";
+import type { Loop } from "./loop-state.js";
+import type { Window } from "./fetch-window.js";
 
 const watchIntervalMs = 1000;
 /**

@@ -1,6 +1,6 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { type ConsumerOptions, jsonField, type Message, messageId } from "../../src/consumer.js";
-import { checkId } from "../../src/consumer/id.js";
+import { checkId } from "../../src/consumer/event-id.js";
 import { decodeIdentity, encodeIdentity } from "../../src/consumer/identity.js";
 import { hex, utf8 } from "../../src/encoding/text.js";
 import { loadVectors } from "../vectors.js";
