@@ -134,9 +134,9 @@ func (r *rates) rotate(now time.Duration) {
 
 func (r *rates) add(now time.Duration, requests, items int64) {
 	r.rotate(now)
-	limit := &r.slots[r.slot%rateSlots]
-	limit.requests += requests
-	limit.items += items
+	slot := &r.slots[r.slot%rateSlots]
+	slot.requests += requests
+	slot.items += items
 }
 
 // perSecond averages over the complete slots.
