@@ -26,8 +26,7 @@ const (
 	retainDelay        = 10 * time.Second
 	retainPollInterval = 5 * time.Second
 	retainTurn         = 30 * time.Second
-	// retainSaveInterval is how often a job saves its progress. Saving is also how it notices that
-	// an operator has paused it.
+	// retainSaveInterval is how often a job saves its progress and renews its lease.
 	retainSaveInterval = 5 * time.Second
 	// A job sleeps between steps to yield to traffic, and longer while the server is busy.
 	retainPause, retainPauseBusy = 20 * time.Millisecond, 500 * time.Millisecond
@@ -79,7 +78,7 @@ func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.J
 	more, err = r.run(ctx)
 	switch {
 	case errors.Is(err, registry.ErrConflict):
-		return false, nil // an operator paused or cancelled the job
+		return false, r.saveAfterConflict(ctx)
 	case err != nil && ctx.Err() == nil:
 		j.Error = "will retry: " + publicErrorText(err)
 	}
@@ -103,7 +102,7 @@ func publicErrorText(err error) string {
 func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
 	target := apply.Target{Tenant: r.job.Tenant, Consumer: r.params.Consumer, Window: r.params.Window, Retention: r.params.Retention}
 	for {
-		step, err := target.Apply(ctx, r.cfg.Records, r.job.Cursor, r.checkPolicyCurrent)
+		step, err := target.Apply(ctx, r.cfg.Records, r.job.Cursor, r.checkCurrent)
 		r.params.Changed += step.Changed
 		if outdated, ok := errors.AsType[*outdatedError](err); ok {
 			return false, r.finish(ctx, outdated.state, outdated.reason)
@@ -154,6 +153,19 @@ type outdatedError struct {
 
 func (e *outdatedError) Error() string { return e.reason }
 
+// checkCurrent runs before every write of records. It returns registry.ErrConflict if the job's row
+// has changed, as it does when an operator pauses or cancels the job.
+func (r *retentionRun) checkCurrent(ctx context.Context) error {
+	stored, err := r.reload(ctx, registry.JobPending, registry.JobRunning)
+	if err != nil {
+		return err
+	}
+	if stored == nil || stored.Version != r.job.Version {
+		return registry.ErrConflict
+	}
+	return r.checkPolicyCurrent(ctx)
+}
+
 // checkPolicyCurrent returns an outdatedError if the job's policy is no longer in effect.
 func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
 	snap, err := r.loadSnapshot(ctx)
@@ -175,6 +187,38 @@ func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
 func (r *retentionRun) save(ctx context.Context) error {
 	r.params.encodeInto(r.job)
 	return r.saveJob(ctx, r.job)
+}
+
+// saveAfterConflict adds the unsaved progress to a job that an operator has paused or cancelled,
+// so that its status shows how many records were changed.
+func (r *retentionRun) saveAfterConflict(ctx context.Context) error {
+	stored, err := r.reload(ctx, registry.JobPending, registry.JobRunning, registry.JobCancelled)
+	if err != nil || stored == nil || stored.Done >= r.job.Done {
+		return err
+	}
+	params, err := retainParamsOf(stored)
+	if err != nil {
+		return err
+	}
+	params.Changed = max(params.Changed, r.params.Changed)
+	if stored.State == registry.JobCancelled {
+		stored.Done = r.job.Done
+	} else if r.job.Cursor != nil { // storing a nil cursor would restart the scan
+		stored.Done, stored.Cursor = r.job.Done, r.job.Cursor
+	}
+	params.encodeInto(stored)
+	return r.saveJob(ctx, stored)
+}
+
+// reload returns the job's current row, or nil if the job is in none of the states.
+func (r *retentionRun) reload(ctx context.Context, states ...registry.JobState) (*registry.Job, error) {
+	jobs, err := r.listJobs(ctx, registry.Of(r.job.Tenant), retainKind, states...)
+	for i := range jobs {
+		if jobs[i].ID == r.job.ID {
+			return &jobs[i], nil
+		}
+	}
+	return nil, err
 }
 
 func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason string) error {

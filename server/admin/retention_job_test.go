@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -322,5 +323,37 @@ func TestRetainIsPausedAtWork(t *testing.T) {
 	}
 	if job, p := w.stored(); !p.Paused || job.State == registry.JobDone || w.follow() == retainRecords {
 		t.Fatalf("%+v, %+v", job, p)
+	}
+}
+
+func TestRetainStopsBeforeItsNextWriteAndKeepsItsCounts(t *testing.T) {
+	t.Parallel()
+	for _, state := range []registry.JobState{registry.JobCancelled, registry.JobPending} {
+		w := newRetainWorld(t)
+		update := func(paused bool) {
+			j, p := w.stored()
+			j.State, p.Paused = state, paused
+			p.encodeInto(j)
+			w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(*j)}})
+		}
+		paused := state == registry.JobPending
+		a := w.server("me", &mortal{replaces: -1}, sync.OnceFunc(func() { update(paused) }))
+		if more, err := w.turn(a); more || err != nil {
+			t.Fatalf("%v, %v", more, err)
+		}
+		const page = claim.BatchItemsMax
+		if job, p := w.stored(); job.State != state || p.Paused != paused || w.follow() != page || p.Changed != page || job.Done != page {
+			t.Fatalf("%d records changed; the job is %+v, %+v", w.follow(), job, p)
+		}
+		if !paused {
+			continue
+		}
+		update(false)
+		if _, err := w.turn(a); err != nil {
+			t.Fatal(err)
+		}
+		if job, p := w.stored(); job.State != registry.JobDone || p.Changed != retainRecords || job.Done != retainRecords {
+			t.Errorf("after the resume: %+v, %+v", job, p)
+		}
 	}
 }
