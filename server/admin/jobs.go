@@ -15,19 +15,15 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-const (
-	// jobPagesMax limits the pages that one listing or purge loop reads.
-	jobPagesMax = 1000
-	// jobLeaseTTL is the duration of the lease that a server holds while it runs a job. If that
-	// server crashes, the others wait up to this long to take over.
-	jobLeaseTTL = 2 * time.Minute
-)
+// jobPagesMax limits the pages that one listing or purge loop reads.
+const jobPagesMax = 1000
 
 // jobKind is a type of background job. Its name is also the name of its lease. Its run function
 // advances one job and reports whether it should be called again without delay.
 type jobKind struct {
 	name         string
 	pollInterval time.Duration
+	leaseTTL     time.Duration // how long other servers wait after the job's server crashes
 	run          func(context.Context, *leasejob.Lease, *registry.Job) (more bool, err error)
 }
 
@@ -35,10 +31,10 @@ type jobKind struct {
 // it. A lease gives each kind of job to one server at a time, but an overlap is harmless.
 func (a *Admin) Run(ctx context.Context) error {
 	all := []jobKind{
-		{purgeKind, purgePollInterval, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
+		{purgeKind, purgePollInterval, purgeLeaseTTL, func(ctx context.Context, lease *leasejob.Lease, j *registry.Job) (bool, error) {
 			return false, a.purge(ctx, lease, j)
 		}},
-		{retainKind, retainPollInterval, a.retain},
+		{retainKind, retainPollInterval, retainLeaseTTL, a.retain},
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -88,7 +84,7 @@ func (a *Admin) runPending(ctx context.Context, kind *jobKind) (more bool, err e
 
 // runLeased advances j, unless another server holds the lease.
 func (a *Admin) runLeased(ctx context.Context, kind *jobKind, j *registry.Job) (more bool, err error) {
-	lease := &leasejob.Lease{Registry: a.cfg.Registry, Name: kind.name, Owner: a.cfg.Owner, TTL: jobLeaseTTL}
+	lease := &leasejob.Lease{Registry: a.cfg.Registry, Name: kind.name, Owner: a.cfg.Owner, TTL: kind.leaseTTL}
 	if state, err := lease.Acquire(ctx); err != nil || !state.Held {
 		return false, err
 	}

@@ -29,6 +29,7 @@ const (
 	// flight finish.
 	purgeDelay        = time.Minute
 	purgePollInterval = 30 * time.Second
+	purgeLeaseTTL     = 2 * time.Minute
 	purgeStep         = storage.TenantStepMax
 	purgePause        = 20 * time.Millisecond // between steps (pages of records), to yield to traffic
 	// The job renews its lease and saves its progress once every purgeSaveSteps steps.

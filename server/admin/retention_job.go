@@ -26,6 +26,8 @@ const (
 	retainDelay        = 10 * time.Second
 	retainPollInterval = 5 * time.Second
 	retainTurn         = 30 * time.Second
+	// retainLeaseTTL is short because records expire under their old retention while a job waits.
+	retainLeaseTTL = 30 * time.Second
 	// retainSaveInterval is how often a job saves its progress and renews its lease.
 	retainSaveInterval = 5 * time.Second
 	// A job sleeps between steps to yield to traffic, and longer while the server is busy.

@@ -125,7 +125,7 @@ func (w *retainWorld) server(name string, m *mortal, paused func()) *Admin {
 }
 
 func (w *retainWorld) turn(a *Admin) (more bool, err error) {
-	return a.runPending(w.Context(), &jobKind{name: retainKind, run: a.retain})
+	return a.runPending(w.Context(), &jobKind{name: retainKind, leaseTTL: retainLeaseTTL, run: a.retain})
 }
 
 func (w *retainWorld) stored() (*registry.Job, retainParams) {
@@ -179,7 +179,7 @@ func TestRetainSurvivesAKill(t *testing.T) {
 		if now, _ := w.stored(); now.Version != before.Version {
 			t.Fatal("two work at one job")
 		}
-		w.clock.Advance(jobLeaseTTL)
+		w.clock.Advance(30 * time.Second)
 		for more := true; more; {
 			var err error
 			if more, err = w.turn(second); err != nil {

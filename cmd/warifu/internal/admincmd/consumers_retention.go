@@ -138,6 +138,9 @@ func (c *applyRetentionCommand) start(ctx context.Context, name string) (*warifu
 		return nil, client.PrintMessage(c.sys, &c.out, effect, func(w io.Writer) { describeEffect(w, effect) })
 	}
 	output.Row(c.sys.Stderr, fmt.Sprintf("%d records: %d will expire later, %d sooner", effect.GetLooked(), effect.GetLonger(), effect.GetShorter()))
+	if effect.GetLonger() > 0 {
+		output.Row(c.sys.Stderr, "a record that expires before the job reaches it is not extended")
+	}
 	var job *warifuv1.RetentionJob
 	err = c.change.Apply(ctx, name, effect.GetShorter() > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 		resp, err := client.Call(ctx, &c.client, c.retention.ApplyRetention, &warifuv1.ApplyRetentionRequest{
