@@ -63,7 +63,7 @@ func (r *Recorder) drain(ctx context.Context) error {
 			return nil
 		}
 	}
-	return errors.Join(fmt.Errorf("%d tenants have unstored counts", len(r.backlog.queue)), err)
+	return errors.Join(fmt.Errorf("tenants with unstored counts: %d", len(r.backlog.queue)), err)
 }
 
 // flush stores the installation-wide counts and those of up to n tenants.
