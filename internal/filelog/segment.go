@@ -201,8 +201,8 @@ func (l *Log) discard(first Cursor) error {
 	return nil
 }
 
-// End starts a new file if the current one holds records, so that the next [Log.Front] call
-// returns an ended file. It returns the same errors as [Log.Append].
+// End starts a new file if the active one holds records, so that [Log.Front] can return those
+// records in a file that no longer grows. It returns the same errors as [Log.Append].
 func (l *Log) End() error {
 	l.files.Lock()
 	defer l.files.Unlock()
@@ -215,8 +215,8 @@ func (l *Log) End() error {
 	return err
 }
 
-// id derives a file's ID from its random nonce and first cursor. It hashes them, because the nonce
-// must stay secret.
+// id derives a file's ID from its random nonce and first cursor. It hashes them to keep the nonce
+// secret: with the nonce, a client could craft a record that recovery mistakes for a frame.
 func (s *segment) id() (id [16]byte) {
 	b := binary.LittleEndian.AppendUint64([]byte("warifu/journal/file/"), s.nonce)
 	sum := sha256.Sum256(binary.LittleEndian.AppendUint64(b, uint64(s.first)))

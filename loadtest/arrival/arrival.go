@@ -49,8 +49,8 @@ type Draw struct {
 
 	duplicateFraction float64
 	lag               time.Duration
-	// firstSeen holds each tracked event's first arrival time, starting with event number
-	// Draw.first. Draw.recent is the number of the oldest event that may still be redelivered.
+	// firstSeen[i] is the time at which event number first+i first arrived. recent is the number of
+	// the oldest event that may still be redelivered.
 	firstSeen []time.Duration
 	first     uint64
 	recent    uint64

@@ -30,7 +30,7 @@ type Comparison struct {
 
 // Floor adds a report row for an extra figure that one side measures, such as allocations. Key
 // selects the figure in Sample.Extra, and the What field is the row's label. Budget is the lowest
-// acceptable value, or 0 for no target.
+// acceptable value (the highest if AtMost is set), or 0 for no target.
 type Floor struct {
 	ID     string
 	What   string

@@ -21,9 +21,9 @@ type Sample struct {
 	CPU, Memory, Goroutines           float64 // CPU is cumulative seconds, and Memory is resident bytes
 	NetworkIn, NetworkOut             float64 // cumulative bytes
 	Disk, Log, Records, FilterBytes   float64 // Disk includes Log, the size of the write-ahead log
-	Trips, Items, RPCs, Skipped, Read float64 // cumulative store reads that the Bloom filter avoided (Skipped) and did not avoid (Read)
+	Trips, Items, RPCs, Skipped, Read float64 // all cumulative; Skipped and Read count the store reads that the Bloom filter did and did not avoid
 	// TripSeconds is the total duration of the store calls for claims and completions. Trips counts
-	// those calls, and Items the items in them.
+	// those calls, and Items the records that they read or wrote.
 	TripSeconds float64
 	Cores       float64 // the server's GOMAXPROCS
 	Version     string

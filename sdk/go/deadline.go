@@ -30,7 +30,8 @@ type detachedContext struct {
 }
 
 func (d *detachedContext) Value(key any) any {
-	// Check the timer's context first, so that context.Cause ignores the caller's cancellation.
+	// context.Cause finds a cancellation through Value. Check the timer's context first, so that it
+	// finds the timer's cancellation and not the caller's.
 	if v := d.sharedTimer.Value(key); v != nil {
 		return v
 	}

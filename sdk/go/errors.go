@@ -108,9 +108,9 @@ type Error struct {
 	// ErrResultConflict).
 	State State
 	// OnUnavailable is the failure policy that applied to a claim that returned ErrUnavailable. It
-	// is FailClosed even for a FAIL_OPEN consumer if the journal is full, the server rejected the
-	// claim, or the client has seen the event before. FailOpen means that the claim would have
-	// failed open, but the caller's context was done.
+	// is FailClosed even for a FAIL_OPEN consumer if the journal is full, the server gave a Reason
+	// other than an outage, or the client has seen the event before. FailOpen means that the claim
+	// would have failed open, but the caller's context was done.
 	OnUnavailable FailurePolicy
 	// NotApplied reports that no try of this call changed anything. If it is false,
 	// the outcome is unknown and the error matches ErrOutcomeUnknown.

@@ -125,8 +125,8 @@ type waiter struct {
 	expiresAt claim.Time
 }
 
-// recordLease caches the competing attempt's lease from a decision. For any decision other than
-// IN_PROGRESS, the lease counts as already expired.
+// recordLease caches the competing attempt's lease from a decision. Only IN_PROGRESS (HeldByOther)
+// has a RetryAfter, so for any other decision the lease counts as already expired.
 func (w *waiter) recordLease(a *claim.Answer) {
 	w.leaseEnd, w.expiresAt = monotonic().Add(a.RetryAfter), a.ExpiresAt
 }
@@ -180,7 +180,7 @@ func (ws *waitTable) remove(watched *watch) {
 	ws.keys.Add(-1)
 }
 
-// park marks w as waiting and starts polling its key. It returns false during shutdown.
+// park marks w as blocked on w.result and starts polling its key. It returns false during shutdown.
 func (a *Arbiter) park(w *waiter, held *claim.Answer) bool {
 	ws, watched, leaseLeft := a.waits, w.watch, held.RetryAfter
 	ws.mu.Lock()
@@ -284,7 +284,7 @@ func (ws *waitTable) dispatch(watched *watch, found *storage.Found) time.Duratio
 		case needsStore && !turnTaken:
 			turnTaken, w.hasTurn, w.parked = true, true, false
 			w.result <- Answered{}
-		case needsStore && step.Swap.Kind != claim.Slide: // waits for its turn
+		case needsStore && step.Swap.Kind != claim.Slide: // waits for its turn; a Slide only extends retention, so it can be skipped
 		case step.Answer.Decision == claim.HeldByOther:
 			leaseLeft = min(leaseLeft, step.Answer.RetryAfter)
 		default:

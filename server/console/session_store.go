@@ -136,9 +136,9 @@ func (s *sessions) use(ctx context.Context, t *token, now time.Time, active bool
 	return cachedSession{}, err
 }
 
-// load reads the session from the store, and extends its idle expiry if renew is set. A server's
-// first load never renews, because it does not know the absolute expiry yet. The load continues if
-// the caller cancels.
+// load reads the session from the store, and extends its idle expiry if renew is set. A renewal
+// must not outlast the session's absolute expiry, so load skips it until an earlier load has cached
+// that time. The load continues if the caller cancels.
 func (s *sessions) load(ctx context.Context, name string, cached *cachedSession, now time.Time, renew bool) (found cachedSession, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()

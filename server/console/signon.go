@@ -38,7 +38,7 @@ type SignOn struct {
 	Grants []Grant
 }
 
-// Grant gives a group's members the permissions of an API key.
+// Grant gives a group's members the permissions of an API key. It is unrelated to a claim's grant.
 type Grant struct{ Group, KeyID string }
 
 const (

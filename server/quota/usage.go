@@ -42,8 +42,8 @@ type Consumer struct {
 	Counts
 }
 
-// Report is a tenant's usage by consumer. Began and Ended both hold the time at which the stored
-// counters were read.
+// Report is a tenant's usage by consumer. It is a snapshot, so Began and Ended are equal: both are
+// the time at which the stored counters were read.
 type Report struct {
 	Began claim.Time `json:"began_us"`
 	Ended claim.Time `json:"ended_us"`

@@ -19,8 +19,8 @@ import (
 const JobKind = "redelivery"
 
 const (
-	// Sheets is the number of registry rows (shards) over which the statistics of a tenant's
-	// consumers are spread. All of these rows fit in one write to the registry.
+	// Sheets is the number of registry rows over which the statistics of a tenant's consumers are
+	// spread. "Sheet" and "shard" both mean such a row. All of them fit in one registry write.
 	Sheets = 32
 	// SheetConsumersMax limits the consumers per row, so that a row fits registry.DocumentMax. A
 	// full row evicts its least recently updated consumer.

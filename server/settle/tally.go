@@ -194,8 +194,8 @@ func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (
 		c := t.groups[grp].change(f.ID, grp)
 		err := s.apply(ctx, c)
 		if errors.Is(err, registry.ErrConflict) {
-			// Findings need a tenant row, which deleted tenants and those from the configuration
-			// file lack. Write only the audit entry.
+			// A finding needs its tenant's registry row. A tenant has none if it was deleted or is
+			// defined in the configuration file, so write only the audit entry.
 			c.Findings = nil
 			err = s.apply(ctx, c)
 		}

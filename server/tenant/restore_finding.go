@@ -24,9 +24,9 @@ const (
 	reportTimeout, reportPause = 5 * time.Second, 5 * time.Second
 )
 
-// recordRestore counts a detected restore and queues a finding. It does not mark the store as
-// restored, because the mark blocks all new events without an event time. The operator, who knows
-// whether claims were lost, sets the mark with `warifu restore mark`.
+// recordRestore counts a detected restore and queues a finding. It leaves it to the operator, who
+// knows whether claims were lost, to run `warifu restore mark`. That command is too disruptive to
+// automate: it blocks all new events that have no event time.
 func (s *Syncer) recordRestore(lost checkpoint) {
 	s.restores.Add(1)
 	select {

@@ -25,8 +25,8 @@ func (r *Record) extendExpiryDated(now, dated Time) {
 	}
 }
 
-// postdated returns how much too late the lease ends, compared with the longest lease that could be
-// granted now. It is 0 unless the lease was granted while the clock was set to the future.
+// postdated returns how far HoldUntil, the limit for the lease and its renewals, lies beyond that
+// of a grant made now. It is 0 unless the lease was granted while the clock was ahead.
 func (r *Record) postdated(now Time) time.Duration {
 	longest := r.Policy.HoldMax
 	if r.LeaseUntil == r.HoldUntil { // a first lease may be longer than HoldMax, which only limits renewals

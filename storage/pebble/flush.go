@@ -24,8 +24,8 @@ const (
 	// compactSublevels is how many flushed tables one compaction merges. A higher value means fewer
 	// rewrites but slower reads, which check each unmerged table's Bloom filter.
 	compactSublevels = 8
-	// sublevelsMax is the number of L0 sublevels at which flushes wait for compactions. Each
-	// sublevel slows down every read.
+	// sublevelsMax is the number of L0 sublevels (layers of flushed but unmerged tables) at which
+	// flushes wait for compactions. Each sublevel slows down every read.
 	sublevelsMax = 24
 	// compactionWait bounds how long a flush waits for compactions. Failed compactions restart only
 	// after a flush, so an unbounded wait could deadlock.
@@ -152,9 +152,9 @@ func (s *Store) oldestFrozen() *memtable {
 	return s.mu.memtables.frozen[0]
 }
 
-// flushFrozen flushes m, retrying until it succeeds. It returns false if the flusher is stopped. It
-// need not wait for m's commits to reach the log, because recovery from the log skips flushed
-// commits.
+// flushFrozen flushes m, retrying until it succeeds. It returns false if the flusher is stopped.
+// The flush may finish before m's commits reach the log. That is safe: the table makes them
+// durable, and recovery replays only later commits.
 func (s *Store) flushFrozen(m *memtable) bool {
 	if !s.waitForCompactions() {
 		return false

@@ -29,8 +29,8 @@ func compareLeases(a, b lease) int {
 // exists only in memory, and loadLeases rebuilds it at startup. Store.mu guards it.
 //
 // A write during that rebuild can leave a stale entry, so Store.Lapsed checks each expired entry
-// against its record and removes the stale ones. That cannot remove a new lease by mistake, because
-// a new lease expires in the future.
+// against its record and removes the stale ones. A lease granted on the same record in the meantime
+// is safe: it has a later expiry, and so is a different entry.
 type leaseIndex struct {
 	byExpiry *btreemap.BTreeMap[lease, struct{}]
 	loaded   bool // the index includes leases from before Open

@@ -24,8 +24,8 @@ const (
 )
 
 // fillRecords sets each record's key and loads its out-of-line body, unless the request supplied
-// the same body. If a read fails, only the affected items fail, and their error wraps the sentinel
-// argument. After a committed write, the sentinel must not be ErrUnavailable, because that error
+// the same body. A record whose body cannot be read is replaced by an error that wraps sentinel.
+// After a committed write, the caller must not pass ErrUnavailable as sentinel, because that error
 // promises that nothing was applied.
 func (s *Store) fillRecords(ctx context.Context, k *keyArrays, results *batchResults, key func(int) *claim.Key, supplied func(int) *claim.Completion, sentinel error) {
 	for i := range results.items {

@@ -24,8 +24,8 @@ const (
 	clockNote    = "store/clock"
 	clockNoteTTL = 200 * 365 * 24 * time.Hour
 	// Background work renews a verdict that is older than verdictRefresh, and claims renew one that
-	// is older than verdictAgeMax. Both limits are below storetime.JumpMax, so a verdict's age is
-	// never mistaken for a jump of the clock.
+	// is older than verdictAgeMax. Both are below storetime.JumpMax, the largest step of the clock
+	// that is trusted, so the time since the last renewal is never mistaken for a jump.
 	verdictRefresh = time.Minute
 	verdictAgeMax  = 30 * time.Minute
 	// nodeSkewMax is the tolerated difference between the clocks of database nodes.
@@ -52,6 +52,7 @@ func (v clockVerdict) next(own clockVerdict, starting bool) clockVerdict {
 	age := own.Reading.Sub(v.Reading)
 	sinceStoreTime := age + v.Ahead
 	switch {
+	// Keep a recent verdict. A forward jump stays suspect for SteadyMin, and is then trusted.
 	case v.covers(own.Reading, verdictRefresh), v.Ahead > 0 && v.covers(own.Reading, storetime.SteadyMin):
 		return v
 	case v.Ahead < 0 && v.covers(own.Reading, storetime.JumpMax) && (starting || own.Ahead < 0):
@@ -121,8 +122,9 @@ func (t *txn) syncClock(ctx context.Context, action clockAction) error {
 		return r.end()
 	}}
 	var fences []byte
-	// Fencing tokens are the time plus a stored offset, which repairClock raises to keep them
-	// increasing. Read the offset last, so that a repaired verdict never comes with the old offset.
+	// Fencing tokens are store time plus a stored offset. repairClock moves store time back, so it
+	// raises the offset to keep tokens increasing. Read the offset after the verdict, so that a
+	// repaired verdict never comes with the old offset.
 	readFences := noteQuery(fenceNote, &fences, new(claim.Time))
 	if err := t.run(ctx, readsUnconfirmed, read, readFences); err != nil {
 		return err
@@ -225,9 +227,9 @@ func (t *txn) now(ctx context.Context, b storetime.Bounds) (at storetime.Reading
 }
 
 // bounds returns the limits with which a statement converts the database's clock to store time.
-// There is no lower limit: if the clock steps back a little, so does store time, and leases merely
-// last longer. A server that refused to step back would be ahead of newly started servers, and
-// would treat their leases as expired too early.
+// Unless Config.Clock replaces that clock, there is no lower limit: if the clock steps back a
+// little, so does store time, and leases merely last longer. A server that refused to step back
+// would be ahead of newly started servers, and would treat their leases as expired too early.
 func (s *Store) bounds() storetime.Bounds {
 	if s.cfg.Clock == nil {
 		return storetime.Bounds{Expected: s.time.Bounds().Expected}

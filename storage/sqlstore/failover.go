@@ -91,7 +91,9 @@ type walState struct {
 	missing      int64      // number of acknowledged transactions that this primary lacks
 }
 
-// lostSince compares a new primary with what its predecessor acknowledged.
+// lostSince reports whether the new primary may lack commits that its predecessor acknowledged. The
+// loss is confirmed if a transaction is missing or the WAL ends too early. It is only suspected if
+// the timeline changed and the end of recovery is unknown.
 func (s *walState) lostSince(old walPosition) (loss HistoryLoss, lost bool) {
 	end := s.recoveredLSN
 	if end == 0 {
@@ -130,8 +132,8 @@ func (wt *walTracker) current() (server claim.Time, lost bool) {
 	return wt.mu.server, len(wt.mu.losses) > 0
 }
 
-// acknowledge records a commit. It returns false if the commit's response arrived late from a
-// primary that has been replaced, because the new primary was never checked for that commit.
+// acknowledge records a commit. It returns false if the commit came from a primary that has since
+// been replaced. Such a commit may be lost, as verifyHistory did not check the new primary for it.
 func (wt *walTracker) acknowledge(server claim.Time, w walWrite) bool {
 	m := &wt.mu
 	m.Lock()

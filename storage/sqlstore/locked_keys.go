@@ -13,9 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A batch runs the items of many tenants in one transaction. If another transaction holds a lock on
-// one of its rows for too long, the whole batch times out. This file retries such a batch without
-// the locked keys, so that only their items fail.
+// A batch runs many tenants' reads or writes (its items, one per record key) in one transaction. If
+// another transaction holds a lock on one of its rows for too long, the whole batch times out. This
+// file retries such a batch without the locked keys, so that only their items fail.
 
 const (
 	// lockRoundsMax limits the retries for one batch. Bisecting the largest batch to find one

@@ -74,8 +74,8 @@ func (s *Store) transact(ctx context.Context, p *pool, fn func(context.Context, 
 		if !errors.As(err, &abort) {
 			return t.finish(ctx, err)
 		}
-		// An abort such as "already applied" depends on the data that fn read, so confirm that a
-		// failover cannot lose that data.
+		// An abort such as "already applied" depends on the data that fn read. Running an empty
+		// batch of reads performs the check that a failover cannot lose that data.
 		if err := t.run(ctx, reads); err != nil {
 			return err
 		}
@@ -100,7 +100,7 @@ func (t *txn) guarded(fn func(context.Context, pgx.Tx) error) func(context.Conte
 		}
 		err := t.s.send(ctx, tx, []query{t.guard(writes)})
 		if sqlState(err) == inFailedTransaction {
-			return nil // COMMIT rolls back, and postgresTx requests a retry
+			return nil // fn ignored a failed statement; COMMIT will roll back, and postgresTx requests a retry
 		}
 		return err
 	}

@@ -26,8 +26,7 @@ type verdict struct {
 }
 
 // compareWithDuplicates raises this delivery's suspicion to that of earlier deliveries of its
-// event, and records it for later ones. The argument is false if the handler uses an inbox, which
-// has no leases.
+// event, and records it for later ones. leased is false if the handler uses an inbox.
 func (j *job) compareWithDuplicates(leased bool) {
 	s := &j.suspects
 	s.mu.Lock()
@@ -61,7 +60,8 @@ func (s *suspects) untilSettled() time.Duration {
 }
 
 // inherited returns the suspicion that v passes on to another delivery of the event. A delivery is
-// quarantined if it was parked or dead-lettered because of crashes.
+// quarantined if it was parked or dead-lettered because of crashes. If it was due for its retry
+// (retryAt) before the crash was detected, that retry is assumed to have caused the crash.
 func (v verdict) inherited(quarantined bool, retryAt int64) suspicion {
 	switch {
 	case !quarantined, v.suspicion == crashedParked:

@@ -28,7 +28,8 @@ type Message struct {
 
 	attempt *attempt
 	// needsRecord marks a parked or dead-lettered copy whose event ID had to be derived again, and
-	// so may differ from the original's. A Service handler runs it only if that ID has a record.
+	// so may differ from the original's. A handler created by Service runs it only if that ID has a
+	// record, because under a new ID the event could run twice.
 	needsRecord bool
 }
 

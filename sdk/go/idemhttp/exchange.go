@@ -130,7 +130,7 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	x.ran, x.action, x.response = true, actionLeave, capturedResponse{}
 	x.state = &runState{grant: g, outer: runStateOf(ctx)}
 	x.expires = time.Time{}
-	if !g.Unprotected { // an unprotected run has no record yet
+	if !g.Unprotected { // an unprotected run has no record, and so no expiry
 		x.expires = x.m.expiry(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -174,7 +174,7 @@ func (x *exchange) callHandler(ctx context.Context) {
 		if returned {
 			return
 		}
-		if x.capture.watch.fired.Load() { // the middleware stopped this stream, and handlers often panic when a write fails
+		if x.capture.watch.fired.Load() { // the watchdog stopped the stream after a disconnect, so ErrAbortHandler is expected
 			panicked := recover()
 			if err, _ := panicked.(error); !errors.Is(err, http.ErrAbortHandler) {
 				panic(panicked)
@@ -223,8 +223,8 @@ func (x *exchange) keyAction(ctx context.Context) keyAction {
 
 // respond sends the handler's response if the response was stored, if the key was released, or if
 // the response is an error that is not meant to be stored. Otherwise it tells the client that the
-// outcome is unknown. A RejectedError alone does not prove that a rejection was stored, because a
-// backend can return one after a rollback.
+// outcome is unknown. A rejection counts as stored only if accepted is true, because a backend can
+// also return a RejectedError after a rollback.
 func (x *exchange) respond(accepted bool, err error) {
 	var rejection *warifu.RejectedError
 	isStored := x.action == actionStore && err == nil || x.action == actionReject && accepted && errors.As(err, &rejection)

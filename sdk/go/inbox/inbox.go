@@ -37,8 +37,8 @@ var (
 	ErrUnfinished = fmt.Errorf("the record has no outcome because its transaction ended while the handler ran; "+
 		"check the effect, then delete the inbox row to run the event again, or set its outcome to 1 to accept it: %w", warifu.ErrInDoubt)
 	errNoHandler = validate.FieldError("handler", "a function")
-	// errRecordDeleted means that on every try, inserting the event's record conflicted with an
-	// existing one, which was deleted before it could be read.
+	// errRecordDeleted means that every insert conflicted with an existing record, which was then
+	// deleted before Apply could read it.
 	errRecordDeleted = errors.New("the record was deleted concurrently; retry the transaction")
 )
 

@@ -22,8 +22,8 @@ const (
 	recheckEvery = time.Second
 )
 
-// cooldown returns how long to wait after a failed publish or an empty read, given the time that it
-// wasted. The relay then spends only about a fifth of its time on such calls.
+// cooldown returns how long to wait after a failed publish or an empty read that took the given
+// time. Waiting four times as long limits such calls to about a fifth of the relay's time.
 func cooldown(wasted time.Duration) time.Duration { return min(4*wasted, pauseMax) }
 
 // topicBreaker is a circuit breaker for each topic. The relay does not read the events of a

@@ -29,7 +29,7 @@ func (c Call) background() bool { return c == CallPolicy || c == CallReconcile }
 // server. It lasts until it has affected the requested number of requests, End is called, or the
 // test ends. Test cleanup ends faults before it closes clients.
 type Fault struct {
-	calls       []Call // nil matches every kind
+	calls       []Call // the kinds to affect; see Link.LoseReplies for the meaning of nil
 	bounded     bool
 	unreachable bool // fail the request before the server applies it
 	lost        bool // drop the response after the server applies the request

@@ -11,8 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The delivery log counts each event's duplicate and rejected claims. This file deletes expired
-// events from it. Cleaning up one tenant is called a visit.
+// The delivery log counts each event's duplicates and other denied claims. This file deletes
+// expired events from it. Cleaning up one tenant is called a visit.
 
 const (
 	// visitMin and visitMax bound the interval between two visits to a tenant. The minimum lets

@@ -1,11 +1,11 @@
-// Package deliveries logs the claims that do not change a record: duplicates and rejections. It
-// also lists recent problems, which are MISMATCH, TOO_OLD and IN_DOUBT decisions and takeovers.
+// Package deliveries logs the claims that do not change a record: duplicates and other denied
+// claims. It also lists recent problems, which are MISMATCH, TOO_OLD and IN_DOUBT decisions and
+// takeovers.
 //
 // Each server counts claims in a bounded buffer. About once a second it flushes these counts,
-// called deltas, by adding them to the totals in an activity.Store. Each tenant has one head row
-// there, and every write is a compare-and-set on that row, so totals are exact across servers and
-// retries. Size limits can drop entries, and a query's Found.DroppedUntil shows when that last
-// happened.
+// called deltas, by adding them to the totals in an activity.Store. Every write is a
+// compare-and-set on one row per tenant, called the head row, so totals are exact across servers
+// and retries. Size limits can drop entries. Query results report the latest drop in DroppedUntil.
 package deliveries
 
 import (

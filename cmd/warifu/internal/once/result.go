@@ -101,7 +101,7 @@ func listsExit(list []string, code int) bool {
 const signalMax = 64
 
 // isSignalCode reports whether code is 128+n, which a shell returns when signal n killed one of its
-// commands. Such a code is not stored unless --answer-exit lists it, because every retry would get
+// commands, and is not listed in --answer-exit. Such a code is not stored, or every retry would get
 // a replay of a transient failure, such as an out-of-memory kill.
 func (o *once) isSignalCode(code int) bool {
 	return code > exit.Signalled && code <= exit.Signalled+signalMax && !listsExit(o.answerExit, code)

@@ -67,8 +67,8 @@ func (s *Store) read(ctx context.Context, cursor []byte, visit func(*transfer.Ba
 	return s.wrap("read", readErr)
 }
 
-// empty reports whether the store is unused. A background job's lease counts as use: it holds the
-// job's saved position, so the job could skip records that are copied in.
+// empty reports whether the store is unused. A background job's lease counts as use, because the
+// job would resume from the cursor saved in that lease and skip copied records before the cursor.
 func (s *Store) empty(ctx context.Context) (bool, error) {
 	found := errors.New("found an item")
 	err := s.read(ctx, nil, func(*transfer.Batch) error { return found })

@@ -23,8 +23,8 @@ const fetchMaxWait = 500 * time.Millisecond
 var errClosed = errors.New("the session is closed")
 
 // session consumes one topic as a member of a consumer group. It polls in the background, so that
-// waiting handlers never block a rebalance. It also flushes in the background: it produces pending
-// records and commits the offsets of finished ones.
+// waiting handlers never block a rebalance. It also flushes in the background: it produces queued
+// outgoing records, and commits the offsets of the consumed records that are finished.
 type session struct {
 	*broker
 	topic, group, transactionalID string

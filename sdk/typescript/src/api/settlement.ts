@@ -1,4 +1,4 @@
-/** The results of reconciling unprotected runs. */
+/** The results ("settlements") of reconciling unprotected runs. */
 
 import { enumName } from "../encoding/enum.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";

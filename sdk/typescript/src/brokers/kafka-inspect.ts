@@ -32,7 +32,7 @@ export async function inspect(library: Library, connection: BaseOptions, names: 
 
 export function checkTopic(topics: ReadonlyMap<string, TopicMetadata>, name: string, operation: "READ" | "WRITE"): void {
   const { errorCode, topicAuthorizedOperations: allowed = 0 } = topics.get(name) ?? {};
-  // We read the metadata, so we have the DESCRIBE permission. A broker that omits it does not report permissions.
+  // Reading the metadata proves the DESCRIBE permission. If the broker does not list it, it reports no permissions.
   const omitted = (allowed & operationBits.DESCRIBE) !== 0 && (allowed & operationBits[operation]) === 0;
   if (errorCode === errorCodes.denied || omitted) {
     throw new ConfigError(`access to topic "${name}" is denied; grant ${operation} and DESCRIBE on it with kafka-acls.sh`);

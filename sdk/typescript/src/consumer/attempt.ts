@@ -73,8 +73,9 @@ export class AttemptRunner implements Supervisor {
     const { job } = this;
     if (job.ran) return grant;
     if (job.lapsed === undefined && !grant.unprotected) {
-      // From the third attempt on, assume that an earlier lease expired. The grant may not say so: the loop releases
-      // the grant of a suspected message, and the next grant then reports RELEASED instead of LEASE_LAPSED.
+      // An expired lease suggests that the message crashed a worker. From the third attempt on, assume that one
+      // expired: the loop releases a suspected message's grant, so the next grant reports RELEASED instead of
+      // LEASE_LAPSED.
       job.lapsed = grant.takeover === "LEASE_LAPSED" || grant.attempt > 2;
       job.suspicion = suspectGrant(grant, job.quarantined());
     }

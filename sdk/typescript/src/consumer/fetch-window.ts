@@ -12,9 +12,9 @@ import { Wakeup } from "./wait.js";
 const waitingMax = 4096;
 const waitingBytesMax = 64 << 20;
 /**
- * The number of waiting messages above which a failed message is parked instead of waiting. Parking requires that it
- * has no order key and that its failure does not count towards `maxAttempts`. The value is below JetStream's default
- * MaxAckPending.
+ * The number of waiting messages above which a failed message is parked instead of waiting. Only a message without an
+ * order key is parked, and only if its failure does not count towards `maxAttempts`. The value is below JetStream's
+ * default MaxAckPending, at which the broker stops delivering.
  */
 const overflowAt = 256;
 

@@ -46,7 +46,7 @@ export class Job {
     this.message = from === "source" ? message : { ...message, topic: headerOf(message, copyHeaders.topic) || loop.topic };
     this.orderKey = this.callOr("orderKey", settings.orderKey, orderKey || this.header(eventHeaders.orderKey)) ?? "";
     this.bytes = message.body.length;
-    // A parked message waits at most `parkDelayMs`, because its retry time may come from another machine's clock.
+    // The retry time may come from another machine's skewed clock, so cap a parked message's wait at `parkDelayMs`.
     const dueMs = from === "parking" ? Number(this.header(copyHeaders.retryAt)) - Date.now() || 0 : 0;
     this.dueAt = performance.now() + Math.max(0, Math.min(dueMs, settings.parkDelayMs));
     this.interrupts = [loop.stop.signal, delivery.revoked];

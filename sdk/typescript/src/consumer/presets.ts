@@ -75,7 +75,8 @@ export function headerTime(name: string): (message: Message) => Date | undefined
 function envelope(scheme: string, open: (message: Message) => Opened): Envelope {
   const digests = async (message: Message): Promise<Digest[]> => {
     const { attributes, inner } = open(message);
-    // Length-prefix each attribute. `digest.key` would reject lone surrogates, which must become U+FFFD as in Go.
+    // Length-prefix each attribute like `digest.key`. That function rejects lone surrogates, but here they must become
+    // U+FFFD so that the digest matches the Go SDK's.
     const head = utf8(attributes.map((value) => `${utf8(value).length}:${value}`).join(""));
     const payload = canonicalPayload(inner.body);
     const content = new Uint8Array(head.length + payload.length);

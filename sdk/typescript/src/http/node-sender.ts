@@ -25,7 +25,8 @@ export class NodeSender {
     timeoutMs: number,
   ) {
     this.timer = new SlowClientTimer(timeoutMs, () => {
-      this.dropped = this.full || response.writableLength > 0; // with compression, even a fast client's callbacks stay pending
+      // Drop the client only if data is waiting for it. A pending callback is no proof, because compression delays those.
+      this.dropped = this.full || response.writableLength > 0;
       if (this.dropped) original.destroy();
     });
     const drained = (): void => {

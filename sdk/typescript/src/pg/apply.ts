@@ -185,7 +185,7 @@ async function runHandler<C>(call: ApplyCall<C>, key: Uint8Array, now: Date): Pr
   }
   const stored = storedOf(done, maxBody, now);
   const { rowCount } = await call.query(statements.complete, [key, ...completionValues(stored)]);
-  check(); // throws if a query that the handler did not await has misused `tx` in the meantime
+  check(); // throws if a query that the handler did not await has used `tx` in the meantime
   if (rowCount !== 1) {
     throw new Error(
       "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint",
@@ -195,8 +195,8 @@ async function runHandler<C>(call: ApplyCall<C>, key: Uint8Array, now: Date): Pr
 }
 
 /**
- * Returns the handler's completion or rejection, and rethrows any other error. `reject` and `retryable` mark an error
- * for this event only, so `consumeMark` hides the mark from enclosing handlers.
+ * Returns the handler's completion or rejection, and rethrows any other error. `consumeMark` keeps an enclosing handler
+ * from applying this handler's `retryable()` error to its own event.
  */
 async function callHandler<C>(call: ApplyCall<C>, tx: C): Promise<Completion> {
   try {

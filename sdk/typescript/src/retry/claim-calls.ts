@@ -50,8 +50,8 @@ export class ClaimCalls {
   }
 
   /**
-   * Sends a claim as a separate request, because a claim that waits for another attempt would delay its whole batch. A
-   * caller that gives up on the attempt after a failure must call `withdrawIfUnknown`.
+   * Sends a claim as a separate request, because a long poll (`waitMs`) would delay its whole batch. A caller that
+   * gives up on the attempt after a failure must call `withdrawIfUnknown`.
    */
   async #claimUnbatched(scope: Scope, item: Item): Promise<Try<Claim>> {
     const { event, attempt, record } = item;
