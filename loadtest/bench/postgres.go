@@ -64,7 +64,7 @@ func (f *fixture) startWarifuOn(ctx context.Context, p *postgres) (*target, erro
 	return t, nil
 }
 
-// job returns a job that connects directly to the database.
+// job describes a measurement that connects directly to the database.
 func (p *postgres) job(role, url string, callers int) job {
 	return job{Role: role, Callers: callers, Address: url, Database: p.pid}
 }

@@ -71,9 +71,10 @@ func (t *abandonedTable) remove(e *Event, attempts ...*Grant) {
 	t.size.Store(int64(len(t.mu.events)))
 }
 
-// releaseAbandoned releases g if it holds the event. A release needs the fencing token. While the
-// lease lasts, repeating the claim returns that token. After expiry only Lookup does, which needs
-// an API key with the read scope.
+// releaseAbandoned releases the abandoned attempt g if it holds the event. decision is what a later
+// claim for the event got. A release needs the fencing token, which g may lack. While the lease
+// lasts, repeating g's claim returns it. After expiry only Lookup does, which needs an API key with
+// the read scope.
 func (c *Client) releaseAbandoned(ctx context.Context, e *Event, s claimSettings, g Grant, decision Decision) *Error {
 	if g.Fence != 0 {
 		return c.release(ctx, &g)

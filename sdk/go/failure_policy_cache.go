@@ -51,7 +51,8 @@ type policyEntry struct {
 	failures   int           // consecutive failed fetches; owned by refreshLoop
 }
 
-// fetchedPolicy is the server's policy or, if err is set, the client's fallback.
+// fetchedPolicy is the server's policy, or the client's fallback if err is set or no fetch has
+// finished. The fallback has an empty Version.
 type fetchedPolicy struct {
 	policy Policy
 	err    *Error

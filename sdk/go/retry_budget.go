@@ -115,8 +115,8 @@ func newRetryBudget(retryAfterMax time.Duration) *retryBudget {
 	return b
 }
 
-// record accounts for one request; see budgetState.record. The failed calls get the same jitter, so
-// that their retries share a batch again.
+// record accounts for one request; see budgetState.record. The failed calls get the same backoff
+// jitter, so that they are retried at the same time and share a batch again.
 func (b *retryBudget) record(succeeded int, failed []*Error) {
 	for _, e := range failed {
 		e.retryable = e.retryable && e.RetryAfter <= b.retryAfterMax

@@ -76,8 +76,8 @@ type Config struct {
 	// Reserved is the largest tenant ID in the configuration file. Tenants created through the API
 	// get larger IDs.
 	Reserved claim.TenantID
-	// Configured reports whether the configuration file defines a tenant with this name, which
-	// would hide a registry tenant. It may be nil.
+	// Configured reports whether the configuration file defines a tenant with this name. Such a
+	// tenant takes precedence over one of the same name in the registry. Configured may be nil.
 	Configured func(name string) bool
 	// Logger may be nil.
 	Logger *slog.Logger

@@ -53,9 +53,10 @@ const (
 type Config struct {
 	// Store is required. Its methods must return when their context is done.
 	Store storage.Store
-	// Senders limits concurrent store calls, separately for claims, transitions and lookups. While
-	// a full batch is queued, the higher limit SendersFull applies. At other times, more calls
-	// would only shrink the batches. The defaults are SendersDefault and SendersFullDefault.
+	// Senders limits concurrent store calls, separately for claims, transitions and lookups. It is
+	// low, because more calls would split the queued items into smaller batches. While a full batch
+	// is queued, the higher limit SendersFull applies. The defaults are SendersDefault and
+	// SendersFullDefault.
 	Senders     int
 	SendersFull int
 	// QueueItemsMax limits queued items, separately for claims, transitions and lookups. The

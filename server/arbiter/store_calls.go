@@ -141,8 +141,8 @@ func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 	}
 }
 
-// explain derives the replies for the chain from item i using the stored record. It stops at the
-// first item that needs a write, and returns that item.
+// explain answers the transitions that the store did not apply, from item i to the end of its
+// chain, by comparing each with the stored record. It returns the first item that needs a write.
 func explain(b *transitionBatch, i int32, f *storage.Found) int32 {
 	for ; i != none; i = b.items[i].next {
 		reply, again := b.req(i).Explain(&f.Record, f.Now)

@@ -33,8 +33,8 @@ type page struct {
 	index  *template.Template
 }
 
-// newPage loads the app. It makes relative URLs absolute, because the same index.html is served for
-// nested routes such as /console/claims/x.
+// newPage loads the app. It makes relative URLs absolute, because they would break when the same
+// index.html is served for a nested route such as /console/claims/x.
 func newPage(files fs.FS, base string, signOn bool) (*page, error) {
 	raw, err := fs.ReadFile(files, indexFile)
 	if err != nil {

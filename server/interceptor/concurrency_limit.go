@@ -113,7 +113,7 @@ type slotStream struct {
 	limiter     *Limiter
 	call        *Call
 	ticket      overload.Ticket
-	usedStore   bool // the request passed validation
+	usedStore   bool // the call's latency reflects the store's load; see Call.About and Call.Contended
 	storeFailed bool // the store failed for part of the call
 }
 

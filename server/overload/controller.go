@@ -115,7 +115,7 @@ func (c *Controller) Due(now time.Duration) bool {
 	return elapsed >= windowMin && (c.samples.seen+c.dropped >= windowSamples || elapsed >= windowMax)
 }
 
-// Close ends the window and updates the limit. shed is the number of calls rejected in the window.
+// Close ends the window and updates the limit. shed counts the window's calls that got no slot.
 func (c *Controller) Close(now time.Duration, shed int) {
 	offered := float64(c.admitted+shed) / float64(max(1, c.admitted))
 	c.overload += smoothing * (min(max(1, offered), overloadMax) - c.overload)

@@ -83,8 +83,8 @@ func (s *Slot) Leave() {
 	*s = Slot{}
 }
 
-// alone reports whether e is the only tenant that has called within OthersMax. Older calls that are
-// still in flight are assumed to be long polls.
+// alone reports whether e is the only tenant that has called within OthersMax. It ignores older
+// calls, even if they are still in flight.
 func (f *fairness) alone(e *entry, now time.Duration) bool {
 	at, seen := f.mu.otherAt, f.mu.other
 	if f.mu.last != nil && f.mu.last != e {

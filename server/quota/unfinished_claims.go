@@ -24,7 +24,7 @@ const (
 	unfinishedDelayFactor = 20
 )
 
-// cohort is a group of n leases that expire at about the same time. It holds their latest expiry.
+// cohort is a group of n leases that expire at about the same time, the last of them at `until`.
 type cohort struct {
 	until time.Duration
 	n     int64

@@ -55,12 +55,12 @@ type Tenant struct {
 	ID     claim.TenantID
 	Name   string
 	Strict bool
-	// State is never TenantDeleted, because deleted tenants are not cached. Configured tenants are
-	// always active.
+	// State is never TenantDeleted, because deleted tenants are not cached. Tenants from the
+	// configuration file are always active.
 	State registry.TenantState
 	// Limits are the quotas; 0 is the installation's default.
 	Limits registry.Limits
-	// Version is the registry row's version, or 0 for a configured tenant.
+	// Version is the registry row's version, or 0 for a tenant from the configuration file.
 	Version int64
 
 	fallback  *Consumer

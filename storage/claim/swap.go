@@ -124,8 +124,8 @@ func (s *Swap) Apply(cur *Record, now Time, floor Fence) (Record, bool) {
 }
 
 // ApplyDated is like Apply, but checks the guard at `now`, the store time, and computes new
-// timestamps from `dated`. The two are equal unless the store's clock has jumped ahead, in which
-// case `dated` is the time after the jump.
+// timestamps from `dated`. The two differ only while store time ignores a forward jump of the wall
+// clock. `dated` is then the wall clock's time, so nothing expires early if the jump is accepted.
 func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bool) {
 	if cur.State == Absent || cur.Fence != s.Fence || cur.Version != s.Version || !s.guard(cur, now) {
 		return Record{}, false

@@ -116,7 +116,8 @@ func writeIndexState(w *sstable.Writer, seq uint64, next []byte) error {
 	return w.Set(indexStateKey, append(binary.BigEndian.AppendUint64(nil, seq), next...))
 }
 
-// ranges translates m's range deletions into range deletions of index entries.
+// ranges translates m's range deletions into range deletions of index entries. If the index is
+// stale, it returns one range that deletes every entry.
 func (x *unfinishedIndex) ranges(m *memtable) (ranges []op) {
 	if x.stale {
 		return []op{{key: unfinishedLower, value: unfinishedUpper}}

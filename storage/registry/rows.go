@@ -130,7 +130,7 @@ type Limits struct {
 	RequestsPerSecond int64 `json:"requests_per_second,omitempty"`
 	ItemsPerSecond    int64 `json:"items_per_second,omitempty"`
 	LiveLeasesMax     int64 `json:"live_leases_max,omitempty"`
-	KeysMax           int64 `json:"keys_max,omitempty"`  // retained keys
+	KeysMax           int64 `json:"keys_max,omitempty"`  // stored records, not API keys
 	BytesMax          int64 `json:"bytes_max,omitempty"` // stored bytes
 	InDoubtMax        int64 `json:"in_doubt_max,omitempty"`
 }

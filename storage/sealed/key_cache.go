@@ -147,8 +147,8 @@ func (r *Ring) merge(c registry.Changes, revision registry.Revision, restored bo
 	r.cache.Store(next)
 }
 
-// trackUnreadable records which of the changed rows are unreadable, and keeps their versions from
-// the previous snapshot.
+// trackUnreadable records which of the changed rows cannot be decoded, and keeps their last
+// readable contents from the previous snapshot.
 func (snap *snapshot) trackUnreadable(old *snapshot, c *registry.Changes) {
 	if !c.Full {
 		maps.Copy(snap.unreadable, old.unreadable)

@@ -62,7 +62,8 @@ type txn struct {
 }
 
 // run sends queries as one transaction in one round trip, without retrying. On success the writes
-// are durable, and so is the data read, unless kind is readsUnconfirmed.
+// are durable. So is the data read, unless kind is readsUnconfirmed, which skips sqlGuard's wait
+// for the standbys.
 func (t *txn) run(ctx context.Context, kind txKind, queries ...query) error {
 	switch {
 	case behindPooler(t.conn.Conn()):

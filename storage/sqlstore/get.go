@@ -11,7 +11,7 @@ import (
 // rereadsMax bounds the rereads of a key that changed or vanished between two statements.
 const rereadsMax = 3
 
-// batchResults collects the results of one store call, with one element for each item of its batch.
+// batchResults collects what one store call found, with one element for each key of its batch.
 type batchResults struct {
 	items     []storage.Found
 	outOfLine []int64 // size of each large body that must still be read from its separate table, or 0

@@ -52,7 +52,7 @@ func (s *Store) checkDatabase(ctx context.Context) error {
 	}
 	// Agree with the other servers on whether the database's clock has jumped. syncClock writes, so
 	// it fails if the schema or a synchronous standby is missing. The failure is safe to ignore,
-	// because a claim then runs syncClock before it returns.
+	// because the first claim then retries syncClock before it returns.
 	if err := s.retry(ctx, s.traffic, writes, func(ctx context.Context, t *txn) error { return t.syncClock(ctx, followClock) }); err != nil {
 		s.cfg.Logger.DebugContext(ctx, "cannot compare the clock with other servers yet", "error", err)
 	}

@@ -30,7 +30,7 @@ func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	}
 	for n := range rereadsMax {
 		if err := send(ctx, k, results, reqs); err != nil {
-			if n > 0 { // an earlier try stored or found some keys, so the claims must not fail open
+			if n > 0 { // an earlier try may have stored or found records; KeySeen keeps the claims from failing open
 				err = storage.KeySeen(fmt.Errorf("%w: %w", storage.ErrUnknown, engineError{err}))
 			}
 			return nil, err
@@ -79,9 +79,8 @@ func tooOld(item *storage.Found, r *claim.Request) bool {
 	return item.Now != 0 && item.Now >= r.InsertBefore
 }
 
-// failUnexplainedAbsent keeps the caller from wrongly reporting an item that has no record as
-// TOO_OLD. It sets an error on such an item if the event is not too old, or if the store's clock
-// may have jumped.
+// failUnexplainedAbsent sets an error on each item that has no record, unless the event is too old
+// by a trusted clock. The caller could otherwise wrongly report the event as TOO_OLD.
 func (s *Store) failUnexplainedAbsent(results *batchResults, reqs []claim.Request) {
 	suspect := s.time.Suspect()
 	for i := range results.items {

@@ -120,7 +120,7 @@ func (c *Clock) Bounds() Bounds {
 	return b
 }
 
-// Hold converts a clock reading to store time. The SQL equivalent is:
+// Hold converts a clock reading to store time by keeping it within the bounds. In SQL:
 //
 //	greatest(low, CASE WHEN now() NOT BETWEEN expected - INTERVAL '1 hour' AND expected + INTERVAL '1 hour' THEN expected ELSE now() END)
 func (b Bounds) Hold(reading claim.Time) claim.Time {
@@ -212,9 +212,9 @@ func (c *Clock) Suspect() bool {
 	return c.mu.suspect
 }
 
-// TrustsClock reports whether a conditional update (swap) of a record relies on store time. A swap
-// does if it acts on an expired lease or record, or changes expiries in bulk. Drivers reject such
-// swaps while the clock is suspect.
+// TrustsClock reports whether a conditional update (swap) of a record is safe only if the clock is
+// right. That holds if it acts on an expired lease or record, or is part of a bulk change of
+// expiries. Drivers reject such swaps while the clock is suspect.
 func TrustsClock(kind claim.SwapKind, from claim.State) bool {
 	switch kind {
 	case claim.TakeOver:

@@ -245,7 +245,7 @@ func (f *memFile) Truncate(size int64) error {
 // Sync marks data as clean even if it fails, as Linux does. A retry then succeeds without
 // persisting that data.
 func (f *memFile) Sync() error {
-	err := f.fs.faultUnlocked("sync", f.name) // without the lock: tests block here
+	err := f.fs.faultUnlocked("sync", f.name) // without the lock, so that the injected function can block
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
 	n := f.node

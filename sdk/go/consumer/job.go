@@ -66,7 +66,8 @@ func (j *job) run(ctx, work context.Context) {
 
 // process handles the message and reports whether it may be acknowledged. It gives up only when ctx
 // ends or the broker revokes the delivery. In both cases the jobs queued behind this one stop too,
-// so messages stay in order.
+// so messages stay in order. The handler and broker calls use `work`, which outlives ctx at
+// shutdown.
 func (j *job) process(ctx, work context.Context) bool {
 	if j.DeadLetters && !j.replay.selects(j.Delivery) {
 		j.awaitTurnBriefly(work)
@@ -113,6 +114,8 @@ func (j *job) awaitTurn() {
 	}
 }
 
+// deadLetterUnusable dead-letters a message that could not be identified. It stops the consumer
+// instead if the configuration seems to be at fault; see idGuard.
 func (j *job) deadLetterUnusable(ctx, work context.Context, reason Reason, cause error) bool {
 	if errors.Is(cause, ErrConfig) {
 		return j.stopLoop(ctx, cause)

@@ -69,7 +69,7 @@ func (p *parser) fail(k Kind) error {
 	return &Error{Kind: k, Pointer: p.path.pointer(), Offset: p.pos}
 }
 
-// peek returns the next byte, or 0 at the end. No token starts with 0.
+// peek returns the next byte, or NUL at the end. No token starts with NUL.
 func (p *parser) peek() byte {
 	if p.pos < len(p.text) {
 		return p.text[p.pos]

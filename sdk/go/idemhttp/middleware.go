@@ -75,7 +75,7 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 }
 
 // alreadyClaimed reports whether an outer Wrap has claimed this event for the same request. A
-// second claim would wait for the first.
+// second claim would be blocked by the request's own lease.
 func (x *exchange) alreadyClaimed(eventID string) bool {
 	for s := runStateOf(x.r.Context()); s != nil; s = s.outer {
 		if s.grant.Consumer == x.m.cfg.Consumer && s.grant.EventID == eventID {

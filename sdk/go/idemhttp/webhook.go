@@ -149,6 +149,7 @@ func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return done, rc.cfg.Handle(ctx, d)
 	}, opts)
+	// differs means that the body is not that of the first try. See metaBodyVaries.
 	if differs && result.Replayed && result.Metadata[metaBodyVaries] == "" {
 		result, err = warifu.Result{}, warifu.ErrMismatch
 	}
@@ -157,7 +158,7 @@ func (rc *Receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p, retryAfter := problemForError(err)
-	if ran { // if the handler returned a Warifu error, it concerns another event
+	if ran { // err may come from Handle's own Warifu calls, so p may describe another event
 		if p = &outcomeUnknown; warifu.IsRetryable(err) {
 			p = &unavailable
 		}

@@ -24,7 +24,8 @@ type record struct {
 }
 
 // insert adds a record without an outcome and returns its timestamp. It returns sql.ErrNoRows if
-// the event already has a record.
+// the event already has a record. PostgreSQL also gets this process's time, as a check on the
+// database's clock.
 func (a *applyCall) insert(ctx context.Context, digests string) (time.Time, error) {
 	args := []any{a.key, a.in.tenant, a.event.Consumer, a.event.ID, digests, a.in.cfg.Retention.Microseconds()}
 	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite runs in this process, so it has no separate clock to check
@@ -41,7 +42,7 @@ func (a *applyCall) get(ctx context.Context) (record, error) {
 	err := a.tx.QueryRow(ctx, a.statements.get, a.key).Scan(
 		&r.digests, &r.outcome, &r.omitted, &r.stored.ContentType, &r.metadata, &r.stored.Body, &at, &a.synchronous)
 	if err == nil && a.synchronous {
-		err = a.lock(ctx, a.tx) // the record may be visible without being replicated
+		err = a.lock(ctx, a.tx) // a visible record may not have reached the standby yet, so wait for that
 	}
 	r.stored.CompletedAt = time.Time(at)
 	return r, err

@@ -20,8 +20,8 @@ var (
 	limitBatchBytes = fmt.Sprintf("at most %d bytes", claim.BatchBytesMax)
 )
 
-// batch is the shared flow of the batch RPCs. It validates each message M into a request Q,
-// executes the valid requests together, and responds to each item from its result A.
+// batch is the shared flow of the batch RPCs. It validates each item M into a request Q, executes
+// the valid requests together, and responds to each item from its answer A.
 type batch[M, Q any, A interface{ Failed() bool }] struct {
 	scratchPool *sync.Pool // holds *scratch[Q]
 	validate    func(m M, q *Q) *fault.Fault

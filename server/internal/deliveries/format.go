@@ -123,8 +123,8 @@ const writersMax = 64
 type head struct {
 	revision     int64          // grows with every write
 	events       [classes]int64 // the number of rows in the dp and dr indexes
-	droppedUntil claim.Time
-	writers      []writer // oldest write first
+	droppedUntil claim.Time     // counts up to this time may be incomplete
+	writers      []writer       // oldest write first
 }
 
 // writer holds the head's revision when a server last added counts. After a write with an unknown

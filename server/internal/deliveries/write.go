@@ -28,7 +28,9 @@ const (
 
 var errConflict = fmt.Errorf("other servers keep writing the tenant's delivery log: %w", storage.ErrBusy)
 
-// store adds a batch to its tenant's log exactly once, however often it is called.
+// store adds a batch to its tenant's log at most once, however often it is called. A commit that
+// fails may still have been applied, so b.revision remembers the head row's revision in that
+// commit. The next call asks the head row whether this server has written since then.
 func (l *Log) store(ctx context.Context, b *batch) error {
 	for range conflictTries {
 		if !l.cfg.Writable(b.tenant) {

@@ -44,6 +44,7 @@ func (c *conn) attach(socket net.Conn, in *bufio.Reader) {
 
 func deadlineIn(d time.Duration) time.Time { return time.Now().Add(d) } //nolint:forbidigo // socket deadlines use the real clock
 
+// drain ends the stream after its current call. With closing, that call's I/O gets only closeTimeout.
 func (c *conn) drain(closing bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

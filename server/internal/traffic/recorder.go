@@ -139,7 +139,7 @@ func (r *Recorder) declared(id claim.TenantID, name string) bool {
 
 // Declared reports whether the tenant has declared the consumer.
 func Declared(t *tenant.Tenant, consumer string) bool {
-	_, declared, _ := t.Consumer(consumer) // a consumer that may not claim is still counted
+	_, declared, _ := t.Consumer(consumer) // declared is valid even with an error
 	return declared
 }
 

@@ -209,7 +209,8 @@ func (s *session) deliver(f frame) error {
 	return nil
 }
 
-// relay writes a message to the client. It delays the flush while more messages are buffered.
+// relay writes a message to the client. It delays flushing the write buffer while more of the
+// database's messages are ready to read.
 func (s *session) relay(f frame) error {
 	s.out.Lock()
 	defer s.out.Unlock()

@@ -33,8 +33,8 @@ func (t Target) String() string {
 // TargetForms lists the forms that ParseTarget accepts, for messages.
 const TargetForms = "pebble:DIR, cockroach://… or postgres://…"
 
-// ParseTarget parses a store's name. Its errors do not repeat the name, which may
-// be a mistyped URL with a password.
+// ParseTarget parses a store's location in one of the TargetForms. Its errors do not repeat the
+// input, which may be a mistyped URL with a password.
 func ParseTarget(name string) (Target, error) {
 	if dir, ok := strings.CutPrefix(name, "pebble:"); ok {
 		if dir == "" {
@@ -124,6 +124,7 @@ func passwordsIn(raw string) []span {
 	if begin < len("://") {
 		return nil
 	}
+	// The first "?" starts the query, unless it may be in the password: before an "@" and any "/".
 	query := len(raw)
 	if i := strings.IndexByte(raw[begin:], '?'); i >= 0 && !strings.Contains(raw[begin+i:], "@") || i >= 0 && strings.Contains(raw[begin:begin+i], "/") {
 		query = begin + i

@@ -188,7 +188,8 @@ func (s *session) delivery(m *amqp.Message) consumer.Delivery {
 	case h.FirstAcquirer:
 		d.Count = 1
 	default:
-		// RabbitMQ's delivery limit also counts requeued deliveries, which DeliveryCount omits.
+		// DeliveryCount omits requeued deliveries, but they count toward RabbitMQ's delivery limit.
+		// The annotation includes them.
 		earlier, _ := strconv.Atoi(adapter.Text(m.Annotations[countAnnotation]))
 		if earlier = max(earlier, int(h.DeliveryCount)); earlier > 0 {
 			d.Count, d.Limit = earlier+1, s.limit

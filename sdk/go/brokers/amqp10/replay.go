@@ -18,7 +18,7 @@ import (
 const (
 	// timeAnnotation records when a message was dead-lettered, in Unix nanoseconds. A dead-letter
 	// replay must process only the messages that were queued when it started. AMQP cannot count a
-	// queue's messages, so the replay ends at the first message with a later time.
+	// queue's messages, so the replay ends at the first message dead-lettered after its start.
 	timeAnnotation = "x-opt-warifu-time"
 	// idleWait is how long a replay waits for a message before it checks for an empty queue.
 	idleWait = 250 * time.Millisecond

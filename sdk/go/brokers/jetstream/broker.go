@@ -27,8 +27,8 @@ type Config struct {
 	DeadLetter, Parking string
 }
 
-// New returns the adapter for a consumer. Connect with nats.MaxReconnects(-1), because
-// Run stops once the client has closed its connection.
+// New returns the adapter for a JetStream consumer. Connect with nats.MaxReconnects(-1). Otherwise
+// the NATS client closes its connection during a long outage, which stops the consumer's Run.
 func New(js natsjs.JetStream, cfg Config) consumer.Broker {
 	suffix := cfg.Stream + "." + cfg.Consumer
 	return &broker{js: js, cfg: cfg, subjects: adapter.Names{

@@ -45,7 +45,8 @@ func (s *session) checkIdle(ctx context.Context) error {
 	return fmt.Errorf("the consumer has reached its MaxAckPending of %d, so %d other messages wait; set MaxAckPending to -1", limit, info.NumPending)
 }
 
-// ping replaces a connection that does not respond. By default, the client takes minutes to notice.
+// ping tests the connection, and reconnects if the server does not respond. By default, the NATS
+// client takes minutes to notice a dead connection.
 func (b *broker) ping(ctx context.Context) error {
 	conn := b.js.Conn()
 	if conn.IsConnected() {

@@ -21,9 +21,9 @@ const (
 	flushTimeout = 30 * time.Second
 )
 
-// batch holds the offsets and outputs of one commit. An output is the set of records that a
-// delivered message still has to produce: either its handler's records, or a copy of the message
-// for the parking or dead-letter topic.
+// batch holds the offsets and outputs of one commit. An output is the set of Kafka records that
+// must still be produced for a delivered message: either its handler's records, or a copy of the
+// message for the parking or dead-letter topic.
 type batch struct {
 	progress []progress
 	outputs  []*output
@@ -163,7 +163,7 @@ func (s *session) plan() (b batch) {
 	switch {
 	case s.prefixOnly.Load():
 		overdue = time.Time{}
-	case s.replay != nil: // a dead-letter replay commits past unfinished records at once, so that an interruption loses no progress
+	case s.replay != nil: // a dead-letter replay checkpoints finished messages without waiting for earlier ones, so that an interruption loses no progress
 		overdue = time.Now()
 	}
 	b.outputs = slices.DeleteFunc(slices.Clone(s.mu.copies), func(o *output) bool { return o.state != due })

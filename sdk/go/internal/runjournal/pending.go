@@ -59,7 +59,8 @@ func (j *Journal) Finished(consumer, eventID string) (Entry, bool) {
 }
 
 // Settled removes reconciled runs. It is idempotent. After a write error, the runs are removed from
-// memory but may reappear after a restart. Disk space is freed only in whole files.
+// memory but may reappear after a restart. Their disk space is freed only once a whole journal file
+// is no longer needed.
 func (j *Journal) Settled(m Mark) error {
 	if err := j.settle(m.ids); err != nil {
 		return fmt.Errorf("journal of unprotected runs: mark runs as reconciled: %w", err)

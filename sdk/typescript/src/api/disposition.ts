@@ -26,7 +26,7 @@ const nackMs = 1000;
 const operatorFixMs = 60_000;
 /** The minimum delay for an event in doubt. */
 const parkMs = 300_000;
-/** Caps every delay, because the holder of a long lease may complete well before it expires. */
+/** Caps every delay. The server may ask to wait out a long lease, but its holder may complete much sooner. */
 const delayMaxMs = 900_000;
 
 type Rule = readonly [kind: Action["kind"], minMs: number];
@@ -84,7 +84,7 @@ export function dispositionOf(error: unknown, spread = Math.random()): Action {
 
 function action([kind, minMs]: Rule, retryAfterMs: number, spread: number): Action {
   if (kind !== "NACK" && kind !== "PARK") return { kind };
-  const ms = Math.min(Math.max(retryAfterMs, minMs), (delayMaxMs / 3) * 2);
+  const ms = Math.min(Math.max(retryAfterMs, minMs), (delayMaxMs / 3) * 2); // leaves room for 50% of jitter
   return { kind, delayMs: ms + (spread * ms) / 2 };
 }
 

@@ -27,8 +27,8 @@ export function isDenied(error: unknown): error is Error {
 }
 
 /**
- * One AMQP consumer. RabbitMQ stops sending to it when its unacknowledged messages reach the prefetch limit, which
- * cannot be changed. To get more messages, the session replaces it with a new consumer.
+ * A prefetch window: one AMQP consumer. RabbitMQ stops sending to it when its unacknowledged messages reach its
+ * prefetch limit, which cannot be changed. To get more messages, the session replaces it with a new consumer.
  */
 interface Window {
   readonly tag: string;

@@ -60,7 +60,10 @@ function onlyDenial(error: unknown): void {
   if (error instanceof DeniedError) throw error;
 }
 
-/** Tests the permissions to delete and hide messages. SQS has no dry run, so it sends invalid requests. */
+/**
+ * Tests the permissions to delete and hide messages. SQS has no dry run, so this function sends invalid requests and
+ * ignores every error except a denial.
+ */
 export async function probeReceipts(queue: Queue): Promise<void> {
   const handle = "warifu-permission-check";
   await Promise.all([remove(queue, handle).catch(onlyDenial), hide(queue, handle, 0).catch(onlyDenial)]);

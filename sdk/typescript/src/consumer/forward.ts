@@ -46,7 +46,8 @@ export async function tryPark(job: Job, why: Reason, cause: unknown): Promise<bo
   const [inDoubt, again] = [why === "IN_DOUBT", job.from === "parking"];
   const reason = !inDoubt && job.quarantined() ? "CRASHED" : why;
   const retryAt = String(Math.round(Date.now() + (inDoubt ? settings.parkDelayMs : 0)));
-  // If the retry-time header was dropped to fit the size limit, wait here before parking the copy again.
+  // A copy whose retry-time header was dropped to fit the size limit is retried at once. Wait here to avoid a busy
+  // loop.
   if (inDoubt && again && job.header(copyHeaders.retryAt) === "" && !(await job.wait(settings.parkDelayMs))) return false;
   const parked = await forward(job, "parking", {
     ...headersOf(job, reason, cause),

@@ -106,7 +106,7 @@ export function pointerKey(pointer: string): KeySource<unknown> {
   };
 }
 
-/** Returns "" if a JSON value is a valid key. Otherwise the text completes the sentence "the value must be ...". */
+/** Returns "" if a JSON value is a valid key, and otherwise a phrase that completes "the value must be ...". */
 function unmetRequirement(value: unknown, text: string): string {
   if (typeof value === "number") {
     return /^(?!-0$)-?\d{1,254}$|^\d{255}$/.test(text) ? "" : "a string or an integer written with digits only";

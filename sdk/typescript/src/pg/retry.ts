@@ -53,6 +53,7 @@ export async function classifyHandlerError(error: unknown, probe: () => Promise<
   // Serialization and lock conflicts are retried without a probe. After a conflict inside a savepoint the transaction
   // still works, so a successful probe would not prove that the conflict was on another connection.
   if (retry && !all.some((e) => /^(40|55|CR)/.test(sqlState(e) ?? ""))) {
+    // 25P02 (transaction aborted) is a reply from the database, so the connection still works.
     retry = await probe().then(() => false, (failure: unknown) => sqlState(failure) !== "25P02");
   }
   handlerErrors.set(error, retry);

@@ -96,7 +96,7 @@ export class Link {
     server: () => Running | undefined,
     private readonly outer?: Link,
   ) {
-    useConnect(connectCaller); // fake timers cannot wait for a dynamic import
+    useConnect(connectCaller); // clients would otherwise import it lazily, which fake timers cannot wait for
     this.transport = faultyTransport(server, (call) => this.effect(call));
   }
 

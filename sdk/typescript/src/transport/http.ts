@@ -106,7 +106,7 @@ async function postWithTimeout(
   }
 }
 
-/** The Connect protocol's codes for error responses that have none in their body. */
+/** The Connect error code for each HTTP status, used if the response body has no code. */
 const codeOfStatus: Readonly<Record<number, CodeName>> = {
   400: "internal",
   401: "unauthenticated",

@@ -106,7 +106,10 @@ export function timeline(traffic: GetTrafficResponse): Timeline {
   return { stepMs, points: trimStart(points) };
 }
 
-/** The shortest period for a rate. Without it, a burst at the start of a step would show as a huge rate. */
+/**
+ * The shortest period over which a rate is averaged. Otherwise a burst at the start of a step would show as a huge
+ * rate.
+ */
 const minRateSeconds = 10;
 
 /** The divisor for a rate: the seconds since the first step with claims. Earlier idle time would dilute the rate. */
