@@ -18,8 +18,8 @@ import (
 // readyTimeout bounds the store call of a readiness check.
 const readyTimeout = 2 * time.Second
 
-// directoryAgeMax is the age of the tenant and key cache at which the server stops being ready. A
-// stale cache still accepts revoked keys, so other servers should get the traffic.
+// directoryAgeMax is the age of tenant.Directory, the cache of tenants and API keys, at which
+// readiness fails. A stale cache accepts revoked keys, so other servers should get the traffic.
 const directoryAgeMax = time.Minute
 
 // readinessCheck is the result of one check. Its error is logged but never sent to clients.

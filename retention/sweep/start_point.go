@@ -20,9 +20,9 @@ const (
 	headEvery, headRetry = 24 * time.Hour, time.Hour
 )
 
-// startPoint tracks where in the expiry index a shard's next run starts. Normal writes never set an
-// expiry before that point, because every write keeps its record for at least one more redelivery
-// window. A daily full scan finds records that an import or a clock jump gave an earlier expiry.
+// startPoint tracks where in the expiry index a shard's next run starts. That point is in the past,
+// and a normal write sets an expiry at least one redelivery window in the future, so runs skip no
+// such record. A daily full scan finds records that an import or a clock jump put before the point.
 //
 // Older Warifu versions drop these fields when they save a sweep's progress. Losing them is safe,
 // because the next run then starts at the head.

@@ -68,7 +68,7 @@ type Config struct {
 	Owner string
 	// Clock measures durations and must be monotonic. Timestamps come from the store.
 	Clock func() time.Time
-	// Pause sleeps for the given duration, or returns the context's error.
+	// Pause sleeps, or returns the context's error. It is unrelated to [Sweeper.Pause].
 	Pause func(context.Context, time.Duration) error
 	// Period is the delay before a fully swept shard is swept again. Default: PeriodDefault.
 	Period time.Duration

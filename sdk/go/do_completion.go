@@ -54,7 +54,7 @@ func (c *Client) completeWithinLease(ctx context.Context, g *Grant, done *Comple
 	}
 	p.free()
 	if err != nil {
-		if unknown && err.State == StateUnknown { // a definite answer would include the record's state
+		if unknown && err.State == StateUnknown { // an earlier or later send may store it, and no record state rules that out
 			err.NotApplied = false
 		}
 		return result, err

@@ -90,8 +90,8 @@ func (r *leaseRenewer) stop() time.Time {
 	return until
 }
 
-// free stops the renewer and returns it, with its timer, to the client's pool. The handler's
-// context is not reused, because the handler may have kept it.
+// free stops the renewer and returns it, with its timer, to the client's pool, unless the timer has
+// fired. The handler's context is not reused, because the handler may have kept it.
 func (r *leaseRenewer) free() {
 	r.stop()
 	r.mu.Lock()

@@ -63,6 +63,7 @@ func (d Decision) String() string { return enumName(decisionNames[:], int(d)) }
 type State uint8
 
 // Record states. StateUnknown is the zero value, and StateAbsent means that there is no record.
+// StateForgotten means that an operator cleared the event, so that it can be processed again.
 const (
 	StateUnknown State = iota
 	StateAbsent
@@ -171,7 +172,7 @@ type Grant struct {
 	// fencing token, and only AttemptID identifies the attempt.
 	Unprotected bool
 
-	active *activeGrant // set if the consumer may fail open
+	active *activeGrant // data for caching the completion; set only if the consumer may fail open
 }
 
 // Completion is the outcome and result of an attempt. It is replayed to duplicates.

@@ -103,8 +103,9 @@ func (r *resender) send(ctx context.Context, p *pendingCompletion) *Error {
 	return err
 }
 
-// resend delivers the queued completions until none is left or ctx is done. While the client is
-// closing, it gives up on errors that need an operator, such as a revoked API key.
+// resend delivers the queued completions until none is left or ctx is done. During an outage or
+// overload, it sends one per round until the server recovers. While the client is closing, it gives
+// up on errors that need an operator, such as a revoked API key.
 func (r *resender) resend(ctx context.Context, closing bool) *Error {
 	n, batch := resendBatch, resendBatch
 	if r.releasing {

@@ -98,7 +98,7 @@ func (s span) endCall(err *Error) {
 	s.End()
 }
 
-// recordDo leaves ending the span to endDo, which also runs after a panic.
+// recordDo adds Do's result to the span. The span is ended by endDo, which also runs after a panic.
 func (s span) recordDo(r *Result, err error) {
 	if s.Span == nil {
 		return
@@ -133,7 +133,7 @@ func (s span) fail(e *Error) {
 	kind, code := e.Reason, connect.Code(0)
 	switch {
 	case kind != "":
-	case code.UnmarshalText([]byte(e.Code)) == nil: // an unknown code could be arbitrary text
+	case code.UnmarshalText([]byte(e.Code)) == nil: // record only known codes, because an unknown one could be arbitrary text
 		kind = e.Code
 	default:
 		kind = "other"

@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/streams"
 )
 
-// An HTTP/2 connection gets a ping after pingAfter of silence, and closes after
-// pingTimeout more. Together they are a third of the default lease.
+// An HTTP/2 connection gets a ping after pingAfter of silence, and closes after pingTimeout more. A
+// dead connection is thus detected within a third of the default lease.
 const (
 	pingAfter        = 5 * time.Second
 	pingTimeout      = 5 * time.Second
@@ -27,7 +27,7 @@ func (c *Client) newTransport(cfg *config) connect.Transport {
 	if cfg.transport != nil {
 		return cfg.transport
 	}
-	if cfg.http != nil { // upgraded connections (package streams) would bypass the application's client
+	if cfg.http != nil { // use plain HTTP only, because package streams would bypass the application's http.Client
 		return unaryTransport(cfg.http, cfg)
 	}
 	t := newHTTPTransport()

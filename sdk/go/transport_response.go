@@ -109,7 +109,7 @@ func earliestGrantTime(g *warifuv1.Grant, sentAt time.Time) time.Time {
 }
 
 func readStored(op string, r *warifuv1.StoredResult) (Stored, *Error) {
-	s := Stored{ // clone, so that one result does not keep the whole batch response alive
+	s := Stored{ // decoded fields may share the batch response's buffer; clone them so that it can be freed
 		Body: bytes.Clone(r.GetResult()), ContentType: strings.Clone(r.GetContentType()), Metadata: deepCopyMap(r.GetMetadata()),
 		Omitted:     Omission(r.GetResultOmitted()), //nolint:gosec // a small enum
 		CompletedAt: timeOf(r.GetCompletedAt()),

@@ -88,8 +88,9 @@ func (c *Call) Items(n int) {
 // item. The limiter does not count its latency as a normal sample.
 func (c *Call) Unanswered() { c.slot.storeFailed = true }
 
-// Park releases the call's share of all concurrency limits before a long poll. Long polls are
-// limited separately, and must neither block claims nor count as store latency.
+// Park marks the start of a long poll (it is unrelated to parking a message), and releases the
+// call's share of all concurrency limits. Long polls are limited separately, and must neither block
+// claims nor count as store latency.
 func (c *Call) Park() {
 	c.parked = true
 	c.slot.ticket.Park()

@@ -60,8 +60,8 @@ func (q *queue) remove(w *waiter) {
 }
 
 // admit acquires a slot and returns nil, or queues a waiter, or returns ErrOverloaded. It requires
-// mu. A new call cannot overtake queued ones, because a freed slot goes to a waiter before mu is
-// unlocked.
+// mu. now is untimed if the caller has not read the clock. A new call cannot overtake queued ones,
+// because a freed slot goes to a waiter before mu is unlocked.
 func (l *Limiter) admit(c Class, now time.Duration) (*waiter, error) {
 	if now != untimed {
 		l.advance(now)

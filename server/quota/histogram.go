@@ -84,7 +84,8 @@ func sum(bins []bin, now claim.Time) (c Counts) {
 }
 
 // compact drops expired bins. It keeps the given number of consumers, largest first, and counts the
-// rest together under one name. It then merges bins, aiming for about five per allowed consumer.
+// rest together under one name. It then merges bins to fit a budget of binsMax per ConsumersMax
+// allowed consumers, which the remaining consumers share equally.
 func (h histogram) compact(now claim.Time, consumers int) {
 	if names := largest(h.byConsumer(now)); len(names) > consumers {
 		for _, name := range names[consumers:] {

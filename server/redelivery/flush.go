@@ -13,9 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A Meter counts in memory how late each consumer's redeliveries arrive. A flush adds the counts since
-// the previous flush ("deltas") to the registry. There, a tenant's statistics are spread over a few
-// rows ("shards"), with one entry per consumer.
+// A Meter counts in memory how late each consumer's redeliveries arrive. A flush adds the counts
+// since the previous flush ("deltas") to the registry. There, a tenant's statistics are spread over
+// a few rows ("shards"), with one entry per consumer. Each row is stored as a finished
+// registry.Job.
 
 // Run flushes the counts to the registry periodically, and once more when ctx is done. It logs
 // failures and continues. Call it once.

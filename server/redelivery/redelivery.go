@@ -176,9 +176,10 @@ func (m *Meter) Duplicate(source *Of, age time.Duration) {
 	}
 }
 
-// TooOld records a TOO_OLD claim. The duration is how far the event's age exceeds what the current
-// retention allows. It is negative if the claim was rejected because the store was restored from a
-// backup, or because the retention used to be shorter.
+// TooOld records a TOO_OLD claim. beyond is how far the event's age exceeds what the current
+// retention allows. It is negative if the event is within the retention but its record may still be
+// missing (a "gap"), because the store was restored from a backup or the retention used to be
+// shorter.
 func (m *Meter) TooOld(source *Of, beyond time.Duration) {
 	m.stats.tooOld.Add(1)
 	s := m.series(source)

@@ -70,8 +70,9 @@ func New(c Config) (*Store, error) {
 	return s, nil
 }
 
-// InsertOrGet implements storage.Store. An item counts as applied if this call created its record,
-// judging by the version, attempt ID and claim time.
+// InsertOrGet implements storage.Store. An item counts as applied if this call created its record:
+// the record is at version 1, has the request's attempt ID, and was claimed at this call's store
+// time.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
 	call := s.begin(ctx, insertOrGet)
 	found, err := s.Store.InsertOrGet(call.ctx, reqs)

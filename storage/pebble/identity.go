@@ -47,8 +47,8 @@ func (s *Store) readIdentity() (exists bool, err error) {
 	if err := json.Unmarshal(data, &id); err != nil || id.Sum != id.sum() {
 		return false, s.corruptOnOpen("its identity file cannot be read")
 	}
-	// `warifu store copy` locks a store by negating its format number. That also keeps out older
-	// releases, which see an unsupported format.
+	// `warifu store copy` locks a store by negating its format number. Releases that predate this
+	// lock also refuse to open the store, because they see an unsupported format.
 	if id.Format < 0 {
 		if !s.cfg.copying {
 			return false, fmt.Errorf("open store: %w", storage.ErrCopyLock)

@@ -143,7 +143,8 @@ func (m *memtable) at(r ref) op {
 // the operation that r replaces, or 0 if there is none.
 //
 // The kinds opRecord and opRecordDue both write a record, but only opRecordDue gets an expiry index
-// entry at the flush. An opRecord that replaces an opRecordDue therefore becomes an opRecordDue.
+// entry at the flush. The flush skips replaced operations, so an opRecord that replaces an
+// opRecordDue becomes an opRecordDue. Otherwise the record would never get that entry.
 func (m *memtable) insert(key []byte, r ref, raw []byte) (replaced byte) {
 	if m.used >= len(m.slots)/2 {
 		m.grow()

@@ -21,7 +21,7 @@ import (
 // keys that it rules out is read anyway ("audited") to detect a faulty filter.
 
 // loadTries is how many times a write tries to load its records without holding Store.mu. A
-// concurrent flush forces a retry, so one last try holds the lock to avoid starvation.
+// concurrent flush can spoil each of them, so one extra try holds the lock to avoid starvation.
 const loadTries = 3
 
 // lockAndLoad takes Store.mu for a write and fills ks.values and ks.bodies. With useFilter, it
@@ -96,7 +96,7 @@ func (s *Store) lookUpFiltered(ks *keyset) error {
 			s.filter.audited.Add(1)
 			ks.audits = append(ks.audits, i)
 		default:
-			ks.values[i] = deleted
+			ks.values[i] = deleted // the empty value, which stands for any absent record
 			continue
 		}
 		if ks.values[i] = s.memtableValue(ks.hashes[i], ks.key(i)); ks.values[i] == nil {

@@ -205,8 +205,8 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	next, done, err := p.Plan(w)
 	switch {
 	case err != nil:
-		// The rows just read caused this rejection, so wait until they are durable before reporting
-		// it.
+		// The rejection may rest on rows that a crash could still undo, so wait until they are
+		// durable before reporting it.
 		return registry.Applied{}, nil, errors.Join(s.waitDurable(ctx, s.latestCommit(nil)), err)
 	case done != nil:
 		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
@@ -258,6 +258,7 @@ func (s registryStore) row(ref registry.Ref) (row registry.Stored, ok bool, err 
 	return row, true, s.wrapError("read the registry", err)
 }
 
+// proof returns the stored result of an audited change, or nil if the change was not applied.
 func (s registryStore) proof(id registry.ID) (*registry.Applied, error) {
 	key := append(registryKey(tagProof, len(id)), id[:]...)
 	payload, err := s.read(key)

@@ -204,8 +204,8 @@ func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 	return next, nil, nil
 }
 
-// alreadyApplied recognizes a resent change that has no audit entry. A change is atomic, so one row
-// with its ID is enough.
+// alreadyApplied recognizes a resent change that has no audit entry, and hence no World.Proof. Each
+// row stores the ID of the change that last wrote it. Changes are atomic, so one match is enough.
 func (p *Prepared) alreadyApplied(w *World) (*Applied, bool) {
 	if len(p.Audit) > 0 {
 		return nil, false
@@ -287,7 +287,7 @@ func (p *Prepared) guardTenant(v *write, old *Stored, w *World) error {
 		return &ConflictError{v.Ref} // the ID is not above all earlier tenant IDs
 	case old == nil:
 	case old.Deleted:
-		return &ConflictError{v.Ref} // tenant IDs are never reused
+		return &ConflictError{v.Ref} // a deleted tenant's ID cannot be reused
 	case v.delete && old.State != int16(TenantDeleted):
 		return invalid(v.Ref.String(), "cannot be removed until its state is deleted")
 	case !v.delete && old.State == int16(TenantDeleted):

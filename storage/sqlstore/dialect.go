@@ -25,8 +25,9 @@ const (
 	Serializable  Isolation = "serializable"
 )
 
-// The oldest supported versions. CockroachDB before 25.1 may plan the
-// uniqueness check of an insert as a full scan while a table is small.
+// The oldest supported versions. The SQL is checked with CockroachDB 25.2's parser. Do not lower
+// that minimum below 25.1: earlier versions may plan an insert's uniqueness check as a full scan
+// while a table is small.
 const (
 	CockroachMajorMin = 25
 	CockroachMinorMin = 2

@@ -33,14 +33,15 @@ type query struct {
 	tolerate func(error) bool
 }
 
-// txKind describes what a transaction does, which determines its safeguards.
+// txKind describes what a transaction does, which determines its safeguards. The two ClaimBatch
+// kinds also check the database clock for jumps, and return errLocked if a record is locked.
 type txKind uint8
 
 const (
 	readsUnconfirmed txKind = iota // may see commits that a failover could lose, so no acknowledgement may depend on it
 	reads
 	writes
-	readsClaimBatch // also checks the database clock for jumps, and reports locked keys
+	readsClaimBatch
 	writesClaimBatch
 )
 
@@ -112,6 +113,8 @@ func readRows(rows pgx.Rows, q query) error {
 func (s *Store) retry(ctx context.Context, p *pool, kind txKind, fn func(context.Context, *txn) error) error {
 	call, cancel := p.detach(ctx)
 	defer cancel()
+	// sent: some try may have reached the database, so a failed write returns storage.ErrUnknown.
+	// ambiguous: such a try is also not known to have rolled back, so it may have committed.
 	var sent, ambiguous bool
 	var previous, unreplicated error
 	for n := 0; ; n++ {

@@ -24,8 +24,8 @@ var clockFence = regexp.MustCompile(`\(extract\(epoch FROM \w+\.at\) \* 1000000\
 // were already issued: by a clock that was ahead and has been repaired, or by a store whose data
 // was copied here. Servers load the offset at startup and in txn.syncClock.
 //
-// A fixed minimum fence could not replace the offset, because an event would get the same fence
-// again after its record was deleted.
+// A fixed minimum fence would not work. Until the clock passed that minimum, every new record would
+// get it, so an event whose record was deleted would get the same fence again.
 type fenceOffset struct {
 	micros     int64
 	statements map[string]string // maps each statement that generates fences to its text with the offset added

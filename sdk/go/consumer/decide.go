@@ -63,7 +63,8 @@ func decide(e *warifu.Event, a *Attempt, lastAttempt bool) (action, Reason) {
 		return actionDeadLetter, ReasonTooOld
 	case errors.Is(a.Err, warifu.ErrInvalid):
 		// The event ID was validated earlier, so the message is at fault only if its event time is
-		// invalid. Any other invalid field would fail every message.
+		// invalid. Any other invalid field points to the configuration, and would fail every
+		// message.
 		if call, ok := errors.AsType[*warifu.Error](a.Err); e.Time.IsZero() || ok && !strings.HasSuffix(call.Field, "event_time") {
 			return actionStop, ""
 		}

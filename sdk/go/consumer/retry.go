@@ -33,7 +33,8 @@ type retries struct {
 }
 
 // handle runs attempts until the event has an outcome or the message is parked or dead-lettered. It
-// reports whether to acknowledge the message.
+// reports whether to acknowledge the message. Canceling ctx ends the retries, and canceling work
+// interrupts a running handler.
 func (j *job) handle(ctx, work context.Context) bool {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time}
 	var r retries
@@ -119,7 +120,8 @@ func (j *job) record(ctx context.Context, a *attempt, start int64, r *retries) (
 	return counts
 }
 
-// backOff waits after a handler failure. It reports whether it parked the message instead.
+// backOff waits after a handler failure. If too many messages are waiting during an outage, it may
+// park the message instead, and reports whether it did.
 func (j *job) backOff(ctx, work context.Context, cause error, counts bool, r *retries) (parked bool) {
 	j.log().WarnContext(work, "warifu: handler failed", "attempt", r.failures, "counted", counts, "error", cause)
 	overflow := j.window.yield(j)
@@ -144,7 +146,8 @@ func (j *job) poll(ctx context.Context, r *retries) {
 	r.waits++
 }
 
-// pause waits after a failed claim. It stops fetching, unless only this event's claims fail.
+// pause waits after a failed claim. At first it assumes an outage and stops fetching. If this job's
+// claims keep failing while other events are accepted, it blames this event and resumes fetching.
 func (j *job) pause(ctx context.Context, a *Attempt, r *retries) {
 	serverDelay := retryAfter(a.Err)
 	switch {

@@ -52,8 +52,8 @@ func behindEcho(w http.ResponseWriter) bool {
 
 // deferToEcho lets Echo respond after a handler that wrote nothing. An error response is not
 // stored, so the lease expires and the consumer's policy applies. If Echo writes nothing either,
-// the client gets an empty 200. A timer stores that response afterwards, because Echo has no hook
-// at that point.
+// the client gets an empty 200. Echo has no hook that reports this, so a timer checks after the
+// request has ended, and stores the empty response.
 func (x *exchange) deferToEcho() {
 	backend, ok := x.m.cfg.Backend.(completer)
 	if !ok && !x.state.released.Load() {

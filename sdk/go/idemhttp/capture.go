@@ -47,7 +47,7 @@ type capture struct {
 		lastByte  []byte
 		closed    bool
 		direct    bool // the capture is closed, and writes go straight to w
-		late      bool // a write went straight to w
+		late      bool // a write arrived after direct was set
 	}
 }
 
@@ -234,7 +234,7 @@ func (c *capture) close() capturedResponse {
 		status: c.mu.status, written: c.mu.status != 0, body: c.mu.body, tooLarge: c.mu.tooLarge,
 		size: c.mu.size, sum: c.mu.sum.Sum(nil), streaming: c.mu.streaming || c.out.dropped,
 	}
-	if c.watch.fired.Load() { // a partial body must not be replayed as if it were whole
+	if c.watch.fired.Load() { // the handler was interrupted; omit its partial body, like an oversized one
 		r.tooLarge, r.body = true, nil
 	}
 	if !r.written {

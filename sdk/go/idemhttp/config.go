@@ -56,8 +56,8 @@ type Config struct {
 	// returns an error or an empty string, the response is 403 and the error is logged.
 	Principal func(r *http.Request) (string, error)
 	// Webhook makes the middleware verify and deduplicate webhook deliveries. It replaces Principal
-	// and Key. Content is not compared unless Fingerprint is set. Only 2xx responses are stored,
-	// because the sender redelivers after any other.
+	// and Key. Content is not compared unless Fingerprint is set. Only 2xx responses are stored:
+	// the sender redelivers after any other status, and the handler should then run again.
 	Webhook *Webhook
 
 	// Key extracts the idempotency key. Default: Header("Idempotency-Key").
@@ -153,7 +153,7 @@ func (c *Config) setDefaults() {
 		c.Path = requestPath
 	}
 	if c.Fingerprint.unset() {
-		c.Fingerprint = RawContent()
+		c.Fingerprint = RawContent() // Middleware.defaultFingerprint enables the leniency for forms
 	}
 	if c.ServerErrors == DefaultServerErrors && c.Stripe {
 		c.ServerErrors = ReplayServerErrors

@@ -38,7 +38,8 @@ type Config struct {
 	Table string
 }
 
-// Outbox writes events and manages parked ones. It is safe for concurrent use.
+// Outbox writes events and manages parked ones. It is safe for concurrent use. In its methods, a
+// key is an [Event.Key]: events with the same key are published in commit order.
 type Outbox struct {
 	postgres, sqlite statements
 }

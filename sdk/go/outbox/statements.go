@@ -28,8 +28,8 @@ const (
 // Dialects lists the dialects that [DDL] accepts: "postgres", "cockroach" and "sqlite".
 var Dialects = tables.Dialects
 
-// table describes the outbox's schema. The schema files use neither outbox_now() nor parameters, so
-// they need no translation for SQLite.
+// table describes the outbox's schema. Rename can pass nowPostgres for every dialect: the schema
+// files use neither outbox_now() nor parameters, so they need no translation for SQLite.
 var table = tables.Set{
 	Name: "outbox", Files: files, Default: DefaultTable, Version: 1, Suffix: indexSuffixes[0], Schema: schema,
 	Rename: func(tableName string) *strings.Replacer { return tableRenamer(tableName, nowPostgres) },
@@ -139,6 +139,8 @@ var (
 	notInList = regexp.MustCompile(`<> ALL \((\$\d)::TEXT\[\]\)`)
 )
 
+// render adapts the text of a SQL file. It expands the macro outbox_ready(alias) to the condition in
+// queries/ready.sql.
 func (l queryLoader) render(file string) string {
 	ready := "(" + strings.TrimPrefix(table.ReadStatement("queries/ready.sql"), "SELECT ") + ")"
 	file = strings.NewReplacer("outbox_ready(o)", ready, "outbox_ready(h)", strings.ReplaceAll(ready, "o.", "h.")).Replace(file)

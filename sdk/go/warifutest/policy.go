@@ -15,8 +15,8 @@ type Policy struct {
 	Hold bool
 	// FailOpen makes claims return Unprotected during an outage.
 	FailOpen bool
-	// AcceptHoldFailOpen allows Hold together with FailOpen. The combination is
-	// otherwise rejected as contradictory.
+	// AcceptHoldFailOpen allows Hold together with FailOpen. That is otherwise rejected, because
+	// Hold exists to prevent a second run, which FailOpen permits.
 	AcceptHoldFailOpen bool
 	// AttemptsMax is the number of attempts after which an expired lease puts the event in doubt.
 	AttemptsMax uint32

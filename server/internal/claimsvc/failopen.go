@@ -22,9 +22,9 @@ type failedClaim struct {
 }
 
 // failsOpen reports whether a failed claim becomes UNPROTECTED. The error must be an outage: the
-// store is unavailable, and it did not reveal a record for the event before it failed. Package
-// apierr also classifies the errors that clients receive, so the SDKs and the server agree on what
-// an outage is.
+// store is unavailable, and it did not reveal a record for the event before it failed. That test is
+// in package apierr, which also builds the errors that tell an SDK of an outage, so the server and
+// the SDKs fail open for the same errors.
 func failsOpen(c failedClaim) bool {
 	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }

@@ -51,7 +51,8 @@ func (r *Recorder) prune(ctx context.Context) error {
 		return err
 	}
 	round.cutoffs, round.incomplete, round.tenants = cutoffs, false, []claim.TenantID{activity.Installation}
-	// The order is random, so servers that restart often still reach every tenant.
+	// Tenants come in random order, so rounds that restarts cut short do not always miss the same
+	// ones.
 	for t := range r.cfg.Directory.Table().Tenants() {
 		round.tenants = append(round.tenants, t.ID)
 	}

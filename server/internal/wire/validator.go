@@ -49,7 +49,8 @@ type Validator struct {
 	Principal *tenant.Principal
 	// Now is when the call started.
 	Now claim.Time
-	// StoreTime, if set, is a second clock for checking times that appear to be in the future.
+	// StoreTime is optional. If it is set, a request's timestamp is rejected as being in the future
+	// only if it is ahead of both Now and store time.
 	StoreTime storetime.Keeper
 	// PostGrant marks a call about an earlier grant, such as a completion. Such a call is accepted
 	// even if the tenant requires declared consumers and this one is no longer declared. Rejecting

@@ -27,8 +27,8 @@ type session struct {
 	channel *amqp.Channel
 	closing chan struct{}
 	lost    chan struct{}
-	// copies is the connection that publishes parked and dead-lettered messages. It is separate,
-	// because RabbitMQ blocks every connection that publishes while it is low on memory or disk.
+	// copies is the connection that publishes parked and dead-lettered messages. When RabbitMQ is
+	// low on memory or disk, it blocks publishing connections, which on conn would also block acks.
 	copies *connection
 	// unread counts the dead letters that existed at Connect and are not yet fetched.
 	unread int
@@ -44,7 +44,7 @@ type window struct {
 	tag        string
 	deliveries <-chan amqp.Delivery
 	unacked    atomic.Int64
-	// Locking acks blocks acknowledgements, so that a full window receives no more messages.
+	// acks is locked by renew to hold back acknowledgements, so that the window stays full.
 	acks sync.RWMutex
 }
 

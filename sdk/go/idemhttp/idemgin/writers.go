@@ -81,7 +81,7 @@ func (w *captured) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 type output struct {
 	http.ResponseWriter
 
-	discarded http.Header // if not nil, idemhttp's response is dropped
+	discarded http.Header // if not nil, idemhttp's response is dropped, and this map absorbs its headers
 	keepOpen  bool        // outer middleware may append a body
 }
 

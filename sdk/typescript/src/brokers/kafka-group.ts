@@ -97,7 +97,7 @@ export class GroupMember {
 
   async commit(offsets: readonly Commit[], name = this.options.topic): Promise<void> {
     const { group } = this.options;
-    const [id, generation] = [this.#id, this.#generation]; // a retry must not use a later generation
+    const [id, generation] = [this.#id, this.#generation]; // fixed for all retries, so Kafka rejects one after a rebalance
     const partitions = offsets.map(({ index, offset, metadata = null }) => {
       return { partitionIndex: index, committedOffset: offset, committedLeaderEpoch: -1, committedMetadata: metadata };
     });

@@ -17,7 +17,8 @@ const newerMax = 10_000;
 const releaseMaxMs = 5000;
 
 export async function openReplay(client: SQSClient, names: Names, waitSeconds: number, stop: AbortSignal): Promise<Session> {
-  // The replay's start time is SQS's clock, rounded down to a second. Wait, so that existing dead letters predate it.
+  // `describe` takes the start time from SQS's clock, rounded down to a second. Wait, so that all dead letters predate
+  // it.
   await sleep(1000, stop);
   const queue = await describe(client, names.deadLetter);
   await probeReceipts(queue).catch(failStart);
@@ -29,7 +30,7 @@ class Replay implements Session {
   readonly #newer = new Map<string | undefined, string | undefined>();
   /** The number of consecutive messages that were sent after the replay started. */
   #streak = 0;
-  #held = 0;
+  #held = 0; // messages delivered but not yet acknowledged or released
   #ended = false;
 
   constructor(

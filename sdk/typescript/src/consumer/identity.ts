@@ -15,7 +15,10 @@ import type { Settings } from "./options.js";
 export interface Identity {
   /** Empty if the message has no usable ID. */
   readonly id: string;
-  /** Absent if it could not be read. `time` is RFC 3339 text or empty: a Date would drop a Go worker's nanoseconds. */
+  /**
+   * Absent if unreadable. `time` is RFC 3339 text or empty, because a Date would drop the nanoseconds that the Go SDK
+   * writes.
+   */
   readonly content?: { readonly digests: readonly Digest[]; readonly time: string };
 }
 
@@ -29,9 +32,9 @@ export interface Identified extends Identity {
 }
 
 /**
- * A parked copy's identity header ends with this field, which repeats the copy's retry-time header. If the two times
- * match, this SDK wrote the identity header. Otherwise a producer may have written it, because older SDKs pass an
- * identity header on unchanged.
+ * A parked copy's identity header ends with this field, which repeats the copy's retry-time header. Matching times show
+ * that the identity header was written when the copy was parked. The check is needed because older SDKs park a message
+ * without replacing that header, so it may hold whatever the producer put there.
  */
 export const dueField = "&due=";
 const digestsMax = 8;

@@ -26,7 +26,10 @@ export interface Supervisor {
   readonly counting: Set<string>;
   /** Set if the handler failed and may have had an effect. */
   outcomeUnknown: boolean;
-  /** Returns the grant to run the handler with. If undefined, the handler must not run, and the caller releases the grant. */
+  /**
+   * Returns the grant to run the handler with, or undefined if crash detection forbids the run. The caller then
+   * releases it.
+   */
   admitGrant(grant: Grant, lease: AbortSignal): Promise<Grant | undefined>;
   /** Whether this run needs a crash marker: an extra claim that stays unfinished if the process dies during the run. */
   needsMarker(): boolean;

@@ -59,7 +59,7 @@ interface Entry {
   readonly completedMs: number;
   readonly expiresMs: number;
   readonly bytes: number;
-  /** The next newer entry. This linked list finds the oldest entry at once; a Map would first skip all its deleted ones. */
+  /** The next newer entry. Eviction uses this list, because finding a Map's first entry means skipping all deleted ones. */
   next: Entry | undefined;
 }
 

@@ -9,7 +9,7 @@ import { Evidence } from "../gen/warifu/v1/claim_pb.js";
 import type { Run, RunLog } from "../journal/run-log.js";
 import { windowOf } from "./completed-cache.js";
 
-/** The longest time for which a grant is assumed to be held while the consumer's policy is not loaded. */
+/** Stands in for `Policy.holdMaxMs`, the limit on a grant's total duration, until the consumer's policy is loaded. */
 const holdUnknownMs = 24 * 3_600_000;
 
 /**

@@ -29,7 +29,10 @@ const refreshMaxMs = 3_600_000;
 export interface CachedPolicy {
   /** Whether the entry was used since the last refresh. */
   used: boolean;
-  /** The latest loaded policy. If none could be loaded, this is a fallback and `failure` holds the error. */
+  /**
+   * The latest loaded policy. Without one, this is a fallback whose `version` is "", and `failure` holds any load
+   * error.
+   */
   policy: Policy;
   failure: Failure | undefined;
   /** Resolves when the first load has succeeded or failed. `attempted` is then true. */

@@ -22,7 +22,7 @@ import type { CapturedResponse } from "./stored-response.js";
 /** The largest status that a Response can have. */
 export const webStatusMax = 599;
 
-/** The runtime has normalized `request.url`, so the target may differ from the one that the client sent. */
+/** Wraps a Request. The runtime normalizes its URL, so `target` may differ from the URL that the client sent. */
 export function webView(request: Request): RequestView {
   return {
     method: request.method,
@@ -199,7 +199,10 @@ class WebCapture {
     return new Response(body, { ...this.#statusLine(), headers: toFetch(headers) });
   }
 
-  /** Keeps reading the handler's stream for a limited time, so that it can be replayed to the client's retry. */
+  /**
+   * After the client is gone, lets the handler stream for a limited time, so that its response can be stored for a
+   * retry.
+   */
   #continueWithoutClient(): void {
     this.out = undefined;
     this.#onPull();

@@ -32,7 +32,7 @@ export interface RunCall {
   readonly signal: AbortSignal | undefined;
 }
 
-/** A failed COMMIT, the only failure whose outcome can be unknown. */
+/** A COMMIT that was not confirmed. Unlike after other failures, the transaction may have been committed. */
 class CommitError extends Error {
   constructor(readonly reason: unknown) {
     super("inbox: commit failed", { cause: reason });
@@ -231,7 +231,7 @@ class Connection {
         this.abandoned = error instanceof DeadlineError; // the handler left a statement running
       }
     }
-    // Cancel a statement that is still running, but never a COMMIT, which would stop waiting for the standby.
+    // Cancel a statement that is still running, except a COMMIT: once cancelled, it would succeed without the standby.
     if (this.abandoned && this.state === "open") await cancelStatement(this.client).catch(ignore);
     this.client.release(!clean);
     this.client.off?.("error", ignore);

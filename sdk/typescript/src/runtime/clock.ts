@@ -30,7 +30,7 @@ export function clockOf(monotonic: () => number, wall: () => number): () => numb
     }
     lastMonotonic = now;
     const ahead = wall() - now - offset;
-    // Compare with the smallest difference, so that a short sleep is detected even after the wall clock was set back.
+    // Setting the wall clock back lowers `ahead`. Lower the baseline with it, or the drop would hide the next sleep.
     aheadMin = Math.min(aheadMin, ahead);
     if (ahead - aheadMin > aheadMaxMs) offset += ahead - aheadMin;
     return now + offset;

@@ -58,7 +58,7 @@ export interface Entry {
   readonly grantedAt: Micros;
   /** The first instant at which the lease is expired. */
   readonly leaseUntil: Micros;
-  /** The limit for lease extensions. */
+  /** The latest time to which the lease can be extended. It is unrelated to the HOLD policy. */
   readonly holdUntil: Micros;
   /** The first instant at which the record is expired. */
   readonly expiresAt: Micros;
