@@ -62,9 +62,9 @@ type Config struct {
 	Registry *prometheus.Registry
 	// Version is reported in warifu_build_info. The default is "unknown".
 	Version string
-	// InFlightMax limits concurrent calls, and caps the adaptive limit on calls that use the store.
-	// A fifth of both limits is reserved for completions, extensions and releases. The default is
-	// InFlightDefault.
+	// InFlightMax limits concurrent calls. Calls that use the store have a second limit, which
+	// adapts to the load and never exceeds this one. A fifth of each limit is reserved for
+	// completions, extensions and releases. The default is InFlightDefault.
 	InFlightMax int
 	// CallTimeout limits the duration of a call. CallTimeoutDefault is the default and the maximum,
 	// because NewHTTPServer's timeouts are derived from it.

@@ -78,7 +78,8 @@ func (b builder) setKnee(r *report.Report) {
 			missed = s
 		}
 	}
-	// One stage may fail because of a brief stall, so it adds a caveat but does not limit the plan.
+	// A stage outside the ramp may have fallen behind only because of a brief stall. Report it as a
+	// caveat, instead of treating its rate as the server's limit.
 	if missed != nil {
 		b.Doubts = append(b.Doubts, fmt.Sprintf("the server did not keep up with %s/s in stage %q, so the knee may be below that rate",
 			report.Number(missed.Offered()), missed.Name))

@@ -26,8 +26,8 @@ const (
 	findingUpdateInterval = 30 * time.Second
 	// findingTriesMax limits attempts at a write that conflicts with other writers.
 	findingTriesMax = 3
-	// findingBackoff suspends finding writes after a registry outage, so that their timeouts do not
-	// delay the marking of claims.
+	// findingBackoff is how long finding writes pause after one finds the registry unavailable.
+	// Further timeouts would delay the monitor's main job, which is to mark claims as in doubt.
 	findingBackoff    = 5 * time.Second
 	cachedFindingsMax = 10_000
 	findingPagesMax   = 100
@@ -174,7 +174,7 @@ func (w *findingWriter) upsert(ctx context.Context, key findingKey, cf *cachedFi
 		if err != nil {
 			return err
 		}
-		if found == nil && known == 0 { // the tenant no longer exists
+		if found == nil && known == 0 { // an insert conflicted although no such finding exists, so the tenant was deleted
 			delete(w.entries, key)
 			return nil
 		}

@@ -18,9 +18,10 @@ type roundKind int
 const (
 	// incremental runs on every scan and covers the time since the previous round began.
 	incremental roundKind = iota
-	// lookback rereads the last few minutes. It finds leases that an earlier round skipped because
-	// their grace period (CapGrace) had not passed, and records written late or while the clock
-	// stepped back.
+	// lookback rereads the last few minutes. The claim of an event's last allowed attempt is not
+	// marked until CapGrace after its lease expires, and by then the incremental rounds have moved
+	// past it. lookback finds such claims, and records written late or while the clock stepped
+	// back.
 	lookback
 	// full covers all time, including periods without a monitor. It runs rarely, because it must
 	// skip the tombstone that each finished lease leaves in a database's index.
@@ -41,7 +42,8 @@ var schedules = [roundKinds]struct {
 
 // round is the progress of one kind of round. Times are store time.
 type round struct {
-	// Mark is when the last finished round began. That round covered expiries up to Mark.
+	// Mark is a watermark: the last finished round began at this time, and covered expiries up to
+	// it.
 	Mark claim.Time `json:"mark_us,omitempty"`
 	// Began and Cursor describe the current round. Cursor is nil between rounds.
 	Began  claim.Time `json:"began_us,omitempty"`

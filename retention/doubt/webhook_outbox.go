@@ -40,7 +40,7 @@ var errOutboxFull = errors.New("the webhook outbox is full")
 type outbox struct {
 	slots [slotsMax]slot
 	// needsRecovery is set while the stored slots may differ from those in memory, or may list
-	// claims that are not marked yet.
+	// claims that are not yet marked as in doubt.
 	needsRecovery bool
 }
 
@@ -129,7 +129,8 @@ func (sm *shardMonitor) writeSlot(ctx context.Context, s *slot, state registry.J
 	return err
 }
 
-// dispatch queues messages for the marked claims. It does nothing if s is nil.
+// dispatch stores the claims that were marked as in doubt in slot s, and queues their messages. It
+// does nothing if the claims have no slot (s is nil).
 func (sm *shardMonitor) dispatch(s *slot, written []claim.Record) {
 	if s == nil {
 		return

@@ -72,7 +72,8 @@ func newClaimSettings(opts []ClaimOption) claimSettings {
 	return s
 }
 
-// applyClaimOptions is a separate function so that a claim without options does not allocate.
+// applyClaimOptions is a separate function because its settings escape to the heap. A claim without
+// options skips that allocation.
 func applyClaimOptions(opts []ClaimOption) claimSettings {
 	var s claimSettings
 	for _, o := range opts {

@@ -66,7 +66,7 @@ func (a *Admin) resolveCaller(ctx context.Context, name string) (*caller, error)
 	case own != nil && own.Version == 0:
 		return nil, errConfigured
 	case own == nil && name == "" && !call.Principal.Scopes.Has(tenant.ScopeAdminPlatform):
-		return nil, errTenantRequired // this key may administer tenants only
+		return nil, errTenantRequired // the key may act for any named tenant, but not for the platform
 	case own != nil && (name == "" || name == own.Name):
 		actor.tenant = snap.tenants[own.ID]
 	case own == nil && name == "":

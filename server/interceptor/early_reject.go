@@ -48,8 +48,8 @@ type GateConfig struct {
 
 // Gate rejects calls over a tenant's rate limit from their headers alone, without decoding, tracing
 // or logging them. It checks only tenants that the Quota interceptor rate limited in the last
-// second, and returns the same error. About once a second, a limited tenant's call therefore still
-// reaches that interceptor and is logged.
+// second, and returns the same error. When that second ends, the tenant's next call reaches the
+// interceptor again, so about one rejection a second is logged.
 //
 // The rejection is delayed by HoldMax, and is sent even if the tenant is back under its limit by
 // then. Otherwise all delayed calls would be decoded, although the limit might admit only one.

@@ -17,7 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// StepDefault is the default interval between samples (a step). A Series then covers one hour.
+// StepDefault is the default length of a step, the interval between two samples. With this length,
+// a Series covers one hour.
 const StepDefault = 30 * time.Second
 
 // Config configures a Meter, which collects the statistics. Only Logger and Step are optional.
@@ -134,8 +135,7 @@ func (m *Meter) Server() (s Series, p50, p99 [Steps]float64, latest []Figure) {
 	return s, p50, p99, sm.mu.figures
 }
 
-// series copies the counts of the retained steps. The caller holds mu, so that all parts of its
-// response cover the same steps.
+// series copies t's counts for the retained steps. The caller must hold sm.mu.
 func (sm *sampler) series(t *counters) Series {
 	s := Series{Until: sm.mu.until, Step: sm.Step}
 	for i, c := range t.ring.series() {

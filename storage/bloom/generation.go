@@ -88,7 +88,8 @@ func (g *generation) isFull() bool { return g.keys.Load() >= g.capacity }
 
 // add adds k and reports whether it was new. To bound the false-positive rate, it ignores keys
 // beyond the tenant's limit or 9/8 of the capacity. The extra eighth is for keys that arrive while
-// a full generation is being replaced.
+// a full generation is being replaced. Ignoring a key is safe, because the store itself still
+// detects its duplicates.
 func (g *generation) add(k claim.Key) bool {
 	tenant := g.tenant(k.Tenant)
 	if tenant.Load() >= g.tenantMax || g.keys.Load() > g.capacity+g.capacity/8 {

@@ -117,7 +117,7 @@ func (t *Transition) extend(cur *Record, now, dated Time) (Record, bool, Reply) 
 		return Record{}, false, t.stale(cur, now)
 	}
 	next := *cur
-	if dated > now { // the limit on lease extensions may have been set before the clock jumped
+	if dated > now { // HoldUntil caps extensions and may predate the clock jump, so recompute it
 		next.HoldUntil = max(cur.HoldUntil, dated.Add(cur.Policy.HoldMax))
 	}
 	next.LeaseUntil = max(cur.LeaseUntil, min(dated.Add(t.Lease), next.HoldUntil))

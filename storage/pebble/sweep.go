@@ -263,8 +263,8 @@ func (s *Store) sweepDelete(ctx context.Context, cand candidates, out *storage.S
 		b.discard()
 		return nil, nil
 	}
-	// This cannot delete an entry that a later flush adds: all unflushed records expire after the
-	// consumed buckets.
+	// The range cannot cover an index entry that a later flush adds. Sweep has already flushed the
+	// due records, so all unflushed records expire after the consumed buckets.
 	if cand.consumedTo != nil {
 		b.deleteRange(cand.consumedFrom, cand.consumedTo)
 	}

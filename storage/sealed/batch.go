@@ -12,8 +12,8 @@ import (
 // batchMethod adapts a store method with item type I to runBatch.
 type batchMethod[I any] struct {
 	key func(*I) *claim.Key
-	// completion returns the completion that the item may write, or nil. The binding identifies its
-	// writer, and is authenticated with the encrypted result.
+	// completion returns the completion that the item may write, or nil. It also returns a binding,
+	// which identifies the completion's writer and is authenticated with the encrypted result.
 	completion func(*I) (*claim.Completion, binding)
 	// withCompletion returns a copy of the item with another completion. It must not modify the
 	// caller's data.

@@ -9,7 +9,7 @@ import (
 )
 
 // An encrypted ("sealed") completion carries its encryption header, including a nonce, in its
-// ContentType. "Digest" here means Completion.Sum, the hash by which a resent completion is
+// ContentType. Its body and its Sum are encrypted. Sum is the hash by which a resent completion is
 // recognized.
 
 // decryptFound replaces f's completion with its plaintext. If the store call that returned f wrote
@@ -20,8 +20,9 @@ func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, store
 	if f.Err != nil || rec.Completion == nil {
 		return
 	}
-	// Count a result that this call dropped for lack of an encryption key. InsertOrGet never sets
-	// f.Applied, so its own insert is recognized by the timestamp.
+	// Count a result that this call stored without its body, for lack of an encryption key. This
+	// call wrote the record if f.Applied is set. InsertOrGet never sets that flag, so also count a
+	// record that was completed at exactly the call's time, f.Now.
 	if stored != nil && storedWithoutKey(stored) && storedWithoutKey(rec.Completion) && (f.Applied || rec.EndedAt == f.Now) {
 		s.count.unkept.Add(1)
 	}
@@ -63,7 +64,7 @@ func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.
 		s.count.unavailable.Add(1)
 		s.omissions.report(ctx, causeUnavailable, &rec.Key, err)
 	}
-	if c != nil { // only the body is corrupt; decrypting the digest verified the other fields
+	if c != nil { // only the body is corrupt; decrypting Sum authenticated the other fields
 		return c.Without(claim.Unreadable)
 	}
 	return omitBody(stored, claim.Unreadable, given)
@@ -92,9 +93,9 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 	return c, err
 }
 
-// omitBody returns a stand-in for a completion whose body and digest cannot be decrypted. If the
-// caller sent a completion, its digest is copied to the stand-in, so that a resend counts as the
-// same result instead of a conflict.
+// omitBody returns a stand-in for a completion whose body and Sum cannot be decrypted. If the
+// caller sent a completion, its Sum is copied to the stand-in, so that a resend counts as the same
+// result instead of a conflict.
 func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
 	c.ContentType, c.Sum, c.Body = originalContentType(c.ContentType), [32]byte{}, nil
@@ -108,7 +109,7 @@ func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Comp
 }
 
 // withoutKey returns what to store when no encryption key is available: the completion without its
-// body. It drops the digest too, because a short body could be guessed from it.
+// body. It drops Sum too, because a short body could be guessed from its hash.
 func withoutKey(c *claim.Completion) *claim.Completion {
 	stored := c.Without(claim.Unreadable)
 	stored.ContentType, stored.Sum = escape(c.ContentType), [32]byte{}

@@ -16,9 +16,9 @@ type suspicion uint8
 const (
 	unsuspected   suspicion = iota
 	crashedOnce             // the message is claimed as usual, and then its handler runs in isolation
-	crashedAgain            // the claim waits for isolation too, so that this event holds no lease if another one crashes
-	crashedOften            // it is parked
-	crashedParked           // it also crashed after parking, and is dead-lettered
+	crashedAgain            // isolation starts before the claim, so that another handler's crash cannot expire this event's lease
+	crashedOften            // the message is parked
+	crashedParked           // the message also crashed a worker after parking, and is dead-lettered
 )
 
 const (
@@ -127,7 +127,7 @@ func (a *attempt) confirmCrash() {
 	a.admit()
 }
 
-// admitCount reports whether an inbox handler may run.
+// admitCount reports whether an inbox handler may run, given the event's unfinished attempts.
 func (a *attempt) admitCount(unfinished int) bool {
 	a.job.suspicion = suspectCount(unfinished, a.job.quarantined(), a.alone)
 	a.job.compareWithDuplicates(false)
@@ -136,7 +136,7 @@ func (a *attempt) admitCount(unfinished int) bool {
 
 func (a *attempt) admit() bool {
 	if a.job.DeadLetters && a.job.suspicion == crashedOften {
-		a.job.suspicion = crashedParked // a dead-letter replay must not park it, because the regular workers would run it and crash
+		a.job.suspicion = crashedParked // a dead-letter replay must not park the message, because the regular workers would run it and crash
 	}
 	s := a.job.suspicion
 	a.declined = s > crashedAgain || s == crashedAgain && !a.alone

@@ -14,9 +14,10 @@ import (
 // the consumer publishes a copy. The copy gets a new offset and timestamp, which would change an
 // identity derived from them, so HeaderIdentity carries the original identity.
 
-// dueField starts the last field of a parked copy's HeaderIdentity. This SDK sets the field to the
-// value of HeaderRetryAt, to show that it wrote HeaderIdentity. If the two values differ, the
-// header may come from a producer, because earlier SDK versions did not overwrite it when parking.
+// dueField starts the last field of a parked copy's HeaderIdentity, which shows who wrote that
+// header. Earlier SDK versions did not overwrite a producer's HeaderIdentity when parking. This
+// version does, and repeats the copy's HeaderRetryAt in this field. If the two values differ, the
+// header may therefore come from a producer.
 const dueField = "&due="
 
 var errIdentityLost = errors.New("the copy does not have its original event ID, so the handler did not run; " +
@@ -49,9 +50,10 @@ func (j *job) identify() (Reason, error) {
 	return j.readIdentity()
 }
 
-// identifyDeadLetter computes the identity with Config.ID, Digests and Time, which may have been
-// fixed since the message failed. HeaderIdentity is only a fallback. A message that the broker
-// itself dead-lettered has only the producer's headers.
+// identifyDeadLetter recomputes the identity with Config.ID, Digests and Time, which the user may
+// have corrected since the message failed. It falls back to HeaderIdentity if that fails or depends
+// on broker-assigned values. The header can be missing: a message that the broker itself
+// dead-lettered has only the producer's headers.
 func (j *job) identifyDeadLetter() (Reason, error) {
 	reason, err := j.readIdentity()
 	if err == nil && j.portable() {

@@ -54,7 +54,7 @@ func (s *sender) do(send func()) bool {
 	if s.dropped {
 		return false
 	}
-	if left := time.Until(s.deadline); left > 0 { // leave the handler time to finish
+	if left := time.Until(s.deadline); left > 0 { // on the first write, reserve half of the remaining time for the handler
 		s.budget, s.deadline = min(s.budget, left/2), time.Time{}
 	}
 	start, done := time.Now(), make(chan any, 1)
@@ -72,7 +72,7 @@ func (s *sender) do(send func()) bool {
 		s.dropped = true
 		close(s.onDrop)
 		failWrites(s.w)
-		if _, shared := s.w.(ginWriter); shared { // the handler can use Gin's writer directly, which would race with the write
+		if _, shared := s.w.(ginWriter); shared { // wait, because the handler can use Gin's writer directly and would race with the abandoned write
 			s.writing.Wait()
 		}
 	}

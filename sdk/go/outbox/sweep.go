@@ -22,8 +22,8 @@ const (
 // relay sweeps automatically, so call Sweep only if no relay is running.
 //
 // The keep duration must be at least a minute, and longer than any transaction that writes events.
-// Once a key's row is deleted, the key's next [Message.Position] comes from the clock, so a
-// transaction that began long ago could write a position below those already used.
+// A key's row holds its last [Message.Position]. Without the row, positions restart from the
+// writing transaction's timestamp, which in an older transaction could be below those already used.
 func (o *Outbox) Sweep(ctx context.Context, db sqltx.Tx, keep time.Duration, limit int) (int64, error) {
 	if keep < retentionMin || limit < 1 {
 		return 0, fmt.Errorf("outbox: sweep: keep (%v) must be at least %v, and limit (%d) must be at least 1", keep, retentionMin, limit)

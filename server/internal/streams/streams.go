@@ -83,7 +83,8 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.remove(c)
-	// The client sends nothing until it has the response, so nothing is buffered.
+	// Hijack's read buffer can be discarded: the client sends nothing more until it has the
+	// response.
 	socket, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		http.Error(w, "this connection cannot be upgraded", http.StatusBadRequest)

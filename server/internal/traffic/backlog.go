@@ -34,8 +34,8 @@ type pending struct {
 	tenant claim.TenantID
 	open   map[minute]Rollup
 	latest minute // the key most recently added to the map above
-	// sealed holds the counts being flushed. A failed write may have stored them, so they must not
-	// change until a retry succeeds.
+	// sealed holds the counts being flushed, while new counts go to the open map. A failed write
+	// may have stored the sealed counts, so they must not change until a retry succeeds.
 	sealed map[minute]Rollup
 	flush  int64
 }

@@ -32,7 +32,9 @@ func (s Step) concurrentIndex() string {
 	return ""
 }
 
-// buildIndex returns nil once the index is valid.
+// buildIndex runs the create statement, and returns nil once the index is valid. An interrupted
+// build leaves an invalid index, which IF NOT EXISTS skips. The repairIndex query returns the
+// statements that repair such an index.
 func (m *Migrator) buildIndex(ctx context.Context, index, create string) error {
 	m.cfg.Logger.InfoContext(ctx, "building an index; writes continue", slog.String("index", index))
 	return retry(ctx, "build the index", func() error {

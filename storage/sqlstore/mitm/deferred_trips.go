@@ -11,9 +11,9 @@ import (
 )
 
 // A trip is one round trip from a SQL client through the proxy to the database. This file
-// implements the faults that delay or repeat a trip. Late executes it after the client has given
-// up. Twice repeats it at once. TwiceLate repeats it when the test calls Redeliver. Hold blocks it
-// until the test calls Release.
+// implements the four faults that delay or repeat a trip. Late executes the trip after the client
+// has given up. Twice repeats it at once. TwiceLate repeats it when the test calls Proxy.Redeliver.
+// Hold blocks it until the test calls Proxy.Release.
 
 // duplicatesMax bounds the trips that wait for Redeliver.
 const duplicatesMax = 10_000

@@ -38,9 +38,9 @@ const (
 	portMax = 32000
 )
 
-// The default collation is ICU's en-US, where "a" sorts before "B". This exposes a schema that
-// relies on byte order without declaring it. System locales do not work: C.UTF-8 sorts by bytes,
-// and en_US is often not installed.
+// Test databases use ICU's en-US collation, where "a" sorts before "B". This exposes a schema that
+// relies on byte order without declaring it. The system locale cannot provide that order: C.UTF-8
+// sorts by bytes, and en_US is often not installed.
 const (
 	systemLocale = "C.UTF-8"
 	icuLocale    = "en-US"

@@ -87,8 +87,10 @@ func (j *Journal) open() (err error) {
 	return nil
 }
 
-// checkBatch validates a batch of records while the log opens. In place of the time of the batch's
-// oldest record it returns filelog.Never, because the batch's runs may already be reconciled.
+// checkBatch is the filelog.Config.Oldest callback. While the log opens, it calls this to validate
+// each batch and to get the time of the batch's oldest record for its statistics. checkBatch
+// reports no time (filelog.Never), because the batch's runs may already be reconciled.
+// Journal.Stats finds the oldest run from the items instead.
 func checkBatch(body []byte, count int) (int64, error) {
 	var s items
 	return filelog.Never, s.replay(body, count, 1)

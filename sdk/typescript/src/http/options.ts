@@ -58,7 +58,7 @@ export interface IdempotencyOptions<R> {
    * such a request, and `requestBytesMax` does not apply to it.
    */
   readonly optional?: boolean;
-  /** The upper-case methods that need a key. Others pass through. Default: POST and PATCH, or only POST in Stripe mode. */
+  /** The upper-case methods that need a key. Others pass through. Default: POST and PATCH, or only POST with `stripe`. */
   readonly methods?: readonly string[];
   /**
    * Returns the path that a key is scoped to. The default is the path in the request line,
@@ -100,7 +100,10 @@ export interface IdempotencyOptions<R> {
    * stored without its body. Default: 150 s.
    */
   readonly slowClientTimeoutMs?: number;
-  /** What happens to the key when the handler responds with 5xx. Default: LEAVE, or REPLAY in Stripe mode. */
+  /**
+   * What happens to the key when the handler responds with 5xx. Default: LEAVE (let the lease expire), or REPLAY if
+   * `stripe` is set.
+   */
   readonly serverErrors?: ServerErrors;
   /** Statuses (300-599) that are stored and replayed. They override the default and `serverErrors`. */
   readonly finalStatuses?: readonly number[];

@@ -50,8 +50,8 @@ export function completionOf(
   if (expires !== undefined) metadata[metaExpires] = `${expires.toISOString().slice(0, 19)}Z`;
   let body = response.body;
   if (response.tooLarge !== undefined) {
-    // This placeholder exceeds every result size limit, so the SDK omits it as TOO_LARGE and sends only its hash. The
-    // real body's hash is in the metadata, so different responses stay distinguishable.
+    // To have the result marked as TOO_LARGE, pass a placeholder that exceeds every size limit. The SDK sends only its
+    // hash, which is always the same, so the real body's hash goes in the metadata to tell responses apart.
     body = new Uint8Array(responseBytesMax + 1);
     metadata[metaLength] = String(response.tooLarge.size);
     metadata[metaSum] = response.tooLarge.sha256;

@@ -26,8 +26,8 @@ SELECT digests, outcome::TEXT AS outcome, omitted::TEXT AS omitted, content_type
 FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
 
 /**
- * Locks an existing record. A row lock writes WAL, so the commit then waits until the synchronous standby has the
- * record. This lock mode conflicts only with deletion.
+ * Locks a duplicate's existing record, which the synchronous standby may not have yet. A row lock writes WAL, so the
+ * commit then waits until the standby has caught up. This lock mode conflicts only with deletion.
  */
 export const lock = `\
 SELECT 1 FROM warifu_inbox WHERE key_hash = $1::BYTEA FOR KEY SHARE`;
@@ -38,7 +38,7 @@ UPDATE warifu_inbox SET
   outcome = $2::INT2, omitted = $3::INT2, content_type = $4::TEXT, metadata = $5::TEXT, body = $6::BYTEA
 WHERE key_hash = $1::BYTEA AND outcome = 0`;
 
-/** Removes the new record of an event that is too old, and leaves the caller's transaction usable. */
+/** Undoes `insert` for an event that is too old to deduplicate, and leaves the caller's transaction usable. */
 export const forget = `\
 DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA AND outcome = 0`;
 

@@ -10,8 +10,9 @@ import { codeTimeout } from "../transport/errors.js";
 const idleTokens = 10;
 const tokensPerSuccess = 0.1;
 /**
- * Tokens above `idleTokens` decay with this time constant. Under steady traffic, the bucket holds one token per ten
- * calls in the last `decayMs`. A busy client can then retry a large batch, but adds little load during a long outage.
+ * A bucket starts with `idleTokens`, and tokens above that decay with this time constant. Under steady traffic, the
+ * surplus is one token per ten successful calls in the last `decayMs`. A busy client can then retry a large batch, but
+ * adds little load during a long outage.
  */
 const decayMs = 10_000;
 /**

@@ -17,7 +17,7 @@ import { leaseClock } from "../runtime/clock.js";
 const failuresMin = 2;
 /** The shortest streak that opens the breaker. A quick failover that drops all connections at once stays below it. */
 const streakMinMs = 1000;
-/** A streak ends when the share of its round trips that got a response exceeds 1 divided by this value. */
+/** A failure streak ends once more than one in this many of its round trips got a response. */
 const responseOneIn = 10;
 /** A longer gap between failures starts a new streak. */
 const streakGapMaxMs = 10_000;
