@@ -115,7 +115,8 @@ func (f *fixture) sampleIdleServers(ctx context.Context, servers []*idleServer) 
 			return err
 		}
 	}
-	// PostgreSQL publishes a backend's statistics up to 10 s late.
+	// Wait (15 s by default) for the startup reads to show in PostgreSQL's statistics, which lag by
+	// up to 10 s.
 	if err := backoff.Sleep(ctx, f.opts.idle/8); err != nil {
 		return err
 	}

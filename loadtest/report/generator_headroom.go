@@ -27,12 +27,12 @@ type Headroom struct {
 
 // Thresholds for the verdicts. coresSuspect and coresBound are fractions of the cores that the
 // generator may use (GOMAXPROCS × processes). Above 80%, the garbage collector and the scheduler
-// delay arrivals.
+// make it send claims late.
 const (
 	coresSuspect = 0.6
 	coresBound   = 0.8
-	// idleSuspect and idleBound are fractions of the generator's maximum rate (see
-	// Generator.IdleRate).
+	// idleSuspect and idleBound are fractions of the generator's maximum rate. That rate is called
+	// idle because it is measured without sending anything (see Generator.IdleRate).
 	idleSuspect = 0.5
 	idleBound   = 0.8
 	// machineSuspect is the CPU utilization above which results are suspect, if the generator and

@@ -13,9 +13,10 @@ import (
 )
 
 // The monitor finds claims whose leases have expired, and marks them as in doubt if their policy
-// requires it. Each shard is monitored by the one server that holds the shard's registry lease. One
-// search through a shard is a round. Frequent rounds cover recent expiries, and a daily full round
-// covers all time.
+// requires it. The store's records are divided into shards. Each is monitored by the server that
+// holds its shard lease, a lock in the registry that is unrelated to claims' leases. One search
+// through a shard is a round. Frequent rounds cover recent expiries, and a daily full round covers
+// all time.
 
 // acquireInterval is how often a server checks for unowned shards.
 const acquireInterval = leasejob.ShardRenewInterval
@@ -38,7 +39,7 @@ type shardMonitor struct {
 	fullAt    time.Time
 }
 
-// scan checks this server's shards for expired leases, and periodically acquires unowned shards.
+// scan checks this server's shards for expired claim leases, and periodically acquires more shards.
 func (m *Monitor) scan(ctx context.Context) error {
 	now := m.cfg.Clock()
 	var errs []error
@@ -126,7 +127,7 @@ func (m *Monitor) acquireShard(ctx context.Context, shard int, now claim.Time) e
 	return nil
 }
 
-// renewLease renews the lease and saves the progress.
+// renewLease renews the shard lease and saves the progress of the rounds.
 func (sm *shardMonitor) renewLease(ctx context.Context) error {
 	state, err := sm.lease.Acquire(ctx)
 	if err != nil {

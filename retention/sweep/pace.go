@@ -59,8 +59,8 @@ func (l *load) backlog() float64 {
 }
 
 // rate returns how many candidates to examine per second. Normally that is the expiry rate plus a
-// part of the backlog. A busy server sweeps only at backlog / l.window. Its backlog therefore grows
-// until that rate equals the expiry rate.
+// part of the backlog. A busy server sweeps only at backlog / l.window. It falls behind at first,
+// but the growing backlog raises that rate until it equals the expiry rate.
 func (l *load) rate() float64 {
 	if l.busy {
 		return max(min(l.backlog()/l.window.Seconds(), l.expiring+clearingMax), rateMin)

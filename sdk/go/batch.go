@@ -109,6 +109,7 @@ func (b *batcher[I, R]) submit(ctx context.Context, c *call[I, R]) *Error {
 			return err
 		}
 	}
+	// An inline send cannot be canceled, so it needs a ctx that outlasts the request's timeout.
 	if b.client.gate.singleCaller() && uninterrupted(ctx, b.client.timeout) && b.sendInline(c) {
 		return c.err
 	}
@@ -183,7 +184,7 @@ func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
 // worthSending reports whether enough calls are queued to start another request: as many as are in
 // flight, or a full batch. Without this rule, two senders would split the calls into ever smaller
 // batches, each of which costs the server a commit. When it returns false, it schedules expireHold
-// to limit the wait. The caller holds mu.
+// to limit the wait. An empty queue needs no timer, so it gives true. The caller holds mu.
 func (b *batcher[I, R]) worthSending() bool {
 	if len(b.mu.queue) == 0 || len(b.mu.queue) >= min(b.mu.sent, b.itemsMax) || b.mu.overdue {
 		return true

@@ -56,7 +56,7 @@ type Client struct {
 	// State for failing open.
 	completed   *completedCache
 	leases      *leases.Table
-	denied      *leases.Table // events that the server recently declined to grant
+	denied      *leases.Table // events that must not fail open, because the server recently declined to grant them
 	unprotected *unprotectedRuns
 	reconciler  *reconciler
 	onResponse  func() // lets the transport notify the reconciler that the server is reachable

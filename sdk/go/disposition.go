@@ -33,9 +33,9 @@ func (k ActionKind) String() string { return enumName(actionNames[:], int(k)) }
 // Action tells a consumer what to do with the message that delivered an event.
 type Action struct {
 	Kind ActionKind
-	// Delay is the redelivery delay for ActionNack and ActionPark. It is the delay the
-	// server requested, or the minimum below if that is longer, plus up to 50% jitter.
-	// It never exceeds NackDelayMax.
+	// Delay is the redelivery delay for ActionNack and ActionPark. It is the delay that the server
+	// requested, but at least NackDelayMin, NackDelayMend or ParkDelay, depending on the cause. Up
+	// to 50% jitter is added. It never exceeds NackDelayMax.
 	Delay time.Duration
 }
 

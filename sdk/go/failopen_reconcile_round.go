@@ -100,7 +100,7 @@ func countFitting(entries []runjournal.Entry) int {
 }
 
 // reconcile sends runs and returns the indexes of the settled ones. If the server rejects a run's
-// result, the run is resent without it, because recording the run matters more.
+// completion, the run is resent with only its outcome, so that the event is still recorded as done.
 func (r *reconciler) reconcile(ctx context.Context, entries []runjournal.Entry) (settled []int, err *Error) {
 	results, err := r.send(ctx, entries)
 	if err != nil {
@@ -118,8 +118,8 @@ func (r *reconciler) reconcile(ctx context.Context, entries []runjournal.Entry) 
 	return append(settled, r.resendStripped(ctx, resend, indexes)...), nil
 }
 
-// resendStripped sends runs whose results were removed. indexes holds their positions in the
-// original batch. It returns the positions of the runs that were settled.
+// resendStripped sends the copies that stripRejectedResult made. indexes holds their positions in
+// the original batch. It returns the positions of the runs that were settled.
 func (r *reconciler) resendStripped(ctx context.Context, resend []runjournal.Entry, indexes []int) (settled []int) {
 	if len(resend) == 0 {
 		return nil
@@ -200,7 +200,7 @@ func (r *reconciler) stripRejectedResult(e *runjournal.Entry, result *warifuv1.R
 	return &clone
 }
 
-// recordResult handles the server's result for one run. It returns false if the run must be resent.
+// recordResult handles the server's reply for one run. It returns false if the run must be resent.
 func (r *reconciler) recordResult(e *runjournal.Entry, result *warifuv1.ReconcileResult) bool {
 	reconciled := Reconciled{Consumer: e.Consumer, EventID: e.EventID, AttemptID: e.AttemptID, Ran: e.Ran, At: e.At}
 	if item := result.GetError(); item != nil {

@@ -25,7 +25,8 @@ var failurePolicyNames = [...]string{"AS_DECLARED", "FAIL_CLOSED", "FAIL_OPEN"}
 // String returns the policy's API name, such as "FAIL_OPEN".
 func (p FailurePolicy) String() string { return enumName(failurePolicyNames[:], int(p)) }
 
-// effectivePolicy returns the stricter of two policies. AsDeclared means unset or unknown.
+// effectivePolicy returns the stricter of two policies. It ignores AsDeclared, which means unset or
+// unknown, and fails closed if both are AsDeclared.
 func effectivePolicy(client, consumer FailurePolicy) FailurePolicy {
 	switch {
 	case client == FailClosed || consumer == FailClosed:
@@ -59,8 +60,8 @@ type Policy struct {
 	// Window is how long the event source may redeliver an event. Retention is how
 	// long the server keeps records.
 	Window, Retention time.Duration
-	// AttemptsMax is the number of attempts after which an event is in doubt. Zero
-	// means no limit.
+	// AttemptsMax caps takeovers. Once an event has had this many attempts, an expired lease leaves
+	// it in doubt. Zero means no limit.
 	AttemptsMax uint32
 	// ResultBytesMax is the size limit for a stored body.
 	ResultBytesMax int

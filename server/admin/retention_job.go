@@ -21,8 +21,8 @@ import (
 
 const (
 	retainKind = "consumer.apply_retention"
-	// retainDelay postpones a new job until all servers use the new policy (5 s), so that the job
-	// also finds the last records granted under the old one.
+	// retainDelay postpones a new job. Servers take up to 5 s to load the new policy, and the job
+	// must also find the records that they create under the old one in that time.
 	retainDelay        = 10 * time.Second
 	retainPollInterval = 5 * time.Second
 	retainTurn         = 30 * time.Second
@@ -34,9 +34,9 @@ const (
 	retainPause, retainPauseBusy = 20 * time.Millisecond, 500 * time.Millisecond
 )
 
-// retainParams is the stored state of a job that applies a policy to existing records. The job
-// fails if the consumer's Window or Retention changes. Otherwise it could expire records that the
-// TOO_OLD check assumes are still stored.
+// retainParams is the stored state of a retention job. The job fails if the consumer's Window or
+// Retention changes again. If it went on to apply an outdated, shorter retention, records would
+// expire early and their events could be granted as new.
 type retainParams struct {
 	Consumer  string        `json:"consumer"`
 	Window    time.Duration `json:"window_ns"`

@@ -92,8 +92,8 @@ func (a *Admin) nextFreeTenantID(ctx context.Context, first claim.TenantID) (cla
 		fmt.Sprintf("tenant IDs %d to %d still have records but no tenant; purge those records first", first, first+tenantIDScanMax-1))
 }
 
-// hasNoRecords reports whether the store has no records for a tenant ID. An empty page does not
-// prove that, so it continues to the last page.
+// hasNoRecords reports whether the store has no records for a tenant ID. Tally may return an empty
+// page before a page with records, so only reaching the last page proves that there are none.
 func (a *Admin) hasNoRecords(ctx context.Context, id claim.TenantID) (bool, error) {
 	step := storage.TenantStep{Tenant: id, Limit: storage.TenantStepMax}
 	for {

@@ -1,7 +1,7 @@
 // Package settle reconciles a server's fail-open journal with the store after an outage, and raises
 // findings for the unprotected runs that need an operator's attention.
 //
-// It never writes claims. A journal entry does not prove that the handler ran, and an event that
+// It never completes events. A journal entry does not prove that the handler ran, and an event that
 // never ran must be granted on redelivery. Instead, clients have Config.Grace to report their
 // outcomes through the Reconcile RPC. A run that is recorded that way raises no finding.
 //

@@ -70,8 +70,8 @@ type ConsumerConfig struct {
 	// each 1-63 characters of [a-z0-9._-] starting with a letter or digit.
 	Labels []string
 	// RetentionRaisedAt and RetentionRaisedFrom let a configuration file state when the retention
-	// was last increased, and its previous value. Set both or neither. The TOO_OLD check needs
-	// them, because records that expired under the old retention do not come back.
+	// was last increased, and its previous value. Set both or neither. Without them, an event whose
+	// record expired under the old retention would look new instead of TOO_OLD.
 	RetentionRaisedAt   time.Time
 	RetentionRaisedFrom time.Duration
 	// Raises lists earlier retention increases, in any order.

@@ -69,7 +69,7 @@ func load(ctx context.Context, r registry.Registry, since registry.Revision) (re
 	if err != nil || !c.Full || latest == c.Revision {
 		return c, err
 	}
-	later, err := r.Load(ctx, max(latest, 1)) // 0 would request a full result again; revision 1 can be skipped, as it is never a deletion
+	later, err := r.Load(ctx, max(latest, 1)) // Load(0) would omit deletions again; Load(1) misses none, as the first change has nothing to delete
 	if err == nil && later.Full {
 		err = errRestoring
 	}

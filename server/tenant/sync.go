@@ -15,8 +15,8 @@ import (
 )
 
 // Timing of a Syncer, which polls Registry.Load to keep the server's cache of tenants and API keys
-// current. With the defaults, a change takes effect within 4 s: one LoadTimeout for a Load that
-// just missed the change, and one for the next Load.
+// current. A change must take effect within 5 s. With the defaults it takes at most 4 s: one
+// LoadTimeout for a Load that just missed the change, and one for the next Load.
 const (
 	// IntervalDefault is the time between the starts of two Loads.
 	IntervalDefault = time.Second
@@ -34,7 +34,7 @@ const (
 	// historyInterval is the longest time between two checks of whether the registry was restored
 	// from a backup. A failed Load, which is typical during a restore, triggers an earlier check.
 	historyInterval = 30 * time.Second
-	// historyTimeout limits a check for a restore, so that changes still take effect within 5 s.
+	// historyTimeout limits a check for a restore, because the check delays the next Load.
 	historyTimeout = time.Second
 	// invalidRowLogsMax limits the invalid rows that are logged per Load.
 	invalidRowLogsMax = 10
@@ -110,7 +110,7 @@ type Syncer struct {
 	failing       bool
 	notified      bool // OnChange has received its first Load
 	history       historyState
-	marksRevision registry.Revision // the registry's revision at the last call of ReadMarks
+	marksRevision registry.Revision // the registry's revision when loadWithMarks last read the marks
 }
 
 // NewSyncer checks the configuration and starts nothing.
@@ -280,6 +280,7 @@ func (s *Syncer) applyLoad(ctx context.Context, c *registry.Changes, marks *Mark
 		s.rows.Restore(marks.Restored())
 		s.marksRevision = c.Revision
 	}
+	// An incremental Load returns all rows only if the revision went back, as after a restore.
 	if wentBack := c.Full && s.history.loadedSince > 0; wentBack || s.history.needsReload {
 		s.announceReset(ctx, wentBack, c.Revision)
 	}

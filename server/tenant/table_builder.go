@@ -131,8 +131,8 @@ func (r *Rows) Merge(c *registry.Changes) []error {
 	return allErrs
 }
 
-// Restore records whether and when the store was restored from a backup. The next table adjusts all
-// policies accordingly, because the store may have lost records.
+// Restore records whether and when the store was restored from a backup. The next table copies this
+// into every policy, so that an event whose record may have been lost is not taken for a new one.
 func (r *Rows) Restore(at Restored) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -24,9 +24,9 @@ type Raise struct {
 	From time.Duration
 }
 
-// Skew returns how far an event time may be ahead of the store's clock: SkewMax, but at most
-// (retention-window)/2. The TOO_OLD check treats every event as older by this much, so a larger
-// skew could reject a redelivery that is still within the window.
+// Skew returns how far an event time may be ahead of the store's clock. Any event may be older than
+// its time says by this much, so TOO_OLD begins at an age of retention-skew. The result is SkewMax,
+// but at most (retention-window)/2, so that a redelivery within the window is never TOO_OLD.
 func Skew(window, retention time.Duration) time.Duration {
 	return max(0, min(SkewMax, (retention-window)/2))
 }

@@ -34,8 +34,9 @@ func (c *clock) read() storetime.Reading { return c.Observe(claim.FromTime(c.wal
 
 var _ storetime.Keeper = (*Store)(nil)
 
-// resumeClock continues store time from the last commit. Downtime cannot be distinguished from a
-// clock jump, so the clock is suspect at first after a long gap.
+// resumeClock continues store time from the last commit. A long gap since then may be downtime or a
+// clock jump, so the clock is suspect until it has run steadily for a while. That wait is longer if
+// the previous process recorded a jump (see jumpMarkerName).
 func (s *Store) resumeClock(last claim.Time) {
 	steady := storetime.StartSteadyMin
 	if s.loadJumpMarker() {
@@ -95,6 +96,7 @@ func (s *Store) acceptClock(ctx context.Context, back bool) error {
 		return storetime.ErrDirection
 	}
 	if at.Suspect() {
+		// Fencing tokens derive from store time, and must keep increasing even if it moves back.
 		s.mu.floor = max(s.mu.floor, s.mu.last.ceil)
 		s.clock.Accept(at.Now.Add(at.Offset))
 		s.clock.stopped.Store(0)

@@ -18,8 +18,9 @@ import (
 // background goroutine or inline on the caller's. The call responds only after that sync.
 
 // Fencing tokens are derived from the clock, and each commit persists a ceiling above all tokens
-// issued so far. A restarted store continues from that ceiling, so it never reuses a token, even an
-// unacknowledged one. fenceReserve is how far ahead of the clock the ceiling is set.
+// issued so far. After a restart, that ceiling becomes the minimum for new tokens (Store.mu.floor),
+// so no token is reused, even an unacknowledged one. fenceReserve is the margin that is added
+// whenever the ceiling must be raised.
 const fenceReserve = time.Minute
 
 // frameOpsMax bounds the bytes of the commits that are combined in one log record (a frame).
@@ -74,6 +75,7 @@ func (b *builder) put(key []byte, rec, old *claim.Record, oldSeparateBody bool) 
 	}
 	kind, bucket := byte(opRecord), bucketOf(rec.ExpiresAt)
 	if old == nil || bucketOf(old.ExpiresAt) != bucket {
+		// The record needs a new entry in the expiry index.
 		kind = opRecordDue
 	}
 	start := len(b.ops)

@@ -58,7 +58,7 @@ func (r Ref) Parts() (tenant claim.TenantID, consumer string, ok bool) {
 // Stored is a row as drivers store it: the fields that they index or check, and a JSON document.
 type Stored struct {
 	Ref    Ref
-	Head   // Head.Unknown is unset, because unknown fields stay in Doc
+	Head   // Head.Unknown is unset: JSON fields that this version does not know stay in Doc
 	Tenant claim.TenantID
 	State  int16
 	// Label, unless empty, is unique among the rows of a kind. It holds a tenant's name.

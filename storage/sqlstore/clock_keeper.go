@@ -90,9 +90,8 @@ func (s *Store) checkNotBehind(ctx context.Context) error {
 	return nil
 }
 
-// failIfBehind fails a batch's items if the latest clock reading is behind store time. Items for
-// which the callback returns true keep their results, because a client must learn of its own
-// committed write.
+// failIfBehind fails a batch's requests if the latest clock reading is behind store time. The keep
+// callback exempts a request, so that a client still learns of its own committed write.
 func (s *Store) failIfBehind(results *batchResults, keep func(item int) bool) {
 	if !s.clockBehind() {
 		return

@@ -21,9 +21,9 @@ type Durability struct {
 	// WALError is the error from reading the write-ahead log's state, or empty. Without that state,
 	// servers cannot detect a failover that lost commits.
 	WALError string
-	// MigrationSettings are the ALTER ROLE statements that set the timeouts for migrations behind a
-	// connection pooler. Migrations run outside explicit transactions, so they cannot use SET
-	// LOCAL.
+	// MigrationSettings are the ALTER ROLE statements that an operator must run to set the timeouts
+	// for migrations behind a connection pooler. A pooler does not preserve session settings, and
+	// SET LOCAL needs an explicit transaction, which migrations do not use.
 	MigrationSettings string
 }
 

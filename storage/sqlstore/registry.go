@@ -136,6 +136,7 @@ func (s registryStore) lockAndRead(ctx context.Context, tx pgx.Tx, p *registry.P
 			w.Next = registry.Applied{Revision: registry.Revision(r.int8()), At: r.time()}
 			return r.end()
 		}},
+		// An audit entry with this change's ID proves that the change was already applied.
 		{sql: sqlRegistryProof, args: []any{[16]byte(p.ID)}, row: func(r row) error {
 			w.Proof = &registry.Applied{Revision: registry.Revision(r.int8()), At: r.time()}
 			return r.end()
@@ -145,6 +146,7 @@ func (s registryStore) lockAndRead(ctx context.Context, tx pgx.Tx, p *registry.P
 			w.Rows[row.Ref] = row
 			return err
 		}},
+		// Rows flagged true are tenants that use one of the names. The other row has the highest ID.
 		{sql: sqlRegistryLabels, args: []any{labels}, row: func(r row) (err error) {
 			label, name := r.text(), r.text()
 			if r.bool() {

@@ -2,9 +2,9 @@
 // servers can share one database.
 //
 // The primary key and the WHERE clauses of statements enforce the rules of storage/claim, using the
-// database's clock. Results count only after the commit. An error never proves that a transaction
-// did not commit, so the store retries and recognizes its own write by the attempt ID. If it cannot
-// determine the outcome, it returns storage.ErrUnknown.
+// database's clock. The store trusts a statement's rows only once its transaction has committed. A
+// transaction may commit despite an error, so the store retries and recognizes its own write by the
+// attempt ID. If it cannot determine the outcome, it returns storage.ErrUnknown.
 //
 // Methods run their statements with Store.exec, as one pipelined transaction. The few that must
 // decide in Go between statements use Store.transact.
@@ -178,8 +178,9 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Find a host first, because checkDatabase's timeout is too short to get past unresponsive
-	// hosts. Only a timeout or an unsuitable database is fatal. checkDatabase retries other errors.
+	// Find a reachable host among those in the URL first, because checkDatabase's timeout is too
+	// short to get past unresponsive ones. Only a timeout or an unsuitable database is fatal here.
+	// checkDatabase retries after other errors.
 	if err := dialer.discover(ctx); errors.Is(err, ErrMismatch) || pgconn.Timeout(err) {
 		return nil, fmt.Errorf("sqlstore: connect: %w", storageError(readsUnconfirmed, classDisconnected, false, err))
 	}

@@ -88,7 +88,7 @@ func (k *keyHistory) checkClaim(ev *Event) error {
 	switch a.Decision {
 	case claim.Granted:
 		return k.checkGrant(ev, changed)
-	case claim.Doubtful: // the claim may have put the record in doubt at the attempt cap
+	case claim.Doubtful: // a claim that reaches Policy.AttemptsMax may change the record, by putting it in doubt
 		k.until = 0
 	case claim.Duplicate:
 		if changed {

@@ -14,7 +14,8 @@ import (
 // expired record. It is short, so that records get deleted in the middle of a history.
 const historyGrace = 20 * time.Second
 
-// historyRounds multiplies -rapid.steps, whose default is too small to reach most record states.
+// historyRounds multiplies the length of a history. The default of the rapid library's -rapid.steps
+// flag is too small to reach most record states.
 const historyRounds = 4
 
 // Histories runs random sequences of claims, other writes, clock changes, sweeps, reads and

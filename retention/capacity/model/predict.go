@@ -30,7 +30,7 @@ type Assumption struct {
 	Utilisation float64 `json:"utilisation"`
 	// Idle is the measured idle CPU in cores. See FitCost for the default.
 	Idle *float64 `json:"idle,omitempty"`
-	// By selects what counts as a batch, such as an RPC. See FitCost for the default.
+	// By selects what the model counts as one batch, such as one RPC. See FitCost for the default.
 	By Batch `json:"by"`
 	// ClaimsPerBatchMax is the size of a full batch, given the batch limit and the callers'
 	// concurrency. Batches fill up at saturation. If it is 0, their measured growth is
@@ -86,8 +86,8 @@ type Prediction struct {
 //
 // Separating claim and batch costs amplifies noise, so supply an idle point and several points per
 // load level. In simulated tests at 25 % and 50 % of saturation, every prediction was within 15 %
-// of the true rate when CPU readings had 1 % noise. With 5 % noise, four in ten predictions missed
-// that margin with one point per level, and one in six with three points.
+// of the true rate when CPU readings had 1 % noise. With 5 % noise, four in ten predictions were
+// further off if each level had one point, and one in six if each had three.
 func Predict(points []Point, a Assumption) (Prediction, error) {
 	a.Utilisation, a.Spread = cmp.Or(a.Utilisation, UtilisationDefault), cmp.Or(a.Spread, SpreadDefault)
 	var errs settingErrors

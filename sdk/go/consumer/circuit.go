@@ -18,8 +18,9 @@ import (
 const (
 	// outageEvents is how many events must fail, with no success between them, to start a pause.
 	outageEvents = 3
-	// By default, each failed event adds pausePerEvent × Config.RetryDelay to a pause's time limit.
-	// Many failed events suggest an outage, whereas a few may just be poison messages.
+	// A pause has a time limit, after which failures count again. Unless Config.MaxPause sets it,
+	// each failed event adds pausePerEvent × Config.RetryDelay, because many failed events suggest
+	// an outage, whereas a few may just be poison messages.
 	pausePerEvent = 60
 	// slowProbe multiplies the probe interval if the handler reported an outage (a probe would
 	// probably fail) or failed with an unknown outcome (a probe could repeat an effect).

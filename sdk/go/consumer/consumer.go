@@ -71,7 +71,7 @@ type loop struct {
 	circuit     *circuit
 	isolation   *isolationLock
 	suspects    suspects
-	counting    sync.Map // IDs of running events whose attempt is counted in the inbox, for crash detection
+	counting    sync.Map // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
 	settings    Settings
 	replay      *replay // nil in Run
@@ -110,6 +110,7 @@ func (l *loop) start(ctx context.Context) bool {
 }
 
 func (l *loop) consume(ctx context.Context) {
+	// work outlives ctx by up to DrainTimeout, so that running handlers can finish.
 	work, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	var subscriptions, background sync.WaitGroup

@@ -29,7 +29,7 @@ func atLimit(count, limit int) bool { return limit > 0 && count >= limit }
 func (j *job) deadLetter(ctx, work context.Context, reason Reason, cause error) bool {
 	headers := j.copyHeaders(reason, cause)
 	if errors.Is(cause, errIdentityLost) {
-		headers[HeaderIdentity] = "lost" // invalid, so that a dead-letter replay does not use the copy's message ID instead
+		headers[HeaderIdentity] = "lost" // unparsable on purpose: with no header, a dead-letter replay would take the copy's ID for the event ID
 	}
 	if !j.storeDeadLetter(ctx, work, headers) {
 		return false
@@ -80,6 +80,7 @@ func (j *job) tryPark(ctx, work context.Context, reason Reason, cause error) err
 	}
 	headers := j.copyHeaders(reason, cause)
 	headers[HeaderRetryAt] = strconv.FormatInt(due.UnixMilli(), 10)
+	// Repeating the due time shows that this SDK, not a producer, wrote HeaderIdentity.
 	headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
 	err := j.forward(ctx, work, Parking, shrink(headers))
 	if err == nil && !j.Parked {
@@ -109,8 +110,8 @@ func shrink(full map[string]string) []map[string]string {
 	return []map[string]string{full, brief, reason, {}}
 }
 
-// canPark reports whether a parked copy with only these headers still shows the original's identity
-// and topic, and whether it was parked for ReasonCrashed.
+// canPark reports whether these headers are enough for a parked copy. Its reader must be able to
+// recover the original's identity and topic, and to tell whether the message crashed a worker.
 func (j *job) canPark(headers map[string]string, reason Reason) bool {
 	if headers[HeaderIdentity] != "" {
 		return true

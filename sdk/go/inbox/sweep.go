@@ -46,8 +46,8 @@ func (in *Inbox) Sweep(ctx context.Context, db sqltx.Tx, limit int) (int64, erro
 	return deleted, err
 }
 
-// sweep deletes one batch of records that have expired by both clocks. It reports that more remain
-// only if it found a full batch and deleted at least one record before a concurrent sweeper did.
+// sweep deletes one batch of records that have expired by both clocks. more is true if the batch
+// was full, unless a concurrent sweeper deleted all of it first.
 func (in *Inbox) sweep(ctx context.Context, db sqltx.Tx, now clocks, limit int) (deleted int64, more bool, err error) {
 	age := sweepGrace + max(0, now.ahead())
 	if age < sweepGrace { // overflow: the clocks are centuries apart

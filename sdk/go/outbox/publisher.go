@@ -12,7 +12,7 @@ import (
 type Publisher interface {
 	// Publish sends the messages and returns one error for each, in the same order. A nil error
 	// means that the broker confirmed the message. An empty slice confirms all messages. No two
-	// messages in a call have the same key.
+	// messages in a call have the same ordering key.
 	//
 	// Publish must return when ctx is done, and must be safe for concurrent use. The relay does not
 	// recover from a panic.

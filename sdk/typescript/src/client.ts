@@ -212,9 +212,9 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /**
-   * Waits for calls in flight, including `do` handlers, and rejects new calls with CLOSED. To close faster, abort
-   * the calls' signals first. It then resends pending completions and pending releases, and reconciles unprotected runs,
-   * each for up to `closeTimeoutMs`. Repeated calls have the same result.
+   * Waits for calls in flight, including `do` handlers, and rejects new calls with CLOSED. To close faster, abort the
+   * calls' signals first. `close` then resends unconfirmed completions, resends unconfirmed releases, and reconciles
+   * unprotected runs. Each of these three steps may take `closeTimeoutMs`. Repeated calls have the same result.
    *
    * @throws WarifuError with the reason NOT_RECONCILED if runs remain, or else NOT_RECORDED if completions remain.
    */

@@ -83,8 +83,9 @@ func (s *Service) findingIDs(ctx context.Context, tenantID claim.TenantID, state
 	return ids, nil
 }
 
-// storeFindings inserts the findings that do not exist yet. noTenantRow means that the tenant is
-// defined in the configuration file or is being deleted, so it cannot have findings.
+// storeFindings inserts the findings that do not exist yet. A finding needs a live tenant row in
+// the registry. noTenantRow reports that there is none, because the tenant is defined in the
+// configuration file or is being deleted.
 //
 // If some findings already exist, the insert fails with a conflict that names only one of them. To
 // avoid a retry per existing finding, storeFindings lists them after the first conflict.

@@ -62,9 +62,10 @@ type batch struct {
 	revision int64
 }
 
-// expiry returns the time until which later claims may be added to a delta. It is the record's
-// expiry if the decision reports one, and otherwise callMax from now. A TOO_OLD claim has no
-// record, so its delta lasts for the consumer's retention, within fixed bounds.
+// expiry returns the time until which later claims may be added to a delta, which must not mix the
+// claims of two successive records. It is the record's expiry if the decision reports one, and
+// otherwise a short time (callMax) from now. A TOO_OLD claim has no record, so its delta lasts for
+// the consumer's retention, within fixed bounds.
 func expiry(r *claim.Request, a *claim.Answer, now claim.Time) claim.Time {
 	switch {
 	case a.Decision == claim.TooOld:
@@ -97,6 +98,7 @@ func (b *buffer) add(r *claim.Request, a *claim.Answer, now claim.Time) {
 	if d == nil || (now >= d.expires && expires != d.expires) {
 		c := classOf(a.Decision)
 		if n := len(t.queues[c]); n >= bufferTenantMax || (n >= bufferReserved && b.size[c] >= bufferMax) {
+			// The buffer is full. Note the time, so that readers know that counts are missing.
 			t.droppedUntil = max(t.droppedUntil, now)
 			return
 		}

@@ -19,8 +19,8 @@ const (
 	limitTimeRequired   = "set, because this consumer requires an event time"
 )
 
-// checkClaim validates one claim and writes it to r. digests is a preallocated buffer that the
-// whole batch shares.
+// checkClaim validates one claim, writes it to r, and returns how long the client is willing to
+// wait for another attempt to finish. digests is a preallocated buffer that the whole batch shares.
 func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[]claim.Digest) (wait time.Duration, f *fault.Fault) {
 	if r.Key, f = v.Key(m.GetConsumer(), m.GetEventId()); f != nil {
 		return 0, f
@@ -125,7 +125,7 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 			return fault.Invalid("event_time", limitTimeRequired)
 		}
 		if v.consumer.RestoreOpen {
-			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // after a restore, grant nothing new until an operator accepts the data loss
+			r.InsertBefore, r.Restored = 0, v.consumer.History.Restored // the event may predate a restore from backup, so create no record until an operator accepts the loss
 		}
 		return nil
 	}

@@ -27,9 +27,9 @@ type lossReporter struct {
 	store   *sqlstore.Store // nil for the embedded store, which cannot fail over
 	mark    bool
 	refresh func(context.Context) error // reloads the restore marks
-	// The store rejects claims once it detects a loss. drain is how long it keeps doing so after
-	// the restore mark is set, so that in-flight claims that were not checked against the mark
-	// fail.
+	// If mark is set, the store rejects claims from when it detects a loss until AcknowledgeLoss.
+	// drain delays that call after the restore mark is set. Claims that were validated before the
+	// mark existed thus reach the store while it still rejects them.
 	drain time.Duration
 	log   *slog.Logger
 

@@ -131,7 +131,7 @@ func (c *child) stop(sig syscall.Signal) {
 }
 
 // stopDescendants stops the processes that the exited command left behind, and waits for them, so
-// that none is still working on the event when the caller retries it. It sends the stop signal to
+// that none is still working on the event when another attempt starts. It sends the stop signal to
 // those that have not had it yet. Any that still run after killDelay get SIGKILL.
 func (c *child) stopDescendants() {
 	c.mu.Lock()

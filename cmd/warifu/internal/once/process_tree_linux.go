@@ -38,11 +38,11 @@ type process struct {
 const prSetChildSubreaper = 36
 
 // prepare must run before the command starts. It has the kernel kill the command (but not its
-// descendants) if this process dies. Nothing would renew the lease then, so the command could
-// otherwise overlap with another attempt.
+// descendants) if this process dies, because the lease would then expire and another attempt could
+// start while the command still runs.
 func (t *tree) prepare(cmd *exec.Cmd, _ bool) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	// A sandbox may deny this. Orphans are then missed, but other descendants are found.
+	// Become a subreaper. If a sandbox denies that, only orphaned descendants are missed.
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetChildSubreaper, 1, 0)
 }
 

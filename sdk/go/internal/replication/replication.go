@@ -26,7 +26,7 @@ const positionQuery = `SELECT pg_current_wal_flush_lsn()::TEXT, pg_postmaster_st
   current_setting('synchronous_standby_names'), current_setting('synchronous_commit')`
 
 // standbysQuery counts the synchronous standbys that have reached WAL position $1. If the database
-// role lacks pg_read_all_stats, every state is NULL and the query counts all connected standbys.
+// role lacks pg_read_all_stats, the state column is NULL and all connected standbys count.
 // The count is 0 if the primary's start time differs from $2, which reveals a failover since
 // positionQuery ran.
 const standbysQuery = `SELECT count(*) FROM pg_catalog.pg_stat_replication

@@ -82,8 +82,8 @@ export function createConsumer(options: ConsumerOptions): Consumer {
 
 async function replay(settings: Settings, options: ReplayOptions, signal: AbortSignal | undefined): Promise<ReplayResult> {
   const [state, stats] = [new Replay(options), emptyStats()];
-  // Do not stop for messages without an event ID, or pause after consecutive failures. Dead letters often fail one
-  // after another, and a failed one is only dead-lettered again.
+  // Unlike `run`, do not stop after many messages without an event ID, and do not pause after consecutive failures.
+  // Both are normal among dead letters, and a message that fails is only dead-lettered again.
   const loop = new Loop({ ...settings, maxMissingIds: Infinity, maxPauseMs: 0 }, stats, state);
   const removeListener = onAbort(signal, () => loop.stop.abort(signal?.reason));
   try {

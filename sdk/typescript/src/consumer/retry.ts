@@ -17,7 +17,7 @@ import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 import type { Job } from "./job.js";
 
-/** A job that waits for another attempt to finish frees its slot after this many polls (about a second), which is rare. */
+/** A job that waits for another attempt frees its slot after this many polls (about a second). Most waits are shorter. */
 const yieldAfterPolls = 6;
 /** The number of failed claims after which the consumer may blame the event itself rather than an outage. */
 const yieldAfterPauses = 3;
@@ -40,7 +40,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
   const { settings, circuit, abort } = job.loop;
   const retries: Retries = { failures: 0, counted: 0, waits: 0, accepted: 0, blamed: false };
   let alone = job.from === "deadLetter" && job.quarantined();
-  if (job.from === "parking") job.history.start = circuit.now(); // a parked message becomes ready when it is due, not on arrival
+  if (job.from === "parking") job.history.start = circuit.now(); // a parked message starts when it is due, not on arrival
   for (let { start } = job.history; ; start = circuit.now()) {
     const runner = new AttemptRunner(job, alone);
     const attempt = await runner.run(event);
@@ -74,7 +74,7 @@ export async function handle(job: Job, event: WarifuEvent): Promise<boolean> {
         break;
       case "isolate":
         job.warn("message runs alone, because earlier attempts ended without an outcome");
-        if (job.quarantined()) await job.wait(settleTimeMs); // the broker must store earlier acks before a likely crash
+        if (job.quarantined()) await job.wait(settleTimeMs); // the message may crash the worker, so let earlier acks be stored
     }
   }
 }

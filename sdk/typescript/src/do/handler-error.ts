@@ -62,7 +62,7 @@ const consumed = sharedMap<boolean>("spent");
 
 /**
  * Consumes the mark of a handler's error, and returns the error for `do` to throw. A `RetryableError` is copied first,
- * because it may be a constant that other handlers throw too.
+ * because it may be a shared constant, which must keep its mark for the next handler that throws it.
  */
 export function scopeError(error: unknown, noEffect: boolean): unknown {
   let scoped = error;

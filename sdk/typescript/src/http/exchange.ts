@@ -159,7 +159,7 @@ export class Exchange<R> {
   /** The backend's callback. It runs the handler, and converts the response to a completion or an error. */
   private async handle(adapter: Adapter, begin: () => boolean, grant: Grant, signal: AbortSignal): Promise<Completion> {
     if (this.last !== undefined) {
-      // The backend is retrying its transaction. A response that was streamed cannot be replaced.
+      // An inbox is retrying its transaction. The handler can run again only if its last response is still buffered.
       if (!adapter.canRerun || this.last.response?.streaming !== false) throw outcomeUnknownError(undefined);
     } else if (!begin()) {
       throw retryable(adapter.client.reason ?? new Error("client disconnected"));
@@ -176,7 +176,8 @@ export class Exchange<R> {
       throw outcomeUnknownError(error);
     }
     last.response = response;
-    // Fail an interrupted run in an inbox (whose grants have no attempt ID), so that partial work is not committed.
+    // A stream is interrupted if it goes on too long after a disconnect. An inbox must not commit that partial work, so
+    // the run fails. An inbox's grant is recognized by its empty attempt ID.
     if (response.interrupted === true && grant.attemptId === "" && !grant.unprotected) run.failed ??= { error: undefined };
     last.action = run.keyAction(response.status, this.settings);
     if (last.action === "RELEASED") throw retryable(new Error("warifu: the key was released"));

@@ -92,7 +92,8 @@ export class NodeCapture {
       if (event === "finish" && response.req.httpVersionMajor >= 2) return (this.finishDeferred = true);
       return event === "close" ? this.onClose() : original.emit(event, ...args);
     };
-    // A piped source may close early on a disconnect. It would then never end the response.
+    // A piped source that closes early never ends the response. If the client has gone too, fail instead of waiting
+    // forever.
     response.on("pipe", (source: Readable) => {
       source.once("close", () => {
         this.sourceLost ||= !source.readableEnded;
@@ -169,7 +170,7 @@ export class NodeCapture {
     this.started = true;
     this.addHeaders(headers, response.statusCode);
     replaceHeaders(response, headers);
-    original.flushHeaders(); // even after a disconnect: compression middleware defers "drain" listeners until this call
+    original.flushHeaders(); // even after a disconnect: compression middleware attaches "drain" listeners only now
     this.sender = new NodeSender(response, original, this.limits.slowClientTimeoutMs);
     if (this.disconnected) this.continueWithoutClient();
     this.forward(first, undefined);

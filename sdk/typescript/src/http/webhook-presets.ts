@@ -79,7 +79,10 @@ function base64Key(secret: string): Bytes {
   }
 }
 
-/** Decodes the secrets. It rejects empty ones, or an unset environment variable would become a key that anyone knows. */
+/**
+ * Decodes the secrets. It rejects an empty one, as from an unset environment variable, because anyone could sign with
+ * it.
+ */
 function keysOf(secrets: readonly unknown[], decode: (secret: string) => Bytes): Bytes[] {
   const keys = secrets.map((secret) => (typeof secret === "string" ? decode(secret) : new Uint8Array()));
   if (keys.length === 0 || keys.some((key) => key.length === 0)) throw new TypeError("warifu: a webhook secret is missing or empty");
