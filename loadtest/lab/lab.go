@@ -130,7 +130,8 @@ func (l *Lab) Close() error {
 	return errors.Join(errs...)
 }
 
-// URL returns the first replica's URL. Use [Lab.Balance] to reach all replicas through it.
+// URL returns the first replica's URL. A transport from [Lab.Balance] spreads the requests for this
+// URL over all replicas.
 func (l *Lab) URL() string { return "http://" + l.replicas[0].address }
 
 // KeyFile returns the path of a file with an API key that all replicas accept.

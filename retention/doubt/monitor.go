@@ -41,8 +41,9 @@ const (
 	CapGrace = time.Minute
 	// waitMax limits the backoff after failed scans, which doubles from Period.
 	waitMax = 30 * time.Second
-	// logAfter is the number of consecutive failed scans that triggers a warning. A store that has
-	// just opened cannot list its leases yet, so the first failures are expected.
+	// logAfter is the number of consecutive failed scans that triggers a warning. The first
+	// failures are expected, because a store that has just opened cannot yet list the claims with
+	// expired leases.
 	logAfter = 3
 )
 

@@ -2,7 +2,9 @@ package warifu
 
 import "time"
 
-// Settlement is the result of reconciling an unprotected run.
+// Settlement is the result of reconciling an unprotected run: after an outage, the client reports
+// each handler that it ran without deduplication, and the server compares it with the event's
+// record.
 type Settlement uint8
 
 // Settlements.
@@ -10,7 +12,8 @@ const (
 	// NotSettled means that the server permanently rejected the run and the client
 	// dropped it. See Reconciled.Err.
 	NotSettled Settlement = iota
-	// RunCompleted means that the run's attempt had been granted and is now completed.
+	// RunCompleted means that the server had granted the run's claim, although the client did not
+	// receive the grant. That attempt is now completed.
 	RunCompleted
 	// RunUnchanged means that the server already knew about the run, or that an operator discarded
 	// the event's record with `warifu claims forget`.

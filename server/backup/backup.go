@@ -1,7 +1,7 @@
 // Package backup runs online backups, on request and on a schedule, and deletes old ones.
 //
-// The Store decides their format and location. Backups run one at a time and stay on this server.
-// The operator must copy them to another machine.
+// An implementation of [Store] decides the format and location of the backups. They run one at a
+// time and stay on this server. The operator must copy them to another machine.
 package backup
 
 import (

@@ -92,8 +92,9 @@ func (s *Syncer) verifyHistory(ctx context.Context, began time.Time) {
 }
 
 // loadAfter reloads all changes since the checkpoint, because the last Load may have skipped some.
-// Suppose the checkpoint is at revision 10, and writes to findings or jobs raised the revision to
-// 12. A restored registry can reuse 11 for an API key, which a Load of the changes after 12 misses.
+// Suppose the checkpoint is at revision 10, and writes to rows that are not cached, such as jobs,
+// raised the revision to 12. A registry restored to 10 can reuse 11 for an API key, which a Load of
+// the changes after 12 misses.
 func (s *Syncer) loadAfter(ctx context.Context, since checkpoint) error {
 	if s.history.loadedSince <= since.revision {
 		return nil // the last Load covered this range

@@ -63,7 +63,7 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 		if len(ks.values[i]) > 0 {
 			continue
 		}
-		s.filter.add(ks.hashes[i]) // add it again, in case a rebuild of the Bloom filter started since the lookup
+		s.filter.add(ks.hashes[i]) // lockAndLoad may have added the key, but not to a Bloom filter whose rebuild started since
 		s.insert(b, ks.key(i), &reqs[i], &found[i], at)
 	}
 	absent := 0

@@ -143,7 +143,7 @@ func (f *filter) stats() storage.FilterStats {
 
 // auditFailed discards the filter after a false negative and requests a rebuild. Store.mu is held.
 func (s *Store) auditFailed(ks *keyset) error {
-	clear(ks.values) // the call fails as a whole
+	clear(ks.values) // discard the values already read, because the whole batch fails
 	s.filter.auditHit.Add(1)
 	s.filter.current = nil
 	s.filter.isReady.Store(false)

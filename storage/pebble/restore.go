@@ -18,16 +18,16 @@ import (
 )
 
 // A restored store must not reuse the fencing tokens that the original store issued after the
-// backup. A new token is the store time in microseconds, but at least a stored minimum (the
-// "floor"). A restore sets the floor far above both the backup's floor and the store time, so
-// tokens are not reused even if the local clock is wrong.
+// backup. A new token is the store time in microseconds, but never below a floor. The floor comes
+// from meta.ceil, the stored upper bound of the tokens issued so far. A restore raises that bound
+// by the margins below, so tokens are not reused even if the local clock is wrong.
 const (
-	// The new floor is at least restoreFloorJump above the backup's floor. Restarts and takeovers
-	// cannot have raised the original store's tokens that far since the backup.
+	// restoreFloorJump is the margin over the backup's meta.ceil. Restarts and takeovers cannot
+	// have raised the original store's tokens that far since the backup.
 	restoreFloorJump = 24 * time.Hour
-	// The new floor is also at least restoreClockJump above the store time. The original store
-	// cannot have run that long after the backup. The store time does not jump, so repeated
-	// restores do not add ten years each.
+	// restoreClockJump is the margin over store time. The original store cannot have run that long
+	// after the backup. The margin applies to tokens and is not added to store time itself, so
+	// repeated restores do not add ten years each.
 	restoreClockJump = 10 * 365 * 24 * time.Hour
 )
 

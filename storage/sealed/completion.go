@@ -92,7 +92,7 @@ func sealCompletion(dk DataKey, key *claim.Key, b binding, c *claim.Completion) 
 	return &stored, nil
 }
 
-// openCompletion decrypts a record's completion. If the driver dropped or did not load the body, it
+// openCompletion decrypts a record's completion. If the store dropped or did not load the body, it
 // decrypts only the digest.
 func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	c := *rec.Completion

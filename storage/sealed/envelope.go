@@ -19,9 +19,9 @@ import (
 //
 //	version 1 | flags 1 | data key ID 4, big endian | nonce 12 | AES-256-GCM ciphertext and tag
 //
-// The consumer's data key is not used directly. Each record has a separate AES key, which is an
-// HMAC-SHA-256 under the data key of its tenant, consumer, event ID and attempt ID. Random nonces
-// therefore need to be unique only within a record, and a data key can encrypt any number of
+// The data key, a secret of the tenant or consumer, is not used directly. Each record has a
+// separate AES key: HMAC-SHA-256(data key, tenant + consumer + event ID + attempt ID). Random
+// nonces therefore need to be unique only within a record, and a data key can encrypt any number of
 // results.
 const (
 	envelopeVersion = 1

@@ -19,9 +19,9 @@ import (
 // as SHREDDED at once on this server, and on other servers after their next [Ring.Update].
 // audit.Reason is required. A retry with the same audit.Change resumes the work.
 //
-// Results from before the consumer was declared use the tenant's key. They are no longer returned,
-// but the key remains for other consumers. Anyone with that key and a copy of the store can decrypt
-// them until the tenant is shredded.
+// Results stored before the consumer had a registry row use the tenant's key. Shredding the
+// consumer hides them, but the key remains for other consumers. Anyone with that key and a copy of
+// the store can decrypt them until the tenant is shredded.
 //
 // Wrapped keys remain in the store's files until compaction, and in backups until those are
 // deleted. To invalidate them at once, call Rewrap and destroy the old KEK.

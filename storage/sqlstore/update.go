@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
-// updateGroup is the part of a batch that one UPDATE statement handles. The statement applies an
-// item only if its record meets the conditions in the WHERE clause (the guard).
+// updateGroup is the part of a batch that one UPDATE statement handles. Each item of the batch
+// changes one record, but only if that record meets the conditions in the WHERE clause (the guard).
+// The positions field lists the group's items as indexes into the batch's keyArrays.
 type updateGroup struct {
 	sql       sqlText
 	positions []int
@@ -49,12 +50,13 @@ func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResul
 	return nil
 }
 
-// update runs one group and reads its records back in the same round trip. Completions return their
-// records directly, and need a second round trip only if a guard failed.
+// update runs one group's UPDATE and, in the same round trip, a SELECT of its records. For
+// completions, the UPDATE itself returns the changed records, and a second round trip reads those
+// whose guard failed.
 //
-// The transaction is retried even if the previous try may have committed. If a guard fails on such
-// a retry, the cause may be the item's own earlier write. The item then fails with ErrUnknown,
-// unless the outcomeKnown callback can tell from its record what happened.
+// The transaction is retried even if the previous try may have committed (txn.ambiguous). If a
+// guard fails on such a retry, the cause may be the item's own earlier write. The item then fails
+// with ErrUnknown, unless the outcomeKnown callback can tell from its record what happened.
 func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
 	groupKeys := k.subset(g.positions)
 	var ambiguous bool

@@ -24,10 +24,12 @@ func (r Reading) Behind() bool { return r.Offset < -JumpMax }
 // Latest returns the later of store time and the clock. Writes use it as their timestamp.
 func (r Reading) Latest() claim.Time { return r.Now.Add(max(r.Offset, 0)) }
 
-// For returns the time at which callers should evaluate rec. It is as close to Latest as possible,
-// but before any expiry of rec or its lease that store time has not reached. This is safe whichever
-// time is right. If store time is right, nothing expires early. If the suspect clock is right,
-// workers still renew their leases in time, and duplicates still extend a sliding retention.
+// For returns the time from which callers compute how long rec and its lease have left. It differs
+// from Now only while a suspect clock is ahead, when either time may be the right one.
+//
+// In case the clock is right, the result is as close to Latest as possible: overstating the time
+// left would make workers renew leases, and duplicates extend retention, too late. In case store
+// time is right, the result stops short of any expiry that Now has not reached.
 func (r Reading) For(rec *claim.Record) claim.Time {
 	end := r.Now
 	switch {

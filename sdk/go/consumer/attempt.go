@@ -27,8 +27,8 @@ const (
 	abandonedMax = 1024
 )
 
-// attempt is the state that one Handler.Handle call shares with the consumer's job, which tracks
-// the message. It is the zero value when other code calls Handle directly.
+// attempt is the state that one Handler.Handle call shares with its job, the consumer's state for
+// one message. It is the zero value when other code calls Handle directly.
 type attempt struct {
 	Attempt
 	job            *job
@@ -127,7 +127,7 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 			return true
 		case <-started:
 			j.inHandler.Store(true)
-			j.setPaused(nil) // the claim succeeded, so resume fetching while the handler runs
+			j.setPaused(nil) // the claim succeeded, so resume fetching if an earlier failed claim paused it
 			if started = nil; j.cfg.HandlerTimeout > 0 {
 				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}

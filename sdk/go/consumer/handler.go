@@ -164,7 +164,8 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 		return warifu.Policy{}, fmt.Errorf("connect to the inbox database: %w", err)
 	}
 	cfg := h.inbox.Config()
-	// Set Window so that Consumer.Check compares ParkDelay with the inbox's retention.
+	// An inbox has no redelivery window. Report its retention as the window, because Consumer.Check
+	// validates Config.ParkDelay against that field.
 	return warifu.Policy{Consumer: name, Window: cfg.Retention, Retention: cfg.Retention}, tx.Rollback(ctx)
 }
 
@@ -187,6 +188,8 @@ func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message
 	if a.admitCount(count - 1) {
 		result = h.run(ctx, a, &e, m)
 	}
+	// Subtract this attempt from the count. Clear the earlier crashes too if the handler failed
+	// without crashing, the event was accepted, or the crashes get the message dead-lettered.
 	finished := 1
 	if result.Failed || result.Result.Accepted || a.job.suspicion == crashedParked {
 		finished = count

@@ -50,8 +50,9 @@ func (r *Relay) readSlot(ctx context.Context, slot, limit, bytes int) ([]Message
 	return scanned.messages, err
 }
 
-// slotReader runs the queries that select a slot's ready events. Their first three parameters
-// are slot, keyWaits and suspended (see queries/ready.sql).
+// slotReader runs the queries that select a slot's ready events (see queries/ready.sql). Their
+// first three parameters are the slot; keyWaits, which is 1 if a parked event blocks the later
+// events of its key; and suspended, the list of topics to skip.
 type slotReader struct {
 	relay                 *Relay
 	slot, keyWaits, bytes int
@@ -124,7 +125,7 @@ func (p *page) add(row sqltx.Rows) error {
 	p.rows++
 	if !ready || p.blockedKeys[m.Key] {
 		p.blocked++
-		p.blockedKeys[m.Key] = m.Key != ""
+		p.blockedKeys[m.Key] = m.Key != "" // events without a key do not block each other
 		return nil
 	}
 	if err := json.Unmarshal([]byte(headers), &m.Headers); err != nil {

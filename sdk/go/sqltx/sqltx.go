@@ -114,8 +114,8 @@ func (t Tx) checkSQLite(ctx context.Context) error {
 
 // checkPostgres detects an open transaction. It asks the driver first, and then reads a session
 // variable that only CockroachDB has. On PostgreSQL it tries a savepoint, which fails outside a
-// transaction. That test would not work on CockroachDB, which only warns if autocommit_before_ddl
-// is set.
+// transaction. That test is unreliable on CockroachDB: with autocommit_before_ddl set, such a
+// savepoint causes a warning instead of an error.
 func (t Tx) checkPostgres(ctx context.Context) error {
 	switch driverStatus(t.native) {
 	case statusOpen:

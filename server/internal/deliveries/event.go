@@ -18,8 +18,8 @@ const (
 	// retention was shortened.
 	recheckMin = time.Minute
 	recheckMax = 24 * time.Hour
-	// callMax exceeds the duration of any call. A claim is timestamped when its call starts, so it
-	// can find a record created up to this much later.
+	// callMax exceeds the duration of any call. The log timestamps a claim when its call starts, so
+	// the record that the claim saw may have been created up to callMax after that timestamp.
 	callMax = time.Minute
 	// fencesMax is how many fencing tokens an event remembers, so that a resent takeover is not
 	// counted twice.
@@ -62,8 +62,8 @@ type delta struct {
 	Entry
 	eventID string
 	fence   claim.Fence // set only for a takeover
-	// expires is the record's expiry if the decision includes it, and otherwise callMax after the
-	// first claim. A TooOld claim has no record, so expires is then the entry's own expiry.
+	// expires is the record's expiry if the claim.Answer includes it, and otherwise First plus
+	// callMax. A TooOld claim has no record, so expires is then the entry's own expiry.
 	expires claim.Time
 }
 
@@ -97,6 +97,8 @@ func isSameRecord(found *storage.Found, seen, expires, now claim.Time) bool {
 	if r.State == claim.Absent || r.Expired(found.Now) {
 		return false
 	}
+	// The record that the claim saw was created before startedBy. The bound allows for store time
+	// (found.Now) being ahead of this server's clock (now).
 	startedBy := min(expires, seen.Add(callMax+max(0, found.Now.Sub(now))))
 	if r.ClaimedAt < startedBy {
 		return true

@@ -84,8 +84,8 @@ func (r *Recorder) flush(ctx context.Context, n, workers int) error {
 	return group.Wait()
 }
 
-// store adds the counts of one flush, p.sealed, to the tenant's rows. It skips the write if an
-// earlier try succeeded.
+// store adds p.sealed, the counts set aside for one flush, to the tenant's rows. It skips the write
+// if an earlier try succeeded.
 func (r *Recorder) store(ctx context.Context, p *pending) error {
 	id, deltas := flushID{r.writer, p.flush}, downsample(p.sealed)
 	keys := slices.Sorted(maps.Keys(deltas))

@@ -49,8 +49,9 @@ func (s *session) pass(t *trip) error {
 	return err
 }
 
-// refuse sends the fault's error to the client without running the trip. It aborts any open
-// transaction in the database, because the client will assume that the error did so.
+// refuse sends the fault's error to the client without running the trip. A real error would abort
+// the open transaction, so refuse aborts it too. s.status is PostgreSQL's transaction status: 'I'
+// for idle, 'T' in a transaction, or 'E' in a failed one.
 func (s *session) refuse(t *trip, f Fault) error {
 	if f.fatal() {
 		return errors.Join(errDropped, s.fail(f, 0))
@@ -123,6 +124,8 @@ func (s *session) exec(t *trip, stream bool) (*reply, error) {
 	if !t.replay {
 		s.proxy.count(func(st *Stats) { st.Forwarded++ })
 	}
+	// CockroachDB commits at RELEASE SAVEPOINT cockroach_restart. To imitate that, hold the reply
+	// back until commitAtRelease has committed.
 	releases := s.proxy.cockroach && t.releasesRestart()
 	inside := s.status != 'I'
 	r, err := s.send(t, t.raw[t.sent:], stream && !releases)

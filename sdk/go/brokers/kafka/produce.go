@@ -20,7 +20,7 @@ const chunkBytesMax = 768 << 10
 type outgoing struct {
 	record *kgo.Record
 	codecs []kgo.CompressionCodec // codecs to try if the record is too large
-	err    error                  // why Kafka rejected it or its topic
+	err    error                  // why Kafka rejected the record or its topic
 }
 
 // fallbackCodecs returns the codecs to try if the parked or dead-lettered copy of a record is too

@@ -24,9 +24,9 @@ const (
 	backupInterval           = 10 * time.Minute
 )
 
-// backUpReplay copies the replay group's offsets to the parking group. Kafka drops the offsets of a
-// group that has had no members for a week, however recently they were committed. Without the
-// backup, the next replay would then repeat old events.
+// backUpReplay copies the replay group's offsets to the parking group, and then sleeps until the
+// next copy is due. Kafka drops the offsets of a group that has had no members for a week, however
+// recently they were committed. Without the backup, the next replay would then repeat old events.
 func (s *session) backUpReplay(ctx context.Context) error {
 	member, generation := s.client.GroupMetadata()
 	if generation <= 0 {

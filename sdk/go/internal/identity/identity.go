@@ -71,8 +71,8 @@ func Decode(header string) (Identity, error) {
 
 type contextKey struct{}
 
-// NewContext returns a context that carries i. A broker adapter reads it if it has to dead-letter
-// the message while acknowledging it.
+// NewContext returns a context that carries i to a broker adapter's Ack. The Kafka adapter's Ack
+// also publishes the handler's output records, and needs i to dead-letter the message if it cannot.
 func NewContext(ctx context.Context, i *Identity) context.Context {
 	return context.WithValue(ctx, contextKey{}, i)
 }

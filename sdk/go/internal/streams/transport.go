@@ -20,7 +20,8 @@ const (
 	// A slower client would not gain enough to pay for the connection.
 	busyCalls  = 32
 	busyWindow = time.Second
-	// idleTimeout is short because nothing notices that an idle stream has broken.
+	// idleTimeout is short because idle streams have no health check. If one breaks, the client
+	// finds out only when it sends the next call on it.
 	idleTimeout = time.Second
 	dialTimeout = 5 * time.Second
 	// After a failed upgrade the client stays on HTTP for this long.

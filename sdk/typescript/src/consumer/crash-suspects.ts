@@ -9,7 +9,10 @@ const suspectsMax = 1024;
 
 interface SuspectRecord {
   readonly suspicion: Suspicion;
-  /** When the loop learned that an isolated run of the event had crashed, in Unix milliseconds. It is 0 for an inbox. */
+  /**
+   * When an expired lease revealed that an isolated run of the event had crashed, in Unix milliseconds. It is 0 until
+   * then, and always 0 with an inbox, which has no leases.
+   */
   readonly lapsedAt: number;
 }
 
@@ -23,8 +26,8 @@ interface Suspect {
 }
 
 /**
- * The events that this loop has isolated, parked or dead-lettered because of crashes. A crash shows as an expired
- * lease, which only the next delivery sees. Without this table, a later duplicate would crash the worker again.
+ * The events that this loop has isolated, parked or dead-lettered because of crashes. Only the first claim after a
+ * crash sees the evidence, an expired lease. Without this table, a later duplicate would crash the worker again.
  */
 export class Suspects {
   readonly #byId = new Map<string, SuspectRecord>();

@@ -52,8 +52,8 @@ export function decide(event: WarifuEvent, attempt: Attempt, last: boolean): Ste
 function undecided(event: WarifuEvent, cause: unknown): Step {
   if (!(cause instanceof WarifuError)) return { action: "pause", cause };
   if (cause.kind === "CLOSED") return { action: "stop", cause };
-  // Pause and retry, unless the request was INVALID. If the handler has already run, retry an INVALID request too,
-  // because the next claim finds the event completed.
+  // Pause and retry, unless the server rejected the claim itself as INVALID. With `applied` or RESULT_OMITTED, the
+  // claim was valid and the handler has already run, so the next claim finds the event completed.
   if (cause.kind !== "INVALID" || cause.applied || cause.reason === "RESULT_OMITTED") return { action: "pause", cause };
   // Only an invalid event time can be this message's fault, because its event ID was validated earlier.
   if (event.time !== undefined && cause.field.endsWith("event_time")) return { action: "deadLetter", reason: "INVALID", cause };

@@ -17,8 +17,8 @@ const ageMaxMs = 24 * 3_600_000;
 const bytesMax = 64 << 20;
 const entryBytes = 512;
 /**
- * The minimum delay between rounds, and the maximum jitter. It is short because another client can take an event over
- * as soon as the server recovers.
+ * The minimum delay between rounds, and the maximum jitter. It is short so that, when the server recovers, the
+ * completion arrives before another client takes the event over and runs it again.
  */
 const delayMs = 500;
 const delayMaxMs = 8000;
@@ -81,7 +81,7 @@ export class PendingCompletions {
   async retain(grant: ProtectedGrant, full: PreparedCompletion): Promise<void> {
     const shrink = full.message.result.length > 0 && this.#bytes + full.bytes > bytesMax / 2;
     const sent = shrink ? await encodeCompletion(full.stored, true) : full;
-    const prepared = { ...sent, stored: { ...sent.stored, body: sent.message.result } }; // frees an omitted body
+    const prepared = { ...sent, stored: { ...sent.stored, body: sent.message.result } }; // keeps no unsent body alive
     const bytes = entryBytes + estimateSize(grant.consumer, grant.eventId) + prepared.bytes;
     if (this.#bytes + bytes > bytesMax) {
       this.#drop(grant, "too many are pending");

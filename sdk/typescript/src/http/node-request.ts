@@ -1,4 +1,7 @@
-/** Reads the headers and body of a Node.js request, and leaves the body readable for later middleware. */
+/**
+ * Reads the headers and body of a Node.js request, and leaves the body readable for later middleware. A request may be
+ * synthetic: built by a Lambda adapter or a test helper, and not parsed from a socket.
+ */
 
 import type { IncomingMessage } from "node:http";
 import type { Readable } from "node:stream";
@@ -19,7 +22,7 @@ export function nodeView(request: IncomingMessage, target: string): RequestView 
   return {
     method: request.method ?? "",
     target,
-    joinsLines: raw.length === 0 || !("complete" in request), // a synthetic request cannot keep repeated headers apart
+    joinsLines: raw.length === 0 || !("complete" in request), // synthetic requests join repeated headers into one line
     lines: (name) => {
       const lower = name.toLowerCase();
       const lines: string[] = [];
