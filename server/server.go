@@ -177,7 +177,7 @@ func (s *Server) Drain() {
 	s.streams.Drain()
 }
 
-// Connect is the dispatcher with all interceptors, for in-process transports.
+// Connect returns the RPC dispatcher with all interceptors, for in-process transports.
 func (s *Server) Connect() *connect.Server { return s.connect }
 
 // Handler serves the public listener: the API over Connect, gRPC and gRPC-Web,

@@ -20,7 +20,7 @@ type Counters struct {
 	// It is the largest lag that this process last observed for any shard.
 	Lag    time.Duration
 	Shards int // shards that this process scans
-	// ClockSuspect is true while marking is suspended after a clock jump.
+	// ClockSuspect is true while the Monitor puts no claims in doubt because the clock has jumped.
 	ClockSuspect bool
 }
 

@@ -159,7 +159,8 @@ type typedRejectionError struct {
 func (e *typedRejectionError) Error() string   { return e.rejected.Error() + ": " + e.typed.Error() }
 func (e *typedRejectionError) Unwrap() []error { return []error{e.rejected, e.typed} }
 
-// rejectionsIfAny skips rejectionsOf for the common call without WithRejections.
+// rejectionsIfAny returns the validated kinds that opts list. It returns early for the common call
+// without WithRejections.
 func rejectionsIfAny(opts []ClaimOption) (rejections, *Error) {
 	for _, o := range opts {
 		if _, ok := o.(rejections); ok {

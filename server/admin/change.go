@@ -96,7 +96,7 @@ func (a *Admin) apply(ctx context.Context, c registry.Change) error {
 		if err == nil {
 			break
 		}
-		if unknown = unknown || errors.Is(err, storage.ErrUnknown); unknown { // an earlier attempt may have committed
+		if unknown = unknown || errors.Is(err, storage.ErrUnknown); unknown { // an earlier try may have committed
 			err = fmt.Errorf("%w: %w", storage.ErrUnknown, err)
 		}
 		retry := errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrUnavailable)

@@ -75,8 +75,8 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 }
 
 // AcceptRestore acknowledges the data loss, so that claims without an event time are granted again.
-// A mark that was set while the store's clock lagged the server's is dated too early, so
-// AcceptRestore moves such a mark to the present. Accepting twice has no effect.
+// Marks are dated by the store's clock. If that clock was behind when the mark was set, the mark is
+// too early, and AcceptRestore moves it to the present. Accepting twice has no effect.
 func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateChange(m.GetChange(), true); err != nil {
 		return nil, err

@@ -74,7 +74,7 @@ func (t *Ticket) Work(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	w, err := l.admit(t.class, now)
-	if w != nil { // set under the lock, because dispatch reads it
+	if w != nil { // the call was queued; set its deadline under the lock, because Limiter.dispatch reads it
 		w.deadline = l.deadline(ctx)
 	}
 	l.mu.Unlock()
@@ -91,6 +91,8 @@ func (t *Ticket) Work(ctx context.Context) error {
 // sampled.
 const untimed = time.Duration(math.MinInt64)
 
+// shouldSample reports whether to time a call. While calls are frequent (dense), it picks one in
+// denseStep.
 func (l *Limiter) shouldSample(c Class) bool {
 	return !l.dense.Load() || l.classes[c].admitted.Load()%denseStep == 0
 }

@@ -127,6 +127,7 @@ func (p *Presence) Members(ctx context.Context) ([]Member, error) {
 	members := make([]Member, 0, len(all.Notes))
 	for i := range all.Notes {
 		n := &all.Notes[i]
+		// An entry expires ForgottenAfter after its heartbeat, so the time left gives its age.
 		m := Member{ID: n.Name[len(notePrefix):], Heard: max(0, ForgottenAfter-n.Until.Sub(all.Now))}
 		if err := json.Unmarshal(n.Doc, &m.Report); err != nil { // still list a server whose version uses another format
 			m.Report = Report{}

@@ -27,8 +27,8 @@ type Standing struct {
 	tight  bool
 }
 
-// Standing checks whether the given number of further grants fits in a tenant's quotas. It does not
-// allocate.
+// Standing checks whether want more grants fit in a tenant's quotas. The result's Tight method
+// gives the answer. Standing does not allocate.
 func (q *Quotas) Standing(tenant claim.TenantID, l *Limits, want int) Standing {
 	e, now := q.entry(tenant), q.monotonic()
 	e.mu.Lock()
@@ -53,6 +53,7 @@ func (q *Quotas) standing(e *entry, now time.Duration, l *Limits, n int64) Stand
 	return Standing{limits: *l, used: used, tight: l.tight(used, n)}
 }
 
+// hasLevelQuota reports whether l limits any amount that a tenant holds, as opposed to a rate.
 func (l *Limits) hasLevelQuota() bool {
 	return l.LiveLeases > 0 || l.Keys > 0 || l.Bytes > 0 || l.InDoubt > 0
 }

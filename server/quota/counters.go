@@ -71,7 +71,7 @@ func (c *counters) note(now time.Duration, epoch claim.Time, consumer string, ex
 		}
 	}
 	if name != consumer {
-		name = strings.Clone(consumer) // consumer shares memory with the request
+		name = strings.Clone(consumer) // do not keep the request's buffer alive
 	}
 	if len(changes) >= changesMax {
 		changes = compactChanges(changes, epoch.Add(now))

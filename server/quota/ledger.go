@@ -16,8 +16,9 @@ import (
 // so an audit corrects them by recounting the tenant's records in the store.
 
 const (
-	// ledgerState is the job state of ledger rows. Background job runners never list jobs in this
-	// state, so they do not load every tenant's ledger.
+	// ledgerState is the job state of ledger rows, which are not real jobs. They pose as cancelled
+	// because background job runners never list that state, and so do not load every tenant's
+	// ledger.
 	ledgerState    = registry.JobCancelled
 	ledgerBytesMax = registry.DocumentMax - 1<<10 // leaves room for the job's own fields
 	receiptsMax    = 64
@@ -96,8 +97,8 @@ func (l *ledger) encode(now claim.Time) ([]byte, error) {
 
 func (l *ledger) has(r receipt) bool { return slices.Contains(l.Receipts, r) }
 
-// merge adds a server's changes. Each change's time is relative to the epoch argument, a store
-// time.
+// merge adds a server's changes. Their times are on that server's monotonic clock, which read zero
+// at the store time epoch.
 func (l *ledger) merge(b *batch, epoch, now claim.Time) {
 	for i := range b.changes {
 		c := &b.changes[i]

@@ -32,8 +32,8 @@ const (
 	// IntervalDefault is the shortest time between two routine audits of a tenant, and
 	// the time between two reads of all ledgers.
 	IntervalDefault = 5 * time.Minute
-	// LookDefault is how often a server checks for nearly full quotas, recounts the unfinished
-	// claims of an active tenant, and retries an audit.
+	// LookDefault is the default polling interval: how often a server checks for nearly full
+	// quotas, recounts the unfinished claims of an active tenant, and retries an audit.
 	LookDefault = 30 * time.Second
 	// PauseDefault is the shortest delay between two steps of an urgent audit.
 	PauseDefault = 10 * time.Millisecond

@@ -21,7 +21,7 @@ type series struct {
 	since             claim.Time
 
 	ages, tooOld histogram     // ages of duplicates, and how far TOO_OLD events exceeded the retention
-	late, gaps   atomic.Uint64 // duplicates after the window, and TOO_OLD events within the retention
+	late, gaps   atomic.Uint64 // late: duplicates after the window; gaps: TOO_OLD events younger than the current retention
 
 	flushed atomic.Pointer[counts] // totals at the latest flush; nil before the first
 }

@@ -43,8 +43,9 @@ func (t Time) Sub(u Time) time.Duration { return time.Duration(t-u) * time.Micro
 // Fence is a fencing token: it strictly increases with every grant of an event.
 type Fence int64
 
-// TenantID identifies a tenant. A request's tenant comes only from its credential. An ID is never
-// reused, not even for a tenant of the same name.
+// TenantID identifies a tenant. A request's tenant comes only from its credential. A new tenant
+// never gets a deleted one's ID. An ID can recur only if the store is rolled back to before it was
+// assigned, for example by a restore.
 type TenantID int64
 
 // Key names one event of one consumer of one tenant.

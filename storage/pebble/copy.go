@@ -107,8 +107,8 @@ func (s copyStore) Mark(ctx context.Context) (mark []byte, locked bool, err erro
 }
 
 // SetMark implements transfer.Store. The lock is kept in a separate file and cannot change
-// atomically with the mark. SetMark therefore locks before it writes the mark, and unlocks only
-// afterwards.
+// atomically with the mark. SetMark locks before it writes the mark and unlocks only afterwards, so
+// a crash in between leaves the store locked.
 func (s copyStore) SetMark(ctx context.Context, was, next []byte, locked bool) error {
 	end, err := s.begin(ctx)
 	if err != nil {
@@ -159,6 +159,7 @@ func (s copyStore) commitMark(ctx context.Context, mark []byte, fill func(*build
 	return wait()
 }
 
+// setLocked stores the lock as the sign of the format number: negative means locked.
 func (s copyStore) setLocked(locked bool) error {
 	id, err := s.storedIdentity()
 	if err != nil || id.Format < 0 == locked {

@@ -36,7 +36,7 @@ func (s *Store) readMeta() (engineMeta, error) {
 	return engineMeta{m, binary.BigEndian.Uint64(v[metaLen:])}, errors.Join(err, closer.Close())
 }
 
-// recover flushes the logged commits, starts a new log and returns the last commit.
+// recover flushes the logged commits, starts a new log and returns the last commit's metadata.
 func (s *Store) recover() (meta, error) {
 	m, err := s.readMeta()
 	if err != nil {

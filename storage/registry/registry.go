@@ -95,8 +95,8 @@ type Registry interface {
 	// renewal keeps the fence, and an acquisition increases it. If another owner has the lease,
 	// Lease returns that owner's lease and false.
 	Lease(ctx context.Context, name, owner string, ttl time.Duration) (l Lease, held bool, err error)
-	// SaveCursor stores the progress of the work under a lease. If fence is stale, it stores
-	// nothing and returns false.
+	// SaveCursor stores the progress of the work under a lease. If fence is not the lease's current
+	// fencing token, it stores nothing and returns false.
 	//
 	// A delayed save by the same holder may restore an older cursor, so the work must be
 	// idempotent.

@@ -140,7 +140,7 @@ func (r *Ring) DataKey(ctx context.Context, tenant claim.TenantID, consumer stri
 		}
 		if err := r.creating.do(ctx, o, func() error { return r.createFirstKey(context.WithoutCancel(ctx), tenant, consumer) }); err != nil {
 			return DataKey{}, fmt.Errorf("create a data key: %w: %v",
-				storage.ErrUnavailable, err) //nolint:errorlint // hide an unknown outcome: the key may be stored, but the event's result is not
+				storage.ErrUnavailable, err) //nolint:errorlint // must not match ErrUnknown: the key may be stored, but the caller's write was never sent
 		}
 	}
 	return DataKey{}, fmt.Errorf("create a data key: %w (new keys keep being shredded concurrently)", storage.ErrUnavailable)

@@ -45,9 +45,10 @@ func (s *Store) insertUniform(ctx context.Context, k *keyArrays, results *batchR
 type uniformReader struct {
 	*recordReader
 	reqs []claim.Request
-	next int // the position at which itemOf starts its search
+	next int // index in keys.event at which itemOf starts its search
 }
 
+// row reads one result row. Only the rows of inserted records start with an event ID.
 func (rd *uniformReader) row(r row) error {
 	event, fence := r.value(), r.int8()
 	if event == nil {

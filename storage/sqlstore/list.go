@@ -23,8 +23,9 @@ const (
 	// listLeasesMax bounds the in-progress records that one page reads from an index and sorts. If
 	// there are more, matches are frequent enough to scan the primary key instead.
 	listLeasesMax = 50_000
-	// primaryKeyScan is a flag that makes later pages keep scanning the primary key. It is stored
-	// in the cursor's expiry field, which lists do not otherwise use.
+	// primaryKeyScan, in a cursor, tells later pages to scan the primary key and not try the
+	// partial indexes again. It is stored in the cursor's expiry field, which lists do not
+	// otherwise use.
 	primaryKeyScan = 1
 )
 
@@ -148,6 +149,7 @@ func (l *listing) restrict(consumer, prefix string) {
 	l.to = claim.Key{Consumer: consumer, EventID: l.from.EventID + maxText}
 }
 
+// validPrefix returns the longest prefix of s that is valid UTF-8.
 func validPrefix(s string) string {
 	for len(s) > 0 && !utf8.ValidString(s) {
 		s = s[:len(s)-1]

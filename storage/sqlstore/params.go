@@ -13,8 +13,8 @@ import (
 
 const (
 	// shards is the number of index ranges over which keys are spread, so that sequential event IDs
-	// do not all land in one. A key's shard is part of the primary key, so this number must never
-	// change.
+	// do not all land in one. It must never change, or lookups would search the wrong shard for
+	// existing rows.
 	shards = 16
 	// inlineMax is the size of the largest result body that is stored in its record's row. Larger
 	// ones are stored out of line, in the claim_results table.

@@ -73,7 +73,7 @@ func newSession(fromURL map[string]string, d Dialect, c Config, use purpose) (se
 	if slices.Contains(offSpellings, strings.ToLower(s.pinned["synchronous_commit"])) {
 		return s, fmt.Errorf("sqlstore: %w: synchronous_commit=off can lose acknowledged writes; turn it on", ErrMismatch)
 	}
-	force("client_min_messages", "warning") // PostgreSQL reports a commit that missed the standbys as a warning
+	force("client_min_messages", "warning") // the store must see the warning that a commit missed the standbys
 	// A client that vanishes between pipelined statements holds its locks until the server notices.
 	// No statement timeout covers that case, so use TCP keepalives.
 	set("tcp_keepalives_idle", "5")

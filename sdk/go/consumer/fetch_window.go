@@ -100,7 +100,7 @@ func (w *window) remove(j *job) {
 		w.waitingBytes -= len(j.Message.Body)
 	}
 	if !j.ran {
-		w.probedAt = time.Time{} // the handler did not run, so the next probe need not wait
+		w.probedAt = time.Time{} // j did not test the handler, so it does not count as a probe
 	}
 	lane := w.lanes[j.OrderKey]
 	if len(lane) <= 1 {
@@ -139,6 +139,7 @@ func (w *window) block(first *job) {
 	}
 }
 
+// vacate frees j's slot, if the limits allow it. w.mu must be held.
 func (w *window) vacate(j *job) {
 	// A concurrency of one promises strict order, so the only slot is never freed.
 	if !j.place.waiting && w.slots > 1 && w.waitingBytes < waitingBytesMax {

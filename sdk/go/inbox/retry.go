@@ -69,8 +69,8 @@ func (a *applyCall) isRetryableHandlerError(ctx context.Context, err error) bool
 		return coded
 	}
 	// Always retry a conflict, even one inside a savepoint, which leaves the transaction usable.
-	// For other errors, run a test query to see whether this transaction's connection is the one
-	// that failed.
+	// Retry other errors only if they broke this transaction's connection, rather than another that
+	// the handler uses. A test query tells which.
 	if state, _ := sqlState(err); matchesState(state, conflictStates) || errors.Is(err, errRecordDeleted) {
 		return true
 	}

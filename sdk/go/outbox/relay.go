@@ -187,9 +187,11 @@ func (r *Relay) Run(ctx context.Context) error {
 			r.cfg.Logger.Warn("outbox: batch failed; will retry", "error", err)
 		}
 		if errors.Is(err, ErrUnavailable) && len(r.topics.suspended(time.Now())) < suspendedMax {
-			err = nil // the failed topics are already suspended, so do not delay the others
+			err = nil // r.topics already backs off from the failed topics; do not delay the others
 		}
 		if pause := pacer.next(outcome, err, r.cfg.Poll, rand.Float64()); pause > 0 {
+			// Wake cannot cut short the first part of the pause, which limits how often slots with
+			// nothing to publish are read again.
 			rest := r.blocked.reset()
 			r.pause(ctx, rest, false)
 			r.pause(ctx, pause-rest, err == nil)

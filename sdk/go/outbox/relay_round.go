@@ -99,7 +99,7 @@ func (r *Relay) mayPublish(ctx context.Context, until time.Time) bool {
 }
 
 // publishWave makes one Publish call, and adds the keys of failed messages to blockedKeys. A
-// failure caused by a broker outage or by shutdown does not count as an attempt.
+// failure caused by a broker outage or by shutdown does not count towards RelayConfig.AttemptsMax.
 func (r *Relay) publishWave(ctx context.Context, wave []Message, blockedKeys map[string]bool) (results []publishResult, unavailableErr error) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.PublishTimeout)
 	defer cancel()
@@ -117,7 +117,7 @@ func (r *Relay) publishWave(ctx context.Context, wave []Message, blockedKeys map
 			continue
 		}
 		unavailableErr = fmt.Errorf("publish event %q to topic %q: %w", m.ID, m.Topic, err)
-		if accepted[m.Topic] && ctx.Err() == nil { // only a part of the topic is down, such as a partition
+		if accepted[m.Topic] && ctx.Err() == nil { // the topic took other messages, so only part of it is down, such as a partition
 			delay := max(r.cfg.DelayMin, cooldown(now.Sub(start)))
 			results = append(results, publishResult{ID: m.ID, Delay: delay.Microseconds(), Error: sanitizeError(err.Error()), Uncounted: true})
 		}

@@ -162,6 +162,7 @@ class DeliveryHandler {
     }
   }
 
+  // `differs` means that the body differed from the first try's, so the delivery was claimed again by its ID alone.
   private conclude(id: string, result: Result, differs: boolean): Reply {
     if (differs && result.decision === "DUPLICATE" && !(metaBodyVaries in result.stored.metadata)) {
       return this.denied(problems.keyReused, id, 0, undefined);

@@ -151,9 +151,9 @@ func (rc *reconciler) checkWrites(items []int, found []storage.Found, err error)
 	return pending
 }
 
-// complete handles runs whose claim had in fact been granted, by completing those grants. It writes
-// through the arbiter, the server's layer above the store, which wakes the long polls that wait for
-// those events.
+// complete handles runs whose claim was granted although the client never got the response, by
+// completing those grants. It writes through the arbiter, the server's layer above the store, which
+// wakes the long polls that wait for those events.
 func (rc *reconciler) complete(ctx context.Context, next *roundWrites) (pending []int) {
 	replied := rc.service.arbiter.Transition(ctx, next.completions)
 	for n, i := range next.completed {

@@ -68,6 +68,7 @@ func (v *Validator) Claim(m *warifuv1.ClaimRequest, r *claim.Request, digests *[
 	if rejected == nil || m.GetAttemptId() == "" {
 		return wait, rejected
 	}
+	// Look for a grant only if the claim is valid under the loosest possible policy.
 	lenient := Validator{Tenant: v.Tenant, Principal: v.Principal, Now: v.Now, StoreTime: v.StoreTime, PostGrant: true}
 	if _, f := lenient.Key(m.GetConsumer(), m.GetEventId()); f != nil {
 		return 0, rejected

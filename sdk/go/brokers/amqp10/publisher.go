@@ -94,7 +94,7 @@ func (c *connection) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed = true; c.mu.conn != nil {
-		_ = c.mu.conn.Close() // each send has already returned its error
+		_ = c.mu.conn.Close() // each send reports its own failure
 	}
 }
 

@@ -61,8 +61,8 @@ func (p *publisher) publish(ctx context.Context, m *outbox.Message) error {
 	return classify(err)
 }
 
-// lookupTimeout bounds the stream lookup in noStream. It is short, because NATS does not respond to
-// a user who may not list streams.
+// lookupTimeout bounds the stream lookup in noStream. It is short because, for a user who may not
+// list streams, NATS never responds and every lookup takes the full timeout.
 const lookupTimeout = 2 * time.Second
 
 // noStream reports whether no stream stores the subject. The publish error alone does not show

@@ -71,7 +71,8 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if now-sent-wait >= threshold {
 		t.timedOut.Store(int64(now))
-		// Keep the connection while other requests get responses, because HTTP/2 shares it.
+		// Close the connection only if no request got a response lately: with HTTP/2, healthy
+		// requests may be sharing it.
 		if conn := used.Load(); conn != nil && now-time.Duration(t.responded.Load()) >= threshold {
 			abort(*conn)
 		}

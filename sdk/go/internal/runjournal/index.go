@@ -70,7 +70,7 @@ func (s *items) find(id uint64) *item {
 	return s.list[i]
 }
 
-// remove marks an item as removed, and compacts the list once more than half of it is removed.
+// remove marks an item as removed. Marked items are deleted once they make up over half the list.
 func (s *items) remove(it *item) {
 	if rest := slices.DeleteFunc(s.finished[it.key()], func(other *item) bool { return other == it }); len(rest) > 0 {
 		s.finished[it.key()] = rest

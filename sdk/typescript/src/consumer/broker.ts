@@ -100,7 +100,8 @@ export interface CopyWarning {
 export interface Subscription {
   /**
    * Selects the parking destination instead of the source. Only this subscription may receive parked copies. It must
-   * never receive messages directly from producers, because the loop trusts the header `warifu-identity` on it.
+   * never receive messages directly from producers, who could forge an event ID in the trusted header
+   * `warifu-identity`.
    */
   readonly parked: boolean;
   /** The loop's concurrency, and the prefetch limit. The loop fetches more while messages wait for a retry. */

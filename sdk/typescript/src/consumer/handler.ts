@@ -94,8 +94,8 @@ export function isUnavailable(error: unknown): boolean {
 }
 
 /**
- * Whether any cause of `error` is an instance of `type`. The search starts at the causes, because `findCause` does not
- * look inside an error that `client.do` has thrown.
+ * Whether any cause of `error` is an instance of `type`. `findCause` does not look inside errors thrown by `client.do`,
+ * so that it ignores nested calls. `error` may come from our own call, so the search starts at its causes.
  */
 function hasMark(error: unknown, type: new () => Error): boolean {
   if (!(error instanceof Error)) return false;
@@ -145,7 +145,7 @@ export function withService(
       try {
         return { outcome: (await client.do(event, run, { ...options, signal })).decision };
       } catch (error) {
-        // A lost lease means that an outage interrupted the handler, so the failure does not count against the message.
+        // Blame a lost lease on an outage, not on the message: UNDECIDED does not count as a handler failure.
         if (state.leaseLost !== undefined) return { outcome: "UNDECIDED", error: state.leaseLost };
         supervisor.outcomeUnknown = !isRetryable(error);
         return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
@@ -156,8 +156,8 @@ export function withService(
 
 /**
  * Claims a crash marker if the message is suspected of crashing the process and therefore runs alone. The marker is an
- * extra claim whose expiry proves a crash. Throws if the handler must not run, because the previous marker expired or
- * the event's lease ended in the meantime.
+ * extra claim that is released when the handler ends, so an expired one indicates a crash. Throws if the handler must
+ * not run, because the previous marker expired or the event's lease ended in the meantime.
  */
 async function markIsolatedRun(client: MarkerClient, call: HandlerCall, lease: AbortSignal): Promise<Marker | undefined> {
   const supervisor = supervisorOf(call);

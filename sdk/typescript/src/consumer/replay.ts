@@ -53,8 +53,8 @@ export class Replay {
   }
 
   /**
-   * Reports whether to handle a dead letter. Each interrupted replay uses up one of its deliveries, so it may be near
-   * the broker's delivery limit. It is then skipped, because one more interruption could lose it.
+   * Reports whether to handle a dead letter. One that is near the broker's delivery limit is skipped: each interrupted
+   * replay counts as a delivery, so one more interruption could make the broker drop the message.
    */
   selects(delivery: Delivery): boolean {
     if (nearLimit(delivery)) return false;

@@ -42,7 +42,7 @@ export class AbandonedAttempts {
     this.#releases = new PendingCompletions(runner, release, true);
   }
 
-  /** Resends a failed release in the background. */
+  /** Resends a failed release in the background. It reuses the retry queue for completions, so it passes an empty one. */
   async resend(grant: ProtectedGrant): Promise<void> {
     this.add(eventKey(grant.consumer, grant.eventId), grant);
     await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
@@ -105,8 +105,8 @@ export class AbandonedAttempts {
     if (claim.decision !== "GRANTED" && claim.decision !== "IN_DOUBT") return undefined;
     const holder = claim.decision === "GRANTED" ? claim.grant : await this.#lifecycleCalls.lookup(scope, event.consumer, event.id);
     if (holder instanceof Failure) return holder;
-    // Do not release a grant that took over an expired lease, or the next handler would not learn that an earlier
-    // attempt may have run.
+    // Release only this attempt's grant, and not if it took over an expired lease. The next grant would then report
+    // RELEASED instead of LEASE_LAPSED, hiding from its handler that an earlier attempt may have run.
     if (holder.attemptId !== attempt.attemptId || holder.takeover === "LEASE_LAPSED") return undefined;
     const { consumer, id: eventId } = event;
     return this.#release(scope, { ...holder, consumer, eventId, leaseUntilMs: 0, recorded: false, unprotected: false });

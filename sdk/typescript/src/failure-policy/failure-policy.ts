@@ -116,8 +116,9 @@ export class FailureHandler {
   }
 
   /**
-   * Decides a claim locally if the event has an unreconciled run, because the server would grant the event again. It
-   * ignores the failure policy, which may have changed since the run or may not be loaded yet.
+   * Decides a claim locally if the event has an unreconciled run: the server may not know of that run, and would grant
+   * the event again. This applies even under FAIL_CLOSED, as the policy may have changed since the run or not be loaded
+   * yet.
    */
   #decideFromJournal(key: string, event: WarifuEvent, original: Attempt, policy: Policy): Claim | undefined {
     return this.#unprotected.has(key) ? this.#local.decideLocally(key, event, original.attemptId, policy) : undefined;
@@ -128,7 +129,10 @@ export class FailureHandler {
     return original.failClosed || this.#local.denied(key) || this.#pending.find(event) !== undefined;
   }
 
-  /** Handles a claim without a decision. `outage` is undefined if the server returned UNPROTECTED. */
+  /**
+   * Handles a claim that failed with `outage`, or that the server answered with UNPROTECTED (`outage` is then
+   * undefined).
+   */
   #applyFailurePolicy(c: ClaimContext, policy: Policy, outage: Failure | undefined): Try<Claim> | Promise<Try<Claim>> {
     const closed = policy.onUnavailable === "FAIL_CLOSED";
     if (outage !== undefined) {
@@ -137,6 +141,7 @@ export class FailureHandler {
     }
     const storeOutage = new Failure("claim", "UNAVAILABLE");
     storeOutage.detail = "the store is unavailable";
+    // An empty version means that no policy is loaded yet, so follow the server unless the client is set to fail closed.
     if (!closed || (this.#policies.clientPolicy !== "FAIL_CLOSED" && policy.version === "")) {
       return this.#failOpen(c, policy, storeOutage);
     }

@@ -88,8 +88,8 @@ export async function requestDigest(scheme: string, method: string, path: string
 /**
  * Claims an event that has a byte-exact digest and, optionally, a relaxed one that ignores insignificant differences.
  *
- * The first claim sends both digests, because earlier SDK releases use only the exact one. The server reports MISMATCH
- * if either digest differs from the record's. After a MISMATCH, a second claim sends only the relaxed digest.
+ * The first claim sends both, so that it can match a record from an earlier SDK release, which has only the exact one.
+ * The server reports MISMATCH if either differs from the record's. A second claim then sends only the relaxed digest.
  */
 export async function doRelaxed(
   event: WarifuEvent,

@@ -28,7 +28,7 @@ async function databaseMs(s: Settings, db: Queryable): Promise<number> {
   return dateOf(rowReader(rows[0])("now_ms")).getTime();
 }
 
-/** Deletes records that have expired by both clocks. `aheadMs` is the database's time minus this process's time. */
+/** Deletes records that have expired by both this process's clock and the database's, which is `aheadMs` ahead. */
 async function sweepBatch(s: Settings, db: Queryable, limit: number, aheadMs: number): Promise<Swept> {
   const age = microseconds(sweepGraceMs + Math.max(0, aheadMs));
   const { rows } = await db.query(s.statements.sweepScan, [age, String(limit)]);

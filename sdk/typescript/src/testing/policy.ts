@@ -66,8 +66,8 @@ const day = 24 * hour;
 
 /**
  * Fills in the defaults, and throws a TypeError that lists every broken rule. If the retention is longer than in the
- * previous policy (`before`), the result has the time of the increase, because older records keep the shorter
- * retention.
+ * previous policy (`before`), the increase is added to `history`. The TOO_OLD check needs it, because older records
+ * keep the shorter retention.
  */
 export function policyOf(p: ConsumerPolicy, declared: boolean, before: ActivePolicy | undefined, now: Micros): ActivePolicy {
   const windowMs = p.windowMs ?? day;

@@ -26,7 +26,7 @@ export interface Attempt {
   readonly traceId: string;
 }
 
-/** Treats empty strings and zeros as unset options. */
+/** Builds an attempt from the caller's options, treating empty strings and zeros as unset. */
 export function attemptOf(options: ClaimOptions | undefined): Attempt {
   return {
     attemptId: options?.attemptId || crypto.randomUUID(),
