@@ -5,8 +5,12 @@
 //
 // # What every driver promises
 //
-// Durability. If neither the method nor the item's Found reports an error, the item's writes
-// survive a crash of the process or the machine. So does all data that the result depends on.
+// Batches. InsertOrGet, Get, Transition and Replace take a batch of at most claim.BatchItemsMax
+// items, each for a different record key. They return one [Found] per item, in the same order, with
+// that key's record or an error. A batch is not atomic: each item succeeds or fails independently.
+//
+// Durability. If neither the call nor the item fails, the item's writes survive a crash of the
+// process or the machine. So does every earlier write that the returned record reflects.
 //
 // Linearizability per key. Concurrent calls on one key take effect in a single order. Calls on
 // different keys are not ordered.
@@ -20,9 +24,6 @@
 // documented as "nothing was applied". Resending the call is always safe, because the attempt ID in
 // the record identifies the earlier write.
 //
-// Batches. A batch has at most claim.BatchItemsMax items, with distinct keys. It is not atomic:
-// each item succeeds or fails independently. There is one result per item, in the same order.
-//
 // Memory. Requests may point into the caller's buffers, so a store copies the data that it keeps.
 // Returned records are shared and must not be modified.
 package storage
@@ -35,7 +36,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Found is the result of a call for one key.
+// Found is the result for one item of a batch. A store returns one even if the key has no record.
 type Found struct {
 	// Record is the stored record. Its State is Absent if there is none.
 	Record claim.Record
@@ -54,8 +55,9 @@ type Found struct {
 type Store interface {
 	// InsertOrGet inserts a new record (claim.Fresh) for each key that has none, not even an
 	// expired one, and returns the stored records. It skips an insert once store time has reached
-	// the request's InsertBefore, so an absent result means that the event is too old. If several
-	// attempts race for a key, exactly one of them gets a record with its attempt ID.
+	// the request's InsertBefore, the time at which the event becomes too old. The returned record
+	// is then Absent. If several attempts race for a key, exactly one of them gets a record with
+	// its attempt ID.
 	InsertOrGet(ctx context.Context, reqs []claim.Request) ([]Found, error)
 
 	// Get is an authoritative read: it sees every acknowledged write.
@@ -94,13 +96,14 @@ type Store interface {
 	// Records written or deleted meanwhile may be missed. All others are counted once.
 	Tally(ctx context.Context, step TenantStep) (Tallied, error)
 
-	// Purge deletes one page of a tenant's records and results, in any state. Use it only for a
-	// tenant that no client can access and whose ID is never reused. Other tenants are not
-	// affected.
+	// Purge deletes one page of a tenant's records, in any state, with their result bodies. Use it
+	// only for a tenant that no client can access and whose ID is never reused. Other tenants are
+	// not affected.
 	//
 	// Repeat it until Cursor is nil. Only then is the deletion guaranteed to be visible and
 	// durable. A step may be resent, and a purge that lost its cursor can start over. Concurrent
-	// writes to the tenant may survive. If they are possible, repeat the purge until it finds no records.
+	// writes to the tenant may survive. If they are possible, repeat the purge until it finds no
+	// records.
 	Purge(ctx context.Context, step TenantStep) (Purged, error)
 
 	// Stats returns the counters that are available without a scan.

@@ -39,8 +39,8 @@ type Report struct {
 	Intervals []Interval `json:"intervals"`
 	Usage     []Usage    `json:"usage,omitempty"`
 	Faults    []Fault    `json:"faults,omitempty"`
-	// Settled has a sample for each stage with the settle option, taken once the server was idle.
-	// It shows the disk usage after compaction.
+	// Settled has a sample for each stage that sets scenario.Stage.Settle, taken after the stage
+	// once the server was idle. It shows the disk usage after compaction.
 	Settled []Usage `json:"settled,omitempty"`
 	// Knee is nil if the run measured no ramp.
 	Knee *Knee `json:"knee,omitempty"`

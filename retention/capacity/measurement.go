@@ -33,10 +33,10 @@ type Measurement struct {
 	Growth      *model.Growth `json:"growth,omitempty"`
 	RecordsMost float64       `json:"records_most,omitempty"`
 	// ClaimsPerCallMax is the highest possible ratio of claims to RPCs, including completion RPCs.
-	// For example, it is 100 if an RPC holds 200 items and every claim is completed.
+	// With batches of 200, it is 100: one RPC makes 200 claims and a second completes them.
 	ClaimsPerCallMax float64 `json:"claims_per_call_max,omitempty"`
 	// CallsBounded is true if ClaimsPerCallMax comes from the load generator's batch limit.
-	// Otherwise it is the measured value × GatherFactor.
+	// Otherwise ClaimsPerCallMax is the measured ratio × GatherFactor.
 	CallsBounded bool `json:"calls_bounded"`
 	// Knee is the saturation rate: the highest rate sustained while the load test ramped up the
 	// load in steps. It is 0 if the test had no ramp.

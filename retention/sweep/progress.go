@@ -11,10 +11,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// progress is the sweep state of one shard, a part of the store's records. A server holds a lease
-// on the shard while it sweeps, and saves this state as JSON in that lease. A run is one sweep
-// through the whole shard, in steps of one store call each. An expired key becomes deletable after
-// a grace period. Times are store time.
+// progress is the sweep state of one shard, a part of the store's records. A server locks the shard
+// with a registry.Lease while it sweeps, and saves this state as JSON in that lease's Cursor. A run
+// is one sweep through the whole shard, in steps of one store call each. An expired key becomes
+// deletable after a grace period. Times are store time.
 type progress struct {
 	// Cursor is where the current run resumes. It is nil between runs.
 	Cursor []byte `json:"cursor,omitempty"`

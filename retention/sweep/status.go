@@ -19,7 +19,7 @@ const (
 	Running      State = "running"       // a server is sweeping the shard
 	Paused       State = "paused"        // an operator has paused sweeps
 	ClockSuspect State = "clock_suspect" // deletion is suspended after a clock jump
-	Failing      State = "failing"       // the latest attempt failed
+	Failing      State = "failing"       // the latest sweep of the shard failed
 )
 
 // Shard is one shard's sweep progress. A "run" is one sweep through the whole shard. A key is "due"
@@ -27,7 +27,7 @@ const (
 type Shard struct {
 	Shard int
 	State State
-	Error string // why the latest attempt failed
+	Error string // why the latest sweep failed
 	Owner string // the server that is sweeping the shard, while Running
 	// Began and Done are the store times at which a run last started and finished, or 0.
 	Began, Done claim.Time

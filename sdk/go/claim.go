@@ -57,8 +57,9 @@ func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...C
 	return result, err.orNil()
 }
 
-// claim is the common path of Do, Claim and Record. It fills in *result, which stays empty after an
-// error. Returning a Claim by value through every layer would cost copies and cache misses.
+// claim is the common path of Do, Claim and Record. record is the completion that Record sends with
+// the claim, and otherwise nil. claim fills in *result, which stays empty after an error. Returning
+// a Claim by value through every layer would cost copies and cache misses.
 func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	if err := checkClaim(e, &s, record); err != nil {
 		return err
@@ -75,8 +76,9 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 		err = c.claimWithPending(ctx, e, s, record, result)
 	}
 	// A claim that failed with an unknown outcome may have been granted. Remember its attempt as
-	// abandoned, so that the event's next claim can release it. If err.Op is not opClaim, the error
-	// came from resending a completion. That work is done, so its attempt must not be released.
+	// abandoned, so that the event's next claim can release it. If err.Op is not opClaim,
+	// claimWithPending failed to resend a completion. That work is done, so nothing may be
+	// released.
 	if err != nil && err.Op == opClaim && !err.NotApplied && s.generatedID && record == nil {
 		c.abandoned.add(&Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: s.attemptID})
 	}
@@ -115,11 +117,13 @@ func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettin
 // acknowledged the completion, it resends that completion instead of returning a grant.
 func (c *Client) claimWithPending(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	p := c.pending.find(e)
+	// Claim normally if nothing is pending, or if Do is still sending it under a live lease.
 	if p == nil || !p.retained() && time.Now().Before(p.grant.LeaseUntil) {
 		err := c.decide(ctx, e, s, record, result)
 		if err != nil || result.Decision != Granted || result.Grant.Recorded {
 			return err
 		}
+		// A new fence without a takeover means a new record, to which the completion does not apply.
 		if p = c.pending.find(e); p == nil || result.Grant.Takeover == NoTakeover && result.Grant.Fence != p.grant.Fence {
 			return nil
 		}

@@ -70,7 +70,8 @@ func replayRun(run *runjournal.Entry, e *Event, attempt string, policy *Policy) 
 		stored := storedOf(completionOf(run.Completion))
 		return Claim{Decision: Duplicate, Accepted: true, Local: true, Stored: stored.clone(), OwnAttempt: run.AttemptID == attempt}
 	case policy.Version == "" && eventcache.Agree(ran, given, true):
-		// The policy is not known yet and may accept these digests, so do not report a mismatch.
+		// The digests share no hash scheme. The policy decides whether they then match, but it is
+		// not fetched yet, so ask for a retry.
 		return Claim{Decision: InProgress, Local: true, RetryAfter: policyRetryAfter}
 	}
 	return Claim{Decision: Mismatch, Local: true}

@@ -55,7 +55,8 @@ func (c *Client) applyFailurePolicy(
 	closed := policy.OnUnavailable == FailClosed
 	switch {
 	case claimErr == nil && closed && (c.policies.clientPolicy == FailClosed || policy.Version != ""):
-		// The server failed open, but this client fails closed. The stricter policy wins.
+		// The server failed open, but the client's own setting or its fetched policy (one with a
+		// Version) says to fail closed. The stricter policy wins.
 		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable and this client fails closed"}
 	case claimErr == nil:
 		claimErr = &Error{Op: opClaim, kind: ErrUnavailable, Message: "the store is unavailable"}

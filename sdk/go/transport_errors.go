@@ -27,7 +27,7 @@ func fromRPCError(op string, err error) *Error {
 	e := &Error{Op: op, cause: err}
 	ce, ok := errors.AsType[*connect.Error](err)
 	if !ok {
-		e.setKind(false, ErrReply) // the Connect library wraps all transport failures, so the response was invalid
+		e.setKind(false, ErrReply) // a transport failure is always a *connect.Error, so this must be an invalid response
 		return e
 	}
 	e.Code, e.Message, e.cause = ce.Code().String(), ce.Message(), ce.Unwrap()

@@ -160,8 +160,8 @@ func previousRetention(before *registry.Consumer) time.Duration {
 	return tenant.EffectiveRetention(before)
 }
 
-// recordRetentionRaise adds an increase to the row's history. The TOO_OLD check needs it, because
-// records that expired under the old retention do not come back.
+// recordRetentionRaise adds an increase to the row's history. Without it, an event whose record
+// expired under the old retention would pass the TOO_OLD check and be granted again.
 func (a *Admin) recordRetentionRaise(row *registry.Consumer, from time.Duration) error {
 	at := claim.FromTime(a.cfg.Clock().Add(raiseAllowance))
 	var kept []registry.Raise

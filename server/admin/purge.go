@@ -205,7 +205,8 @@ func purgeJob(id registry.ID, t claim.TenantID) registry.Job {
 	return registry.Job{ID: id, Tenant: t, Kind: purgeKind, State: registry.JobPending, Params: params}
 }
 
-// purgeRedeliveryStats clears a tenant's redelivery statistics, which name its consumers.
+// purgeRedeliveryStats clears a tenant's redelivery statistics, which name its consumers. They are
+// stored as the parameters of registry jobs.
 func (a *Admin) purgeRedeliveryStats(ctx context.Context, t claim.TenantID) error {
 	c := registry.Change{ID: registry.NewID()}
 	q := registry.JobQuery{Scope: registry.Of(t), Limit: registry.PageMax}

@@ -53,13 +53,14 @@ const (
 	restoreKind = "restore.mark"
 	// restorePagesMax limits the pages of jobs that ReadMarks searches.
 	restorePagesMax = 100
-	// restoreLagMax is how far a restored store's clock may be behind real time. A restore takes
-	// longer than restoreLagMax, so such a clock still shows a time after every lost grant.
+	// restoreLagMax is how far a restored store's clock may be behind real time. Fencing tokens
+	// derive from that clock, so it must be past the time of every lost grant. A lag this small is
+	// safe, because those grants precede the restore, which takes longer than restoreLagMax.
 	restoreLagMax = 5 * time.Second
 )
 
-// ClockBehind reports whether the clock of a restored store is behind an instant
-// that is known to have passed.
+// ClockBehind reports whether the clock of a restored store is more than restoreLagMax behind an
+// instant that is known to have passed.
 func ClockBehind(clock, passed claim.Time) bool { return passed > clock.Add(restoreLagMax) }
 
 var errManyJobs = errors.New("there are too many running jobs")
@@ -67,8 +68,8 @@ var errManyJobs = errors.New("there are too many running jobs")
 // Marks holds the active restore marks. There is more than one only if operators set them
 // concurrently, and then all apply.
 type Marks struct {
-	// Mark is the newest mark, with its At raised to the latest At of all marks. It is nil if there
-	// are none.
+	// Mark is the newest mark, merged with the others: it has the latest At, has ClockBehind if any
+	// mark does, and is accepted only if all are. It is nil if there are no marks.
 	Mark *RestoreMark
 	// Version is the newest mark's revision, or 0.
 	Version registry.Revision

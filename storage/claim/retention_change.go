@@ -26,7 +26,7 @@ func (r *Record) retainable(s *Swap, now Time) bool {
 // after the first claim, for example by a late completion. It also keeps the record for a full
 // retention after its first claim, which the TOO_OLD check relies on (see History.Horizon).
 //
-// As after every write, the caller then extends the expiry to at least one redelivery window from
+// As after every write, Swap.Apply then extends the expiry to at least one redelivery window from
 // now, so that a shorter retention does not expire a record at once while duplicates are in flight.
 //
 // A Forgotten record, whose event an operator has allowed to run again, never has its expiry

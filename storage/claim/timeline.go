@@ -95,10 +95,10 @@ func historyAfterGrant(rec *Record, req *Request) []byte {
 	if rec.History == nil && req.Caller == (Caller{}) {
 		return nil // without caller information, no history is kept
 	}
-	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // Never is later than any lease, so the previous attempt is recorded as ended
+	return encodeHistory(rec.Timeline(Never), req.Attempt, &req.Caller) // at the time Never, every lease has expired, so the previous attempt is recorded as ended
 }
 
-// historyAfterVerb returns the history of rec once an operator has acted on it.
+// historyAfterVerb returns the encoded history of rec after the operator's action v.
 func historyAfterVerb(rec *Record, v *Verb, now Time) []byte {
 	if rec.History == nil && v.Actor == "" {
 		return nil

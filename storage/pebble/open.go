@@ -124,7 +124,7 @@ func (s *Store) openExisting() error {
 	s.disk.free.Store(s.freeBytes())
 	s.resumeClock(last.hwm)
 	s.mu.last = last
-	s.mu.floor = last.ceil
+	s.mu.floor = last.ceil // new fencing tokens must exceed all that were issued before
 	s.filter.init(s.cfg, last.seq == 0)
 	s.mu.leases.init(last.seq == 0)
 	s.syncer.start(s)

@@ -12,7 +12,7 @@ import (
 )
 
 // Memtable flushes and compactions are long stretches of CPU work. On a machine with few cores, a
-// goroutine that never blocks can make others wait for its 10 ms time slice. A request passes
+// goroutine that never blocks can delay others by a whole 10 ms time slice. A request passes
 // between goroutines about six times, and could wait each time. This file therefore makes that
 // background work sleep briefly and often, unless it is falling behind.
 

@@ -78,7 +78,8 @@ type Config struct {
 	FreeClaimsMin uint64
 	FreeBodiesMin uint64
 	// Fatal is called after an unrecoverable I/O error and must exit the process. The default
-	// panics. It runs on a background goroutine or, with storage.AllowInline, on a caller's.
+	// panics. It runs on a background goroutine, or inside a store call whose context comes from
+	// storage.AllowInline.
 	Fatal func(message string)
 
 	hooks hooks
@@ -176,7 +177,7 @@ type Store struct {
 	pacer        pacer
 	disk         diskStatus
 	registryLock chan struct{} // cancelable mutex for the registry
-	activityLock chan struct{} // cancelable mutex for activity rows
+	activityLock chan struct{} // cancelable mutex for the stored traffic statistics
 	// noteSweepCursor is the key at which the search for expired notes resumes. Notes are small
 	// registry documents, such as console sessions. registryLock guards the cursor.
 	noteSweepCursor []byte

@@ -142,9 +142,9 @@ func makeRoom(keys []registry.DataKey) ([]registry.DataKey, error) {
 }
 
 // pruneTombstones returns a copy of keys, reduced to n entries by dropping the oldest tombstones.
-// That is safe, because a missing key also counts as shredded. The exception is a tombstone with an
-// empty KEK, which stops one consumer from using a key that its tenant still has. Dropping such a
-// tombstone would make the consumer's results readable again.
+// That is safe, because a missing key also counts as shredded. It keeps tombstones with an empty
+// KEK. Such a tombstone, in a consumer's row, denies that consumer a key that is still live in the
+// tenant's row. Dropping it would make the consumer's shredded results readable again.
 func pruneTombstones(keys []registry.DataKey, n int) ([]registry.DataKey, error) {
 	keys = slices.Clone(keys)
 	for len(keys) > n {

@@ -21,8 +21,8 @@ import (
 const registryPage = transfer.BatchBytes / registry.DocumentMax
 
 // activityPageBytes is the size limit for a page of the activity table (traffic counts and delivery
-// history). It fits at least registryPage rows, because Export treats a shorter page as the end of
-// a table.
+// history). It must hold registryPage rows of the maximum size, because Export takes a page with
+// fewer rows to be the table's last.
 const activityPageBytes = registryPage * activity.ValueBytesMax
 
 var sqlReadClaims = copyStatement("read_claims")
@@ -183,8 +183,8 @@ func countFitting(records []claim.Record, outOfLine []int64) (n int) {
 	return n
 }
 
-// readRecords returns a page of records. Large result bodies are stored out of line, in a separate
-// table. It returns only their sizes.
+// readRecords returns a page of records, without the large result bodies that are stored in a
+// separate table. outOfLine has the size of each record's omitted body, or 0.
 func (s CopyStore) readRecords(ctx context.Context, at exportCursor) (page []claim.Record, outOfLine []int64, err error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, nil, err

@@ -20,8 +20,8 @@ const (
 	// classPermanent: the statement or the database's configuration is wrong. Do not retry.
 	classPermanent errorClass = iota
 	// classRolledBack: the database reports a rollback due to contention. Retry after a backoff.
-	// The retry trusts that report, which is reliable on the supported CockroachDB releases. A
-	// write that runs out of retries still reports an unknown outcome.
+	// The retry assumes that nothing committed, which holds on the supported CockroachDB releases.
+	// As a precaution, a write that runs out of retries still reports an unknown outcome.
 	classRolledBack
 	// classAmbiguous: the transaction may have committed. Retry after a backoff.
 	classAmbiguous
@@ -34,7 +34,7 @@ const (
 	// classOverloaded: retry after a longer backoff.
 	classOverloaded
 	// classBusy: no pooled connection became free in time, or claims are paused because commits
-	// were lost in a failover. Retry only if an earlier try was sent.
+	// were lost in a failover. Retry only if an earlier try may have committed; see final.
 	classBusy
 	// classCorrupt: stored data cannot be read.
 	classCorrupt

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Plan is how the database would run one of the store's statements.
+// Plan lists the inefficient scans in the query plan of one of the store's statements.
 type Plan struct {
 	Statement string // the name of the statement's SQL file
 	// FullScans are tables and indexes of claims that are read whole. There
@@ -39,8 +39,8 @@ type Planned struct {
 	ClaimsBytes int64
 }
 
-// Plans explains every statement on claims without executing it. On PostgreSQL it returns the
-// generic plan, which the store's connections use. On CockroachDB it plans for example keys.
+// Plans runs EXPLAIN on every statement that uses the claim tables. On PostgreSQL it checks the
+// generic plan, which the store's connections use. On CockroachDB it plans with sample keys.
 func Plans(ctx context.Context, c Config) (Planned, error) {
 	c, err := c.withDefaults()
 	if err != nil {

@@ -31,8 +31,8 @@ type pool struct {
 	acquireTimeout time.Duration
 	connectTimeout time.Duration
 	callTimeout    time.Duration
-	// These two statements start each transaction if the database is behind a pooler such as
-	// PgBouncer.
+	// Behind a pooler such as PgBouncer, session settings do not persist, so each transaction
+	// starts with these two statements to apply them.
 	begin, setLocal query
 	calls           atomic.Int32 // number of calls that hold a connection
 	// unresponsive is set while the latest call lost its connection or timed out.

@@ -109,7 +109,7 @@ func (s *Store) candidates(ctx context.Context, st *sweepStep) (seen []cursorPos
 	pipelines := [][]query{{st.oldest(), scan}}
 	switch {
 	case s.dialect == Cockroach && s.cfg.Clock != nil:
-		pipelines[0][1].sql.cockroach = scan.sql.postgres // a historical read would miss the rows that a test has just written
+		pipelines[0][1].sql.cockroach = scan.sql.postgres // only tests set Clock, and a historical read would miss the rows that they have just written
 	case s.dialect == Cockroach:
 		pipelines = [][]query{{st.oldest()}, {scan}} // AS OF SYSTEM TIME needs a separate transaction
 	}

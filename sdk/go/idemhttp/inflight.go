@@ -38,7 +38,7 @@ type handlerRun struct {
 	digests   []warifu.Digest
 	returned  <-chan struct{} // closed when the run's Do call has ended
 	leaseLost func() bool
-	deadline  func() time.Time // when the run stops blocking retries: overdueMax after deadline is first called
+	deadline  func() time.Time // when the run stops blocking retries; the first call fixes it at now + overdueMax
 	done      chan struct{}
 	// The handler's outcome, valid once done is closed. final means that it must be stored.
 	final      bool

@@ -30,9 +30,9 @@ type row struct {
 }
 
 // rows is the error table. An error may match several sentinels, and the first match wins. The
-// errors in the first five rows may also match storage.ErrUnknown (outcome unknown). They come
-// first so that they never count as an outage, and their messages do not promise that nothing was
-// applied.
+// errors in the first five rows must not fail open, but may also match storage.ErrUnknown (outcome
+// unknown), which does. They therefore precede its row. Since their outcome may be unknown, their
+// messages do not promise that nothing was applied.
 var rows = []row{
 	{storage.ErrFull, warifuv1.Reason_REASON_STORE_FULL, false,
 		"the store is low on disk space and is rejecting new claims"},
@@ -120,8 +120,8 @@ func ForWrite(err error) *fault.Fault {
 	return f
 }
 
-// ForRead returns the API error for a read-only call, for which an unknown
-// outcome only means a missing response.
+// ForRead returns the API error for a read-only call. A read changes nothing, so it is never
+// reported as OUTCOME_UNKNOWN.
 func ForRead(err error) *fault.Fault {
 	if !errors.Is(err, storage.ErrUnknown) {
 		return ForWrite(err)

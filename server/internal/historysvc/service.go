@@ -93,7 +93,8 @@ type page struct {
 }
 
 // page selects the consumers to search. The page token is the last consumer name of the previous
-// page. The caller has access to that consumer, so the token needs no signature.
+// page. It needs no signature, because it only sets where the page starts: the caller's access to
+// each consumer is still checked.
 func (s *Service) page(ctx context.Context, actor *wire.Actor, m *warifuv1.ExplainEventRequest) (page, error) {
 	if c := m.GetConsumer(); c != "" {
 		return page{first: c, last: c, consumers: []string{c}}, nil

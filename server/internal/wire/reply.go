@@ -72,8 +72,8 @@ func (ts *Times) timestamp(t claim.Time) *timestamppb.Timestamp {
 // The Accepted field of every response points to one of these, which saves an allocation.
 var accepted, notAccepted = true, false
 
-// Fill builds the response to request m from answer a. The last argument supplies memory for the
-// stored result, and is called only if there is one.
+// Fill builds the response to message m, which was parsed as r and decided as a. The result
+// callback supplies memory for the stored result, and is called only if there is one.
 func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim.Answer, times *Times, result func() *StoredReply) {
 	res := &out.Response
 	res.Decision = Enum(decisions[:], a.Decision)
@@ -112,8 +112,8 @@ func (out *ClaimReply) fillGrant(m *warifuv1.ClaimRequest, r *claim.Request, a *
 	out.Response.Grant = g
 }
 
-// SetWaited records in a grant how long the call waited before the store was queried. Clients count
-// the lease from the end of the wait, so that waiting does not shorten the lease.
+// SetWaited records in a grant how long the claim waited for another attempt. Clients measure a
+// lease from when they sent the claim, and add this time so that the wait does not shorten it.
 func (out *ClaimReply) SetWaited(d time.Duration) {
 	if d > 0 && out.grant.LeaseRemaining != nil {
 		out.grant.Waited = durationpb.New(d)

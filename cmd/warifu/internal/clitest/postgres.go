@@ -64,8 +64,8 @@ func (s *sharedServer) close() error {
 	return s.server.Close()
 }
 
-// Password is in the URLs of test databases, and must never appear in output. The
-// server does not check it.
+// Password is put in the URLs of test databases so that tests can check that no command prints it.
+// PostgreSQL does not verify it.
 const (
 	Password        = "s3cret/halves"
 	EscapedPassword = "s3cret%2Fhalves" // percent-encoded

@@ -159,8 +159,8 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	if err != nil {
 		return errors.Join(fmt.Errorf("build the server: %w", err), comps.close())
 	}
-	// Shutdown order: the listeners, then the server's loops, which finish the requests that they
-	// accepted, then the store's loop.
+	// There are three groups so that shutdown can stop them in order: the listeners, then the
+	// server's loops, which finish the accepted requests, then the store's loop (engine).
 	exited := make(chan error, workers.ExitedBuffer)
 	engine, loop, listeners := workers.New(exited), workers.New(exited), workers.New(exited)
 	engine.Start("store", store.Run)
@@ -204,7 +204,7 @@ func (d *daemon) withTLS(l net.Listener, t *telemetry) (net.Listener, error) {
 	return tls.NewListener(l, r.Config()), nil
 }
 
-// LongPollGrace is how long in-flight long polls may continue during shutdown.
+// LongPollGrace is how long a claim may keep waiting for another attempt during shutdown.
 const LongPollGrace = time.Second
 
 const (

@@ -90,7 +90,7 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	if err != nil {
 		return err
 	}
-	warnIfNotPrivate(d.log, c.Data) // holds the key files even with a SQL store
+	warnIfNotPrivate(d.log, c.Data) // the data directory holds the key files even with a SQL store
 	warnIfGraceTooShort(d.log, c)
 	var key string
 	d.metricsOnAPI = true
@@ -177,8 +177,8 @@ func storeLocation(t config.Target) string {
 	return t.Dir
 }
 
-// loadOrCreateDevKey reads an API key from dir/file, or generates and saves one. Servers that share
-// a SQL store may race here, and all get the same key.
+// loadOrCreateDevKey reads an API key from dir/file, or generates and saves one. With a SQL store,
+// dir is not locked, so several servers may race here. They all get the same key.
 func loadOrCreateDevKey(dir, file string) (string, tenant.Key, error) {
 	path := filepath.Join(dir, file)
 	text, err := system.ReadSecretFile(path)

@@ -35,8 +35,8 @@ func (d *Demo) setUp(ctx context.Context) (err error) {
 		name, note string
 		policy     *warifuv1.ConsumerPolicy
 	}{
-		// inventory keeps the default policy, because the examples that `warifu dev` prints also
-		// use it.
+		// The "inventory" consumer keeps the default policy, because the examples that `warifu dev`
+		// prints also use it.
 		{&d.inventory, "inventory", "Reserves stock for an order", &warifuv1.ConsumerPolicy{}},
 		{&d.payments, "payments", "Charges the customer's card", &warifuv1.ConsumerPolicy{OnLeaseLoss: warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD}},
 		{&d.shipping, "shipping", "Books a courier", &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(4 * time.Hour), AttemptsMax: 5}},

@@ -160,7 +160,8 @@ var errNotSent = errors.New("the request was not sent")
 func (f *forwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	var connected atomic.Bool
 	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
-		// For a request with an idempotency key, the transport reconnects only if it wrote nothing.
+		// An earlier connection can be ignored: for a request with an idempotency key, the
+		// transport asks for another only if it wrote nothing.
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	}))

@@ -133,7 +133,8 @@ type Config struct {
 
 	// Dial connects to the upstream. The default is TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// UpstreamTimeout and MaxInFlight have the same defaults as the flags.
+	// UpstreamTimeout (default 5 minutes) and MaxInFlight (default 1024) limit only the requests
+	// that go through the idempotency middleware.
 	UpstreamTimeout time.Duration
 	MaxInFlight     int
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Fetched records are buffered, delivered to handlers, and may finish out of order. A record can
-// have output: records that must be produced before its offset is committed. Progress is committed
-// as a checkpoint, which says that all records before an offset are finished, with a list of
-// exceptions.
+// In this file, a record is a Kafka message. Fetched records are buffered, delivered to handlers,
+// and may finish out of order. A record can have output: records that must be produced before its
+// offset is committed. Progress is committed as a checkpoint: an offset, and a list of the earlier
+// offsets that are still unfinished (open).
 
 const (
 	// bufferBytesMax is the size of undelivered records at which a partition's fetching pauses.
@@ -61,7 +61,7 @@ func (p *partition) add(records []*kgo.Record) error {
 		if r.Offset < p.fetched {
 			return fmt.Errorf("partition %d went back from offset %d to %d", p.id, p.fetched, r.Offset)
 		}
-		if r.Offset < p.committed.offset() { // the client has reset its position
+		if r.Offset < p.committed.offset() { // the Kafka client has reset its position, so the checkpoint no longer applies
 			p.committed = checkpoint{next: r.Offset}
 		}
 		p.fetched, p.epoch = min(r.Offset+1, p.end), r.LeaderEpoch
@@ -121,8 +121,8 @@ func (p *partition) compact() {
 
 // plan returns the next checkpoint and the output to commit with it. Normally the checkpoint stops
 // at the first unfinished record. If that record is overdue (delivered before the given time), the
-// checkpoint passes it and lists the unfinished offsets as exceptions. Outputs with the same order
-// key stay in order.
+// checkpoint passes it and lists the unfinished offsets as open, as many as fit in
+// checkpointBytesMax. Outputs with the same slot.orderKey stay in order.
 func (p *partition) plan(overdue time.Time) (c checkpoint, outputs []*output) {
 	c.next = max(p.position(), p.committed.next)
 	var overtake bool

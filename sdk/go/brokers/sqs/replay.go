@@ -33,7 +33,7 @@ type replay struct {
 	*session
 	newer  map[string]*string // receipt handles of the skipped messages, by message ID
 	streak int                // consecutive skipped messages
-	held   atomic.Int64
+	held   atomic.Int64       // delivered messages that are not yet acknowledged or released
 	ended  bool
 }
 
@@ -84,8 +84,9 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	if hidden {
 		r.streak = 0
 	}
-	// Stop when the queue is empty, or after many consecutive newer messages. Those can reappear
-	// faster than they are read, and then the queue never looks empty.
+	// Stop when the queue is empty. Skipped messages reappear after their visibility timeout, so it
+	// may never look empty. Therefore also stop after a streak long enough to have seen each of
+	// them twice.
 	r.ended = !hidden && (len(messages) == 0 || r.streak > 2*len(r.newer))
 	return nil
 }

@@ -73,7 +73,7 @@ export class Partition {
   /** Buffers the records of a fetch response, except those of aborted transactions. */
   add({ records: batches = [], abortedTransactions }: Fetched): void {
     const pending = [...abortedTransactions].sort((a, b) => Number(a.firstOffset - b.firstOffset));
-    const aborting = new Set<bigint>();
+    const aborting = new Set<bigint>(); // producers inside an aborted transaction, until its control batch ends it
     for (const batch of batches) {
       const last = batch.firstOffset + BigInt(batch.lastOffsetDelta);
       for (; pending[0] !== undefined && pending[0].firstOffset <= last; pending.shift()) aborting.add(pending[0].producerId);
@@ -105,7 +105,7 @@ export class Partition {
   }
 }
 
-/** Copies a record's buffers. They are slices of the fetch response, so a slow record would keep all of it in memory. */
+/** Copies a record's buffers. They are slices of the fetch response, so one slow handler would pin the whole response. */
 function detach(record: KafkaRecord): KafkaRecord {
   const copy = (data: Buffer | null): Buffer | null => data && Buffer.from(data);
   const headers = record.headers.map(([name, value]) => [copy(name), copy(value)] as const);

@@ -89,8 +89,8 @@ function send(channel: ConfirmChannel, queue: string, original: Message, extra: 
     return;
   }
   const frames = output.capture(() => channel.publish("", queue, content, options, confirm));
-  // A copy without extra headers must fit in a frame if the original did. So leave no room for the broker's headers,
-  // and allow frameMax plus the frame overhead, which RabbitMQ does not count towards the limit.
+  // A copy without extra headers must fit if the original did, so it reserves nothing for the broker's headers. Its
+  // reserve is negative because `addEntries` counts the frame overhead towards frameMax, and RabbitMQ does not.
   const reserve = Object.keys(extra).length > 0 ? brokerHeadersSize : -frameOverhead;
   output.write(addEntries(frames, entries, output.frameMax - reserve));
 }

@@ -11,11 +11,14 @@ import { Semaphore } from "./wait.js";
 /** How many events must fail, with no success between them, to pause the loop. */
 const outageEvents = 3;
 /**
- * By default, a pause lasts at most `pausePerEvent * retryDelayMs` for each failed event. Many failed events probably
- * mean an outage, but a few may just be poison messages on a quiet queue.
+ * By default, a pause lasts at most `pausePerEvent * retryDelayMs` times the number of failed events. The limit grows
+ * with that number because many failures probably mean an outage, but a few may just be poison messages.
  */
 const pausePerEvent = 60;
-/** The interval between probes, as a multiple of `retryDelayMs`, when a probe is costly or unlikely to succeed. */
+/**
+ * The probe interval, as a multiple of `retryDelayMs`, after a handler reports an outage or fails with an unknown
+ * outcome.
+ */
 const slowProbe = 5;
 
 /** The state of an open circuit. */
@@ -47,7 +50,7 @@ export class Circuit {
   readonly turn = new Semaphore(1);
   pause: Pause | undefined;
   #clock = 0;
-  /** The latest start of a successful attempt. */
+  /** When the newest successful attempt started, by `now`. */
   #healthyAt = 0;
   /** The number of the current failure streak. Each success starts a new one. */
   #streak = 1;
@@ -90,7 +93,7 @@ export class Circuit {
     const probe = { cause, intervalMs: retryDelayMs * (unavailable || outcomeUnknown ? slowProbe : 1) };
     this.pause = Object.assign(this.pause ?? { resumed: new AbortController(), openedAt: now }, probe);
     if (unavailable || now - this.pause.openedAt < (maxPauseMs ?? this.#events * pausePerEvent * retryDelayMs)) return false;
-    this.succeeded(this.now());
+    this.succeeded(this.now()); // the pause has reached its time limit, so resume as if a probe had succeeded
     return true;
   }
 }

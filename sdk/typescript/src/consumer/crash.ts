@@ -6,7 +6,7 @@
 import type { ProtectedGrant } from "../api/event.js";
 
 /**
- * How likely it is that a message kills the process.
+ * How likely it is that a message kills the process. Each level determines how the loop treats the message:
  *
  * - crashedOnce: the message keeps its grant and runs alone.
  * - crashedAgain: it is claimed only after other handlers have stopped, so that their crashes cannot count against it.
@@ -21,15 +21,19 @@ export function stronger(a: Suspicion, b: Suspicion): Suspicion {
   return ascending.indexOf(a) > ascending.indexOf(b) ? a : b;
 }
 
-/** How long a message may keep other handlers waiting after its first crash. It is short: the message is rarely the cause. */
+/**
+ * How long a message may keep other handlers waiting after its first crash. It is short because most messages that were
+ * running in a crash did not cause it.
+ */
 export const briefIsolationMs = 5000;
 export const fullIsolationMs = 30_000;
 /** How long the broker gets to persist acknowledgements before the loop runs a message that is likely to crash. */
 export const settleTimeMs = 1000;
 const parkAtCrashes = 3;
 /**
- * If the broker does not count deliveries, an inbox consumer treats every message after startup as a possible
- * redelivery from a crash, until it reaches `earlyRuns * concurrency` handler runs or `earlyDeliveries` deliveries.
+ * If the broker does not count deliveries, an inbox consumer cannot tell which messages a crash interrupted. It
+ * suspects every message after startup, until it reaches `earlyRuns * concurrency` handler runs or `earlyDeliveries`
+ * deliveries.
  */
 export const earlyRuns = 4;
 export const earlyDeliveries = 10_000;

@@ -32,8 +32,8 @@ export async function settle(job: Job): Promise<void> {
 }
 
 /**
- * Processes the message and returns whether it may be acknowledged. It gives up only when the loop stops or the broker
- * takes the message back. In either case the messages queued behind this one stop too, so none overtakes it.
+ * Processes the message and returns whether it may be acknowledged. It returns false only when the loop stops or the
+ * broker takes the message back. Either also stops the messages queued behind this one, so they stay in order.
  */
 async function advance(job: Job): Promise<boolean> {
   const { loop, message, delivery } = job;
@@ -84,6 +84,7 @@ async function awaitTurn({ place, history, loop, delivery }: Job): Promise<void>
   history.start = loop.circuit.now();
 }
 
+/** Dead-letters a message that has no usable event ID or content, or stops the loop if the ID source looks misconfigured. */
 async function deadLetterUnusable(job: Job): Promise<boolean> {
   const { id, cause } = job.identity;
   const { guard } = job.loop;

@@ -136,7 +136,7 @@ export class Writer {
   }
 }
 
-/** How many of its expected strings (see the constructor) a Reader tries to match before it decodes a string field. */
+/** A Reader can be given a list of likely strings. It compares a string field with this many of them before decoding it. */
 const expectedAhead = 4;
 /** The maximum nesting depth of protobuf groups (a legacy wire type), as in the protobuf-es library. */
 const groupsMax = 99;

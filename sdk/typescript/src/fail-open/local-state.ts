@@ -22,7 +22,7 @@ const leaseUnknownMs = 30_000;
 export class LocalState {
   readonly #completed: CompletedCache;
   readonly #leases = new LeaseTable();
-  /** Keys that the server recently declined to grant. */
+  /** Keys that the server recently declined to grant. These events must not run unprotected. */
   readonly #denied = new LeaseTable();
   readonly #grants = new ActiveGrants();
   readonly #runs: RunLog;

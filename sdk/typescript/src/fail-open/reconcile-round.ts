@@ -90,7 +90,7 @@ export class ReconcilePass {
   async #remove(settled: readonly Run[]): Promise<Failure | undefined> {
     if (settled.length === 0) return undefined;
     const removal = this.#unprotected.runs.remove(settled);
-    this.#unprotected.journalFailed = false; // the removal frees space
+    this.#unprotected.journalFailed = false; // a full journal may now have room for new runs
     this.unremoved = 0;
     try {
       await removal;

@@ -9,7 +9,10 @@ import { FormatError, extentsOf, frameOf, headerBytes, headerOf, newNonce, scan 
 import { lock } from "./journal-lock.js";
 
 const fileName = "runs.journal";
-/** Queued changes are appended to the journal file in groups, one frame per group. A group ends once it exceeds this size. */
+/**
+ * Queued changes are appended in groups, each as one checksummed block (a frame). A group ends once it exceeds this
+ * size.
+ */
 const groupBytesMax = 1 << 20;
 /** Once all entries are removed, the file is emptied if it is larger than this. */
 const emptyBytesMax = 64 << 10;
@@ -124,7 +127,7 @@ class FileJournal implements Journal {
   remove(ids: readonly number[]): Promise<void> {
     return this.#enqueue(
       ids.map((id) => ({ id, data: undefined })),
-      9 * ids.length,
+      9 * ids.length, // a removal takes 9 bytes in the file
     );
   }
 

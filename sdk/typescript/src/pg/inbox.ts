@@ -51,9 +51,9 @@ export interface Inbox {
    *
    * If another transaction is processing the same event, the call waits for it, up to the connection's lock_timeout.
    *
-   * Await each call before you apply the next event on the same `client`. You can also nest a call inside another
-   * event's handler. With the `undoRejected` option, which rolls back the changes of a handler that rejects its
-   * event, concurrent calls would undo each other's changes.
+   * Await each call before you apply the next event on the same `client`. Concurrent calls could undo each other's
+   * changes under the `undoRejected` option, which rolls back a handler that rejects its event. Nesting a call inside
+   * another event's handler is safe.
    *
    * @throws WarifuError of kind INVALID if the event or the completion breaks a limit.
    * @throws WarifuError of kind UNAVAILABLE if the database's clock and this process's disagree about the event time.

@@ -159,7 +159,10 @@ export class CallRunner {
   }
 }
 
-/** If the server rejected a claim and then became unreachable, returns the rejection, so the claim cannot fail open. */
+/**
+ * Picks a call's final failure. For a claim, a server's rejection outranks a later outage, which could make it fail
+ * open.
+ */
 function failureToReport(scope: Scope, last: Failure, received: Failure | undefined): Failure {
   return last.op === "claim" && received?.isOutage === false && scope.signal?.aborted !== true ? received : last;
 }

@@ -139,8 +139,8 @@ function classify(failure: Failure, info: ErrorInfo | undefined, code: CodeName 
 type Classification = readonly [retryable: boolean, kind: ErrorKind];
 
 /**
- * Lists the server's error reasons for each error kind. A "!" suffix marks a reason as retryable. The other UNAVAILABLE
- * reasons last too long for a retry to help. NOT_FOUND, ALREADY_EXISTS and CONFLICT come only from the admin API.
+ * Lists the server's error reasons for each error kind. A "!" suffix marks a reason as retryable. UNAVAILABLE reasons
+ * without it last too long for a retry to help. NOT_FOUND, ALREADY_EXISTS and CONFLICT come only from the admin API.
  */
 const byReason = parseTable({
   INVALID: "INVALID_FIELD INVALID_PAGE_TOKEN NOT_FOUND ALREADY_EXISTS CONFLICT",
