@@ -11,7 +11,7 @@ import (
 
 // The first byte of a key gives its type. The comments show the rest of the key → the value.
 const (
-	registryPrefix = 'a' // see registry_keys.go
+	registryPrefix = 'a' // see registry_encoding.go
 	recordPrefix   = 'r' // tenant, consumer, 0, event ID → record
 	bodyPrefix     = 'b' // same as the record key → result body larger than inlineBodyMax
 	expiryPrefix   = 'x' // expiry bucket, sequence number, part → record keys

@@ -42,7 +42,7 @@ func TestUpgradesNameFormats(t *testing.T) {
 		fmt.Sprintf("Database schema (version %d)", steps[len(steps)-1].Version),
 		fmt.Sprintf("`protocol_version` %d)", system.ProtocolVersion),
 		fmt.Sprintf("Embedded store (format %s, records %s, registry %s, engine `%s`)", constant("storage/pebble/identity.go", "identityFormat"),
-			constant("storage/pebble/codec.go", "recordFormat"), constant("storage/pebble/registry_keys.go", "registryFormat"),
+			constant("storage/pebble/codec.go", "recordFormat"), constant("storage/pebble/registry_encoding.go", "registryFormat"),
 			constant("storage/pebble/open.go", "formatVersion")),
 		fmt.Sprintf("Backups (manifest %s)", constant("storage/pebble/backup.go", "manifestFormat")),
 		fmt.Sprintf("Server and SDK journals (format %s)", constant("internal/filelog/frame.go", "formatVersion")),

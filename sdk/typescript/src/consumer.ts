@@ -31,8 +31,8 @@ export type { Attempt, HandlerCall, MessageHandler } from "./consumer/handler.js
 export { header, jsonField, messageId } from "./consumer/event-id.js";
 export type { IdSource } from "./consumer/event-id.js";
 export type { ConsumerOptions, ConsumerStats } from "./consumer/options.js";
-export { cloudEvents, eventBridge, headerTime, sns } from "./consumer/presets.js";
-export type { Envelope } from "./consumer/presets.js";
+export { cloudEvents, eventBridge, headerTime, sns } from "./consumer/envelope-presets.js";
+export type { Envelope } from "./consumer/envelope-presets.js";
 export { ReplayInterruptedError } from "./consumer/replay.js";
 export type { ReplayOptions, ReplayResult } from "./consumer/replay.js";
 export { HandlerTimeoutError } from "./consumer/supervisor.js";

@@ -9,7 +9,7 @@ import { after, deadline } from "../runtime/clock.js";
 import type { Grant, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { copyHeaders } from "./broker.js";
-import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash.js";
+import { briefIsolationMs, earlyDeliveries, earlyRuns, fullIsolationMs, suspectCount, suspectGrant, type Suspicion } from "./crash-isolation.js";
 import type { Attempt } from "./handler.js";
 import type { Job } from "./job.js";
 import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";

@@ -3,7 +3,7 @@
  * crashes repeat, the consumer loop first runs a message in isolation, then parks it, and finally dead-letters it.
  */
 
-import { settleTimeMs, stronger, type Suspicion } from "./crash.js";
+import { settleTimeMs, stronger, type Suspicion } from "./crash-isolation.js";
 
 const suspectsMax = 1024;
 

@@ -4,7 +4,7 @@ import { backoff } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { Delivery, Destination } from "./broker.js";
-import { crashedMessage, type Suspicion } from "./crash.js";
+import { crashedMessage, type Suspicion } from "./crash-isolation.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";
 
 /** Why a message was parked or dead-lettered. */

@@ -15,7 +15,7 @@ import type { Inbox } from "../pg/inbox.js";
 import { messageOf } from "../encoding/text.js";
 import { findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import type { Message } from "./broker.js";
-import { crashedMessage } from "./crash.js";
+import { crashedMessage } from "./crash-isolation.js";
 import { bookkeepingTimeoutMs, claimMarker, type Marker, type MarkerClient } from "./crash-marker.js";
 import { supervisorOf, type Work } from "./supervisor.js";
 

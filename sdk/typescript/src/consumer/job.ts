@@ -3,7 +3,7 @@
 import { messageOf } from "../encoding/text.js";
 import { type ConfigError, copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
 import type { History } from "./circuit.js";
-import type { Suspicion } from "./crash.js";
+import type { Suspicion } from "./crash-isolation.js";
 import { headerOf } from "./event-id.js";
 import type { Identified } from "./identity.js";
 import type { CallResult, Fields, Loop } from "./loop-state.js";

@@ -11,7 +11,7 @@ import type { WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { AttemptRunner } from "./attempt.js";
 import { ConfigError } from "./broker.js";
-import { settleTimeMs } from "./crash.js";
+import { settleTimeMs } from "./crash-isolation.js";
 import { decide, decideSuspect, delay, pauseDelays, pollDelays, retryDelayMaxMs } from "./decide.js";
 import { deadLetter, park, tryPark } from "./forward.js";
 import { type Attempt, IdentityLostError, isPermanent } from "./handler.js";

@@ -7,7 +7,7 @@ import { pauseDelays } from "./decide.js";
 import { Job } from "./job.js";
 import type { Loop } from "./loop-state.js";
 import type { ConsumerStats } from "./options.js";
-import { settle } from "./settle.js";
+import { settle } from "./process-delivery.js";
 import { Window } from "./fetch-window.js";
 
 export class Subscriber {

@@ -8,7 +8,7 @@
 
 import { brand } from "../runtime/dual-package.js";
 import type { Grant } from "../api/event.js";
-import type { Suspicion } from "./crash.js";
+import type { Suspicion } from "./crash-isolation.js";
 
 /** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
 export class HandlerTimeoutError extends Error {
