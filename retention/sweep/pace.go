@@ -12,8 +12,8 @@ import (
 // delay between them.
 
 const (
-	// keepUpFactor is the ratio of sweep rate to expiry rate. It exceeds 1 so that a backlog
-	// shrinks.
+	// keepUpFactor is the lowest ratio of sweep rate to expiry rate while the server is not busy.
+	// It exceeds 1 so that a backlog shrinks.
 	keepUpFactor = 1.5
 	// The lowest sweep rates, in rows per second, on a busy and on an idle server. Without a
 	// minimum, constant traffic would leave expired rows forever.

@@ -86,7 +86,7 @@ func (g *generation) maybeHas(k claim.Key) bool {
 
 func (g *generation) isFull() bool { return g.keys.Load() >= g.capacity }
 
-// add adds k and reports whether it was new. To bound the false-positive rate, it ignores keys
+// add reports whether it added k as a new key. To bound the false-positive rate, it ignores keys
 // beyond the tenant's limit or 9/8 of the capacity. The extra eighth is for keys that arrive while
 // a full generation is being replaced. Ignoring a key is safe, because the store itself still
 // detects its duplicates.

@@ -46,7 +46,7 @@ func (s *subscriber) run(ctx, work context.Context) {
 				failures = 0
 			}
 		}
-		if s.DeadLetters { // after reconnecting, a replay would refetch messages that it dead-lettered again
+		if s.DeadLetters { // stop a dead-letter replay: a new subscription would fetch its failed messages again
 			s.stop(err)
 		}
 		if !s.awaitRetry(ctx, "fetch", err, failures) {

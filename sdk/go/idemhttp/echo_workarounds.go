@@ -84,9 +84,10 @@ func (x *exchange) storeEmptyResponse(ctx context.Context, backend completer) {
 	}
 }
 
-// recoverThroughEcho lets Echo's Recover middleware answer a panic. If the handler had begun a
-// response, Recover writes nothing, and the client would take the resulting empty 200 for a
-// success. In that case the response is made to fail instead.
+// recoverThroughEcho lets Echo's Recover middleware answer a panic. Recover writes nothing if the
+// handler had begun a response. This middleware buffers that response and discards it after a
+// panic, so the client would get an empty 200. To prevent that false success, the response is
+// aborted.
 func (x *exchange) recoverThroughEcho() {
 	if response := x.capture.close(); response.written || response.streaming {
 		failWrites(x.w)

@@ -82,7 +82,7 @@ func (c *conn) receive(ctx context.Context, codec connect.Codec, response any) e
 	return connect.NewError(connect.CodeUnknown, "cannot decode the response").WithCause(err)
 }
 
-// networkError returns the code that the HTTP transport uses for the same failure.
+// networkError gives err the code that the HTTP transport uses for the same failure.
 func networkError(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return connect.NewError(connect.CodeDeadlineExceeded, "no response before the deadline").WithCause(context.DeadlineExceeded)

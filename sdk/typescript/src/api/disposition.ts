@@ -14,7 +14,8 @@ import type { Claim, Result } from "./event.js";
  * - PARK: set the message aside until an operator resolves the event. If the broker cannot do that, nack it with
  *   `delayMs`.
  *
- * `delayMs` is the delay that the server requested plus up to 50% of random jitter, and at most 15 minutes.
+ * `delayMs` is the delay that the server requested or the error's minimum delay, whichever is longer, plus up to 50%
+ * of random jitter. It is at most 15 minutes.
  */
 export type Action =
   | { readonly kind: "KEEP" | "ACK" | "DEAD_LETTER" }

@@ -3,7 +3,7 @@ import { brand } from "../runtime/dual-package.js";
 import type { State } from "./event.js";
 
 /**
- * The category of a `WarifuError`. A rejection by the server is never reported as an outage. UNAVAILABLE and
+ * The category of a `WarifuError`. A request that the server denies is never UNAVAILABLE. UNAVAILABLE and
  * OVERLOADED mean that there is no decision yet, and that you can retry the call unchanged.
  *
  * - UNAVAILABLE: the server or its store is unreachable, or the response was lost. Do not process the event. Have
@@ -17,7 +17,7 @@ import type { State } from "./event.js";
  * - UNKNOWN_CONSUMER: the consumer is not declared, and the tenant accepts only declared consumers.
  * - STALE: this attempt no longer owns the event, or the call came too late. Nothing was changed.
  * - RESULT_CONFLICT: this attempt already completed with a different result. The first result is kept.
- * - ATTEMPT_ENDED: this attempt was released or forgotten. Claim with a new attempt ID.
+ * - ATTEMPT_ENDED: this attempt was released, or an operator erased the record. Claim with a new attempt ID.
  * - LEASE_LOST: the abort reason of a handler's signal when its lease is lost. Stop and make no more changes.
  * - REPLY: the response is for a different event, or does not follow the protocol.
  * - INTERNAL: the server hit a bug. Search its log for `requestId`.
@@ -124,9 +124,9 @@ export class WarifuError extends Error {
   /** The event's state, if the response included it (STALE and RESULT_CONFLICT). */
   readonly state: State;
   /**
-   * The consumer's effective failure policy, set when a claim or `client.policy` fails with UNAVAILABLE. It is also
-   * FAIL_CLOSED if this claim could not fail open: the journal is full, the server refused to let it fail open, or this
-   * client has already seen the event.
+   * The failure policy that applied, set when a claim or `client.policy` fails with UNAVAILABLE. Even a FAIL_OPEN
+   * consumer gets FAIL_CLOSED if the journal is full, the server refused to fail open, or this client has already seen
+   * the event.
    */
   readonly onUnavailable: OnUnavailable | undefined;
   /** True if it is certain that no try of this call changed anything. See `outcomeUnknown`. */
