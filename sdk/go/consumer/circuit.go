@@ -57,6 +57,7 @@ type history struct {
 	firstStreak int
 	streak      int  // the latest streak in which it failed
 	atFault     bool // a later message has succeeded, so this one's failures do not indicate an outage
+	inPause     bool // its latest failure happened during a pause
 }
 
 func newCircuit(cfg *Config) *circuit {
@@ -91,6 +92,7 @@ func (c *circuit) reset(healthyAt int64) {
 // failed records a handler failure, and reports whether it counts towards MaxAttempts.
 func (c *circuit) failed(h *history, id string, err error, outcomeUnknown bool) bool {
 	unavailable := isUnavailable(err)
+	h.inPause = false
 	if c.cfg.MaxPause < 0 && !unavailable {
 		return true
 	}
@@ -116,6 +118,7 @@ func (c *circuit) failed(h *history, id string, err error, outcomeUnknown bool) 
 		c.reset(c.now())
 		return true
 	}
+	h.inPause = true
 	m.state.cause, m.state.interval = err, c.cfg.RetryDelay
 	if unavailable || outcomeUnknown {
 		m.state.interval *= slowProbe
@@ -135,7 +138,9 @@ func pauseExpired(cfg *Config, events int, paused time.Duration) bool {
 func (j *job) awaitProbe(ctx context.Context, d time.Duration) {
 	state := j.circuit.state()
 	if state.resumed == nil {
-		j.wait(ctx, d, nil)
+		if !j.history.inPause { // otherwise the pause has just ended, so the retry is due
+			j.wait(ctx, d, nil)
+		}
 		return
 	}
 	j.stats.paused.Add(1)

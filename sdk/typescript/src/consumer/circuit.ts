@@ -39,6 +39,8 @@ export interface History {
   streak: number;
   /** True if a later message succeeded while this one kept failing. Its failures then do not indicate an outage. */
   atFault: boolean;
+  /** True if its latest failure happened during a pause. */
+  inPause?: boolean;
 }
 
 /**
@@ -78,6 +80,7 @@ export class Circuit {
   failed(history: History, id: string, cause: unknown, outcomeUnknown: boolean): boolean {
     const { maxPauseMs, retryDelayMs } = this.settings;
     const unavailable = isUnavailable(cause);
+    history.inPause = false;
     if (maxPauseMs === 0 && !unavailable) return true;
     history.firstStreak ??= this.#streak;
     // Whether this message has failed both before and after another message succeeded. A handler timeout is treated the
@@ -92,7 +95,8 @@ export class Circuit {
     const now = performance.now();
     const probe = { cause, intervalMs: retryDelayMs * (unavailable || outcomeUnknown ? slowProbe : 1) };
     this.pause = Object.assign(this.pause ?? { resumed: new AbortController(), openedAt: now }, probe);
-    if (unavailable || now - this.pause.openedAt < (maxPauseMs ?? this.#events * pausePerEvent * retryDelayMs)) return false;
+    history.inPause = unavailable || now - this.pause.openedAt < (maxPauseMs ?? this.#events * pausePerEvent * retryDelayMs);
+    if (history.inPause) return false;
     this.succeeded(this.now()); // the pause has reached its time limit, so resume as if a probe had succeeded
     return true;
   }

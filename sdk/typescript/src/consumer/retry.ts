@@ -127,7 +127,7 @@ async function backOff(job: Job, cause: unknown, counts: boolean, retries: Retri
 async function awaitProbe(job: Job, ms: number): Promise<void> {
   const { circuit, stats } = job.loop;
   if (circuit.pause === undefined) {
-    await job.wait(ms);
+    if (job.history.inPause !== true) await job.wait(ms); // otherwise the pause has just ended, so the retry is due
     return;
   }
   const { resumed, intervalMs } = circuit.pause;
