@@ -80,6 +80,7 @@ func (a *Admin) retain(ctx context.Context, lease *leasejob.Lease, j *registry.J
 	more, err = r.run(ctx)
 	switch {
 	case errors.Is(err, registry.ErrConflict):
+		r.recountUsage()
 		return false, r.saveAfterConflict(ctx)
 	case err != nil && ctx.Err() == nil:
 		j.Error = "will retry: " + publicErrorText(err)
@@ -195,11 +196,11 @@ func (r *retentionRun) save(ctx context.Context) error {
 // so that its status shows how many records were changed.
 func (r *retentionRun) saveAfterConflict(ctx context.Context) error {
 	stored, err := r.reload(ctx, registry.JobPending, registry.JobRunning, registry.JobCancelled)
-	if err != nil || stored == nil || stored.Done >= r.job.Done {
+	if err != nil || stored == nil || stored.Done > r.job.Done {
 		return err
 	}
 	params, err := retainParamsOf(stored)
-	if err != nil {
+	if err != nil || stored.Done == r.job.Done && params.Changed >= r.params.Changed {
 		return err
 	}
 	params.Changed = max(params.Changed, r.params.Changed)
@@ -223,11 +224,16 @@ func (r *retentionRun) reload(ctx context.Context, states ...registry.JobState) 
 	return nil, err
 }
 
+// recountUsage corrects the tenant's usage counters, which still have the records' old expiries.
+func (r *retentionRun) recountUsage() {
+	if r.cfg.Quotas != nil && r.params.Changed > 0 {
+		r.cfg.Quotas.Recount(r.job.Tenant)
+	}
+}
+
 func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason string) error {
 	r.job.State, r.job.Error, r.job.Cursor = s, reason, nil
-	if r.cfg.Quotas != nil && r.params.Changed > 0 {
-		r.cfg.Quotas.Recount(r.job.Tenant) // the usage counters still have the old expiries
-	}
+	r.recountUsage()
 	if err := r.save(ctx); err != nil {
 		return err
 	}

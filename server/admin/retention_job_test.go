@@ -357,3 +357,20 @@ func TestRetainStopsBeforeItsNextWriteAndKeepsItsCounts(t *testing.T) {
 		}
 	}
 }
+
+func TestRetainCountsAPartlyWrittenPageAfterACancel(t *testing.T) {
+	t.Parallel()
+	w := newRetainWorld(t)
+	job, params := w.stored()
+	params.Changed = 499
+	run := &retentionRun{Admin: w.server("me", &mortal{replaces: -1}, nil), job: job, params: params}
+	cancelled := *job
+	cancelled.State = registry.JobCancelled
+	w.change(registry.Change{Jobs: []registry.Write[registry.Job]{registry.Put(cancelled)}})
+	if err := run.saveAfterConflict(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if job, p := w.stored(); job.State != registry.JobCancelled || p.Changed != 499 {
+		t.Errorf("%+v, %+v", job, p)
+	}
+}
