@@ -61,7 +61,7 @@ func newGeneration(capacity int64, falsePositives, tenantShare float64) *generat
 }
 
 // locate returns k's shard and the 64-bit hash that represents k in it. Among 100 million keys, the
-// chance of any collision is 0.03%, and a collision costs only one read.
+// chance of any collision is 0.03%, and a collision costs only one unnecessary read from the store.
 func (g *generation) locate(k claim.Key) (*shard, [8]byte) {
 	var h maphash.Hash
 	h.SetSeed(g.seed)

@@ -85,7 +85,7 @@ func (x *exchange) storeEmptyResponse(ctx context.Context, backend completer) {
 }
 
 // recoverThroughEcho lets Echo's Recover middleware answer a panic. Recover writes nothing if the
-// handler had begun a response. This middleware buffers that response and discards it after a
+// handler had begun a response. Package idemhttp buffers that response and discards it after a
 // panic, so the client would get an empty 200. To prevent that false success, the response is
 // aborted.
 func (x *exchange) recoverThroughEcho() {

@@ -28,7 +28,7 @@ func (r *Relay) prepare(ctx context.Context) error {
 	if postgres && r.cfg.DB.QueryRow(ctx, r.sql.size).Scan(&size) == nil { // ignore errors: the table's size only serves to improve query plans
 		r.tableBytes.Store(size)
 	}
-	if leases > slots { // all present: one row per slot, and one that elects the relay that deletes old events
+	if leases > slots { // all present: one lease row per slot, plus one for the outbox's cleanup job
 		return nil
 	}
 	if err := r.exec(ctx, r.sql.createSlots); err != nil {

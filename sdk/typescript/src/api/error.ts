@@ -3,7 +3,7 @@ import { brand } from "../runtime/dual-package.js";
 import type { State } from "./event.js";
 
 /**
- * The category of a `WarifuError`. A request that the server denies is never UNAVAILABLE. UNAVAILABLE and
+ * The category of a `WarifuError`. An invalid or unauthorized request is never UNAVAILABLE. UNAVAILABLE and
  * OVERLOADED mean that there is no decision yet, and that you can retry the call unchanged.
  *
  * - UNAVAILABLE: the server or its store is unreachable, or the response was lost. Do not process the event. Have

@@ -92,7 +92,7 @@ export function openCloudEvent(message: Message): Opened {
   }
   const id = key(attribute("source"), attribute("id"));
   return {
-    id: isEventId(id) ? id : `sha256:${sha256Hex(utf8(id))}`, // no collision: unhashed IDs start with a digit
+    id: isEventId(id) ? id : `sha256:${sha256Hex(utf8(id))}`, // an unhashed ID starts with a length, never with "sha256:"
     time: attribute("time"),
     attributes: ["source", "type", "subject"].map(attribute),
     inner: structured ? { ...inner, body: structuredData(body) } : inner,
