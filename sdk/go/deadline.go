@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// deadlineSlack is how much later than requested a shared deadline may be.
+// deadlineSlack is how much earlier than requested a shared deadline may be. It is never later,
+// because Do must stop sending a completion when the lease expires.
 const deadlineSlack = 20 * time.Millisecond
 
 // deadlines lets concurrent completions share one timer. Calling context.WithDeadline for each of
@@ -39,14 +40,14 @@ func (d *detachedContext) Value(key any) any {
 }
 
 // detach returns a context that has the values of ctx but ignores its cancellation, and ends at or
-// just after the deadline. The caller must call d.release when it is done with that context.
+// just before the deadline. The caller must call d.release when it is done with that context.
 func (d *deadlines) detach(ctx context.Context, deadline time.Time) *detachedContext {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := d.latest
-	if t == nil || t.at.Before(deadline) || t.at.Sub(deadline) > deadlineSlack {
+	if t == nil || t.at.After(deadline) || deadline.Sub(t.at) > deadlineSlack {
 		d.retire()
-		t = &sharedTimer{at: deadline.Add(deadlineSlack)}
+		t = &sharedTimer{at: deadline}
 		t.Context, t.cancel = context.WithDeadline(context.Background(), t.at)
 		d.latest = t
 	}

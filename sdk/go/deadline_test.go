@@ -28,9 +28,9 @@ func TestSharedDeadlines(t *testing.T) {
 			want time.Duration
 		}{{shorter, time.Second}, {second, time.Minute + time.Millisecond}} {
 			<-tc.ctx.Done()
-			late := time.Since(start) - tc.want
-			if cause := context.Cause(tc.ctx); late < 0 || late > deadlineSlack || !errors.Is(cause, context.DeadlineExceeded) {
-				t.Errorf("deadline of %v: %v late, cause %v", tc.want, late, cause)
+			early := tc.want - time.Since(start)
+			if cause := context.Cause(tc.ctx); early < 0 || early > deadlineSlack || !errors.Is(cause, context.DeadlineExceeded) {
+				t.Errorf("deadline of %v: %v early, cause %v", tc.want, early, cause)
 			}
 			d.release(tc.ctx)
 		}

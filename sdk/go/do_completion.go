@@ -13,7 +13,7 @@ import (
 // background.
 
 const (
-	// completeTimeout is the minimum time allowed for a completion, even after lease expiry.
+	// completeTimeout is the time allowed for a completion if less than that remains of the lease.
 	completeTimeout = 10 * time.Second
 	// The backoff between rounds doubles from completeBackoff to completeBackoffMax.
 	completeBackoff    = 2 * time.Second

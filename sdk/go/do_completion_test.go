@@ -62,6 +62,25 @@ func TestCompletionWithoutAnAnswerIsSentAgain(t *testing.T) {
 	}
 }
 
+func TestHungCompletionEndsWithTheLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, f := setup(t, WithTimeout(2*fakeLease))
+		var leaseUntil time.Time
+		_, err := c.Do(t.Context(), event("e"), func(_ context.Context, g Grant) (Completion, error) {
+			leaseUntil = g.LeaseUntil
+			f.fail(func(ctx context.Context, _ string) error {
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			return Completion{}, nil
+		})
+		if late := time.Since(leaseUntil); late != 0 || !errors.Is(err, ErrOutcomeUnknown) {
+			t.Errorf("Do returned %s after the lease expired: %v", late, err)
+		}
+	})
+}
+
 // One send that may have been stored makes the completion unknown, whatever is
 // said of those that follow, until one is answered.
 func TestOneUnknownRoundMakesTheCompletionUnknown(t *testing.T) {
