@@ -126,6 +126,10 @@ func TestInvalidCompletionRunsOnce(t *testing.T) {
 	bubble(t, func(t stage) {
 		t.srv.Consumer(consumer, warifutest.Policy{FailOpen: true})
 		c, other := t.srv.Client(), t.srv.Client()
+		// The client fails closed until its background fetch of the policy has succeeded.
+		if _, err := c.Policy(t.Context(), consumer); err != nil {
+			t.Fatal(err)
+		}
 		for _, unprotected := range []bool{false, true} {
 			for name, done := range cases {
 				e, valid, rejected := event(name+strconv.FormatBool(unprotected)), strings.HasPrefix(name, "valid"), name == "rejected"
