@@ -51,7 +51,7 @@ func measureInserts(ctx context.Context, j *job) (s measure.Sample, err error) {
 		if err != nil {
 			return err
 		}
-		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
+		s, err = j.loop(ctx, func(ctx context.Context, _ int) (int, error) {
 			found, err := store.InsertOrGet(ctx, gen.requests(batchLen))
 			if err == nil && found[0].Record.State != claim.InProgress {
 				err = fmt.Errorf("a new event has the state %s", found[0].Record.State)

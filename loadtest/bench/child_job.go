@@ -44,17 +44,32 @@ type job struct {
 	// those API keys in turn, instead of Key.
 	Workload   workload
 	TenantKeys []string
-	// Profile is the path for a CPU profile, or empty for none.
-	Profile string
+	// Profile is the path prefix for CPU profiles, or empty for none. PprofURL is where the server
+	// offers its profile, if it does.
+	Profile  string
+	PprofURL string
 }
 
 func (j *job) plan() measure.Plan {
 	window := time.Duration(j.Seconds * float64(time.Second))
-	warm := min(warmMax, window)
-	if j.Workload.Clients > 1 {
-		warm = window // each client first connects and fetches every consumer's policy
+	return measure.Plan{Callers: j.Callers, Warm: min(warmMax, window), Window: window, ServerPID: j.PID, DatabasePID: j.Database}
+}
+
+// loop measures op, and profiles the server during the measurement window.
+func (j *job) loop(ctx context.Context, op measure.Op) (measure.Sample, error) {
+	wait := j.profileServer(ctx)
+	s, err := measure.Loop(ctx, j.plan(), op)
+	return s, errors.Join(err, wait())
+}
+
+// profileServer is called when the warm-up begins. The returned function waits for the profile.
+func (j *job) profileServer(ctx context.Context) (wait func() error) {
+	if j.PprofURL == "" {
+		return func() error { return nil }
 	}
-	return measure.Plan{Callers: j.Callers, Warm: warm, Window: window, ServerPID: j.PID, DatabasePID: j.Database}
+	ended := make(chan error, 1)
+	go func() { ended <- fetchProfile(ctx, j.PprofURL, j.plan(), j.Profile+".server.pprof") }()
+	return func() error { return <-ended }
 }
 
 // warmMax limits the uncounted warm-up at the start of each measurement.
@@ -148,7 +163,7 @@ func (j *job) do(ctx context.Context) (s measure.Sample, err error) {
 	}
 	if j.Profile != "" {
 		var f *os.File
-		if f, err = os.Create(j.Profile); err != nil {
+		if f, err = os.Create(j.Profile + ".client.pprof"); err != nil {
 			return s, fmt.Errorf("profile: %w", err)
 		}
 		if err := pprof.StartCPUProfile(f); err != nil {

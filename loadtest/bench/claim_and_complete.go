@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -12,9 +13,137 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// These benchmarks claim and complete each event, and compare Warifu with do-it-yourself
-// deduplication. Each contender is a "side". Sides are measured in rounds, of which the first is a
-// warm-up.
+// workload spreads a job's events at random. The zero value is one client and one consumer.
+type workload struct {
+	Clients, Consumers int
+	Duplicates         float64       // fraction of deliveries that repeat the caller's previous event
+	HandlerTime        time.Duration // mean of a uniform distribution that starts at 0
+}
+
+var (
+	smallWorkers = workload{Clients: 64, Consumers: 32, Duplicates: 0.05}
+	slowHandlers = workload{Clients: 16, Consumers: 32, Duplicates: 0.05, HandlerTime: 5 * time.Millisecond}
+)
+
+// regressionBudget allows a change to reduce throughput by 5%.
+const regressionBudget = 0.95
+
+// databaseCPURatio is a key of Sample.Extra.
+const databaseCPURatio = "database_cpu_over_plain"
+
+// wholeJob is an experiment that claims and completes each event. It compares the embedded store
+// with Redis, and Warifu on PostgreSQL with the plain table. With the -baseline flag, it compares
+// two Warifu servers instead.
+type wholeJob struct {
+	workload
+	store         storeKind
+	callers       int
+	tenants       int
+	nginx         bool
+	databaseDelay time.Duration
+	// twoServers compares two servers even without -baseline. The ratio then shows the machine's noise.
+	twoServers      bool
+	minRate, maxCPU float64 // targets, relative to Redis or the plain table
+}
+
+func (c wholeJob) build(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	if c.twoServers || f.opts.baseline != "" {
+		return c.againstServer(ctx, f)
+	}
+	ours, db, err := c.warifuSide(ctx, f, "Warifu")
+	if err != nil {
+		return nil, err
+	}
+	if db != nil {
+		j := db.job("whole-table", db.url, c.callers)
+		j.Workload = c.workload
+		return c.compare(f.name, ours, db.side(f, "plain table", countPlainRows, j)), nil
+	}
+	redis, err := f.startRedis(ctx)
+	if err != nil {
+		return nil, err
+	}
+	j := redis.job("whole-redis", c.callers)
+	j.Workload = c.workload
+	return c.compare(f.name, ours, f.longWarmUpSide("Redis", j)), nil
+}
+
+// againstServer compares two servers with separate stores. Both get this checkout's SDK.
+func (c wholeJob) againstServer(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
+	baseline, err := findProgram(cmp.Or(f.opts.baseline, f.program))
+	if err != nil {
+		return nil, fmt.Errorf("-baseline: %w", err)
+	}
+	other := f.nested()
+	other.program = baseline
+	f.cleanups = append(f.cleanups, other.close)
+	ours, _, err := c.warifuSide(ctx, f, "this server")
+	if err != nil {
+		return nil, err
+	}
+	theirs, _, err := c.warifuSide(ctx, other, "baseline server")
+	if err != nil {
+		return nil, err
+	}
+	c.minRate, c.maxCPU = regressionBudget, 0
+	e := c.compare(f.name, ours, theirs)
+	e.Floors = append(e.Floors, c.serverFigures(f.name, theirs.Name)...)
+	return e, nil
+}
+
+// warifuSide starts a server, with the database and the proxy that the experiment asks for. The
+// database is nil for the embedded store.
+func (c wholeJob) warifuSide(ctx context.Context, f *fixture, name string) (side ratio.Side, db *postgres, err error) {
+	var t *target
+	if c.store == embedded {
+		t, err = f.startWarifu(ctx)
+	} else {
+		db, t, err = f.startWithPlainTable(ctx, c.databaseDelay)
+	}
+	if err != nil {
+		return side, nil, err
+	}
+	j := t.job("whole-sdk", c.callers)
+	j.Workload = c.workload
+	if j.TenantKeys, err = f.createTenants(ctx, t, c.tenants); err != nil {
+		return side, nil, err
+	}
+	if c.nginx {
+		if j.Address, err = f.startNginx(ctx, t.url); err != nil {
+			return side, nil, err
+		}
+	}
+	if db == nil {
+		side = f.withCooldown(f.longWarmUpSide(name, j), t)
+	} else {
+		side = db.side(f, name, countWarifuRows, j)
+	}
+	return afterEach(side, t.recordState), db, nil
+}
+
+func (c wholeJob) compare(id string, ours, theirs ratio.Side) *ratio.Experiment {
+	ours, theirs = paired(ours, theirs, func(a, b *measure.Sample) {
+		if b.DatabaseCPU > 0 { // a very short round can be below the clock's resolution
+			b.Extra[databaseCPURatio] = a.DatabaseCPU / float64(a.Ops) / (b.DatabaseCPU / float64(b.Ops))
+		}
+	})
+	e := versus(id, ours, theirs, c.minRate)
+	if c.store == postgreSQL {
+		e.Floors = []ratio.Floor{{
+			ID: id, What: "database CPU per event ÷ " + theirs.Name, Side: theirs.Name, Key: databaseCPURatio, Budget: c.maxCPU, AtMost: true,
+		}}
+	}
+	e.Floors = append(e.Floors, c.serverFigures(id, ours.Name)...)
+	return e
+}
+
+func (c wholeJob) serverFigures(id, side string) []ratio.Floor {
+	figures := []ratio.Floor{{ID: id, What: side + ": peak RSS, MiB", Side: side, Key: peakMiB}}
+	if c.store == postgreSQL {
+		figures = append(figures, ratio.Floor{ID: id, What: side + ": claims and completions per transaction", Side: side, Key: writesPerCommit})
+	}
+	return figures
+}
 
 // withCooldown pauses after each measurement of a side, so that the server's flushes and
 // compactions end before the next measurement. Their CPU time is added to Sample.ServerCPUAfter.
@@ -34,31 +163,6 @@ func (f *fixture) withCooldown(side ratio.Side, t *target) ratio.Side {
 		s.ServerCPUAfter += after - before
 		return err
 	})
-}
-
-func callersText(n int) string {
-	if n == 1 {
-		return "1 caller"
-	}
-	return fmt.Sprintf("%d callers", n)
-}
-
-// againstRedis compares Warifu's embedded store with Redis.
-func againstRedis(callers int, w workload, budget float64) builder {
-	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-		ours, err := f.startWarifu(ctx)
-		if err != nil {
-			return nil, err
-		}
-		redis, err := f.startRedis(ctx)
-		if err != nil {
-			return nil, err
-		}
-		ourJob, redisJob := ours.job("whole-sdk", callers), redis.job("whole-redis", callers)
-		ourJob.Workload, redisJob.Workload = w, w
-		do := f.longWarmUpSide("Do, embedded, "+callersText(callers), ourJob)
-		return versus(f.name, f.withCooldown(do, ours), f.longWarmUpSide("Redis, rueidis", redisJob), budget), nil
-	}
 }
 
 // longWarmUpSide returns a side whose warm-up round is six times as long as usual. A new embedded
@@ -92,19 +196,4 @@ func (f *fixture) startWithPlainTable(ctx context.Context, delay time.Duration) 
 		return nil, nil, err
 	}
 	return db, ours, db.exec(ctx, peers.PostgresDoSchema)
-}
-
-// againstTable compares Warifu on PostgreSQL with the plain table.
-func againstTable(callers int, budget float64) builder {
-	return func(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-		db, ours, err := f.startWithPlainTable(ctx, 0)
-		if err != nil {
-			return nil, err
-		}
-		do := db.side(f, "Do, PostgreSQL, "+callersText(callers), countWarifuRows, ours.job("whole-sdk", callers))
-		plain := db.side(f, "plain table", countPlainRows, db.job("whole-table", db.url, callers))
-		e := versus(f.name, f.withCooldown(do, ours), plain, budget)
-		e.Floors = []ratio.Floor{{ID: f.name, What: "claims and completions per transaction", Side: do.Name, Key: writesPerCommit}}
-		return e, nil
-	}
 }

@@ -91,8 +91,17 @@ func measureClaimAndComplete(ctx context.Context, j *job, clients ...peers.Do) (
 		err = parallel(ctx, j.Callers, j.Keys, func(int) error { return deliver(new(delivery)) })
 		s = measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}
 	} else {
+		// A client connects and fetches a consumer's policy on first use, which must not be measured.
+		pairs := len(clients) * len(consumers)
+		total.Add(int64(pairs))
+		if err := parallel(ctx, j.Callers, pairs, func(i int) error {
+			first := delivery{clients[i%len(clients)], consumers[i/len(clients)], j.eventID()}
+			return first.run(plain, handle)
+		}); err != nil {
+			return s, err
+		}
 		last := make([]delivery, j.Callers)
-		s, err = measure.Loop(ctx, j.plan(), func(_ context.Context, caller int) (int, error) { return 1, deliver(&last[caller]) })
+		s, err = j.loop(ctx, func(_ context.Context, caller int) (int, error) { return 1, deliver(&last[caller]) })
 	}
 	s.Extra = map[string]float64{totalClaims: float64(total.Load()), totalCompletions: float64(total.Load())}
 	return s, err

@@ -30,7 +30,7 @@ func withSDK(ctx context.Context, j *job, op func(*warifu.Client) measure.Op) (s
 		return s, err
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
-	return measure.Loop(ctx, j.plan(), op(client))
+	return j.loop(ctx, op(client))
 }
 
 func claimNew(ctx context.Context, client *warifu.Client, e warifu.Event) (warifu.Grant, error) {

@@ -99,7 +99,7 @@ func (r *consoleReader) side(f *fixture, rpc string, call func(*consoleReader, c
 	j := r.server.job("", 1)
 	j.Seconds = f.opts.seconds / 3
 	return ratio.Side{Name: rpc + ", " + r.store, Measure: func(ctx context.Context, _ int) (measure.Sample, error) {
-		s, err := measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) { return 1, call(r, ctx) })
+		s, err := j.loop(ctx, func(ctx context.Context, _ int) (int, error) { return 1, call(r, ctx) })
 		s.Extra = map[string]float64{callMillis: s.P50 / 1000}
 		return s, err
 	}}

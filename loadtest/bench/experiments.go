@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 const (
 	callersSDK   = 256
 	callersSQL   = 64
+	callersFleet = 64
 	callersUnary = 64
 	callersStore = 8
 )
@@ -29,14 +29,19 @@ type experiment struct {
 
 // experiments lists the experiments in running order. The names are the IDs in docs/performance.md.
 var experiments = []experiment{
-	{"W1", againstRedis(callersSDK, workload{}, 1.25)}, {"W2", againstRedis(16, workload{}, 1)}, {"W2-1", againstRedis(1, workload{}, 0.8)},
-	{"W3", againstTable(callersSQL, 2.2)}, {"W4", againstTable(1, 0.55)}, {"W5", storageSize},
-	{"fleet", fleet{workload: smallWorkers, minRate: 0.9, maxCPU: 0.45}.build},
-	{"fleet-tenants", fleet{workload: smallWorkers, tenants: 8}.build},
-	{"fleet-nginx", fleet{workload: smallWorkers, nginx: true}.build},
-	{"fleet-far", fleet{workload: slowHandlers, databaseDelay: 10 * time.Millisecond, minRate: 0.85}.build},
-	{"fleet-embedded", againstRedis(64, workload{Clients: 64, Consumers: 32}, 0.75)},
-	{"regression", regression(embedded)}, {"regression-sql", regression(postgreSQL)},
+	{"W1", wholeJob{store: embedded, callers: callersSDK, minRate: 1.25}.build},
+	{"W2", wholeJob{store: embedded, callers: 16, minRate: 1}.build},
+	{"W2-1", wholeJob{store: embedded, callers: 1, minRate: 0.8}.build},
+	{"W3", wholeJob{store: postgreSQL, callers: callersSQL, minRate: 2.2}.build},
+	{"W4", wholeJob{store: postgreSQL, callers: 1, minRate: 0.55}.build},
+	{"W5", storageSize},
+	{"fleet", wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, minRate: 0.9, maxCPU: 0.45}.build},
+	{"fleet-tenants", wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, tenants: 8}.build},
+	{"fleet-nginx", wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, nginx: true}.build},
+	{"fleet-far", wholeJob{store: postgreSQL, callers: callersFleet, workload: slowHandlers, databaseDelay: 10 * time.Millisecond, minRate: 0.85}.build},
+	{"fleet-embedded", wholeJob{store: embedded, callers: callersFleet, workload: workload{Clients: 64, Consumers: 32}, minRate: 0.75}.build},
+	{"regression", wholeJob{store: embedded, callers: callersSDK, twoServers: true}.build},
+	{"regression-sql", wholeJob{store: postgreSQL, callers: callersSQL, twoServers: true}.build},
 	{"P3", unaryOverhead}, {"P6", bloomFilterGain}, {"P8", embeddedReplays}, {"P8-sql", sqlReplays},
 	{"allocations", serverAllocationsExperiment}, {"client", clientAllocationsExperiment},
 	{"P7", embeddedSweep}, {"P7-sql", sqlSweep}, {"P10", typeScriptClient}, {"neighbours", neighbours},
@@ -85,16 +90,9 @@ func (f *fixture) runJob(ctx context.Context, name string, round int, j job) (me
 	if f.opts.profile == "" {
 		return j.run(ctx)
 	}
-	base := filepath.Join(f.opts.profile, fmt.Sprintf("%s-%s-%d", f.name, unsafeFileChars.ReplaceAllString(name, "-"), round))
-	j.Profile = base + ".client.pprof"
-	server := f.pprofURLs[j.PID]
-	if server == "" {
-		return j.run(ctx)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- fetchProfile(ctx, server, j.Seconds, base+".server.pprof") }()
-	s, err := j.run(ctx)
-	return s, errors.Join(err, <-ended)
+	j.PprofURL = f.pprofURLs[j.PID]
+	j.Profile = filepath.Join(f.opts.profile, fmt.Sprintf("%s-%s-%d", f.name, unsafeFileChars.ReplaceAllString(name, "-"), round))
+	return j.run(ctx)
 }
 
 // builder prepares an experiment.

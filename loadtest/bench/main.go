@@ -71,8 +71,8 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of W5")
 	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of W6, W7, idle and console; the small ones have a tenth; 10 million need about 20 GB")
 	flags.DurationVar(&o.idle, "idle", 2*time.Minute, "how long the idle experiment counts, once the servers have built their Bloom filters")
-	flags.DurationVar(&o.pause, "pause", 4*time.Second, "pause after each whole-job measurement of Warifu; the embedded store flushes within 4s")
-	flags.StringVar(&o.baseline, "baseline", "", "warifu binary that the regression experiments compare with (default: the measured one)")
+	flags.DurationVar(&o.pause, "pause", 4*time.Second, "pause after each whole-job measurement of the embedded store, which flushes within 4s")
+	flags.StringVar(&o.baseline, "baseline", "", "warifu binary that the whole-job experiments compare with, instead of Redis or the plain table")
 	flags.StringVar(&o.binary, "binary", "", "warifu binary to measure (default: built from this checkout)")
 	flags.StringVar(&o.server, "server-flags", "", "extra flags for every warifu server, separated by spaces")
 	flags.String("tools", "", "deprecated and ignored")
@@ -208,14 +208,23 @@ func (f *fixture) run(ctx context.Context, e experiment, progress func(string)) 
 	return x.Run(ctx, f.opts.pairs, progress)
 }
 
+// findProgram returns an absolute path, because servers run in directories of their own.
+func findProgram(name string) (string, error) {
+	program, err := exec.LookPath(name)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Abs(program)
+}
+
 // program returns the binary to measure. Without -binary it builds one in dir.
 func (o *options) program(ctx context.Context, dir string) (string, error) {
 	if o.binary != "" {
-		program, err := exec.LookPath(o.binary)
+		program, err := findProgram(o.binary)
 		if err != nil {
 			return "", fmt.Errorf("-binary: %w", err)
 		}
-		return filepath.Abs(program)
+		return program, nil
 	}
 	program := filepath.Join(dir, "warifu")
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", program, "github.com/warifu/warifu/cmd/warifu")

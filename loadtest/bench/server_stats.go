@@ -98,11 +98,11 @@ func (t *target) recordState(ctx context.Context, s *measure.Sample) error {
 }
 
 // fetchProfile waits for the benchmark's warm-up to end, and then saves a CPU profile of a server.
-func fetchProfile(ctx context.Context, base string, seconds float64, file string) error {
-	if err := backoff.Sleep(ctx, warmMax); err != nil {
+func fetchProfile(ctx context.Context, base string, plan measure.Plan, file string) error {
+	if err := backoff.Sleep(ctx, plan.Warm); err != nil {
 		return err
 	}
-	profile, err := httpGet(ctx, fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", base, max(1, int(seconds))))
+	profile, err := httpGet(ctx, fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", base, max(1, int(plan.Window.Seconds()))))
 	if err != nil {
 		return fmt.Errorf("profile: %w", err)
 	}

@@ -76,7 +76,7 @@ func claimThroughArbiter(ctx context.Context, j *job, store storage.Store, claim
 	gen := newEventGenerator()
 	err = withBackground(ctx, arb.Run, func(ctx context.Context) error {
 		<-arb.Started()
-		s, err = measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
+		s, err = j.loop(ctx, func(ctx context.Context, _ int) (int, error) {
 			if a := arb.Claim(ctx, gen.requests(1))[0]; a.Err != nil || a.Decision != claim.Granted {
 				return 0, fmt.Errorf("a new event got the decision %s: %w", a.Decision, a.Err)
 			}

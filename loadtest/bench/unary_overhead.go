@@ -107,7 +107,7 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 	rpc := warifuv1connect.NewClaimServiceClient(connect.NewClient(
 		connecthttp.NewTransport(&http.Client{Transport: transport}, j.Address, connecthttp.WithCompressors()), bearer(j.Key)))
 	gen := newEventGenerator()
-	return measure.Loop(ctx, j.plan(), func(ctx context.Context, _ int) (int, error) {
+	return j.loop(ctx, func(ctx context.Context, _ int) (int, error) {
 		n := gen.take(1)
 		resp, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
 			Consumer: consumer, EventId: gen.id(n), AttemptId: uuid.NewString(),

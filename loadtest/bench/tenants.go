@@ -1,0 +1,29 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+)
+
+// createTenants returns one API key for each of n new tenants.
+func (f *fixture) createTenants(ctx context.Context, t *target, n int) (keys []string, err error) {
+	env := []string{"WARIFU_URL=" + t.url, "WARIFU_API_KEY_FILE=" + filepath.Join(f.dir, "warifu-data", "dev-platform.key")}
+	for i := range n {
+		name := fmt.Sprint("team-", i)
+		if _, err := f.cli(ctx, env, "tenants", "create", name, "--reason", "benchmark", "--yes"); err != nil {
+			return nil, err
+		}
+		out, err := f.cli(ctx, env, "keys", "create", "--tenant", name, "--scope", "claim", "--reason", "benchmark", "--yes", "-o", "json")
+		if err != nil {
+			return nil, err
+		}
+		var key struct{ Secret string }
+		if err := json.Unmarshal(out, &key); err != nil {
+			return nil, fmt.Errorf("read the key of %s: %w", name, err)
+		}
+		keys = append(keys, key.Secret)
+	}
+	return keys, nil
+}
