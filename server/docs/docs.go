@@ -27,8 +27,8 @@ const (
 
 // Config configures a [Site].
 type Config struct {
-	// Pages holds Markdown and PNG files. The top README.md defines the navigation: its headings are
-	// the sections and its links are the entries. A subdirectory's README.md lists that directory's
+	// Pages holds Markdown, PNG and SVG files. The top README.md defines the navigation: its headings
+	// are the sections and its links are the entries. A subdirectory's README.md lists that directory's
 	// pages.
 	Pages fs.FS
 	// OpenAPI is served as openapi.json below Path.
@@ -122,12 +122,15 @@ func (s *Site) render(pages pageSet, cfg Config) error {
 	return errors.Join(errs...)
 }
 
+var imageTypes = map[string]string{".png": "image/png", ".svg": "image/svg+xml"}
+
 func (s *Site) addImage(files fs.FS, name string) error {
 	body, err := fs.ReadFile(files, name)
-	if err != nil || path.Ext(name) != ".png" {
-		return fmt.Errorf("image %s is not a PNG file of this site", name)
+	contentType := imageTypes[path.Ext(name)]
+	if err != nil || contentType == "" {
+		return fmt.Errorf("image %s is not a PNG or SVG file of this site", name)
 	}
-	s.files[name] = static.New("image/png", static.Asked, body)
+	s.files[name] = static.New(contentType, static.Asked, body)
 	return nil
 }
 

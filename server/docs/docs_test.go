@@ -54,14 +54,18 @@ func TestImages(t *testing.T) {
 	t.Parallel()
 	site, err := New(Config{PublicPath: "/warifu", Pages: fstest.MapFS{
 		"README.md":    {Data: []byte("# Home\n\n## Part\n\n[A](dir/a.md)\n")},
-		"dir/a.md":     {Data: []byte("# A\n\n![x](../images/x.png)\n")},
+		"dir/a.md":     {Data: []byte("# A\n\n![x](../images/x.png) ![y](../images/y.svg)\n")},
 		"images/x.png": {Data: []byte("pixels")},
+		"images/y.svg": {Data: []byte("<svg/>")},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if page := get(t, site, "/docs/dir/a").Body.String(); !strings.Contains(page, `<img src="/warifu/docs/images/x.png"`) {
 		t.Errorf("the page does not show the image:\n%s", page)
+	}
+	if got := get(t, site, "/docs/images/y.svg").Header().Get("Content-Type"); got != "image/svg+xml" {
+		t.Errorf("the SVG image has the type %q", got)
 	}
 	if got := get(t, site, "/docs/images/x.png"); got.Body.String() != "pixels" || got.Header().Get("Content-Type") != "image/png" {
 		t.Errorf("got %q with headers %v", got.Body, got.Header())
@@ -86,8 +90,8 @@ func TestFaults(t *testing.T) {
 		{"HTML", "a.md", "# A\n\n<div>x</div>\n", "a.md: raw HTML is not supported"},
 		{"HTML behind a comment", "a.md", "# A\n\n<!-- a --> <b>x</b>\n", "a.md: raw HTML is not supported"},
 		{"HTML in text", "a.md", "# A\n\nof <b>it</b>\n", "a.md: raw HTML is not supported: <b>"},
-		{"a picture", "a.md", "# A\n\n![x](x.png)\n", "a.md: image x.png is not a PNG file of this site"},
-		{"a remote picture", "a.md", "# A\n\n![x](https://example.com/x.png)\n", "is not a PNG file of this site"},
+		{"a picture", "a.md", "# A\n\n![x](x.png)\n", "a.md: image x.png is not a PNG or SVG file of this site"},
+		{"a remote picture", "a.md", "# A\n\n![x](https://example.com/x.png)\n", "is not a PNG or SVG file of this site"},
 		{"a page without a place", "c.md", "# C\n", "no README.md lists c.md"},
 		{"a page of a folder without a place", "dir/c.md", "# C\n", "no README.md lists dir/c.md"},
 		{"no list", "README.md", "# Home\n\n[A](a.md) [B](dir/README.md)\n", "no README.md lists a.md"},
