@@ -54,7 +54,7 @@ DATA ?= ./warifu-data
 ARGS ?= ./...
 # Arguments for vitest: make ts-test TS_ARGS='test/client -t lease'
 TS_ARGS ?=
-# Flags for the benchmarks: make bench BENCH='-only W1,P6'
+# Flags for the benchmarks: make bench BENCH='-only fleet,bloom-filter'
 BENCH ?=
 FUZZTIME ?= 20s
 SOAK ?= 30m
@@ -401,10 +401,10 @@ compat-check: $(BUF_READY) test-binary ## check that the released Go API, RPCs, 
 	@cd deploy/release/compat && WARIFU_BINARY=$(TEST_BINARY) $(GO) test -count=1 -timeout 30m ./...
 
 # The published figures were measured with Go's default, which uses cgo if it can.
-bench proof: CGO_ENABLED :=
+proof: CGO_ENABLED :=
 
 .PHONY: bench
-bench: ts-build ## compare Warifu with Redis and PostgreSQL; writes loadtest/results/ (BENCH='-only W1')
+bench: ts-build ## compare Warifu with Redis and PostgreSQL; writes loadtest/results/ (BENCH='-only summary')
 	@.ci/install redis-server postgres nginx
 	$(GO) run ./loadtest/bench $(BENCH)
 

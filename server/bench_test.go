@@ -168,7 +168,7 @@ func (d *discard) Header() http.Header         { return d.header }
 func (d *discard) WriteHeader(status int)      { d.status = status }
 func (d *discard) Write(p []byte) (int, error) { return len(p), nil }
 
-// BenchmarkUnary is budget P3 without a store: a claim over HTTP by 64 callers,
+// BenchmarkUnary is the "unbatched" experiment without a store: a claim over HTTP by 64 callers,
 // against an empty handler without interceptors.
 func BenchmarkUnary(b *testing.B) {
 	s, text, _ := benchServer(b, nullStore{})

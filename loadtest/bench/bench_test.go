@@ -62,14 +62,14 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// TestSmoke runs P6 for a moment, each side in a child as always.
+// TestSmoke runs bloom-filter for a moment, each side in a child as always.
 func TestSmoke(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
 	o := &options{pairs: 1, seconds: 0.4, retained: 2000}
-	e := experiment{"P6", bloomFilterGain}
+	e := experiment{name: "bloom-filter", build: bloomFilterGain}
 	f := &fixture{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: o}
 	r, err := f.run(t.Context(), e, func(string) {})
 	if err != nil {
@@ -145,19 +145,33 @@ func TestChildEndsWithItsParent(t *testing.T) {
 
 func TestOptions(t *testing.T) {
 	t.Parallel()
-	o, err := parseOptions([]string{"-only", "P8,P6"}, &bytes.Buffer{})
-	if err != nil || !o.wants("P8") || !o.wants("P6") || o.wants("P3") {
+	for only, want := range map[string]string{
+		"":             experimentNames(),
+		"replay,fleet": "fleet, replay",
+		"P8,P6,client": "bloom-filter, replay, client-allocations",
+		"W":            "postgres, postgres-serial, embedded, embedded-serial, storage-size, embedded-light, list, large-store, list-sql",
+		"summary":      "postgres, postgres-serial, fleet, fleet-tenants, fleet-nginx, fleet-far, embedded, embedded-serial, fleet-embedded, storage-size",
+	} {
+		o, err := parseOptions([]string{"-only", only}, &bytes.Buffer{})
+		if err != nil || o.pairs != 5 {
+			t.Fatalf("options = %+v, %v", o, err)
+		}
+		var names []string
+		for _, e := range experiments {
+			if o.wants(e) {
+				names = append(names, e.name)
+			}
+		}
+		if got := strings.Join(names, ", "); got != want {
+			t.Errorf("-only %q selects %s, want %s", only, got, want)
+		}
+	}
+	o, err := parseOptions([]string{"-records", "500", "-quick"}, &bytes.Buffer{})
+	if err != nil || o.records != 500 || o.pairs != 1 {
 		t.Errorf("options = %+v, %v", o, err)
 	}
-	if o, err := parseOptions(nil, &bytes.Buffer{}); err != nil || !o.wants("W1") || o.pairs != 5 {
-		t.Errorf("options = %+v, %v", o, err)
-	}
-	o, err = parseOptions([]string{"-records", "500", "-quick", "-only", "W"}, &bytes.Buffer{})
-	if err != nil || o.records != 500 || o.pairs != 1 || !o.wants("W6-sql") || o.wants("idle") || o.wants("P8") {
-		t.Errorf("options = %+v, %v", o, err)
-	}
-	_, err = parseOptions([]string{"-only", "P8,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9", "-idle", "0s"}, &bytes.Buffer{})
-	for _, fault := range []string{`unknown experiment "P99"`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records", "-idle"} {
+	_, err = parseOptions([]string{"-only", "replay,,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9", "-idle", "0s"}, &bytes.Buffer{})
+	for _, fault := range []string{`unknown experiment "P99"`, `unknown experiment ""`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records", "-idle"} {
 		if err == nil || !strings.Contains(err.Error(), fault) {
 			t.Errorf("error lacks %s: %v", fault, err)
 		}
@@ -207,14 +221,14 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// TestPublish checks that a run writes its report and samples to results/, and nothing outside it.
+// TestPublish checks that a run writes its report, chart and samples to results/, and nothing outside it.
 func TestPublish(t *testing.T) {
 	t.Parallel()
 	o := &options{out: t.TempDir(), pairs: 1, seconds: 1}
 	about := &runInfo{Commit: "abc", Changed: true, Began: time.Unix(0, 0).UTC()}
 	one := &ratio.Result{
-		Name: "P0", Order: []string{"a"}, Samples: map[string][]measure.Sample{"a": {{Ops: 10, Seconds: 1}}},
-		Comparisons: []ratio.Comparison{{ID: "P0", Unit: "claims", Ours: "a", Against: "a", Budget: 1}},
+		Name: "fleet", Order: []string{"a"}, Samples: map[string][]measure.Sample{"a": {{Ops: 10, Seconds: 1}}},
+		Comparisons: []ratio.Comparison{{ID: "fleet", Unit: "claims", Ours: "a", Against: "a", Budget: 1}},
 	}
 	var printed bytes.Buffer
 	if err := o.publish(about, []*ratio.Result{one}, &printed); err != nil {
@@ -225,8 +239,9 @@ func TestPublish(t *testing.T) {
 	}
 	base := filepath.Join(o.out, "results", "19700101-000000")
 	for extension, wants := range map[string][]string{
-		".md":   {"Commit abc with uncommitted changes", "| P0 | a, claims | a |", "## Costs"},
-		".json": {`"commit": "abc"`, `"P0"`},
+		".md":   {"Commit abc with uncommitted changes", "| fleet | a, claims | a |", "## Throughput", "## Costs"},
+		".svg":  {"1.00×"},
+		".json": {`"commit": "abc"`, `"fleet"`},
 	} {
 		file := base + extension
 		text, err := os.ReadFile(file)
@@ -264,8 +279,8 @@ func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	o := &options{only: "P6,P7", pairs: 1, seconds: 0.1, retained: 2000, completed: 200, binary: os.Args[0], out: t.TempDir()}
-	if err := o.measure(ctx, &runInfo{}, t.TempDir(), cancelOn{"P6 took", cancel}); err == nil {
+	o := &options{only: "bloom-filter,sweep", pairs: 1, seconds: 0.1, retained: 2000, completed: 200, binary: os.Args[0], out: t.TempDir()}
+	if err := o.measure(ctx, &runInfo{}, t.TempDir(), cancelOn{"bloom-filter took", cancel}); err == nil {
 		t.Error("the interrupted run succeeded")
 	}
 	reports, err := filepath.Glob(filepath.Join(o.out, "results", "*.md"))
@@ -273,7 +288,7 @@ func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
 		t.Fatalf("reports: %v, %v", reports, err)
 	}
 	text, err := os.ReadFile(reports[0])
-	if err != nil || !bytes.Contains(text, []byte("| P6 |")) || bytes.Contains(text, []byte("| P7 |")) {
-		t.Errorf("want a report of P6 alone, got %v:\n%s", err, text)
+	if err != nil || !bytes.Contains(text, []byte("| bloom-filter |")) || bytes.Contains(text, []byte("| sweep |")) {
+		t.Errorf("want a report of bloom-filter alone, got %v:\n%s", err, text)
 	}
 }

@@ -25,8 +25,8 @@ func bloomFilterGain(ctx context.Context, f *fixture) (*ratio.Experiment, error)
 			f.freshStoreSide(with, template, job{Role: "retained", Callers: callersStore}),
 			f.freshStoreSide("without filter", template, job{Role: "retained", Callers: callersStore, NoFilter: true}),
 		},
-		Comparisons: []ratio.Comparison{{ID: "P6", Unit: "claims", Ours: with, Against: "without filter", Budget: 3}},
-		Floors:      []ratio.Floor{{ID: "P6", What: "reads skipped, %", Side: with, Key: skippedPercent, Budget: 99}},
+		Comparisons: []ratio.Comparison{{ID: f.name, Unit: "claims", Ours: with, Against: "without filter", Budget: 3}},
+		Floors:      []ratio.Floor{{ID: f.name, What: "reads skipped, %", Side: with, Key: skippedPercent, Budget: 99}},
 	}, nil
 }
 

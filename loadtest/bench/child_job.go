@@ -44,6 +44,8 @@ type job struct {
 	// those API keys in turn, instead of Key.
 	Workload   workload
 	TenantKeys []string
+	// Vacuum applies to jobs that claim and complete a fixed number of events.
+	Vacuum vacuum
 	// Profile is the path prefix for CPU profiles, or empty for none. PprofURL is where the server
 	// offers its profile, if it does.
 	Profile  string

@@ -19,7 +19,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-const randomResultLen = 200
+const (
+	randomResultLen      = 200
+	firstEventsPerCaller = 16
+)
 
 // randomUUID returns a version 4 UUID. It avoids crypto/rand, so that making
 // events takes little of the CPU that client and server share.
@@ -88,14 +91,17 @@ func measureClaimAndComplete(ctx context.Context, j *job, clients ...peers.Do) (
 	}
 	if j.Keys > 0 {
 		began := time.Now()
-		err = parallel(ctx, j.Callers, j.Keys, func(int) error { return deliver(new(delivery)) })
+		err = j.Vacuum.during(ctx, j.Keys, func(n int) error {
+			return parallel(ctx, j.Callers, n, func(int) error { return deliver(new(delivery)) })
+		})
 		s = measure.Sample{Ops: int64(j.Keys), Seconds: time.Since(began).Seconds()}
 	} else {
-		// A client connects and fetches a consumer's policy on first use, which must not be measured.
-		pairs := len(clients) * len(consumers)
-		total.Add(int64(pairs))
-		if err := parallel(ctx, j.Callers, pairs, func(i int) error {
-			first := delivery{clients[i%len(clients)], consumers[i/len(clients)], j.eventID()}
+		// On first use, a client fetches a consumer's policy, and a pool opens a connection and plans
+		// its statements. Both sides get the same number of events to put that behind them.
+		n := max(j.Workload.Clients*len(consumers), j.Callers*firstEventsPerCaller)
+		total.Add(int64(n))
+		if err := parallel(ctx, j.Callers, n, func(i int) error {
+			first := delivery{clients[i%len(clients)], consumers[i/len(clients)%len(consumers)], j.eventID()}
 			return first.run(plain, handle)
 		}); err != nil {
 			return s, err

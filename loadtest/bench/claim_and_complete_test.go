@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -26,6 +29,26 @@ func TestWholeJobEvent(t *testing.T) {
 	result := string(randomResult())
 	if raw, err := hex.DecodeString(result); err != nil || len(raw) != 100 || result[184:] == string(randomResult()[184:]) {
 		t.Errorf("result %q, %v", result, err)
+	}
+}
+
+func TestEveryClientUsesEveryConsumerFirst(t *testing.T) {
+	t.Parallel()
+	j := &job{Callers: 1, Workload: workload{Clients: 8, Consumers: 8}}
+	seen, calls, stop := map[string]bool{}, 0, errors.New("stop")
+	clients := make([]peers.Do, j.Workload.Clients)
+	for i := range clients {
+		clients[i] = func(_ context.Context, consumer, _ string, _ []byte, _ peers.Handler) error {
+			pair := fmt.Sprint(i, consumer)
+			seen[pair] = true
+			if calls++; calls == 64 {
+				return stop
+			}
+			return nil
+		}
+	}
+	if _, err := measureClaimAndComplete(t.Context(), j, clients...); !errors.Is(err, stop) || len(seen) != 64 {
+		t.Errorf("the first 64 events used %d pairs: %v", len(seen), err)
 	}
 }
 
@@ -85,13 +108,13 @@ func TestWholeJob(t *testing.T) {
 		experiment
 		positive string // a value of the last side
 	}{
-		{experiment{"W2", againstRedis(16, workload{Clients: 2}, 1)}, totalCompletions},
-		{experiment{"fleet", fleet{workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
-		{experiment{"regression", regression(embedded)}, totalCompletions},
-		{experiment{"W5", storageSize}, bytesRatio},
-		{experiment{"W6-sql", listScaling(postgreSQL)}, listGrowth},
-		{experiment{"W7", largeStoreThroughput}, peakMiB},
-		{experiment{"console", consoleQueryScaling(embedded)}, callGrowth},
+		{experiment{name: "embedded", build: wholeJob{store: embedded, callers: 16, workload: workload{Clients: 2}}.build}, totalCompletions},
+		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
+		{experiment{name: "regression", build: wholeJob{store: embedded, callers: 8, twoServers: true}.build}, totalCompletions},
+		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
+		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
+		{experiment{name: "large-store", build: largeStoreThroughput}, peakMiB},
+		{experiment{name: "console", build: consoleQueryScaling(embedded)}, callGrowth},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

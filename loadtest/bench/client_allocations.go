@@ -69,8 +69,8 @@ func clientAllocationsExperiment(ctx context.Context, f *fixture) (*ratio.Experi
 		side := f.side(s.name+", client over HTTP, 256 callers", j)
 		e.Sides = append(e.Sides, side)
 		e.Floors = append(e.Floors,
-			ratio.Floor{ID: "–", What: "allocations per " + s.name + " in the client", Side: side.Name, Key: clientAllocs},
-			ratio.Floor{ID: "–", What: "bytes allocated per " + s.name + " in the client", Side: side.Name, Key: clientBytes})
+			ratio.Floor{ID: f.name, What: "allocations per " + s.name + " in the client", Side: side.Name, Key: clientAllocs},
+			ratio.Floor{ID: f.name, What: "bytes allocated per " + s.name + " in the client", Side: side.Name, Key: clientBytes})
 	}
 	return e, nil
 }

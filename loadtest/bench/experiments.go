@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/warifu/warifu/loadtest/measure"
@@ -24,32 +25,96 @@ const (
 // experiment is a benchmark that -only can select by name.
 type experiment struct {
 	name  string
+	alias string // the name in earlier releases
+	title string // set if docs/performance.md has the experiment's figures
 	build builder
 }
 
-// experiments lists the experiments in running order. The names are the IDs in docs/performance.md.
+// matches reports whether an element of -only selects the experiment.
+func (e experiment) matches(pattern string) bool {
+	switch pattern {
+	case "":
+		return false
+	case "summary":
+		return e.title != ""
+	case "W": // a group in earlier releases
+		return strings.HasPrefix(e.alias, pattern)
+	}
+	return pattern == e.name || pattern == e.alias
+}
+
+func experimentNames() string {
+	names := make([]string, len(experiments))
+	for i, e := range experiments {
+		names[i] = e.name
+	}
+	return strings.Join(names, ", ")
+}
+
+// experiments lists the experiments in running order.
 var experiments = []experiment{
-	{"W1", wholeJob{store: embedded, callers: callersSDK, minRate: 1.25}.build},
-	{"W2", wholeJob{store: embedded, callers: 16, minRate: 1}.build},
-	{"W2-1", wholeJob{store: embedded, callers: 1, minRate: 0.8}.build},
-	{"W3", wholeJob{store: postgreSQL, callers: callersSQL, minRate: 2.2}.build},
-	{"W4", wholeJob{store: postgreSQL, callers: 1, minRate: 0.55}.build},
-	{"W5", storageSize},
-	{"fleet", wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, minRate: 0.9, maxCPU: 0.45}.build},
-	{"fleet-tenants", wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, tenants: 8}.build},
-	{"fleet-nginx", wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, nginx: true}.build},
-	{"fleet-far", wholeJob{store: postgreSQL, callers: callersFleet, workload: slowHandlers, databaseDelay: 10 * time.Millisecond, minRate: 0.85}.build},
-	{"fleet-embedded", wholeJob{store: embedded, callers: callersFleet, workload: workload{Clients: 64, Consumers: 32}, minRate: 0.75}.build},
-	{"regression", wholeJob{store: embedded, callers: callersSDK, twoServers: true}.build},
-	{"regression-sql", wholeJob{store: postgreSQL, callers: callersSQL, twoServers: true}.build},
-	{"P3", unaryOverhead}, {"P6", bloomFilterGain}, {"P8", embeddedReplays}, {"P8-sql", sqlReplays},
-	{"allocations", serverAllocationsExperiment}, {"client", clientAllocationsExperiment},
-	{"P7", embeddedSweep}, {"P7-sql", sqlSweep}, {"P10", typeScriptClient}, {"neighbours", neighbours},
+	{
+		name: "postgres", alias: "W3", title: "PostgreSQL, one client, 64 callers",
+		build: wholeJob{store: postgreSQL, callers: callersSQL, minRate: 2.2}.build,
+	},
+	{
+		name: "postgres-serial", alias: "W4", title: "PostgreSQL, one caller",
+		build: wholeJob{store: postgreSQL, callers: 1, minRate: 0.55}.build,
+	},
+	{
+		name: "fleet", title: "PostgreSQL, 64 clients",
+		build: wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, minRate: 0.9, maxCPU: 0.45}.build,
+	},
+	{
+		name: "fleet-tenants", title: "PostgreSQL, 64 clients, eight tenants",
+		build: wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, tenants: 8}.build,
+	},
+	{
+		name: "fleet-nginx", title: "PostgreSQL, 64 clients, through nginx",
+		build: wholeJob{store: postgreSQL, callers: callersFleet, workload: smallWorkers, nginx: true}.build,
+	},
+	{
+		name: "fleet-far", title: "PostgreSQL 10 ms away, 16 clients",
+		build: wholeJob{store: postgreSQL, callers: callersFleet, workload: slowHandlers, databaseDelay: 10 * time.Millisecond, minRate: 0.85}.build,
+	},
+	{
+		name: "embedded", alias: "W1", title: "Embedded, one client, 256 callers",
+		build: wholeJob{store: embedded, callers: callersSDK, minRate: 1.25}.build,
+	},
+	{
+		name: "embedded-serial", alias: "W2-1", title: "Embedded, one caller",
+		build: wholeJob{store: embedded, callers: 1, minRate: 0.8}.build,
+	},
+	{
+		name: "fleet-embedded", title: "Embedded, 64 clients",
+		build: wholeJob{store: embedded, callers: callersFleet, workload: workload{Clients: 64, Consumers: 32}, minRate: 0.75}.build,
+	},
+	{
+		name: "storage-size", alias: "W5", title: "Bytes per event",
+		build: storageSize,
+	},
+	{name: "embedded-light", alias: "W2", build: wholeJob{store: embedded, callers: 16, minRate: 1}.build},
+	{name: "regression", build: wholeJob{store: embedded, callers: callersSDK, twoServers: true}.build},
+	{name: "regression-sql", build: wholeJob{store: postgreSQL, callers: callersSQL, twoServers: true}.build},
+	{name: "unbatched", alias: "P3", build: unaryOverhead},
+	{name: "bloom-filter", alias: "P6", build: bloomFilterGain},
+	{name: "replay", alias: "P8", build: embeddedReplays},
+	{name: "replay-sql", alias: "P8-sql", build: sqlReplays},
+	{name: "allocations", build: serverAllocationsExperiment},
+	{name: "client-allocations", alias: "client", build: clientAllocationsExperiment},
+	{name: "sweep", alias: "P7", build: embeddedSweep},
+	{name: "sweep-sql", alias: "P7-sql", build: sqlSweep},
+	{name: "typescript", alias: "P10", build: typeScriptClient},
+	{name: "neighbours", build: neighbours},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
-	{"W6", listScaling(embedded)}, {"W7", largeStoreThroughput}, {"W6-sql", listScaling(postgreSQL)}, {"idle", idleServerReads},
+	{name: "list", alias: "W6", build: listScaling(embedded)},
+	{name: "large-store", alias: "W7", build: largeStoreThroughput},
+	{name: "list-sql", alias: "W6-sql", build: listScaling(postgreSQL)},
+	{name: "idle", build: idleServerReads},
 	// These run last, because they add records to the preloaded stores that earlier experiments
 	// also use.
-	{"console", consoleQueryScaling(embedded)}, {"console-sql", consoleQueryScaling(postgreSQL)},
+	{name: "console", build: consoleQueryScaling(embedded)},
+	{name: "console-sql", build: consoleQueryScaling(postgreSQL)},
 }
 
 // side returns a ratio.Side, which is one of the setups that an experiment compares. Each of its

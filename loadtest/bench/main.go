@@ -63,13 +63,13 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	o := &options{}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(out)
-	flags.StringVar(&o.only, "only", "", "comma-separated experiments to run, such as W1,P6; W selects W1 to W7 (default all)")
+	flags.StringVar(&o.only, "only", "", "comma-separated experiments to run (default all): summary, for those with figures in docs/performance.md, or "+experimentNames())
 	flags.IntVar(&o.pairs, "pairs", 5, "number of measured rounds after the warm-up round")
 	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement in seconds")
-	flags.IntVar(&o.retained, "retained", 2_000_000, "number of stored records in P6")
-	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that P8 and P8-sql claim again; P7 sweeps 10 times as many, and P7-sql 4 times")
-	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of W5")
-	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of W6, W7, idle and console; the small ones have a tenth; 10 million need about 20 GB")
+	flags.IntVar(&o.retained, "retained", 2_000_000, "number of stored records in bloom-filter")
+	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that replay and replay-sql claim again; sweep deletes 10 times as many, and sweep-sql 4 times")
+	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of storage-size")
+	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of list, large-store, idle and console; the small ones have a tenth; 10 million need about 20 GB")
 	flags.DurationVar(&o.idle, "idle", 2*time.Minute, "how long the idle experiment counts, once the servers have built their Bloom filters")
 	flags.DurationVar(&o.pause, "pause", 4*time.Second, "pause after each whole-job measurement of the embedded store, which flushes within 4s")
 	flags.StringVar(&o.baseline, "baseline", "", "warifu binary that the whole-job experiments compare with, instead of Redis or the plain table")
@@ -109,19 +109,14 @@ func (o *options) validate() error {
 	failIf(o.idle <= 0 || o.idle > 30*time.Minute, "-idle must be above 0s and at most 30m")
 	failIf(o.pause < 0 || o.pause > time.Minute, "-pause must be 0s-1m")
 	for name := range strings.SplitSeq(o.only, ",") {
-		known := slices.ContainsFunc(experiments, func(e experiment) bool { return selects(name, e.name) })
-		failIf(o.only != "" && !known, fmt.Sprintf("-only: unknown experiment %q", name))
+		known := slices.ContainsFunc(experiments, func(e experiment) bool { return e.matches(name) })
+		failIf(o.only != "" && !known, fmt.Sprintf("-only: unknown experiment %q; -help lists them", name))
 	}
 	return errors.Join(errs...)
 }
 
-func (o *options) wants(name string) bool {
-	return o.only == "" || slices.ContainsFunc(strings.Split(o.only, ","), func(pattern string) bool { return selects(pattern, name) })
-}
-
-// selects reports whether an element of -only matches the experiment's name.
-func selects(pattern, name string) bool {
-	return pattern == name || pattern == "W" && strings.HasPrefix(name, pattern)
+func (o *options) wants(e experiment) bool {
+	return o.only == "" || slices.ContainsFunc(strings.Split(o.only, ","), e.matches)
 }
 
 const runTimeout = 2 * time.Hour
@@ -178,7 +173,7 @@ func measureAll(ctx context.Context, o *options, info *runInfo, dir string, out 
 		err = errors.Join(err, stores.fixture.close())
 	}()
 	for _, e := range experiments {
-		if !o.wants(e.name) {
+		if !o.wants(e) {
 			continue
 		}
 		began := time.Now()

@@ -11,7 +11,7 @@ func TestSmokePlatform(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
 	}
-	e := experiment{"neighbours", neighbours}
+	e := experiment{name: "neighbours", build: neighbours}
 	f := &fixture{name: e.name, dir: filepath.Join(t.TempDir(), e.name), opts: &options{pairs: 1, seconds: 0.3}}
 	r, err := f.run(t.Context(), e, func(line string) { t.Log(line) })
 	if err != nil {

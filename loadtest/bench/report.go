@@ -73,7 +73,7 @@ func redisVersion(text string) string {
 	return version
 }
 
-// publish prints the tables, and writes the report and the raw samples under the
+// publish prints the tables, and writes the report, the chart and the raw samples under the
 // run's start time, so that no run overwrites another.
 func (o *options) publish(info *runInfo, results []*ratio.Result, out io.Writer) error {
 	raw := filepath.Join(o.out, "results")
@@ -88,13 +88,19 @@ func (o *options) publish(info *runInfo, results []*ratio.Result, out io.Writer)
 		return err
 	}
 	base := filepath.Join(raw, info.Began.Format("20060102-150405"))
-	if err := os.WriteFile(base+".json", data, 0o644); err != nil { //nolint:gosec // holds no secrets
-		return err
+	type file struct{ kind, path, text string }
+	files := []file{{"samples", base + ".json", string(data)}, {"report", base + ".md", o.document(info, results)}}
+	if rows := summaryRows(results); len(rows) > 0 {
+		files = append(files, file{"chart", base + ".svg", chart(rows)})
 	}
-	if err := os.WriteFile(base+".md", []byte(o.document(info, results)), 0o644); err != nil { //nolint:gosec // holds no secrets
-		return err
+	var written strings.Builder
+	for _, f := range files {
+		if err := os.WriteFile(f.path, []byte(f.text), 0o644); err != nil { //nolint:gosec // holds no secrets
+			return err
+		}
+		fmt.Fprintf(&written, "%s: %s\n", f.kind, f.path)
 	}
-	_, err = fmt.Fprintf(out, "\n%s\n%s\nreport: %s.md\nsamples: %s.json\n", ratio.Table(results), ratio.Costs(results), base, base)
+	_, err = fmt.Fprintf(out, "\n%s\n%s\n%s", ratio.Table(results), ratio.Costs(results), &written)
 	return err
 }
 
@@ -112,6 +118,7 @@ func (o *options) document(info *runInfo, results []*ratio.Result) string {
 	if o.binary+o.server != "" {
 		fmt.Fprintf(&b, "Server: `%s %s`\n\n", cmp.Or(o.binary, "warifu"), o.server)
 	}
+	b.WriteString(summary(results))
 	b.WriteString("## Targets\n\n" + ratio.Table(results))
 	b.WriteString("\n## Costs\n\n" + ratio.Costs(results))
 	if len(info.Preloads) > 0 {

@@ -29,8 +29,8 @@ func serverAllocationsExperiment(_ context.Context, f *fixture) (*ratio.Experime
 	return &ratio.Experiment{
 		Name: f.name, Sides: []ratio.Side{f.freshStoreSide(side, "", j)},
 		Floors: []ratio.Floor{
-			{ID: "–", What: "allocations per claim in the server", Side: side, Key: allocsPerClaim},
-			{ID: "–", What: "bytes allocated per claim in the server", Side: side, Key: bytesPerClaim},
+			{ID: f.name, What: "allocations per claim in the server", Side: side, Key: allocsPerClaim},
+			{ID: f.name, What: "bytes allocated per claim in the server", Side: side, Key: bytesPerClaim},
 		},
 	}, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
 )
@@ -19,6 +21,32 @@ const (
 const tableSizes = `SELECT sum(pg_total_relation_size(relid)) FILTER (WHERE relname <> 'plain_events')::FLOAT8,
   pg_total_relation_size('plain_events')::FLOAT8 FROM pg_stat_user_tables`
 
+// vacuums makes one vacuum follow every 2% of the events, which is the autovacuum threshold of
+// Warifu's table.
+const vacuums = 50
+
+// vacuum names a table to vacuum while it is filled. A benchmark ends before autovacuum wakes up, so
+// the table would otherwise keep the dead row of every claim. The zero value vacuums nothing.
+type vacuum struct{ URL, Table string }
+
+// during writes the events in equal parts, and vacuums after each.
+func (v vacuum) during(ctx context.Context, events int, write func(n int) error) error {
+	if v.URL == "" {
+		return write(events)
+	}
+	return withConn(ctx, v.URL, func(ctx context.Context, conn *pgx.Conn) error {
+		for i := range vacuums {
+			if err := write(events*(i+1)/vacuums - events*i/vacuums); err != nil {
+				return err
+			}
+			if _, err := conn.Exec(ctx, "VACUUM "+v.Table); err != nil {
+				return fmt.Errorf("postgres: vacuum %s: %w", v.Table, err)
+			}
+		}
+		return nil
+	})
+}
+
 // storageSize compares the disk space per event of Warifu on PostgreSQL and of a plain
 // deduplication table.
 func storageSize(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
@@ -28,11 +56,9 @@ func storageSize(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	}
 	ourJob, plainJob := ours.job("whole-sdk", callersSQL), db.job("whole-table", db.url, callersSQL)
 	ourJob.Keys, plainJob.Keys = f.opts.sized, f.opts.sized
+	ourJob.Vacuum, plainJob.Vacuum = vacuum{db.url, "claims"}, vacuum{db.url, "plain_events"}
 	events := formatCount(f.opts.sized) + " events"
 	plain := afterEach(db.side(f, "plain table, "+events, countPlainRows, plainJob), func(ctx context.Context, s *measure.Sample) error {
-		if err := db.exec(ctx, "VACUUM"); err != nil {
-			return err
-		}
 		var a, b float64
 		if err := db.admin.QueryRow(ctx, tableSizes).Scan(&a, &b); err != nil {
 			return fmt.Errorf("postgres: table sizes: %w", err)

@@ -32,7 +32,7 @@ const (
 // typeScriptClient compares claims through the TypeScript SDK with SET NX through ioredis.
 func typeScriptClient(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 	if _, err := os.Stat(nodePackage); err != nil {
-		return nil, fmt.Errorf("%w; run `make ts-build`, or use -only to skip P10", err)
+		return nil, fmt.Errorf("%w; run `make ts-build`, or use -only to skip typescript", err)
 	}
 	ours, err := f.startWarifu(ctx)
 	if err != nil {
@@ -67,8 +67,9 @@ func nodeClaims(side string) func(context.Context, *job) (measure.Sample, error)
 		if err := cmd.Start(); err != nil {
 			return s, fmt.Errorf("start node: %w", err)
 		}
+		waitForProfile := j.profileServer(ctx)
 		readErr := readNode(bufio.NewReader(out), plan.ServerPID, &s)
-		if err := errors.Join(cmd.Wait(), readErr); err != nil {
+		if err := errors.Join(cmd.Wait(), readErr, waitForProfile()); err != nil {
 			return s, fmt.Errorf("node, %s: %w: %s", side, err, stderr.String())
 		}
 		s.ServerCPUAfter, err = process.Settle(ctx, func() (float64, error) { return process.CPUSeconds(plan.ServerPID) })

@@ -42,7 +42,7 @@ func unaryOverhead(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
 			f.side("empty Connect handler", empty.job("unary", callersUnary)),
 		},
 		Comparisons: []ratio.Comparison{
-			{ID: "P3", Unit: "claims", Ours: "unary Claim, 64 callers", Against: "empty Connect handler", Budget: 0.8},
+			{ID: f.name, Unit: "claims", Ours: "unary Claim, 64 callers", Against: "empty Connect handler", Budget: 0.8},
 		},
 	}, nil
 }

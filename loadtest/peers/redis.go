@@ -27,7 +27,7 @@ const keyTTL = 48 * time.Hour
 func StartRedis(ctx context.Context, dir string) (*process.Process, string, error) {
 	program, err := exec.LookPath(RedisProgram)
 	if err != nil {
-		return nil, "", fmt.Errorf("redis: %w; install the Debian package redis-server, or use -only to skip W1, W2, W2-1 and P10", err)
+		return nil, "", fmt.Errorf("redis: %w; install the Debian package redis-server, or use -only to skip the experiments that need it", err)
 	}
 	port, err := process.FreePort(ctx)
 	if err != nil {
