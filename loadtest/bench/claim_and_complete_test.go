@@ -118,7 +118,9 @@ func TestWholeJob(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			r, err := newFolder(t, &tiny).run(t.Context(), c.experiment, func(string) {})
+			o := tiny
+			o.quick = c.name != "embedded" // waiting for the usage audit takes over a second
+			r, err := newFolder(t, &o).run(t.Context(), c.experiment, func(string) {})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -78,7 +78,15 @@ func matchOf(re *regexp.Regexp) func([]byte) string {
 
 // startWarifu starts `warifu dev` on a new embedded store.
 func (f *fixture) startWarifu(ctx context.Context) (*target, error) {
-	return f.startDev(ctx, "--data", f.subdir("warifu"))
+	return f.startOnNewStore(ctx, "--data", f.subdir("warifu"))
+}
+
+func (f *fixture) startOnNewStore(ctx context.Context, store ...string) (*target, error) {
+	t, err := f.startDev(ctx, store...)
+	if err != nil {
+		return nil, err
+	}
+	return t, f.awaitAudits(ctx, t, 1)
 }
 
 // startDev starts `warifu dev` in the fixture's directory, with the given store flags.

@@ -56,7 +56,7 @@ func (f *fixture) startWarifuOn(ctx context.Context, p *postgres) (*target, erro
 	if err := f.migrate(ctx, p.url); err != nil {
 		return nil, err
 	}
-	t, err := f.startDev(ctx, "--store", p.url)
+	t, err := f.startOnNewStore(ctx, "--store", p.url)
 	if err != nil {
 		return nil, err
 	}

@@ -65,11 +65,15 @@ func httpGet(ctx context.Context, url string) ([]byte, error) {
 }
 
 func (t *target) filterReady(ctx context.Context) (float64, error) {
+	return t.metric(ctx, "warifu_filter_ready")
+}
+
+func (t *target) metric(ctx context.Context, name string) (float64, error) {
 	text, err := httpGet(ctx, t.metrics+"/metrics")
 	if err != nil {
 		return 0, err
 	}
-	return valueOf(text, "warifu_filter_ready")
+	return valueOf(text, name)
 }
 
 // awaitFilter waits up to ten minutes for the server's Bloom filter. A timeout is not an error,
