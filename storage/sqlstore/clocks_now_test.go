@@ -65,21 +65,34 @@ func TestNowIsNotBeforeTheRecord(t *testing.T) {
 // such a lease at a later time would report a completed event as in doubt.
 func TestInsertRereadsALeaseThatExpiredWhileItWaited(t *testing.T) {
 	t.Parallel()
+	for lease := 300 * time.Millisecond; lease < 15*time.Second; lease *= 2 {
+		if got, inTime := claimBehindACompletion(t, lease); inTime {
+			if got.Record.State != claim.Completed {
+				t.Errorf("the claim missed a completion within the lease: %+v", got)
+			}
+			return
+		}
+	}
+	t.Fatal("every lease expired before its completion")
+}
+
+// claimBehindACompletion returns what a claim finds if, while its batch waits, the event is completed
+// and the lease ends. On a slow machine the lease may end first, and inTime is false.
+func claimBehindACompletion(t *testing.T, lease time.Duration) (got storage.Found, inTime bool) {
+	t.Helper()
 	url := cleanSchema(t)
 	s := open(t, url, nil, time.Hour, nil)
 	first := matrixKeys[0]
 	second := behindOf(first, 1)[0]
-	brief := matrixRequest(second, 1, func(r *claim.Request) { r.Lease = 300 * time.Millisecond })
+	brief := matrixRequest(second, 1, func(r *claim.Request) { r.Lease = lease })
 	granted := mustFind(t, s.InsertOrGet, []claim.Request{matrixRequest(first, 1), brief})[1].Record
 	w := waitsFor(t, url, first, func(ctx context.Context) ([]storage.Found, error) {
 		return s.InsertOrGet(ctx, []claim.Request{matrixRequest(first, 2), matrixRequest(second, 2)})
 	})
 	done := mustFind(t, s.Transition, []claim.Transition{{Kind: claim.Complete, Key: second, Attempt: brief.Attempt, Fence: granted.Fence, Completion: small()}})[0]
 	time.Sleep(granted.LeaseUntil.Sub(done.Now))
-	mustFind(t, s.Get, []claim.Key{second}) // advances the store's time
-	if got := w.free()[1]; got.Record.Lapsed(got.Now) && granted.Live(done.Now) {
-		t.Errorf("a lease that was completed in time looks expired: %+v", got)
-	}
+	eventually(t, "store time passes the lease", func() bool { return granted.Lapsed(mustFind(t, s.Get, []claim.Key{second})[0].Now) })
+	return w.free()[1], granted.Live(done.Now)
 }
 
 func longer(r *claim.Request) { r.Lease *= 2 }
