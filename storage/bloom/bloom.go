@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -140,10 +141,16 @@ func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storag
 	var reading sync.WaitGroup
 	var absent []int
 	var err error
-	reading.Go(func() { absent, err = s.read(ctx, reqs, maybe, out) })
+	inserter := txgroup.FromContext(ctx)
+	reader := inserter.Add() // if the insert shares a transaction, so does the read
+	reading.Go(func() {
+		defer reader.Leave()
+		absent, err = s.read(txgroup.NewContext(ctx, reader), reqs, maybe, out)
+	})
 	if len(unseen) > 0 {
 		s.insertSome(ctx, reqs, unseen, out)
 	}
+	inserter.Leave()
 	reading.Wait()
 	switch {
 	case err != nil && len(unseen) == 0:

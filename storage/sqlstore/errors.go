@@ -100,7 +100,7 @@ func classify(err error) (c errorClass, sent bool) {
 		return classPermanent, sent
 	case errors.Is(err, errServerChanged):
 		return classStale, sent
-	case errors.Is(err, errNotReplicated), errors.As(err, new(afterCommitError)):
+	case errors.Is(err, errNotReplicated), errors.As(err, new(afterCommitError)), errors.As(err, new(sharedError)):
 		return classAmbiguous, true
 	case errors.Is(err, errPaused), !sent && errors.Is(err, context.DeadlineExceeded):
 		return classBusy, false

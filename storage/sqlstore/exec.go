@@ -52,7 +52,12 @@ func (kind txKind) isClaimBatch() bool { return kind == readsClaimBatch || kind 
 // pool's call timeout. The build callback supplies the statements before each try, and must reset
 // the results of the previous try. Results are valid only if exec returns nil.
 func (s *Store) exec(ctx context.Context, p *pool, kind txKind, build func(*txn) []query) error {
-	return s.retry(ctx, p, kind, func(ctx context.Context, t *txn) error {
+	return s.retry(ctx, p, kind, s.pipeline(kind, build))
+}
+
+// pipeline returns the function that runs one try of exec.
+func (s *Store) pipeline(kind txKind, build func(*txn) []query) func(context.Context, *txn) error {
+	return func(ctx context.Context, t *txn) error {
 		t.bounds = s.bounds()
 		queries := build(t)
 		err := t.run(ctx, kind, queries...)
@@ -63,7 +68,7 @@ func (s *Store) exec(ctx context.Context, p *pool, kind txKind, build func(*txn)
 			return nil
 		}
 		return err
-	})
+	}
 }
 
 // sender is a connection, or a transaction on one.
@@ -111,6 +116,22 @@ func readRows(rows pgx.Rows, q query) error {
 // Most code should use exec or transact instead. Only the startup checks and the code that
 // maintains store time call retry directly, because exec depends on them.
 func (s *Store) retry(ctx context.Context, p *pool, kind txKind, fn func(context.Context, *txn) error) error {
+	return s.retryTries(ctx, p, kind, func(ctx context.Context, ambiguous bool) error { return s.try(ctx, p, kind, ambiguous, fn) })
+}
+
+// try calls fn once, on a connection of p.
+func (s *Store) try(ctx context.Context, p *pool, kind txKind, ambiguous bool, fn func(context.Context, *txn) error) error {
+	return p.withConn(ctx, func(ctx context.Context, conn *pgxpool.Conn) error {
+		in, lost := s.wal.current()
+		if lost && s.cfg.PauseOnLoss && kind == writesClaimBatch {
+			return notSentError{errPaused}
+		}
+		return fn(ctx, &txn{s: s, pool: p, conn: conn, instance: in, ambiguous: ambiguous})
+	})
+}
+
+// retryTries is retry for a callback that gets its own connection.
+func (s *Store) retryTries(ctx context.Context, p *pool, kind txKind, try func(ctx context.Context, ambiguous bool) error) error {
 	call, cancel := p.detach(ctx)
 	defer cancel()
 	// sent: some try may have reached the database, so a failed write returns storage.ErrUnknown.
@@ -118,13 +139,7 @@ func (s *Store) retry(ctx context.Context, p *pool, kind txKind, fn func(context
 	var sent, ambiguous bool
 	var previous, unreplicated error
 	for n := 0; ; n++ {
-		err := p.withConn(call, func(ctx context.Context, conn *pgxpool.Conn) error {
-			in, lost := s.wal.current()
-			if lost && s.cfg.PauseOnLoss && kind == writesClaimBatch {
-				return notSentError{errPaused}
-			}
-			return fn(ctx, &txn{s: s, pool: p, conn: conn, instance: in, ambiguous: ambiguous})
-		})
+		err := try(call, ambiguous)
 		if err == nil {
 			return nil
 		}

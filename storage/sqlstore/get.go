@@ -106,7 +106,7 @@ func (s *Store) get(ctx context.Context, ids []claim.Key) ([]storage.Found, erro
 	}
 	key := func(i int) *claim.Key { return &ids[i] }
 	k, results := sortKeys(len(ids), key), newBatchResults(len(ids))
-	err := s.exec(ctx, s.traffic, readsClaimBatch, func(t *txn) []query { return []query{s.getQuery(k, t.bounds, results)} })
+	err := s.execShared(ctx, phaseRead, func(t *txn) []query { return []query{s.getQuery(k, t.bounds, results)} })
 	if err != nil {
 		return nil, err
 	}

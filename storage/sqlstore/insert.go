@@ -66,7 +66,7 @@ func (s *Store) insert(ctx context.Context, k *keyArrays, results *batchResults,
 		rd.asOf(r.time())
 		return nil
 	}
-	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
+	err := s.execShared(ctx, cs.unlessLarge(phaseInsert), func(t *txn) []query {
 		clear(results.items) // discard the results of an earlier try
 		rd = s.newRecordReader(k, t.bounds, results)
 		return append([]query{{sql: sqlInsert, args: clockArgs(t.bounds, rest...), row: readRow}}, cs.putBodies(k, t.bounds)...)

@@ -73,7 +73,7 @@ func (s *Store) insertOptimistic(ctx context.Context, k *keyArrays, results *bat
 		fence    claim.Fence
 		rd       *recordReader
 	)
-	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
+	err := s.execShared(ctx, phaseInsert, func(t *txn) []query {
 		rd = s.newRecordReader(k, t.bounds, results)
 		inserted = 0 // sqlInsertOne may return no row
 		return []query{{

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -125,6 +126,7 @@ func (b *batch[T]) run(ctx context.Context) ([]storage.Found, error) {
 // isolate retries the blocked items without the locked keys. If sqlLocked cannot identify those
 // keys, it bisects the items, first by tenant and then within a tenant.
 func (b *batch[T]) isolate(ctx context.Context, blocked []int) {
+	txgroup.FromContext(ctx).Leave() // these retries may wait for the lock again
 	ctx, cancel := context.WithTimeout(ctx, b.pool.callTimeout)
 	defer cancel()
 	tenant := func(i int) claim.TenantID { return b.key(&b.items[i]).Tenant }

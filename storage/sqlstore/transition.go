@@ -81,6 +81,7 @@ func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transit
 	case claim.Complete:
 		g.sql, g.args = sqlComplete, append(g.args, g.completions.args()...)
 		g.completion = func(i int) *claim.Completion { return ts[i].Completion }
+		g.phase = g.completions.unlessLarge(phaseComplete)
 	case claim.Extend:
 		g.sql, g.args = sqlExtend, append(g.args, leases)
 	case claim.Release:

@@ -21,6 +21,7 @@ type updateGroup struct {
 	// all updates, which are the bounds on store time and the record keys.
 	args        []any
 	completions completionArrays
+	phase       phase
 	// dropsBodies is set if the update may discard results. Large result bodies are in a separate
 	// table, and must then be deleted too.
 	dropsBodies bool
@@ -61,7 +62,7 @@ func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResul
 func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults, g *updateGroup, outcomeKnown func(int) bool) error {
 	groupKeys := k.subset(g.positions)
 	var ambiguous bool
-	err := s.exec(ctx, s.traffic, writesClaimBatch, func(t *txn) []query {
+	err := s.execShared(ctx, g.phase, func(t *txn) []query {
 		ambiguous = t.ambiguous
 		for _, p := range g.positions {
 			results.set(k.order[p], storage.Found{})

@@ -1,0 +1,50 @@
+package txgroup
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestMembersWaitForTheLast(t *testing.T) {
+	for name, c := range map[string]struct {
+		parts  int
+		waited time.Duration
+	}{"joins": {3, 0}, "leaves": {2, 0}, "is late": {2, time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			var runs []int
+			run := func(all []any) error { runs = append(runs, len(all)); return io.EOF }
+			join := func(m *Member) {
+				if joined, err := m.Join(name, run); !joined || !errors.Is(err, io.EOF) {
+					t.Errorf("%s: joined %v, %v", name, joined, err)
+				}
+			}
+			first, start := New(time.Second), time.Now()
+			second, last := first.Add(), first.Add()
+			var calls sync.WaitGroup
+			calls.Go(func() { join(first) })
+			calls.Go(func() { join(second) })
+			synctest.Wait()
+			first.Leave() // must not count twice
+			synctest.Wait()
+			switch name {
+			case "joins":
+				join(last)
+			case "leaves":
+				last.Leave()
+			}
+			calls.Wait()
+			for _, m := range []*Member{first, last, last.Add(), nil} {
+				if joined, _ := m.Join(name, run); joined {
+					t.Errorf("%s: joined a group that has ended", name)
+				}
+			}
+			if waited := time.Since(start); len(runs) != 1 || runs[0] != c.parts || waited != c.waited {
+				t.Errorf("%s: ran %v after %v, want %+v", name, runs, waited, c)
+			}
+		})
+	}
+}

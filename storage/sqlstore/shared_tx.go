@@ -1,0 +1,89 @@
+package sqlstore
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/warifu/warifu/internal/txgroup"
+)
+
+// The calls of a txgroup share one round trip and one commit. Only their first try is shared. If it
+// fails, each call retries alone, as it would after a failed try of its own.
+
+// phase is the place of a call's statements in a shared transaction. A group may have only one call
+// in each phase that writes.
+//
+// The order prevents deadlocks. An insert can wait for another transaction's insert or update. An
+// update waits for no insert, because it cannot see uncommitted rows, and ON CONFLICT DO NOTHING
+// locks no existing row. Within a phase, keys are sorted. On CockroachDB an update does wait for an
+// insert, so nothing is shared there.
+type phase uint8
+
+const (
+	unshared phase = iota
+	phaseInsert
+	phaseComplete
+	phaseRead // last, so that what it reads is not outdated by a wait for a lock
+)
+
+func (p phase) kind() txKind {
+	if p == phaseRead {
+		return readsClaimBatch
+	}
+	return writesClaimBatch
+}
+
+// unlessLarge returns p, or unshared if there are large bodies to write, which would delay other calls.
+func (cs *completionArrays) unlessLarge(p phase) phase {
+	if len(cs.bodies) > 0 {
+		return unshared
+	}
+	return p
+}
+
+type sharedPart struct {
+	phase phase
+	build func(*txn) []query
+}
+
+// sharedError is a permanent error that another call's statement may have caused. It has no Unwrap
+// method, so that each call retries and finds out.
+type sharedError struct{ error }
+
+// execShared is exec for a batch of claim traffic, which may be a member of a txgroup.
+func (s *Store) execShared(ctx context.Context, p phase, build func(*txn) []query) error {
+	member, kind := txgroup.FromContext(ctx), p.kind()
+	// Paused writes would fail the reads that share their transaction.
+	if _, lost := s.wal.current(); p == unshared || s.dialect != Postgres || lost && s.cfg.PauseOnLoss {
+		member.Leave()
+	}
+	return s.retryTries(ctx, s.traffic, kind, func(ctx context.Context, ambiguous bool) error {
+		if joined, err := member.Join(sharedPart{p, build}, func(all []any) error { return s.tryShared(ctx, all) }); joined {
+			return err
+		}
+		return s.try(ctx, s.traffic, kind, ambiguous, s.pipeline(kind, build))
+	})
+}
+
+func (s *Store) tryShared(ctx context.Context, all []any) error {
+	parts := make([]sharedPart, len(all))
+	for i := range all {
+		parts[i] = all[i].(sharedPart)
+	}
+	slices.SortFunc(parts, func(a, b sharedPart) int { return cmp.Compare(a.phase, b.phase) })
+	kind := parts[0].phase.kind() // writes sort first
+	err := s.try(ctx, s.traffic, kind, false, s.pipeline(kind, func(t *txn) (queries []query) {
+		for _, part := range parts {
+			queries = append(queries, part.build(t)...)
+		}
+		return queries
+	}))
+	if err == nil {
+		return nil
+	}
+	if c, sent := classify(err); sent && c.final(sent) {
+		return sharedError{err}
+	}
+	return err
+}

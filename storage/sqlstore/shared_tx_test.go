@@ -1,0 +1,160 @@
+package sqlstore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/internal/txgroup"
+	"github.com/warifu/warifu/storage"
+	"github.com/warifu/warifu/storage/bloom"
+	"github.com/warifu/warifu/storage/claim"
+	"github.com/warifu/warifu/storage/sqlstore"
+	"github.com/warifu/warifu/storage/sqlstore/mitm"
+)
+
+// seenKey is a Bloom filter that has seen one key.
+type seenKey claim.Key
+
+func (s seenKey) MaybeHas(k claim.Key) bool { return k == claim.Key(s) }
+func (seenKey) Add(claim.Key)               {}
+
+// sharedCalls is a group with every phase: a new claim, a duplicate and completions of e0 and e1.
+type sharedCalls struct {
+	claims      []claim.Request
+	completions []claim.Transition
+}
+
+func newSharedCalls(t *testing.T, s storage.Store) sharedCalls {
+	t.Helper()
+	reqs := requestsOf(1)
+	c := sharedCalls{claims: []claim.Request{reqs[3], reqs[2]}}
+	for _, f := range mustFind(t, s.InsertOrGet, reqs[:3])[:2] {
+		c.completions = append(c.completions, claim.Transition{Kind: claim.Complete, Key: f.Record.Key, Attempt: f.Record.AttemptID, Fence: f.Record.Fence, Completion: small()})
+	}
+	return c
+}
+
+// run returns the results of the claims, and then those of the completions.
+func (c sharedCalls) run(ctx context.Context, s storage.Store) ([]storage.Found, error) {
+	filtered, err := bloom.New(bloom.Config{Store: s, Filter: seenKey(c.claims[1].Key)})
+	if err != nil {
+		return nil, err
+	}
+	leader := txgroup.New(time.Hour)
+	follower := leader.Add()
+	var claimed []storage.Found
+	var claiming sync.WaitGroup
+	claiming.Go(func() { claimed, err = filtered.InsertOrGet(txgroup.NewContext(ctx, leader), c.claims) })
+	completed, failed := filtered.Transition(txgroup.NewContext(ctx, follower), c.completions)
+	if failed != nil {
+		completed = []storage.Found{{Err: failed}, {Err: failed}}
+	}
+	claiming.Wait()
+	return append(claimed, completed...), err
+}
+
+// want runs the calls. It expects the given errors, or else success.
+func (c sharedCalls) want(t *testing.T, s storage.Store, errs [4]error) {
+	t.Helper()
+	found, err := c.run(t.Context(), s)
+	check(t, err)
+	for i, state := range []claim.State{claim.InProgress, claim.InProgress, claim.Completed, claim.Completed} {
+		if f := found[i]; !errors.Is(f.Err, errs[i]) || f.Err == nil && f.Record.State != state {
+			t.Errorf("item %d: got %v, %v; want %v, %v", i, f.Record.State, f.Err, state, errs[i])
+		}
+	}
+}
+
+func TestSharedTransactionTrips(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		dialect sqlstore.Dialect
+		result  *claim.Completion
+		trips   int
+	}{{sqlstore.Postgres, small(), 1}, {sqlstore.Postgres, large(), 2}, {sqlstore.Cockroach, small(), 3}} {
+		l := newLane(t, c.dialect)
+		calls := newSharedCalls(t, l.direct)
+		calls.completions[0].Completion = c.result
+		l.proxy.Reset()
+		calls.want(t, l.patient, [4]error{})
+		if got := l.proxy.Trips(); got != c.trips {
+			t.Errorf("%s: %d trips, want %d", c.dialect, got, c.trips)
+		}
+	}
+}
+
+// The faults strike every transaction that has the completions.
+func TestSharedTransactionFaults(t *testing.T) {
+	t.Parallel()
+	unknown := [4]error{2: storage.ErrUnknown, 3: storage.ErrUnknown}
+	for _, c := range []struct {
+		fault mitm.Fault
+		times int64
+		want  [4]error
+	}{
+		{fault: mitm.Fault{Kind: mitm.DropAfter}, times: 1},
+		{fault: mitm.Fault{Kind: mitm.RefuseAtSync, Code: "40001"}, times: 1},
+		{mitm.Fault{Kind: mitm.RefuseAtSync, Code: "22000"}, 100, unknown},
+	} {
+		t.Run(fmt.Sprint(c.fault), func(t *testing.T) {
+			d := newDoubted(t, "complete", c.fault)
+			calls := newSharedCalls(t, d.direct)
+			d.left.Store(c.times)
+			calls.want(t, d.behind, c.want)
+			stored := mustFind(t, d.direct.Get, []claim.Key{calls.claims[0].Key})[0].Record
+			if d.struck.Load() == 0 || stored.State != claim.InProgress {
+				t.Errorf("after %d faults, the granted claim is %v", d.struck.Load(), stored.State)
+			}
+		})
+	}
+}
+
+func TestSharedCommitThatIsNeverConfirmed(t *testing.T) {
+	t.Parallel()
+	l := newLane(t, sqlstore.Postgres)
+	url, err := l.proxy.URL(l.url)
+	check(t, err)
+	s := open(t, url, l.clock, matrixGrace, func(c *sqlstore.Config) { c.Retries = 1 })
+	calls, holder := newSharedCalls(t, l.direct), newSession(t, l.url)
+	holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+	var running sync.WaitGroup
+	running.Go(func() {
+		calls.want(t, s, [4]error{storage.ErrUnknown, storage.ErrUnavailable, storage.ErrUnknown, storage.ErrUnknown})
+	})
+	watcher := newSession(t, l.url)
+	watcher.waited(holder)
+	l.proxy.Refusing(true)
+	l.proxy.Cut()
+	running.Wait()
+	holder.run("ROLLBACK")
+	watcher.run("BEGIN", "LOCK TABLE claims", "COMMIT") // waits for the abandoned transaction
+}
+
+func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
+	t.Parallel()
+	url := cleanSchema(t)
+	s := open(t, url, nil, time.Hour, shortLockTimeout)
+	calls := newSharedCalls(t, s)
+	newSession(t, url).run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+	for range 2 { // the second time, the store knows of the lock
+		calls.want(t, s, [4]error{2: storage.ErrBusy})
+	}
+}
+
+// A transaction that held row locks while its insert waited could deadlock with another server's.
+func TestSharedTransactionInsertsBeforeItLocks(t *testing.T) {
+	t.Parallel()
+	url := cleanSchema(t)
+	s := open(t, url, nil, time.Hour, nil)
+	calls := newSharedCalls(t, s)
+	mustFind(t, s.InsertOrGet, calls.claims[:1])
+	w := waitsFor(t, url, calls.claims[0].Key, func(ctx context.Context) ([]storage.Found, error) { return calls.run(ctx, s) })
+	w.holder.run("SELECT FROM claims FOR UPDATE NOWAIT", "UPDATE claims SET version = 7 WHERE event_id = 'e2'")
+	if got := w.free()[1].Record.Version; got != 7 {
+		t.Errorf("read version %d, from before the wait", got)
+	}
+}
