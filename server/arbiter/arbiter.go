@@ -62,6 +62,9 @@ type Config struct {
 	// PacingClock is a monotonic clock. If it is set, batches overlap only while they are full, or
 	// the store is slow or far away.
 	PacingClock func() time.Duration
+	// ShareTransactions lets small batches of claims and transitions share a transaction. Set it,
+	// with PacingClock, only for the SQL store on PostgreSQL. Other stores gain nothing for the wait.
+	ShareTransactions bool
 	// QueueItemsMax limits queued items, separately for claims, transitions and lookups. The
 	// default is QueueItemsDefault, and the minimum is claim.BatchItemsMax.
 	QueueItemsMax int
@@ -151,14 +154,18 @@ func New(cfg Config) (*Arbiter, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("arbiter: %w", err)
 	}
-	return &Arbiter{
+	a := &Arbiter{
 		cfg:         cfg,
 		claims:      newLane("claim", &cfg, storage.ErrUnknown, requestKey, failAnswered),
 		transitions: newLane("transition", &cfg, storage.ErrUnknown, transitionKey, failReplied),
 		lookups:     newLane("lookup", &cfg, storage.ErrUnavailable, lookupKey, failFound),
 		waits:       newWaitTable(cfg.WaitersPerKeyMax, cfg.WaitersMax),
 		started:     make(chan struct{}),
-	}, nil
+	}
+	if cfg.ShareTransactions {
+		a.claims.follower = a.transitions
+	}
+	return a, nil
 }
 
 // Run processes batches until ctx is done, and then finishes the accepted calls. Later calls fail

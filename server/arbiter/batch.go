@@ -6,6 +6,7 @@ import (
 	"math/bits"
 	"time"
 
+	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -37,7 +38,8 @@ type batch[Q, A any] struct {
 	heads []int32 // the first item of each key; these go to the store
 	reqs  []Q     // buffer for storeRequests
 
-	started time.Duration // by Config.PacingClock
+	started time.Duration   // by Config.PacingClock
+	member  *txgroup.Member // set if the batch shares a transaction
 
 	seed   maphash.Seed
 	hashes []uint64

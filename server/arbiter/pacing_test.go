@@ -20,9 +20,14 @@ func TestPacingFollowsTheStoreLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := setup(t, paced)
 		for round, c := range []struct {
-			latency time.Duration
-			trips   int64
-		}{{time.Millisecond, 2}, {10 * time.Millisecond, 6}, {time.Millisecond, 2}} {
+			latency, gap time.Duration
+			trips        int64
+		}{
+			{time.Millisecond, 150 * time.Microsecond, 2},
+			{10 * time.Millisecond, 1500 * time.Microsecond, 6},
+			{10 * time.Millisecond, 0, 2}, // a burst does not take every sender
+			{time.Millisecond, 150 * time.Microsecond, 2},
+		} {
 			r.store.onCall(func(context.Context, string) error { time.Sleep(c.latency); return nil })
 			for n := range 20 {
 				r.granted(request(fmt.Sprint("warm", round, n), 1))
@@ -33,6 +38,7 @@ func TestPacingFollowsTheStoreLatency(t *testing.T) {
 			for n := range 6 {
 				calls = append(calls, r.async(t.Context(), request(fmt.Sprint("burst", round, n), 1)))
 				synctest.Wait()
+				time.Sleep(c.gap)
 			}
 			for _, call := range calls {
 				<-call

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -18,7 +19,7 @@ import (
 // send its call inline, on its own goroutine.
 //
 // Claims, transitions (such as completions) and lookups have separate lanes, so that completions
-// never queue behind claims.
+// never queue behind a backlog of claims.
 type lane[Q, A any] struct {
 	action   string // names the lane in errors and traces
 	itemsMax int
@@ -35,6 +36,8 @@ type lane[Q, A any] struct {
 	workReady   sync.Cond            // signaled when a call is queued or the lane closes
 	clock       func() time.Duration // Config.PacingClock
 	holdTimer   *time.Timer          // calls expireHold
+	follower    follower             // may be nil
+	followTimer *time.Timer          // calls unfollow
 
 	// inlineBatch and inlineWork belong to the caller that set mu.inline.
 	inlineBatch *batch[Q, A]
@@ -50,6 +53,10 @@ type lane[Q, A any] struct {
 		retries []*call[Q, A] // calls that need another pass; served before queue
 		holder  *batch[Q, A]  // the batch in flight that the next one waits for, if any
 		latency latencyWindow
+
+		crowded    int             // how many more batches share with the follower
+		following  bool            // calls wait for an invitation
+		invitation *txgroup.Member // for the next batch, from the leader
 	}
 }
 
@@ -89,6 +96,8 @@ func newLane[Q, A any](action string, cfg *Config, fallbackErr error, key func(*
 	l.workReady.L = &l.mu
 	l.holdTimer = time.AfterFunc(holdMax, l.expireHold)
 	l.holdTimer.Stop()
+	l.followTimer = time.AfterFunc(holdMax, l.unfollow)
+	l.followTimer.Stop()
 	l.calls.New = func() any {
 		return &call[Q, A]{done: make(chan struct{}, 1), watchTimer: time.NewTimer(contextWatchDelay)}
 	}
@@ -178,7 +187,7 @@ func (l *lane[Q, A]) submit(c *call[Q, A]) error {
 	}
 	l.mu.Lock()
 	err := l.enqueue(c)
-	wake := err == nil && l.canSend() // otherwise an active sender or holdTimer takes the call
+	wake := err == nil && l.canSend() // otherwise an active sender or a timer takes the call
 	l.mu.Unlock()
 	if wake {
 		l.workReady.Signal()
@@ -241,7 +250,7 @@ func (l *lane[Q, A]) close() {
 func (l *lane[Q, A]) runSender(work func(context.Context, *batch[Q, A])) {
 	b := newBatch(l)
 	for l.nextBatch(b) {
-		l.pass(context.Background(), b, work)
+		l.pass(txgroup.NewContext(context.Background(), b.member), b, work)
 		l.finishBatch(b)
 	}
 }
@@ -280,15 +289,24 @@ func (l *lane[Q, A]) startTrace(ctx context.Context, b *batch[Q, A]) (traced con
 // false when the lane is closed and empty.
 func (l *lane[Q, A]) nextBatch(b *batch[Q, A]) bool {
 	b.reset()
-	for l.beginTurn(b) {
+	for {
+		open, invited := l.beginTurn(b)
+		if !open {
+			return false
+		}
 		// Yield so that runnable callers, including those just woken, can enqueue first. This fills
 		// batches under load and adds no delay when idle.
-		runtime.Gosched()
+		if !invited { // otherwise the leader has yielded, and is waiting
+			runtime.Gosched()
+		}
 		l.mu.Lock()
+		b.member, l.mu.invitation = l.mu.invitation, nil
 		l.mu.retries = l.takeFrom(b, l.mu.retries)
 		l.mu.queue = l.takeFrom(b, l.mu.queue)
 		if len(b.items) == 0 { // every call was canceled
 			l.stopSending(b)
+		} else {
+			l.share(b)
 		}
 		l.mu.Unlock()
 		if len(b.items) > 0 {
@@ -296,24 +314,26 @@ func (l *lane[Q, A]) nextBatch(b *batch[Q, A]) bool {
 			return true
 		}
 	}
-	return false
 }
 
 // beginTurn waits until there is work and the concurrency limit allows another active sender.
-func (l *lane[Q, A]) beginTurn(b *batch[Q, A]) bool {
+func (l *lane[Q, A]) beginTurn(b *batch[Q, A]) (open, invited bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		switch queued := len(l.mu.queue)+len(l.mu.retries) > 0; {
+		switch queued := l.queued(); {
 		case queued && l.canSend():
 			l.startSending(b)
-			return true
+			return true, l.mu.invitation != nil
 		case !queued && l.mu.state == laneClosed && !l.mu.inline:
-			return false
+			return false, false
 		}
 		l.workReady.Wait()
 	}
 }
+
+// queued reports whether any call waits for a sender. l.mu must be held.
+func (l *lane[Q, A]) queued() bool { return len(l.mu.queue)+len(l.mu.retries) > 0 }
 
 // takeFrom moves calls from the front of queue into b, and drops canceled ones.
 func (l *lane[Q, A]) takeFrom(b *batch[Q, A], queue []*call[Q, A]) []*call[Q, A] {

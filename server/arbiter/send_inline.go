@@ -21,7 +21,7 @@ func (l *lane[Q, A]) beginInline(c *call[Q, A]) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.state != laneOpen || l.mu.sending+len(l.mu.queue)+len(l.mu.retries) > 0 {
+	if l.mu.state != laneOpen || l.mu.sending > 0 || l.queued() || l.mu.following {
 		return false
 	}
 	l.mu.inline, c.sent = true, true
@@ -51,7 +51,7 @@ func (l *lane[Q, A]) sendInline(c *call[Q, A]) {
 	l.mu.inline = false
 	l.stopSending(b)
 	b.reset()
-	if len(l.mu.queue)+len(l.mu.retries) > 0 {
+	if l.queued() {
 		l.workReady.Signal()
 	}
 }

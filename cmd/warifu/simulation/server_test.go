@@ -65,7 +65,7 @@ func newSharedStore(clock func() time.Time) *stores.Store {
 	model := storagetest.NewModel(clock, claim.SweepGrace)
 	started := time.Now()
 	return &stores.Store{
-		Arbiter: arbiter.Config{PacingClock: func() time.Duration { return time.Since(started) }},
+		Arbiter: arbiter.Config{ShareTransactions: true, PacingClock: func() time.Duration { return time.Since(started) }},
 		Store:   model, Consumers: model, Time: trustedClock(clock), Registry: storagetest.NewRegistryModel(clock),
 		Run: func(ctx context.Context) error { <-ctx.Done(); return nil },
 	}

@@ -85,6 +85,8 @@ func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *s
 		Run: untilDone, Database: store, Pools: store.PoolStats,
 		Arbiter: arbiter.Config{Senders: sqlSenders, SendersFull: sqlSendersFull, PacingClock: c.Monotonic, StoreTimeout: cfg.StoreTimeout},
 	}
+	dialect, _ := sqlstore.DialectOf(c.URL) // the store has accepted the URL
+	out.Arbiter.ShareTransactions = dialect == sqlstore.Postgres
 	if cfg.MaxConns != 0 {
 		// Surplus batches would time out waiting for a connection. Requests that wait in the arbiter
 		// instead merge into larger batches.
