@@ -17,19 +17,20 @@ func (s *Stream) callSDK(ctx context.Context, batch []Arrival) {
 	result := claimResult{Arrival: batch[0]}
 	s.oracle.Asking(result.N)
 	result.claim.Sent = s.clock()
-	got, err := s.target.sdk.Claim(ctx, s.event(result.N), s.leaseOption()...)
+	client := s.target.client(s.Clients)
+	got, err := client.Claim(ctx, s.event(result.N), s.leaseOption()...)
 	result.claim.Answered = s.clock()
 	result.fromSDK(&got, err)
 	s.check(&result)
 	if got.Decision == warifu.Granted && err == nil && s.complete && s.simulateHandler(ctx) {
-		s.completeSDK(ctx, result.N, &got.Grant)
+		s.completeSDK(ctx, client, result.N, &got.Grant)
 	}
 }
 
-func (s *Stream) completeSDK(ctx context.Context, n uint64, g *warifu.Grant) {
+func (s *Stream) completeSDK(ctx context.Context, client *warifu.Client, n uint64, g *warifu.Grant) {
 	s.oracle.Completing(n)
 	sent := s.clock()
-	err := s.target.sdk.Complete(ctx, *g, warifu.Completion{Body: s.events.Result(n, g.Fence)})
+	err := client.Complete(ctx, *g, warifu.Completion{Body: s.events.Result(n, g.Fence)})
 	s.recordSDKCompletion(n, g.Fence, sent, err)
 }
 
@@ -40,7 +41,7 @@ func (s *Stream) callDo(ctx context.Context, batch []Arrival) {
 	s.oracle.Asking(n)
 	result.claim.Sent = s.clock()
 	ran, sent := false, time.Duration(0)
-	res, err := s.target.sdk.Do(ctx, s.event(n), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+	res, err := s.target.client(s.Clients).Do(ctx, s.event(n), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		ran, result.claim.Answered = true, s.clock()
 		got := warifu.Claim{Decision: warifu.Granted, Grant: g}
 		if g.Unprotected {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -22,6 +23,8 @@ type Target struct {
 	rpc       warifuv1connect.ClaimServiceClient
 	sdk       *warifu.Client
 	closeIdle func()
+	fleet     []*warifu.Client // for streams that set Clients
+	newClient func() (*warifu.Client, error)
 }
 
 // TargetConfig configures a Target. Key is the tenant's API key.
@@ -60,7 +63,10 @@ func NewTarget(c TargetConfig) (*Target, error) {
 	if c.Through != nil {
 		client.Transport = c.Through(transport)
 	}
-	sdk, err := warifu.New(c.URL, warifu.WithAPIKey(c.Key), warifu.WithHTTPClient(client), warifu.WithTimeout(c.Timeout))
+	newClient := func(options ...warifu.Option) (*warifu.Client, error) {
+		return warifu.New(c.URL, append(options, warifu.WithAPIKey(c.Key), warifu.WithTimeout(c.Timeout))...)
+	}
+	sdk, err := newClient(warifu.WithHTTPClient(client))
 	if err != nil {
 		return nil, fmt.Errorf("load test: %w", err)
 	}
@@ -68,14 +74,44 @@ func NewTarget(c TargetConfig) (*Target, error) {
 	raw.Timeout = c.Timeout
 	return &Target{
 		sdk: sdk, closeIdle: transport.CloseIdleConnections,
+		newClient: func() (*warifu.Client, error) {
+			if c.Transport == nil && c.Through == nil {
+				return newClient() // only the SDK's own transport upgrades connections to streams
+			}
+			return newClient(warifu.WithHTTPClient(client))
+		},
 		rpc: warifuv1connect.NewClaimServiceClient(connect.NewClient(
 			connecthttp.NewTransport(&raw, c.URL, connecthttp.WithCompressors()), bearer(c.Key))),
 	}, nil
 }
 
-// Close closes the SDK client and the idle connections.
+// EnsureClients creates separate SDK clients until the target has n. Call it before running any
+// stream, with the largest scenario.Stream.Clients.
+func (t *Target) EnsureClients(n int) error {
+	for len(t.fleet) < n {
+		client, err := t.newClient()
+		if err != nil {
+			return fmt.Errorf("load test: %w", err)
+		}
+		t.fleet = append(t.fleet, client)
+	}
+	return nil
+}
+
+// client picks one of the first n separate clients, or the shared client if n is 0.
+func (t *Target) client(n int) *warifu.Client {
+	if n == 0 {
+		return t.sdk
+	}
+	return t.fleet[rand.IntN(n)]
+}
+
+// Close closes the SDK clients and the idle connections.
 func (t *Target) Close() error {
 	err := t.sdk.Close()
+	for _, client := range t.fleet {
+		err = errors.Join(err, client.Close())
+	}
 	t.closeIdle()
 	return err
 }

@@ -127,8 +127,12 @@ func New(c Config) (*Run, error) {
 		return nil, errors.New("load test: the configuration needs a scenario, a clock, a server, an 8-character run ID and a valid process index")
 	}
 	for i := range c.Scenario.Streams {
-		if name := c.Scenario.Streams[i].Tenant; c.Targets[name] == nil {
-			return nil, fmt.Errorf("load test: no API key for tenant %q of stream %q", name, c.Scenario.Streams[i].Name)
+		s := &c.Scenario.Streams[i]
+		if c.Targets[s.Tenant] == nil {
+			return nil, fmt.Errorf("load test: no API key for tenant %q of stream %q", s.Tenant, s.Name)
+		}
+		if err := c.Targets[s.Tenant].EnsureClients(s.Clients); err != nil {
+			return nil, err
 		}
 	}
 	if c.Processes > 1 && hasSharedKeys(c.Scenario) {

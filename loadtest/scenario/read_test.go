@@ -156,6 +156,8 @@ func TestRefused(t *testing.T) {
 		"senders alone":        {with("senders: 5", "", ""), "only to call: batch"},
 		"in flight of a batch": {with("call: batch\nin_flight_max: 5", "", ""), "in_flight_max does not apply"},
 		"batch":                {with("call: batch\nbatch_max: 501", "", ""), "batch_max 501"},
+		"clients":              {with("clients: 1025", "", ""), "clients 1025"},
+		"clients without SDK":  {with("call: unary\nclients: 2", "", ""), "only to call: sdk"},
 		"senders":              {with("call: batch\nsenders: 65", "", ""), "senders 65"},
 		"linger":               {with("call: batch\nlinger: 2s", "", ""), "linger 2s"},
 		"batch of a MiB":       {with("call: batch\nresult_bytes: 65536", "", ""), "lower batch_max"},

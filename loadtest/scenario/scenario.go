@@ -114,6 +114,10 @@ type Stream struct {
 	// Lease is the requested lease, or 0 for the consumer's default.
 	Lease time.Duration `yaml:"lease,omitempty" json:"lease,omitempty"`
 
+	// Clients spreads the arrivals at random over this many SDK clients, each with its own
+	// connections, like separate processes. If it is 0, a tenant's streams share one client, which
+	// uses only plain HTTP.
+	Clients int `yaml:"clients,omitempty" json:"clients,omitempty"`
 	// InFlightMax limits the arrivals in flight. The default is 4,096.
 	InFlightMax int `yaml:"in_flight_max,omitempty" json:"in_flight_max,omitempty"`
 	// BacklogMax limits the arrivals that wait to be sent. Further ones are dropped and count as

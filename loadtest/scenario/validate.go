@@ -23,6 +23,7 @@ const (
 	requestMax    = 1 << 20 // the server's limit on bytes per batch
 	itemBytes     = 160     // maximum size of a batched completion, excluding its event ID and result
 	sendersMax    = 64
+	clientsMax    = 1024
 	resultMax     = 512 << 10
 	rampStepsMax  = 100
 	refineMax     = 10
@@ -133,6 +134,8 @@ func (s *Stream) check(v *validator, stages []string) {
 	failIf(s.HandlerTime < 0 || s.HandlerTime > time.Hour, "handler_time %v is outside the range 0-1h", s.HandlerTime)
 	failIf(s.Lease != 0 && (s.Lease < time.Second || s.Lease > 24*time.Hour), "lease %v is outside the range 1s-24h", s.Lease)
 	failIf(s.BacklogMax < 1 || s.BacklogMax > backlogMax, "backlog_max %d is outside the range 1-%d", s.BacklogMax, backlogMax)
+	failIf(s.Clients < 0 || s.Clients > clientsMax, "clients %d is outside the range 1-%d", s.Clients, clientsMax)
+	failIf(s.Clients != 0 && s.Call != CallSDK && s.Call != CallDo, "clients applies only to call: sdk and do")
 	if s.Call == CallBatch {
 		s.checkBatches(failIf)
 		return

@@ -52,8 +52,8 @@ func withoutWarifuEnv(environ []string) []string {
 }
 
 // balancer returns a transport wrapper that spreads load over the lab's servers, or nil.
-func (f *runFlags) balancer() func(http.RoundTripper) http.RoundTripper {
-	if f.lab == nil {
+func (f *runFlags) balancer(s *scenario.Scenario) func(http.RoundTripper) http.RoundTripper {
+	if f.lab == nil || s.Lab.Replicas == 1 {
 		return nil
 	}
 	return f.lab.Balance

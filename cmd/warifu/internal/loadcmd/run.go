@@ -226,7 +226,7 @@ func (f *runFlags) targets(s *scenario.Scenario) (map[string]*drive.Target, func
 			return nil, nil, err
 		}
 		target, err := drive.NewTarget(drive.TargetConfig{
-			URL: f.client.Server(), Key: key, Transport: transport, Through: f.balancer(), Timeout: f.client.Timeout,
+			URL: f.client.Server(), Key: key, Transport: transport, Through: f.balancer(s), Timeout: f.client.Timeout,
 		})
 		if err != nil { // creating a client sends no request, so the cause must be an invalid flag
 			closeAll()
