@@ -409,8 +409,17 @@ bench: ts-build ## compare Warifu with Redis and PostgreSQL; writes loadtest/res
 	$(GO) run ./loadtest/bench $(BENCH)
 
 .PHONY: proof
-proof: ## check the capacity model's predictions against a real run (8 min, needs an idle machine)
-	WARIFU_PROOF=1 $(GO) test -count=1 -v -timeout 20m ./loadtest/proof
+proof: ## check the capacity model's predictions against a real run (4 min, needs an idle machine; PROOF='-run Fleet')
+	@.ci/install postgres
+	WARIFU_PROOF=1 $(GO) test -count=1 -v -timeout 20m $(PROOF) ./loadtest/proof
+
+.PHONY: calibrate
+calibrate: test-binary ## refresh the capacity planner's built-in measurement (2 min, needs an idle machine)
+	@mkdir -p loadtest/results
+	{ cat loadtest/scenarios/calibrate.yaml; echo 'lab: {store: embedded}'; } > loadtest/results/calibrate.yaml
+	$(TEST_BINARY) loadtest run loadtest/results/calibrate.yaml --quiet --out loadtest/results/calibrate
+	$(TEST_BINARY) plan capacity --from loadtest/results/calibrate.json --peak 1000 --retention 1d -o json > loadtest/results/plan.json
+	node -p 'JSON.stringify(require("./loadtest/results/plan.json").from, null, 1)' > retention/capacity/reference.json
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target (FUZZTIME=20s)

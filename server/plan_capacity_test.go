@@ -22,13 +22,13 @@ func TestPlanCapacity(t *testing.T) {
 	ask := &warifuv1.PlanCapacityRequest{
 		PeakPerSecond: 20_000, PeakFactor: 4, Duplicates: proto.Float64(0.2), Retention: durationpb.New(14 * 24 * time.Hour), SweepGrace: durationpb.New(2 * time.Hour),
 		Store: warifuv1.PlanStore_PLAN_STORE_POSTGRESQL, ResultBytes: proto.Float64(100), RecordBytes: 300, Copies: 2, Overhead: 2, FalsePositives: 0.02,
-		VcpusPerReplica: 8, Utilisation: 0.5, Spare: proto.Uint32(2), TripTime: durationpb.New(time.Millisecond), VcpusPerNode: 16,
+		VcpusPerReplica: 8, Utilisation: 0.5, Spare: proto.Uint32(2), TripTime: durationpb.New(time.Millisecond), VcpusPerNode: 16, Clients: 12,
 	}
 	duplicates, result, spare := 0.2, 100.0, 2
 	want, err := capacity.Of(capacity.Demand{
 		Peak: 20_000, PeakFactor: 4, Duplicates: &duplicates, Retention: 14 * 24 * time.Hour, SweepGrace: 2 * time.Hour, Store: capacity.StorePostgreSQL,
 		ResultBytes: &result, RecordBytes: 300, Copies: 2, Overhead: 2, FalsePositives: 0.02, VCPUsPerReplica: 8, Utilisation: 0.5, Spare: &spare,
-		TripTime: time.Millisecond, VCPUsPerNode: 16,
+		TripTime: time.Millisecond, VCPUsPerNode: 16, Clients: 12,
 	}, capacity.Reference())
 	if err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ func Of(r *report.Report) (*capacity.Measurement, error) {
 	var t tally
 	for i := range r.Stages {
 		if s := &r.Stages[i]; !s.WarmUp && s.KeptUp && s.Seconds >= stageDurationMin.Seconds() {
-			b.addStage(s, r.Usage, &t)
+			b.addStage(s, r, &t)
 		}
 	}
 	if len(b.Points) == 0 || len(b.Levels) == 0 {
@@ -91,6 +91,7 @@ func (b builder) setKnee(r *report.Report) {
 func (b builder) setWorkload(s *scenario.Scenario, t *tally) {
 	total, batchMax := 0.0, 0.0
 	b.CallsBounded = true
+	ramp := slices.IndexFunc(s.Stages, func(x scenario.Stage) bool { return x.Ramp != nil })
 	for i := range s.Streams {
 		st := &s.Streams[i]
 		weight := cmp.Or(st.Rate, st.Share)
@@ -108,7 +109,8 @@ func (b builder) setWorkload(s *scenario.Scenario, t *tally) {
 		case scenario.CallUnary:
 			batchMax = max(batchMax, 1)
 		case scenario.CallSDK, scenario.CallDo:
-			b.CallsBounded = false
+			// The knee is that of the ramp, so SDK clients in other stages do not affect it.
+			b.CallsBounded = b.CallsBounded && ramp >= 0 && !st.RunsIn(s.Stages[ramp].Name)
 		}
 	}
 	if total > 0 {
@@ -137,16 +139,18 @@ func (b builder) setClaimsPerCall(batchMax float64) {
 }
 
 // addStage adds a stage's data points and per-claim costs to the measurement.
-func (b builder) addStage(s *report.Stage, usage []report.Usage, t *tally) {
+func (b builder) addStage(s *report.Stage, r *report.Report, t *tally) {
 	all := s.All()
 	if all.Answered == 0 || s.Achieved() == 0 {
 		return
 	}
-	points := stagePoints(s, &all, usage)
+	points := stagePoints(s, &all, r.Usage)
+	clients, streams := stageClients(s, r)
 	// Include deferred work such as compactions, because a server under constant load cannot
 	// postpone it.
 	for i := range points {
 		points[i].ServerCPU += points[i].Rate * s.Costs.ServerCPUAfter / float64(all.Answered)
+		points[i].Clients, points[i].Streams = clients, streams
 	}
 	// Implausible points would distort the CPU cost model that is fitted to them.
 	if len(points) == 0 || model.Check(points) != nil {
@@ -163,21 +167,16 @@ const decisionGranted = "GRANTED"
 
 // setGrowth records the peak resource usage, and fits the disk usage to the number of records.
 func (b builder) setGrowth(r *report.Report) {
-	var samples []model.Sample
 	for _, u := range r.Usage {
 		b.MemoryMost, b.RecordsMost = max(b.MemoryMost, u.Memory), max(b.RecordsMost, u.Records)
 		b.Filter, b.LogMost = max(b.Filter, u.FilterBytes), max(b.LogMost, u.Log)
-		if u.Records > 0 && u.Disk > u.Log {
-			samples = append(samples, model.Sample{Keys: u.Records, Bytes: u.Disk - u.Log})
-		}
 	}
-	for _, u := range r.Settled {
-		if u.Records > 0 && u.Disk > u.Log {
-			samples = append(samples, model.Sample{Keys: u.Records, Bytes: u.Disk - u.Log, Settled: true})
-		}
-	}
+	samples, compacted := diskSamples(r)
 	if g, err := model.FitGrowth(samples); err == nil { // Growth stays nil if the data cannot be fitted
 		b.Growth = &g
+		if !compacted && b.Store == capacity.StoreEmbedded {
+			b.Doubts = append(b.Doubts, "the run saw fewer than two compactions, so its record size is rough; store two million records or more")
+		}
 	}
 }
 

@@ -130,3 +130,50 @@ func byHand() *report.Report {
 	r.Stages = []report.Stage{stage}
 	return r
 }
+
+func TestPointsDescribeTheirClients(t *testing.T) {
+	t.Parallel()
+	sdk := func(clients int, stages ...string) scenario.Stream {
+		return scenario.Stream{Call: scenario.CallSDK, Clients: clients, Stages: stages}
+	}
+	for name, c := range map[string]struct {
+		traffic []scenario.Stream
+		clients int
+		streams bool
+	}{
+		"no SDK":        {[]scenario.Stream{{Call: scenario.CallUnary}}, 0, false},
+		"shared client": {[]scenario.Stream{sdk(0)}, 1, false},
+		"busy client":   {[]scenario.Stream{sdk(1), sdk(9, "other")}, 1, true}, // 45 calls/s
+		"slow clients":  {[]scenario.Stream{sdk(2)}, 2, false},
+		"mixed":         {[]scenario.Stream{sdk(2), sdk(3)}, 0, false},
+	} {
+		r := byHand()
+		r.Scenario.Streams, r.Stages[0].Costs.DatabaseCPU = c.traffic, 5
+		m, err := measured.Of(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p := m.Points[0]; p.Clients != c.clients || p.Streams != c.streams || p.DatabaseCPU != 0.5 || m.Levels[0].Calls != 0.05 {
+			t.Errorf("%s: %+v, %+v", name, p, m.Levels)
+		}
+	}
+}
+
+// TestRecordSizeIsTakenAfterCompactions simulates records that take 300 bytes until every eighth
+// flush compresses them to 200.
+func TestRecordSizeIsTakenAfterCompactions(t *testing.T) {
+	t.Parallel()
+	r := byHand()
+	for i := range 69 {
+		flushes := i / 3
+		r.Usage = append(r.Usage, report.Usage{At: time.Hour, Records: float64(i * 1000), Disk: float64(3000 * (200*flushes + 100*(flushes%8)))})
+	}
+	r.Settled = []report.Usage{r.Usage[3], r.Usage[21]} // idle, but not compacted
+	m, err := measured.Of(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if math.Abs(m.Growth.Line.Slope-200) > 1e-6 {
+		t.Errorf("%v bytes per record, want 200", m.Growth.Line.Slope)
+	}
+}

@@ -24,7 +24,7 @@ func TestOnlyAReachedKneeLimitsThePlan(t *testing.T) {
 		"reached":     {&report.Knee{Rate: 900, Broke: 1000}, 128},
 	} {
 		r := byHand()
-		r.Knee = c.knee
+		r.Knee, r.Stages[0].Costs.RPCs = c.knee, 13_500 // unbatched
 		m, err := measured.Of(r)
 		if err != nil {
 			t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/loadtest/scenario"
 	"github.com/warifu/warifu/retention/capacity"
 	"github.com/warifu/warifu/retention/capacity/model"
 )
@@ -11,7 +12,7 @@ import (
 func levelOf(s *report.Stage, all *report.Stream) capacity.Level {
 	c, n := &s.Costs, float64(all.Answered)
 	l := capacity.Level{
-		Rate: s.Achieved(), P50: all.Intended.Quantile(0.5),
+		Rate: s.Achieved(), Calls: c.RPCs / n, P50: all.Intended.Quantile(0.5),
 		Trips: c.Trips / n, DatabaseCPU: c.DatabaseCPU / n, Written: c.Written / n, NetworkIn: c.NetworkIn / n, NetworkOut: c.NetworkOut / n,
 	}
 	if c.Trips > 0 {
@@ -39,7 +40,7 @@ func stagePoints(s *report.Stage, all *report.Stream, usage []report.Usage) []mo
 		Stage: s.Name, Offered: s.Offered(), Rate: float64(all.Answered) / s.Seconds,
 		P50: all.Intended.Quantile(0.5), P99: all.Intended.Quantile(0.99),
 		ServerCPU: s.Costs.ServerCPU / s.Seconds, GeneratorCPU: s.Costs.GeneratorCPU / s.Seconds,
-		Calls: s.Costs.RPCs / s.Seconds, Syncs: s.Costs.Trips / s.Seconds,
+		Calls: s.Costs.RPCs / s.Seconds, Syncs: s.Costs.Trips / s.Seconds, DatabaseCPU: s.Costs.DatabaseCPU / s.Seconds,
 	}
 	if len(within) < windowsPerStage+1 {
 		if s.Costs.ServerCPU <= 0 {
@@ -60,4 +61,24 @@ func stagePoints(s *report.Stage, all *report.Stream, usage []report.Usage) []mo
 		points = append(points, p)
 	}
 	return points
+}
+
+// stageClients returns the values of model.Point's Clients and Streams for a stage.
+func stageClients(s *report.Stage, r *report.Report) (clients int, streams bool) {
+	running := 0
+	for i := range r.Scenario.Streams {
+		st := &r.Scenario.Streams[i]
+		if !st.RunsIn(s.Name) {
+			continue
+		}
+		running++
+		if st.Call == scenario.CallSDK || st.Call == scenario.CallDo {
+			clients = max(1, st.Clients) * max(1, r.Generator.Processes)
+		}
+		streams = streams || st.Clients > 0 && s.Costs.RPCs/s.Seconds >= capacity.StreamCallsMin*float64(clients)
+	}
+	if running > 1 { // the server's call count does not tell the streams apart
+		clients = 0
+	}
+	return clients, streams
 }

@@ -1,13 +1,12 @@
-// Package proof_test shows that plans come true: from runs at a quarter and half of
-// the knee it predicts the throughput at the knee and the disk after a million
-// events, and then goes there. Server and generator have a core each.
+// Package proof_test checks the capacity model's predictions against loads that it was not fitted to.
+// A machine's speed drifts, so the steps that calibrate and those that check are short and alternate.
 //
-// `make proof` runs it whole; it wants a machine with nothing else to do. Otherwise
-// it only shows that the whole way works.
+// `make proof` runs the long form, which needs an idle machine with two cores. If WARIFU_PROOF_REPORTS
+// names a directory, the raw reports are saved there. The short form only shows that the steps work.
 package proof_test
 
 import (
-	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -16,21 +15,21 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/testbinary"
-	"github.com/warifu/warifu/loadtest/measured"
 	"github.com/warifu/warifu/loadtest/process"
 	"github.com/warifu/warifu/loadtest/report"
-	"github.com/warifu/warifu/retention/capacity"
 )
 
 // What a prediction may be off by.
 const (
 	throughputWithin = 0.15
 	diskWithin       = 0.10
+	cpuWithin        = 0.25
 )
 
 // whole is the long form.
@@ -55,155 +54,75 @@ func build(t *testing.T) string {
 	return program
 }
 
-// pinned is a command on one core.
-func pinned(ctx context.Context, core, program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "taskset", append([]string{"-c", core, program}, args...)...)
-	cmd.Env = []string{"GOMAXPROCS=1"}
-	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, "WARIFU_") { // settings of whoever runs this
-			cmd.Env = append(cmd.Env, entry)
-		}
-	}
-	process.DieTogether(cmd)
-	return cmd
+// environment returns this process's environment without its Warifu settings.
+func environment() []string {
+	return slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "WARIFU_") })
 }
 
-var listens = regexp.MustCompile(`listens on (\S+)`)
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// server has an embedded store and one core.
+type server struct {
+	*process.Process
+	url, keyFile string
+}
+
+var listens = regexp.MustCompile(`listens on (\S+)\s`)
 
 // serve starts a server that ends with the test.
-func serve(t *testing.T, program, dir string) (url string) {
+func serve(t *testing.T, program string) *server {
 	t.Helper()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	cmd := pinned(ctx, serverCore, program, "dev", "--listen", "127.0.0.1:0", "--data", dir)
-	cmd.Stderr = os.Stderr
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.WaitDelay = 10 * time.Second
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cancel()
-		_ = cmd.Wait() // it was interrupted
-	})
-	lines := bufio.NewScanner(out)
-	for lines.Scan() {
-		if found := listens.FindStringSubmatch(lines.Text()); found != nil {
-			go func() { // what it says besides is not read by anybody
-				for lines.Scan() {
-				}
-			}()
-			return found[1]
-		}
-	}
-	t.Fatal("the server did not say where it listens")
-	return ""
+	dir := t.TempDir()
+	p, err := process.Start(context.WithoutCancel(t.Context()), "server", dir, append(environment(), "GOMAXPROCS=1"),
+		"taskset", "-c", serverCore, program, "dev", "--listen", "127.0.0.1:0", "--data", dir)
+	must(t, err)
+	t.Cleanup(func() { must(t, p.Kill()) })
+	line, err := p.AwaitOutput(t.Context(), "to print its address", func(output []byte) string { return string(listens.Find(output)) })
+	must(t, err)
+	return &server{Process: p, url: listens.FindStringSubmatch(line)[1], keyFile: filepath.Join(dir, "dev.key")}
 }
 
-// load carries a scenario out and returns its report.
-func load(t *testing.T, program, url, dir, name, yaml string) *report.Report {
+// load runs a scenario with the given `warifu loadtest run` command and returns its report.
+func load(t *testing.T, yaml string, command ...string) *report.Report {
 	t.Helper()
-	file, out := filepath.Join(t.TempDir(), name+".yaml"), filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(file, []byte(yaml), 0o600); err != nil {
-		t.Fatal(err)
+	out := filepath.Join(t.TempDir(), "load")
+	must(t, os.WriteFile(out+".yaml", []byte(yaml), 0o600))
+	cmd := exec.CommandContext(t.Context(), command[0], slices.Concat(command[1:], []string{out + ".yaml", "--out", out, "--quiet"})...)
+	cmd.Env = environment()
+	process.DieTogether(cmd)
+	if text, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, text)
 	}
-	cmd := pinned(t.Context(), generatorCore, program, "loadtest", "run", file, "--url", url, "--api-key-file", filepath.Join(dir, "dev.key"), "--out", out, "--quiet")
-	text, err := cmd.CombinedOutput()
-	t.Logf("%s:\n%s", name, text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	in, err := os.Open(out + ".json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer in.Close() //nolint:errcheck // it is only read
-	r := &report.Report{}
-	if err := json.NewDecoder(in).Decode(r); err != nil {
-		t.Fatal(err)
-	}
+	text, err := os.ReadFile(out + ".json")
+	must(t, err)
+	r, err := report.Read(bytes.NewReader(text))
+	must(t, err)
 	return r
 }
 
-const stream = `
-streams:
-  - {name: batches, call: batch, batch_max: 200, senders: 4}
-`
-
-// targets returns a scenario's rule for keeping up and its thresholds. Only the long
-// form has speed targets. The short form shares its cores with other tests, and one
-// pause of 100 ms delays a tenth of a stage's answers.
-func targets() (rule, thresholds string) {
-	if whole {
-		return "knee: {achieved: 0.95, p99: 1s}", `["violations == 0", "achieved >= 95%"]`
+func save(t *testing.T, name string, r *report.Report) {
+	t.Helper()
+	if dir := os.Getenv("WARIFU_PROOF_REPORTS"); dir != "" {
+		text, err := json.Marshal(r)
+		must(t, err)
+		must(t, os.MkdirAll(dir, 0o750))
+		must(t, os.WriteFile(filepath.Join(dir, name+".json"), text, 0o600))
 	}
-	return "knee: {achieved: 0.01, p99: 1h}", `["violations == 0", "errors == 0"]`
 }
 
-func TestPlansComeTrue(t *testing.T) {
-	if !whole {
-		t.Parallel()
+// compare logs a prediction's error. The long form fails if it exceeds the limit.
+func compare(t *testing.T, what string, predicted, measured, limit float64) {
+	t.Helper()
+	off := predicted/measured - 1
+	t.Logf("%s: predicted %.5g, measured %.5g: %+.1f %%", what, predicted, measured, 100*off)
+	if !(predicted > 0) || whole && !(math.Abs(off) <= limit) {
+		t.Errorf("%s: off by more than %.0f %%", what, 100*limit)
 	}
-	stage, step, ramp := 2*time.Second, time.Second, "{from: 200, to: 400, steps: 2, refine: 0}"
-	if whole {
-		// A shorter step passes on what the store may put off: its compactions.
-		stage, step, ramp = 40*time.Second, 30*time.Second, "{from: 20000, to: 140000, steps: 7, refine: 2}"
-	}
-	rule, thresholds := targets()
-	program, dir := build(t), t.TempDir()
-	url := serve(t, program, dir)
-	found := load(t, program, url, dir, "knee", fmt.Sprintf(`
-name: knee
-%s
-stages:
-  - {name: warm-up, for: %s, rate: 200, warm_up: true}
-  - {name: ramp, for: %s, ramp: %s}
-thresholds: ["violations == 0"]
-`, stream+rule, step, step, ramp))
-	if found.Knee == nil || found.Knee.Rate == 0 {
-		t.Fatal("no knee was found")
-	}
-	knee := found.Knee.Rate
-	t.Logf("knee %.0f/s, broke at %.0f/s: %s", knee, found.Knee.Broke, found.Knee.Why)
-	if !whole {
-		// A pause can make the measured knee so low that a quarter of it sends nothing.
-		knee = 800
-	}
-
-	dir = t.TempDir() // a store that knows nothing yet
-	url = serve(t, program, dir)
-	low := load(t, program, url, dir, "low", fmt.Sprintf(`
-name: low
-%s
-stages:
-  - {name: warm-up, for: %s, rate: %.0f, warm_up: true, settle: %t}
-  - {name: quarter, for: %s, rate: %.0f, settle: %t}
-  - {name: half, for: %s, rate: %.0f, settle: %t}
-thresholds: %s
-`, stream+rule, stage/4, knee/4, whole, stage, knee/4, whole, stage, knee/2, whole, thresholds))
-	m, err := measured.Of(low)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, u := range low.Settled {
-		t.Logf("settled: %.0f records, %.1f MB on disk, %.1f of it log", u.Records, u.Disk/1e6, u.Log/1e6)
-	}
-	predicted, err := capacity.Knee(m, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Logf("predicted knee: %s\n%+v", predicted.Arithmetic(), predicted)
-	if !whole {
-		return
-	}
-	t.Logf("measured knee: %.0f/s; the prediction is off by %+.1f %%", knee, 100*(predicted.Rate/knee-1))
-	if off := math.Abs(predicted.Rate/knee - 1); off > throughputWithin {
-		t.Errorf("the knee is at %.0f/s, and %.0f/s was predicted: off by %.0f %%", knee, predicted.Rate, 100*off)
-	}
-	disk(t, program, url, dir, m, knee)
 }
 
 // generatorMost is cores of the generator for 20,000 claims a second in batches.
@@ -213,22 +132,21 @@ func TestGeneratorIsCheap(t *testing.T) {
 	if !whole {
 		t.Parallel()
 	}
-	rate, lasts := 500, time.Second
+	rate, lasts, threshold := 500, time.Second, "errors == 0"
 	if whole {
-		rate, lasts = 20_000, 20*time.Second
+		rate, lasts, threshold = 20_000, 10*time.Second, "achieved >= 95%"
 	}
-	_, thresholds := targets()
-	program, dir := build(t), t.TempDir()
-	url := serve(t, program, dir)
-	r := load(t, program, url, dir, "cheap", fmt.Sprintf(`
+	program := build(t)
+	at := serve(t, program)
+	r := load(t, fmt.Sprintf(`
 name: cheap
 streams:
   - {name: batches, call: batch, work: claim, linger: 8ms}
 stages:
   - {name: warm-up, for: 1s, rate: %d, warm_up: true}
   - {name: claims, for: %s, rate: %d}
-thresholds: %s
-`, rate, lasts, rate, thresholds))
+thresholds: ["violations == 0", %q]
+`, rate, lasts, rate, threshold), "taskset", "-c", generatorCore, program, "loadtest", "run", "--url", at.url, "--api-key-file", at.keyFile)
 	s := &r.Stages[len(r.Stages)-1]
 	cores := s.Costs.GeneratorCPU / s.Seconds
 	t.Logf("%.3f cores at %.0f claims/s, in batches", cores, s.Achieved())
@@ -237,42 +155,5 @@ thresholds: %s
 	}
 	if whole && cores > generatorMost {
 		t.Errorf("the generator takes %.2f cores at %d claims/s, and %.2f is the most", cores, rate, generatorMost)
-	}
-}
-
-// disk goes on to a million events and holds the disk against what was predicted.
-func disk(t *testing.T, program, url, dir string, m *capacity.Measurement, knee float64) {
-	t.Helper()
-	if m.Growth == nil {
-		t.Fatal("no growth was measured")
-	}
-	rate := knee * 0.7
-	rule, _ := targets()
-	fill := load(t, program, url, dir, "fill", fmt.Sprintf(`
-name: fill
-%s
-stages:
-  - {name: fill, for: %.0fs, rate: %.0f, settle: true}
-thresholds: ["violations == 0"]
-`, stream+rule, math.Ceil(max(1, 1_000_000-m.RecordsMost)/rate)+1, rate))
-	if len(fill.Settled) == 0 {
-		t.Fatal("the server did not settle")
-	}
-	last := fill.Settled[len(fill.Settled)-1]
-	if last.Records < 1_000_000 {
-		t.Fatalf("only %.0f records are stored", last.Records)
-	}
-	predicted, err := m.Growth.At(int64(last.Records), 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// The log, which does not grow with the records, is one file or two of 64 MiB when it
-	// is looked at: more than a tenth of what a million records take. It is told apart.
-	took := last.Disk - last.Log
-	off := predicted.Bytes/took - 1
-	t.Logf("disk at %.0f records: %.1f MB beside a log of %.1f MB; predicted %.1f MB beside a log of at most %.1f MB, from %.0f records: %+.1f %%",
-		last.Records, took/1e6, last.Log/1e6, predicted.Bytes/1e6, m.LogMost/1e6, m.RecordsMost, 100*off)
-	if math.Abs(off) > diskWithin {
-		t.Errorf("the disk takes %.0f bytes, and %.0f were predicted: off by %+.0f %%", took, predicted.Bytes, 100*off)
 	}
 }

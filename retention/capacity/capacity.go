@@ -50,7 +50,9 @@ type Plan struct {
 	// Warnings are reasons why the plan may be inaccurate.
 	Warnings []string `json:"warnings,omitempty"`
 
-	Replicas        int     `json:"replicas"`
+	// Replicas is 0 if the load test cannot support a server count. The JSON then lacks it, so that
+	// the Terraform module rejects the plan.
+	Replicas        int     `json:"replicas,omitempty"`
 	VCPUsPerReplica float64 `json:"vcpus_per_replica"`
 	VCPUs           float64 `json:"vcpus"`
 	MemoryPerServer float64 `json:"memory_bytes_per_replica"`
@@ -61,7 +63,8 @@ type Plan struct {
 	Connections    int     `json:"connections"`
 	SweepPerSecond float64 `json:"sweep_per_second"`
 	FilterBytes    float64 `json:"filter_bytes_per_replica"`
-	// Knee is the predicted claim rate at which one planned server saturates.
+	// Knee is the predicted claim rate at which one planned server saturates. It is nil unless the
+	// planned clients send full batches, the load test did not reach the knee and [Knee] succeeds.
 	Knee *model.Prediction `json:"knee,omitempty"`
 	// Cluster is set only for CockroachDB.
 	Cluster *model.Cluster `json:"cluster,omitempty"`
@@ -76,8 +79,9 @@ type planner struct {
 	// The average rates of claims and of new events, per second.
 	average, newEvents float64
 	resultBytes        float64
-	cost               model.Cost
-	batch              float64 // planned claims per batch
+	cost               model.CallCost
+	calls              callPattern
+	coveredRate        float64 // the highest claim rate measured with calls as costly as the planned ones
 	serving            int     // number of servers, excluding the spares that cover failures
 	busiest            float64 // peak claims per second per server, with the spares down
 	grown              bool    // the server size was raised above the requested one
@@ -91,7 +95,7 @@ func Of(given Demand, m *Measurement) (*Plan, error) {
 	}
 	p := &planner{Plan: Plan{Demand: d, From: m}, raw: given, measured: m}
 	p.demand = &p.Demand
-	for _, part := range []func() error{p.traffic, p.servers, p.storage, p.memory, p.database} {
+	for _, part := range []func() error{p.traffic, p.clients, p.servers, p.storage, p.memory, p.database} {
 		if err := part(); err != nil {
 			return nil, err
 		}
@@ -133,9 +137,9 @@ const (
 	unitMicro size.Unit = "µs"
 )
 
-// rateBasis returns Measured if the load test reached rate on the planned store.
+// rateBasis returns Measured if the load test reached rate with the planned store and calls.
 func (p *planner) rateBasis(rate float64) Basis {
-	if rate > p.measured.RateMost*tolerance || p.measured.Store != p.demand.Store {
+	if rate > p.coveredRate*tolerance || p.measured.Store != p.demand.Store {
 		return Extrapolated
 	}
 	return Measured
@@ -154,7 +158,7 @@ func (p *planner) sizeBasis() Basis {
 // and fewer claims share the cost of each batch.
 func (p *planner) normalLevel() (Level, Basis) {
 	ratePerServer := p.demand.Peak / float64(p.Replicas)
-	l := p.measured.level(ratePerServer)
+	l := p.measured.level(ratePerServer, p.calls.perClaim)
 	if l.Rate > ratePerServer*tolerance {
 		return l, Extrapolated
 	}

@@ -36,6 +36,9 @@ const (
 type Demand struct {
 	// Peak is the highest rate in claims per second, including duplicates. Required.
 	Peak float64 `json:"peak"`
+	// Clients is the number of client processes that share Peak. Each batches its own calls.
+	// Default: every claim and every completion is a separate HTTP request.
+	Clients int `json:"clients,omitempty"`
 	// PeakFactor is peak ÷ average rate. Storage depends on the average. Default: 3.
 	PeakFactor float64 `json:"peak_factor"`
 	// Duplicates is the fraction of claims that are redeliveries. Default: as measured.
@@ -100,6 +103,7 @@ func (d *Demand) check(m *Measurement) error {
 	}
 	require(m != nil && len(m.Points) > 0 && len(m.Levels) > 0, "from", "missing; give a load test measurement")
 	require(d.Peak >= 1 && d.Peak <= 1e8, "peak", "%v claims per second is not within 1-100,000,000", d.Peak)
+	require(d.Clients >= 0 && d.Clients <= 1e6, "clients", "%d is not within 1-1,000,000", d.Clients)
 	require(d.PeakFactor >= 1 && d.PeakFactor <= 1000, "peak_factor", "%v is not within 1-1000", d.PeakFactor)
 	if d.Duplicates != nil {
 		require(*d.Duplicates >= 0 && *d.Duplicates < 1, "duplicates",

@@ -52,8 +52,12 @@ func (f *Figure) Explained() string {
 
 // Summary returns the required resources as pairs of name and amount.
 func (p *Plan) Summary() [][2]string {
+	servers := "unknown; see the warnings"
+	if p.Replicas > 0 {
+		servers = fmt.Sprintf("%d × %s vCPU, %s of memory each", p.Replicas, Amount(p.VCPUsPerReplica, ""), Amount(p.MemoryPerServer, "B"))
+	}
 	lines := [][2]string{
-		{"servers", fmt.Sprintf("%d × %s vCPU, %s of memory each", p.Replicas, Amount(p.VCPUsPerReplica, ""), Amount(p.MemoryPerServer, "B"))},
+		{"servers", servers},
 		{"store disk", Amount(p.Disk, "B") + " for all copies"},
 		{"filter", Amount(p.FilterBytes, "B") + " per server"},
 		{"sweep", Amount(p.SweepPerSecond, "") + " rows/s"},

@@ -1,6 +1,8 @@
 package capacity
 
 import (
+	"slices"
+
 	"github.com/warifu/warifu/retention/capacity/model"
 )
 
@@ -46,6 +48,25 @@ type Measurement struct {
 	KneeLowerBound bool `json:"knee_lower_bound"`
 	// Doubts are caveats about the accuracy of this load test.
 	Doubts []string `json:"doubts,omitempty"`
+}
+
+// ServerCost fits the server's CPU cost per claim and per call. It returns false if the load test
+// counted no calls or no CPU time.
+func (m *Measurement) ServerCost() (model.CallCost, bool) {
+	return model.FitCallCost(m.Points, func(x *model.Point) float64 { return x.ServerCPU - m.idle() })
+}
+
+// DatabaseCost is like ServerCost, for the database.
+func (m *Measurement) DatabaseCost() (model.CallCost, bool) {
+	known := slices.DeleteFunc(slices.Clone(m.Points), func(x model.Point) bool { return x.DatabaseCPU == 0 })
+	return model.FitCallCost(known, func(x *model.Point) float64 { return x.DatabaseCPU })
+}
+
+func (m *Measurement) idle() float64 {
+	if m.Rest == nil {
+		return 0
+	}
+	return *m.Rest
 }
 
 // reachedKnee returns the saturation rate, or 0 if the load test did not reach it.

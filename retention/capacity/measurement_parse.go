@@ -82,6 +82,9 @@ func (m *Measurement) check() error {
 			return errors.New("a caveat is too long")
 		}
 	}
+	if m.Duplicates < 0 || m.Duplicates > 1 {
+		return fmt.Errorf("the duplicate fraction %v is not within 0-1", m.Duplicates)
+	}
 	numbers := []float64{
 		m.RateMost, m.Cores, m.ResultBytes, m.MemoryMost, m.Filter, m.LogMost, m.RecordsMost, m.ClaimsPerCallMax, m.Knee,
 	}
@@ -93,7 +96,7 @@ func (m *Measurement) check() error {
 	}
 	for i := range m.Levels {
 		l := &m.Levels[i]
-		numbers = append(numbers, l.Rate, float64(l.P50), l.Trips, float64(l.TripTime), l.DatabaseCPU, l.Written, l.NetworkIn, l.NetworkOut)
+		numbers = append(numbers, l.Rate, l.Calls, float64(l.P50), l.Trips, float64(l.TripTime), l.DatabaseCPU, l.Written, l.NetworkIn, l.NetworkOut)
 	}
 	for _, n := range numbers {
 		if !(n >= 0 && n <= measuredNumberMax) {

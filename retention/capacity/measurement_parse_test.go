@@ -23,17 +23,11 @@ func TestReference(t *testing.T) {
 	if err != nil || p.Replicas != 1 {
 		t.Fatalf("%+v, %v", p, err)
 	}
-}
-
-// TestReferenceKneeIsALowerBound guards the console's default plan: the reference run
-// kept up with its whole ramp.
-func TestReferenceKneeIsALowerBound(t *testing.T) {
-	t.Parallel()
-	d := capacity.Demand{Peak: 200_000, Retention: time.Hour}
-	noRamp := capacity.Reference()
-	noRamp.Knee = 0
-	if got, want := plan(t, d, capacity.Reference()).VCPUs, plan(t, d, noRamp).VCPUs; got != want {
-		t.Errorf("%v vCPU, but the CPU cost implies %v", got, want)
+	for _, clients := range []int{1, 100, 10_000} {
+		q := plan(t, capacity.Demand{Peak: 20_000, Clients: clients, Retention: time.Hour}, m)
+		if q.Replicas != 1 || clients == 1 && q.VCPUs > p.VCPUs {
+			t.Errorf("%d clients: %v", clients, q.Summary())
+		}
 	}
 }
 
@@ -49,7 +43,7 @@ func TestReadKeepsTheKindOfKnee(t *testing.T) {
 		{`,"knee_lower_bound":false`, "knee_measured", 0},
 		{"", "knee_measured", 1},
 	} {
-		text := `{"points":[{"rate":1000,"server_cpu":0.1}],"levels":[{"rate":1000}],"rate_most":1000,"cores":2,"knee":1000` + c.field + "}"
+		text := `{"points":[{"rate":1000,"calls":1000,"server_cpu":0.1}],"levels":[{"rate":1000}],"rate_most":1000,"cores":2,"knee":1000` + c.field + "}"
 		for range 2 { // the second round reads the plan that the first one wrote
 			m, err := capacity.ReadMeasurement([]byte(text))
 			if err != nil {
@@ -73,7 +67,7 @@ func TestReadKeepsTheKindOfKnee(t *testing.T) {
 func TestReadMeasurement(t *testing.T) {
 	t.Parallel()
 	for _, store := range stores {
-		d := capacity.Demand{Peak: 5000, Retention: 48 * time.Hour}
+		d := capacity.Demand{Peak: 5000, Clients: 1, Retention: 48 * time.Hour}
 		want, err := capacity.Of(d, measured(store))
 		if err != nil {
 			t.Fatal(err)
@@ -117,7 +111,7 @@ func FuzzMeasurement(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		f.Add(text, 1000.0, 4.0)
+		f.Add(text, 10_000.0, 4.0)
 	}
 	f.Add([]byte(`{"points":[{"rate":1}],"levels":[{"rate":0}],"growth":{"line":{"residuals":[1]},"settled":true}}`), 1.0, 0.5)
 	f.Fuzz(func(t *testing.T, text []byte, peak, cpus float64) {
@@ -126,7 +120,7 @@ func FuzzMeasurement(f *testing.F) {
 			return
 		}
 		for _, store := range append(stores, "") {
-			p, err := capacity.Of(capacity.Demand{Peak: peak, VCPUsPerReplica: cpus, Retention: time.Hour, Store: store}, m)
+			p, err := capacity.Of(capacity.Demand{Peak: peak, Clients: 1, VCPUsPerReplica: cpus, Retention: time.Hour, Store: store}, m)
 			if err != nil {
 				continue
 			}

@@ -39,6 +39,9 @@ func (p *planner) memory() error {
 		figure("memory_bytes", p.MemoryPerServer, size.UnitBytes, Extrapolated, "",
 			"(process + filter) × %.1f, which leaves memory for filter rebuilds and bursts", memoryHeadroom),
 	)
+	if p.Replicas == 0 {
+		return nil
+	}
 	l, basis := p.normalLevel()
 	if l.NetworkIn > 0 || l.NetworkOut > 0 {
 		p.add("Network",

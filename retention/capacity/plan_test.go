@@ -20,22 +20,23 @@ func measured(store string) *capacity.Measurement {
 	rest := 0.1
 	m := &capacity.Measurement{
 		About: "by hand", Store: store, Rest: &rest, Cores: 4, RateMost: 40_000, Duplicates: 0.1, ResultBytes: 50, Completes: true,
-		MemoryMost: 300e6, Filter: 20e6, ClaimsPerCallMax: 200, CallsBounded: true,
+		MemoryMost: 300e6, Filter: 20e6, ClaimsPerCallMax: 100, CallsBounded: true,
 		Levels: []capacity.Level{
 			{Rate: 1000, P50: 9 * time.Millisecond, Trips: 0.1, TripTime: time.Millisecond, DatabaseCPU: 90e-6, Written: 900, NetworkIn: 400, NetworkOut: 300},
 			{Rate: 10_000, P50: 5 * time.Millisecond, Trips: 0.02, TripTime: 3 * time.Millisecond, DatabaseCPU: 50e-6, Written: 500, NetworkIn: 300, NetworkOut: 200},
 			{Rate: 40_000, P50: 7 * time.Millisecond, Trips: 0.01, TripTime: 4 * time.Millisecond, DatabaseCPU: 40e-6, Written: 400, NetworkIn: 250, NetworkOut: 150},
 		},
 	}
-	for _, x := range [][2]float64{{1000, 100}, {10_000, 250}, {40_000, 400}} {
+	for _, x := range [][2]float64{{1000, 100}, {10_000, 250}, {40_000, 1000}, {40_000, 400}} {
 		m.Points = append(m.Points, model.Point{Offered: x[0], Rate: x[0], Calls: x[1], ServerCPU: 0.1 + 10e-6*x[0] + 400e-6*x[1]})
 	}
+	m.Points[1].Clients = 1
 	return m
 }
 
 // demand is one that takes four servers, and one to spare.
 func demand() capacity.Demand {
-	return capacity.Demand{Peak: 100_000, PeakFactor: 4, Retention: 23 * time.Hour, RecordBytes: 100, VCPUsPerReplica: 1}
+	return capacity.Demand{Peak: 100_000, Clients: 10, PeakFactor: 4, Retention: 23 * time.Hour, RecordBytes: 100, VCPUsPerReplica: 1}
 }
 
 func plan(t *testing.T, d capacity.Demand, m *capacity.Measurement) *capacity.Plan {
@@ -72,8 +73,9 @@ func TestFiguresByHand(t *testing.T) {
 		"duplicates":         {0.1, capacity.Measured},
 		"events_per_second":  {22_500, capacity.Given},
 		"result_bytes":       {50, capacity.Measured},
-		// At 40,000/s calls hold 100, and one core reaches 35,714/s: not so far. At
-		// 10,000/s they hold 40: 10 + 400 ÷ 40 µs.
+		// Each client sends 10,000/s, where calls hold 40: 10 + 400 ÷ 40 µs.
+		"calls_per_claim":          {0.025, capacity.Measured},
+		"peak_cpu":                 {0.6, capacity.Measured},
 		"claim_cpu":                {20, capacity.Measured},
 		"rest_cpu":                 {0.1, capacity.Measured},
 		"utilisation":              {0.6, capacity.Rule},
@@ -82,8 +84,6 @@ func TestFiguresByHand(t *testing.T) {
 		"servers":                  {5, capacity.Measured},
 		"vcpus":                    {5, capacity.Measured},
 		"claims_in_flight":         {500, capacity.Measured}, // 20,000 each: as at 10,000, 5 ms
-		"knee_per_server":          {0.7 / 12e-6, capacity.Extrapolated},
-		"peak_of_knee":             {25_000 * 12e-6 / 0.7, capacity.Extrapolated},
 		"keys":                     {keys, capacity.Given},
 		"record_bytes":             {100, capacity.Given},
 		"disk_bytes":               {keys * 150 * 1.5, capacity.Extrapolated},
@@ -126,7 +126,7 @@ func TestStoredIsWhatRetentionSays(t *testing.T) {
 func TestEmbeddedIsOneServer(t *testing.T) {
 	t.Parallel()
 	p := plan(t, demand(), measured(capacity.StoreEmbedded))
-	// 2 vCPU do (1.2 − 0.1) ÷ 14 µs = 78,571/s, 4 vCPU 164,285/s.
+	// 2 vCPU do (1.2 − 0.1) ÷ 20 µs = 55,000/s, 4 vCPU 115,000/s.
 	if p.Replicas != 1 || p.VCPUs != 4 || p.Demand.VCPUsPerReplica != 4 || p.Connections != 0 {
 		t.Errorf("%d servers of %v", p.Replicas, p.VCPUs)
 	}
@@ -134,7 +134,7 @@ func TestEmbeddedIsOneServer(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 	d := demand()
-	d.Peak = 300_000
+	d.Peak = 200_000
 	warned(t, plan(t, d, measured(capacity.StoreEmbedded)), "8 vCPU, but the load test measured only 4")
 	d.Peak = 1e8
 	refusedFor(t, d, measured(capacity.StoreEmbedded), "peak")
@@ -168,7 +168,7 @@ func TestBeyondIsExtrapolated(t *testing.T) {
 	t.Parallel()
 	d := demand()
 	d.Store, d.VCPUsPerReplica = capacity.StorePostgreSQL, 8
-	d.Peak = 1e6 // (4.8 − 0.1) ÷ 14 µs: three servers of 333,333/s
+	d.Peak = 1e6 // (4.8 − 0.1) ÷ 20 µs: five servers of 200,000/s
 	p := plan(t, d, measured(capacity.StorePostgreSQL))
 	f := figures(p)
 	for _, name := range []string{"claims_per_server", "servers", "vcpus", "syncs_per_second", "network_in", "database_cores", "process_bytes", "disk_bytes"} {
@@ -176,11 +176,11 @@ func TestBeyondIsExtrapolated(t *testing.T) {
 			t.Errorf("%s: %s", name, f[name].Basis)
 		}
 	}
-	warned(t, p, "8.3 times the highest measured rate")
+	warned(t, p, "5.0 times the highest measured rate")
 	d = demand()
-	d.Peak, d.VCPUsPerReplica = 100, 4 // below all that was measured
+	d.Peak, d.Clients, d.Spare = 10_000, 1, new(99) // below all that was measured
 	if b := figures(plan(t, d, measured(capacity.StorePostgreSQL)))["syncs_per_second"].Basis; b != capacity.Extrapolated {
-		t.Errorf("trips at 50/s, of 1000/s: %s", b)
+		t.Errorf("trips at 100/s, of 1000/s: %s", b)
 	}
 }
 
@@ -190,19 +190,18 @@ func TestWarnings(t *testing.T) {
 	for says, edit := range map[string]func(*capacity.Demand, *capacity.Measurement){
 		"10 % duplicates but the plan has 50 %": func(d *capacity.Demand, _ *capacity.Measurement) { d.Duplicates = &half },
 		"results of 50 B but":                   func(d *capacity.Demand, _ *capacity.Measurement) { d.ResultBytes = &large },
-		"measure more stages":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[1:] },
+		"measure more stages":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[:2] },
 		"does not name its store":               func(d *capacity.Demand, m *capacity.Measurement) { d.Store, m.Store = capacity.StorePostgreSQL, "" },
 		"store calls were not measured":         func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].Trips = 0 },
 		"the database's CPU was not measured":   func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].DatabaseCPU = 0 },
 		"saturated at 40000/s":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee = 40_000 },
 		"only a lower bound":                    func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee, m.KneeLowerBound = 40_000, true },
-		"probably overstates": func(d *capacity.Demand, m *capacity.Measurement) {
-			d.VCPUsPerReplica = 4
-			for i := range m.Points { // calls account for all the CPU, and noise for a little less
-				m.Points[i].ServerCPU = 0.1 + 400e-6*m.Points[i].Calls - 1e-8*m.Points[i].Rate
-			}
-		},
-		"shared a machine": func(_ *capacity.Demand, m *capacity.Measurement) { m.Doubts = []string{"shared a machine"} },
+		"only one batch size":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[1:3] },
+		"misses the load test":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[0].ServerCPU = 1 },
+		"fewer clients than servers":            func(d *capacity.Demand, _ *capacity.Measurement) { d.Clients = 1 },
+		"assumes unbatched":                     func(d *capacity.Demand, _ *capacity.Measurement) { d.Clients = 0 },
+		"ignores their number":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[1].Clients = 0 },
+		"shared a machine":                      func(_ *capacity.Demand, m *capacity.Measurement) { m.Doubts = []string{"shared a machine"} },
 	} {
 		d, m := demand(), measured(capacity.StorePostgreSQL)
 		edit(&d, m)
@@ -224,10 +223,10 @@ func TestRefusals(t *testing.T) {
 	t.Parallel()
 	nan, one := math.NaN(), 1.0
 	all := capacity.Demand{
-		Peak: nan, PeakFactor: nan, Duplicates: &one, SweepGrace: -1, ResultBytes: &nan, Store: "tape", RecordBytes: -1, Copies: -1, Overhead: nan,
+		Peak: nan, Clients: -1, PeakFactor: nan, Duplicates: &one, SweepGrace: -1, ResultBytes: &nan, Store: "tape", RecordBytes: -1, Copies: -1, Overhead: nan,
 		FalsePositives: 1, VCPUsPerReplica: math.Inf(1), Utilisation: 0.96, DatabaseCPU: 2, TripTime: time.Hour,
 	}
-	refusedFor(t, all, nil, "from", "peak", "peak_factor", "duplicates", "retention", "sweep_grace", "result_bytes", "store", "record_bytes", "copies",
+	refusedFor(t, all, nil, "from", "peak", "clients", "peak_factor", "duplicates", "retention", "sweep_grace", "result_bytes", "store", "record_bytes", "copies",
 		"overhead", "false_positives", "vcpus_per_replica", "utilisation", "database_cpu", "trip_time")
 	d := demand()
 	d.Peak, d.PeakFactor, d.Retention = 1e8, 1, 800*24*time.Hour

@@ -98,6 +98,9 @@ func anyMeasurement(r *rand.Rand) *capacity.Measurement {
 	m.Rest = &rest
 	for rate := 50 + 1000*r.Float64(); len(m.Levels) < 1+r.IntN(6); rate *= 1.2 + r.Float64() {
 		calls := math.Pow(rate, 0.4+0.6*r.Float64()) * (0.5 + r.Float64())
+		if len(m.Points) == 0 {
+			calls = 2 * rate // unbatched
+		}
 		m.Points = append(m.Points, model.Point{Rate: rate, Calls: calls, ServerCPU: (rest + claim*rate + call*calls) * (0.9 + 0.2*r.Float64())})
 		m.Levels = append(m.Levels, capacity.Level{Rate: rate, P50: time.Millisecond, Trips: r.Float64(), TripTime: time.Millisecond, Written: 1e3 * r.Float64()})
 		m.RateMost, m.ClaimsPerCallMax = rate, max(rate/calls, 200*r.Float64())

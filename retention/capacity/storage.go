@@ -86,6 +86,9 @@ func (p *planner) filter(f size.Filter, keys int64) {
 
 // disk adds the peak write bandwidth and sync rate to the plan.
 func (p *planner) disk() error {
+	if p.Replicas == 0 {
+		return nil
+	}
 	l, basis := p.normalLevel()
 	if l.Written > 0 {
 		p.add("Storage", figure("written_bytes_per_second", p.demand.Peak*l.Written, "B/s", basis, p.measured.About,

@@ -10,6 +10,9 @@ import (
 // bottleneck other than CPU.
 const kneeGapMax = 1.5
 
+// fitErrorMax is the relative error of the cost model above which the plan warns.
+const fitErrorMax = 0.25
+
 func (p *planner) warn() {
 	warnIf := func(when bool, format string, args ...any) {
 		if when {
@@ -35,22 +38,27 @@ func (p *planner) warn() {
 			"the load test used results of %s but the plan has %s; expect higher CPU and network use",
 			bytesText(m.ResultBytes), bytesText(*d.ResultBytes))
 	}
-	warnIf(p.busiest > 4*m.RateMost,
-		"each server would handle %.1f times the highest measured rate; run a load test on a server of the planned size",
-		p.busiest/m.RateMost)
-	warnIf(p.cost.Freedom < 1, "there are too few data points to check the cost model; measure more stages")
-	warnIf(p.cost.Claim == 0 && p.busiest > m.RateMost*tolerance,
-		"the load test was too light to separate the cost of a claim from that of a batch; batches grow with the load, "+
-			"but the plan assumes %.1f claims each, so it probably overstates the CPU", p.batch)
+	if p.Replicas > 0 {
+		warnIf(p.busiest > extrapolationMax*p.coveredRate,
+			"each server would handle %.1f times the highest measured rate for such calls; run a load test on a server of the planned size",
+			p.busiest/p.coveredRate)
+		warnIf(len(m.Points) < 3, "there are too few data points to check the cost model; measure more stages")
+		warnIf(!p.cost.Split, "the load test had only one batch size, so the plan cannot separate the cost of a claim from that of a call")
+		warnIf(p.cost.Error > fitErrorMax, "the cost model misses the load test's own samples by %.0f %%; repeat it on idle machines", 100*p.cost.Error)
+		warnIf(d.Clients > 0 && d.Clients < p.serving, "there are fewer clients than servers, so the load may not spread evenly")
+		overHTTP := callPattern{perClaim: p.calls.perClaim}.cpu(&p.cost, p.busiest) / p.calls.cpu(&p.cost, p.busiest)
+		warnIf(overHTTP > tolerance, "the plan assumes the Go SDK's streams; other clients, or a proxy that does not pass streams, "+
+			"need %.0f %% more server CPU", 100*(overHTTP-1))
+	}
 	warnIf(m.Knee > 0 && m.KneeLowerBound,
 		"the ramp did not reach the knee, so %.0f/s is only a lower bound and the plan sizes servers by CPU cost alone; "+
 			"ramp to a higher rate to find other bottlenecks", m.Knee)
-	if m.reachedKnee() > 0 && m.Cores > 0 {
-		if k, err := Knee(m, m.Cores); err == nil { // without a prediction there is nothing to compare
-			warnIf(k.Rate > kneeGapMax*m.Knee,
-				"the ramp saturated at %.0f/s, although %.0f cores would allow %.0f/s; the bottleneck was probably the disk, "+
-					"the load generator or other processes, and may recur", m.Knee, m.Cores, k.Rate)
-		}
+	used := 0.0
+	for i := range m.Points {
+		used = max(used, m.Points[i].ServerCPU)
 	}
+	warnIf(m.reachedKnee() > 0 && kneeGapMax*used < kneeUtilisation*m.Cores,
+		"the ramp saturated at %.0f/s, although the server used only %.2f of %.0f cores; the bottleneck was probably the disk, "+
+			"the load generator or other processes, and may recur", m.Knee, used, m.Cores)
 	p.Warnings = append(p.Warnings, m.Doubts...)
 }

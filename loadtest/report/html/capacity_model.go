@@ -16,17 +16,19 @@ func modelSection(r *report.Report) section {
 		s.Lead, s.Missing = "", "The model could not be fitted: "+err.Error()+"."
 		return s
 	}
-	if c, err := model.FitCost(m.Points, m.Rest, ""); err == nil {
-		s.Notes = append(s.Notes, costText(&c))
+	if c, ok := m.ServerCost(); ok {
+		s.Notes = append(s.Notes, "Server CPU: "+costText(&c))
 	} else {
-		s.Notes = append(s.Notes, "The CPU model could not be fitted: "+err.Error())
+		s.Notes = append(s.Notes, "The CPU model could not be fitted: the server reported no calls, or no CPU time above idle.")
 	}
-	if m.Cores > 0 {
+	if c, ok := m.DatabaseCost(); ok {
+		s.Notes = append(s.Notes, "Database CPU: "+costText(&c))
+	}
+	if m.Cores > 0 && (r.Knee == nil || !r.Knee.Reached()) {
 		p, err := capacity.Knee(m, m.Cores)
 		if err == nil {
-			s.Notes = append(s.Notes, fmt.Sprintf("Extrapolated: the server's %s cores saturate at %s claims/s (%s to %s), which is %.1f times the highest measured rate. The model considers only CPU.",
+			s.Notes = append(s.Notes, fmt.Sprintf("Extrapolated: with full batches, the server's %s cores saturate at %s claims/s (%s to %s), which is %.1f times the highest measured rate. The model considers only CPU.",
 				number(m.Cores), number(p.Rate), number(p.Low), number(p.High), p.Extrapolated))
-			s.Notes = append(s.Notes, p.Notes...)
 		}
 	}
 	if g := m.Growth; g != nil {
@@ -41,13 +43,14 @@ func modelSection(r *report.Report) section {
 	return s
 }
 
-func costText(c *model.Cost) string {
-	text := fmt.Sprintf("Server CPU: %.3f cores when idle + %.1f µs per claim", c.Idle, c.Claim*1e6)
-	if c.Batch > 0 {
-		text += fmt.Sprintf(" + %.1f µs for each of the %s", c.Batch*1e6, c.By)
+func costText(c *model.CallCost) string {
+	perCall := c.PerCall(c.CallsMost, false) * 1e6
+	if !c.Split {
+		return fmt.Sprintf("%.1f µs per call, including its claims. Separating the two takes several batch sizes.", perCall)
 	}
-	if !c.Determined {
-		return text + ". There are too few data points to estimate the error."
+	text := fmt.Sprintf("%.1f µs per claim + %.1f µs per call at the highest measured call rate", c.Claim*1e6, perCall)
+	if c.HTTP > 1 {
+		text += fmt.Sprintf(", or %.1f µs per call on a stream", c.PerCall(c.CallsMost, true)*1e6)
 	}
-	return text + fmt.Sprintf("; residuals of ± %.3f cores over %d windows.", c.Spread, len(c.Residuals))
+	return text + fmt.Sprintf("; residuals of ± %.0f %%.", 100*c.Error)
 }

@@ -67,7 +67,7 @@ func TestPageHasItsParts(t *testing.T) {
 		"costs":      {"25 µs", "20 µs", "300 B", "80 %"},
 		"resources":  {"Cores in use", "Disk", "MiB"},
 		"headroom":   {"0.04 of 4", "ok"},
-		"model":      {"µs per claim", "bytes per record", "Extrapolated"},
+		"model":      {"µs per call", "bytes per record"},
 		"setting":    {"share a machine", "c0ffee", "linger 20ms", "20 % within 2s"},
 		"caveats":    {"Results vary between runs", "Not measured: which resource", "Not measured: long-term growth"},
 		"again":      {"warifu loadtest run scenario.yaml --seed 7", "name: sample"},

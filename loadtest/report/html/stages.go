@@ -58,6 +58,12 @@ func streamsTable(r *report.Report) *table {
 func latencyCurveSection(r *report.Report) section {
 	s := section{ID: "curve", Title: "Latency by throughput", Lead: r.Bend()}
 	steps := measuredStages(r)
+	if ramp := slices.IndexFunc(r.Stages, func(x report.Stage) bool { return x.Step > 0 }); ramp >= 0 {
+		// Stages with other traffic than the ramp's do not lie on its curve.
+		steps = slices.DeleteFunc(steps, func(x *report.Stage) bool {
+			return !slices.EqualFunc(x.Streams, r.Stages[ramp].Streams, func(a, b report.Stream) bool { return (a.Offered > 0) == (b.Offered > 0) })
+		})
+	}
 	if len(steps) < 2 {
 		s.Missing = "This chart needs at least two measured stages. A scenario with a ramp, such as the built-in calibrate, measures several rates."
 		return s

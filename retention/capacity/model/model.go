@@ -43,6 +43,20 @@ type Point struct {
 	// Calls and Syncs are RPCs and disk syncs per second, or 0 if not measured.
 	Calls float64 `json:"calls,omitempty"`
 	Syncs float64 `json:"syncs,omitempty"`
+	// DatabaseCPU is the database's cores in use, or 0 if not measured.
+	DatabaseCPU float64 `json:"database_cpu,omitempty"`
+	// Clients is the number of SDK clients that shared the load evenly, or 0 for any other load.
+	Clients int `json:"clients,omitempty"`
+	// Streams is true if clients were busy enough to move from plain HTTP to streams.
+	Streams bool `json:"streams,omitempty"`
+}
+
+// CallsPerClaim returns the ratio of RPCs to claims, or 0 if either is unknown.
+func (p *Point) CallsPerClaim() float64 {
+	if p.Rate == 0 {
+		return 0
+	}
+	return p.Calls / p.Rate
 }
 
 // Check validates points. Its error joins one *size.SettingError per invalid field, with a name
@@ -69,6 +83,8 @@ func (p *Point) check(errs *settingErrors, at string) {
 		{"rate", p.Rate, rateMax},
 		{"server_cpu", p.ServerCPU, coresMax},
 		{"generator_cpu", p.GeneratorCPU, coresMax},
+		{"database_cpu", p.DatabaseCPU, coresMax},
+		{"clients", float64(p.Clients), rateMax},
 		{"calls", p.Calls, rateMax},
 		{"syncs", p.Syncs, rateMax},
 	} {

@@ -47,6 +47,7 @@ func capacityDemand(m *warifuv1.PlanCapacityRequest) capacity.Demand {
 		SweepGrace: m.GetSweepGrace().AsDuration(), Store: planStores[m.GetStore()], ResultBytes: m.ResultBytes, RecordBytes: m.GetRecordBytes(),
 		Copies: int(m.GetCopies()), Overhead: m.GetOverhead(), FalsePositives: m.GetFalsePositives(), VCPUsPerReplica: m.GetVcpusPerReplica(),
 		Utilisation: m.GetUtilisation(), TripTime: m.GetTripTime().AsDuration(), VCPUsPerNode: int(m.GetVcpusPerNode()),
+		Clients: int(m.GetClients()),
 	}
 	if m.Spare != nil {
 		d.Spare = new(int(m.GetSpare()))

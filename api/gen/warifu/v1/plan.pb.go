@@ -1815,7 +1815,11 @@ type PlanCapacityRequest struct {
 	// Load test results in the JSON format that `warifu plan capacity --from report.json -o json`
 	// writes, at most 256 KiB. If empty, the server uses a built-in measurement of the embedded
 	// store, which was taken on different hardware from yours.
-	Measurement   []byte `protobuf:"bytes,17,opt,name=measurement,proto3" json:"measurement,omitempty"`
+	Measurement []byte `protobuf:"bytes,17,opt,name=measurement,proto3" json:"measurement,omitempty"`
+	// The number of client processes that share the peak, at most 1,000,000. Fewer clients send
+	// larger batches, which cost less. If 0, the plan assumes one HTTP request for each claim and
+	// each completion.
+	Clients       uint32 `protobuf:"varint,18,opt,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1967,6 +1971,13 @@ func (x *PlanCapacityRequest) GetMeasurement() []byte {
 		return x.Measurement
 	}
 	return nil
+}
+
+func (x *PlanCapacityRequest) GetClients() uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
 }
 
 type PlanCapacityResponse struct {
@@ -2395,7 +2406,7 @@ const file_warifu_v1_plan_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x01R\x05value\x12\x12\n" +
 	"\x04unit\x18\x03 \x01(\tR\x04unit\x12\x10\n" +
 	"\x03why\x18\x04 \x01(\tR\x03why\x12\x16\n" +
-	"\x06source\x18\x05 \x01(\tR\x06source\"\xdf\x05\n" +
+	"\x06source\x18\x05 \x01(\tR\x06source\"\xf9\x05\n" +
 	"\x13PlanCapacityRequest\x12&\n" +
 	"\x0fpeak_per_second\x18\x01 \x01(\x01R\rpeakPerSecond\x12\x1f\n" +
 	"\vpeak_factor\x18\x02 \x01(\x01R\n" +
@@ -2418,7 +2429,8 @@ const file_warifu_v1_plan_proto_rawDesc = "" +
 	"\x05spare\x18\x0e \x01(\rH\x02R\x05spare\x88\x01\x01\x126\n" +
 	"\ttrip_time\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\btripTime\x12$\n" +
 	"\x0evcpus_per_node\x18\x10 \x01(\rR\fvcpusPerNode\x12 \n" +
-	"\vmeasurement\x18\x11 \x01(\fR\vmeasurementB\r\n" +
+	"\vmeasurement\x18\x11 \x01(\fR\vmeasurement\x12\x18\n" +
+	"\aclients\x18\x12 \x01(\rR\aclientsB\r\n" +
 	"\v_duplicatesB\x0f\n" +
 	"\r_result_bytesB\b\n" +
 	"\x06_spare\"\xe7\x01\n" +

@@ -18,7 +18,7 @@ import (
 // reportToPlanFrom is a file with one stage: 10,000 claims a second of 20 µs.
 func reportToPlanFrom(t *testing.T, keptUp bool) string {
 	t.Helper()
-	s, err := scenario.Read(strings.NewReader("name: one\nstreams: [{name: batches, call: batch, batch_max: 200}]\nstages: [{name: one, for: 10s, rate: 10000}]\n"))
+	s, err := scenario.Read(strings.NewReader("name: one\nstreams: [{name: batches, call: unary}]\nstages: [{name: one, for: 10s, rate: 10000}]\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func reportToPlanFrom(t *testing.T, keptUp bool) string {
 		Streams: []loadreport.Stream{{Name: "batches", Offered: 10_000, Tally: loadreport.Tally{
 			Arrivals: 100_000, Answered: 100_000, InTime: 100_000, Completed: 100_000, Decisions: map[string]int64{"GRANTED": 100_000},
 		}}},
-		Costs: loadreport.Costs{ServerCPU: 2.1, RPCs: 2000, Trips: 2000, TripSeconds: 4, NetworkIn: 3e7, NetworkOut: 2e7},
+		Costs: loadreport.Costs{ServerCPU: 2.1, RPCs: 200_000, Trips: 2000, TripSeconds: 4, NetworkIn: 3e7, NetworkOut: 2e7},
 	}}
 	file := filepath.Join(t.TempDir(), "report.json")
 	text, err := json.Marshal(&r)
@@ -62,6 +62,8 @@ func TestPlanCapacity(t *testing.T) {
 		{"--from " + file + " --peak 100 --retention 1d --store tape", exit.Usage, "", "--store: \"tape\""},
 		{"--from " + file + " --peak 100 --retention 1d -o xml", exit.Usage, "", "table, json, yaml, markdown"},
 		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "1 × 4 vCPU", ""},
+		{"--from " + file + " --peak 100 --retention 1d", exit.OK, "(--clients) was not given", ""},
+		{"--from " + file + " --peak 100 --retention 1d --clients -1", exit.Usage, "", "--clients: -1"},
 		// 3333 a second for a day, or for twice 11.5 h and the hour of grace.
 		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "288000000 keys", ""},
 		{"--from " + file + " --peak 10000 --window 11h30m", exit.OK, "288000000 keys", ""},

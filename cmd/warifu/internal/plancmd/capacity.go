@@ -40,17 +40,21 @@ func newPlanCapacity(sys *system.System) *cobra.Command {
 filter size that a peak load needs. The peak is in claims per second and includes
 duplicates. The cost of completing those claims is included.
 
+Each client process batches its own calls, so many clients cost more than a few.
+Without --clients, the plan assumes one HTTP request per claim and per completion.
+
 The plan uses a report from 'warifu loadtest run', the sizing formulas, and the
 ratios that Cockroach Labs publishes. Create the report with
 'warifu loadtest run calibrate'. Each figure shows its calculation and whether
 it was measured or extrapolated. See docs/capacity.md.`,
-		Example: `  warifu plan capacity --from report.json --peak 20000 --peak-factor 4 --retention 14d
+		Example: `  warifu plan capacity --from report.json --peak 20000 --clients 50 --retention 14d
   warifu plan capacity --from report.json --peak 20000 --window 7d --store cockroachdb -o markdown`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.from, "from", "", "JSON report from 'warifu loadtest run' (required)")
 	flags.StringVarP(&f.out, "output", "o", output.Table, "output format: table, json, yaml or markdown")
 	flags.Float64Var(&f.demand.Peak, "peak", 0, "claims per second at peak, including duplicates (required)")
+	flags.IntVar(&f.demand.Clients, "clients", 0, "number of client processes that share the peak (default: assume unbatched HTTP calls)")
 	flags.Float64Var(&f.demand.PeakFactor, "peak-factor", 0, "ratio of peak to average load (default 3)")
 	flags.Float64Var(&f.duplicates, "duplicates", 0, "fraction of claims that are redeliveries, from 0 to below 1 (default: as measured)")
 	flags.DurationVar(&f.demand.Retention, "retention", 0, "how long records are kept (required unless --window is set)")

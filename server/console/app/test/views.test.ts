@@ -165,6 +165,7 @@ describe("a plan of capacity", () => {
   test("each slider stands for a setting, and says which", () => {
     const none = new Uint8Array();
     expect(ask(defaultWorkload, none)).toEqual({
+      clients: 0,
       peakPerSecond: 1000,
       peakFactor: 3,
       duplicates: 0.1,

@@ -17,6 +17,8 @@ export const stores = [
   { label: "CockroachDB", store: PlanStore.COCKROACHDB },
 ] as const;
 
+/** 0 stands for an unknown number. */
+const clientCounts = [0, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000];
 const factors = [1, 1.5, 2, 3, 4, 5, 7, 10];
 const retentionHours = [1, 6, 12, 24, 48, 96, 168, 336, 720, 2160, 4320];
 const resultSizes = [0, 64, 256, 1024, 4096, 16_384, 65_536, 262_144];
@@ -29,6 +31,7 @@ const cores = [1, 2, 4, 8, 16, 32, 64];
 export interface Workload {
   readonly store: number;
   readonly peak: number;
+  readonly clients: number;
   readonly factor: number;
   readonly duplicates: number;
   readonly retention: number;
@@ -43,6 +46,7 @@ type SliderName = Exclude<keyof Workload, "store">;
 export const defaultWorkload: Workload = {
   store: 0,
   peak: 60,
+  clients: 0,
   factor: 3,
   duplicates: 10,
   retention: 4,
@@ -55,6 +59,7 @@ export const defaultWorkload: Workload = {
 /** The sliders in display order. */
 export const sliders: readonly { readonly name: SliderName; readonly max: number }[] = [
   { name: "peak", max: rateSteps },
+  { name: "clients", max: clientCounts.length - 1 },
   { name: "factor", max: factors.length - 1 },
   { name: "duplicates", max: 90 },
   { name: "retention", max: retentionHours.length - 1 },
@@ -71,6 +76,7 @@ const minUtilization = 10;
 export const sliderLabels: Readonly<Record<keyof Workload, (w: Workload) => string>> = {
   store: (w) => stores[w.store]?.label ?? "",
   peak: (w) => `Peak rate: ${formatCount(rateAt(w.peak))} claims/s`,
+  clients: (w) => `Client processes: ${w.clients === 0 ? "unknown" : formatCount(at(clientCounts, w.clients))}`,
   factor: (w) => `Peak-to-average ratio: ${at(factors, w.factor)}`,
   duplicates: (w) => `Duplicate ratio: ${w.duplicates}%`,
   retention: (w) => `Retention: ${formatMillis(at(retentionHours, w.retention) * 3_600_000)}`,
@@ -85,6 +91,7 @@ export function toPlanRequest(
   measurement: Uint8Array<ArrayBuffer>,
 ): {
   peakPerSecond: number;
+  clients: number;
   peakFactor: number;
   duplicates: number;
   retention: { seconds: bigint };
@@ -97,6 +104,7 @@ export function toPlanRequest(
 } {
   return {
     peakPerSecond: rateAt(w.peak),
+    clients: at(clientCounts, w.clients),
     peakFactor: at(factors, w.factor),
     duplicates: w.duplicates / 100,
     retention: { seconds: BigInt(at(retentionHours, w.retention) * 3600) },

@@ -1,0 +1,129 @@
+package proof_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/loadtest/measured"
+	"github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/loadtest/scenarios"
+	"github.com/warifu/warifu/retention/capacity"
+)
+
+// fleet is a load that the calibration does not contain.
+type fleet struct {
+	clients int
+	rate    float64
+}
+
+func (f fleet) name() string { return fmt.Sprintf("fleet-%d", f.clients) }
+
+// These batch on streams, barely batch on streams, and are too slow to open streams.
+var fleets = []fleet{{8, 5000}, {64, 2500}, {150, 1000}}
+
+// TestFleetCPU plans for each fleet from its size and rate alone, and compares the CPU that it used.
+func TestFleetCPU(t *testing.T) {
+	program := build(t)
+	stores := []string{capacity.StoreEmbedded, capacity.StorePostgreSQL}
+	if !whole {
+		t.Parallel()
+		stores = stores[:1]
+	}
+	for _, store := range stores {
+		t.Run(store, func(t *testing.T) {
+			r := load(t, fleetScenario(t, store), program, "loadtest", "run")
+			save(t, store, r)
+			calibration := *r
+			calibration.Stages = slices.DeleteFunc(slices.Clone(r.Stages), func(s report.Stage) bool { return strings.HasPrefix(s.Name, "fleet-") })
+			m, err := measured.Of(&calibration)
+			must(t, err)
+			for _, f := range fleets {
+				f.check(t, m, r.Stages)
+			}
+		})
+	}
+}
+
+func (f fleet) check(t *testing.T, m *capacity.Measurement, stages []report.Stage) {
+	t.Helper()
+	var seconds, claims, calls, server, database float64
+	for i := range stages {
+		if s := &stages[i]; !s.WarmUp && strings.HasPrefix(s.Name, f.name()+"-") {
+			seconds, claims, calls = seconds+s.Seconds, claims+float64(s.Counts().Answered), calls+s.Costs.RPCs
+			server, database = server+s.Costs.ServerCPU, database+s.Costs.DatabaseCPU
+		}
+	}
+	// One server must take the whole load, as it did in the run.
+	plan, err := capacity.Of(capacity.Demand{Peak: claims / seconds, Clients: f.clients, Retention: time.Hour, VCPUsPerReplica: 64, Spare: new(0)}, m)
+	must(t, err)
+	planned := map[string]float64{}
+	for _, section := range plan.Sections {
+		for _, figure := range section.Figures {
+			planned[figure.Name] = figure.Value
+		}
+	}
+	t.Logf("%s: %.0f claims/s; %.2f calls per claim, predicted %.2f", f.name(), claims/seconds, calls/claims, planned["calls_per_claim"])
+	compare(t, f.name()+", server cores", planned["peak_cpu"], server/seconds, cpuWithin)
+	if m.Store != capacity.StoreEmbedded {
+		compare(t, f.name()+", database cores", planned["database_cores"], database/seconds, cpuWithin)
+	}
+}
+
+// fleetScenario shortens the stages of the built-in calibrate scenario and puts the fleets between
+// them. Three fixed rates stand in for the ramp.
+func fleetScenario(t *testing.T, store string) string {
+	t.Helper()
+	file, err := scenarios.Open("calibrate")
+	must(t, err)
+	calibrate, err := scenario.Read(file)
+	must(t, err)
+	must(t, file.Close())
+	steps := slices.DeleteFunc(calibrate.Stages, func(s scenario.Stage) bool { return s.Rate == 0 || s.WarmUp })
+	steps = steps[:12] // three rates for each kind of traffic; the others overload two cores
+	for i, rate := range []float64{4000, 12_000, 36_000} {
+		steps = slices.Insert(steps, 5*i+4, scenario.Stage{Name: "ramp", Rate: rate})
+	}
+	// A step may end 150 ms behind, as one of calibrate's stages may.
+	steps, length, scale, rule := slices.Repeat(steps, 2), 900*time.Millisecond, 1.0, "{achieved: 0.83, p99: 500ms}"
+	if !whole { // other tests share the cores, so there is no speed target
+		steps, length, scale, rule = steps[:6], 500*time.Millisecond, 0.2, "{achieved: 0.01, p99: 1h}"
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "name: fleets\nlab: {store: %s}\nknee: %s\nthresholds: [violations == 0]\nstages:\n", store, rule)
+	stagesOf := map[string][]string{}
+	add := func(stream string, rate float64, length time.Duration, warmUp bool) {
+		name := fmt.Sprintf("%s-%d", stream, len(stagesOf[stream]))
+		stagesOf[stream] = append(stagesOf[stream], name)
+		fmt.Fprintf(&text, "- {name: %s, for: %s, rate: %.0f, warm_up: %t}\n", name, length, rate*scale, warmUp)
+	}
+	largest := fleets[len(fleets)-1]
+	add(largest.name(), largest.rate, length, true) // every client connects and fetches the policy
+	for i, step := range steps {
+		at := slices.IndexFunc(calibrate.Streams, func(s scenario.Stream) bool { return s.RunsIn(step.Name) })
+		s := &calibrate.Streams[at]
+		if s.Clients > 4 { // these would spend much of a short step opening their streams
+			add(s.Name, step.Rate, length/2, true)
+		}
+		add(s.Name, step.Rate, length, false)
+		if i%2 == 0 {
+			f := fleets[i/2%len(fleets)]
+			add(f.name(), f.rate, length/2, true) // busy clients open their streams
+			add(f.name(), f.rate, length, false)
+		}
+	}
+	streams := calibrate.Streams
+	for _, f := range fleets {
+		streams = append(streams, scenario.Stream{Name: f.name(), Call: scenario.CallSDK, Clients: f.clients, Duplicates: streams[0].Duplicates})
+	}
+	text.WriteString("streams:\n")
+	for i := range streams {
+		s := &streams[i]
+		fmt.Fprintf(&text, "- {name: %s, call: %s, clients: %d, in_flight_max: %d, batch_max: %d, duplicates: {share: %v}, stages: [%s]}\n",
+			s.Name, s.Call, s.Clients, s.InFlightMax, s.BatchMax, s.Duplicates.Share, strings.Join(stagesOf[s.Name], ", "))
+	}
+	return text.String()
+}

@@ -1,0 +1,204 @@
+package proof_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/loadtest/drive"
+	"github.com/warifu/warifu/loadtest/measured"
+	"github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/loadtest/run"
+	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/loadtest/scrape"
+	"github.com/warifu/warifu/retention/capacity"
+)
+
+// TestKneeAndDisk calibrates one server at a quarter and a half of the knee, and predicts the
+// throughput of a second, overloaded server. It then fills that one to check the disk model.
+func TestKneeAndDisk(t *testing.T) {
+	if !whole {
+		t.Skip("needs an idle machine: run `make proof`")
+	}
+	program := build(t)
+	light, full := newTurns(t, program), newTurns(t, program)
+	pinSelf(t)
+	defer save(t, "light", light.report)
+	defer save(t, "full", full.report)
+	// Both stores grow in step, so that both pay for the same flushes and compactions.
+	knee := 100_000.0 // a first guess
+	for total := 0.0; full.last().Records < 1_100_000; {
+		total += full.overload(t, knee)
+		knee = total / float64(len(full.report.Stages))
+		for light.last().Records < full.last().Records {
+			light.bursts(t, knee/[]float64{4, 2, 2}[len(light.report.Stages)%3])
+		}
+	}
+	m, err := measured.Of(light.report)
+	must(t, err)
+	predicted, err := capacity.Knee(m, 1)
+	must(t, err)
+	t.Log(predicted.Arithmetic())
+	compare(t, "knee, claims/s", predicted.Rate, knee, throughputWithin)
+	checkDisk(t, full, knee)
+}
+
+// checkDisk fits the store's growth up to its next compaction, and predicts its size after the
+// following one, about a million records later.
+func checkDisk(t *testing.T, s *turns, knee float64) {
+	t.Helper()
+	s.fillUntilCompacted(t, knee)
+	m, err := measured.Of(s.report)
+	must(t, err)
+	if m.Growth == nil {
+		t.Fatal("no growth was measured")
+	}
+	got := s.fillUntilCompacted(t, knee)
+	predicted, err := m.Growth.At(int64(got.Records), 0)
+	must(t, err)
+	compare(t, fmt.Sprintf("disk at %.0f records from %.0f, MB", got.Records, m.RecordsMost), predicted.Bytes/1e6, tableBytes(got)/1e6, diskWithin)
+}
+
+// tableBytes leaves out the log, which does not grow with the records.
+func tableBytes(u report.Usage) float64 { return u.Disk - u.Log }
+
+// fillUntilCompacted returns the last sample between the next compaction and the flush after it.
+func (s *turns) fillUntilCompacted(t *testing.T, knee float64) report.Usage {
+	t.Helper()
+	for compacted := false; s.last().Records < 10_000_000; {
+		before := s.last()
+		s.overload(t, knee)
+		growth := tableBytes(s.last()) / tableBytes(before)
+		if compacted && growth > 1.001 {
+			return before
+		}
+		compacted = compacted || growth < 0.9
+	}
+	t.Fatal("the store was never compacted")
+	return report.Usage{}
+}
+
+// pinSelf confines this process, which generates the load, to one core until the test ends.
+func pinSelf(t *testing.T) {
+	t.Helper()
+	pid := strconv.Itoa(os.Getpid())
+	before, err := exec.Command("taskset", "-p", pid).Output()
+	must(t, err)
+	words, threads := strings.Fields(string(before)), runtime.GOMAXPROCS(1)
+	must(t, exec.Command("taskset", "-a", "-c", "-p", generatorCore, pid).Run())
+	t.Cleanup(func() {
+		runtime.GOMAXPROCS(threads)
+		must(t, exec.Command("taskset", "-a", "-p", words[len(words)-1], pid).Run())
+	})
+}
+
+// turns is a server that shares its core with another. It is paused between its turns, so its
+// flushes and compactions compete with its own load, as in one long run.
+type turns struct {
+	*server
+	target *drive.Target
+	report *report.Report // of all turns
+}
+
+func newTurns(t *testing.T, program string) *turns {
+	t.Helper()
+	s := &turns{server: serve(t, program), report: &report.Report{}}
+	key, err := os.ReadFile(s.keyFile)
+	must(t, err)
+	s.target, err = drive.NewTarget(drive.TargetConfig{URL: s.url, Key: strings.TrimSpace(string(key))})
+	must(t, err)
+	t.Cleanup(func() { must(t, s.target.Close()) })
+	// An audit that starts under load chases the growing store, and would slow the first turns.
+	for deadline := time.Now().Add(time.Minute); !s.audited(t); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the first usage audit did not finish")
+		}
+	}
+	must(t, s.Pause())
+	return s
+}
+
+var auditedTenants = regexp.MustCompile(`\nwarifu_census_tenants_total [1-9]`)
+
+func (s *turns) audited(t *testing.T) bool {
+	t.Helper()
+	res, err := http.Get(s.url + "/metrics")
+	must(t, err)
+	text, err := io.ReadAll(res.Body)
+	must(t, errors.Join(err, res.Body.Close()))
+	return auditedTenants.Match(text)
+}
+
+func (s *turns) scrape(ctx context.Context) (*scrape.Sample, error) {
+	return scrape.Get(ctx, http.DefaultClient, s.url+"/metrics")
+}
+
+func (s *turns) last() report.Usage {
+	if len(s.report.Usage) == 0 {
+		return report.Usage{}
+	}
+	return s.report.Usage[len(s.report.Usage)-1]
+}
+
+const turnLength = 800 * time.Millisecond
+
+// overload returns the server's throughput during a turn in which it never runs out of work.
+func (s *turns) overload(t *testing.T, knee float64) float64 {
+	t.Helper()
+	return s.take(t, 2*knee, 4*time.Millisecond)
+}
+
+// bursts sends an average rate in bursts of full batches. With an even load, the server would also
+// pay for waking up before each batch, which it does not at the knee.
+func (s *turns) bursts(t *testing.T, rate float64) {
+	t.Helper()
+	s.take(t, rate*4/3, turnLength/4) // the turn ends before the fourth burst is sent
+}
+
+// take runs one turn and returns the achieved rate.
+func (s *turns) take(t *testing.T, rate float64, linger time.Duration) float64 {
+	t.Helper()
+	// Every turn counts as sustained. Leaving out the slow ones would leave out the compactions.
+	turn, err := scenario.Read(strings.NewReader(fmt.Sprintf(`
+name: turn
+streams: [{name: batches, call: batch, batch_max: 200, senders: 4, linger: %s}]
+stages: [{name: turn, for: %s, rate: %.0f}]
+knee: {achieved: 0.01, p99: 1h}
+`, linger, turnLength, rate)))
+	must(t, err)
+	all := s.report
+	config := run.Config{
+		Scenario: turn, Targets: map[string]*drive.Target{"": s.target}, URL: s.url, Scrape: s.scrape, Clock: time.Now, Processes: 1,
+		RunID: fmt.Sprintf("%08d", len(all.Stages)), Seed: uint64(len(all.Stages)), Generator: report.Generator{IdleRate: 1},
+	}
+	if len(all.Stages) == 0 {
+		config.Rest = turnLength
+	}
+	r, err := run.New(config)
+	must(t, err)
+	must(t, s.Resume())
+	got, err := r.Do(t.Context())
+	must(t, err)
+	u, err := s.scrape(t.Context())
+	must(t, errors.Join(err, s.Pause()))
+	stage := got.Stages[0]
+	if n := stage.Counts(); got.Violations > 0 || n.Failed > 0 || n.Answered == 0 {
+		t.Fatalf("%+v; violations: %+v", n, got.ViolationsFirst)
+	}
+	if len(all.Stages) == 0 {
+		all.Scenario, all.Server = got.Scenario, got.Server
+	}
+	all.Stages = append(all.Stages, stage)
+	all.Usage = append(all.Usage, report.Usage{At: time.Duration(len(all.Stages)) * turnLength, Records: u.Records, Disk: u.Disk, Log: u.Log})
+	return stage.Achieved()
+}

@@ -1,0 +1,114 @@
+package capacity_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/retention/capacity"
+	"github.com/warifu/warifu/retention/capacity/model"
+)
+
+// fleetPoint simulates SDK clients with a round trip of 1 ms, or unbatched calls if there are none.
+func fleetPoint(clients int, rate float64) model.Point {
+	p := model.Point{Offered: rate, Rate: rate, Clients: clients, Calls: 1.9 * rate}
+	if clients > 0 {
+		arrivals := rate / float64(clients) / 1000
+		p.Calls /= arrivals + math.Exp(-arrivals)
+		p.Streams = p.Calls/float64(clients) >= 32
+	}
+	work := p.Calls
+	if !p.Streams {
+		work *= 2
+	}
+	p.ServerCPU = 0.1 + 10e-6*rate + 30e-6*work + 300e-6*work/(1+work/2000)
+	p.DatabaseCPU = 40e-6*rate + 500e-6*p.Calls/(1+p.Calls/1000)
+	return p
+}
+
+func calibrated() *capacity.Measurement {
+	m := measured(capacity.StorePostgreSQL)
+	m.Points, m.Levels = nil, nil
+	for _, rate := range []float64{1000, 3000, 9000, 20_000} {
+		for _, clients := range []int{0, 32, 1} {
+			p := fleetPoint(clients, rate)
+			m.Points = append(m.Points, p)
+			m.Levels = append(m.Levels, capacity.Level{Rate: rate, Calls: p.CallsPerClaim(), Trips: p.CallsPerClaim()})
+		}
+	}
+	return m
+}
+
+func fleetFigures(t *testing.T, clients int, peak float64) map[string]capacity.Figure {
+	t.Helper()
+	return figures(plan(t, capacity.Demand{Peak: peak, Clients: clients, Retention: time.Hour, VCPUsPerReplica: 64, Spare: new(0)}, calibrated()))
+}
+
+func TestCPUFollowsTheNumberOfClients(t *testing.T) {
+	t.Parallel()
+	for _, clients := range []int{0, 1, 5, 100, 5000} {
+		want, got := fleetPoint(clients, 12_000), fleetFigures(t, clients, 12_000)
+		for name, value := range map[string]float64{"calls_per_claim": want.CallsPerClaim(), "peak_cpu": want.ServerCPU, "database_cores": want.DatabaseCPU} {
+			if math.Abs(got[name].Value/value-1) > 0.05 {
+				t.Errorf("%d clients: %+v, want %v", clients, got[name], value)
+			}
+		}
+		if syncs := got["syncs_per_second"].Value; math.Abs(syncs/want.Calls-1) > 0.4 {
+			t.Errorf("%d clients: %v syncs for %v calls", clients, syncs, want.Calls)
+		}
+	}
+}
+
+func TestNoSavingsBeyondTheMeasurement(t *testing.T) {
+	t.Parallel()
+	for name, clients := range map[string]int{"claim_cpu": 0, "calls_per_claim": 1} {
+		edge, beyond := fleetFigures(t, clients, 20_000), fleetFigures(t, clients, 200_000)
+		if math.Abs(beyond[name].Value/edge[name].Value-1) > 1e-6 || edge["claim_cpu"].Basis != capacity.Measured || beyond["claim_cpu"].Basis != capacity.Extrapolated {
+			t.Errorf("%+v at the highest measured rate, %+v beyond it", edge[name], beyond[name])
+		}
+	}
+}
+
+// TestLargeBatchesDoNotSizeServers reads the built-in measurement of an earlier release.
+func TestLargeBatchesDoNotSizeServers(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile("testdata/large_batches.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := capacity.ReadMeasurement(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, store := range stores {
+		p := plan(t, capacity.Demand{Peak: 20_000, Clients: 64, Retention: time.Hour, Store: store, DatabaseCPU: 1e-4}, m)
+		warned(t, p, "omits servers")
+		for _, name := range []string{"claim_cpu", "servers", "knee_per_server", "syncs_per_second", "network_in", "connections"} {
+			if f, ok := figures(p)[name]; ok {
+				t.Errorf("%s: unsupported figure %+v", store, f)
+			}
+		}
+		if text, err := json.Marshal(p); err != nil || p.Disk == 0 || bytes.Contains(text, []byte(`"replicas"`)) {
+			t.Errorf("%s: %v, %v", store, p.Summary(), err)
+		}
+	}
+}
+
+func TestKneeNeedsFullBatchesNearIt(t *testing.T) {
+	t.Parallel()
+	d, m := demand(), measured(capacity.StorePostgreSQL)
+	d.Clients, m.Points[3].Clients = 1, 1
+	if k := plan(t, d, m).Knee; k == nil || math.Abs(k.Rate-0.7/14e-6) > 1 {
+		t.Errorf("%+v, want 50,000/s", k)
+	}
+	if k, err := capacity.Knee(m, 16); err == nil {
+		t.Errorf("predicted %v/s from 40,000/s", k.Rate)
+	}
+	m.Points = m.Points[:3]
+	if k, err := capacity.Knee(m, 1); err == nil {
+		t.Errorf("predicted %v/s from small batches", k.Rate)
+	}
+}
