@@ -51,7 +51,6 @@ type Call struct {
 	parked            bool // Park was called
 	slot              slotStream
 	tenantSlot        quota.Slot
-	deadlineCtx       lazyDeadline // stored by value, to save the Deadline interceptor an allocation
 }
 
 type callKey struct{}

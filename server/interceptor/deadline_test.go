@@ -12,43 +12,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// TestBounded: a bounded context is what context.WithDeadline would be, whether
-// its channel was asked for before it ends or not.
-func TestBounded(t *testing.T) {
-	t.Parallel()
-	type key struct{}
-	for _, row := range []struct {
-		name string
-		end  func(b *lazyDeadline, leave context.CancelFunc)
-		want error
-	}{
-		{"deadline", func(*lazyDeadline, context.CancelFunc) { time.Sleep(time.Minute) }, context.DeadlineExceeded},
-		{"caller leaves", func(_ *lazyDeadline, leave context.CancelFunc) { leave() }, context.Canceled},
-		{"call is over", func(b *lazyDeadline, _ context.CancelFunc) { b.stop() }, context.Canceled},
-	} {
-		for _, asked := range []bool{false, true} {
-			synctest.Test(t, func(t *testing.T) {
-				parent, leave := context.WithCancel(context.WithValue(t.Context(), key{}, "kept"))
-				defer leave()
-				b := &lazyDeadline{Context: parent, deadline: time.Now().Add(time.Minute)}
-				defer b.stop()
-				if asked && ended(b) {
-					t.Errorf("%s: ended before its end", row.name)
-				}
-				if err := b.Err(); err != nil || b.Value(key{}) != "kept" {
-					t.Errorf("%s: before: %v, %v", row.name, err, b.Value(key{}))
-				}
-				row.end(b, leave)
-				synctest.Wait()
-				first := b.Err()
-				if !ended(b) || !errors.Is(first, row.want) || !errors.Is(b.Err(), row.want) || b.Value(key{}) != "kept" {
-					t.Errorf("%s, asked %v: ended %v with %v, then %v, want %v", row.name, asked, ended(b), first, b.Err(), row.want)
-				}
-			})
-		}
-	}
-}
-
 func ended(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():

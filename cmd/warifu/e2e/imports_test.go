@@ -55,11 +55,11 @@ var rules = []rule{
 	{packages: []string{"server/arbiter"}, ours: []string{"storage", "storage/claim", "internal/txgroup"}, std: true},
 	{
 		packages: []string{"server", "server/*", "server/internal/*"},
-		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/filelog", "internal/filelog/disk", "internal/txgroup"},
+		ours:     []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/txgroup"},
 		never:    []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// Shared utilities depend on no other layer.
-	{packages: []string{"internal/backoff", "internal/breaker", "internal/txgroup"}, std: true},
+	{packages: []string{"internal/backoff", "internal/breaker", "internal/deadline", "internal/txgroup"}, std: true},
 	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, ours: []string{"internal/backoff", "internal/breaker"}, std: true},
 	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
 	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, ours: []string{"sdk/go/internal/eventcache"}, std: true},
