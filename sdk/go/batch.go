@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/deadline"
 )
 
 const (
@@ -23,8 +24,6 @@ const (
 	itemOverheadBytes = 128
 	// gatherYieldsMax bounds how often a sender yields the CPU to let more calls join its batch.
 	gatherYieldsMax = 8
-	// holdMax bounds how long a small batch is held back to let it grow. See worthSending.
-	holdMax = 20 * time.Millisecond
 )
 
 // call is one item of a batch. The caller fills in item, and a sender sets reply or err.
@@ -58,6 +57,7 @@ type batcher[I, R any] struct {
 	client   *Client
 	itemsMax int
 	senders  int
+	adaptive bool // the application did not set Batching.Senders
 	// send makes one RPC; it returns one reply for each call, in order.
 	send    func(context.Context, []*call[I, R]) ([]R, error)
 	errorOf func(R) *Error
@@ -70,11 +70,12 @@ type batcher[I, R any] struct {
 
 	mu struct {
 		sync.Mutex
-		queue   []*call[I, R]
-		active  int  // running senders; at least one while calls are queued
-		sent    int  // calls in the requests that are in flight
-		holding bool // expireHold is scheduled
-		overdue bool // holdMax has passed, so the queue is sent whatever its length
+		queue    []*call[I, R]
+		active   int  // running senders; at least one while calls are queued
+		sent     int  // calls in the requests that are in flight
+		holding  bool // expireHold is scheduled
+		overdue  bool // holdMax has passed, so the queue is sent whatever its length
+		distance distance
 	}
 }
 
@@ -82,7 +83,7 @@ func newBatcher[I any, R interface{ GetError() *warifuv1.ItemError }](
 	c *Client, cfg *config, op string, send func(context.Context, []*call[I, R]) ([]R, error),
 ) *batcher[I, R] {
 	b := &batcher[I, R]{
-		op: op, client: c, itemsMax: cfg.batching.ItemsMax, senders: cfg.batching.Senders,
+		op: op, client: c, itemsMax: cfg.batching.ItemsMax, senders: cfg.batching.Senders, adaptive: cfg.adaptiveSenders,
 		send: send, errorOf: replyError[R](op), onResults: c.budget.record,
 	}
 	b.pool.New = func() any { return &call[I, R]{done: make(chan struct{}, 1)} }
@@ -173,7 +174,7 @@ func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
 		return false
 	}
 	b.mu.queue = append(b.mu.queue, c)
-	if b.mu.active < b.senders && b.worthSending() {
+	if b.needsSender() {
 		b.mu.active++
 		b.client.background.Go(b.run)
 	}
@@ -181,34 +182,9 @@ func (b *batcher[I, R]) enqueue(c *call[I, R]) bool {
 	return true
 }
 
-// worthSending reports whether enough calls are queued to start another request: as many as are in
-// flight, or a full batch. Without this rule, two senders would split the calls into ever smaller
-// batches, each of which costs the server a commit. When it returns false, it schedules expireHold
-// to limit the wait. An empty queue needs no timer, so it gives true. The caller holds mu.
-func (b *batcher[I, R]) worthSending() bool {
-	if len(b.mu.queue) == 0 || len(b.mu.queue) >= min(b.mu.sent, b.itemsMax) || b.mu.overdue {
-		return true
-	}
-	if !b.mu.holding {
-		b.mu.holding = true
-		time.AfterFunc(holdMax, b.expireHold)
-	}
-	return false
-}
-
-// expireHold sends the queued calls after holdMax, even if an earlier request is stuck.
-func (b *batcher[I, R]) expireHold() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.mu.holding, b.mu.overdue = false, len(b.mu.queue) > 0
-	if b.mu.overdue && b.mu.active < b.senders {
-		b.mu.active++
-		b.client.background.Go(b.run)
-	}
-}
-
 // run is a sender goroutine. It sends batches until there is none to send.
 func (b *batcher[I, R]) run() {
+	growStack(0)
 	var batch []*call[I, R]
 	for {
 		gather(b.itemsMax, b.yield)
@@ -220,6 +196,15 @@ func (b *batcher[I, R]) run() {
 		b.mu.sent -= len(batch)
 		b.mu.Unlock()
 	}
+}
+
+// growStack gives a new goroutine the stack that a request needs. The runtime would otherwise grow it
+// deep in the call, where a copy has many frames to adjust.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [5 << 10]byte
+	return frame[i]
 }
 
 func (b *batcher[I, R]) yield() int {
@@ -288,10 +273,10 @@ func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 		}
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), roundTripTimeout(b.client.timeout, rt))
-	defer cancel()
-	ctx, span := b.startSpan(ctx, batch)
 	sentAt := time.Now()
+	bounded := deadline.At(context.Background(), sentAt.Add(roundTripTimeout(b.client.timeout, rt)))
+	defer bounded.Cancel()
+	ctx, span := b.startSpan(bounded, batch)
 	replies, err := b.send(ctx, batch)
 	if err == nil && len(replies) != len(batch) {
 		err = fmt.Errorf("the response has %d results for %d items", len(replies), len(batch))
@@ -318,6 +303,9 @@ func (b *batcher[I, R]) sendBatch(batch []*call[I, R]) {
 	}
 	if requestErr == nil && len(failed) == len(batch) && !slices.ContainsFunc(failed, notOutage) {
 		breakerErr = failed[0]
+	}
+	if len(failed) == 0 {
+		b.observeLatency(time.Since(sentAt))
 	}
 	b.client.endRoundTrip(context.Background(), rt, breakerErr)
 	b.onResults(len(batch)-len(failed), failed)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/warifu/warifu/internal/deadline"
 )
 
 // deadlineSlack is how early a timer may fire so that calls with nearly equal deadlines can share
@@ -19,10 +21,9 @@ type deadlines struct {
 }
 
 type sharedTimer struct {
-	context.Context //nolint:containedctx // this type implements context.Context
-	cancel          context.CancelFunc
-	at              time.Time
-	users           int
+	*deadline.Context
+	at    time.Time
+	users int
 }
 
 // detachedContext has the values of one context, and ends only at a shared deadline.
@@ -42,14 +43,13 @@ func (d *detachedContext) Value(key any) any {
 
 // detach returns a context that has the values of ctx but ignores its cancellation, and ends at or
 // just before the deadline. The caller must call d.release when it is done with that context.
-func (d *deadlines) detach(ctx context.Context, deadline time.Time) *detachedContext {
+func (d *deadlines) detach(ctx context.Context, at time.Time) *detachedContext {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := d.latest
-	if t == nil || t.at.After(deadline) || deadline.Sub(t.at) > deadlineSlack {
+	if t == nil || t.at.After(at) || at.Sub(t.at) > deadlineSlack {
 		d.retire()
-		t = &sharedTimer{at: deadline}
-		t.Context, t.cancel = context.WithDeadline(context.Background(), t.at)
+		t = &sharedTimer{Context: deadline.At(context.Background(), at), at: at}
 		d.latest = t
 	}
 	t.users++
@@ -60,14 +60,14 @@ func (d *deadlines) release(ctx *detachedContext) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if ctx.users--; ctx.users == 0 && ctx.sharedTimer != d.latest {
-		ctx.cancel()
+		ctx.Cancel()
 	}
 }
 
 // retire stops sharing the latest timer. The caller holds mu.
 func (d *deadlines) retire() {
 	if d.latest != nil && d.latest.users == 0 {
-		d.latest.cancel()
+		d.latest.Cancel()
 	}
 	d.latest = nil
 }

@@ -62,6 +62,8 @@ type config struct {
 	onReconciled func(Reconciled) // may be nil
 	closeTimeout time.Duration
 	hedgeDelay   time.Duration // 0 disables hedging
+
+	adaptiveSenders bool // Batching.Senders was not set
 }
 
 // WithAPIKey sets the API key, which also identifies the tenant. The default is the
@@ -147,7 +149,8 @@ type Batching struct {
 	// ItemsMax is the maximum number of calls per request, from 1 to 500. The default is 500.
 	ItemsMax int
 	// Senders is the maximum number of requests in flight for each kind of call,
-	// from 1 to 64. The default is 2.
+	// from 1 to 64. The default is 2, with one exception: while responses keep taking 5 ms or more,
+	// up to 8 concurrent calls are sent without waiting for a batch.
 	Senders int
 }
 
@@ -233,6 +236,7 @@ func (c *config) setDefaults() {
 	setDefault(&c.retry.DelayMax, max(delayMaxDefault, c.retry.DelayMin))
 	setDefault(&c.timeout, timeoutDefault)
 	setDefault(&c.batching.ItemsMax, itemsMaxDefault)
+	c.adaptiveSenders = c.batching.Senders == 0
 	setDefault(&c.batching.Senders, sendersDefault)
 	setDefault(&c.journalBytes, journalDefault)
 	setDefault(&c.closeTimeout, closeDefault)
