@@ -409,7 +409,7 @@ bench: ts-build ## compare Warifu with Redis and PostgreSQL; writes loadtest/res
 	$(GO) run ./loadtest/bench $(BENCH)
 
 .PHONY: proof
-proof: ## check the capacity model's predictions against a real run (4 min, needs an idle machine; PROOF='-run Fleet')
+proof: ## check the capacity model's predictions against a real run (5 min, needs an idle machine; PROOF='-run Fleet')
 	@.ci/install postgres
 	WARIFU_PROOF=1 $(GO) test -count=1 -v -timeout 20m $(PROOF) ./loadtest/proof
 

@@ -1,9 +1,11 @@
 package capacity
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
@@ -11,6 +13,12 @@ import (
 
 // StreamCallsMin is the calls per second at which a Go SDK client moves from plain HTTP to streams.
 const StreamCallsMin = 32
+
+// The Go SDK sends up to farCallsMax concurrent calls unbatched if every response takes farLatency.
+const (
+	farLatency  = 5 * time.Millisecond
+	farCallsMax = 8
+)
 
 // batchTolerance is the ratio within which two batch sizes count as equal.
 const batchTolerance = 1.25
@@ -44,6 +52,7 @@ func (p *planner) clients() error {
 	d, m := p.demand, p.measured
 	p.calls = callPattern{perClaim: m.unbatchedCalls()}
 	basis, why := Rule, "unbatched: one HTTP request for each claim and each completion"
+	rate, latency := d.Peak/float64(max(1, d.Clients)), max(d.TripTime, m.lowestLatency())
 	switch trip, largest := m.batching(); {
 	case d.Clients == 0:
 		p.Warnings = append(p.Warnings, "the number of client processes (--clients) was not given, "+
@@ -51,8 +60,10 @@ func (p *planner) clients() error {
 	case largest == 0:
 		p.Warnings = append(p.Warnings, "the load test did not measure how SDK clients batch, "+
 			"so the plan ignores their number and assumes unbatched HTTP calls")
+	case latency >= farLatency && rate*latency.Seconds() <= farCallsMax:
+		p.calls.streams = rate*p.calls.perClaim >= StreamCallsMin
+		why = fmt.Sprintf("unbatched: a client does not batch %s claims/s when responses take %v", number(rate), latency)
 	default:
-		rate := d.Peak / float64(d.Clients)
 		batch := min(batchSize(rate*trip), largest)
 		p.calls.perClaim /= batch
 		p.calls.streams = rate*p.calls.perClaim >= StreamCallsMin
@@ -62,6 +73,10 @@ func (p *planner) clients() error {
 	}
 	p.add("Traffic", figure("calls_per_claim", p.calls.perClaim, size.UnitCount, basis, "", "%s", why))
 	return nil
+}
+
+func (m *Measurement) lowestLatency() time.Duration {
+	return slices.MinFunc(m.Levels, func(a, b Level) int { return cmp.Compare(a.P50, b.P50) }).P50
 }
 
 // unbatchedCalls returns the calls per claim without batching. A duplicate has no completion.

@@ -112,3 +112,13 @@ func TestKneeNeedsFullBatchesNearIt(t *testing.T) {
 		t.Errorf("predicted %v/s from small batches", k.Rate)
 	}
 }
+
+func TestSmallClientsOfAFarDatabaseDoNotBatch(t *testing.T) {
+	t.Parallel()
+	for clients, batched := range map[int]bool{2: true, 20: false} { // 60 and 6 calls in flight
+		d := capacity.Demand{Peak: 12_000, Clients: clients, Retention: time.Hour, TripTime: 10 * time.Millisecond}
+		if f := figures(plan(t, d, calibrated()))["calls_per_claim"]; (f.Value < 1.89) != batched {
+			t.Errorf("%d clients: %+v", clients, f)
+		}
+	}
+}
