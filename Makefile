@@ -56,6 +56,8 @@ ARGS ?= ./...
 TS_ARGS ?=
 # Flags for the benchmarks: make bench BENCH='-only fleet,bloom-filter'
 BENCH ?=
+# Flags for the capacity model's check: make proof PROOF='-run Fleet'
+PROOF ?=
 FUZZTIME ?= 20s
 SOAK ?= 30m
 
