@@ -137,9 +137,9 @@ const (
 	unitMicro size.Unit = "µs"
 )
 
-// rateBasis returns Measured if the load test reached rate with the planned store and calls.
+// rateBasis returns Measured if the load test reached rate with the planned store, calls and workload.
 func (p *planner) rateBasis(rate float64) Basis {
-	if rate > p.coveredRate*tolerance || p.measured.Store != p.demand.Store {
+	if rate > p.coveredRate*tolerance || p.measured.Store != p.demand.Store || p.workloadDiffers() {
 		return Extrapolated
 	}
 	return Measured

@@ -100,6 +100,7 @@ func (p *planner) connections() error {
 	connsPerServer := int(math.Ceil(float64(n) / float64(p.serving)))
 	p.Connections = connsPerServer * p.Replicas
 	p.add("Database", figure("connections", float64(p.Connections), size.UnitCount, basis, "Little 1961",
-		"%s, carried by %d of %s, so %d per server", text, p.serving, plural(p.Replicas, "server", "servers"), connsPerServer))
+		"%s, carried by %d of %s, so %d per server; background work needs a few more",
+		text, p.serving, plural(p.Replicas, "server", "servers"), connsPerServer))
 	return nil
 }

@@ -39,7 +39,7 @@ func (p *planner) memory() error {
 		figure("memory_bytes", p.MemoryPerServer, size.UnitBytes, Extrapolated, "",
 			"(process + filter) × %.1f, which leaves memory for filter rebuilds and bursts", memoryHeadroom),
 	)
-	if p.Replicas == 0 {
+	if p.Replicas == 0 || p.resultsAreLarger() {
 		return nil
 	}
 	l, basis := p.normalLevel()

@@ -120,8 +120,9 @@ func (p *planner) serverFigures(ratePerServer float64) {
 			plural(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
 	)
 	l, basis := p.normalLevel()
-	p.add("Servers", figure("claims_in_flight", d.Peak*l.P50.Seconds(), size.UnitCount, basis, "Little 1961",
-		"%.0f claims/s × %v, the median intended latency at %.0f/s (used in place of the mean)", d.Peak, l.P50.Round(time.Microsecond), l.Rate))
+	p.add("Servers", figure("claims_in_flight", d.Peak*p.latency(&l).Seconds(), size.UnitCount, basis, "Little 1961",
+		"%.0f claims/s × %v, the median intended latency at %.0f/s (used in place of the mean), plus any added trip time",
+		d.Peak, p.latency(&l).Round(time.Microsecond), l.Rate))
 }
 
 func (p *planner) explainPerServer() string {

@@ -90,7 +90,7 @@ func (p *planner) disk() error {
 		return nil
 	}
 	l, basis := p.normalLevel()
-	if l.Written > 0 {
+	if l.Written > 0 && !p.resultsAreLarger() {
 		p.add("Storage", figure("written_bytes_per_second", p.demand.Peak*l.Written, "B/s", basis, p.measured.About,
 			"%.0f claims/s × %s written per claim (measured at %.0f/s), including compactions", p.demand.Peak, bytesText(l.Written), l.Rate))
 	}

@@ -1,9 +1,6 @@
 package capacity
 
-import (
-	"fmt"
-	"math"
-)
+import "fmt"
 
 // kneeGapMax is the largest plausible ratio between the rate that would saturate the CPUs and the
 // knee, the highest rate that the load test sustained. Above it, the load test probably hit a
@@ -29,16 +26,22 @@ func (p *planner) warn() {
 	warnIf(d.Store == StoreCockroachDB && m.Store != StoreCockroachDB,
 		"nothing here was measured on CockroachDB; the plan uses PostgreSQL figures, published ratios and formulas")
 	if d.Duplicates != nil {
-		warnIf(math.Abs(*d.Duplicates-m.Duplicates) > 0.1,
+		warnIf(p.duplicatesDiffer(),
 			"the load test had %.0f %% duplicates but the plan has %.0f %%; duplicates and new events have different costs",
 			100*m.Duplicates, 100**d.Duplicates)
 	}
 	if d.ResultBytes != nil {
-		warnIf(*d.ResultBytes > 2*m.ResultBytes+256,
-			"the load test used results of %s but the plan has %s; expect higher CPU and network use",
+		warnIf(p.resultsAreLarger(),
+			"the load test used results of %s but the plan has %s; expect higher CPU and network use; "+
+				"the plan omits network and write bandwidth",
 			bytesText(m.ResultBytes), bytesText(*d.ResultBytes))
 	}
+	warnIf(p.storeIsSlower(), "the load test's store responded much faster than %v; "+
+		"a slower one gets larger batches, so the plan may overstate IOPS and connections", d.TripTime)
 	if p.Replicas > 0 {
+		warnIf(d.Store == StorePostgreSQL && d.Peak > extrapolationMax*p.coveredRate,
+			"one PostgreSQL would carry %.1f times the load that it sustained with such calls; more servers do not add database capacity",
+			d.Peak/p.coveredRate)
 		warnIf(p.busiest > extrapolationMax*p.coveredRate,
 			"each server would handle %.1f times the highest measured rate for such calls; run a load test on a server of the planned size",
 			p.busiest/p.coveredRate)

@@ -1,0 +1,49 @@
+package capacity_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/warifu/warifu/retention/capacity"
+)
+
+func TestOverridesAreNotLabelledMeasured(t *testing.T) {
+	t.Parallel()
+	m := calibrated()
+	for i := range m.Levels {
+		l := &m.Levels[i]
+		l.P50, l.TripTime, l.NetworkIn, l.Written = 2*time.Millisecond, time.Millisecond, 100, 100
+	}
+	for name, row := range map[string]struct {
+		demand    capacity.Demand
+		basis     capacity.Basis
+		inFlight  float64
+		bandwidth bool
+	}{
+		"none":       {capacity.Demand{}, capacity.Measured, 8, true},
+		"duplicates": {capacity.Demand{Duplicates: new(0.99)}, capacity.Extrapolated, 8, true},
+		"results":    {capacity.Demand{ResultBytes: new(200e3)}, capacity.Extrapolated, 8, false},
+		"trip time":  {capacity.Demand{TripTime: 9 * time.Millisecond}, capacity.Extrapolated, 40, true},
+	} {
+		row.demand.Peak, row.demand.Retention = 4000, time.Hour
+		got := figures(plan(t, row.demand, m))
+		for _, figure := range []string{"claim_cpu", "connections", "claims_in_flight"} {
+			if got[figure].Basis != row.basis {
+				t.Errorf("%s: %+v, want %s", name, got[figure], row.basis)
+			}
+		}
+		if f := got["claims_in_flight"]; f.Value != row.inFlight {
+			t.Errorf("%s: %+v, want %v", name, f, row.inFlight)
+		}
+		for _, figure := range []string{"network_in", "written_bytes_per_second"} {
+			if _, shown := got[figure]; shown != row.bandwidth {
+				t.Errorf("%s: %s is shown: %v", name, figure, shown)
+			}
+		}
+	}
+}
+
+func TestWarnsThatOneDatabaseCarriesThePeak(t *testing.T) {
+	t.Parallel()
+	warned(t, plan(t, capacity.Demand{Peak: 1e6, Retention: time.Hour}, calibrated()), "one PostgreSQL")
+}
