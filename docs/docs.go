@@ -4,8 +4,8 @@ package docs
 
 import "embed"
 
-// Files holds the pages and the image they use. A test in server/docs fails if a directory is
+// Files holds the pages and the images they use. A test in server/docs fails if a directory is
 // missing from this list.
 //
-//go:embed *.md design images/event-history.png reference runbooks
+//go:embed *.md design images/event-history.png images/performance.svg reference runbooks
 var Files embed.FS
