@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/warifu/warifu v0.0.0-20261230055444-91968ab08c7b
+	github.com/warifu/warifu v0.0.0-20261230104340-8dd5939793eb
 )
 
 require (
