@@ -28,7 +28,7 @@ import (
 // throughput of a second, overloaded server. It then fills that one to check the disk model.
 func TestKneeAndDisk(t *testing.T) {
 	if !whole {
-		t.Skip("needs an idle machine: run `make proof`")
+		t.Skip("manual: needs an idle machine; run `make proof`")
 	}
 	program := build(t)
 	light, full := newTurns(t, program), newTurns(t, program)
