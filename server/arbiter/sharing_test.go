@@ -53,7 +53,13 @@ func TestCompletionsShareWithSmallClaims(t *testing.T) {
 				return err
 			})
 			if c.more {
-				r.async(t.Context(), request("more", 1))
+				more := r.async(t.Context(), request("more", 1))
+				synctest.Wait()
+				defer func() {
+					if err := (<-more)[0].Err; err != nil {
+						t.Errorf("%s: the queued claim failed: %v", name, err)
+					}
+				}()
 			}
 			start := time.Now()
 			got := r.Transition(storage.AllowInline(t.Context()), []claim.Transition{transition(claim.Complete, req, (<-first)[0].Fence)})
