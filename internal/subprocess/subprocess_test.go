@@ -1,0 +1,89 @@
+package subprocess
+
+import (
+	"net"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+func shell(script string) *exec.Cmd { return Command("/bin/sh", "-c", script) }
+
+func TestStopSendsSIGTERMAndKeepsBothStreams(t *testing.T) {
+	t.Parallel()
+	cmd := shell(`trap 'echo bye; exit 7' TERM; echo port 81 >&2; read line`)
+	_, err := cmd.StdinPipe()
+	must(t, err)
+	p := MustStart(t, cmd)
+	if port := p.MustAwaitOutput(t, `port (\d+)\n`); port != "81" || p.ExitCode() != -1 {
+		t.Fatalf("port %q, exit code %d", port, p.ExitCode())
+	}
+	p.Stop()
+	if p.ExitCode() != 7 || p.Stdout() != "bye\n" || p.Stderr() != "port 81\n" || p.Output() != "port 81\nbye\n" {
+		t.Errorf("exit code %d, stdout %q, stderr %q, output %q", p.ExitCode(), p.Stdout(), p.Stderr(), p.Output())
+	}
+}
+
+func TestAwaitFailsWithStatusAndOutputWhenProcessExits(t *testing.T) {
+	t.Parallel()
+	p := MustStart(t, shell("echo no such port >&2; exit 3"))
+	err := p.Await(t.Context(), "to be ready", func() bool { return false })
+	if err == nil || !strings.Contains(err.Error(), "no such port") || !strings.Contains(err.Error(), "exit status 3") {
+		t.Errorf("error = %v", err)
+	}
+	p.MustAwaitOutput(t, "no such port") // output from before the exit still counts
+}
+
+func TestKillEndsGrandchildren(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("children get their own process group only on Linux")
+	}
+	cmd := shell("sleep 600 & echo started; wait")
+	cmd.WaitDelay = 1 << 62 // Kill returns only once sleep has closed the output pipes
+	p := MustStart(t, cmd)
+	p.MustAwaitOutput(t, "started")
+	p.Kill()
+	if p.State().String() != "signal: killed" {
+		t.Errorf("state = %v", p.State())
+	}
+}
+
+func TestLongOutputKeepsBeginningAndEnd(t *testing.T) {
+	t.Parallel()
+	var b buffer
+	for _, text := range []string{"first", strings.Repeat(".", 4*keptBytes), "last"} {
+		if n, err := b.Write([]byte(text)); n != len(text) || err != nil {
+			t.Fatalf("Write = %d, %v", n, err)
+		}
+	}
+	if got := strings.ReplaceAll(b.String(), ".", ""); got != "first"+gapMarker+"last" || len(b.String()) > 3*keptBytes {
+		t.Errorf("kept %d bytes: %q", len(b.String()), got)
+	}
+}
+
+func TestEnvironDropsInheritedWarifuVariables(t *testing.T) {
+	t.Setenv("WARIFU_STORE", "inherited")
+	t.Setenv("OTHER", "inherited")
+	env := Environ("WARIFU_URL=extra")
+	if slices.Contains(env, "WARIFU_STORE=inherited") || !slices.Contains(env, "OTHER=inherited") || !slices.Contains(env, "WARIFU_URL=extra") {
+		t.Error("want OTHER and WARIFU_URL, but not WARIFU_STORE")
+	}
+}
+
+func TestFreePortIsReservedButAcceptsListener(t *testing.T) {
+	t.Parallel()
+	port := MustFreePort(t)
+	number, err := strconv.Atoi(port)
+	must(t, err)
+	if reserve(number) == nil {
+		t.Errorf("port %s was reserved twice", port)
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:"+port)
+	must(t, err)
+	MustStart(t, Command("sleep", "600")).MustAwaitTCP(t, listener.Addr().String())
+	must(t, listener.Close())
+}
