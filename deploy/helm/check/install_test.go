@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/warifu/warifu/internal/controlplane"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
@@ -19,8 +21,8 @@ func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
 
 func TestInstall(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t)
-	for name, test := range map[string]func(*testing.T, *cluster){"embedded": testEmbedded, "sql": testSQL, "journal": testJournal} {
+	c := controlplane.Start(t)
+	for name, test := range map[string]func(*testing.T, *controlplane.Cluster){"embedded": testEmbedded, "sql": testSQL, "journal": testJournal} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, c)
@@ -28,8 +30,8 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-func testEmbedded(t *testing.T, c *cluster) { //nolint:thelper // a subtest
-	c.create(t, "/apis/storage.k8s.io/v1/storageclasses", "expandable", object{"provisioner": "test", "allowVolumeExpansion": true})
+func testEmbedded(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subtest
+	c.Create(t, "/apis/storage.k8s.io/v1/storageclasses", "expandable", object{"provisioner": "test", "allowVolumeExpansion": true})
 	r := newRelease(t, c, "embedded", "--values=testdata/embedded.yaml", "--set=persistence.storageClass=expandable")
 	r.upgrade(t, "--set=maintenance=true,settings.backup_dir=/data/backups,settings.backup_every=1h")
 	r.bootstrap(t)
@@ -62,7 +64,7 @@ func testEmbedded(t *testing.T, c *cluster) { //nolint:thelper // a subtest
 	r.checkReplay(t, 1)
 }
 
-func testSQL(t *testing.T, c *cluster) { //nolint:thelper // a subtest
+func testSQL(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subtest
 	var traced atomic.Bool
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, request *http.Request) {
 		if request.URL.Path == "/v1/traces" {
@@ -87,12 +89,10 @@ func testSQL(t *testing.T, c *cluster) { //nolint:thelper // a subtest
 	checkPodOptions(t, r)
 	checkIngress(t, r)
 	checkServiceMonitor(t, r)
-	await(t, "a trace", traced.Load)
-	await(t, "the budget to allow one eviction", func() bool {
-		var budget struct {
-			Status struct{ ExpectedPods, DisruptionsAllowed int }
-		}
-		r.get(t, "/apis/policy/v1/namespaces/sql/poddisruptionbudgets/warifu", &budget)
+	poll.Eventually(t, "a trace", traced.Load)
+	poll.Eventually(t, "the budget to allow one eviction", func() bool {
+		var budget controlplane.Budget
+		r.Get(t, "/apis/policy/v1/namespaces/sql/poddisruptionbudgets/warifu", &budget)
 		return budget.Status.ExpectedPods == 2 && budget.Status.DisruptionsAllowed == 1
 	})
 
@@ -112,12 +112,12 @@ func testSQL(t *testing.T, c *cluster) { //nolint:thelper // a subtest
 	r.checkReplay(t, 3)
 }
 
-func testJournal(t *testing.T, c *cluster) { //nolint:thelper // a subtest
+func testJournal(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subtest
 	r := newRelease(t, c, "journal", "--values=testdata/sql.yaml", "--set=serviceAccount.existingName=shared",
 		"--set=database.existingSecret=,database.urlFile=/vault/url",
 		"--set=extraVolumes[0].name=vault,extraVolumes[0].secret.secretName=database",
 		"--set=extraVolumeMounts[0].name=vault,extraVolumeMounts[0].mountPath=/vault")
-	r.create(t, r.api+"/serviceaccounts", "shared", object{})
+	r.Create(t, r.api+"/serviceaccounts", "shared", object{})
 	r.createSecret(t, "database", object{"url": testdb.Database(t)})
 	r.upgrade(t, "--set=autoscaling.enabled=true")
 	r.bootstrap(t)
@@ -157,12 +157,12 @@ func checkPodOptions(t *testing.T, r *release) {
 	t.Helper()
 	for _, p := range r.started {
 		if sidecars := p.Spec.InitContainers; len(sidecars) != 1 || sidecars[0].RestartPolicy != "Always" {
-			t.Errorf("%s has no native sidecar: %+v", p.Metadata.Name, sidecars)
+			t.Errorf("%s has no native sidecar: %+v", p.Name, sidecars)
 		}
 		if p.Spec.NodeSelector["pool"] != "payments" || p.Spec.Tolerations[0].Key != "dedicated" {
-			t.Errorf("%s has node selector %v and tolerations %v", p.Metadata.Name, p.Spec.NodeSelector, p.Spec.Tolerations)
+			t.Errorf("%s has node selector %v and tolerations %v", p.Name, p.Spec.NodeSelector, p.Spec.Tolerations)
 		}
-		if p.account.Metadata.Annotations["role"] != "database" {
+		if p.account.Annotations["role"] != "database" {
 			t.Errorf("ServiceAccount %s lacks its annotation", p.Spec.ServiceAccountName)
 		}
 	}
@@ -170,40 +170,44 @@ func checkPodOptions(t *testing.T, r *release) {
 
 func checkIngress(t *testing.T, r *release) {
 	t.Helper()
-	var i ingress
-	r.get(t, "/apis/networking.k8s.io/v1/namespaces/"+r.namespace+"/ingresses/warifu", &i)
+	var i controlplane.Ingress
+	r.Get(t, "/apis/networking.k8s.io/v1/namespaces/"+r.namespace+"/ingresses/warifu", &i)
 	backend := i.Spec.Rules[0].HTTP.Paths[0].Backend.Service
-	if !r.responds(r.endpoints(t, backend.Name, backend.Port.Name)[0] + "/readyz") {
+	if !r.Responds(t, r.endpoints(t, backend.Name, backend.Port.Name)[0]+"/readyz") {
 		t.Error("the Ingress does not lead to the API")
 	}
 }
 
 // defineServiceMonitor stands in for the Prometheus Operator's definition, without its schema.
-func defineServiceMonitor(t *testing.T, c *cluster) {
+func defineServiceMonitor(t *testing.T, c *controlplane.Cluster) {
 	t.Helper()
 	schema := object{"openAPIV3Schema": object{"type": "object", "x-kubernetes-preserve-unknown-fields": true}}
-	c.create(t, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "servicemonitors.monitoring.coreos.com", object{"spec": object{
+	c.Create(t, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "servicemonitors.monitoring.coreos.com", object{"spec": object{
 		"group": "monitoring.coreos.com", "scope": "Namespaced",
 		"names":    object{"kind": "ServiceMonitor", "plural": "servicemonitors"},
 		"versions": []object{{"name": "v1", "served": true, "storage": true, "schema": schema}},
 	}})
-	await(t, "the definition", func() bool {
-		return strings.Contains(string(c.request(t, http.MethodGet, "/apis/monitoring.coreos.com/v1", nil, http.StatusNotFound)), "ServiceMonitor")
+	poll.Eventually(t, "the definition", func() bool {
+		return strings.Contains(string(c.Request(t, http.MethodGet, "/apis/monitoring.coreos.com/v1", nil, http.StatusNotFound)), "ServiceMonitor")
 	})
 }
 
 func checkServiceMonitor(t *testing.T, r *release) {
 	t.Helper()
-	var monitor serviceMonitor
-	r.get(t, "/apis/monitoring.coreos.com/v1/namespaces/"+r.namespace+"/servicemonitors/warifu", &monitor)
-	var services list[service]
-	r.get(t, r.api+"/services", &services)
-	selected := slices.DeleteFunc(services.Items, func(s service) bool { return !selects(monitor.Spec.Selector.MatchLabels, s.Metadata) })
+	var monitor struct {
+		Spec struct {
+			Selector  controlplane.LabelSelector
+			Endpoints []struct{ Port, Path string }
+		}
+	}
+	r.Get(t, "/apis/monitoring.coreos.com/v1/namespaces/"+r.namespace+"/servicemonitors/warifu", &monitor)
+	selected := slices.DeleteFunc(controlplane.List[controlplane.Service](t, r.Cluster, r.api+"/services"),
+		func(s controlplane.Service) bool { return !monitor.Spec.Selector.MatchLabels.Selects(s.Metadata) })
 	if len(selected) != 1 {
 		t.Fatalf("the ServiceMonitor selects %d Services, want 1", len(selected))
 	}
 	endpoint := monitor.Spec.Endpoints[0]
-	if !r.responds(r.endpoints(t, selected[0].Metadata.Name, endpoint.Port)[0] + endpoint.Path) {
+	if !r.Responds(t, r.endpoints(t, selected[0].Name, endpoint.Port)[0]+endpoint.Path) {
 		t.Error("the ServiceMonitor does not lead to the metrics")
 	}
 }

@@ -8,66 +8,66 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/warifu/warifu/internal/controlplane"
+	"github.com/warifu/warifu/internal/subprocess"
 )
+
+type object = controlplane.Object
 
 // kubelet runs the pods of one namespace as local warifu processes. It moves their absolute paths
 // into a temporary directory and their ports to loopback. It does not run sidecars.
 type kubelet struct {
-	*cluster
+	*controlplane.Cluster
 	api     string // path of the namespace
 	volumes string // holds a directory for each claim's UID
 	started []*localPod
 }
 
 type localPod struct {
-	pod
-	*process
+	controlplane.Pod
+	*subprocess.Process
 	env      []string
-	ports    map[string]string // local address by port name
-	account  struct{ Metadata metadata }
+	ports    map[controlplane.IntOrString]string // local address by port name
+	account  controlplane.ServiceAccount
 	reported bool
 }
 
 // sync binds claims, starts and kills processes, and reports their status.
 func (k *kubelet) sync(t *testing.T) {
 	t.Helper()
-	var claims list[volumeClaim]
-	k.get(t, k.api+"/persistentvolumeclaims", &claims)
-	for _, claim := range claims.Items {
+	for _, claim := range controlplane.List[controlplane.VolumeClaim](t, k.Cluster, k.api+"/persistentvolumeclaims") {
 		if claim.Status.Phase == "Pending" {
-			k.setStatus(t, k.api+"/persistentvolumeclaims", claim.Metadata, object{"phase": "Bound"})
+			must(t, k.SetStatus(t.Context(), "persistentvolumeclaims", claim.Metadata, object{"phase": "Bound"}))
 		}
 	}
-	var pods list[pod]
-	k.get(t, k.api+"/pods", &pods)
-	unstarted := map[string]pod{}
-	for _, p := range pods.Items {
-		unstarted[p.Metadata.UID] = p
+	unstarted := map[string]controlplane.Pod{}
+	for _, p := range controlplane.List[controlplane.Pod](t, k.Cluster, k.api+"/pods") {
+		unstarted[p.UID] = p
 	}
 	for _, p := range k.started {
-		if _, exists := unstarted[p.Metadata.UID]; !exists {
-			p.kill()
+		if _, exists := unstarted[p.UID]; !exists {
+			p.Kill()
 		} else if !p.reported {
 			k.report(t, p)
 		}
-		delete(unstarted, p.Metadata.UID)
+		delete(unstarted, p.UID)
 	}
 	for _, p := range unstarted {
 		k.started = append(k.started, k.startPod(t, p))
 	}
 }
 
-func (k *kubelet) startPod(t *testing.T, p pod) *localPod {
+func (k *kubelet) startPod(t *testing.T, p controlplane.Pod) *localPod {
 	t.Helper()
-	if p.Spec.EnableServiceLinks {
-		t.Errorf("%s would get WARIFU_* variables for Services", p.Metadata.Name)
+	if *p.Spec.EnableServiceLinks {
+		t.Errorf("%s would get WARIFU_* variables for Services", p.Name)
 	}
 	main, root := p.Spec.Containers[0], k.mountVolumes(t, p)
-	local := &localPod{pod: p, ports: map[string]string{}}
-	k.get(t, k.api+"/serviceaccounts/"+p.Spec.ServiceAccountName, &local.account)
+	local := &localPod{Pod: p, ports: map[controlplane.IntOrString]string{}}
+	k.Get(t, k.api+"/serviceaccounts/"+p.Spec.ServiceAccountName, &local.account)
 	relocate := func(assignment string) string { return strings.ReplaceAll(assignment, "=/", "="+root+"/") }
 	for _, variable := range main.Env {
 		value := strings.ReplaceAll(variable.Value, "$$", "$")
@@ -89,7 +89,7 @@ func (k *kubelet) startPod(t *testing.T, p pod) *localPod {
 		if !listens {
 			continue
 		}
-		moved := address(freePort(t))
+		moved := "127.0.0.1:" + subprocess.MustFreePort(t)
 		env[i] = name + "=" + moved
 		for _, port := range main.Ports {
 			if strconv.Itoa(port.ContainerPort) == number {
@@ -97,12 +97,12 @@ func (k *kubelet) startPod(t *testing.T, p pod) *localPod {
 			}
 		}
 	}
-	local.process = start(t, warifu(t, env, args...))
+	local.Process = subprocess.MustStart(t, warifu(t, env, args...))
 	return local
 }
 
 // mountVolumes returns the root directory of the pod's main container.
-func (k *kubelet) mountVolumes(t *testing.T, p pod) string {
+func (k *kubelet) mountVolumes(t *testing.T, p controlplane.Pod) string {
 	t.Helper()
 	root, sources := t.TempDir(), map[string]string{}
 	for _, v := range p.Spec.Volumes {
@@ -111,8 +111,8 @@ func (k *kubelet) mountVolumes(t *testing.T, p pod) string {
 			dir = k.claimDir(t, name)
 		}
 		if name := v.Secret.SecretName; name != "" {
-			var secret struct{ Data map[string][]byte }
-			k.get(t, k.api+"/secrets/"+name, &secret)
+			var secret controlplane.Secret
+			k.Get(t, k.api+"/secrets/"+name, &secret)
 			for key, value := range secret.Data {
 				must(t, os.WriteFile(filepath.Join(dir, key), value, v.Secret.DefaultMode))
 			}
@@ -130,10 +130,10 @@ func (k *kubelet) mountVolumes(t *testing.T, p pod) string {
 	return root
 }
 
-func (k *kubelet) claim(t *testing.T, name string) (claim volumeClaim) {
+func (k *kubelet) claim(t *testing.T, name string) (claim controlplane.VolumeClaim) {
 	t.Helper()
-	k.get(t, k.api+"/persistentvolumeclaims/"+name, &claim)
-	if claim.Metadata.DeletionTimestamp != "" {
+	k.Get(t, k.api+"/persistentvolumeclaims/"+name, &claim)
+	if claim.DeletionTimestamp != "" {
 		t.Fatalf("claim %s is being deleted", name)
 	}
 	return claim
@@ -141,7 +141,7 @@ func (k *kubelet) claim(t *testing.T, name string) (claim volumeClaim) {
 
 func (k *kubelet) claimDir(t *testing.T, name string) string {
 	t.Helper()
-	dir := filepath.Join(k.volumes, k.claim(t, name).Metadata.UID)
+	dir := filepath.Join(k.volumes, k.claim(t, name).UID)
 	must(t, os.MkdirAll(dir, 0o700))
 	return dir
 }
@@ -151,41 +151,41 @@ func (k *kubelet) report(t *testing.T, p *localPod) {
 	t.Helper()
 	var status object
 	switch isJob := p.Spec.RestartPolicy == "Never"; {
-	case isJob && p.exited():
-		code := p.cmd.ProcessState.ExitCode()
+	case isJob && p.Exited():
+		code := p.ExitCode()
 		state := object{"terminated": object{"exitCode": code}}
 		status = object{"phase": "Succeeded", "containerStatuses": []object{{"name": p.Spec.Containers[0].Name, "state": state}}}
 		if code != 0 {
 			status["phase"] = "Failed"
 		}
-	case !isJob && !p.exited() && k.probesPass(t, p):
-		status = object{"phase": "Running", "conditions": []object{{"type": "Ready", "status": "True", "lastTransitionTime": time.Now()}}}
+	case !isJob && !p.Exited() && k.probesPass(t, p):
+		status = controlplane.ReadyStatus()
 	default:
 		return
 	}
-	k.setStatus(t, k.api+"/pods", p.Metadata, status)
+	must(t, k.SetStatus(t.Context(), "pods", p.Metadata, status))
 	p.reported = true
 }
 
 func (k *kubelet) probesPass(t *testing.T, p *localPod) bool {
 	t.Helper()
 	main := p.Spec.Containers[0]
-	for _, check := range []*probe{main.StartupProbe, main.LivenessProbe, main.ReadinessProbe} {
-		if check != nil && !k.responds(p.url(t, check.HTTPGet.Scheme, check.HTTPGet.Port)+check.HTTPGet.Path) {
+	for _, check := range []*controlplane.Probe{main.StartupProbe, main.LivenessProbe, main.ReadinessProbe} {
+		if check != nil && !k.Responds(t, p.url(t, check.HTTPGet.Scheme, check.HTTPGet.Port)+check.HTTPGet.Path) {
 			return false
 		}
 	}
 	return true
 }
 
-func (p *localPod) url(t *testing.T, scheme, port string) string {
+func (p *localPod) url(t *testing.T, scheme string, port controlplane.IntOrString) string {
 	t.Helper()
 	if p.ports[port] == "" {
-		t.Fatalf("%s does not listen on a port named %q", p.Metadata.Name, port)
+		t.Fatalf("%s does not listen on a port named %q", p.Name, port)
 	}
 	return fmt.Sprintf("%s://%s", scheme, p.ports[port])
 }
 
 func (k *kubelet) running() []*localPod {
-	return slices.DeleteFunc(slices.Clone(k.started), (*localPod).exited)
+	return slices.DeleteFunc(slices.Clone(k.started), (*localPod).Exited)
 }

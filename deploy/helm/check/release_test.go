@@ -11,6 +11,10 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/warifu/warifu/internal/controlplane"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 const chart = "../warifu"
@@ -23,46 +27,46 @@ type release struct {
 	apiKey           string
 }
 
-func newRelease(t *testing.T, c *cluster, namespace string, values ...string) *release {
+func newRelease(t *testing.T, c *controlplane.Cluster, namespace string, values ...string) *release {
 	t.Helper()
 	labels := object{"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"}
-	c.request(t, http.MethodPost, "/api/v1/namespaces", object{"metadata": object{"name": namespace, "labels": labels}})
+	c.Request(t, http.MethodPost, "/api/v1/namespaces", object{"metadata": object{"name": namespace, "labels": labels}})
 	r := &release{
-		kubelet:   kubelet{cluster: c, api: "/api/v1/namespaces/" + namespace, volumes: t.TempDir()},
+		kubelet:   kubelet{Cluster: c, api: "/api/v1/namespaces/" + namespace, volumes: t.TempDir()},
 		namespace: namespace, chart: chart, values: values,
 	}
-	r.createSecret(t, "tls", object{"tls.crt": c.cert, "tls.key": c.key})
+	r.createSecret(t, "tls", object{"tls.crt": c.Cert, "tls.key": c.Key})
 	r.createSecret(t, "keys", object{"page-token": rand.Text(), "log-hash": rand.Text()})
 	return r
 }
 
 func (r *release) createSecret(t *testing.T, name string, entries object) {
 	t.Helper()
-	r.create(t, r.api+"/secrets", name, object{"stringData": entries})
+	r.Create(t, r.api+"/secrets", name, object{"stringData": entries})
 }
 
 // bumpChart switches to a later chart version, whose labels differ.
 func (r *release) bumpChart(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
-	output(t, tool(t, "helm", "package", chart, "--version=99.0.0+build", "--destination="+dir))
+	output(t, helm(t, "package", chart, "--version=99.0.0+build", "--destination="+dir))
 	r.chart = filepath.Join(dir, "warifu-99.0.0+build.tgz")
 }
 
 // helm runs pods until the command exits, and reports whether it succeeded.
 func (r *release) helm(t *testing.T, args ...string) bool {
 	t.Helper()
-	p := start(t, tool(t, "helm", append(args, "--namespace="+r.namespace, "--kubeconfig="+filepath.Join(r.dir, "kubeconfig"))...))
-	r.await(t, "Helm", p.exited)
-	if strings.Contains(p.log.String(), "Warning:") {
-		t.Errorf("Kubernetes warned:\n%s", &p.log)
+	p := subprocess.MustStart(t, helm(t, append(args, "--namespace="+r.namespace, "--kubeconfig="+filepath.Join(r.Dir, "kubeconfig"))...))
+	r.await(t, "Helm", p.Exited)
+	if strings.Contains(p.Output(), "Warning:") {
+		t.Errorf("Kubernetes warned:\n%s", p.Output())
 	}
-	return p.cmd.ProcessState.Success()
+	return p.ExitCode() == 0
 }
 
 func (r *release) await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	await(t, what, func() bool {
+	poll.Eventually(t, what, func() bool {
 		r.sync(t)
 		return done()
 	})
@@ -109,15 +113,15 @@ func (r *release) bootstrap(t *testing.T) {
 // endpoints returns the URLs behind a port of a Service.
 func (r *release) endpoints(t *testing.T, serviceName, portName string) (urls []string) {
 	t.Helper()
-	var s service
-	r.get(t, r.api+"/services/"+serviceName, &s)
+	var s controlplane.Service
+	r.Get(t, r.api+"/services/"+serviceName, &s)
 	for _, port := range s.Spec.Ports {
 		scheme := "http"
 		if port.AppProtocol == "https" {
 			scheme = "https"
 		}
 		for _, p := range r.running() {
-			if port.Name == portName && selects(s.Spec.Selector, p.Metadata) {
+			if port.Name == portName && s.Spec.Selector.Selects(p.Metadata) {
 				urls = append(urls, p.url(t, scheme, port.TargetPort))
 			}
 		}
@@ -126,15 +130,6 @@ func (r *release) endpoints(t *testing.T, serviceName, portName string) (urls []
 		t.Fatalf("port %s of Service %s has no endpoints", portName, serviceName)
 	}
 	return urls
-}
-
-func selects(selector map[string]string, m metadata) bool {
-	for key, value := range selector {
-		if m.Labels[key] != value {
-			return false
-		}
-	}
-	return true
 }
 
 // firstClaim follows the README from the platform admin key to a completed event.
@@ -172,10 +167,10 @@ func (r *release) deliver(t *testing.T, url, result string) string {
 // awaitKey retries a read-only command, because servers take a few seconds to load a new API key.
 func (r *release) awaitKey(t *testing.T, url string, args ...string) {
 	t.Helper()
-	await(t, "the server to accept the API key", func() bool { return r.cli(t, url, args...).Run() == nil })
+	poll.Eventually(t, "the server to accept the API key", func() bool { return r.cli(t, url, args...).Run() == nil })
 }
 
 func (r *release) cli(t *testing.T, url string, args ...string) *exec.Cmd {
 	t.Helper()
-	return warifu(t, []string{"WARIFU_URL=" + url, "WARIFU_API_KEY=" + r.apiKey, "SSL_CERT_FILE=" + filepath.Join(r.dir, "tls.crt")}, args...)
+	return warifu(t, []string{"WARIFU_URL=" + url, "WARIFU_API_KEY=" + r.apiKey, "SSL_CERT_FILE=" + filepath.Join(r.Dir, "tls.crt")}, args...)
 }

@@ -40,7 +40,7 @@ func TestRejectsUnsafeValues(t *testing.T) {
 		{"sql", "autoscaling.enabled=true,replicas=7", "maxReplicas"},
 		{"sql", "serviceAccount.existingName=a,serviceAccount.annotations.role=b", "serviceAccount.annotations"},
 	} {
-		message, err := tool(t, "helm", "template", chart, "--values=testdata/"+test.base+".yaml", "--set="+test.set).CombinedOutput()
+		message, err := helm(t, "template", chart, "--values=testdata/"+test.base+".yaml", "--set="+test.set).CombinedOutput()
 		if err == nil {
 			t.Errorf("%s accepts %s", test.base, test.set)
 		} else if !strings.Contains(string(message), test.field) {
@@ -52,7 +52,7 @@ func TestRejectsUnsafeValues(t *testing.T) {
 // A key with nothing under it is null, which makes Helm drop the default.
 func TestAcceptsEmptyCollections(t *testing.T) {
 	t.Parallel()
-	output(t, tool(t, "helm", "template", chart, "--values=testdata/sql.yaml",
+	output(t, helm(t, "template", chart, "--values=testdata/sql.yaml",
 		"--set=settings=null,env=null,sidecars=null,affinity=null,podLabels=null,podAnnotations=null",
 		"--set=migration.podLabels=null,migration.podAnnotations=null,serviceAccount.annotations=null"))
 }
@@ -61,9 +61,9 @@ func TestAcceptsEmptyCollections(t *testing.T) {
 func TestRenderingIsDeterministic(t *testing.T) {
 	t.Parallel()
 	for _, values := range []string{"--values=testdata/embedded.yaml", "--values=testdata/sql.yaml,testdata/options.yaml"} {
-		output(t, tool(t, "helm", "lint", "--strict", chart, values))
-		install := output(t, tool(t, "helm", "template", chart, values))
-		upgrade := output(t, tool(t, "helm", "template", chart, values, "--is-upgrade"))
+		output(t, helm(t, "lint", "--strict", chart, values))
+		install := output(t, helm(t, "template", chart, values))
+		upgrade := output(t, helm(t, "template", chart, values, "--is-upgrade"))
 		if !bytes.Equal(install, upgrade) {
 			t.Errorf("%s renders differently the second time", values)
 		}
