@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
-# Holds the modules and examples to what they promise: the real Terraform with the real
-# providers, and an API server of the test's in the place of a cluster.
+# Tests the modules and examples with the real Terraform, providers and Kubernetes control plane.
 #
-#   deploy/terraform/check.sh          all checks
-#   deploy/terraform/check.sh cluster  the examples on Kubernetes' own control plane, from PATH
-#   deploy/terraform/check.sh docs     write the tables of the modules' READMEs
+#   deploy/terraform/check.sh [FLAG...]  test with the server in WARIFU_BINARY; flags go to `go test`
+#   deploy/terraform/check.sh docs       regenerate the READMEs' tables and server_embedded.tf
 #
 # Providers go into .tools once: from conda-forge with micromamba, or else from source. Where
 # there is no Terraform (1.9 or newer), OpenTofu is built in its place.
@@ -89,12 +87,9 @@ if [ -z "$terraform" ] || ! new_enough "$terraform"; then
 fi
 echo "== $("$terraform" version | head -n 1)"
 
-program=$(mktemp -d)
-trap 'rm -rf "$program"' EXIT
-"$go" build -buildvcs=false -o "$program/warifu" ./cmd/warifu
+kubernetes_bin=$(deploy/kubernetes-tools.sh)
 cd deploy/terraform/check
-"$go" vet -tags controlplane ./...
-which=(./...)
-if [ "${1:-}" = cluster ]; then which=(-v -tags controlplane -run TestControlPlane .); fi
-WARIFU_TERRAFORM=$terraform WARIFU_TERRAFORM_PROVIDERS=$providers WARIFU_PROGRAM=$program/warifu \
-  "$go" test -count=1 -timeout 20m "${which[@]}"
+"$go" vet .
+# -count=1: Go's test cache does not see the files that Terraform reads.
+WARIFU_TERRAFORM=$terraform WARIFU_TERRAFORM_PROVIDERS=$providers WARIFU_KUBERNETES_BIN=$kubernetes_bin \
+  "$go" test -vet=off -count=1 -parallel 6 -timeout 20m . "$@"

@@ -2,22 +2,15 @@ package main
 
 import (
 	"encoding/json"
+	"net/http"
 	"os"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
-	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	policyv1 "k8s.io/api/policy/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	kube "github.com/warifu/warifu/internal/controlplane"
 )
 
 const (
@@ -26,71 +19,76 @@ const (
 	storeURL = "postgres://warifu:secret-word@db.internal/warifu?sslmode=verify-full"
 )
 
-// TestSingleNode: an embedded store has one server, a disk that stays, and no
-// autoscaler; and the real program serves on what is mounted into its container.
-func TestSingleNode(t *testing.T) {
-	t.Parallel()
-	w, c := newWorkspace(t), newCluster(t)
-	w.apply(t, "single-node", c, "image="+imageOne)
-	set := one[*appsv1.StatefulSet](t, c)
-	if n := set.Spec.Replicas; n == nil || *n != 1 {
+// testSingleNode checks that the embedded store has one server, a retained volume and no
+// autoscaler, and that the real program serves with the container's files.
+func testSingleNode(t *testing.T, found tools, c *kube.Cluster) {
+	w, ns := newWorkspace(t, found, currentSource), newNamespace(t, c, "single-node")
+	e := w.example(t, "single-node", ns)
+	e.apply(t, "image="+imageOne)
+	ns.awaitServers(t, imageOne)
+	set := one(t, ns.statefulSets)
+	if n := set.Spec.Replicas; n != 1 {
 		t.Errorf("an embedded store has %v servers", n)
 	}
-	if n := len(all[*appsv1.Deployment](c)) + len(all[*autoscalingv2.HorizontalPodAutoscaler](c)) + len(all[*batchv1.Job](c)); n > 0 {
+	if n := len(ns.deployments) + len(ns.autoscalers) + len(ns.jobs); n > 0 {
 		t.Errorf("%d Deployments, autoscalers and Jobs of an embedded store", n)
 	}
-	if kept := set.Spec.PersistentVolumeClaimRetentionPolicy; kept == nil ||
-		kept.WhenDeleted != appsv1.RetainPersistentVolumeClaimRetentionPolicyType || kept.WhenScaled != kept.WhenDeleted {
+	if kept := set.Spec.PersistentVolumeClaimRetentionPolicy; kept.WhenDeleted != "Retain" || kept.WhenScaled != kept.WhenDeleted {
 		t.Errorf("the disk may go: %+v", kept)
 	}
-	if at := c.at("create", "services", set.Spec.ServiceName); at < 0 || at > c.at("create", "statefulsets", "warifu") {
+	if !inOrder(ns.at("create", "services", set.Spec.ServiceName), ns.at("create", "statefulsets", "warifu")) {
 		t.Errorf("its service %q is not there before it", set.Spec.ServiceName)
 	}
-	pod := server(t, c, "warifu")
+	pod := server(t, ns, "warifu")
 	mustBeShut(t, "the server", &pod.Spec)
-	mustMount(t, "the server", c, &pod.Spec, set.Spec.VolumeClaimTemplates)
-	mustReach(t, c, "warifu", pod)
-	mustHideSecrets(t, c)
-	m := mount(t, c, &pod.Spec)
+	mustMount(t, "the server", ns, &pod.Spec, set.Spec.VolumeClaimTemplates)
+	mustReach(t, ns, "warifu", pod)
+	mustHideSecrets(t, ns)
+	m := mount(t, ns, &pod.Spec)
 	m.mustTake(t, w)
 	if dir := m.config["data"]; !strings.HasPrefix(dir, m.path("/data")+"/") {
 		t.Errorf("the store is kept in %q, which is not on the volume", dir)
 	}
 
-	w.setPodOptions(t, "single-node")
-	c.addTracingSecret()
-	w.apply(t, "single-node", c, "image="+imageTwo)
-	if image := server(t, c, "warifu").Spec.Containers[0].Image; image != imageTwo || c.at("delete", "statefulsets", "warifu") >= 0 {
-		t.Errorf("after an upgrade there runs %s: %v", image, c.events)
+	e.setPodOptions(t)
+	ns.addTracingSecret(t)
+	e.apply(t, "image="+imageTwo)
+	ns.awaitServers(t, imageTwo)
+	checkPlacement(t, &server(t, ns, "warifu").Spec)
+	checkSidecars(t, ns, &server(t, ns, "warifu").Spec)
+	if image := server(t, ns, "warifu").Spec.Containers[0].Image; image != imageTwo || ns.at("delete", "statefulsets", "warifu") >= 0 {
+		t.Errorf("after an upgrade there runs %s: %v", image, ns.events())
 	}
-	m = mount(t, c, &server(t, c, "warifu").Spec)
+	m = mount(t, ns, &server(t, ns, "warifu").Spec)
 	exports := m.collectTraces(t)
-	mustMakeFirstKey(t, w, c, m, set)
-	m.mustServe(t, w, "warifu")
+	mustMakeFirstKey(t, e, m, set)
+	m.mustServe(t, w, "warifu."+ns.name+".svc")
 	if exports.Load() == 0 {
 		t.Error("the server exported no trace with the Secret's header")
 	}
+	e.destroy(t)
 }
 
 // mustMakeFirstKey demands a pod that the namespace lets in, that nobody takes for a
 // server, and that makes a key in the store that the server then opens.
-func mustMakeFirstKey(t *testing.T, w *workspace, c *cluster, m *mounted, set *appsv1.StatefulSet) {
+func mustMakeFirstKey(t *testing.T, e *example, m *mounted, set *kube.Workload) {
 	t.Helper()
-	var pod corev1.Pod
-	if err := strict([]byte(w.run(t, "examples/single-node", c, "output", "-raw", "first_key_pod")), &pod); err != nil {
+	manifest := json.RawMessage(e.w.run(t, e.folder, nil, "output", "-raw", "first_key_pod"))
+	e.ns.Request(t, http.MethodPost, e.ns.path("api/v1", "pods?fieldValidation=Strict&dryRun=All"), manifest)
+	var pod kube.Pod
+	if err := json.Unmarshal(manifest, &pod); err != nil {
 		t.Fatal(err)
 	}
 	mustBeShut(t, pod.Name, &pod.Spec)
 	checkPlacement(t, &pod.Spec)
-	selector, err := metav1.LabelSelectorAsSelector(set.Spec.Selector)
-	if err != nil || selector.Matches(labels.Set(pod.Labels)) {
-		t.Errorf("%s is taken for a server: %v", pod.Name, err)
+	if set.Spec.Selector.MatchLabels.Selects(pod.Metadata) {
+		t.Errorf("%s is taken for a server", pod.Name)
 	}
 	claim := set.Spec.VolumeClaimTemplates[0].Name + "-" + set.Name + "-0"
-	if v := pod.Spec.Volumes[0].PersistentVolumeClaim; v == nil || v.ClaimName != claim || pod.Spec.Containers[0].VolumeMounts[0].MountPath != "/data" {
+	if v := pod.Spec.Volumes[0].PersistentVolumeClaim; v.ClaimName != claim || pod.Spec.Containers[0].VolumeMounts[0].MountPath != "/data" {
 		t.Errorf("%s has the volumes %+v, and the store's is %s", pod.Name, pod.Spec.Volumes, claim)
 	}
-	out, err := w.warifuRun(t, nil, m.words(pod.Spec.Containers[0].Args)...)
+	out, err := e.w.warifuRun(t, nil, m.words(pod.Spec.Containers[0].Args)...)
 	key := regexp.MustCompile(`"(?:secret|key)":\s*"([^"]+)"`).FindSubmatch(out)
 	if err != nil || key == nil {
 		t.Fatalf("no key was made: %v\n%s", err, out)
@@ -98,80 +96,60 @@ func mustMakeFirstKey(t *testing.T, w *workspace, c *cluster, m *mounted, set *a
 	m.apiKey = string(key[1])
 }
 
-// TestPostgres: a database has servers in the plural, that the Job has migrated the
-// schema for before any of them comes, and for each upgrade again.
-func TestPostgres(t *testing.T) {
-	t.Parallel()
+// testPostgres checks that a Job migrates the schema before the first server starts, and again
+// before each upgrade.
+func testPostgres(t *testing.T, found tools, c *kube.Cluster) {
 	plan, err := filepath.Abs("testdata/plan.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, c := newWorkspace(t), newCluster(t)
+	w, ns := newWorkspace(t, found, currentSource), newNamespace(t, c, "postgres")
 	const urlWithCA = storeURL + "&sslrootcert=/run/warifu/store-certs/ca.crt"
-	vars := []string{"store_url=" + urlWithCA, "store_ca_file=" + writeDatabaseCA(t), "plan_file=" + plan, "host=warifu.example.com"}
-	w.apply(t, "postgres", c, append(vars, "image="+imageOne)...)
-	m := mustShare(t, w, c, "warifu", imageOne)
+	e := w.example(t, "postgres", ns, "store_url="+urlWithCA, "store_ca_file="+writeDatabaseCA(t), "plan_file="+plan, "host=warifu.example.com")
+	e.apply(t, "image="+imageOne)
+	m := mustShare(t, w, ns, "warifu", imageOne)
 	for setting, want := range map[string]string{"filter_memory": "6239MiB", "store_conns": "4"} {
 		if m.config[setting] != want {
 			t.Errorf("%s is %q; the plan says %q", setting, m.config[setting], want)
 		}
 	}
-	if cpu := m.pod.Containers[0].Resources.Requests.Cpu().String(); cpu != "4" {
+	if cpu := m.pod.Containers[0].Resources.Requests.CPU; cpu != "4" {
 		t.Errorf("a server asks for %s cores; the plan says 4", cpu)
 	}
-	if memory := m.pod.Containers[0].Resources.Limits.Memory().Value() >> 20; memory != 10668 {
-		t.Errorf("a server gets %d MiB; the plan says 10667.05", memory)
+	if memory := m.pod.Containers[0].Resources.Limits.Memory; memory != "10668Mi" {
+		t.Errorf("a server gets %s; the plan says 10667.05 MiB", memory)
 	}
-	if scaled := one[*autoscalingv2.HorizontalPodAutoscaler](t, c); *scaled.Spec.MinReplicas != 2 || scaled.Spec.MaxReplicas != 6 ||
+	if scaled := one(t, ns.autoscalers); scaled.Spec.MinReplicas != 2 || scaled.Spec.MaxReplicas != 6 ||
 		scaled.Spec.ScaleTargetRef.Kind != "Deployment" || scaled.Spec.ScaleTargetRef.Name != "warifu" {
 		t.Errorf("the autoscaler is %+v", scaled.Spec)
 	}
-	ingress := one[*networkingv1.Ingress](t, c)
+	ingress := one(t, ns.ingresses)
 	if to := ingress.Spec.Rules[0].HTTP.Paths[0].Backend.Service; to.Name != "warifu" || to.Port.Name != "api" || len(ingress.Spec.TLS) != 1 {
 		t.Errorf("the Ingress is %+v", ingress.Spec)
 	}
 
-	if !mount(t, c, &one[*batchv1.Job](t, c).Spec.Template.Spec).runMigration(t, w) {
+	if !mount(t, ns, &one(t, ns.jobs).Spec.Template.Spec).runMigration(t, w) {
 		t.Error("the Job does not trust store_ca_file")
 	}
-	checkRotation(t, w, c, append(vars, "image="+imageOne), strings.Replace(urlWithCA, "secret-word", "rotated-word", 1))
+	checkRotation(t, e, strings.Replace(urlWithCA, "secret-word", "rotated-word", 1))
 
-	before := one[*batchv1.Job](t, c).Name
-	w.setPodOptions(t, "postgres")
-	c.addTracingSecret()
-	w.apply(t, "postgres", c, append(vars, "image="+imageTwo)...)
-	job := mustShare(t, w, c, "warifu", imageTwo)
-	checkPodOptions(t, c)
-	if after := one[*batchv1.Job](t, c); after.Name == before || c.at("done", "jobs", after.Name) > c.at("change", "deployments", "warifu") {
-		t.Errorf("the upgrade was not migrated for by %s before servers were replaced: %v", after.Name, c.events)
+	before := one(t, ns.jobs).Name
+	e.setPodOptions(t)
+	ns.addTracingSecret(t)
+	e.apply(t, "image="+imageTwo)
+	job := mustShare(t, w, ns, "warifu", imageTwo)
+	checkPodOptions(t, ns)
+	if after := one(t, ns.jobs); after.Name == before || !inOrder(ns.at("done", "jobs", after.Name), ns.at("change", "deployments", "warifu")) {
+		t.Errorf("the upgrade was not migrated for by %s before servers were replaced: %v", after.Name, ns.events())
 	}
 	if job.config["store_file"] == "" {
 		t.Error("the store's URL is not in a file")
 	}
+	e.destroy(t)
 }
 
-// TestServersHaveOnePod: Terraform has no way to write a pod once for a Deployment and a
-// StatefulSet. What differs is the store, the volume, and where a server may be.
-func TestServersHaveOnePod(t *testing.T) {
-	t.Parallel()
-	w := newWorkspace(t)
-	pods := map[string]*corev1.PodTemplateSpec{}
-	for example, v := range map[string][]string{"single-node": nil, "postgres": {"store_url=" + storeURL}} {
-		c := newCluster(t)
-		w.setPodOptions(t, example)
-		w.apply(t, example, c, append(v, "image="+imageOne)...)
-		pod := server(t, c, "warifu").DeepCopy()
-		spec, container := &pod.Spec, &pod.Spec.Containers[0]
-		pod.Annotations["warifu/settings"] = "" // they differ in the store
-		spec.TopologySpreadConstraints = nil
-		spec.Volumes = slices.DeleteFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == "store" })
-		container.VolumeMounts = slices.DeleteFunc(container.VolumeMounts, func(v corev1.VolumeMount) bool { return v.Name == "store" || v.Name == "data" })
-		pods[example] = pod
-	}
-	if a, b := pods["single-node"], pods["postgres"]; !reflect.DeepEqual(a, b) {
-		t.Errorf("the pods differ:\n%s\n%s", mustJSON(a), mustJSON(b))
-	}
-}
+// inOrder reports whether the events with these indexes all happened, in this order.
+func inOrder(indexes ...int) bool { return indexes[0] >= 0 && slices.IsSorted(indexes) }
 
 // TestPlanHasItsNames: what the module takes from a capacity plan is what the program
 // writes there (retention/capacity), and what the test's own plan has.
@@ -199,51 +177,52 @@ func TestPlanHasItsNames(t *testing.T) {
 }
 
 // mustShare demands what servers on a database have in common.
-func mustShare(t *testing.T, w *workspace, c *cluster, name, image string) *mounted {
+func mustShare(t *testing.T, w *workspace, ns *namespace, name, image string) *mounted {
 	t.Helper()
-	pod := server(t, c, name)
+	ns.awaitServers(t, image)
+	pod := server(t, ns, name)
 	mustBeShut(t, name, &pod.Spec)
-	mustMount(t, name, c, &pod.Spec, nil)
-	mustReach(t, c, name, pod)
-	mustHideSecrets(t, c)
-	mustMigrate(t, w, c, name, image)
+	mustMount(t, name, ns, &pod.Spec, nil)
+	mustReach(t, ns, name, pod)
+	mustHideSecrets(t, ns)
+	mustMigrate(t, w, ns, name, image)
 	for _, s := range pod.Spec.TopologySpreadConstraints {
 		mustSelect(t, "the spread over "+s.TopologyKey, s.LabelSelector, pod)
 	}
 	if len(pod.Spec.TopologySpreadConstraints) != 2 || pod.Spec.Containers[0].Image != image {
 		t.Errorf("%s is spread over %d labels and runs %s", name, len(pod.Spec.TopologySpreadConstraints), pod.Spec.Containers[0].Image)
 	}
-	for _, d := range all[*appsv1.Deployment](c) {
-		scaled := len(all[*autoscalingv2.HorizontalPodAutoscaler](c)) > 0
-		if d.Name == name && !scaled && *d.Spec.Replicas < 2 {
-			t.Errorf("%s has %d servers", name, *d.Spec.Replicas)
+	for _, d := range ns.deployments {
+		scaled := len(ns.autoscalers) > 0
+		if d.Name == name && !scaled && d.Spec.Replicas < 2 {
+			t.Errorf("%s has %d servers", name, d.Spec.Replicas)
 		}
-		if roll := d.Spec.Strategy.RollingUpdate; d.Name == name && (roll == nil || roll.MaxUnavailable.IntValue() != 0) {
+		if roll := d.Spec.Strategy.RollingUpdate; d.Name == name && roll.MaxUnavailable != "0" {
 			t.Errorf("%s is replaced by %+v", name, d.Spec.Strategy)
 		}
 	}
 	budgets := 0
-	for _, b := range all[*policyv1.PodDisruptionBudget](c) {
-		if b.Name == name && b.Spec.MaxUnavailable.IntValue() == 1 {
+	for _, b := range ns.budgets {
+		if b.Name == name && b.Spec.MaxUnavailable == "1" {
 			budgets++
 		}
 	}
 	if budgets != 1 {
 		t.Errorf("%s has %d budgets", name, budgets)
 	}
-	m := mount(t, c, &pod.Spec)
+	m := mount(t, ns, &pod.Spec)
 	m.mustTake(t, w)
 	return m
 }
 
 // mustMigrate demands a Job of the same image, done before the first server came,
 // whose arguments the program takes.
-func mustMigrate(t *testing.T, w *workspace, c *cluster, name, image string) {
+func mustMigrate(t *testing.T, w *workspace, ns *namespace, name, image string) {
 	t.Helper()
-	var job *batchv1.Job
-	for _, j := range all[*batchv1.Job](c) {
+	var job *kube.Workload
+	for _, j := range ns.jobs {
 		if strings.HasPrefix(j.Name, name+"-migrate-") {
-			job = j
+			job = &j
 		}
 	}
 	if job == nil {
@@ -251,14 +230,14 @@ func mustMigrate(t *testing.T, w *workspace, c *cluster, name, image string) {
 	}
 	pod := &job.Spec.Template.Spec
 	mustBeShut(t, job.Name, pod)
-	mustMount(t, job.Name, c, pod, nil)
+	mustMount(t, job.Name, ns, pod, nil)
 	if pod.Containers[0].Image != image {
 		t.Errorf("the Job has the image %s", pod.Containers[0].Image)
 	}
-	if done := c.at("done", "jobs", name+"-migrate-"); done < 0 || done > c.at("create", "deployments", name) {
-		t.Errorf("servers of %s came before the schema was migrated: %v", name, c.events)
+	if !inOrder(ns.at("done", "jobs", name+"-migrate-"), ns.at("create", "deployments", name)) {
+		t.Errorf("servers of %s came before the schema was migrated: %v", name, ns.events())
 	}
-	m := mount(t, c, pod)
+	m := mount(t, ns, pod)
 	words := m.words(pod.Containers[0].Args)
 	if len(words) < 2 || words[0] != "migrate" || words[1] != "up" {
 		t.Fatalf("the Job runs %q", words)

@@ -1,6 +1,6 @@
-// Command check generates the tables of variables and outputs in each Terraform module's README.
-// Its tests check the modules and examples, as ../README.md describes. It is a separate Go module,
-// because nothing else needs the Kubernetes libraries.
+// Command check generates the tables in each Terraform module's README, and the embedded store's
+// StatefulSet. Its tests check the modules and examples, as ../README.md describes. It is a separate
+// Go module, because nothing else needs Terraform's parser.
 package main
 
 import (
@@ -34,27 +34,33 @@ func main() {
 	}
 }
 
-// write brings the README of every module up to date.
 func write(modules string) error {
-	folders, err := filepath.Glob(filepath.Join(modules, "*"))
-	if err != nil {
-		return err
+	files, err := generate(modules)
+	for name, text := range files {
+		err = errors.Join(err, os.WriteFile(name, []byte(text), 0o644)) //nolint:gosec // source files are public
 	}
+	return err
+}
+
+// generate returns the contents of the generated files by path.
+func generate(modules string) (map[string]string, error) {
+	set, err1 := statefulSet(modules)
+	folders, err2 := filepath.Glob(filepath.Join(modules, "*"))
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+	files := map[string]string{filepath.Join(modules, statefulSetFile): set}
 	for _, folder := range folders {
 		name := filepath.Join(folder, "README.md")
 		text, err := os.ReadFile(name)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		fresh, err := withTables(string(text), folder)
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		if err := os.WriteFile(name, []byte(fresh), 0o644); err != nil { //nolint:gosec // a README is for everybody
-			return err
+		if files[name], err = withTables(string(text), folder); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	return nil
+	return files, nil
 }
 
 // withTables returns readme with its tables regenerated from the Terraform module in folder.

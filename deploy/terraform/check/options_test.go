@@ -10,35 +10,29 @@ import (
 	"sync/atomic"
 	"testing"
 
-	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	kube "github.com/warifu/warifu/internal/controlplane"
 )
 
 const collectorToken = "token-of-the-collector"
 
-// setPodOptions makes an example use every variable that customizes pods.
-func (w *workspace) setPodOptions(t *testing.T, example string) {
+// setPodOptions makes the example use every variable that customizes pods.
+func (e *example) setPodOptions(t *testing.T) {
 	t.Helper()
 	const name = "options_override.tf"
-	copyTree(t, filepath.Join("testdata", name), filepath.Join(w.dir, "examples", example, name))
+	copyTree(t, filepath.Join(e.w.source, "terraform/check/testdata", name), filepath.Join(e.w.dir, e.folder, name))
 }
 
 // addTracingSecret creates the Secret that the pod options refer to.
-func (c *cluster) addTracingSecret() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.objects["/api/v1/namespaces/warifu/secrets/tracing"] = &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: "tracing"},
-		Data:       map[string][]byte{"headers": []byte("authorization=" + collectorToken)},
-	}
+func (ns *namespace) addTracingSecret(t *testing.T) {
+	t.Helper()
+	ns.Create(t, ns.path("api/v1", "secrets"), "tracing", kube.Object{"stringData": kube.Object{"headers": "authorization=" + collectorToken}})
 }
 
-func checkPlacement(t *testing.T, pod *corev1.PodSpec) {
+func checkPlacement(t *testing.T, pod *kube.PodSpec) {
 	t.Helper()
-	want := []corev1.Toleration{
+	want := []kube.Toleration{
 		{Key: "dedicated", Operator: "Equal", Value: "payments", Effect: "NoSchedule"},
-		{Key: "node.kubernetes.io/unreachable", Operator: "Exists", Effect: "NoExecute", TolerationSeconds: new(int64(30))},
+		{Key: "node.kubernetes.io/unreachable", Operator: "Exists", Effect: "NoExecute", TolerationSeconds: new(30)},
 	}
 	if pod.NodeSelector["pool"] != "payments" || !reflect.DeepEqual(pod.Tolerations, want) {
 		t.Errorf("%s has node selector %v and tolerations %+v", pod.Containers[0].Name, pod.NodeSelector, pod.Tolerations)
@@ -46,64 +40,71 @@ func checkPlacement(t *testing.T, pod *corev1.PodSpec) {
 }
 
 // checkPodOptions checks that the servers and the migration Job received the pod options.
-func checkPodOptions(t *testing.T, c *cluster) {
+func checkPodOptions(t *testing.T, ns *namespace) {
 	t.Helper()
-	servers, job := server(t, c, "warifu"), &one[*batchv1.Job](t, c).Spec.Template.Spec
-	account := one[*corev1.ServiceAccount](t, c)
+	servers, job := server(t, ns, "warifu"), &one(t, ns.jobs).Spec.Template.Spec
+	account := named(t, ns.accounts, "warifu")
 	if account.Annotations["eks.amazonaws.com/role-arn"] != "role" || servers.Annotations["warifu/service-account"] == "" {
 		t.Errorf("the ServiceAccount has annotations %v, and the pods %v", account.Annotations, servers.Annotations)
 	}
-	for _, pod := range []*corev1.PodSpec{&servers.Spec, job} {
+	for _, pod := range []*kube.PodSpec{&servers.Spec, job} {
 		checkPlacement(t, pod)
-		checkSidecars(t, c, pod)
+		checkSidecars(t, ns, pod)
 		if pod.ServiceAccountName != account.Name {
 			t.Errorf("%s uses ServiceAccount %q", pod.Containers[0].Name, pod.ServiceAccountName)
 		}
 	}
-	if a, b := servers.Spec.InitContainers, job.InitContainers; !reflect.DeepEqual(a, b) {
-		t.Errorf("the sidecars of the servers and the Job differ:\n%s\n%s", mustJSON(a), mustJSON(b))
+	// Decoded without a type, so that every field is compared.
+	var a, b struct {
+		Spec struct {
+			Template struct{ Spec struct{ InitContainers any } }
+		}
 	}
-	want := append(environment(c, &servers.Spec.Containers[0]), "WARIFU_STORE_CONNECT_TIMEOUT=60s")
-	if got := environment(c, &job.Containers[0]); !slices.Equal(got, want) {
+	ns.Get(t, ns.path("apis/apps/v1", "deployments/warifu"), &a)
+	ns.Get(t, ns.path("apis/batch/v1", "jobs/"+ns.jobs[0].Name), &b)
+	if !reflect.DeepEqual(a, b) {
+		t.Errorf("the sidecars of the servers and the Job differ:\n%v\n%v", a, b)
+	}
+	want := append(environment(t, ns, &servers.Spec.Containers[0]), "WARIFU_STORE_CONNECT_TIMEOUT=60s")
+	if got := environment(t, ns, &job.Containers[0]); !slices.Equal(got, want) {
 		t.Errorf("the Job's environment is %q, want %q", got, want)
 	}
 }
 
-func checkSidecars(t *testing.T, c *cluster, pod *corev1.PodSpec) {
+func checkSidecars(t *testing.T, ns *namespace, pod *kube.PodSpec) {
 	t.Helper()
 	// A second ordinary container would keep a Job from finishing.
 	if len(pod.Containers) != 1 || len(pod.InitContainers) != 3 {
 		t.Fatalf("got %d containers and %d sidecars, want 1 and 3", len(pod.Containers), len(pod.InitContainers))
 	}
 	for _, s := range pod.InitContainers {
-		if s.RestartPolicy == nil || *s.RestartPolicy != corev1.ContainerRestartPolicyAlways {
+		if s.RestartPolicy != "Always" {
 			t.Errorf("%s would wait for sidecar %s to exit", pod.Containers[0].Name, s.Name)
 		}
 	}
 	proxy, collector := &pod.InitContainers[0], &pod.InitContainers[1]
-	got := slices.Concat(environment(c, proxy), proxy.Command, proxy.Args)
+	got := slices.Concat(environment(t, ns, proxy), proxy.Command, proxy.Args)
 	if want := []string{"TOKEN=authorization=" + collectorToken, "INSTANCE=payments", "/proxy", "--port=5432"}; !slices.Equal(got, want) {
 		t.Errorf("the proxy runs %q, want %q", got, want)
 	}
-	if proxy.StartupProbe.HTTPGet.Path != "/startup" || collector.StartupProbe.TCPSocket.Port.IntVal != 4318 {
+	if proxy.StartupProbe.HTTPGet.Path != "/startup" || collector.StartupProbe.TCPSocket.Port != "4318" {
 		t.Errorf("the startup probes are %v and %v", proxy.StartupProbe, collector.StartupProbe)
 	}
-	volumes := map[string]corev1.Volume{}
+	volumes := map[string]kube.Volume{}
 	for _, m := range proxy.VolumeMounts {
-		volumes[m.MountPath] = pod.Volumes[slices.IndexFunc(pod.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name })]
+		volumes[m.MountPath] = pod.Volumes[slices.IndexFunc(pod.Volumes, func(v kube.Volume) bool { return v.Name == m.Name })]
 	}
-	if volumes["/credentials"].Secret == nil || volumes["/etc/proxy"].ConfigMap == nil || volumes["/tmp"].EmptyDir == nil {
-		t.Errorf("the proxy mounts %s", mustJSON(volumes))
+	if volumes["/credentials"].Secret.SecretName == "" || volumes["/etc/proxy"].ConfigMap.Name == "" || volumes["/tmp"].EmptyDir == nil {
+		t.Errorf("the proxy mounts %+v", volumes)
 	}
 }
 
 // environment resolves a container's variables to NAME=value entries.
-func environment(c *cluster, container *corev1.Container) (env []string) {
+func environment(t *testing.T, ns *namespace, container *kube.Container) (env []string) {
+	t.Helper()
 	for _, e := range container.Env {
-		for _, s := range all[*corev1.Secret](c) {
-			if e.ValueFrom != nil && e.ValueFrom.SecretKeyRef.Name == s.Name {
-				e.Value = string(s.Data[e.ValueFrom.SecretKeyRef.Key])
-			}
+		if from := e.ValueFrom.SecretKeyRef; from.Name != "" {
+			e.Value = string(named(t, ns.secrets, from.Name).Data[from.Key])
 		}
 		env = append(env, e.Name+"="+e.Value)
 	}

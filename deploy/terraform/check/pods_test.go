@@ -6,51 +6,32 @@ import (
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	policyv1 "k8s.io/api/policy/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/intstr"
+	kube "github.com/warifu/warifu/internal/controlplane"
 )
 
 // imageUser is the user of the image (deploy/container/Containerfile).
 const imageUser = 65532
 
-// server is the pod of the servers, wherever it comes from.
-func server(t *testing.T, c *cluster, name string) *corev1.PodTemplateSpec {
+// server returns the servers' pod template, from the Deployment or the StatefulSet.
+func server(t *testing.T, ns *namespace, name string) *kube.Pod {
 	t.Helper()
-	for _, d := range all[*appsv1.Deployment](c) {
-		if d.Name == name {
-			return mustSelect(t, "the Deployment", d.Spec.Selector, &d.Spec.Template)
-		}
-	}
-	for _, s := range all[*appsv1.StatefulSet](c) {
-		if s.Name == name {
-			return mustSelect(t, "the StatefulSet", s.Spec.Selector, &s.Spec.Template)
-		}
-	}
-	t.Fatalf("no server %s is there", name)
-	return nil
+	servers := named(t, slices.Concat(ns.deployments, ns.statefulSets), name)
+	return mustSelect(t, name, servers.Spec.Selector, &servers.Spec.Template)
 }
 
-func mustSelect(t *testing.T, who string, by *metav1.LabelSelector, pod *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
+func mustSelect(t *testing.T, who string, by kube.LabelSelector, pod *kube.Pod) *kube.Pod {
 	t.Helper()
-	selector, err := metav1.LabelSelectorAsSelector(by)
-	if err != nil || selector.Empty() || !selector.Matches(labels.Set(pod.Labels)) {
-		t.Errorf("%s selects %v, which are not its pods (%v): %v", who, selector, pod.Labels, err)
+	if !by.MatchLabels.Selects(pod.Metadata) {
+		t.Errorf("%s selects %v, but its pods have the labels %v", who, by.MatchLabels, pod.Labels)
 	}
 	return pod
 }
 
 // mustBeShut demands what the "restricted" level of Pod Security asks for, and that
 // nothing of the cluster gets in: Kubernetes would set WARIFU_PORT for a service warifu.
-func mustBeShut(t *testing.T, who string, pod *corev1.PodSpec) {
+func mustBeShut(t *testing.T, who string, pod *kube.PodSpec) {
 	t.Helper()
-	if p := pod.SecurityContext; p == nil || p.RunAsNonRoot == nil || !*p.RunAsNonRoot || p.FSGroup == nil ||
-		p.SeccompProfile == nil || p.SeccompProfile.Type != corev1.SeccompProfileTypeRuntimeDefault {
+	if p := pod.SecurityContext; !p.RunAsNonRoot || p.FSGroup == 0 || p.SeccompProfile.Type != "RuntimeDefault" {
 		t.Errorf("%s: its pod is not shut: %+v", who, p)
 	}
 	if off := pod.EnableServiceLinks; off == nil || *off {
@@ -60,20 +41,19 @@ func mustBeShut(t *testing.T, who string, pod *corev1.PodSpec) {
 		t.Errorf("%s gets a token of the cluster", who)
 	}
 	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
-		if user := pod.SecurityContext.RunAsUser; strings.Contains(c.Image, "warifu") && (user == nil || *user != imageUser) {
+		if user := pod.SecurityContext.RunAsUser; strings.Contains(c.Image, "warifu") && user != imageUser {
 			t.Errorf("%s runs as %v, and the image is for %d", who, user, imageUser)
 		}
 		s := c.SecurityContext
-		if s == nil || s.AllowPrivilegeEscalation == nil || *s.AllowPrivilegeEscalation || s.ReadOnlyRootFilesystem == nil ||
-			!*s.ReadOnlyRootFilesystem || s.Capabilities == nil || !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) ||
-			(s.RunAsNonRoot != nil && !*s.RunAsNonRoot) {
+		if s.AllowPrivilegeEscalation == nil || *s.AllowPrivilegeEscalation || !s.ReadOnlyRootFilesystem ||
+			!slices.Equal(s.Capabilities.Drop, []string{"ALL"}) || (s.RunAsNonRoot != nil && !*s.RunAsNonRoot) {
 			t.Errorf("%s: %s is not shut: %+v", who, c.Name, s)
 		}
 	}
 }
 
 // mustMount demands that what is mounted is a volume, and what a volume shows is there.
-func mustMount(t *testing.T, who string, c *cluster, pod *corev1.PodSpec, claims []corev1.PersistentVolumeClaim) {
+func mustMount(t *testing.T, who string, ns *namespace, pod *kube.PodSpec, claims []kube.VolumeClaim) {
 	t.Helper()
 	volumes := map[string]bool{}
 	for _, claim := range claims {
@@ -83,24 +63,18 @@ func mustMount(t *testing.T, who string, c *cluster, pod *corev1.PodSpec, claims
 		v := &pod.Volumes[i]
 		volumes[v.Name] = true
 		switch {
-		case v.Secret != nil:
-			at := slices.IndexFunc(all[*corev1.Secret](c), func(s *corev1.Secret) bool { return s.Name == v.Secret.SecretName })
-			if at < 0 {
-				t.Errorf("%s: volume %s has the secret %s, which is not there", who, v.Name, v.Secret.SecretName)
-				continue
-			}
+		case v.Secret.SecretName != "":
+			secret := named(t, ns.secrets, v.Secret.SecretName)
 			for _, item := range v.Secret.Items {
-				if _, ok := all[*corev1.Secret](c)[at].Data[item.Key]; !ok {
+				if _, ok := secret.Data[item.Key]; !ok {
 					t.Errorf("%s: secret %s has no %s", who, v.Secret.SecretName, item.Key)
 				}
 			}
-			if v.Secret.DefaultMode == nil || *v.Secret.DefaultMode&0o037 != 0 {
+			if v.Secret.DefaultMode&0o037 != 0 {
 				t.Errorf("%s: volume %s is open to others", who, v.Name)
 			}
-		case v.ConfigMap != nil:
-			if !slices.ContainsFunc(all[*corev1.ConfigMap](c), func(m *corev1.ConfigMap) bool { return m.Name == v.ConfigMap.Name }) {
-				t.Errorf("%s: volume %s has the ConfigMap %s, which is not there", who, v.Name, v.ConfigMap.Name)
-			}
+		case v.ConfigMap.Name != "":
+			named(t, ns.configMaps, v.ConfigMap.Name)
 		}
 	}
 	for _, container := range slices.Concat(pod.InitContainers, pod.Containers) {
@@ -116,8 +90,8 @@ func mustMount(t *testing.T, who string, c *cluster, pod *corev1.PodSpec, claims
 }
 
 // portsOf are the container's ports by name.
-func portsOf(container *corev1.Container) map[string]int32 {
-	ports := map[string]int32{}
+func portsOf(container *kube.Container) map[kube.IntOrString]int {
+	ports := map[kube.IntOrString]int{}
 	for _, p := range container.Ports {
 		ports[p.Name] = p.ContainerPort
 	}
@@ -126,31 +100,30 @@ func portsOf(container *corev1.Container) map[string]int32 {
 
 // mustReach demands that Service, policy and probes lead to ports that there are, and
 // to no other pod.
-func mustReach(t *testing.T, c *cluster, name string, pod *corev1.PodTemplateSpec) {
+func mustReach(t *testing.T, ns *namespace, name string, pod *kube.Pod) {
 	t.Helper()
 	container := &pod.Spec.Containers[0]
 	ports := portsOf(container)
-	known := func(who string, port intstr.IntOrString) {
+	known := func(who string, port kube.IntOrString) {
 		t.Helper()
-		if port.Type != intstr.String || ports[port.StrVal] == 0 {
-			t.Errorf("%s leads to %v, and the ports are %v", who, port.String(), ports)
+		if ports[port] == 0 {
+			t.Errorf("%s leads to %v, and the ports are %v", who, port, ports)
 		}
 	}
-	for path, probe := range map[string]*corev1.Probe{
+	for path, probe := range map[string]*kube.Probe{
 		"/startupz": container.StartupProbe, "/livez": container.LivenessProbe, "/readyz": container.ReadinessProbe,
 	} {
-		if probe == nil || probe.HTTPGet == nil || probe.HTTPGet.Path != path {
+		if probe == nil || probe.HTTPGet.Path != path {
 			t.Errorf("no probe of %s: %+v", path, probe)
 			continue
 		}
 		known(path, probe.HTTPGet.Port)
-		if probe.HTTPGet.Port.StrVal != "api" {
-			t.Errorf("%s is asked on %s", path, probe.HTTPGet.Port.StrVal)
+		if probe.HTTPGet.Port != "api" {
+			t.Errorf("%s is asked on %s", path, probe.HTTPGet.Port)
 		}
 	}
-	jobs := all[*batchv1.Job](c)
-	for _, s := range all[*corev1.Service](c) {
-		if !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+	for _, s := range ns.services {
+		if !s.Spec.Selector.Selects(pod.Metadata) {
 			if s.Name == name {
 				t.Errorf("Service %s does not lead to its pods", name)
 			}
@@ -159,34 +132,34 @@ func mustReach(t *testing.T, c *cluster, name string, pod *corev1.PodTemplateSpe
 		for _, p := range s.Spec.Ports {
 			known("Service "+s.Name, p.TargetPort)
 		}
-		for _, job := range jobs {
-			if labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(job.Spec.Template.Labels)) {
+		for _, job := range ns.jobs {
+			if s.Spec.Selector.Selects(job.Spec.Template.Metadata) {
 				t.Errorf("Service %s leads to the pod of Job %s", s.Name, job.Name)
 			}
 		}
 	}
-	for _, b := range all[*policyv1.PodDisruptionBudget](c) {
+	for _, b := range ns.budgets {
 		if b.Name == name {
 			mustSelect(t, "the budget", b.Spec.Selector, pod)
 		}
 	}
-	mustLetIn(t, c, name, pod, known)
+	mustLetIn(t, ns, name, pod, known)
 }
 
 // mustLetIn demands rules for both ports, and somebody named for the metrics.
-func mustLetIn(t *testing.T, c *cluster, name string, pod *corev1.PodTemplateSpec, known func(string, intstr.IntOrString)) {
+func mustLetIn(t *testing.T, ns *namespace, name string, pod *kube.Pod, known func(string, kube.IntOrString)) {
 	t.Helper()
-	in := map[string]int{}
-	for _, p := range all[*networkingv1.NetworkPolicy](c) {
+	in := map[kube.IntOrString]int{}
+	for _, p := range ns.policies {
 		if p.Name != name {
 			continue
 		}
-		mustSelect(t, "the policy", &p.Spec.PodSelector, pod)
+		mustSelect(t, "the policy", p.Spec.PodSelector, pod)
 		for _, rule := range p.Spec.Ingress {
 			for _, port := range rule.Ports {
-				known("the policy", *port.Port)
-				in[port.Port.StrVal]++
-				if port.Port.StrVal == "metrics" && len(rule.From) == 0 {
+				known("the policy", port.Port)
+				in[port.Port]++
+				if port.Port == "metrics" && len(rule.From) == 0 {
 					t.Error("everybody may read the metrics")
 				}
 			}
@@ -198,32 +171,21 @@ func mustLetIn(t *testing.T, c *cluster, name string, pod *corev1.PodTemplateSpe
 }
 
 // mustHideSecrets demands that no value of a secret stands in anything else.
-func mustHideSecrets(t *testing.T, c *cluster) {
+func mustHideSecrets(t *testing.T, ns *namespace) {
 	t.Helper()
 	public := map[string]bool{"ca.crt": true, "tls.crt": true, "node.crt": true, "client.root.crt": true}
-	shown := map[string]string{}
-	c.mu.Lock()
-	for path, o := range c.objects {
-		if _, secret := o.(*corev1.Secret); !secret {
-			text, err := json.Marshal(o)
-			if err != nil {
-				t.Error(err)
-			}
-			shown[path] = string(text)
-		}
-	}
-	c.mu.Unlock()
+	written := slices.DeleteFunc(ns.events(), func(e event) bool { return e.resource == "secrets" })
 	seen := 0
-	for _, s := range all[*corev1.Secret](c) {
+	for _, s := range ns.secrets {
 		for key, value := range s.Data {
 			if public[key] {
 				continue
 			}
 			seen++
 			for _, line := range telling(t, value) {
-				for path, text := range shown {
-					if strings.Contains(text, line) {
-						t.Errorf("%s of secret %s stands in %s", key, s.Name, path)
+				for _, e := range written {
+					if strings.Contains(string(e.object), line) {
+						t.Errorf("%s of secret %s stands in %s", key, s.Name, e)
 					}
 				}
 			}

@@ -1,46 +1,48 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
-	"errors"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/yaml"
+	"go.yaml.in/yaml/v3"
+
+	kube "github.com/warifu/warifu/internal/controlplane"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // mounted is what a container would see: its volumes, below a folder of the test's.
 type mounted struct {
 	root   string
 	config map[string]string // what the program makes of the settings
-	pod    *corev1.PodSpec
+	pod    *kube.PodSpec
 	env    []string
 	apiKey string // set by mustMakeFirstKey
 }
 
 // mount writes the volumes of the first container as the kubelet would.
-func mount(t *testing.T, c *cluster, pod *corev1.PodSpec) *mounted {
+func mount(t *testing.T, ns *namespace, pod *kube.PodSpec) *mounted {
 	t.Helper()
-	m := &mounted{root: t.TempDir(), pod: pod, env: environment(c, &pod.Containers[0])}
+	m := &mounted{root: t.TempDir(), pod: pod, env: environment(t, ns, &pod.Containers[0])}
 	if err := os.MkdirAll(m.path("/data"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for _, at := range pod.Containers[0].VolumeMounts {
 		for i := range pod.Volumes {
 			if pod.Volumes[i].Name == at.Name {
-				m.write(t, c, &pod.Volumes[i].VolumeSource, at.MountPath)
+				m.write(t, ns, &pod.Volumes[i], at.MountPath)
 			}
 		}
 	}
@@ -49,31 +51,22 @@ func mount(t *testing.T, c *cluster, pod *corev1.PodSpec) *mounted {
 
 func (m *mounted) path(of string) string { return filepath.Join(m.root, filepath.FromSlash(of)) }
 
-func (m *mounted) write(t *testing.T, c *cluster, v *corev1.VolumeSource, at string) {
+func (m *mounted) write(t *testing.T, ns *namespace, v *kube.Volume, at string) {
 	t.Helper()
 	files := map[string]string{}
-	if v.ConfigMap != nil {
-		for _, shown := range all[*corev1.ConfigMap](c) {
-			if shown.Name == v.ConfigMap.Name {
-				for name, text := range shown.Data {
-					files[name] = strings.NewReplacer("/run/warifu/", m.path("/run/warifu")+"/", "/data/", m.path("/data")+"/").Replace(text)
-				}
-			}
+	if v.ConfigMap.Name != "" {
+		for name, text := range named(t, ns.configMaps, v.ConfigMap.Name).Data {
+			files[name] = strings.NewReplacer("/run/warifu/", m.path("/run/warifu")+"/", "/data/", m.path("/data")+"/").Replace(text)
 		}
 	}
-	if v.Secret != nil {
-		for _, s := range all[*corev1.Secret](c) {
-			if s.Name != v.Secret.SecretName {
-				continue
+	if v.Secret.SecretName != "" {
+		for name, text := range named(t, ns.secrets, v.Secret.SecretName).Data {
+			if len(v.Secret.Items) == 0 {
+				files[name] = string(text)
 			}
-			for name, text := range s.Data {
-				if len(v.Secret.Items) == 0 {
-					files[name] = string(text)
-				}
-				for _, item := range v.Secret.Items {
-					if item.Key == name {
-						files[item.Path] = string(text)
-					}
+			for _, item := range v.Secret.Items {
+				if item.Key == name {
+					files[item.Path] = string(text)
 				}
 			}
 		}
@@ -101,7 +94,7 @@ func (m *mounted) words(args []string) []string {
 
 func (w *workspace) warifuRun(t *testing.T, env []string, args ...string) ([]byte, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, w.warifu, args...)
 	cmd.Env = append([]string{"HOME=" + t.TempDir()}, env...)
@@ -124,26 +117,16 @@ func (m *mounted) mustTake(t *testing.T, w *workspace) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	ports := portsOf(container)
-	for setting, name := range map[string]string{"listen": "api", "metrics_listen": "metrics"} {
+	for setting, name := range map[string]kube.IntOrString{"listen": "api", "metrics_listen": "metrics"} {
 		host, port, err := net.SplitHostPort(m.config[setting])
-		if err != nil || host != "0.0.0.0" || ports[name] == 0 || port != itoa(ports[name]) {
+		if err != nil || host != "0.0.0.0" || ports[name] == 0 || port != strconv.Itoa(ports[name]) {
 			t.Errorf("%s is %q, and the port %s is %d", setting, m.config[setting], name, ports[name])
 		}
 	}
-	if plain := m.config["tls_cert_file"] == ""; plain != (container.ReadinessProbe.HTTPGet.Scheme == corev1.URISchemeHTTP) {
+	if plain := m.config["tls_cert_file"] == ""; plain != (container.ReadinessProbe.HTTPGet.Scheme == "HTTP") {
 		t.Errorf("TLS of the server and of its probes differ: %q", m.config["tls_cert_file"])
 	}
 	m.mustHaveTime(t)
-}
-
-func itoa(n int32) string { return strings.TrimSpace(string(mustJSON(n))) }
-
-func mustJSON(v any) []byte {
-	text, err := json.Marshal(v)
-	if err != nil {
-		panic(err) // numbers and strings
-	}
-	return text
 }
 
 // longPollGrace is what long polls get after the shutdown's time (cmd/warifu).
@@ -158,7 +141,7 @@ func (m *mounted) mustHaveTime(t *testing.T) {
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
-	if given := m.pod.TerminationGracePeriodSeconds; given == nil || time.Duration(*given)*time.Second <= drain+shutdown+longPollGrace {
+	if given := m.pod.TerminationGracePeriodSeconds; time.Duration(given)*time.Second <= drain+shutdown+longPollGrace {
 		t.Errorf("a server takes up to %v to end, and is killed after %v s", drain+shutdown+longPollGrace, given)
 	}
 	ready := m.pod.Containers[0].ReadinessProbe
@@ -169,9 +152,8 @@ func (m *mounted) mustHaveTime(t *testing.T) {
 
 // mustServe starts the program with what the container would have, and asks what the
 // kubelet would ask. Ports alone are others: nobody knows which are free here.
-func (m *mounted) mustServe(t *testing.T, w *workspace, name string) {
+func (m *mounted) mustServe(t *testing.T, w *workspace, host string) {
 	t.Helper()
-	container := &m.pod.Containers[0]
 	file := m.path("/etc/warifu/warifu.yaml")
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -184,42 +166,28 @@ func (m *mounted) mustServe(t *testing.T, w *workspace, name string) {
 	if err := os.WriteFile(file, []byte(free), 0o440); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, w.warifu, m.words(container.Args)...)
+	cmd := subprocess.Command(w.warifu, m.words(m.pod.Containers[0].Args)...)
 	cmd.Env = append([]string{"HOME=" + m.root}, m.env...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	log := &readyLog{address: make(chan string, 1)}
-	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	select {
-	case address := <-log.address:
-		m.mustAnswer(t, address, name)
-		cancel()
-		if err := <-ended; !errors.Is(err, context.Canceled) { // else it ended as it should
-			t.Errorf("the server ended: %v\n%s", err, log.text.String())
-		}
-	case err := <-ended:
-		t.Fatalf("the server ended: %v\n%s", err, log.text.String())
+	p := subprocess.MustStart(t, cmd)
+	m.mustAnswer(t, p.MustAwaitOutput(t, `"msg":"ready".*?"listen":"([^"]+)"`), host)
+	p.MustSignal(t, syscall.SIGTERM)
+	if code := p.MustAwaitExit(t); code != 0 {
+		t.Errorf("the server exited with code %d", code)
 	}
 }
 
 // mustAnswer asks what the probes ask, and knows the server by the generated authority.
-func (m *mounted) mustAnswer(t *testing.T, address, name string) {
+func (m *mounted) mustAnswer(t *testing.T, address, host string) {
 	t.Helper()
 	pool := x509.NewCertPool()
 	ca, err := os.ReadFile(m.path("/run/warifu/tls/ca.crt"))
 	if err != nil || !pool.AppendCertsFromPEM(ca) {
 		t.Fatalf("the authority: %v", err)
 	}
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: name + ".warifu.svc"}}}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: host}}}
 	container := &m.pod.Containers[0]
-	for _, probe := range []*corev1.Probe{container.StartupProbe, container.LivenessProbe, container.ReadinessProbe} {
-		path := strings.ToLower(string(probe.HTTPGet.Scheme)) + "://" + address + probe.HTTPGet.Path
+	for _, probe := range []*kube.Probe{container.StartupProbe, container.LivenessProbe, container.ReadinessProbe} {
+		path := strings.ToLower(probe.HTTPGet.Scheme) + "://" + address + probe.HTTPGet.Path
 		response, err := client.Get(path)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
@@ -242,24 +210,4 @@ func (m *mounted) mustAnswer(t *testing.T, address, name string) {
 	if err := response.Body.Close(); err != nil || response.StatusCode != http.StatusOK {
 		t.Errorf("a call with the first key: %s %v", response.Status, err)
 	}
-}
-
-// readyLog keeps a log, and says the address of its line "ready".
-type readyLog struct {
-	text    bytes.Buffer
-	address chan string
-}
-
-func (l *readyLog) Write(b []byte) (int, error) {
-	l.text.Write(b)
-	for line := range bytes.Lines(l.text.Bytes()) {
-		var said struct{ Msg, Listen string }
-		if json.Unmarshal(line, &said) == nil && said.Msg == "ready" {
-			select {
-			case l.address <- said.Listen:
-			default: // it was said already
-			}
-		}
-	}
-	return len(b), nil
 }

@@ -31,7 +31,7 @@ func folders(t *testing.T) (found []string) {
 // the tests beside it, of which there are some.
 func TestFoldersAreValid(t *testing.T) {
 	t.Parallel()
-	w := newWorkspace(t)
+	w := newWorkspace(t, findTools(t), currentSource)
 	w.run(t, ".", nil, "fmt", "-check", "-recursive", "-diff")
 	for _, folder := range folders(t) {
 		t.Run(folder, func(t *testing.T) {
@@ -69,23 +69,15 @@ func TestVariablesAreDescribed(t *testing.T) {
 	}
 }
 
-// TestTablesAreFresh: the READMEs have the variables and outputs that there are.
-func TestTablesAreFresh(t *testing.T) {
+func TestGeneratedFilesAreCurrent(t *testing.T) {
 	t.Parallel()
-	readmes, err := filepath.Glob("../modules/*/README.md")
-	if err != nil || len(readmes) < 3 {
-		t.Fatalf("the modules' READMEs are %q: %v", readmes, err)
+	files, err := generate("../modules")
+	if err != nil || len(files) < 4 {
+		t.Fatalf("generated %d files: %v", len(files), err)
 	}
-	for _, name := range readmes {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		fresh, err := withTables(string(text), filepath.Dir(name))
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
-		} else if fresh != string(text) {
-			t.Errorf("%s is not current: run `make terraform-docs`", name)
+	for name, want := range files {
+		if got, err := os.ReadFile(name); err != nil || string(got) != want {
+			t.Errorf("%s is not current (%v): run `make terraform-docs`", name, err)
 		}
 	}
 }

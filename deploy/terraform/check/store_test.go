@@ -89,14 +89,15 @@ func (m *mounted) setStoreHost(t *testing.T, host string) {
 }
 
 // checkRotation applies a new store URL, which must reach the servers without replacing them.
-func checkRotation(t *testing.T, w *workspace, c *cluster, vars []string, rotated string) {
+func checkRotation(t *testing.T, e *example, rotated string) {
 	t.Helper()
-	before := len(c.events)
-	w.apply(t, "postgres", c, append(vars, "store_url="+rotated)...)
-	if len(c.events) != before+1 || c.at("change", "secrets", "warifu-store") != before {
-		t.Errorf("a rotation must change only the Secret, got %v", c.events[before:])
+	w, ns := e.w, e.ns
+	before := len(ns.events())
+	e.apply(t, "store_url="+rotated)
+	if len(ns.events()) != before+1 || ns.at("change", "secrets", "warifu-store") != before {
+		t.Errorf("a rotation must change only the Secret, got %v", ns.events()[before:])
 	}
-	m := mount(t, c, &server(t, c, "warifu").Spec)
+	m := mount(t, ns, &server(t, ns, "warifu").Spec)
 	m.mustTake(t, w)
 	if got, err := os.ReadFile(m.config["store_file"]); err != nil || string(got) != rotated {
 		t.Errorf("store_file holds %q, want %q: %v", got, rotated, err)

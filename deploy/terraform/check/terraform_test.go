@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io/fs"
@@ -10,11 +9,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
-// commandTimeout bounds each run of Terraform and of the program.
-const commandTimeout = 4 * time.Minute
+// currentSource is the deploy directory of the working tree.
+const currentSource = "../.."
 
 // tools are what the tests run, and come from `make terraform-check`.
 type tools struct {
@@ -26,9 +26,10 @@ type tools struct {
 // findTools demands all of them: a check that skips itself shows nothing.
 func findTools(t *testing.T) tools {
 	t.Helper()
-	found := tools{os.Getenv("WARIFU_TERRAFORM"), os.Getenv("WARIFU_TERRAFORM_PROVIDERS"), os.Getenv("WARIFU_PROGRAM")}
+	found := tools{os.Getenv("WARIFU_TERRAFORM"), os.Getenv("WARIFU_TERRAFORM_PROVIDERS"), os.Getenv("WARIFU_BINARY")}
 	for name, value := range map[string]string{
-		"WARIFU_TERRAFORM": found.terraform, "WARIFU_TERRAFORM_PROVIDERS": found.providers, "WARIFU_PROGRAM": found.warifu,
+		"WARIFU_TERRAFORM": found.terraform, "WARIFU_TERRAFORM_PROVIDERS": found.providers, "WARIFU_BINARY": found.warifu,
+		"WARIFU_KUBERNETES_BIN": os.Getenv("WARIFU_KUBERNETES_BIN"),
 	} {
 		if value == "" {
 			t.Fatalf("%s is missing: run `make terraform-check`", name)
@@ -40,17 +41,17 @@ func findTools(t *testing.T) tools {
 // workspace is a copy of the modules and examples, so that nothing is left in the tree.
 type workspace struct {
 	tools
-	dir string // the copy of deploy/terraform
-	rc  string
+	source string // the deploy directory that was copied
+	dir    string // the copy of deploy/terraform
+	rc     string
 }
 
-func newWorkspace(t *testing.T) *workspace {
+func newWorkspace(t *testing.T, found tools, source string) *workspace {
 	t.Helper()
-	found := findTools(t)
 	root := t.TempDir()
-	w := &workspace{tools: found, dir: filepath.Join(root, "deploy", "terraform"), rc: filepath.Join(root, "rc")}
+	w := &workspace{tools: found, source: source, dir: filepath.Join(root, "deploy", "terraform"), rc: filepath.Join(root, "rc")}
 	for _, part := range []string{"terraform/modules", "terraform/examples", "observability/grafana", "observability/prometheus"} {
-		copyTree(t, filepath.Join("..", "..", part), filepath.Join(root, "deploy", part))
+		copyTree(t, filepath.Join(source, part), filepath.Join(root, "deploy", part))
 	}
 	var overrides strings.Builder
 	for _, host := range []string{"registry.terraform.io", "registry.opentofu.org"} {
@@ -93,58 +94,69 @@ func copyTree(t *testing.T, from, to string) {
 	}
 }
 
-// run runs Terraform in a folder and fails the test where it fails. The cluster may be nil.
-func (w *workspace) run(t *testing.T, folder string, c *cluster, args ...string) string {
+// run runs a Terraform command that must succeed. With a nil namespace, no cluster is configured.
+func (w *workspace) run(t *testing.T, folder string, ns *namespace, args ...string) string {
 	t.Helper()
-	out, err := w.try(t, folder, c, args...)
-	if err != nil {
-		t.Fatalf("terraform %s in %s: %v\n%s", strings.Join(args, " "), folder, err, out)
-	}
-	return out
-}
-
-func (w *workspace) try(t *testing.T, folder string, c *cluster, args ...string) (string, error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, w.terraform, args...)
 	cmd.Dir = filepath.Join(w.dir, folder)
-	// Nothing of whoever runs this: no cluster of theirs, no settings.
+	// The environment is not inherited, so Terraform cannot find the developer's cluster or settings.
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + filepath.Dir(w.rc), "TMPDIR=" + os.Getenv("TMPDIR"), "TF_CLI_CONFIG_FILE=" + w.rc,
 		"TF_IN_AUTOMATION=1", "CHECKPOINT_DISABLE=1", "NO_COLOR=1", "TF_INPUT=0",
+		// Each command starts the providers several times. These make a start cheaper.
+		"GOGC=400", "TF_DISABLE_PLUGIN_TLS=1",
 	}
-	if c != nil {
-		cmd.Env = append(cmd.Env, "KUBE_HOST="+c.URL)
+	if ns != nil {
+		cmd.Env = append(cmd.Env, "KUBE_HOST="+ns.url)
 	}
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
-	err := cmd.Run()
-	return out.String(), err
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("terraform %s in %s: %v\n%s", strings.Join(args, " "), folder, err, out)
+	}
+	return string(out)
 }
 
-// apply makes an example on a cluster.
-func (w *workspace) apply(t *testing.T, example string, c *cluster, vars ...string) {
+// example is an installation of one example.
+type example struct {
+	w      *workspace
+	ns     *namespace // nil if the example's variables select its clusters
+	folder string
+	vars   []string // NAME=value; the last one of a name counts
+}
+
+func (w *workspace) example(t *testing.T, name string, ns *namespace, vars ...string) *example {
 	t.Helper()
-	folder := filepath.Join("examples", example)
-	w.run(t, folder, nil, "get")
-	args := []string{"apply", "-auto-approve", "-input=false", "-no-color"}
-	for _, v := range vars {
+	e := &example{w, ns, filepath.Join("examples", name), vars}
+	if ns != nil {
+		e.vars = append(e.vars, "namespace="+ns.name)
+	}
+	w.run(t, e.folder, nil, "get")
+	return e
+}
+
+func (e *example) run(t *testing.T, args ...string) string {
+	t.Helper()
+	for _, v := range e.vars {
 		args = append(args, "-var", v)
 	}
-	out, err := w.try(t, folder, c, args...)
-	if c != nil { // else the example knows where its clusters are
-		c.mu.Lock()
-		for _, f := range c.faults {
-			t.Errorf("the cluster: %s", f)
-		}
-		c.mu.Unlock()
+	return e.w.run(t, e.folder, e.ns, append(args, "-no-color")...)
+}
+
+// apply sets variables, applies, and checks that a second apply would change nothing.
+func (e *example) apply(t *testing.T, vars ...string) {
+	t.Helper()
+	e.vars = append(e.vars, vars...)
+	e.run(t, "apply", "-auto-approve")
+	e.run(t, "plan", "-detailed-exitcode")
+	if e.ns != nil {
+		e.ns.load(t)
 	}
-	if err != nil {
-		t.Fatalf("terraform apply in %s: %v\n%s", folder, err, out)
-	}
-	args[0], args[1] = "plan", "-detailed-exitcode"
-	if out, err := w.try(t, folder, c, args...); err != nil {
-		t.Errorf("an apply that changes nothing would change %s: %v\n%s", folder, err, out)
-	}
+}
+
+// destroy skips the refresh, which the last apply has done.
+func (e *example) destroy(t *testing.T) {
+	t.Helper()
+	e.run(t, "destroy", "-auto-approve", "-refresh=false")
 }

@@ -31,6 +31,7 @@ resource "kubernetes_deployment_v1" "servers" {
         max_unavailable = "0"
       }
     }
+    # `make terraform-docs` copies this block into server_embedded.tf, so it covers both kinds of store.
     template {
       metadata {
         labels      = merge(local.labels, local.servers)
@@ -71,7 +72,7 @@ resource "kubernetes_deployment_v1" "servers" {
         }
         # Another zone where there is one, another node where it can be.
         dynamic "topology_spread_constraint" {
-          for_each = toset([var.topology_key, "kubernetes.io/hostname"])
+          for_each = toset(local.sql ? [var.topology_key, "kubernetes.io/hostname"] : [])
           content {
             max_skew           = 1
             topology_key       = topology_spread_constraint.value
@@ -234,7 +235,14 @@ resource "kubernetes_deployment_v1" "servers" {
             read_only  = true
           }
           dynamic "volume_mount" {
-            for_each = setunion(keys(local.secrets), ["store"]) # a sidecar may provide store
+            for_each = local.sql ? [] : ["data"]
+            content {
+              name       = volume_mount.value
+              mount_path = "/data"
+            }
+          }
+          dynamic "volume_mount" {
+            for_each = setunion(keys(local.secrets), local.sql ? ["store"] : []) # a sidecar may provide store
             content {
               name       = volume_mount.key
               mount_path = "/run/warifu/${volume_mount.key}"
