@@ -236,8 +236,7 @@ func TestDecidePrecedence(t *testing.T) {
 	runClaims(t, rows)
 }
 
-// TestDecideDigests: what the consumer's policy makes of a comparison.
-func TestDecideDigests(t *testing.T) {
+func TestDigestComparisonFollowsThePolicy(t *testing.T) {
 	t.Parallel()
 	const at = t0 + 5
 	done := with(live(), completed)
@@ -298,9 +297,8 @@ func TestDecideRecord(t *testing.T) {
 	})
 }
 
-// TestDecideResend (I5): what one claim has just written, the same claim reads
-// as the same grant, for as long as the lease lives.
-func TestDecideResend(t *testing.T) {
+// Invariant I5.
+func TestResendReturnsTheSameGrantWhileItsLeaseIsLive(t *testing.T) {
 	t.Parallel()
 	takeOver := NewSwap(TakeOver, new(live()), new(ask(other)))
 	takenOver, _ := takeOver.Apply(new(live()), leaseEnd, 0)

@@ -1,3 +1,5 @@
+//go:build !race
+
 package claim
 
 // What happens to a key besides claims and owner calls: time, sweeps, the lease

@@ -1,3 +1,5 @@
+//go:build !race
+
 package claim
 
 import "slices"
@@ -13,8 +15,13 @@ type printer struct {
 
 const graceTime = Time(shortGrace / tick)
 
-func (x *explorer) fingerprint(w *world) string {
-	f := printer{now: w.now, fences: make([]Fence, 0, 16), out: make([]byte, 0, 96)}
+// fingerprint is a length and that many bytes. Without pointers, a set of them costs the garbage
+// collector nothing.
+type fingerprint [64]byte
+
+func (x *explorer) fingerprint(w *world) (mark fingerprint) {
+	f := &x.printer
+	f.now, f.fences, f.out = w.now, f.fences[:0], f.out[:0]
 	f.rank(w)
 	f.record(w.rec)
 	f.past(&w.past)
@@ -36,7 +43,9 @@ func (x *explorer) fingerprint(w *world) string {
 	f.swap(w.monitor, w.rec)
 	f.swap(w.retain, w.rec)
 	f.add(flag(w.rec.Policy.Retention == x.follow.Retention))
-	return string(f.out)
+	mark[0] = byte(len(f.out))
+	copy(mark[1:1+len(f.out)], f.out) // panics if it does not fit
+	return mark
 }
 
 func (f *printer) add(b ...byte) { f.out = append(f.out, b...) }

@@ -1,3 +1,5 @@
+//go:build !race
+
 package claim
 
 import (
@@ -13,7 +15,8 @@ import (
 // checks the invariants of the contract after every step (explorer_checks_test.go).
 // What can happen is in explorer_world_test.go. Two worlds that differ only by
 // a shift in time are the same world, so that the search ends by itself where
-// the world is small enough, and is cut at a depth where it is not.
+// the world is small enough, and is cut at a depth where it is not. The rules are pure
+// functions, so the explorer does not run under the race detector.
 
 // rules are the functions under exploration. Planted bugs replace one of them.
 type rules struct {
@@ -93,15 +96,14 @@ func scenarios() (all []scenario) {
 		if s.policy.AttemptsMax > 0 {
 			heart.without = append(heart.without, monitorLooks, monitorLands)
 		}
-		if all = append(all, whole, alone); !detecting && (!s.sliding || os.Getenv("WARIFU_SOAK") != "") {
+		if all = append(all, whole, alone); !s.sliding || os.Getenv("WARIFU_SOAK") != "" {
 			all = append(all, heart)
 		}
 	}
 	return append(all, retaining(regrant, held)...)
 }
 
-// TestExplore: no history breaks an invariant.
-func TestExplore(t *testing.T) {
+func TestNoHistoryBreaksAnInvariant(t *testing.T) {
 	t.Parallel()
 	for _, s := range scenarios() {
 		t.Run(s.name, func(t *testing.T) {
@@ -145,34 +147,36 @@ type visit struct {
 func explore(s *scenario) findings {
 	x := &explorer{scenario: s}
 	w, events := x.begin(), s.events()
-	known := map[string]struct{}{x.fingerprint(&w): {}}
+	known := map[fingerprint]struct{}{x.fingerprint(&w): {}}
 	visits := []visit{{from: -1}}
-	frontier, ids := []world{w}, []int32{0}
+	frontier, next := []world{w}, []world(nil)
 	f := findings{}
 	for ; len(frontier) > 0 && f.depth < s.depth; f.depth++ {
-		var nextFrontier []world
-		var nextIDs []int32
+		first := int32(len(visits) - len(frontier))
 		for i := range frontier {
 			for _, e := range events {
-				reached, possible := x.step(frontier[i], e)
-				if !possible {
+				w = frontier[i]
+				if !x.step(&w, e) {
 					continue
 				}
 				f.steps++
 				if x.broken != "" {
-					f.states, f.broken, f.trace = len(known), x.broken, trace(visits, ids[i], e)
+					f.states, f.broken, f.trace = len(known), x.broken, trace(visits, first+int32(i), e)
 					return f
 				}
-				mark := x.fingerprint(&reached)
-				if _, seen := known[mark]; seen {
+				// The last step is checked but not continued, so one new world suffices to show
+				// that the search was cut.
+				if f.depth == s.depth-1 && len(next) > 0 || w == frontier[i] {
 					continue
 				}
-				known[mark] = struct{}{}
-				visits = append(visits, visit{ids[i], e})
-				nextFrontier, nextIDs = append(nextFrontier, reached), append(nextIDs, int32(len(visits)-1))
+				mark := x.fingerprint(&w)
+				if _, seen := known[mark]; !seen {
+					known[mark] = struct{}{}
+					visits, next = append(visits, visit{first + int32(i), e}), append(next, w)
+				}
 			}
 		}
-		frontier, ids = nextFrontier, nextIDs
+		frontier, next = next, frontier[:0]
 	}
 	f.states, f.closed = len(known), len(frontier) == 0
 	return f

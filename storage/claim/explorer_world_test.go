@@ -1,3 +1,5 @@
+//go:build !race
+
 package claim
 
 import (
@@ -120,6 +122,10 @@ type explorer struct {
 	oneShots map[AttemptID]*Request
 	cutoff   Time   // the instant from which an absent key is too old
 	broken   string // the first invariant that the last step broke
+
+	// Reused by every step, which would otherwise allocate them.
+	transition Transition
+	printer    printer
 }
 
 var (
@@ -156,38 +162,38 @@ func (x *explorer) begin() world {
 	return w
 }
 
-// step returns the world after e, or false where e cannot happen or would
+// step applies e to w. It returns false where e cannot happen or would
 // change nothing that another event does not.
-func (x *explorer) step(w world, e event) (world, bool) {
+func (x *explorer) step(w *world, e event) bool {
 	x.broken = ""
 	c := &w.clients[e.who]
 	possible := true
 	switch e.act {
 	case claims:
-		possible = c.trip == nil && x.firstTrip(&w, c, x.requests[c.attempt], e.lost)
+		possible = c.trip == nil && x.firstTrip(w, c, x.requests[c.attempt], e.lost)
 	case claimsWithOutcome:
-		possible = c.trip == nil && e.who == 0 && x.firstTrip(&w, c, x.oneShots[c.attempt], e.lost)
+		possible = c.trip == nil && e.who == 0 && x.firstTrip(w, c, x.oneShots[c.attempt], e.lost)
 	case lands:
-		possible = c.trip != nil && x.secondTrip(&w, c, e.lost)
+		possible = c.trip != nil && x.secondTrip(w, c, e.lost)
 	case completes, extends, releases:
-		possible = c.fence != 0 && x.owner(&w, e, owner{c.attempt, c.fence})
+		possible = c.fence != 0 && x.owner(w, e, owner{c.attempt, c.fence})
 	case completesLate, extendsLate, releasesLate:
-		possible = c.late.fence != 0 && x.owner(&w, e, c.late)
+		possible = c.late.fence != 0 && x.owner(w, e, c.late)
 	case crashes:
 		possible = c.attempt == attemptA
 		c.late, c.fence, c.attempt = owner{c.attempt, c.fence}, 0, attemptA2
 	case timePasses, timeAlmostPasses:
-		possible = x.pass(&w, e.act == timeAlmostPasses)
+		possible = x.pass(w, e.act == timeAlmostPasses)
 	case sweeps:
-		possible = x.sweep(&w)
+		possible = x.sweep(w)
 	case monitorLooks, monitorLands:
-		possible = x.watch(&w, e.act == monitorLands)
+		possible = x.watch(w, e.act == monitorLands)
 	case adminResolvesComplete, adminResolvesRetry, adminForgets, adminSends, adminLands:
-		possible = x.administer(&w, e.act)
+		possible = x.administer(w, e.act)
 	case retainLooks, retainLands:
-		possible = x.apply(&w, e.act == retainLands)
+		possible = x.apply(w, e.act == retainLands)
 	}
-	return w, possible
+	return possible
 }
 
 // firstTrip is InsertOrGet and the decision on what it returns.
@@ -243,7 +249,8 @@ func (x *explorer) answer(w *world, c *client, r *Request, lost bool) bool {
 
 // owner is Transition, as one trip.
 func (x *explorer) owner(w *world, e event, o owner) bool {
-	t := Transition{Key: key, Attempt: o.attempt, Fence: o.fence}
+	t := &x.transition
+	*t = Transition{Key: key, Attempt: o.attempt, Fence: o.fence}
 	switch e.act {
 	case completes, completesLate:
 		t.Kind, t.Completion = Complete, outcomes[o.attempt]
@@ -252,8 +259,8 @@ func (x *explorer) owner(w *world, e event, o owner) bool {
 	default:
 		t.Kind = Release
 	}
-	after, applied, reply := x.rules.transition(&t, w.rec, w.now)
-	x.checkReply(w, &t, applied, reply)
+	after, applied, reply := x.rules.transition(t, w.rec, w.now)
+	x.checkReply(w, t, applied, reply)
 	if applied {
 		x.write(w, after, cause{by: o.attempt, owner: t.Kind})
 	}

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// TestSwapFence: every grant's fence is max(previous + 1, store time, floor);
-// nothing else moves it.
-func TestSwapFence(t *testing.T) {
+// A grant's fencing token is max(previous + 1, store time, floor). Nothing else moves it.
+func TestEveryGrantRaisesTheFencingToken(t *testing.T) {
 	t.Parallel()
 	const at, far = leaseEnd, Fence(leaseEnd) + 1000
 	for _, row := range []struct {

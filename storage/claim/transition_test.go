@@ -152,9 +152,8 @@ func TestTransitionBoundaries(t *testing.T) {
 	})
 }
 
-// TestTransitionNotTheOwner (I4): another attempt, or another fence of the same
-// attempt, is told STALE with the state, and changes nothing anywhere.
-func TestTransitionNotTheOwner(t *testing.T) {
+// Invariant I4. A non-owner is another attempt, or the same attempt with another fencing token.
+func TestNonOwnerGetsStaleAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	records := map[string]Record{
 		"Absent": {}, "Forgotten": with(live(), forgotten), "Live": live(), "LapsedHold": with(live(), hold),

@@ -28,8 +28,8 @@ type complaint struct {
 // complaints are all of the list: 17, 36 and 39 are the server's alone, and here for
 // where they are tested.
 var complaints = []complaint{
-	{1, "who was refused cannot release the owner's lock", onlyTheOwnerReleases, []string{"storage/claim.TestExplore"}},
-	{2, "a takeover never overwrites a completed result", takeoverKeepsResults, []string{"storage/claim.TestExplore"}},
+	{1, "who was refused cannot release the owner's lock", onlyTheOwnerReleases, []string{"storage/claim.TestNoHistoryBreaksAnInvariant"}},
+	{2, "a takeover never overwrites a completed result", takeoverKeepsResults, []string{"storage/claim.TestNoHistoryBreaksAnInvariant"}},
 	{3, "a missing lease is no stealable one", noLeaseIsTheDefault, nil},
 	{4, "durations are explicit: none is read as unset, and nothing is stuck", leaseEndsWhenItEnds, []string{"sdk/go/warifutest.TestLeasesFollowTheServersClock"}},
 	{5, "what a lost lease means is the consumer's policy", leaseLossIsPolicy, []string{"sdk/go/warifutest.TestLeasesFollowTheServersClock"}},
@@ -45,7 +45,7 @@ var complaints = []complaint{
 	{15, "nothing is a duplicate that was not durably done", notDoneIsNoDuplicate, []string{"sdk/go/inbox.TestCutTable"}},
 	{16, "a failed handler's message runs again", failedRunsAgain, []string{"sdk/go.TestHandlersErrors", "sdk/go/inbox.TestCommitAfterAnError"}},
 	{17, "persistence is proved", nil, []string{"storage/pebble.TestCrashClones", "storage/pebble.TestFailedSyncIsFatal", "cmd/warifu/reliability.TestKilledServer"}},
-	{18, "a store that forgets is found out, and each event can be looked at", everyEventCanBeLookedAt, []string{"storage/pebble.TestFilterAudit", "storage/pebble.TestDamage"}},
+	{18, "a store that forgets is found out, and each event can be looked at", everyEventCanBeLookedAt, []string{"storage/pebble.TestFilterAudit", "storage/pebble.TestCorruptFilesNeverLoseClaimsSilently"}},
 	{19, "retryable and terminal failures are apart", retryableAndTerminal, []string{"sdk/go.TestHandlersErrors"}},
 	{20, "another content is a typed conflict", conflictIsTyped, []string{"sdk/go/idemhttp.TestAnotherContent"}},
 	{21, "parts of a key do not run into each other", nil, []string{"sdk/go/digest.TestKeyVectors", "sdk/go/idemhttp.TestCompositeKeysKeepTheirParts"}},
