@@ -59,12 +59,7 @@ func TestCrashesOfABackup(t *testing.T) {
 	t.Parallel()
 	clock, disk, l := storagetest.NewClock(epoch), crashdisk.New(), newLedger()
 	s := mustOpen(t, Config{FS: disk, Clock: clock.Now})
-	turns := make(chan struct{}, 10)
-	for range cap(turns) {
-		turns <- struct{}{}
-	}
-	close(turns)
-	must(t, work(s, []*ledger{l}, testRng(), "w", turns))
+	must(t, work(s, []*ledger{l}, testRng(), "w", turnsOf(10)))
 	must(t, s.Close())
 	whole, none := 0, 0
 	for _, left := range crashes(t, disk, func(fs vfs.FS) {

@@ -20,13 +20,8 @@ import (
 func TestDamagedBeforeTheBackup(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
-	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-	turns := make(chan struct{}, 20)
-	for range cap(turns) {
-		turns <- struct{}{}
-	}
-	close(turns)
-	must(t, work(s, []*ledger{newLedger()}, testRng(), "w", turns))
+	s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: smallBlocks})
+	must(t, work(s, []*ledger{newLedger()}, testRng(), "w", turnsOf(20)))
 	_, err := s.Backup(t.Context(), "sound", 0)
 	must(t, err)
 	m, records, err := VerifyBackup(t.Context(), fs, "sound")

@@ -271,4 +271,24 @@ func TestCrashOfACrash(t *testing.T) {
 	}
 }
 
+func TestStoreOpensAfterACrashDuringItsCreation(t *testing.T) {
+	t.Parallel()
+	clock := storagetest.NewClock(epoch)
+	for _, left := range crashes(t, crashdisk.New(), func(fs vfs.FS) {
+		must(t, mustOpen(t, Config{FS: fs, Clock: clock.Now}).Close())
+	}) {
+		checkClone(t, left, clock, nil)
+	}
+}
+
+// turnsOf returns n turns for work.
+func turnsOf(n int) <-chan struct{} {
+	turns := make(chan struct{}, n)
+	for range n {
+		turns <- struct{}{}
+	}
+	close(turns)
+	return turns
+}
+
 func testRng() *rand.Rand { return rand.New(rand.NewPCG(1, 1)) }

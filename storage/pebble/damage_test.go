@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,6 +19,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// smallBlocks is for tests that corrupt tables. Pebble tries every bit flip of a block whose
+// checksum fails, which takes time in the square of the block's size.
+var smallBlocks = hooks{tableBlock: 1 << 10}
+
 // damageFlips is how many random bytes of each file are flipped, one at a time.
 func damageFlips() int {
 	if soak() {
@@ -26,11 +31,10 @@ func damageFlips() int {
 	return 3
 }
 
-// TestDamage flips bytes of, cuts and deletes every file of a store, one at a
-// time, after a clean end and after a crash. The store may refuse, may say that
-// it is damaged when it reads, or may have everything that was acknowledged.
-// It may not lose anything without a word.
-func TestDamage(t *testing.T) {
+// Each file of a store is flipped, truncated and deleted in turn, after a clean shutdown and after
+// a crash. The store must refuse to open, report corruption on a read, or return everything that
+// was acknowledged.
+func TestCorruptFilesNeverLoseClaimsSilently(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	for _, crashed := range []bool{false, true} {
@@ -39,14 +43,8 @@ func TestDamage(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 7))
 			fs, acked := damageable(t, rng, crashed)
 			tally := map[string]int{}
-			for _, file := range listFiles(t, fs, "store") {
-				for _, d := range damages(t, fs, file, rng) {
-					if !storagetest.Chosen(rng) {
-						continue
-					}
-					verdict := d.judge(t, fs, acked)
-					tally[class(file)+" "+d.kind+": "+verdict]++
-				}
+			for _, d := range storeDamages(t, fs, rng) {
+				tally[class(d.file)+" "+d.kind+": "+d.judge(t, fs, acked)]++
 			}
 			for what, n := range tally {
 				t.Logf("%4d %s", n, what)
@@ -62,13 +60,8 @@ func damageable(t *testing.T, rng *rand.Rand, crashed bool) (*crashdisk.Disk, ma
 	fs, l := crashdisk.New(), newLedger()
 	clock := storagetest.NewClock(epoch)
 	for g := range 3 {
-		s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
-		turns := make(chan struct{}, 40)
-		for range cap(turns) {
-			turns <- struct{}{}
-		}
-		close(turns)
-		if err := work(s, []*ledger{l}, rng, fmt.Sprintf("g%d", g), turns); err != nil {
+		s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: smallBlocks})
+		if err := work(s, []*ledger{l}, rng, fmt.Sprintf("g%d", g), turnsOf(40)); err != nil {
 			t.Fatal(err)
 		}
 		if crashed {
@@ -86,6 +79,22 @@ type damage struct {
 	what string
 	file string
 	do   func(data []byte) []byte // nil: delete
+}
+
+// storeDamages returns the damages to try on a store. Tables are many and alike, so outside a soak
+// run the oldest and the newest get every damage, and each of the others gets one at random.
+func storeDamages(t *testing.T, fs vfs.FS, rng *rand.Rand) (all []damage) {
+	t.Helper()
+	files := slices.Sorted(slices.Values(listFiles(t, fs, "store")))
+	tables := slices.DeleteFunc(slices.Clone(files), func(file string) bool { return class(file) != ".sst" })
+	for _, file := range files {
+		ds := damages(t, fs, file, rng)
+		if i := slices.Index(tables, file); i > 0 && i < len(tables)-1 && !soak() {
+			ds = ds[rng.IntN(len(ds)):][:1]
+		}
+		all = append(all, ds...)
+	}
+	return slices.DeleteFunc(all, func(damage) bool { return !storagetest.Chosen(rng) })
 }
 
 func damages(t *testing.T, fs vfs.FS, file string, rng *rand.Rand) []damage {

@@ -15,14 +15,24 @@ import (
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
-	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 )
+
+// unfilledFS discards the zeros that fill a new log segment.
+type unfilledFS struct{ vfs.FS }
+
+func (fs unfilledFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(name, category)
+	return unfilledFile{f}, err
+}
+
+type unfilledFile struct{ vfs.File }
+
+func (unfilledFile) Write(b []byte) (int, error) { return len(b), nil }
 
 // TestLogGrows: segments of a small store are small.
 func TestLogGrows(t *testing.T) {
 	t.Parallel()
-	fs := crashdisk.New()
-	w := newWAL(&Config{FS: fs, Dir: "", LogSegmentBytes: 64 << 20})
+	w := newWAL(&Config{FS: unfilledFS{vfs.NewMem()}, LogSegmentBytes: 64 << 20})
 	if err := w.begin(1); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +95,7 @@ func TestTallyReadsBodiesInBounds(t *testing.T) {
 func TestLogGrowsUnderLoneCommits(t *testing.T) {
 	t.Parallel()
 	var now time.Duration
-	w := newWAL(&Config{FS: crashdisk.New(), LogSegmentBytes: 64 << 20, Monotonic: func() time.Duration { return now }})
+	w := newWAL(&Config{FS: unfilledFS{vfs.NewMem()}, LogSegmentBytes: 64 << 20, Monotonic: func() time.Duration { return now }})
 	must(t, w.begin(1))
 	for _, c := range []struct {
 		took time.Duration

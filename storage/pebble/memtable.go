@@ -9,10 +9,11 @@ import (
 )
 
 // A memtable buffers recent writes ("operations") until they are flushed to Pebble. It allocates
-// memory in chunks of chunkBytes.
+// memory in chunks that double in size from chunkBytesMin to chunkBytes.
 const (
-	chunkBits  = 20
-	chunkBytes = 1 << chunkBits
+	chunkBits     = 20
+	chunkBytes    = 1 << chunkBits
+	chunkBytesMin = 16 << 10
 )
 
 // ref locates an operation in a memtable, as chunk<<chunkBits | offset.
@@ -125,7 +126,8 @@ func (m *memtable) narrowShared(key []byte) {
 func (m *memtable) appendOp(raw []byte) (ref, []byte) {
 	n := len(m.chunks) - 1
 	if n < 0 || len(m.chunks[n])+len(raw) > cap(m.chunks[n]) {
-		m.chunks = append(m.chunks, make([]byte, 0, max(chunkBytes, len(raw))))
+		size := min(max(int(m.bytes), chunkBytesMin), chunkBytes)
+		m.chunks = append(m.chunks, make([]byte, 0, max(size, len(raw))))
 		n++
 	}
 	pos := len(m.chunks[n])

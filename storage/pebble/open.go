@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,10 +58,15 @@ func (s *Store) open() error {
 	if err != nil {
 		return err
 	}
-	if exists {
-		return s.openExisting()
+	if err := s.openDB(exists); err != nil {
+		return err
 	}
-	return s.create()
+	if !exists {
+		if err := s.create(); err != nil {
+			return errors.Join(err, s.db.Close())
+		}
+	}
+	return s.start()
 }
 
 func (s *Store) corruptOnOpen(reason string) error {
@@ -71,26 +77,17 @@ func (s *Store) corruptOnOpen(reason string) error {
 // overwrites the remains of an interrupted creation. If it finds commits, it reports corruption
 // instead: the identity file is synced before the first commit, so it must have been lost.
 func (s *Store) create() error {
-	if err := s.openDB(false); err != nil {
-		return err
-	}
 	hasCommits, err := s.hasCommits()
-	if err = errors.Join(err, s.db.Close()); err != nil {
+	if err != nil {
 		return s.wrapOpenError(err)
 	}
 	if hasCommits {
 		return s.corruptOnOpen("it contains claims but its identity file is missing")
 	}
-	if err := s.wal.begin(firstSegment); err != nil {
+	if err := s.wal.initialize(); err != nil {
 		return fmt.Errorf("open store: %w", err)
 	}
-	if err := s.wal.close(); err != nil {
-		return fmt.Errorf("open store: %w", err)
-	}
-	if err := s.writeIdentity(); err != nil {
-		return err
-	}
-	return s.openExisting()
+	return s.writeIdentity()
 }
 
 // hasCommits reports whether the store has any commits. An unreadable log is not an error, because
@@ -111,12 +108,9 @@ func (s *Store) hasCommits() (bool, error) {
 	return hasCommits, err
 }
 
-// openExisting opens the engine, recovers the commits in the log, and starts the goroutines that
-// sync the log and flush memtables.
-func (s *Store) openExisting() error {
-	if err := s.openDB(true); err != nil {
-		return err
-	}
+// start recovers the commits in the log, and starts the goroutines that sync the log and flush
+// memtables. It closes the engine if it fails.
+func (s *Store) start() error {
 	last, err := s.recover()
 	if err != nil {
 		return errors.Join(s.wrapOpenError(err), s.db.Close())
@@ -160,6 +154,9 @@ func (s *Store) openDB(mustExist bool) error {
 		Logger:       engineLogger{s.cfg.Logger, s.cfg.Fatal},
 	}
 	shapeLevels(opts)
+	for i := range opts.Levels {
+		opts.Levels[i].BlockSize = cmp.Or(s.cfg.hooks.tableBlock, opts.Levels[i].BlockSize)
+	}
 	// IDs and hashes compress poorly, so compress only the last level, where records stay longest.
 	opts.ApplyCompressionSettings(compression)
 	opts.EventListener = &pebble.EventListener{

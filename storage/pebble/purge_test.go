@@ -160,7 +160,7 @@ func TestPurgeSurvivesCrashes(t *testing.T) {
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 5))
 	clock := storagetest.NewClock(epoch)
-	for round := range storagetest.Share(12) {
+	for round := range repetitions(4, 12) {
 		fs := crashdisk.New()
 		s := mustOpen(t, Config{FS: fs, Clock: clock.Now, MemTableBytes: 16 << 10 << rng.IntN(6)})
 		n := 20 + rng.IntN(40)

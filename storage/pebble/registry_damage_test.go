@@ -128,7 +128,7 @@ func verifyRegistry(s *Store, p *paper) error {
 func TestRegistryCrashes(t *testing.T) {
 	t.Parallel()
 	const each, writers = 6, 3
-	generations, clones := storagetest.Share(12), 4
+	generations, clones := max(2, repetitions(4, 12)), 4
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	clock, fs, p, next := storagetest.NewClock(epoch), crashdisk.New(), newPaper(), 0
@@ -163,8 +163,7 @@ func TestRegistryCrashes(t *testing.T) {
 	}
 }
 
-// TestRegistryDamage flips, cuts and deletes as TestDamage does. Nothing of the
-// registry may be lost without a word.
+// TestRegistryDamage flips, truncates and deletes each file. No registry row may be lost silently.
 func TestRegistryDamage(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
@@ -175,7 +174,7 @@ func TestRegistryDamage(t *testing.T) {
 			fs, p := crashdisk.New(), newPaper()
 			clock := storagetest.NewClock(epoch)
 			for g := range 3 {
-				s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
+				s := mustOpen(t, Config{FS: fs, Clock: clock.Now, hooks: smallBlocks})
 				if err := administer(s, p, rng, 12*g, 12*g+12); err != nil {
 					t.Fatal(err)
 				}
@@ -186,13 +185,8 @@ func TestRegistryDamage(t *testing.T) {
 				}
 			}
 			tally := map[string]int{}
-			for _, file := range listFiles(t, fs, "store") {
-				for _, d := range damages(t, fs, file, rng) {
-					if !storagetest.Chosen(rng) {
-						continue
-					}
-					tally[class(file)+" "+d.kind+": "+judgeRegistry(t, d, fs, p)]++
-				}
+			for _, d := range storeDamages(t, fs, rng) {
+				tally[class(d.file)+" "+d.kind+": "+judgeRegistry(t, d, fs, p)]++
 			}
 			for _, what := range slices.Sorted(maps.Keys(tally)) {
 				t.Logf("%4d %s", tally[what], what)

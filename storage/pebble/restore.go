@@ -97,8 +97,14 @@ func (r *RestoreConfig) checkDirEmpty() error {
 	return nil
 }
 
+// storeConfig has small log segments, because a restore commits little and the next Open replaces
+// the log.
+func (r *RestoreConfig) storeConfig() Config {
+	return Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock, LogSegmentBytes: 64 << 10, restoring: true}
+}
+
 func (r *RestoreConfig) finish(ctx context.Context, m *Manifest) error {
-	s, err := Open(Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock, restoring: true})
+	s, err := Open(r.storeConfig())
 	if errors.Is(err, storage.ErrDamaged) {
 		return fmt.Errorf("%w: %w", ErrBackup, err) // the checksums matched, so the backup itself is corrupt
 	}
@@ -161,7 +167,7 @@ func (r *RestoreConfig) copyFile(from, to string, want *ManifestFile) (err error
 // initStore logs a commit that advances store time and fencing tokens. It then writes the file that
 // identifies the directory as a store.
 func (r *RestoreConfig) initStore() error {
-	s := &Store{cfg: Config{Dir: r.Dir, FS: r.FS, Clock: r.Clock}.withDefaults()}
+	s := &Store{cfg: r.storeConfig().withDefaults()}
 	if err := s.openDB(true); err != nil {
 		return err
 	}

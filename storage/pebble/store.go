@@ -89,7 +89,7 @@ type Config struct {
 	readOnly  bool // open the engine read-only
 }
 
-// hooks let tests pause a call where a race can occur.
+// hooks let tests pause a call where a race can occur, and select rare paths.
 type hooks struct {
 	inline       bool   // act as if every caller used storage.AllowInline
 	sweepFound   func() // in a sweep, between finding expired records and deleting them
@@ -97,6 +97,7 @@ type hooks struct {
 	registryRead func() // between reading the registry's revision and its rows
 	fetched      func() // after a write has read the engine, before it locks Store.mu
 	noBackfill   bool   // leave it to the test to rebuild the index of unfinished records
+	tableBlock   int    // bytes of a table block, in place of the tuned sizes
 }
 
 func (c Config) withDefaults() Config {

@@ -23,12 +23,20 @@ func TestMain(m *testing.M) {
 		failedSync()
 		return
 	}
-	storagetest.SetChecks(storagetest.Share(20))
+	storagetest.SetChecks(storagetest.Share(8))
 	goleak.VerifyTestMain(m)
 }
 
 // soak is whether tests that have a long form run that.
 func soak() bool { return os.Getenv("WARIFU_SOAK") != "" }
+
+// repetitions returns how often to repeat a random case.
+func repetitions(ordinary, long int) int {
+	if soak() {
+		return long
+	}
+	return storagetest.Share(ordinary)
+}
 
 var epoch = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 

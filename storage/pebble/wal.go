@@ -103,6 +103,19 @@ func newWAL(cfg *Config) *wal {
 	return &wal{fs: cfg.FS, dir: cfg.Dir, sizeMax: cfg.LogSegmentBytes, elapsed: cfg.Monotonic}
 }
 
+// initialize writes the empty log of a new store. Recovery replaces it before the first commit, so
+// its one segment has the smallest size.
+func (w *wal) initialize() error {
+	s, err := w.create(firstSegment, logSegmentBytesMin)
+	if err == nil {
+		err = errors.Join(s.file.Close(), syncDir(w.fs, w.dir))
+	}
+	if err != nil {
+		return fmt.Errorf("start log: %w", err)
+	}
+	return nil
+}
+
 func (w *wal) begin(number uint64) error {
 	s, err := w.create(number, min(segmentBytesMin, w.sizeMax))
 	if err == nil {
@@ -261,7 +274,7 @@ func (w *wal) create(number uint64, size int64) (segment, error) {
 	if err != nil {
 		return segment{}, err
 	}
-	zeros := make([]byte, zeroWrite)
+	zeros := make([]byte, min(zeroWrite, size))
 	for off := int64(0); off < size && err == nil; {
 		n := min(zeroWrite, size-off)
 		_, err = f.Write(zeros[:n])
