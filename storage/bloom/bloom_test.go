@@ -120,8 +120,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// TestHistories is invariant I9: on, off, stale and lying, the same answers.
-func TestHistories(t *testing.T) {
+// Invariant I9: the filter may be on, off, stale or wrong.
+func TestDecisionsAreIndependentOfTheFilter(t *testing.T) {
 	t.Parallel()
 	backends := map[string]storagetest.Backend{
 		"off": {Open: openBuiltin(false), Reopen: reopen(nil)},

@@ -152,8 +152,8 @@ func (e *env) mustApply(found []storage.Found) claim.Record {
 }
 
 func (e *env) wantRecord(got, want claim.Record) {
-	e.Helper()
 	if !SameRecord(got, want) {
+		e.Helper() // it walks the stack, which costs more than the comparison
 		e.Fatalf("got  %s\nwant %s", show(got), show(want))
 	}
 }
@@ -161,12 +161,11 @@ func (e *env) wantRecord(got, want claim.Record) {
 // wantGrant is like wantRecord, but allows a larger fencing token than expected, because a store
 // may raise tokens to a minimum value.
 func (e *env) wantGrant(got, want claim.Record) {
-	e.Helper()
-	if got.Fence < want.Fence {
-		e.Fatalf("fence %d is below %d", got.Fence, want.Fence)
+	want.Fence = max(want.Fence, got.Fence)
+	if !SameRecord(got, want) {
+		e.Helper()
+		e.wantRecord(got, want)
 	}
-	want.Fence = got.Fence
-	e.wantRecord(got, want)
 }
 
 func (e *env) wantStored(want claim.Record) {
@@ -197,26 +196,6 @@ func extend(rec claim.Record, by time.Duration) claim.Transition {
 
 func swapOf(kind claim.SwapKind, rec claim.Record, req *claim.Request) claim.Swap {
 	return claim.NewSwap(kind, &rec, req)
-}
-
-// SameRecord reports whether two records are equal, treating nil and empty slices as the same.
-func SameRecord(a, b claim.Record) bool {
-	return reflect.DeepEqual(canonical(a), canonical(b))
-}
-
-func canonical(r claim.Record) claim.Record {
-	ds := make([]claim.Digest, len(r.Digests))
-	for i, d := range r.Digests {
-		ds[i] = claim.Digest{Scheme: d.Scheme, Value: append([]byte{}, d.Value...)}
-	}
-	r.Digests, r.History = ds, append([]byte{}, r.History...)
-	if r.Completion != nil {
-		c := *r.Completion
-		c.Body = append([]byte{}, c.Body...)
-		c.Metadata = append([]claim.Pair{}, c.Metadata...)
-		r.Completion = &c
-	}
-	return r
 }
 
 // show formats a record without its result body.

@@ -88,18 +88,25 @@ func raceForOne(e *env, event string, n int) {
 }
 
 // raceKeyAfterKey has several goroutines claim the same series of keys. They wait for each other
-// before each key, so that they race even on a fast store.
+// before each key. They spin at first, so that they race even on a fast store, and then block, so
+// that they leave the CPU to a slow one.
 func raceKeyAfterKey(e *env) {
-	const claimants, keys = 8, 200
+	const claimants, keys, spinsMax = 8, 200, 20
 	var arrived atomic.Int64
+	var barriers [keys]sync.WaitGroup
+	for n := range barriers {
+		barriers[n].Add(claimants)
+	}
 	found := callConcurrently(e, claimants, func(i int) ([]storage.Found, error) {
 		var all []storage.Found
 		var failed error
 		for n := range keys {
+			barriers[n].Done()
 			arrived.Add(1)
-			for arrived.Load() < int64(claimants*(n+1)) {
-				runtime.Gosched() // every goroutine will arrive, because none stops after an error
+			for spins := 0; spins < spinsMax && arrived.Load() < int64(claimants*(n+1)); spins++ {
+				runtime.Gosched()
 			}
+			barriers[n].Wait() // every goroutine will arrive, because none stops after an error
 			f, err := e.store.InsertOrGet(e.Context(), []claim.Request{request(fmt.Sprint(n), i)})
 			all, failed = append(all, f...), errors.Join(failed, err)
 		}

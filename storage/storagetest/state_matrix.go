@@ -162,17 +162,16 @@ func matrix[O any](e *env, ops []opBuilder[O], send func(...O) []storage.Found,
 		rand.Shuffle(len(ops), func(i, j int) { ops[i], ops[j] = ops[j], ops[i] })
 		ops = ops[:Share(len(ops))]
 	}
-	var cells []cell[O]
+	var cells []*cell[O]
 	for _, copies := range statesOf(e, len(ops)*instantsMax) {
-		for i := range instantsOf(e, copies[0]) {
+		for i, at := range instantsOf(e, copies[0]) {
 			for j, op := range ops {
 				rec := copies[i*len(ops)+j]
-				at := instantsOf(e, rec)[i]
-				cells = append(cells, cell[O]{at: at, rec: rec, op: op(rec, at)})
+				cells = append(cells, &cell[O]{at: at, rec: rec, op: op(rec, at)})
 			}
 		}
 	}
-	slices.SortStableFunc(cells, func(a, b cell[O]) int { return cmp.Compare(a.at, b.at) })
+	slices.SortStableFunc(cells, func(a, b *cell[O]) int { return cmp.Compare(a.at, b.at) })
 	for len(cells) > 0 {
 		n := 1
 		for n < min(len(cells), claim.BatchItemsMax) && cells[n].at == cells[0].at {
@@ -183,7 +182,7 @@ func matrix[O any](e *env, ops []opBuilder[O], send func(...O) []storage.Found,
 	}
 }
 
-func runCells[O any](e *env, cells []cell[O], send func(...O) []storage.Found,
+func runCells[O any](e *env, cells []*cell[O], send func(...O) []storage.Found,
 	rule func(op *O, cur *claim.Record, now claim.Time) (claim.Record, bool),
 ) {
 	e.Helper()
