@@ -10,10 +10,9 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
-
-func yieldNow() { runtime.Gosched() }
 
 // TestConcurrent: appends, readers and removals at once, then a crash: every
 // acknowledged record was read before it was removed, or is there.
@@ -94,7 +93,7 @@ func TestImpatient(t *testing.T) {
 	impatient(0)
 	<-syncing
 	impatient(1)
-	awaitQueue(l, 1)
+	poll.Eventually(t, "the append to queue", func() bool { return l.queued() == 1 })
 	l.Stats() // does not wait either
 	cancel()
 	callers.Wait()
@@ -150,7 +149,7 @@ func TestQueueBound(t *testing.T) {
 		if n == 5-fit {
 			break
 		}
-		yieldNow()
+		runtime.Gosched()
 	}
 	closed := make(chan error)
 	go func() { closed <- l.Close() }()

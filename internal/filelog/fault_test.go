@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 func newerVersion(b []byte) []byte {
@@ -60,7 +61,7 @@ func gather(t *testing.T, l *Log, fsys *disktest.FS, n int) {
 	for i := 1; i < n; i++ {
 		add(i)
 	}
-	awaitQueue(l, n-1)
+	poll.Eventually(t, "the appends to queue", func() bool { return l.queued() == n-1 })
 	close(proceed)
 	callers.Wait()
 	fsys.Inject(nil)
@@ -71,17 +72,11 @@ func gather(t *testing.T, l *Log, fsys *disktest.FS, n int) {
 	}
 }
 
-// awaitQueue returns when n appends wait for the disk.
-func awaitQueue(l *Log, n int) {
-	for {
-		l.mu.Lock()
-		queued := len(l.mu.queue)
-		l.mu.Unlock()
-		if queued == n {
-			return
-		}
-		yieldNow()
-	}
+// queued returns how many appends wait for the disk.
+func (l *Log) queued() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.mu.queue)
 }
 
 // TestGroup: what comes while the disk works is written at once, with one sync.
