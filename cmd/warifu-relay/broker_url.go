@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/warifu/warifu/cmd/internal/appdb"
 )
 
 // brokerURL is a URL that can list several hosts, separated by commas. Host is the first of them.
@@ -28,7 +30,7 @@ func parseBrokerURL(address string) (brokerURL, error) {
 			_, err = url.ParseQuery(u.RawQuery)
 		}
 		if err != nil || u.Fragment != "" {
-			return brokerURL{}, errBadURL
+			return brokerURL{}, appdb.ErrInvalid
 		}
 		if u.Hostname() == "" {
 			return brokerURL{}, errors.New("the URL has no host")

@@ -5,33 +5,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/warifu/warifu/cmd/internal/appdb"
 	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
 const databaseTimeout = 5 * time.Second
 
-// errBadURL replaces a parser's error, which can quote the password.
-var errBadURL = errors.New("the URL is invalid; check its parameters, and percent-encode special characters in the password")
-
 // newPool returns a pool that connects on first use.
 func newPool(ctx context.Context, address string) (*pgxpool.Pool, error) {
-	scheme, rest, _ := strings.Cut(address, "://")
-	if scheme != "postgres" && scheme != "postgresql" && scheme != "cockroach" {
-		return nil, errors.New("the URL must start with postgres:// or cockroach://")
-	}
-	cfg, err := pgxpool.ParseConfig("postgres://" + rest)
+	cfg, err := appdb.ParseURL(address)
 	if err != nil {
-		return nil, errBadURL
+		return nil, err
 	}
-	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind a transaction pooler
 	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, databaseTimeout)
 	return pgxpool.NewWithConfig(ctx, cfg)
 }

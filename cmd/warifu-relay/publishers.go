@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/warifu/warifu/cmd/internal/appdb"
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
@@ -145,7 +146,7 @@ func newRabbitMQ(u brokerURL) (*publisher, error) {
 	}
 	exchange := u.take("exchange")
 	if _, err := amqp.ParseURI(u.String()); err != nil {
-		return nil, errBadURL
+		return nil, appdb.ErrInvalid
 	}
 	p := rabbitmq.NewPublisher(rabbitmq.URL(u.String()), exchange)
 	return &publisher{p, p.Close}, nil
@@ -155,7 +156,7 @@ func newRedis(u brokerURL) (*publisher, error) {
 	producerID := u.take("producer_id")
 	options, err := redis.ParseURL(u.String())
 	if err != nil {
-		return nil, errBadURL
+		return nil, appdb.ErrInvalid
 	}
 	options.ContextTimeoutEnabled = true // otherwise the client ignores the publish timeout
 	client := redis.NewClient(options)

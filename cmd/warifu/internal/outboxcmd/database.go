@@ -3,6 +3,7 @@ package outboxcmd
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	_ "modernc.org/sqlite" // the driver for sqlite:PATH
 
+	"github.com/warifu/warifu/cmd/internal/appdb"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -64,24 +66,22 @@ func (s *session) open(ctx context.Context) (closeDB func() error, err error) {
 			return nil, exit.Usagef("--database-file: %v", err)
 		}
 	}
-	switch scheme, rest, _ := strings.Cut(s.url, ":"); scheme {
-	case "postgres", "postgresql", "cockroach":
-		return s.openPostgres(ctx, "postgres:"+rest)
-	case "sqlite":
-		return s.openSQLite(strings.TrimPrefix(rest, "//"))
+	if path, ok := strings.CutPrefix(s.url, "sqlite:"); ok {
+		return s.openSQLite(strings.TrimPrefix(path, "//"))
 	}
-	return nil, exit.Usagef("the database URL must start with postgres://, cockroach:// or sqlite:")
+	return s.openPostgres(ctx)
 }
 
-func (s *session) openPostgres(ctx context.Context, address string) (closeDB func() error, _ error) {
-	cfg, err := pgx.ParseConfig(address)
-	if err != nil { // err is not printed, because it can contain parts of the password
-		return nil, exit.Usagef("the database URL is invalid; check its parameters, and percent-encode special characters in the password")
+func (s *session) openPostgres(ctx context.Context) (closeDB func() error, _ error) {
+	cfg, err := appdb.ParseURL(s.url)
+	if errors.Is(err, appdb.ErrScheme) {
+		return nil, exit.Usagef("the database URL must start with postgres://, cockroach:// or sqlite:")
+	} else if err != nil {
+		return nil, exit.Usagef("database: %v", err)
 	}
-	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind a transaction pooler
 	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := pgx.ConnectConfig(callCtx, cfg)
+	conn, err := pgx.ConnectConfig(callCtx, cfg.ConnConfig)
 	if err != nil {
 		return nil, exit.With(exit.Unavailable, err)
 	}
