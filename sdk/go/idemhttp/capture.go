@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/warifu/warifu/internal/cors"
 )
 
 // capture is the ResponseWriter that the handler receives. It buffers the response until Warifu has
@@ -342,11 +344,11 @@ func changedHeaders(before, current http.Header) http.Header {
 		}
 	}
 	// Outer middleware chose its exposed names for this request's origin, which a retry may not share.
-	exposed := unlisted(before, headerExpose, listItems(h[headerExpose]))
-	h.Del(headerExpose)
-	addToList(h, headerExpose, exposed)
-	if h.Get(headerAllowCredentials) != "" { // record which origin may use credentials
-		h[headerAllowOrigin] = current[headerAllowOrigin]
+	exposed := unlisted(before, cors.ExposeHeaders, listItems(h[cors.ExposeHeaders]))
+	h.Del(cors.ExposeHeaders)
+	addToList(h, cors.ExposeHeaders, exposed)
+	if h.Get(cors.AllowCredentials) != "" { // record which origin may use credentials
+		h[cors.AllowOrigin] = current[cors.AllowOrigin]
 	}
 	return h
 }

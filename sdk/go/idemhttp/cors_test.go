@@ -136,7 +136,7 @@ func TestCORSMemory(t *testing.T) {
 	for i := range 2 * corsEntriesMax {
 		preflight(app, http.MethodPost, "/orders/"+strconv.Itoa(i), shopOrigin)
 	}
-	if n := len(m.cors.mu.entries); n != corsEntriesMax {
+	if n := m.cors.Len(); n != corsEntriesMax {
 		t.Errorf("%d entries, want %d", n, corsEntriesMax)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -148,7 +149,7 @@ func (x *exchange) handle(ctx context.Context, g warifu.Grant) (warifu.Completio
 	ctx = context.WithValue(ctx, runStateKey{}, x.state)
 	x.callHandler(ctx)
 	x.response = x.capture.close()
-	x.m.cors.put(x.r, x.r.Method, x.response.header)
+	x.m.rememberCORS(x.r, x.r.Method, x.response.header)
 	x.awaitsEcho = !x.response.written && ctx.Err() == nil && behindEcho(x.w)
 	x.action = x.keyAction(ctx)
 	switch x.action {
@@ -330,7 +331,7 @@ func (x *exchange) addCommonHeaders(h http.Header) {
 	if x.event.ID != "" {
 		h.Set(headerEventID, x.event.ID)
 	}
-	addToList(h, headerExpose, x.m.expose)
+	addToList(h, cors.ExposeHeaders, x.m.expose)
 }
 
 // request returns a copy of the request, with the body restored if the middleware has read it.

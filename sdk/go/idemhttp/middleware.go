@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -21,7 +22,7 @@ type Middleware struct {
 	webhook            *webhookEndpoint // nil without Config.Webhook
 	allow, deny        []string
 	expose             []string
-	cors               corsCache
+	cors               *cors.Cache
 	opts               []warifu.ClaimOption
 	defaultFingerprint bool
 	errorLog           *slog.Logger // for setup errors and panics
@@ -37,7 +38,7 @@ func New(c Config) (*Middleware, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("idemhttp: %w", err)
 	}
-	m.backend = newInFlightGuard(c.Backend, c.Wait)
+	m.backend, m.cors = newInFlightGuard(c.Backend, c.Wait), cors.NewCache(corsEntriesMax)
 	m.cfg, m.expose = c, []string{c.ReplayedHeader, headerExpires, headerOmitted, headerKey, "Retry-After", "Link", headerEventID}
 	for _, name := range c.AllowHeaders {
 		m.allow = append(m.allow, http.CanonicalHeaderKey(name))

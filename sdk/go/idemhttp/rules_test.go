@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/warifu/warifu/internal/cors"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -129,7 +130,7 @@ func TestCORSVectors(t *testing.T) {
 	t.Parallel()
 	m, _ := setup(t, nil)
 	for _, v := range readRules(t).CORS {
-		granted := http.Header{headerAllowOrigin: {v.Stored}, headerAllowCredentials: {"true"}, headerExpose: {"X-Order"}}
+		granted := http.Header{cors.AllowOrigin: {v.Stored}, cors.AllowCredentials: {"true"}, cors.ExposeHeaders: {"X-Order"}}
 		app := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { maps.Copy(w.Header(), granted) }))
 		post(app, "/orders", "", key(v.Stored))
 		w := post(app, "/orders", "", key(v.Stored), with("Origin", v.Origin))

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
@@ -74,7 +75,7 @@ func TestReleasedResponseReplays(t *testing.T) {
 		for origin, allowed := range map[string]string{shopOrigin: shopOrigin, deniedOrigin: ""} {
 			w := post(over(t, client, change).Wrap(created()), "/orders/?a=1", "x", signedIn, with("Origin", origin))
 			wantStatus(t, w, http.StatusCreated)
-			if h := w.Header(); w.Body.String() != "released" || h.Get(headerEventID) != stored.Event.ID || h.Get(headerAllowOrigin) != allowed {
+			if h := w.Header(); w.Body.String() != "released" || h.Get(headerEventID) != stored.Event.ID || h.Get(cors.AllowOrigin) != allowed {
 				t.Errorf("configuration %d, %s: %v %s", i, origin, h, w.Body)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
@@ -95,7 +96,7 @@ func (m *Middleware) storableHeaders(h http.Header) http.Header {
 func encodeHeader(h http.Header) (lines string, dropped []string) {
 	size := func(name string) int { return len(url.Values{name: h[name]}.Encode()) + 1 }
 	rank := func(name string) int {
-		if strings.HasPrefix(name, "Content-") || name == "Location" || name == "Etag" || name == headerAllowOrigin {
+		if strings.HasPrefix(name, "Content-") || name == "Location" || name == "Etag" || name == cors.AllowOrigin {
 			return 0
 		}
 		return size(name)

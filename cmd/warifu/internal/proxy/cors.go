@@ -2,23 +2,18 @@ package proxy
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"mime"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
+
+	"github.com/warifu/warifu/internal/cors"
 )
 
 const (
-	headerAllowOrigin      = "Access-Control-Allow-Origin"
-	headerAllowCredentials = "Access-Control-Allow-Credentials"
-	headerRequestMethod    = "Access-Control-Request-Method"
-
 	corsMaxAge       = time.Minute
 	corsEntriesMax   = 4096
 	preflightTimeout = 2 * time.Second
@@ -31,51 +26,25 @@ type corsPolicy struct {
 	transport  http.RoundTripper
 	upstream   *url.URL
 	preflights chan struct{} // bounds the preflights that the proxy itself sends
-	mu         struct {
-		sync.Mutex
-		answers map[corsKey]corsAnswer
-	}
-}
-
-// corsKey is a hash, because clients choose the length of its parts.
-type corsKey [sha256.Size]byte
-
-func newCORSKey(r *http.Request, method string) corsKey {
-	return sha256.Sum256(fmt.Appendf(nil, "%q%q%q%q", r.Header.Get("Origin"), method, r.Host, r.URL.EscapedPath()))
-}
-
-// corsAnswer is what one preflight response allowed. The zero value allows nothing.
-type corsAnswer struct {
-	origin, anyOrigin, credentials bool
-	expires                        time.Time
+	answers    *cors.Cache
 }
 
 func newCORSPolicy(transport http.RoundTripper, upstream *url.URL) *corsPolicy {
-	p := &corsPolicy{transport: transport, upstream: upstream, preflights: make(chan struct{}, preflightsMax)}
-	p.mu.answers = map[corsKey]corsAnswer{}
-	return p
+	return &corsPolicy{transport: transport, upstream: upstream, preflights: make(chan struct{}, preflightsMax), answers: cors.NewCache(corsEntriesMax)}
 }
 
 // allow adds the headers that let the page that sent r read the response, if the service allows it.
 func (p *corsPolicy) allow(h http.Header, r *http.Request) {
-	if h.Get(headerAllowOrigin) != "" {
+	if h.Get(cors.AllowOrigin) != "" {
 		return // the middleware knows the service's answer to this origin
 	}
 	preflight := p.preflightFor(r)
-	key := newCORSKey(preflight, r.Method)
+	key := cors.NewKey(preflight, r.Method, preflight.URL.EscapedPath())
 	p.refresh(key, preflight)
 	if !slices.Contains(h["Vary"], "Origin") {
 		h.Add("Vary", "Origin")
 	}
-	switch answer := p.answer(key); {
-	case answer.anyOrigin:
-		h.Set(headerAllowOrigin, "*")
-	case answer.origin:
-		h.Set(headerAllowOrigin, r.Header.Get("Origin"))
-		if answer.credentials {
-			h.Set(headerAllowCredentials, "true")
-		}
-	}
+	p.answers.Get(key).Allow(h, r.Header.Get("Origin"))
 }
 
 // preflightFor returns the upstream preflight for r. Like a browser's, it has no credentials.
@@ -83,7 +52,7 @@ func (p *corsPolicy) preflightFor(r *http.Request) *http.Request {
 	target := *r.URL
 	out := &http.Request{
 		Method: http.MethodOptions, URL: &target,
-		Header: http.Header{"Origin": {r.Header.Get("Origin")}, headerRequestMethod: {r.Method}},
+		Header: http.Header{"Origin": {r.Header.Get("Origin")}, cors.RequestMethod: {r.Method}},
 	}
 	rewrite(&httputil.ProxyRequest{In: r, Out: out}, p.upstream)
 	out.URL.RawQuery = ""
@@ -92,8 +61,8 @@ func (p *corsPolicy) preflightFor(r *http.Request) *http.Request {
 
 // refresh sends the preflight unless its answer is recent. On failure the last answer stays, so
 // that a page can read the 502 that reports the failure.
-func (p *corsPolicy) refresh(key corsKey, preflight *http.Request) {
-	recent := func() bool { return time.Now().Before(p.answer(key).expires) }
+func (p *corsPolicy) refresh(key cors.Key, preflight *http.Request) {
+	recent := func() bool { return time.Now().Before(p.answers.Get(key).Expires) }
 	if recent() {
 		return
 	}
@@ -117,30 +86,16 @@ func (p *corsPolicy) refresh(key corsKey, preflight *http.Request) {
 // learn remembers the service's response if it answers a preflight.
 func (p *corsPolicy) learn(response *http.Response) {
 	r := response.Request
-	if r.Method != http.MethodOptions || r.Header.Get(headerRequestMethod) == "" || response.StatusCode >= http.StatusInternalServerError {
+	if r.Method != http.MethodOptions || r.Header.Get(cors.RequestMethod) == "" || response.StatusCode >= http.StatusInternalServerError {
 		return
 	}
-	answer := corsAnswer{expires: time.Now().Add(corsMaxAge)}
-	if allowed := response.Header[headerAllowOrigin]; response.StatusCode < http.StatusMultipleChoices && len(allowed) == 1 {
-		answer.origin, answer.anyOrigin = allowed[0] == r.Header.Get("Origin"), allowed[0] == "*"
-		answer.credentials = response.Header.Get(headerAllowCredentials) == "true"
+	var answer cors.Permission
+	if response.StatusCode < http.StatusMultipleChoices {
+		answer = cors.PermissionFor(r.Header.Get("Origin"), response.Header)
 	}
-	key := newCORSKey(r, r.Header.Get(headerRequestMethod))
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.mu.answers) >= corsEntriesMax {
-		for arbitrary := range p.mu.answers {
-			delete(p.mu.answers, arbitrary)
-			break
-		}
-	}
-	p.mu.answers[key] = answer
-}
-
-func (p *corsPolicy) answer(key corsKey) corsAnswer {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.mu.answers[key]
+	answer.Credentials = answer.Credentials && answer.Origin // browsers reject credentials with the wildcard
+	answer.Expires = time.Now().Add(corsMaxAge)
+	p.answers.Put(cors.NewKey(r, r.Header.Get(cors.RequestMethod), r.URL.EscapedPath()), answer)
 }
 
 // wasPreflighted reports whether a browser sends a preflight before r. The proxy repeats only such
