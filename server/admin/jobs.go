@@ -10,13 +10,14 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// jobPagesMax limits the pages that one listing or purge loop reads.
+// jobPagesMax limits the pages that one purge loop reads.
 const jobPagesMax = 1000
 
 // jobKind is a type of background job. Its name is also the name of its lease. Its run function
@@ -71,7 +72,7 @@ func (a *Admin) runKind(ctx context.Context, kind *jobKind) error {
 
 // runPending advances each unfinished job of the given kind once.
 func (a *Admin) runPending(ctx context.Context, kind *jobKind) (more bool, err error) {
-	jobs, err := a.listJobs(ctx, registry.Platform(), kind.name, registry.JobPending, registry.JobRunning)
+	jobs, err := joblist.OfKind(ctx, a.cfg.Registry.Jobs, registry.Platform(), kind.name, registry.JobPending, registry.JobRunning)
 	if err != nil {
 		return false, err
 	}
@@ -94,27 +95,6 @@ func (a *Admin) runLeased(ctx context.Context, kind *jobKind, j *registry.Job) (
 	}
 	more, err = kind.run(ctx, lease, j)
 	return more, errors.Join(err, lease.Release(ctx))
-}
-
-// listJobs returns the jobs of a kind in these states, newest first.
-func (a *Admin) listJobs(ctx context.Context, scope registry.Scope, kind string, states ...registry.JobState) ([]registry.Job, error) {
-	q := registry.JobQuery{Scope: scope, States: states, Limit: registry.PageMax}
-	var jobs []registry.Job
-	for range jobPagesMax {
-		page, err := a.cfg.Registry.Jobs(ctx, q)
-		if err != nil {
-			return nil, err
-		}
-		for _, j := range page.Jobs {
-			if j.Kind == kind {
-				jobs = append(jobs, j)
-			}
-		}
-		if q.Cursor = page.Cursor; q.Cursor == nil {
-			break
-		}
-	}
-	return jobs, nil
 }
 
 // storeTime reads the registry's clock, which sets the timestamps of rows.

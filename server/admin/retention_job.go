@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/retention/apply"
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -216,7 +217,7 @@ func (r *retentionRun) saveAfterConflict(ctx context.Context) error {
 
 // reload returns the job's current row, or nil if the job is in none of the states.
 func (r *retentionRun) reload(ctx context.Context, states ...registry.JobState) (*registry.Job, error) {
-	jobs, err := r.listJobs(ctx, registry.Of(r.job.Tenant), retainKind, states...)
+	jobs, err := joblist.OfKind(ctx, r.cfg.Registry.Jobs, registry.Of(r.job.Tenant), retainKind, states...)
 	for i := range jobs {
 		if jobs[i].ID == r.job.ID {
 			return &jobs[i], nil
@@ -253,7 +254,7 @@ func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
 
 // retainJobOf returns a consumer's newest retention job in one of the states, or nil.
 func (a *Admin) retainJobOf(ctx context.Context, t claim.TenantID, consumer string, states ...registry.JobState) (*registry.Job, error) {
-	jobs, err := a.listJobs(ctx, registry.Of(t), retainKind, states...)
+	jobs, err := joblist.OfKind(ctx, a.cfg.Registry.Jobs, registry.Of(t), retainKind, states...)
 	if err != nil {
 		return nil, fmt.Errorf("list jobs: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/interceptor"
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/registry"
@@ -44,7 +45,7 @@ func TestCancellingAnIdleJobRecountsUsage(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			must(census.Run(ctx)) // it writes the ledger as it stops
-			ledgers, err := s.listJobs(t.Context(), registry.Of(job.Tenant), quota.JobKind)
+			ledgers, err := joblist.OfKind(t.Context(), s.cfg.Registry.Jobs, registry.Of(job.Tenant), quota.JobKind)
 			must(err)
 			if requested := len(ledgers) == 1 && bytes.Contains(ledgers[0].Params, []byte("recount_us")); requested != (changed > 0) {
 				t.Errorf("after %d changed records, a recount is requested: %v", changed, requested)

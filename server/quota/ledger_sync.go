@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -227,12 +228,10 @@ const obsoleteAfter = 24 * time.Hour
 // jobs visits the registry job rows that store usage. The state selects their format: ledgerState
 // for ledgers, and another state for the rows of an earlier release.
 func (c *Census) jobs(ctx context.Context, scope registry.Scope, state registry.JobState, each func(*registry.Job)) error {
-	query := registry.JobQuery{Scope: scope, States: []registry.JobState{state}, Limit: registry.PageMax}
-	for range jobPagesMax {
-		page, err := callWithTimeout(ctx, c.cfg.Registry.Jobs, query)
-		if err != nil {
-			return fmt.Errorf("read the counters: %w", err)
-		}
+	read := func(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
+		return callWithTimeout(ctx, c.cfg.Registry.Jobs, q)
+	}
+	err := joblist.Pages(ctx, read, registry.JobQuery{Scope: scope, States: []registry.JobState{state}}, jobPagesMax, func(page *registry.JobPage) {
 		for i := range page.Jobs {
 			if page.Jobs[i].Kind == JobKind {
 				each(&page.Jobs[i])
@@ -244,9 +243,9 @@ func (c *Census) jobs(ctx context.Context, scope registry.Scope, state registry.
 				c.remove(ctx, "the row is unreadable", registry.Delete(registry.Job{Head: f.Head, ID: ledgerID(f.Tenant), Tenant: f.Tenant}))
 			}
 		}
-		if query.Cursor = page.Cursor; query.Cursor == nil {
-			return nil
-		}
+	})
+	if err != nil {
+		return fmt.Errorf("read the counters: %w", err)
 	}
-	return fmt.Errorf("read the counters: there are more than %d pages of jobs", jobPagesMax)
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -127,22 +128,20 @@ func (m *Meter) buildChange(tenant claim.TenantID, rows map[registry.ID]shardRow
 
 func (m *Meter) readShards(ctx context.Context, tenant claim.TenantID) (map[registry.ID]shardRow, error) {
 	rows := map[registry.ID]shardRow{}
-	q := registry.JobQuery{Scope: registry.Of(tenant), Limit: registry.PageMax}
-	for range pagesMax {
-		page, err := withTimeout(ctx, func(ctx context.Context) (registry.JobPage, error) { return m.cfg.Registry.Jobs(ctx, q) })
-		if err != nil {
-			return nil, fmt.Errorf("read a tenant's statistics: %w", err)
-		}
+	read := func(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
+		return withTimeout(ctx, func(ctx context.Context) (registry.JobPage, error) { return m.cfg.Registry.Jobs(ctx, q) })
+	}
+	err := joblist.Pages(ctx, read, registry.JobQuery{Scope: registry.Of(tenant)}, pagesMax, func(page *registry.JobPage) {
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == JobKind {
 				rows[j.ID] = rowOf(j)
 			}
 		}
-		if q.Cursor = page.Cursor; q.Cursor == nil {
-			return rows, nil
-		}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read a tenant's statistics: %w", err)
 	}
-	return nil, fmt.Errorf("read a tenant's statistics: there are more than %d pages of jobs", pagesMax)
+	return rows, nil
 }
 
 // applyWithRetry applies c, and retries transient errors. If it fails and any try may have been

@@ -4,11 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"time"
 
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -65,8 +65,6 @@ const (
 // instant that is known to have passed.
 func ClockBehind(clock, passed claim.Time) bool { return passed > clock.Add(restoreLagMax) }
 
-var errManyJobs = errors.New("there are too many running jobs")
-
 // Marks holds the active restore marks. There is more than one only if operators set them
 // concurrently, and then all apply.
 type Marks struct {
@@ -89,13 +87,9 @@ type Jobs interface {
 
 // ReadMarks returns the active restore marks.
 func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
-	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}, Limit: registry.PageMax}
+	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobRunning}}
 	var m Marks
-	for range restorePagesMax {
-		page, err := from.Jobs(ctx, q)
-		if err != nil {
-			return nil, fmt.Errorf("read restore marks: %w", err)
-		}
+	err := joblist.Pages(ctx, from.Jobs, q, restorePagesMax, func(page *registry.JobPage) {
 		for i := range page.Jobs {
 			if j := &page.Jobs[i]; j.Kind == restoreKind && j.Tenant == 0 {
 				m.jobs = append(m.jobs, *j)
@@ -109,11 +103,11 @@ func ReadMarks(ctx context.Context, from Jobs) (*Marks, error) {
 				m.add(&f.Head, nil)
 			}
 		}
-		if q.Cursor = page.Cursor; q.Cursor == nil {
-			return &m, nil
-		}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read restore marks: %w", err)
 	}
-	return nil, fmt.Errorf("read restore marks: %w", errManyJobs)
+	return &m, nil
 }
 
 // add merges a stored mark into m. An unreadable mark counts as one whose loss is not yet accepted,

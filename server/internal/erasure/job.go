@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -89,20 +90,10 @@ func (s *Service) secondPass(ctx context.Context, j *registry.Job) (*event, erro
 	return &e, s.eraseTraces(ctx, &e, j.Created.Add(clockSkewMax))
 }
 
-func (s *Service) dueJobs(ctx context.Context) (jobs []registry.Job, err error) {
-	q := registry.JobQuery{Scope: registry.Platform(), States: []registry.JobState{registry.JobPending}, Limit: registry.PageMax}
-	for range pagesMax {
-		page, err := s.cfg.Registry.Jobs(ctx, q)
-		if err != nil {
-			return nil, err
-		}
-		jobs = append(jobs, slices.DeleteFunc(page.Jobs, func(j registry.Job) bool { return j.Kind != action })...)
-		if q.Cursor = page.Cursor; q.Cursor == nil {
-			break
-		}
-	}
+func (s *Service) dueJobs(ctx context.Context) ([]registry.Job, error) {
+	jobs, err := joblist.OfKind(ctx, s.cfg.Registry.Jobs, registry.Platform(), action, registry.JobPending)
 	if len(jobs) == 0 {
-		return nil, nil
+		return nil, err
 	}
 	leases, err := s.cfg.Registry.Leases(ctx) // for the store's time
 	return slices.DeleteFunc(jobs, func(j registry.Job) bool { return leases.Now < j.Created.Add(jobDelay) }), err
