@@ -21,7 +21,7 @@ import (
 
 // The test server's store preallocates far less than usual, because every test creates a new one.
 const (
-	logSegmentBytes = 1 << 20
+	logSegmentBytes = 256 << 10
 	cacheBytes      = 1 << 20
 	filterKeysMin   = 1 << 10
 )
