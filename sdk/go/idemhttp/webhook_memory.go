@@ -2,6 +2,7 @@ package idemhttp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -38,7 +39,8 @@ var errNoMemory = errors.New("other deliveries need the memory for request bodie
 // A body cannot be authenticated until it is complete, so it is charged only for bytes that have
 // arrived, and a slow one is evicted when another needs its memory.
 type BodyBudget struct {
-	mu struct {
+	bytesMin int64 // replaces budgetBytesMin in tests
+	mu       struct {
 		sync.Mutex
 		size, free, inspecting int64
 		uploads                []*budgetedBody // unfinished bodies that hold memory, oldest first
@@ -50,7 +52,7 @@ type BodyBudget struct {
 func (b *BodyBudget) grow(bodyBytesMax int64) *BodyBudget {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	size := max(b.mu.size, budgetBytesMin, budgetBodies*min(bodyBytesMax, sizeMax))
+	size := max(b.mu.size, cmp.Or(b.bytesMin, budgetBytesMin), budgetBodies*min(bodyBytesMax, sizeMax))
 	b.mu.free += size - b.mu.size
 	b.mu.size = size
 	return b

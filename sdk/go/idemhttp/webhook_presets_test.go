@@ -213,17 +213,40 @@ func TestWebhookSvixHeaders(t *testing.T) {
 	})
 }
 
+// signedBody is hashed once, however often it is sent.
+type signedBody struct{ text, signature string }
+
+func newSignedBody(size int) signedBody {
+	body := bytes.Repeat([]byte("x"), size)
+	return signedBody{string(body), sign(body)}
+}
+
+func (b signedBody) signed(r *http.Request) {
+	r.Header.Set("X-GitHub-Delivery", "d-1")
+	r.Header.Set("X-GitHub-Hook-ID", "1")
+	r.Header.Set("X-Hub-Signature-256", "sha256="+b.signature)
+}
+
+// largestBody has GitHub's size limit.
+var largestBody = sync.OnceValue(func() signedBody { return newSignedBody(25 << 20) })
+
+// ignoreContent saves hashing a large body for its fingerprint.
+func ignoreContent(c *Config) {
+	c.Fingerprint = Fingerprint{Scheme: "none", Content: func(*http.Request, []byte) ([]byte, error) { return nil, nil }}
+}
+
 func TestWebhookSizeLimitIsLoggedByDefault(t *testing.T) { // not parallel: it replaces the default logger
 	defer slog.SetDefault(slog.Default())
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
 		var log bytes.Buffer
 		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-		e := newEndpoint(t, kind, grantAll, func(c *Config) { c.Logger = nil })
-		body := strings.Repeat("x", 25<<20+1)
-		e.want(t, e.github("1", body[1:]), http.StatusOK, 1)
-		wantProblem(t, e.github("1", body), &bodyTooLarge)
-		wantProblem(t, e.github("1", body, func(r *http.Request) { r.ContentLength = -1 }), &bodyTooLarge)
+		e := newEndpoint(t, kind, grantAll, ignoreContent, func(c *Config) { c.Logger = nil })
+		body := largestBody()
+		e.want(t, post(e, "/hooks", body.text, body.signed), http.StatusOK, 1)
+		tooLarge := body.text + "x"
+		wantProblem(t, post(e, "/hooks", tooLarge, body.signed), &bodyTooLarge)
+		wantProblem(t, post(e, "/hooks", tooLarge, body.signed, func(r *http.Request) { r.ContentLength = -1 }), &bodyTooLarge)
 		if strings.Count(log.String(), "problem=body-too-large") != 2 || !strings.Contains(log.String(), "delivery=d-1") {
 			t.Errorf("logged %q", &log)
 		}
@@ -250,12 +273,25 @@ func TestWebhookLogIsBounded(t *testing.T) {
 	})
 }
 
+func TestBodyBudgetHoldsFiveBodiesAndAtLeast64MiB(t *testing.T) {
+	t.Parallel()
+	budget := new(BodyBudget)
+	for _, c := range []struct{ bodyMax, want int64 }{{12 << 20, 64 << 20}, {25 << 20, 125 << 20}, {1 << 20, 125 << 20}} {
+		if got := budget.grow(c.bodyMax).mu.free; got != c.want {
+			t.Errorf("after an endpoint for %d bytes: %d bytes, want %d", c.bodyMax, got, c.want)
+		}
+	}
+}
+
 func TestWebhookBurstWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
-			e, body := newEndpoint(t, kind, grantAll, func(c *Config) { c.RequestBytesMax = 12 << 20 }), strings.Repeat("x", 12<<20)
+			body := strings.Repeat("x", 12*blockBytes)
+			e := newEndpoint(t, kind, grantAll, func(c *Config) {
+				c.RequestBytesMax, c.BodyBudget = int64(len(body)), &BodyBudget{bytesMin: 64 * blockBytes}
+			})
 			e.during = func() { time.Sleep(20 * time.Second) }
 			var accepted atomic.Int32
 			var senders sync.WaitGroup
@@ -283,8 +319,8 @@ func TestWebhookStalledUploadsYield(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		budget := new(BodyBudget)
 		share := func(c *Config) { c.BodyBudget = budget }
-		e, other := newEndpoint(t, "receiver", grantAll, share), newEndpoint(t, "middleware", grantAll, share)
-		body := strings.Repeat("x", 25<<20)
+		e, other := newEndpoint(t, "receiver", grantAll, share, ignoreContent), newEndpoint(t, "middleware", grantAll, share)
+		body := largestBody().text
 		stalled, hangUp := io.Pipe()
 		var senders sync.WaitGroup
 		for i := range 105 {
@@ -301,7 +337,7 @@ func TestWebhookStalledUploadsYield(t *testing.T) {
 		start := time.Now()
 		e.want(t, e.github("1", "x"), http.StatusOK, 1)
 		small := time.Since(start)
-		e.want(t, e.github("1", body), http.StatusOK, 2)
+		e.want(t, post(e, "/hooks", body, largestBody().signed), http.StatusOK, 2)
 		if large := time.Since(start); small != 0 || large < 2*time.Second || large > 5*time.Second {
 			t.Errorf("the small delivery waited for %s, and the large one for %s", small, large)
 		}
@@ -322,10 +358,12 @@ func (r steadyReader) Read(p []byte) (int, error) {
 func TestWebhookSteadyUploadsAreNotEvicted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		e, body := newEndpoint(t, "receiver", grantAll, func(c *Config) { c.RequestBytesMax = 12 << 20 }), strings.Repeat("x", 12<<20)
+		e, body := newEndpoint(t, "receiver", grantAll, ignoreContent, func(c *Config) { c.RequestBytesMax = 12 << 20 }), newSignedBody(12<<20)
 		var senders sync.WaitGroup
 		for range 7 {
-			senders.Go(func() { e.github("1", body, func(r *http.Request) { r.Body = steadyReader{r.Body} }) })
+			senders.Go(func() {
+				post(e, "/hooks", body.text, body.signed, func(r *http.Request) { r.Body = steadyReader{r.Body} })
+			})
 		}
 		senders.Wait()
 		if runs := e.runs.Load(); runs != 7 {
