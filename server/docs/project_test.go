@@ -13,16 +13,21 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	openapi "github.com/warifu/warifu/api"
 	pages "github.com/warifu/warifu/docs"
 )
 
-// project is the site of the project's own documents.
-func project(t *testing.T, public string) *Site {
+var projectSite = sync.OnceValues(func() (*Site, error) {
+	return New(Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: "/tally", Version: "v1.2.3"})
+})
+
+// project is the site of the project's own documents. A Site never changes, so tests share it.
+func project(t *testing.T) *Site {
 	t.Helper()
-	s, err := New(Config{Pages: pages.Files, OpenAPI: openapi.OpenAPI, PublicPath: public, Version: "v1.2.3"})
+	s, err := projectSite()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,11 +38,12 @@ func project(t *testing.T, public string) *Site {
 // to pages that are served.
 func TestProjectSite(t *testing.T) {
 	t.Parallel()
-	s := project(t, "/tally")
+	s := project(t)
 	if len(s.pages) < 20 {
 		t.Fatalf("%d pages", len(s.pages))
 	}
 	leads := regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
+	checked := map[string]bool{}
 	for _, p := range s.pages {
 		w := get(t, s, Path+p.urlPath())
 		body := w.Body.String()
@@ -50,7 +56,10 @@ func TestProjectSite(t *testing.T) {
 			}
 		}
 		for _, m := range leads.FindAllStringSubmatch(body, -1) {
-			checkLink(t, s, p, m[1])
+			if !checked[m[1]] { // every page repeats the navigation
+				checked[m[1]] = true
+				checkLink(t, s, p, m[1])
+			}
 		}
 		raw := get(t, s, Path+p.file)
 		if raw.Body.String() != string(p.source) || raw.Header().Get("Content-Type") != "text/markdown; charset=utf-8" {
@@ -80,7 +89,7 @@ func checkLink(t *testing.T, s *Site, p *page, link string) {
 // TestAnswers: statuses and headers.
 func TestAnswers(t *testing.T) {
 	t.Parallel()
-	s := project(t, "/tally")
+	s := project(t)
 	for _, c := range []struct {
 		method, url string
 		code        int
@@ -120,7 +129,7 @@ func TestAnswers(t *testing.T) {
 // TestCaching: one tag for each form, and nothing is sent again.
 func TestCaching(t *testing.T) {
 	t.Parallel()
-	s := project(t, "")
+	s := project(t)
 	plain, packed := get(t, s, "/docs/retention"), get(t, s, "/docs/retention", "Accept-Encoding", "br, gzip;q=0.8")
 	r, err := gzip.NewReader(packed.Body)
 	if err != nil {

@@ -31,7 +31,7 @@ type File struct {
 	zipped                          func() []byte // returns nil if compression does not help
 }
 
-// New returns a File. Compression waits for the first request, to keep server startup fast.
+// New returns a File. Compression waits for the first request that accepts it.
 func New(contentType, cacheControl string, body []byte) *File {
 	sum := sha256.Sum256(body)
 	return &File{
@@ -41,9 +41,6 @@ func New(contentType, cacheControl string, body []byte) *File {
 }
 
 func compress(body []byte) []byte {
-	if len(body) < gzipBytesMin {
-		return nil
-	}
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
 	_, _ = z.Write(body) // writes to a bytes.Buffer cannot fail
@@ -61,11 +58,11 @@ func (f *File) ServeHTTP(w http.ResponseWriter, r *http.Request) { f.Serve(w, r,
 func (f *File) Serve(w http.ResponseWriter, r *http.Request, status int) {
 	h, body, tag := w.Header(), f.body, `"`+f.etag+`"`
 	h.Set("Cache-Control", f.cacheControl)
-	if zipped := f.zipped(); zipped != nil {
+	if len(body) >= gzipBytesMin {
 		h.Set("Vary", "Accept-Encoding")
-		if acceptsGzip(r.Header.Get("Accept-Encoding")) {
+		if acceptsGzip(r.Header.Get("Accept-Encoding")) && f.zipped() != nil {
 			h.Set("Content-Encoding", "gzip")
-			body, tag = zipped, `"`+f.etag+`-gzip"`
+			body, tag = f.zipped(), `"`+f.etag+`-gzip"`
 		}
 	}
 	if status == http.StatusOK {
