@@ -181,10 +181,10 @@ func TestScopes(t *testing.T) {
 	}
 }
 
-// TestIsolation: nothing of tenant "shop" is observable with the credentials
+// TestAnotherTenantsEventsLookAbsent: nothing of tenant "shop" is observable with the credentials
 // of tenant "other": what it is told is what it is told of keys that nobody
 // ever used.
-func TestIsolation(t *testing.T) {
+func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	for _, id := range []string{"live", "done", "released"} {

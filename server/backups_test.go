@@ -9,6 +9,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/storage/registry"
@@ -110,7 +111,7 @@ func TestBackups(t *testing.T) {
 	_, err = api.DeleteBackup(ctx, &warifuv1.DeleteBackupRequest{Name: name, Change: reason(0)})
 	wantRefused(t, err, warifuv1.Reason_REASON_PRECONDITION)
 	s.leave <- struct{}{}
-	in.until(func() bool {
+	poll.Eventually(t, "the backup to finish", func() bool {
 		all := list().GetBackups()
 		return len(all) == 1 && all[0].GetState() == warifuv1.BackupState_BACKUP_STATE_WHOLE
 	})

@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -35,36 +37,50 @@ const (
 	canaryOther  = "CANARYother"
 )
 
+// The formats of the metrics. OpenMetrics has everything that the text format has, and exemplars.
+const (
+	textMetrics = "text/plain"
+	openMetrics = "application/openmetrics-text"
+)
+
 // traps is where canaries must not turn up: everything that leaves the server
 // but answers and the store.
 type traps struct {
 	*installation
 	spans *tracetest.InMemoryExporter
 	rows  *failingRegistry
+	// faults counts the store and registry calls at which a fault was or could have been injected.
+	faults atomic.Int64
 }
 
 // failingRegistry is a registry that a test can fail.
 type failingRegistry struct {
 	registry.Registry
 	fault settable
+	calls *atomic.Int64
+}
+
+func (f *failingRegistry) check() error {
+	f.calls.Add(1)
+	return f.fault.get()
 }
 
 func (f *failingRegistry) Load(ctx context.Context, since registry.Revision) (registry.Changes, error) {
-	if err := f.fault.get(); err != nil {
+	if err := f.check(); err != nil {
 		return registry.Changes{}, err
 	}
 	return f.Registry.Load(ctx, since)
 }
 
 func (f *failingRegistry) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
-	if err := f.fault.get(); err != nil {
+	if err := f.check(); err != nil {
 		return registry.Applied{}, err
 	}
 	return f.Registry.Apply(ctx, c)
 }
 
 func (f *failingRegistry) Audit(ctx context.Context, q registry.AuditQuery) (registry.AuditPage, error) {
-	if err := f.fault.get(); err != nil {
+	if err := f.check(); err != nil {
 		return registry.AuditPage{}, err
 	}
 	return f.Registry.Audit(ctx, q)
@@ -73,8 +89,10 @@ func (f *failingRegistry) Audit(ctx context.Context, q registry.AuditQuery) (reg
 func setTraps(t *testing.T, opts ...option) *traps {
 	t.Helper()
 	tr := &traps{spans: tracetest.NewInMemoryExporter(), rows: &failingRegistry{}}
+	tr.rows.calls = &tr.faults
 	tr.installation = install(t, append(opts, func(c *server.Config) {
 		c.Tracer = sdktrace.NewTracerProvider(sdktrace.WithSyncer(tr.spans))
+		c.Registry = prometheus.NewRegistry() // a pedantic one is slow to gather
 		tr.rows.Registry = c.Platform.Registry
 		c.Platform.Registry = tr.rows
 	})...)
@@ -218,10 +236,10 @@ func (tr *traps) answered(method protoreflect.MethodDescriptor, credential strin
 }
 
 // look looks into all traps.
-func (tr *traps) look() {
+func (tr *traps) look(metricFormats ...string) {
 	tr.t.Helper()
 	tr.clean("the log", tr.log.String())
-	for _, format := range []string{"text/plain", "application/openmetrics-text"} {
+	for _, format := range metricFormats {
 		req := httptest.NewRequestWithContext(tr.t.Context(), http.MethodGet, "/metrics", nil)
 		req.Header.Set("Accept", format)
 		w := httptest.NewRecorder()
@@ -289,7 +307,7 @@ func TestCanariesUnderOverload(t *testing.T) {
 	}
 	release()
 	<-done
-	tr.look()
+	tr.look(textMetrics, openMetrics)
 	if shed := metric(t, tr.rig, `warifu_rpc_shed_total{class="claim"}`); shed == 0 {
 		t.Error("nothing was shed")
 	}

@@ -4,12 +4,14 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/storage"
@@ -44,10 +46,14 @@ func (r *streamRig) httpSDK(protocol string) *warifu.Client {
 // doWhileAging runs concurrent events while every connection expires several times.
 func (r *streamRig) doWhileAging(c *warifu.Client, age time.Duration) {
 	body := []byte(strings.Repeat("x", 30<<10))
+	events := 12
+	if os.Getenv("WARIFU_SOAK") != "" {
+		events = 40
+	}
 	var callers sync.WaitGroup
 	for n := range 8 {
 		callers.Go(func() {
-			for i := range 40 {
+			for i := range events {
 				if n == 0 && i%4 == 0 {
 					r.clock.Advance(age)
 				}
@@ -101,7 +107,7 @@ func TestImpairedServerEndsConnectionsEarly(t *testing.T) {
 		"draining": func(r *rig) { r.server.Drain() },
 		"store down": func(r *rig) {
 			r.failing(failAll(storage.ErrUnavailable))
-			r.until(func() bool {
+			poll.Eventually(r.t, "the circuit breaker to open", func() bool {
 				r.clock.Advance(100 * time.Millisecond)
 				_, err := r.client("shop").Claim(r.t.Context(), request("event", attemptA))
 				return err != nil && metric(r.t, r, "warifu_breaker_opened_total") > 0

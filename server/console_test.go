@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
@@ -119,7 +120,7 @@ func TestConsoleOfTwo(t *testing.T) {
 	one.signIn("platform")
 	two.cookie = one.cookie
 	var all []any
-	in.until(func() bool { // until both have said that they are up
+	poll.Eventually(t, "both servers to be listed", func() bool {
 		_, got := two.call("warifu.v1.OverviewService/ListServers", "{}")
 		all, _ = got["servers"].([]any)
 		return len(all) == 2

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
@@ -320,7 +321,7 @@ func TestWait(t *testing.T) {
 		}
 		answer <- res
 	}()
-	r.until(func() bool { return metric(t, r, "warifu_waiters") == 1 })
+	poll.Eventually(t, "the claim to wait", func() bool { return metric(t, r, "warifu_waiters") == 1 })
 	if n := metric(t, r, "warifu_rpc_in_flight"); n != 0 {
 		t.Errorf("%v calls in flight while one waits, want 0: it gave its slot back", n)
 	}
@@ -347,7 +348,7 @@ func TestWaitIsToldWithTheGrant(t *testing.T) {
 		}
 		answer <- res
 	}()
-	r.until(func() bool { return metric(t, r, "warifu_waiters") == 1 })
+	poll.Eventually(t, "the claim to wait", func() bool { return metric(t, r, "warifu_waiters") == 1 })
 	r.clock.Advance(12 * time.Second)
 	if _, err := r.client("shop").Release(t.Context(), &warifuv1.ReleaseRequest{
 		Consumer: "orders", EventId: "e", AttemptId: attemptA, Fence: g.GetFence(),

@@ -201,12 +201,3 @@ func (in *served) write(c registry.Change) {
 	c.ID, c.Audit = registry.NewID(), []registry.AuditEntry{{Actor: "test", Action: "test"}}
 	orPanic(in.driver.Registry().Apply(context.Background(), c))
 }
-
-func (in *served) await(what string, holds func() bool) {
-	in.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			in.t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}

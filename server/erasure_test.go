@@ -11,6 +11,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/settle"
@@ -108,7 +109,7 @@ func (in *served) fill(marker string) {
 	}
 	in.clock.Advance(2 * time.Minute)
 	b, c := key("b"), key("c")
-	in.await("the claims are in doubt", func() bool { return in.record(b).State == claim.InDoubt && in.record(key("f")).State == claim.InDoubt })
+	poll.Eventually(in.t, "the claims to be in doubt", func() bool { return in.record(b).State == claim.InDoubt && in.record(key("f")).State == claim.InDoubt })
 	in.assign(marker, b)
 	orPanic(in.adminClient(marker).ForgetClaim(ctx, &warifuv1.ForgetClaimRequest{
 		Consumer: c.Consumer, EventId: c.EventID, ExpectedFence: int64(in.record(c).Fence), ExpectedState: warifuv1.State_STATE_COMPLETED, Reason: "r",
@@ -145,7 +146,7 @@ func (in *served) erase(apiKey string, k claim.Key, fence claim.Fence) error {
 
 // awaitJobs waits until all listed jobs are done. The rows of the stalled webhook must not be listed.
 func (in *served) awaitJobs() {
-	in.await("the jobs are done", func() bool {
+	poll.Eventually(in.t, "the jobs to finish", func() bool {
 		jobs := orPanic(in.platform("platform").ListJobs(in.t.Context(), &warifuv1.ListJobsRequest{})).GetJobs()
 		return !slices.ContainsFunc(jobs, func(j *warifuv1.Job) bool {
 			if j.GetKind() != "claim.erase" && j.GetKind() != "tenant.purge" {
@@ -186,7 +187,7 @@ func purgeTenants(in *served) {
 	})
 	in.clock.Advance(2 * time.Minute)
 	in.awaitJobs()
-	in.await("the old purge is completed", func() bool {
+	poll.Eventually(in.t, "the old purge to finish", func() bool {
 		in.clock.Advance(time.Second)
 		return in.tenantRow(oldID).Name == registry.PurgedName(oldID)
 	})
@@ -206,7 +207,7 @@ func writeLate(in *served) {
 			ID: id, Tenant: goneID, Kind: quota.JobKind, State: registry.JobPending, Params: []byte(`"GONE-consumer"`),
 		})}})
 		in.clock.Advance(time.Minute + in.clock.Now().Sub(in.tenantRow(goneID).Updated.Std()))
-		in.await("the tenant is rechecked", func() bool {
+		poll.Eventually(in.t, "the tenant to be rechecked", func() bool {
 			jobs := orPanic(in.driver.Registry().Jobs(ctx, registry.JobQuery{Scope: registry.Of(goneID), Limit: registry.PageMax})).Jobs
 			return !slices.ContainsFunc(jobs, func(j registry.Job) bool { return j.ID == id })
 		})
@@ -270,7 +271,7 @@ func TestRecheckSparesAConfiguredTenant(t *testing.T) {
 		for _, id := range []claim.TenantID{k.Tenant, oldID} {
 			in.write(registry.Change{Tenants: []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: id, Name: "old", State: registry.TenantDeleted})}})
 		}
-		in.await("both are rechecked", func() bool { return in.tenantRow(oldID).Name == registry.PurgedName(oldID) })
+		poll.Eventually(in.t, "both to be rechecked", func() bool { return in.tenantRow(oldID).Name == registry.PurgedName(oldID) })
 		if in.record(k).State == claim.Absent {
 			in.t.Error("the configured tenant's record was purged")
 		}

@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/grpchealth"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
@@ -64,7 +65,7 @@ func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	go func() { done <- srv.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
 	r.server = srv
-	r.until(func() bool {
+	poll.Eventually(t, "a claim to succeed", func() bool {
 		_, err := r.client("shop").Claim(t.Context(), request("e", attemptA))
 		return err == nil
 	})

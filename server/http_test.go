@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"bytes"
-	"compress/gzip"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -116,26 +115,19 @@ func TestCompressedRequests(t *testing.T) {
 	t.Parallel()
 	r := setup(t)
 	url, _ := r.listen()
-	var bomb bytes.Buffer
-	z := gzip.NewWriter(&bomb)
-	if _, err := io.CopyN(z, zeros{}, int64(storagetest.Share(64<<20))); err != nil {
-		t.Fatal(err)
-	}
-	if err := z.Close(); err != nil {
-		t.Fatal(err)
-	}
+	compressed := bytes.Repeat(gzippedMiB(), 64)
 	for _, encoding := range []string{"gzip", "br", "zstd", "deflate", "GZIP", "gzip, gzip"} {
 		for _, contentType := range []string{"application/json", "application/proto"} {
 			got := r.raw(url+"/warifu.v1.ClaimService/BatchClaim",
-				http.Header{"Content-Type": {contentType}, "Content-Encoding": {encoding}}, bytes.NewReader(bomb.Bytes()))
+				http.Header{"Content-Type": {contentType}, "Content-Encoding": {encoding}}, bytes.NewReader(compressed))
 			if got.status != http.StatusNotImplemented || !strings.Contains(got.body, "unimplemented") {
 				t.Errorf("%s %s: %d %.200s", contentType, encoding, got.status, got.body)
 			}
 		}
 	}
 	// A gRPC message that says that it is compressed, in a call that does not.
-	frame := append([]byte{1, 0, 0, 0, 0}, bomb.Bytes()...)
-	binary.BigEndian.PutUint32(frame[1:], uint32(bomb.Len()))
+	frame := append([]byte{1, 0, 0, 0, 0}, compressed...)
+	binary.BigEndian.PutUint32(frame[1:], uint32(len(compressed)))
 	got := r.raw(url+"/warifu.v1.ClaimService/BatchClaim", http.Header{"Content-Type": {"application/grpc-web+proto"}}, bytes.NewReader(frame))
 	if strings.Contains(got.String(), "decision") || r.store.Trips() != 0 {
 		t.Errorf("a compressed message in gRPC-Web: %s", got)

@@ -28,7 +28,7 @@ func services() []protoreflect.ServiceDescriptor {
 	for _, file := range []protoreflect.FileDescriptor{
 		warifuv1.File_warifu_v1_claim_proto, warifuv1.File_warifu_v1_admin_proto, warifuv1.File_warifu_v1_platform_proto,
 		warifuv1.File_warifu_v1_plan_proto, warifuv1.File_warifu_v1_retention_proto, warifuv1.File_warifu_v1_overview_proto,
-		warifuv1.File_warifu_v1_history_proto, warifuv1.File_warifu_v1_activity_proto,
+		warifuv1.File_warifu_v1_history_proto, warifuv1.File_warifu_v1_activity_proto, warifuv1.File_warifu_v1_erasure_proto,
 	} {
 		for i := range file.Services().Len() {
 			out = append(out, file.Services().Get(i))

@@ -25,18 +25,21 @@ import (
 	"github.com/warifu/warifu/server"
 )
 
-// bomb is a MiB that would become a GiB: a file of gzip may have many parts.
-var bomb = sync.OnceValue(func() []byte {
+// gzippedMiB is a MiB of zeros. Its repetitions are valid gzip too.
+var gzippedMiB = sync.OnceValue(func() []byte {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
-	if _, err := io.CopyN(z, zeros{}, 16<<20); err != nil {
+	if _, err := io.CopyN(z, zeros{}, 1<<20); err != nil {
 		panic(err)
 	}
 	if err := z.Close(); err != nil {
 		panic(err)
 	}
-	return bytes.Repeat(b.Bytes(), 1<<20/b.Len()+1)[:1<<20]
+	return b.Bytes()
 })
+
+// bomb is a MiB that would expand to about a GiB.
+var bomb = sync.OnceValue(func() []byte { return bytes.Repeat(gzippedMiB(), 1<<20/len(gzippedMiB())+1)[:1<<20] })
 
 // TestBombIsRefusedUnread: a compressed request is answered before it has come
 // in, so nothing of it can have been expanded.

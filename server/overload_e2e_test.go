@@ -249,9 +249,9 @@ func (y *tally) mustBeHonest(t *testing.T, what string) {
 	}
 }
 
-// TestGoodputUnderOverload: three times what the store can take for 20 s leaves
+// TestGoodputStaysNearPeakUnderOverload: three times what the store can take for 20 s leaves
 // at least 90 % of the best goodput, and nothing of it is felt 5 s later.
-func TestGoodputUnderOverload(t *testing.T) {
+func TestGoodputStaysNearPeakUnderOverload(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates sustained overload")
 	}

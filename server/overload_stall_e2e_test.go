@@ -156,7 +156,7 @@ func TestStoreStall(t *testing.T) {
 
 func stall(t *testing.T, batching warifu.Batching, most float64) {
 	t.Helper()
-	const rate, calm, long, within = 70, 10 * time.Second, 30 * time.Second, 5 * time.Second
+	const rate, calm, long, within = 70, 3 * time.Second, 30 * time.Second, 5 * time.Second
 	store := &slowStore{batch: 5 * time.Millisecond, key: 4 * time.Millisecond}
 	c := overHTTP(t, store).crowd(8, batching)
 	before := c.work(rate, calm)

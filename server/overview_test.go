@@ -12,6 +12,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/quota"
 )
@@ -84,7 +85,7 @@ func TestOverview(t *testing.T) {
 	}
 	claim("shop", "over its quota")
 	const shop, acme = "granted 2 in_progress 3 quota_exceeded 1 keeps 2 ", "failed 1 granted 1 keeps 1 "
-	in.until(func() bool { // until the first step has ended
+	poll.Eventually(t, "the first step to end", func() bool {
 		select {
 		case <-in.paused:
 		default:

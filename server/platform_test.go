@@ -18,6 +18,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -845,7 +846,7 @@ func TestWaiterIsLetInNoMore(t *testing.T) {
 		}
 		answer <- err
 	}()
-	in.until(func() bool { return strings.Contains(in.metricsText(), "\nwarifu_waiters 1\n") })
+	poll.Eventually(t, "the claim to wait", func() bool { return strings.Contains(in.metricsText(), "\nwarifu_waiters 1\n") })
 	if _, err := in.platform("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: "acme", Change: reason(1)}); err != nil {
 		t.Fatal(err)
 	}

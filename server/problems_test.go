@@ -11,6 +11,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage"
 )
 
@@ -36,13 +37,12 @@ func (in *installation) problemsText(key string, m *warifuv1.ListProblemsRequest
 // awaitProblems waits for the server's next flushes to produce the list.
 func (in *installation) awaitProblems(key, want string) {
 	in.t.Helper()
-	var got string
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-		if got = in.problemsText(key, &warifuv1.ListProblemsRequest{}); got == want {
-			return
+	poll.EventuallyNoError(in.t, "the problems of "+key, func() error {
+		if got := in.problemsText(key, &warifuv1.ListProblemsRequest{}); got != want {
+			return fmt.Errorf("got %s, want %s", got, want)
 		}
-	}
-	in.t.Fatalf("problems for %s: %s, want %s", key, got, want)
+		return nil
+	})
 }
 
 // claimWithDigest returns a claim by a new attempt.

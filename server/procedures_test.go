@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/storagetest"
 )
@@ -37,16 +39,50 @@ func TestCanaries(t *testing.T) {
 				t.Parallel()
 				tr := setTraps(t)
 				tr.ways(method, tr.finish(canaryEvent))
-				tr.look()
+				tr.look(openMetrics)
 			})
 		}
 	}
 }
 
+// TestCanariesWhileThrottled: the rejection of an address that sent too many wrong keys repeats
+// nothing either.
+func TestCanariesWhileThrottled(t *testing.T) {
+	t.Parallel()
+	tr := setTraps(t)
+	for range interceptor.FailuresPerMinute {
+		tr.answered(services()[0].Methods().Get(0), wrongKeys[0], []byte("{}"))
+	}
+	calls := 0
+	for _, service := range services() {
+		for i := range service.Methods().Len() {
+			method := service.Methods().Get(i)
+			body := orPanic(protojson.Marshal(tr.requests(method, 1)[0].Interface()))
+			for _, key := range wrongKeys {
+				tr.answered(method, key, body)
+				calls++
+			}
+		}
+	}
+	tr.look(textMetrics, openMetrics)
+	if got := metric(t, tr.rig, "warifu_auth_throttled_total"); int(got) != calls {
+		t.Errorf("%v of %d calls were throttled", got, calls)
+	}
+}
+
+var wrongKeys = []string{"wf_test_" + canaryKey, withChecksum("wf_test_0123456789abcdef_" + canaryKey)}
+
+func (tr *traps) failStore(fault storagetest.Fault) {
+	tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
+		tr.faults.Add(1)
+		return fault
+	})
+}
+
 // ways calls a procedure in every way.
 func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
 	tr.t.Helper()
-	keys := []string{tr.keys["acme"], tr.keys["platform"], "wf_test_" + canaryKey, withChecksum("wf_test_0123456789abcdef_" + canaryKey)}
+	keys := append([]string{tr.keys["acme"], tr.keys["platform"]}, wrongKeys...)
 	var bodies [][]byte
 	for _, m := range tr.requests(method, fence) {
 		body, err := protojson.Marshal(m.Interface())
@@ -56,15 +92,32 @@ func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
 		bodies = append(bodies, body)
 	}
 	bodies = append(bodies, []byte(canaryOther), []byte(`{"`+canaryOther+`":1}`))
-	each := func(send func(credential string, body []byte)) {
-		for _, key := range keys {
-			for _, body := range bodies {
-				send(key, body)
-			}
+	type call struct {
+		credential string
+		body       []byte
+	}
+	var all []call
+	for _, key := range keys {
+		for _, body := range bodies {
+			all = append(all, call{key, body})
 		}
 	}
-	answered := func(credential string, body []byte) { tr.answered(method, credential, body) }
-	each(answered)
+	each := func(send func(credential string, body []byte)) {
+		for _, c := range all {
+			send(c.credential, c.body)
+		}
+	}
+	each(func(credential string, body []byte) { tr.answered(method, credential, body) })
+	// A call that ends before it reaches the store or the registry cannot depend on how they fail,
+	// so it is sent under the first fault only.
+	reaching := slices.Clone(all)
+	sendReaching := func() {
+		reaching = slices.DeleteFunc(reaching, func(c call) bool {
+			before := tr.faults.Load()
+			tr.answered(method, c.credential, c.body)
+			return tr.faults.Load() == before
+		})
+	}
 	for _, sentinel := range []error{
 		storage.ErrUnknown, storage.ErrUnavailable, storage.ErrFull, storage.ErrClockSuspect, storage.ErrDamaged, storage.ErrCursor, errors.New("a bug"),
 	} {
@@ -73,12 +126,10 @@ func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
 			fault = fmt.Errorf(`%w: row "%s" is '%s'`, sentinel, canaryEvent, canaryBytes)
 		}
 		tr.rows.fault.set(fault)
-		tr.failing(failAll(fault))
-		each(answered)
-		tr.failing(func(context.Context, storagetest.Call) storagetest.Fault {
-			return storagetest.Fault{Lose: map[int]error{0: fault}}
-		})
-		each(answered)
+		tr.failStore(storagetest.Fault{Before: fault})
+		sendReaching()
+		tr.failStore(storagetest.Fault{Lose: map[int]error{0: fault}})
+		sendReaching()
 	}
 	tr.rows.fault.set(nil)
 	tr.failing(nil)
@@ -94,41 +145,57 @@ func (tr *traps) ways(method protoreflect.MethodDescriptor, fence int64) {
 	}
 }
 
-// TestTenantsAreApart calls every procedure with a credential of one tenant and
-// everything that another tenant has, and demands the bytes that it gives for
-// things that nobody has.
-func TestTenantsAreApart(t *testing.T) {
+// TestNoProcedureRevealsOrChangesAnotherTenant calls every procedure with one tenant's key and the
+// names of another tenant's things. The response must equal that for things that do not exist.
+func TestNoProcedureRevealsOrChangesAnotherTenant(t *testing.T) {
 	t.Parallel()
 	for _, service := range services() {
-		for i := range service.Methods().Len() {
-			method := service.Methods().Get(i)
-			for _, fields := range [][]protoreflect.Name{nil, {"tenant"}, {"page_token"}, {"tenant", "page_token"}} {
-				if slices.ContainsFunc(fields, func(f protoreflect.Name) bool { return method.Input().Fields().ByName(f) == nil }) {
-					continue
-				}
-				t.Run(fmt.Sprintf("%s with %v", method.FullName(), fields), func(t *testing.T) {
-					t.Parallel()
-					theirs, nobodys := apart(t, method, fields, true), apart(t, method, fields, false)
-					if theirs != nobodys {
-						t.Errorf("of another tenant:\n%s\nof nobody:\n%s", theirs, nobodys)
+		t.Run(string(service.Name()), func(t *testing.T) {
+			t.Parallel()
+			var existing, absent *twoTenants
+			for i := range service.Methods().Len() {
+				method := service.Methods().Get(i)
+				for _, fields := range [][]protoreflect.Name{nil, {"tenant"}, {"page_token"}, {"tenant", "page_token"}} {
+					if slices.ContainsFunc(fields, func(f protoreflect.Name) bool { return method.Input().Fields().ByName(f) == nil }) {
+						continue
 					}
-				})
+					if existing == nil {
+						existing, absent = newTwoTenants(t), newTwoTenants(t)
+					}
+					got, want := existing.call(method, fields, existing.victim), absent.call(method, fields, nobody(absent.victim))
+					if got != want {
+						t.Errorf("%s with %v, of another tenant:\n%s\nof nobody:\n%s", method.Name(), fields, got, want)
+					}
+					if strings.HasPrefix(got, "200 ") && !readOnly.MatchString(string(method.Name())) {
+						existing = nil // what the intruder has written could hide a leak from the next call
+					}
+				}
 			}
-		}
+		})
 	}
 }
 
-// apart makes an installation with a victim, calls the method as an intruder
-// and returns what comes back, without what was sent.
-func apart(t *testing.T, method protoreflect.MethodDescriptor, with []protoreflect.Name, theirs bool) string {
+var readOnly = regexp.MustCompile(`^(Get|List|Lookup|Explain|Plan|Preview)`)
+
+// twoTenants is an installation with the tenants "victim" and "intruder".
+type twoTenants struct {
+	*installation
+	victim names
+}
+
+func newTwoTenants(t *testing.T) *twoTenants {
 	t.Helper()
 	in := install(t)
 	victim := in.victim()
 	in.tenant("intruder", map[string][]string{"intruder": {"claim", "read", "resolve", "admin:tenant"}})
-	named := victim
-	if !theirs {
-		named = nobody(victim)
-	}
+	return &twoTenants{in, victim}
+}
+
+// call calls the method as the intruder. It returns the status and the response, without the names
+// that were sent.
+func (in *twoTenants) call(method protoreflect.MethodDescriptor, with []protoreflect.Name, named names) string {
+	t := in.t
+	t.Helper()
 	m := dynamicpb.NewMessage(method.Input())
 	in.fill(m, &named, with)
 	body, err := protojson.Marshal(m)
@@ -144,7 +211,7 @@ func apart(t *testing.T, method protoreflect.MethodDescriptor, with []protorefle
 	w := httptest.NewRecorder()
 	in.server.Handler().ServeHTTP(w, req)
 	if after := in.everythingOf(4); after != before {
-		t.Errorf("the other tenant had\n%s\nand has\n%s", before, after)
+		t.Errorf("%s with %v: the other tenant had\n%s\nand has\n%s", method.Name(), with, before, after)
 	}
 	if w.Code == http.StatusNotFound && strings.Contains(w.Body.String(), "does not implement") {
 		t.Fatalf("%s is not served", path)

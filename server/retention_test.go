@@ -3,6 +3,7 @@ package server_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -188,7 +189,12 @@ func TestRetentionJobIsStopped(t *testing.T) {
 // change in the log.
 func TestSweepByHand(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, sweepByHand)
+}
+
+func sweepByHand(t *testing.T) {
 	in, _ := retained(t)
+	synctest.Wait() // a pass that began before the pause would delete the records
 	ctx, api := t.Context(), in.sweeps()
 	if _, err := api.PauseSweep(ctx, &warifuv1.PauseSweepRequest{Change: reason(7)}); err == nil {
 		t.Fatal("paused, although a pause was expected to be there")

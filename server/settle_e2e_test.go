@@ -81,9 +81,9 @@ func (a *aftermath) counts(kind string) (runs, findings int64) {
 	return runs, findings
 }
 
-// TestAftermath: an outage from its first unprotected run to the last one that is
+// TestUnprotectedRunsAreJournaledAndReconciled: an outage from its first unprotected run to the last one that is
 // accounted for.
-func TestAftermath(t *testing.T) {
+func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 	t.Parallel()
 	const events = 40
 	a := newAftermath(t)

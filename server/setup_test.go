@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"sync"
 	"testing"
@@ -28,6 +27,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/tenant"
@@ -184,19 +184,7 @@ func (r *rig) run() {
 			r.t.Errorf("Run: %v", err)
 		}
 	})
-	r.until(func() bool { return r.get(r.server.Handler(), "/readyz") == http.StatusOK })
-}
-
-// until yields until ok; the test's own timeout is the bound.
-func (r *rig) until(ok func() bool) {
-	r.t.Helper()
-	for r.t.Context().Err() == nil {
-		runtime.Gosched()
-		if ok() {
-			return
-		}
-	}
-	r.t.Fatal("did not happen")
+	poll.Eventually(r.t, "the server to be ready", func() bool { return r.get(r.server.Handler(), "/readyz") == http.StatusOK })
 }
 
 func (r *rig) get(h http.Handler, path string) int {

@@ -14,6 +14,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/quota"
@@ -48,7 +49,7 @@ func TestTraceReachesTheStore(t *testing.T) {
 	above := parent[36:52]
 	for _, name := range []string{"warifu.v1.ClaimService/Claim", "arbiter claim", "store insert_or_get"} {
 		var got tracetest.SpanStub
-		r.until(func() bool { // the batch's span ends beside the answer
+		poll.Eventually(t, "the span "+name, func() bool { // the batch's span ends beside the answer
 			all := spans.GetSpans()
 			i := slices.IndexFunc(all, func(s tracetest.SpanStub) bool { return s.Name == name })
 			if i >= 0 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -90,16 +90,13 @@ func run(t *testing.T, s *pebble.Store, f func(*pebble.Store)) {
 // known waits until a store that was just opened knows its leases.
 func known(t *testing.T, s *pebble.Store) {
 	t.Helper()
-	for {
+	poll.Eventually(t, "the store to read its leases", func() bool {
 		_, err := s.Lapsed(t.Context(), storage.LapseStep{Limit: 1})
-		if err == nil {
-			return
-		}
-		if !errors.Is(err, storage.ErrUnavailable) {
+		if err != nil && !errors.Is(err, storage.ErrUnavailable) {
 			t.Fatal(err)
 		}
-		runtime.Gosched() // it reads its keys; nothing says when it is done
-	}
+		return err == nil
+	})
 }
 
 // TestPeriod: in real waits, a worker's lease that lapses is in doubt within a

@@ -160,7 +160,7 @@ func TestRetryAfterIsHonoured(t *testing.T) {
 }
 
 // I6: one unknown send makes the call unknown, whatever is said of later ones.
-func TestOneUnknownSendMakesTheCallUnknown(t *testing.T) {
+func TestOutcomeIsUnknownIfAnyTryWasUnknown(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name    string

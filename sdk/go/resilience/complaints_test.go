@@ -56,7 +56,7 @@ var complaints = []complaint{
 	{26, "transient failures are not replayed", nil, []string{"sdk/go/idemhttp.TestStatusPolicy"}},
 	{27, "a caller that leaves loses no completion", callerLeaves, []string{"sdk/go.TestCallersDisconnectCannotLoseACompletion", "sdk/go/idemhttp.TestClientThatLeaves"}},
 	{28, "a result that is too large is done, and does not run again; no cookie is replayed", tooLargeIsDone, []string{"sdk/go.TestResultsOverTheLimit", "sdk/go/idemhttp.TestResponsesAtTheLimit", "sdk/go/idemhttp.TestHeadersThatAreNotReplayed"}},
-	{29, "nothing crosses tenants, nor accounts", nil, []string{"server.TestIsolation", "sdk/go/idemhttp.TestKeysAreScoped"}},
+	{29, "nothing crosses tenants, nor accounts", nil, []string{"server.TestAnotherTenantsEventsLookAbsent", "sdk/go/idemhttp.TestKeysAreScoped"}},
 	{30, "another credential of the same tenant is the same caller", nil, []string{"sdk/go/idemhttp.TestKeysAreScoped"}},
 	{31, "of callers at once one runs, and the others choose to wait or to fail", waitOrFail, []string{"sdk/go/resilience.TestCrowd"}},
 	{32, "a batch is answered as its items are alone", batchIsAsSingle, []string{"sdk/go.TestItemsAreAnsweredOneByOne"}},
