@@ -9,13 +9,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"strconv"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/internal/subprocess"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
@@ -77,49 +77,23 @@ func (r *resource) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.taken++
 }
 
-// worker is a worker process and what it prints.
-type worker struct {
-	t     *testing.T
-	cmd   *exec.Cmd
-	in    io.Writer
-	lines *bufio.Scanner
-}
-
-func hire(t *testing.T, srv *warifutest.Server, resource string) *worker {
+// startPausedWorker starts a worker process, and stops it with SIGSTOP once it holds the lease.
+func startPausedWorker(t *testing.T, srv *warifutest.Server, resource string) (_ *subprocess.Process, stdin io.Writer) {
 	t.Helper()
-	self, err := os.Executable()
+	cmd := subprocess.Command(os.Args[0])
+	cmd.Env = append(cmd.Env, workerURL+"="+srv.Listen(), workerKey+"="+srv.APIKey, workerResource+"="+resource)
+	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &worker{t: t, cmd: exec.CommandContext(t.Context(), self)}
-	w.cmd.Env = append(os.Environ(), workerURL+"="+srv.Listen(), workerKey+"="+srv.APIKey, workerResource+"="+resource)
-	w.cmd.Stderr = os.Stderr
-	in, err1 := w.cmd.StdinPipe()
-	out, err2 := w.cmd.StdoutPipe()
-	if err := errors.Join(err1, err2, w.cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	w.in, w.lines = in, bufio.NewScanner(out)
-	return w
-}
-
-func (w *worker) expect(line string) {
-	w.t.Helper()
-	if !w.lines.Scan() || w.lines.Text() != line {
-		w.t.Errorf("the worker says %q (%v), want %q", w.lines.Text(), w.lines.Err(), line)
-	}
-}
-
-// stop returns when the process does nothing any more.
-func (w *worker) stop() {
-	w.t.Helper()
-	if err := w.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-		w.t.Fatal(err)
-	}
+	worker := subprocess.MustStart(t, cmd)
+	worker.MustAwaitOutput(t, "^granted\n")
+	worker.MustSignal(t, syscall.SIGSTOP)
 	var status syscall.WaitStatus
-	if _, err := syscall.Wait4(w.cmd.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil || !status.Stopped() {
-		w.t.Fatalf("the worker did not stop: %v, %v", status, err)
+	if _, err := syscall.Wait4(worker.PID(), &status, syscall.WUNTRACED, nil); err != nil || !status.Stopped() {
+		t.Fatalf("the worker did not stop: %v, %v", status, err)
 	}
+	return worker, stdin
 }
 
 // A worker process is stopped past its lease. Who takes over acts under a larger
@@ -132,9 +106,7 @@ func TestStoppedWorker(t *testing.T) {
 	shop := httptest.NewServer(stock)
 	defer shop.Close()
 	defer http.DefaultClient.CloseIdleConnections()
-	first := hire(t, srv, shop.URL)
-	first.expect("granted")
-	first.stop()
+	first, stdin := startPausedWorker(t, srv, shop.URL)
 
 	c := srv.Client()
 	if _, err := c.Do(t.Context(), event("sleepy"), nil); !errors.Is(err, warifu.ErrInProgress) {
@@ -154,16 +126,13 @@ func TestStoppedWorker(t *testing.T) {
 	if err != nil || !r.Applied {
 		t.Fatalf("the second worker: %+v, %v", r, err)
 	}
-	if err := first.cmd.Process.Signal(syscall.SIGCONT); err != nil {
+	first.MustSignal(t, syscall.SIGCONT)
+	if _, err := io.WriteString(stdin, "go on\n"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.WriteString(first.in, "go on\n"); err != nil {
-		t.Fatal(err)
-	}
-	first.expect("the resource says 409 <nil>")
-	first.expect("the server says stale: true lost: false")
-	if err := first.cmd.Wait(); err != nil {
-		t.Errorf("the first worker: %v", err)
+	const want = "granted\nthe resource says 409 <nil>\nthe server says stale: true lost: false\n"
+	if code := first.MustAwaitExit(t); code != 0 || first.Stdout() != want {
+		t.Errorf("the first worker exited with %d and printed %q, want %q", code, first.Stdout(), want)
 	}
 	kept := srv.Lookup(consumer, "sleepy")
 	if stock.taken != 1 || stock.refused != 1 || string(kept.Stored.Body) != "by the second" || kept.Fence != stock.fence {
