@@ -1,0 +1,135 @@
+package peers
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/warifu/warifu/loadtest/measure"
+	"github.com/warifu/warifu/storage/sqlstore/testdb"
+)
+
+func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
+
+func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("integration tier: needs redis-server")
+	}
+	ctx := t.Context()
+	server, address, err := StartRedis(ctx, t.TempDir())
+	check(t, err)
+	defer func() { check(t, server.Stop()) }()
+	reader := redis.NewClient(&redis.Options{Addr: address})
+	defer func() { check(t, reader.Close()) }()
+	for name, want := range map[string]string{
+		"appendonly": "yes", "appendfsync": "always", "save": "", "auto-aof-rewrite-percentage": "0", "bind": "127.0.0.1",
+	} {
+		if got, err := reader.ConfigGet(ctx, name).Result(); err != nil || got[name] != want {
+			t.Errorf("%s is %q, %v; want %q", name, got[name], err, want)
+		}
+	}
+
+	do, closeDo, err := RedisDo(address)
+	check(t, err)
+	defer closeDo()
+	doTwice(t, do)
+	op, closeOp := RedisClaims(address, 1, sameKey)
+	defer func() { check(t, closeOp()) }()
+	claimTwice(t, op)
+	for key, want := range map[string]string{"shop:a": "digestresult", sameKey(): "1"} {
+		if value, ttl := reader.Get(ctx, key).Val(), reader.TTL(ctx, key).Val(); value != want || ttl < keyTTL-time.Hour || ttl > keyTTL {
+			t.Errorf("%s holds %q for %s", key, value, ttl)
+		}
+	}
+}
+
+func TestPostgresBaselineDeduplicates(t *testing.T) {
+	t.Parallel()
+	ctx, url := t.Context(), testdb.Schema(t)
+	conn, err := pgx.Connect(ctx, url)
+	check(t, err)
+	defer func() { check(t, conn.Close(ctx)) }()
+	_, err = conn.Exec(ctx, PostgresDoSchema+";"+PostgresSchema)
+	check(t, err)
+
+	do, closeDo, err := PostgresDo(ctx, url, 2)
+	check(t, err)
+	defer closeDo()
+	doTwice(t, do)
+	op, closeOp, err := PostgresClaims(ctx, url, 2, func() (string, []byte) { return sameKey(), []byte("digest") })
+	check(t, err)
+	defer closeOp()
+	claimTwice(t, op)
+	for _, rows := range []string{"plain_events WHERE done AND result = 'result' AND", "events WHERE"} {
+		var n int
+		if err := conn.QueryRow(ctx, "SELECT count(*) FROM "+rows+" digest = 'digest'").Scan(&n); err != nil || n != 1 {
+			t.Errorf("%s: %d rows, %v", rows, n, err)
+		}
+	}
+}
+
+func TestNATSBaselineDeduplicates(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs nats-server")
+	}
+	ctx := t.Context()
+	root, err := filepath.Abs("../..")
+	check(t, err)
+	if out, err := exec.CommandContext(ctx, filepath.Join(root, ".ci/brokers"), "nats").CombinedOutput(); err != nil {
+		t.Fatalf("install nats-server: %v\n%s", err, out)
+	}
+	// Compiling the server takes a minute, so this go command delivers the broker tests' copy.
+	bin := t.TempDir()
+	check(t, os.WriteFile(filepath.Join(bin, "go"), []byte("#!/bin/sh\nexec cp \"$NATS_SERVER\" \"$GOBIN\"\n"), 0o700))
+	t.Setenv("NATS_SERVER", filepath.Join(root, ".tools/brokers/nats/nats-server"))
+	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+	program, err := NATSProgram(ctx, t.TempDir())
+	check(t, err)
+
+	server, address, err := StartNATS(ctx, program, t.TempDir())
+	check(t, err)
+	defer func() { check(t, server.Stop()) }()
+	op, closeOp, err := NATSClaims(ctx, address, sameKey)
+	check(t, err)
+	defer func() { check(t, closeOp()) }()
+	claimTwice(t, op)
+}
+
+func sameKey() string { return "event-1" }
+
+// doTwice checks that only the first of two deliveries runs its handler.
+func doTwice(t *testing.T, do Do) {
+	t.Helper()
+	runs := 0
+	for _, want := range []error{nil, ErrSeen} {
+		err := do(t.Context(), "shop", "a", []byte("digest"), func() []byte { runs++; return []byte("result") })
+		if !errors.Is(err, want) || runs != 1 {
+			t.Fatalf("%d runs and error %v, want 1 and %v", runs, err, want)
+		}
+	}
+}
+
+// claimTwice checks that only the first of two claims of one key succeeds.
+func claimTwice(t *testing.T, op measure.Op) {
+	t.Helper()
+	if n, err := op(t.Context(), 0); n != 1 || err != nil {
+		t.Fatalf("a new key: %d claims, %v", n, err)
+	}
+	if _, err := op(t.Context(), 0); err == nil {
+		t.Error("a repeated key was claimed again")
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
