@@ -12,7 +12,6 @@ import (
 
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // TestMain makes the test binary a child, as the command is one.
@@ -24,46 +23,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestEvents(t *testing.T) {
-	t.Parallel()
-	seed := testseed.New(t)
-	a, b := &eventGenerator{seed: seed}, &eventGenerator{seed: seed + 1}
-	seen := map[string]bool{}
-	for n := range uint64(20_000) {
-		for _, e := range []*eventGenerator{a, b} {
-			id := e.id(n)
-			if len(id) != eventIDLen || seen[id] {
-				t.Fatalf("seed %d: event %d is %q: repeated, or of another length", seed, n, id)
-			}
-			seen[id] = true
-		}
-	}
-	if a.id(7) != (&eventGenerator{seed: seed}).id(7) {
-		t.Error("the same event has two IDs")
-	}
-	if d := a.appendDigest(nil, 7); len(d) != digestLen || bytes.Equal(d, a.appendDigest(nil, 8)) {
-		t.Errorf("digest %x", d)
-	}
-}
-
-func TestRequests(t *testing.T) {
-	t.Parallel()
-	e := newEventGenerator()
-	first, second := e.requests(3), e.requests(3)
-	seen := map[string]bool{}
-	for i, r := range append(first, second...) {
-		if r.Key.EventID != e.id(uint64(i)) || seen[string(r.Attempt[:])] || r.Attempt.IsZero() {
-			t.Errorf("request %d: %+v", i, r)
-		}
-		if !bytes.Equal(r.Digests[0].Value, e.appendDigest(nil, uint64(i))) {
-			t.Errorf("request %d has another event's digest", i)
-		}
-		seen[string(r.Attempt[:])] = true
-	}
-}
-
-// TestSmoke runs bloom-filter for a moment, each side in a child as always.
-func TestSmoke(t *testing.T) {
+func TestBloomFilterExperimentTurnsTheFilterOnAndOff(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -89,31 +49,6 @@ func TestSmoke(t *testing.T) {
 	}
 	if err := f.close(); err != nil {
 		t.Error(err)
-	}
-}
-
-// TestSmokeServers: the other roles against a server in this process.
-func TestSmokeServers(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("integration tier: needs /proc")
-	}
-	f := &fixture{dir: t.TempDir(), opts: &options{}}
-	empty, err := f.startEmpty(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	j := empty.job("unary", 4)
-	j.Seconds = 0.1
-	if s, err := j.run(t.Context()); err != nil || s.Ops == 0 {
-		t.Errorf("unary claims: %+v, %v", s, err)
-	}
-	if err := f.close(); err != nil {
-		t.Error(err)
-	}
-	count := &job{Role: "allocations", Dir: t.TempDir(), Keys: 4 * allocationBatch}
-	if s, err := count.run(t.Context()); err != nil || s.Extra[allocsPerClaim] <= 0 {
-		t.Errorf("allocations: %+v, %v", s, err)
 	}
 }
 
@@ -146,11 +81,11 @@ func TestChildEndsWithItsParent(t *testing.T) {
 func TestOptions(t *testing.T) {
 	t.Parallel()
 	for only, want := range map[string]string{
-		"":             experimentNames(),
-		"replay,fleet": "fleet, replay",
-		"P8,P6,client": "bloom-filter, replay, client-allocations",
-		"W":            "postgres, postgres-serial, embedded, embedded-serial, storage-size, embedded-light, list, large-store, list-sql",
-		"summary":      "postgres, postgres-serial, fleet, fleet-tenants, fleet-nginx, fleet-far, embedded, embedded-serial, fleet-embedded, storage-size",
+		"":            experimentNames(),
+		"sweep,fleet": "fleet, sweep",
+		"P7,P6":       "bloom-filter, sweep",
+		"W":           "postgres, postgres-serial, embedded, embedded-serial, storage-size, embedded-light, list, large-store, list-sql",
+		"summary":     "postgres, postgres-serial, fleet, fleet-tenants, fleet-nginx, fleet-far, embedded, embedded-serial, fleet-embedded, storage-size",
 	} {
 		o, err := parseOptions([]string{"-only", only}, &bytes.Buffer{})
 		if err != nil || o.pairs != 5 {
@@ -170,8 +105,8 @@ func TestOptions(t *testing.T) {
 	if err != nil || o.records != 500 || o.pairs != 1 {
 		t.Errorf("options = %+v, %v", o, err)
 	}
-	_, err = parseOptions([]string{"-only", "replay,,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9", "-idle", "0s"}, &bytes.Buffer{})
-	for _, fault := range []string{`unknown experiment "P99"`, `unknown experiment ""`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records", "-idle"} {
+	_, err = parseOptions([]string{"-only", "sweep,,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9"}, &bytes.Buffer{})
+	for _, fault := range []string{`unknown experiment "P99"`, `unknown experiment ""`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records"} {
 		if err == nil || !strings.Contains(err.Error(), fault) {
 			t.Errorf("error lacks %s: %v", fault, err)
 		}

@@ -79,26 +79,20 @@ const warmMax = 400 * time.Millisecond
 
 // roles maps job.Role to the function that the child process runs.
 var roles = map[string]func(context.Context, *job) (measure.Sample, error){
-	"whole-sdk":        measureSDK,
-	"whole-redis":      measureRedis,
-	"whole-table":      measurePlainTable,
-	"preload":          preload,
-	"sdk-claim":        sdkClaim,
-	"sdk-replay":       sdkReplay,
-	"sdk-prepare":      sdkPrepare,
-	"unary":            unary,
-	"fill":             fillStore,
-	"retained":         measureInserts,
-	"allocations":      measureServerAllocations,
-	roleClientClaim:    clientAllocations(claimEvent),
-	roleClientComplete: clientAllocations(claimAndCompleteEvent),
-	roleClientDo:       clientAllocations(doEvent),
-	roleNodeClaim:      nodeClaims("warifu"),
-	roleNodeRedis:      nodeClaims("redis"),
-	roleSweepFill:      sweepFill,
-	roleSweepWithout:   claimsWithoutSweep,
-	roleSweepDuring:    claimsDuringSweep,
-	roleSweepAlone:     sweepAlone,
+	"whole-sdk":      measureSDK,
+	"whole-redis":    measureRedis,
+	"whole-table":    measurePlainTable,
+	"preload":        preload,
+	"complete":       completeEvents,
+	"unary":          unary,
+	"fill":           fillStore,
+	"retained":       measureInserts,
+	roleNodeClaim:    nodeClaims("warifu"),
+	roleNodeRedis:    nodeClaims("redis"),
+	roleSweepFill:    sweepFill,
+	roleSweepWithout: claimsWithoutSweep,
+	roleSweepDuring:  claimsDuringSweep,
+	roleSweepAlone:   sweepAlone,
 }
 
 // parallel calls the callback for each index from 0 to n-1, on several goroutines. It stops at the
@@ -145,10 +139,7 @@ func child(ctx context.Context, in io.Reader, out io.Writer) error {
 		_, err := io.Copy(io.Discard, lines)
 		cancel(fmt.Errorf("the parent process exited: %w", errors.Join(err, io.EOF)))
 	}()
-	switch j.Role {
-	case roleEmpty:
-		return serveEmpty(ctx, out)
-	case rolePlatform:
+	if j.Role == rolePlatform {
 		return servePlatform(ctx, &j, out)
 	}
 	s, err := j.do(ctx)

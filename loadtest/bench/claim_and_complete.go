@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -36,18 +35,16 @@ const databaseCPURatio = "database_cpu_over_plain"
 // two Warifu servers instead.
 type wholeJob struct {
 	workload
-	store         storeKind
-	callers       int
-	tenants       int
-	nginx         bool
-	databaseDelay time.Duration
-	// twoServers compares two servers even without -baseline. The ratio then shows the machine's noise.
-	twoServers      bool
+	store           storeKind
+	callers         int
+	tenants         int
+	nginx           bool
+	databaseDelay   time.Duration
 	minRate, maxCPU float64 // targets, relative to Redis or the plain table
 }
 
 func (c wholeJob) build(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	if c.twoServers || f.opts.baseline != "" {
+	if f.opts.baseline != "" {
 		return c.againstServer(ctx, f)
 	}
 	ours, db, err := c.warifuSide(ctx, f, "Warifu")
@@ -70,7 +67,7 @@ func (c wholeJob) build(ctx context.Context, f *fixture) (*ratio.Experiment, err
 
 // againstServer compares two servers with separate stores. Both get this checkout's SDK.
 func (c wholeJob) againstServer(ctx context.Context, f *fixture) (*ratio.Experiment, error) {
-	baseline, err := findProgram(cmp.Or(f.opts.baseline, f.program))
+	baseline, err := findProgram(f.opts.baseline)
 	if err != nil {
 		return nil, fmt.Errorf("-baseline: %w", err)
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,27 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
-
+	"github.com/warifu/warifu/cmd/warifu/testbinary"
 	"github.com/warifu/warifu/loadtest/peers"
-	"github.com/warifu/warifu/loadtest/ratio"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
-
-func TestWholeJobEvent(t *testing.T) {
-	t.Parallel()
-	for ordered, version := range map[bool]uuid.Version{false: 4, true: 7} {
-		j := &job{Ordered: ordered}
-		if id := j.eventID(); id.Version() != version || id.Variant() != uuid.RFC4122 || id == j.eventID() {
-			t.Errorf("ID %s, want a new one of version %d", id, version)
-		}
-	}
-	result := string(randomResult())
-	if raw, err := hex.DecodeString(result); err != nil || len(raw) != 100 || result[184:] == string(randomResult()[184:]) {
-		t.Errorf("result %q, %v", result, err)
-	}
-}
 
 func TestEveryClientUsesEveryConsumerFirst(t *testing.T) {
 	t.Parallel()
@@ -52,39 +34,11 @@ func TestEveryClientUsesEveryConsumerFirst(t *testing.T) {
 	}
 }
 
-func TestCheckList(t *testing.T) {
-	t.Parallel()
-	const match = `{"eventId": "` + inDoubtID + `"}`
-	for out, good := range map[string]bool{
-		"[" + match + "]": true, "[]": false, "[" + match + "," + match + "]": false, `[{"eventId": "other"}]`: false, "": false,
-	} {
-		if err := checkList([]byte(out)); (err == nil) != good {
-			t.Errorf("%q: %v", out, err)
-		}
-	}
-}
-
-func TestIdleReport(t *testing.T) {
-	t.Parallel()
-	i := &idleServer{store: &preloadedStore{name: "s"}, ready: 1, before: counters{rowsRead: 5}, started: counters{rowsRead: 105}, afterIdle: counters{rowsRead: 145}}
-	e := &ratio.Experiment{}
-	i.report(e, 4*time.Minute)
-	s, err := e.Sides[0].Measure(t.Context(), 1)
-	if err != nil || len(e.Floors) != 3 {
-		t.Fatalf("%+v, %v", e.Floors, err)
-	}
-	for n, want := range []float64{100, 10, 1} {
-		if got := s.Extra[e.Floors[n].Key]; got != want {
-			t.Errorf("%s: %v, want %v", e.Floors[n].What, got, want)
-		}
-	}
-}
-
-// TestWholeJob runs experiments at tiny sizes against a real server, Redis and PostgreSQL.
-func TestWholeJob(t *testing.T) {
+func TestExperimentsRunAtTinySizes(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
-	program, err := (&options{}).program(t.Context(), t.TempDir())
+	testbinary.Track(t)
+	program, err := testbinary.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,14 +57,14 @@ func TestWholeJob(t *testing.T) {
 		})
 		return f
 	}
-	tiny := options{pairs: 1, seconds: 0.05, sized: 500, records: 1010, idle: 200 * time.Millisecond}
+	tiny := options{pairs: 1, seconds: 0.05, sized: 500, records: 1010}
 	for _, c := range []struct {
 		experiment
 		positive string // a value of the last side
 	}{
 		{experiment{name: "embedded", build: wholeJob{store: embedded, callers: 16, workload: workload{Clients: 2}}.build}, totalCompletions},
 		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
-		{experiment{name: "regression", build: wholeJob{store: embedded, callers: 8, twoServers: true}.build}, totalCompletions},
+		{experiment{name: "baseline", build: wholeJob{store: embedded, callers: 8}.build}, totalCompletions},
 		{experiment{name: "storage-size", build: storageSize}, bytesRatio},
 		{experiment{name: "list-sql", build: listScaling(postgreSQL)}, listGrowth},
 		{experiment{name: "large-store", build: largeStoreThroughput}, peakMiB},
@@ -120,6 +74,9 @@ func TestWholeJob(t *testing.T) {
 			t.Parallel()
 			o := tiny
 			o.quick = c.name != "embedded" // waiting for the usage audit takes over a second
+			if c.name == "baseline" {
+				o.baseline = program
+			}
 			r, err := newFolder(t, &o).run(t.Context(), c.experiment, func(string) {})
 			if err != nil {
 				t.Fatal(err)
@@ -139,8 +96,7 @@ func TestWholeJob(t *testing.T) {
 	}
 }
 
-// checkPreload checks that the server's tenant has exactly the loaded records, and
-// that the idle experiment's counters can be read.
+// checkPreload checks that the server's tenant has exactly the loaded records.
 func checkPreload(t *testing.T, f *fixture, kind storeKind) {
 	t.Helper()
 	l, err := f.preloads.get(t.Context(), kind, f.opts.records)
@@ -148,26 +104,10 @@ func checkPreload(t *testing.T, f *fixture, kind storeKind) {
 		t.Fatal(err)
 	}
 	f.subdir("")
-	idlers := []*idleServer{{store: l}}
-	if err := f.sampleIdleServers(t.Context(), idlers); err != nil {
+	server, err := f.startOn(t.Context(), l)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if last := idlers[0].afterIdle; last[rowsRead]+last[kibRead] <= 0 {
-		t.Errorf("nothing was read: %v", last)
-	}
-	if idlers[0].ready != 1 {
-		t.Error("the Bloom filter is not reported as ready")
-	}
-	if kind == postgreSQL {
-		var vacuums int // autovacuum has a counter of its own
-		err := withConn(t.Context(), l.url, func(ctx context.Context, conn *pgx.Conn) error {
-			return conn.QueryRow(ctx, "SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'claims'").Scan(&vacuums)
-		})
-		if err != nil || vacuums == 0 {
-			t.Errorf("the table was not vacuumed: %v", err)
-		}
-	}
-	server := idlers[0].server
 	out, err := f.cli(t.Context(), []string{"WARIFU_API_KEY=" + server.key},
 		"claims", "list", "--state", "COMPLETED", "--limit", "0", "--url", server.url, "-o", "json")
 	if err != nil {

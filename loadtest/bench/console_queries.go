@@ -6,23 +6,21 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
+	warifu "github.com/warifu/warifu/sdk/go"
 )
 
 const (
 	callMillis = "call_ms"
 	callGrowth = "call_large_over_small"
-	// trafficWaitMax bounds the wait for a server to store its traffic counts.
-	trafficWaitMax = 30 * time.Second
 )
 
 // consoleQueryScaling times the RPCs behind the console's event search and overview on two stores, one ten
@@ -80,19 +78,29 @@ func (f *fixture) startConsoleReader(ctx context.Context, kind storeKind, record
 		store: store.name, server: t, events: newEventGenerator(), count: max(records/20, 1),
 		client: connect.NewClient(connecthttp.NewTransport(httpClient, t.url), bearer(t.key)),
 	}
-	j := t.job("sdk-prepare", callersSDK)
+	j := t.job("complete", callersSDK)
 	j.Seed, j.Keys = r.events.seed, r.count
 	if _, err := j.run(ctx); err != nil {
 		return nil, err
 	}
-	bounded, cancel := context.WithTimeout(ctx, trafficWaitMax)
-	defer cancel()
-	for err := r.traffic(ctx); err != nil; err = r.traffic(ctx) {
-		if backoff.Sleep(bounded, 100*time.Millisecond) != nil {
-			return nil, err
-		}
+	if err := poll.Until(ctx, func() error { return r.traffic(ctx) }); err != nil {
+		return nil, err
 	}
 	return r, errors.Join(t.awaitFilter(ctx), awaitIdle(ctx, t.cpu))
+}
+
+// completeEvents completes the first j.Keys events of j.Seed.
+func completeEvents(ctx context.Context, j *job) (s measure.Sample, err error) {
+	client, err := warifu.New(j.Address, warifu.WithAPIKey(j.Key))
+	if err != nil {
+		return s, err
+	}
+	defer func() { err = errors.Join(err, client.Close()) }()
+	gen, result := &eventGenerator{seed: j.Seed}, warifu.Completion{Body: make([]byte, 64), ContentType: "application/json"}
+	return s, parallel(ctx, j.Callers, j.Keys, func(n int) error {
+		_, err := client.Do(ctx, gen.event(uint64(n)), func(context.Context, warifu.Grant) (warifu.Completion, error) { return result, nil }) //nolint:gosec // n is not negative
+		return err
+	})
 }
 
 func (r *consoleReader) side(f *fixture, rpc string, call func(*consoleReader, context.Context) error) ratio.Side {

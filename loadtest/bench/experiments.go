@@ -18,7 +18,6 @@ const (
 	callersSDK   = 256
 	callersSQL   = 64
 	callersFleet = 64
-	callersUnary = 64
 	callersStore = 8
 )
 
@@ -94,14 +93,7 @@ var experiments = []experiment{
 		build: storageSize,
 	},
 	{name: "embedded-light", alias: "W2", build: wholeJob{store: embedded, callers: 16, minRate: 1}.build},
-	{name: "regression", build: wholeJob{store: embedded, callers: callersSDK, twoServers: true}.build},
-	{name: "regression-sql", build: wholeJob{store: postgreSQL, callers: callersSQL, twoServers: true}.build},
-	{name: "unbatched", alias: "P3", build: unaryOverhead},
 	{name: "bloom-filter", alias: "P6", build: bloomFilterGain},
-	{name: "replay", alias: "P8", build: embeddedReplays},
-	{name: "replay-sql", alias: "P8-sql", build: sqlReplays},
-	{name: "allocations", build: serverAllocationsExperiment},
-	{name: "client-allocations", alias: "client", build: clientAllocationsExperiment},
 	{name: "sweep", alias: "P7", build: embeddedSweep},
 	{name: "sweep-sql", alias: "P7-sql", build: sqlSweep},
 	{name: "typescript", alias: "P10", build: typeScriptClient},
@@ -110,7 +102,6 @@ var experiments = []experiment{
 	{name: "list", alias: "W6", build: listScaling(embedded)},
 	{name: "large-store", alias: "W7", build: largeStoreThroughput},
 	{name: "list-sql", alias: "W6-sql", build: listScaling(postgreSQL)},
-	{name: "idle", build: idleServerReads},
 	// These run last, because they add records to the preloaded stores that earlier experiments
 	// also use.
 	{name: "console", build: consoleQueryScaling(embedded)},

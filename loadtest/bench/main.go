@@ -48,7 +48,6 @@ type options struct {
 	completed int
 	sized     int
 	records   int
-	idle      time.Duration
 	pause     time.Duration
 	binary    string
 	baseline  string
@@ -67,15 +66,15 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.IntVar(&o.pairs, "pairs", 5, "number of measured rounds after the warm-up round")
 	flags.Float64Var(&o.seconds, "seconds", 3, "length of one measurement in seconds")
 	flags.IntVar(&o.retained, "retained", 2_000_000, "number of stored records in bloom-filter")
-	flags.IntVar(&o.completed, "completed", 50_000, "number of completed events that replay and replay-sql claim again; sweep deletes 10 times as many, and sweep-sql 4 times")
+	flags.IntVar(&o.completed, "completed", 50_000, "unit for the number of expired records: sweep deletes 10 times as many, and sweep-sql 4 times")
 	flags.IntVar(&o.sized, "sized", 100_000, "number of events on each side of storage-size")
-	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of list, large-store, idle and console; the small ones have a tenth; 10 million need about 20 GB")
-	flags.DurationVar(&o.idle, "idle", 2*time.Minute, "how long the idle experiment counts, once the servers have built their Bloom filters")
+	flags.IntVar(&o.records, "records", 10_000_000, "records in the large stores of list, large-store and console; the small ones have a tenth; 10 million need about 20 GB")
 	flags.DurationVar(&o.pause, "pause", 4*time.Second, "pause after each whole-job measurement of the embedded store, which flushes within 4s")
 	flags.StringVar(&o.baseline, "baseline", "", "warifu binary that the whole-job experiments compare with, instead of Redis or the plain table")
 	flags.StringVar(&o.binary, "binary", "", "warifu binary to measure (default: built from this checkout)")
 	flags.StringVar(&o.server, "server-flags", "", "extra flags for every warifu server, separated by spaces")
 	flags.String("tools", "", "deprecated and ignored")
+	flags.Duration("idle", 0, "deprecated and ignored")
 	flags.BoolVar(&o.quick, "quick", false, "run one short round with small stores, to check the setup")
 	flags.StringVar(&o.profile, "profile", "", "directory for CPU profiles, named EXPERIMENT-SIDE-ROUND.{client,server}.pprof")
 	flags.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores, on the disk to measure")
@@ -85,7 +84,7 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	}
 	if o.quick {
 		o.pairs, o.seconds, o.retained, o.completed = 1, 0.5, 100_000, 5_000
-		o.sized, o.records, o.idle, o.pause = 10_000, 20_000, 4*time.Second, 0
+		o.sized, o.records, o.pause = 10_000, 20_000, 0
 		if err := flags.Parse(args); err != nil { // again, so that explicit flags win
 			return nil, err
 		}
@@ -106,7 +105,6 @@ func (o *options) validate() error {
 	failIf(o.completed < 200, "-completed must be at least 200")
 	failIf(o.sized < 1, "-sized must be at least 1")
 	failIf(o.records < 10, "-records must be at least 10")
-	failIf(o.idle <= 0 || o.idle > 30*time.Minute, "-idle must be above 0s and at most 30m")
 	failIf(o.pause < 0 || o.pause > time.Minute, "-pause must be 0s-1m")
 	for name := range strings.SplitSeq(o.only, ",") {
 		known := slices.ContainsFunc(experiments, func(e experiment) bool { return e.matches(name) })

@@ -100,6 +100,13 @@ func applyMigrations(ctx context.Context, url string) error {
 	return err
 }
 
+// A benchmark job runs in a child process and reports its totals, including the warm-up, under
+// these keys of Sample.Extra. The parent process checks them against the database's row counts.
+const (
+	totalClaims      = "claims_made"
+	totalCompletions = "completions_made"
+)
+
 // rowCounts holds the number of claimed and of completed events in a table.
 type rowCounts struct{ claims, completions int64 }
 

@@ -138,7 +138,7 @@ func (f *fixture) load(ctx context.Context, store *preloadedStore, records int) 
 		return "", err
 	}
 	if j.Ordered {
-		return how + ", with time-ordered UUIDs. Autovacuum was on, and only the idle experiment runs a manual VACUUM", nil
+		return how + ", with time-ordered UUIDs. Autovacuum was on, and no manual VACUUM ran", nil
 	}
 	// Wait for the compactions that the load triggered, so that later experiments do not measure
 	// them.

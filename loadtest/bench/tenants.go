@@ -5,9 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
-	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/loadtest/internal/audit"
 )
 
 // createTenants returns one API key for each of n new tenants.
@@ -31,24 +30,9 @@ func (f *fixture) createTenants(ctx context.Context, t *target, n int) (keys []s
 	return keys, f.awaitAudits(ctx, t, 1+n) // warifu dev has a tenant of its own
 }
 
-// awaitAudits waits for the first usage audit of that many tenants. On an empty store it ends at
-// once. Under full load it would follow the growing store through several rounds.
 func (f *fixture) awaitAudits(ctx context.Context, t *target, tenants int) error {
 	if f.opts.quick {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	for {
-		audits, err := t.metric(ctx, "warifu_census_tenants_total")
-		if err == nil && int(audits) >= tenants {
-			return nil
-		}
-		if err == nil {
-			err = backoff.Sleep(ctx, 100*time.Millisecond)
-		}
-		if err != nil {
-			return fmt.Errorf("wait for the first usage audits: %w", err)
-		}
-	}
+	return audit.Wait(ctx, t.metrics, tenants)
 }

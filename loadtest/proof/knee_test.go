@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
-	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -16,6 +14,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/loadtest/drive"
+	"github.com/warifu/warifu/loadtest/internal/audit"
 	"github.com/warifu/warifu/loadtest/measured"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/run"
@@ -118,25 +117,9 @@ func newTurns(t *testing.T, program string) *turns {
 	s.target, err = drive.NewTarget(drive.TargetConfig{URL: s.url, Key: strings.TrimSpace(string(key))})
 	must(t, err)
 	t.Cleanup(func() { must(t, s.target.Close()) })
-	// An audit that starts under load chases the growing store, and would slow the first turns.
-	for deadline := time.Now().Add(time.Minute); !s.audited(t); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the first usage audit did not finish")
-		}
-	}
+	must(t, audit.Wait(t.Context(), s.url, 1))
 	must(t, s.Pause())
 	return s
-}
-
-var auditedTenants = regexp.MustCompile(`\nwarifu_census_tenants_total [1-9]`)
-
-func (s *turns) audited(t *testing.T) bool {
-	t.Helper()
-	res, err := http.Get(s.url + "/metrics")
-	must(t, err)
-	text, err := io.ReadAll(res.Body)
-	must(t, errors.Join(err, res.Body.Close()))
-	return auditedTenants.Match(text)
 }
 
 func (s *turns) scrape(ctx context.Context) (*scrape.Sample, error) {

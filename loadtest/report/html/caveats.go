@@ -55,7 +55,7 @@ func unmeasured(r *report.Report) []string {
 	addIf(len(r.Settled) == 0, "disk usage after compaction, because no stage sets settle.")
 	addIf(len(r.Faults) == 0, "failure recovery, because no fault was injected.")
 	addIf(r.Ended.Sub(r.Began) < soakDurationMin, "long-term growth, compaction and sweeps, because the run was shorter than an hour.")
-	addIf(true, "which resource is the bottleneck. Profile the server at the knee. For allocations per operation, run `make bench`.")
+	addIf(true, "which resource is the bottleneck. Profile the server at the knee.")
 	addIf(true, "scaling with the number of cores or servers. Compare runs with different setups.")
 	addIf(true, "prices, and limits on tenants, keys and batches.")
 	return all
