@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/brokers/redisstream"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -26,7 +27,7 @@ func TestPublisherSetsTheDeduplicationID(t *testing.T) {
 		if g.adapter == "jetstream" || g.variant == "fifo" {
 			want = 1
 		}
-		await(t, "the messages", func() bool { return q.backlog() == want })
+		poll.Eventually(t, "the messages", func() bool { return q.backlog() == want })
 		got := fetch(t, q.source, 1)[0]
 		hasID := g.adapter == "jetstream" || g.adapter == "rabbitmq" || g.adapter == "amqp10"
 		if got.Header(consumer.HeaderEventID) != m.ID || got.Header("h") != "v" || string(got.Body) != "body" || hasID && got.ID != m.ID {
@@ -74,18 +75,6 @@ func TestKafkaPublisherReportsPoison(t *testing.T) {
 		if err == nil || errors.Is(err, outbox.ErrPoison) != poison {
 			t.Errorf("%d bytes: %v", len(body), err)
 		}
-	}
-}
-
-func TestPublisherReportsAnOutage(t *testing.T) {
-	for _, g := range goTargets { // not parallel: it stops the shared brokers
-		if g.adapter == "rabbitmq" || g.adapter == "amqp10" || g.variant != "" {
-			continue // TestBrokerRestart covers RabbitMQ, which is slow to start
-		}
-		q, server := newQueue(t, g, queueOptions{}), must(adapters[g.adapter].server())(t)
-		server.kill()
-		q.wantUnavailable(t)
-		check(t, server.start())
 	}
 }
 

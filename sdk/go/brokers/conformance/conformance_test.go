@@ -8,12 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// TestBrokerRestart is not parallel, because it kills the shared brokers.
-func TestBrokerRestart(t *testing.T) {
+// The test is not parallel, because it kills the shared brokers.
+func TestBrokerRestartLosesNothingAndPublishersReportTheOutage(t *testing.T) {
 	for _, broker := range []string{"rabbitmq", "kafka", "jetstream", "sqs", "redis"} {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
@@ -22,13 +21,20 @@ func TestBrokerRestart(t *testing.T) {
 				syncEveryWrite(t, server)
 			}
 			var scenes []*scene
+			var rejecting []*queue
 			for _, g := range targets {
 				if g.adapter == broker || g.adapter == "amqp10" && broker == "rabbitmq" {
 					s := newScene(t, g, queueOptions{})
 					s.start("")
 					s.send(1)
 					scenes = append(scenes, s)
+					if broker == "rabbitmq" {
+						rejecting = append(rejecting, s.queue)
+					}
 				}
+			}
+			if broker != "rabbitmq" { // these clients may still send a failed message after the restart
+				rejecting = append(rejecting, newQueue(t, target{adapter: broker}, queueOptions{}))
 			}
 			// The workers are connected and hold messages when the broker dies.
 			for _, s := range scenes {
@@ -41,10 +47,8 @@ func TestBrokerRestart(t *testing.T) {
 			}
 			sending.Wait()
 			server.kill()
-			if broker == "rabbitmq" {
-				for _, s := range scenes {
-					s.wantUnavailable(t)
-				}
+			for _, q := range rejecting {
+				q.wantUnavailable(t)
 			}
 			time.Sleep(2 * ackTimeout)
 			check(t, server.start())
@@ -127,9 +131,8 @@ func TestWarifuOutage(t *testing.T) {
 	const deliveryLimit = 5
 	each(t, targets, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 3 * time.Second})
-		s.warifu = must(local.StartWarifu(t.Context(), warifuBinary, s.dir))(t)
-		t.Cleanup(s.warifu.Kill)
-		check(t, declareHold(s.warifu))
+		s.warifu = must(startWarifu(s.dir))(t)
+		t.Cleanup(func() { s.warifu.Kill() })
 		restarted := s.start("")
 		s.start("")
 		s.send(1)
@@ -141,7 +144,7 @@ func TestWarifuOutage(t *testing.T) {
 		restarted.Kill()
 		s.start("")
 		time.Sleep(deliveryLimit * s.ackTimeout)
-		check(t, s.warifu.Restart(t.Context()))
+		check(t, s.warifu.start())
 		s.verify()
 		// Kafka counts no deliveries, and repeats them in every rebalance.
 		if n := len(s.ledger("delivered", "")) - len(s.ledger("parked", "")); g.adapter != "kafka" && n > 2*len(s.messages) {

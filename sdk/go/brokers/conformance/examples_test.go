@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
@@ -104,7 +105,7 @@ func TestExamples(t *testing.T) {
 				return nil
 			})
 		})
-		await(t, "both events", func() bool {
+		poll.Eventually(t, "both events", func() bool {
 			_, first := reserved.Load(string(messages[0].Body))
 			_, last := reserved.Load(string(messages[2].Body))
 			return first && last && q.backlog() == 0

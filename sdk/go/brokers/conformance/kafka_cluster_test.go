@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
@@ -49,7 +49,7 @@ func TestKafkaLeaderFailover(t *testing.T) {
 			s.drain()
 			s.await("a lag of 0", func() bool { return s.backlog() == 0 })
 		}
-		await(t, "the pipeline", func() bool { return p.backlog() == 0 })
+		poll.Eventually(t, "the pipeline", func() bool { return p.backlog() == 0 })
 	}
 	send()
 	drain()
@@ -77,7 +77,7 @@ func TestKafkaLeaderFailover(t *testing.T) {
 
 func startKafkaCluster(t *testing.T) (nodes []*server, address string) {
 	t.Helper()
-	nodes = must(formatKafka(t.TempDir(), "", local.FreePort(t.Context()), local.FreePort(t.Context()), local.FreePort(t.Context())))(t)
+	nodes = must(formatKafka(t.TempDir(), "", freePort(), freePort(), freePort()))(t)
 	urls, errs := make([]string, len(nodes)), make([]error, len(nodes))
 	var starting sync.WaitGroup
 	for i, node := range nodes {
@@ -101,7 +101,7 @@ func useKafka(t *testing.T, address string) {
 func awaitInSync(t *testing.T, address string, replicas int) {
 	t.Helper()
 	admin := kafkaAdmin(t, address)
-	await(t, "the replicas", func() bool {
+	poll.Eventually(t, "the replicas", func() bool {
 		topics, err := admin.ListTopicsWithInternal(t.Context())
 		for _, topic := range topics {
 			for _, p := range topic.Partitions {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/consumer"
@@ -57,7 +58,7 @@ func (p *pipeline) handle(_ context.Context, m *consumer.Message, _ warifu.Grant
 
 func (p *pipeline) read(topic string, n int) (got []string) {
 	p.t.Helper()
-	await(p.t, fmt.Sprint(n, " records in ", topic), func() bool {
+	poll.Eventually(p.t, fmt.Sprint(n, " records in ", topic), func() bool {
 		got = nil
 		for _, r := range readCommitted(p.t, p.URL, topic) {
 			got = append(got, string(r.Key))
@@ -158,7 +159,7 @@ func TestKafkaOutputOvertakesAFailingKeyOnce(t *testing.T) {
 		p.want(healthy, []string{""})
 		stop()
 		background(t, kafkaConsumer(t, p.queue, kafka.Config{}, p.handle).Run)
-		await(t, "a lag of 0", func() bool { return p.backlog() == 0 })
+		poll.Eventually(t, "a lag of 0", func() bool { return p.backlog() == 0 })
 		p.want(healthy, stuck, []string{""})
 	})
 }
@@ -185,7 +186,7 @@ func TestKafkaRejectedOutputDelaysOnlyItsKey(t *testing.T) {
 				t.Errorf("replay: %+v, want %d replayed", result, want)
 			}
 		}
-		await(t, "a lag of 0", func() bool { return p.backlog() == 0 })
+		poll.Eventually(t, "a lag of 0", func() bool { return p.backlog() == 0 })
 		p.want(healthy, []string{"follower"}, []string{"large"})
 		if runs := int(p.runs.Load()); runs != len(healthy)+4 {
 			t.Errorf("%d runs", runs)

@@ -1,11 +1,9 @@
 package conformance
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // kafkaProperties keep the broker small and quick to restart. It allows everything that has no ACL.
@@ -42,7 +40,7 @@ num.io.threads=4
 `
 
 // kafkaSASLPort is a listener of the shared broker that requires SCRAM-SHA-256. It has no users.
-var kafkaSASLPort = sync.OnceValue(func() string { return local.FreePort(context.Background()) })
+var kafkaSASLPort = sync.OnceValue(freePort)
 
 var kafkaServer = shared("kafka", func(dir, port string) (*server, error) {
 	nodes, err := formatKafka(dir, ",SASL_PLAINTEXT://127.0.0.1:"+kafkaSASLPort(), port)
@@ -56,11 +54,13 @@ var kafkaServer = shared("kafka", func(dir, port string) (*server, error) {
 func formatKafka(dir, extraListeners string, ports ...string) (nodes []*server, _ error) {
 	var controllers, voters []string
 	for id := range ports {
-		controllers = append(controllers, "127.0.0.1:"+local.FreePort(context.Background()))
+		controllers = append(controllers, "127.0.0.1:"+freePort())
 		voters = append(voters, fmt.Sprint(id, "@", controllers[id]))
 	}
+	// The JVM lives for minutes, so optimizing and verifying its code would cost more than running it.
 	jvm := []string{
-		"-Xms128m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Djava.io.tmpdir=" + dir,
+		"java", "-Xms256m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
+		"-XX:-UsePerfData", "-Djava.io.tmpdir=" + dir,
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", filepath.Join(tools, "brokers/kafka/*"),
 	}
 	for id, port := range ports {
@@ -85,10 +85,10 @@ min.insync.replicas=%[8]d
 			return nil, err
 		}
 		format := slices.Concat(jvm, []string{"kafka.tools.StorageTool", "format", "--cluster-id", "d2FyaWZ1LXRlc3Qta2Fma2", "--config", file})
-		if out, err := exec.CommandContext(context.Background(), "java", format...).CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("format node %d: %w\n%s", id, err, out)
+		if err := run(command(nil, format...)); err != nil {
+			return nil, err
 		}
-		node := program("", home, port, nil, slices.Concat([]string{"java"}, jvm, []string{"kafka.Kafka", file})...)
+		node := program("", port, nil, slices.Concat(jvm, []string{"kafka.Kafka", file})...)
 		node.url = "127.0.0.1:" + port
 		nodes = append(nodes, node)
 	}
@@ -98,7 +98,7 @@ min.insync.replicas=%[8]d
 func kafkaAdmin(t testing.TB, address string) *kadm.Client {
 	t.Helper()
 	admin := kadm.NewClient(kafkaClient(t, address))
-	admin.SetTimeoutMillis(int32(local.Timeout.Milliseconds()))
+	admin.SetTimeoutMillis(int32(poll.Timeout.Milliseconds()))
 	return admin
 }
 
@@ -115,7 +115,7 @@ func awaitTopics(t testing.TB, address string, topics ...string) {
 	t.Helper()
 	admin := kafkaAdmin(t, address)
 	defer admin.Close()
-	await(t, "the new topics", func() bool {
+	poll.Eventually(t, "the new topics", func() bool {
 		ends, err := admin.ListEndOffsets(t.Context(), topics...)
 		return err == nil && ends.Error() == nil && len(ends) == len(topics)
 	})
@@ -132,10 +132,10 @@ func denyKafka(t testing.TB, address string, resource *kadm.ACLBuilder, op kadm.
 	for _, acl := range []*kadm.ACLBuilder{rest, denied} {
 		check(t, must(admin.CreateACLs(t.Context(), acl))(t)[0].Err)
 	}
-	await(t, "the ACL", active)
+	poll.Eventually(t, "the ACL", active)
 	return func() {
 		must(admin.DeleteACLs(t.Context(), denied))(t)
-		await(t, "the ACL's removal", func() bool { return !active() })
+		poll.Eventually(t, "the ACL's removal", func() bool { return !active() })
 	}
 }
 

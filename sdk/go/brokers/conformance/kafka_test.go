@@ -21,19 +21,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
-
-func await(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	if local.Await(t.Context(), done) != nil {
-		t.Fatalf("timed out waiting for %s", what)
-	}
-}
 
 func newClient(t testing.TB) *warifu.Client {
 	t.Helper()
@@ -110,13 +103,13 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 				return warifu.Completion{}, nil
 			})
 		background(t, c.Run)
-		await(t, "the first commit", func() bool { return q.backlog() < 3 && (byPartition || thirdRan.Load()) })
+		poll.Eventually(t, "the first commit", func() bool { return q.backlog() < 3 && (byPartition || thirdRan.Load()) })
 		time.Sleep(time.Second) // several commit intervals, in which nothing may change
 		if lag := q.backlog(); lag != 2 || thirdRan.Load() == byPartition {
 			t.Errorf("OrderByPartition %t: lag %d, third ran %t", byPartition, lag, thirdRan.Load())
 		}
 		close(release)
-		await(t, "the last commit", func() bool { return q.backlog() == 0 })
+		poll.Eventually(t, "the last commit", func() bool { return q.backlog() == 0 })
 	}
 }
 
@@ -204,7 +197,7 @@ func TestKafkaNamesAMissingPermission(t *testing.T) {
 		deny := func(op kadm.ACLOperation, kind func(*kadm.ACLBuilder, ...string) *kadm.ACLBuilder, name string) {
 			defer denyKafka(t, s.URL, kind(kadm.NewACLs(), name), op)()
 			s.wantConfigError()
-			if log := s.workers[len(s.workers)-1].Output(); !strings.Contains(log, `"`+name+`"`) || !strings.Contains(log, op.String()) {
+			if log := s.lastWorker().Output(); !strings.Contains(log, `"`+name+`"`) || !strings.Contains(log, op.String()) {
 				t.Errorf("the error does not name %s on %s", op, name)
 			}
 		}
@@ -222,7 +215,7 @@ func TestKafkaWrongPassword(t *testing.T) {
 	must(kafkaServer())(t)
 	address := "127.0.0.1:" + kafkaSASLPort()
 	b := kafka.New(kafka.Config{Topic: "t", Group: "g"}, kgo.SeedBrokers(address), kgo.SASL(scram.Auth{User: "test", Pass: "wrong"}.AsSha256Mechanism()))
-	await(t, "a configuration error", func() bool {
+	poll.Eventually(t, "a configuration error", func() bool {
 		_, err := b.Inspect(t.Context())
 		return errors.Is(err, consumer.ErrConfig)
 	})

@@ -14,7 +14,7 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
@@ -63,7 +63,7 @@ func TestFailingMessageNearALimit(t *testing.T) {
 
 func TestMaxAckPendingIsLogged(t *testing.T) {
 	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: local.Timeout})
+		s := newScene(t, g, queueOptions{ackTimeout: poll.Timeout})
 		js := must(connectNATS(s.URL))(t)
 		defer js.Conn().Close()
 		setLimit := func(n int) {
@@ -115,7 +115,7 @@ func (s *scene) padded(id string, size int, inHeader bool) outbox.Message {
 func TestFetchBeyondMaxInFlight(t *testing.T) {
 	each(t, targetsWhere(func(g target) bool { return !g.typescript && !g.ordered() }), func(t *testing.T, g target) {
 		const total, wanted = 10 * concurrency, 6 * concurrency
-		q, ctx := newQueue(t, g, queueOptions{ackTimeout: local.Timeout}), deadline(t)
+		q, ctx := newQueue(t, g, queueOptions{ackTimeout: poll.Timeout}), deadline(t)
 		for i := range total {
 			q.publish(t, keyed("", strconv.Itoa(i))...)
 		}
@@ -135,6 +135,6 @@ func TestFetchBeyondMaxInFlight(t *testing.T) {
 			t.Errorf("the prefetch left %d messages", left)
 		}
 		check(t, session.Close(ctx))
-		await(t, "the acknowledgements", func() bool { return q.backlog() == total-wanted })
+		poll.Eventually(t, "the acknowledgements", func() bool { return q.backlog() == total-wanted })
 	})
 }

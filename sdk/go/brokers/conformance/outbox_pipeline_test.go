@@ -19,8 +19,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -229,7 +229,7 @@ func (p *outboxPipeline) published() bool {
 
 func (p *outboxPipeline) await(what string, done func() bool) {
 	p.t.Helper()
-	if local.Await(p.t.Context(), done) != nil {
+	if poll.UntilTrue(p.t.Context(), done) != nil {
 		p.t.Fatalf("timed out waiting for %s: relay %+v, loop %+v", what, p.relay.Stats(), p.loop.Stats())
 	}
 }

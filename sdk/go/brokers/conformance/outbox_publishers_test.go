@@ -12,8 +12,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +26,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
@@ -128,15 +127,19 @@ func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
 		box.write(t, events...)
 
 		relay, stop := box.relay(t, outbox.RelayConfig{Publisher: r.login("wrong"), AttemptsMax: 1, PublishTimeout: 200 * time.Millisecond})
-		await(t, "failures with wrong credentials", func() bool { return relay.Stats().Failures >= 2 })
+		poll.Eventually(t, "failures with wrong credentials", func() bool { return relay.Stats().Failures >= 2 })
 		if stop(); relay.Stats() != (outbox.Stats{Failures: relay.Stats().Failures}) {
 			t.Fatalf("with wrong credentials: %+v", relay.Stats())
 		}
 
-		relay, stop = box.relay(t, outbox.RelayConfig{Publisher: publisher, AttemptsMax: 1})
-		await(t, "the healthy events", func() bool { return relay.Stats().Sent == uint64(healthy) })
+		config := outbox.RelayConfig{Publisher: publisher, AttemptsMax: 1}
+		if g.adapter == "sqs" { // on a busy machine, moto needs more than the default for a batch
+			config.PublishTimeout, config.Lease = poll.Timeout, 2*poll.Timeout
+		}
+		relay, stop = box.relay(t, config)
+		poll.Eventually(t, "the healthy events", func() bool { return relay.Stats().Sent == uint64(healthy) })
 		stop()
-		await(t, "one copy of each", func() bool { return r.stored() == healthy })
+		poll.Eventually(t, "one copy of each", func() bool { return r.stored() == healthy })
 		for _, e := range must(box.Parked(t.Context(), sqltx.Postgres(box.pool), "", 500))(t) {
 			if e.Topic == r.allowed {
 				t.Errorf("parked %+v", e)
@@ -202,22 +205,13 @@ var restrict = map[string]func(*testing.T, *queue) restricted{
 	"rabbitmq": restrictRabbit, "amqp10": restrictRabbit, "kafka": restrictKafka, "jetstream": restrictNATS, "sqs": restrictSQS, "redis": restrictRedis,
 }
 
-// restrictRabbit uses topic permissions, which apply to the routing keys of a topic exchange.
+// restrictRabbit relies on the topic permissions of rabbitUsers, which apply to routing keys.
 func restrictRabbit(t *testing.T, q *queue) restricted {
 	t.Helper()
-	ctl := exec.CommandContext(t.Context(), filepath.Join(tools, "brokers/rabbitmq/lib/rabbitmq/sbin/rabbitmqctl"), "eval", fmt.Sprintf(`
-		M = rabbit_auth_backend_internal, U = <<%q>>, All = <<".*">>,
-		ok = M:add_user(U, <<%q>>, U),
-		ok = M:set_permissions(U, <<"/">>, All, All, All, U),
-		ok = M:set_topic_permissions(U, <<"/">>, <<"amq.topic">>, U, All, U).`, q.name, password))
-	ctl.Env = rabbitEnv
-	if out, err := ctl.CombinedOutput(); err != nil {
-		t.Fatalf("rabbitmqctl: %v\n%s", err, out)
-	}
 	must(withChannel(q.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
 		return amqp.Queue{}, ch.QueueBind(q.name, q.name, "amq.topic", false, nil)
 	}))(t)
-	address := func(secret string) string { return strings.Replace(q.URL, "://", "://"+q.name+":"+secret+"@", 1) }
+	address := func(secret string) string { return strings.Replace(q.URL, "://", "://relay:"+secret+"@", 1) }
 	if q.adapter == "amqp10" {
 		return restricted{"/exchanges/amq.topic/" + q.name, "/exchanges/amq.topic/forbidden", q.backlog, func(secret string) outbox.Publisher {
 			p := amqp10.NewPublisher(amqp10.URL(address(secret)))
@@ -246,8 +240,7 @@ func restrictKafka(t *testing.T, q *queue) restricted {
 
 var restrictedNATSServer = shared("nats-outbox", func(dir, port string) (*server, error) {
 	config := fmt.Sprintf(`authorization { timeout: 60, users: [{user: relay, password: %q, permissions: {publish: {deny: forbidden}}}] }`, password)
-	s := program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"), "-c", dir+"/conf", "-js", "-a", "127.0.0.1", "-p", port, "-sd", dir)
-	return s, os.WriteFile(dir+"/conf", []byte(config), 0o600)
+	return natsProgram(dir, port, "-c", dir+"/conf"), os.WriteFile(dir+"/conf", []byte(config), 0o600)
 })
 
 func restrictNATS(t *testing.T, q *queue) restricted {

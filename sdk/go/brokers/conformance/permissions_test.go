@@ -12,7 +12,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -24,7 +23,7 @@ func (s *scene) wantDenial(address, text string) {
 	s.t.Helper()
 	s.URL = address
 	s.wantConfigError()
-	if log := must(os.ReadFile(s.workers[len(s.workers)-1].Log))(s.t); !strings.Contains(string(log), text) {
+	if !strings.Contains(s.lastWorker().Output(), text) {
 		s.t.Errorf("the error does not name %q", text)
 	}
 }
@@ -95,12 +94,15 @@ func TestSQSPermissions(t *testing.T) {
 func rabbitUsers(dir string) string {
 	type object = map[string]any
 	var users, permissions []object
-	for name, p := range map[string]struct{ password, read, write string }{"guest": {"guest", ".*", ".*"}, "reader": {"test", ".*", "^$"}, "writer": {"test", "^$", ".*"}} {
+	for name, p := range map[string]struct{ password, read, write string }{
+		"guest": {"guest", ".*", ".*"}, "relay": {password, ".*", ".*"}, "reader": {"test", ".*", "^$"}, "writer": {"test", "^$", ".*"},
+	} {
 		users = append(users, object{"name": name, "password": p.password, "tags": []string{}})
 		permissions = append(permissions, object{"user": name, "vhost": "/", "configure": ".*", "read": p.read, "write": p.write})
 	}
 	users = append(users, object{"name": "outsider", "password": "test", "tags": []string{}})
-	definitions, err := json.Marshal(object{"vhosts": []object{{"name": "/"}}, "users": users, "permissions": permissions})
+	topics := []object{{"user": "relay", "vhost": "/", "exchange": "amq.topic", "read": ".*", "write": "^q[0-9]"}} // see uniqueName
+	definitions, err := json.Marshal(object{"vhosts": []object{{"name": "/"}}, "users": users, "permissions": permissions, "topic_permissions": topics})
 	file := filepath.Join(dir, "definitions.json")
 	if err = errors.Join(err, os.WriteFile(file, definitions, 0o600)); err != nil {
 		panic(err)
@@ -134,9 +136,7 @@ func TestRabbitMQWorkerStartsDuringAnAlarm(t *testing.T) {
 		scenes = append(scenes, s)
 	}
 	setDiskLimit := func(limit string) {
-		ctl := exec.CommandContext(t.Context(), filepath.Join(tools, "brokers/rabbitmq/lib/rabbitmq/sbin/rabbitmqctl"), "set_disk_free_limit", limit)
-		ctl.Env = rabbitEnv
-		check(t, ctl.Run())
+		check(t, run(command(rabbitEnv, filepath.Join(tools, "brokers/rabbitmq/lib/rabbitmq/sbin/rabbitmqctl"), "set_disk_free_limit", limit)))
 	}
 	setDiskLimit("1000000GB")
 	defer setDiskLimit("1MB")
@@ -160,7 +160,7 @@ var natsWithUsers = shared("nats-users", func(dir, port string) (*server, error)
 		users = append(users, fmt.Sprintf("{user: %s, password: test, permissions: {publish: {deny: [%q]}}}", user, prefix+">"))
 	}
 	config := filepath.Join(dir, "nats.conf")
-	return program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"), "-c", config, "-js", "-a", "127.0.0.1", "-p", port, "-sd", dir),
+	return natsProgram(dir, port, "-c", config),
 		os.WriteFile(config, []byte("no_auth_user: admin\nauthorization: {users: ["+strings.Join(users, ",")+"]}"), 0o600)
 })
 

@@ -12,8 +12,8 @@ import (
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
 	"github.com/warifu/warifu/sdk/go/brokers/rabbitmq"
 	"github.com/warifu/warifu/sdk/go/brokers/redisstream"
@@ -63,8 +63,7 @@ func newQueue(t testing.TB, g target, o queueOptions) *queue {
 // publish resends like the outbox relay, until the broker has confirmed every message.
 func (q *queue) publish(t testing.TB, messages ...outbox.Message) {
 	t.Helper()
-	var last error
-	err := local.Await(t.Context(), func() bool {
+	poll.EventuallyNoError(t, "the broker's confirmations", func() (last error) {
 		var failed []outbox.Message
 		for i := range messages {
 			messages[i].Topic = q.topic
@@ -75,11 +74,8 @@ func (q *queue) publish(t testing.TB, messages ...outbox.Message) {
 			}
 		}
 		messages = failed
-		return len(failed) == 0
+		return last
 	})
-	if err != nil {
-		t.Fatalf("publish: %v", last)
-	}
 }
 
 func (q *queue) broker(t testing.TB) consumer.Broker {
@@ -99,10 +95,7 @@ func openBroker(t testing.TB, s source) consumer.Broker {
 func retry(t testing.TB, query func() (int, error)) func() int {
 	t.Helper()
 	return func() (n int) {
-		var err error
-		if local.Await(t.Context(), func() bool { n, err = query(); return err == nil }) != nil {
-			t.Fatal(err)
-		}
+		poll.EventuallyNoError(t, "the broker", func() (err error) { n, err = query(); return err })
 		return n
 	}
 }

@@ -8,50 +8,38 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-func (o testOutbox) startRelayProgram(t *testing.T, broker string, flags ...string) *local.Process {
+func (o testOutbox) startRelayProgram(t *testing.T, broker string, flags ...string) *subprocess.Process {
 	t.Helper()
-	p := &local.Process{
-		Args: append([]string{filepath.Join(repository, "bin/warifu-relay"), "--poll", "100ms"}, flags...),
-		Env: []string{
-			"DATABASE_URL=" + o.pool.Config().ConnString(), "BROKER_URL=" + broker,
-			// With these, the AWS SDK looks nowhere else for credentials.
-			"AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true", "AWS_PROFILE=", "AWS_CONFIG_FILE=" + os.DevNull,
-		},
-		Log: filepath.Join(t.TempDir(), "log"),
+	env := []string{
+		"DATABASE_URL=" + o.pool.Config().ConnString(), "BROKER_URL=" + broker,
+		// With these, the AWS SDK looks nowhere else for credentials.
+		"AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true", "AWS_PROFILE=", "AWS_CONFIG_FILE=" + os.DevNull,
 	}
-	check(t, p.Start())
-	t.Cleanup(func() {
-		if p.Kill(); t.Failed() {
-			t.Log(p.Output())
-		}
-	})
-	return p
+	return subprocess.MustStart(t, command(env, append([]string{filepath.Join(repository, "bin/warifu-relay"), "--poll", "100ms"}, flags...)...))
 }
 
-func (o testOutbox) awaitPublished(t *testing.T, p *local.Process) {
+func (o testOutbox) awaitPublished(t *testing.T, p *subprocess.Process) {
 	t.Helper()
-	await(t, "an empty outbox", func() bool {
-		if p.Exited() {
-			t.Fatal("the relay exited")
-		}
+	p.MustAwait(t, "to empty the outbox", func() bool {
 		return must(o.Backlog(t.Context(), sqltx.Postgres(o.pool)))(t) == outbox.Backlog{}
 	})
 }
 
-func wantExit(t *testing.T, p *local.Process, code int) {
+func wantExit(t *testing.T, p *subprocess.Process, code int) {
 	t.Helper()
-	await(t, "the exit", p.Exited)
-	if p.ExitCode() != code {
+	if p.MustAwaitExit(t) != code {
 		t.Errorf("exit code %d, want %d", p.ExitCode(), code)
 	}
 }
@@ -70,14 +58,14 @@ func (q *queue) relayURL() string {
 
 func TestRelayProgram(t *testing.T) {
 	each(t, publisherTargets, func(t *testing.T, g target) {
-		q, box := newQueue(t, g, queueOptions{ackTimeout: local.Timeout}), newOutbox(t)
+		q, box := newQueue(t, g, queueOptions{ackTimeout: poll.Timeout}), newOutbox(t)
 		const events = 5
 		for n := range events {
 			box.write(t, outbox.Event{ID: strconv.Itoa(n), Key: "k", Topic: q.topic, Body: []byte("x")})
 		}
 		p := box.startRelayProgram(t, q.relayURL(), "--publish-timeout", "2m", "--lease", "4m")
 		box.awaitPublished(t, p)
-		check(t, p.Terminate())
+		p.MustSignal(t, syscall.SIGTERM)
 		wantExit(t, p, 0)
 		for n, m := range fetch(t, q.source, events) {
 			if id := m.Header(consumer.HeaderEventID); id != strconv.Itoa(n) {
@@ -93,21 +81,20 @@ func TestRelayProgramLogsKafkaLoginErrors(t *testing.T) {
 	q, box := newQueue(t, target{adapter: "kafka"}, queueOptions{}), newOutbox(t)
 	box.write(t, outbox.Event{Topic: q.topic})
 	p := box.startRelayProgram(t, withUser(q.relayURL(), "nobody"))
-	await(t, "the broker's error code", func() bool { return strings.Contains(p.Output(), "ILLEGAL_SASL_STATE") })
+	poll.Eventually(t, "the broker's error code", func() bool { return strings.Contains(p.Output(), "ILLEGAL_SASL_STATE") })
 }
 
 func TestRelayProgramStartsBeforeItsBroker(t *testing.T) {
 	t.Parallel()
-	dir, port, metrics := t.TempDir(), local.FreePort(t.Context()), "127.0.0.1:"+local.FreePort(t.Context())
-	broker := program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"),
-		"-js", "-a", "127.0.0.1", "-p", port, "-sd", dir, "--user", "relay", "--pass", "test")
+	dir, port, metrics := t.TempDir(), freePort(), "127.0.0.1:"+freePort()
+	broker := natsProgram(dir, port, "--user", "relay", "--pass", "test")
 	t.Cleanup(broker.kill)
 	address, box := withUser(broker.url, "relay"), newOutbox(t)
 	box.write(t, outbox.Event{Topic: "orders"})
 	wantExit(t, box.startRelayProgram(t, address, "--table", "misspelled"), 2)
 
 	p := box.startRelayProgram(t, address, "--metrics-listen", metrics)
-	await(t, "the outage in the metrics", func() bool {
+	poll.Eventually(t, "the outage in the metrics", func() bool {
 		response, err := http.Get("http://" + metrics + "/metrics")
 		if err != nil {
 			return false

@@ -7,12 +7,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
@@ -68,7 +69,7 @@ func TestInterruptedReplaysLoseNothing(t *testing.T) {
 		for run := range 2 * limit {
 			w := s.start("")
 			s.await("a failure", func() bool { return w.Exited() || len(s.ledger("failed", strconv.Itoa(run+1))) > 0 })
-			_ = w.Terminate() // it ends by itself if it puts all dead letters back
+			_ = w.Signal(syscall.SIGTERM) // it ends by itself if it puts all dead letters back
 			s.await("the replay to stop", w.Exited)
 		}
 		check(t, os.Remove(s.tuning.Outage))
@@ -136,13 +137,11 @@ func TestExpiringDeadLettersAreReported(t *testing.T) {
 }
 
 var natsCluster = shared("nats-cluster", func(dir, port string) (*server, error) {
-	ctx := context.Background()
-	routes := []string{"nats://127.0.0.1:" + local.FreePort(ctx), "nats://127.0.0.1:" + local.FreePort(ctx)}
+	routes := []string{"nats://127.0.0.1:" + freePort(), "nats://127.0.0.1:" + freePort()}
 	node := func(i int, port string) *server {
-		return program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"), "-js", "-a", "127.0.0.1", "-p", port,
-			"-sd", filepath.Join(dir, port), "-n", "n"+port, "--cluster_name", "test", "--cluster", routes[i], "--routes", routes[1-i])
+		return natsProgram(filepath.Join(dir, port), port, "-n", "n"+port, "--cluster_name", "test", "--cluster", routes[i], "--routes", routes[1-i])
 	}
-	second := node(1, local.FreePort(ctx))
+	second := node(1, freePort())
 	atExit(second.kill)
 	return node(0, port), second.start()
 })
@@ -152,7 +151,7 @@ func TestFewerReplicasAreReported(t *testing.T) {
 		js := must(connectNATS(must(natsCluster())(t).url))(t)
 		defer js.Conn().Close()
 		replicate := func(name string) {
-			await(t, "a replicated stream", func() bool {
+			poll.Eventually(t, "a replicated stream", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // a cluster without a leader does not respond
 				defer cancel()
 				_, err := js.CreateOrUpdateStream(ctx, natsjs.StreamConfig{Name: name, Subjects: []string{name}, Replicas: 2})

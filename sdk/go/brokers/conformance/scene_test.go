@@ -10,12 +10,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/outbox"
@@ -43,10 +45,10 @@ type event struct {
 type scene struct {
 	*queue
 	t        *testing.T
-	warifu   *local.Warifu
+	warifu   *warifuServer
 	dir      string
 	database *pgx.Conn // for the inbox
-	workers  []*local.Process
+	workers  []*subprocess.Process
 	slow     time.Duration // added to the handler time of new events
 	idSource string        // see workerConfig
 	tuning   tuning        // of the workers that start next
@@ -54,27 +56,16 @@ type scene struct {
 	events   []string          // the good ones, in the order of publication
 	messages []string          // the outbox ID of every message
 	bad      map[string]string // the dead-letter reason of each bad message
-	operator local.Operator
+	operator operator
 }
 
 func newScene(t *testing.T, g target, o queueOptions) *scene {
 	t.Helper()
 	s := &scene{queue: newQueue(t, g, o), t: t, warifu: must(sharedWarifu())(t), dir: t.TempDir(), bad: map[string]string{}}
 	s.tuning = tuning{Consumer: "orders", MaxAttempts: 3}
-	s.operator = local.Operator{Consumer: "orders", Prefix: s.name + "-"}
+	s.operator = operator{Consumer: "orders", Prefix: s.name + "-"}
 	check(t, os.WriteFile(filepath.Join(s.dir, "ledger"), nil, 0o600))
-	t.Cleanup(func() {
-		for _, w := range s.workers {
-			if w.Kill(); t.Failed() {
-				t.Logf("%s %s:\n%s", g, filepath.Base(w.Log), w.Output())
-			}
-		}
-	})
 	return s
-}
-
-func declareHold(w *local.Warifu) error {
-	return w.Declare(context.Background(), "orders", "--on-lease-loss", "HOLD", "--lease-default", lease.String())
 }
 
 func (s *scene) useInbox() {
@@ -83,7 +74,7 @@ func (s *scene) useInbox() {
 	must(s.database.Exec(s.t.Context(), must(inbox.DDL("postgres", ""))(s.t)+"CREATE TABLE effects (n serial, id text)"))(s.t)
 }
 
-func (s *scene) start(crash string) *local.Process {
+func (s *scene) start(crash string) *subprocess.Process {
 	config := workerConfig{Source: s.source, Worker: strconv.Itoa(len(s.workers)), Ledger: filepath.Join(s.dir, "ledger"), Crash: crash, Tuning: s.tuning}
 	config.IDSource, config.IDPrefix = s.idSource, s.operator.Prefix
 	if s.database != nil {
@@ -91,23 +82,23 @@ func (s *scene) start(crash string) *local.Process {
 	}
 	if s.variant == "transactional" {
 		// A replacement reuses the ID of the worker that it replaces, which aborts that worker's transaction.
-		replaced := slices.IndexFunc(s.workers, (*local.Process).Exited)
+		replaced := slices.IndexFunc(s.workers, (*subprocess.Process).Exited)
 		if replaced < 0 {
 			replaced = len(s.workers)
 		}
 		config.Source.TransactionalID = fmt.Sprint(s.name, "-", replaced)
 	}
-	w := &local.Process{
-		Args: []string{must(os.Executable())(s.t)}, Log: filepath.Join(s.dir, "worker"+config.Worker),
-		Env: append(s.warifu.ClientEnv(), workerEnv+"="+string(must(json.Marshal(config))(s.t)), "AWS_EC2_METADATA_DISABLED=true"),
-	}
+	env := append(s.warifu.ClientEnv(), workerEnv+"="+string(must(json.Marshal(config))(s.t)), "AWS_EC2_METADATA_DISABLED=true")
+	args := []string{must(os.Executable())(s.t)}
 	if s.typescript {
-		w.Args = []string{"node", filepath.Join(repository, "sdk/typescript/test/consumer/worker.mjs")}
+		args, env = must(typeScriptWorker())(s.t), append(env, "NODE_EXTRA_CA_CERTS=") // parsing them takes longer than starting Node
 	}
-	check(s.t, w.Start())
+	w := subprocess.MustStart(s.t, command(env, args...))
 	s.workers = append(s.workers, w)
 	return w
 }
+
+func (s *scene) lastWorker() *subprocess.Process { return s.workers[len(s.workers)-1] }
 
 func (s *scene) message(key string, e event) outbox.Message {
 	id := fmt.Sprint("m", len(s.messages))
@@ -158,7 +149,7 @@ func missing(want, got []string) []string {
 
 func (s *scene) await(what string, done func() bool) {
 	s.t.Helper()
-	if local.Await(s.t.Context(), done) != nil {
+	if poll.UntilTrue(s.t.Context(), done) != nil {
 		s.t.Fatalf("%s: timed out waiting for %s; no effect: %v; unsettled: %v; never delivered: %v", s.target, what,
 			missing(s.events, s.ledger("effect", "")), missing(s.messages, s.ledger("settled", "")), missing(s.messages, s.ledger("delivered", "")))
 	}
@@ -168,7 +159,7 @@ func (s *scene) await(what string, done func() bool) {
 func (s *scene) drain() {
 	s.t.Helper()
 	s.await("all messages", func() bool {
-		if last := s.workers[len(s.workers)-1]; last.Exited() {
+		if last := s.lastWorker(); last.Exited() {
 			s.t.Fatalf("%s: the worker exited with code %d", s.target, last.ExitCode())
 		}
 		if len(s.ledger("parked", "")) > 0 {
@@ -180,9 +171,9 @@ func (s *scene) drain() {
 }
 
 // stop checks that a worker shuts down cleanly.
-func (s *scene) stop(w *local.Process) {
+func (s *scene) stop(w *subprocess.Process) {
 	s.t.Helper()
-	check(s.t, w.Terminate())
+	w.MustSignal(s.t, syscall.SIGTERM)
 	s.await("a worker to stop", w.Exited)
 	if w.ExitCode() != 0 {
 		s.t.Errorf("%s: the worker exited with code %d", s.target, w.ExitCode())
@@ -248,7 +239,7 @@ func fetch(t *testing.T, s source, n int) (messages []consumer.Message) {
 
 func deadline(t testing.TB) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), local.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }

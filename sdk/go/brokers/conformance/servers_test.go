@@ -9,12 +9,13 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
 
-	"github.com/warifu/warifu/sdk/go/brokers/conformance/internal/local"
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
@@ -66,7 +67,7 @@ func shared(name string, prepare func(dir, port string) (*server, error)) func()
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			return nil, err
 		}
-		s, err := prepare(dir, local.FreePort(context.Background()))
+		s, err := prepare(dir, freePort())
 		if err == nil {
 			atExit(s.kill)
 			err = s.start()
@@ -78,28 +79,93 @@ func shared(name string, prepare func(dir, port string) (*server, error)) func()
 	})
 }
 
-func program(scheme, dir, port string, env []string, args ...string) *server {
-	p := &local.Process{Args: args, Env: env, Log: filepath.Join(dir, filepath.Base(args[0])+".log")}
+// program returns a server that is ready once it listens on port.
+func program(scheme, port string, env []string, args ...string) *server {
 	address := "127.0.0.1:" + port
-	return &server{scheme + "://" + address, func() error { return p.Serve(context.Background(), address) }, p.Kill}
+	var p *subprocess.Process
+	start := func() (err error) {
+		if p, err = subprocess.Start(command(env, args...)); err != nil {
+			return err
+		}
+		return p.AwaitTCP(context.Background(), address)
+	}
+	return &server{scheme + "://" + address, start, func() {
+		if p != nil {
+			p.Kill()
+		}
+	}}
 }
 
-var sharedWarifu = sync.OnceValues(func() (*local.Warifu, error) {
-	w, err := local.StartWarifu(context.Background(), warifuBinary, scratch)
+func command(env []string, args ...string) *exec.Cmd {
+	cmd := subprocess.Command(args[0], args[1:]...)
+	cmd.Env = append(cmd.Env, env...)
+	return cmd
+}
+
+func run(cmd *exec.Cmd) error {
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
+}
+
+// freePort panics, because the shared servers start outside of any test.
+func freePort() string {
+	port, err := subprocess.FreePort()
+	if err != nil {
+		panic(err)
+	}
+	return port
+}
+
+// warifuServer is a `warifu dev` server that can be killed and started again on its data.
+type warifuServer struct {
+	*subprocess.Dev
+	data, address string
+}
+
+// startWarifu starts a server on which the consumer "orders" has the policy HOLD.
+func startWarifu(dir string) (*warifuServer, error) {
+	w := &warifuServer{data: filepath.Join(dir, "warifu"), address: "127.0.0.1:" + freePort()}
+	if err := w.start(); err != nil {
+		return nil, err
+	}
+	atExit(func() { w.Kill() })
+	return w, w.declare("orders", "HOLD")
+}
+
+func (w *warifuServer) start() error {
+	dev, err := subprocess.StartDev(context.Background(), subprocess.DevCommand(warifuBinary, w.data, "--listen", w.address))
+	if err == nil {
+		w.Dev = dev
+	}
+	return err
+}
+
+func (w *warifuServer) declare(consumer, onLeaseLoss string) error {
+	return run(command(w.ClientEnv(), warifuBinary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
+		"--on-lease-loss", onLeaseLoss, "--lease-default", lease.String()))
+}
+
+var sharedWarifu = sync.OnceValues(func() (*warifuServer, error) {
+	w, err := startWarifu(scratch)
 	if err != nil {
 		return nil, err
 	}
-	atExit(w.Kill)
-	return w, declareHold(w)
+	return w, w.declare("regrant", "REGRANT")
 })
 
-var natsServer = shared("nats", func(dir, port string) (*server, error) {
-	return program("nats", dir, port, nil, filepath.Join(tools, "brokers/nats/nats-server"), "-js", "-a", "127.0.0.1", "-p", port, "-sd", dir), nil
-})
+// natsProgram returns a JetStream server that keeps its data in dir.
+func natsProgram(dir, port string, flags ...string) *server {
+	args := []string{filepath.Join(tools, "brokers/nats/nats-server"), "-js", "-a", "127.0.0.1", "-p", port, "-sd", dir}
+	return program("nats", port, nil, append(args, flags...)...)
+}
+
+var natsServer = shared("nats", func(dir, port string) (*server, error) { return natsProgram(dir, port), nil })
 
 func redisProgram(binary string) func(dir, port string) (*server, error) {
 	return func(dir, port string) (*server, error) {
-		return program("redis", dir, port, nil, binary, "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", "", "--appendonly", "yes"), nil
+		return program("redis", port, nil, binary, "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", "", "--appendonly", "yes"), nil
 	}
 }
 
@@ -119,7 +185,7 @@ func syncEveryWrite(t *testing.T, redis *server) {
 var rabbitEnv []string // lets rabbitmqctl reach the shared server
 
 var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
-	prefix, epmdPort := filepath.Join(tools, "brokers/rabbitmq"), local.FreePort(context.Background())
+	prefix, epmdPort := filepath.Join(tools, "brokers/rabbitmq"), freePort()
 	config := "listeners.tcp.1 = 127.0.0.1:" + port + "\ndistribution.listener.interface = 127.0.0.1\nmax_message_size = 500000\ndisk_free_limit.absolute = 1MB\n"
 	config += rabbitUsers(dir)
 	if err := errors.Join(os.WriteFile(dir+"/rabbitmq.conf", []byte(config), 0o600), os.WriteFile(dir+"/plugins", []byte("[]."), 0o600)); err != nil {
@@ -128,7 +194,7 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 	env := []string{
 		"PATH=" + prefix + "/bin:" + os.Getenv("PATH"), "HOME=" + dir, "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + epmdPort,
 		"ERL_FLAGS=-kernel inet_dist_use_interface {127,0,0,1}", "RABBITMQ_NODENAME=test@localhost",
-		"RABBITMQ_DIST_PORT=" + local.FreePort(context.Background()), "RABBITMQ_PID_FILE=" + dir + "/pid",
+		"RABBITMQ_DIST_PORT=" + freePort(), "RABBITMQ_PID_FILE=" + dir + "/pid",
 		"RABBITMQ_CONFIG_FILE=" + dir + "/rabbitmq.conf", "RABBITMQ_ENABLED_PLUGINS_FILE=" + dir + "/plugins",
 		"RABBITMQ_MNESIA_BASE=" + dir + "/data", "RABBITMQ_LOG_BASE=" + dir + "/log",
 		"ERL_AFLAGS=+S 1 +sbwt none +sbwtdcpu none +sbwtdio none", // busy waiting makes Erlang very slow on a loaded machine
@@ -136,16 +202,16 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 	}
 	rabbitEnv = env
 	// RabbitMQ would start epmd as a daemon that outlives the tests.
-	epmd := program("tcp", dir, epmdPort, env, prefix+"/bin/epmd")
+	epmd := program("tcp", epmdPort, env, prefix+"/bin/epmd")
 	atExit(epmd.kill)
-	return program("amqp", dir, port, env, prefix+"/lib/rabbitmq/sbin/rabbitmq-server"), epmd.start()
+	return program("amqp", port, env, prefix+"/lib/rabbitmq/sbin/rabbitmq-server"), epmd.start()
 })
 
 // motoServer keeps its queues in memory, so a proxy that drops every connection stands
 // in for a restart.
-var motoServer = shared("moto", func(dir, port string) (*server, error) {
-	moto := program("http", dir, port, []string{"AWS_EC2_METADATA_DISABLED=true"},
-		filepath.Join(tools, "brokers/moto/bin/python"), "testdata/moto_server.py", "-H", "127.0.0.1", "-p", port)
+var motoServer = shared("moto", func(_, port string) (*server, error) {
+	moto := program("http", port, []string{"AWS_EC2_METADATA_DISABLED=true", "MOTO_DISABLE_GLOBAL_CORS=true"},
+		filepath.Join(tools, "brokers/moto/bin/python"), "testdata/moto_server.py", port)
 	atExit(moto.kill)
 	target, _ := url.Parse(moto.url)
 	proxy := httputil.NewSingleHostReverseProxy(target)

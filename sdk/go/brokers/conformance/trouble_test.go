@@ -1,14 +1,12 @@
 package conformance
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -32,14 +30,6 @@ func (s *scene) awaitEffects() {
 	s.t.Helper()
 	s.await("the healthy events", func() bool { return len(missing(s.events, s.ledger("effect", ""))) == 0 })
 }
-
-var declareRegrant = sync.OnceValues(func() (string, error) {
-	w, err := sharedWarifu()
-	if err != nil {
-		return "", err
-	}
-	return "regrant", w.Declare(context.Background(), "regrant", "--on-lease-loss", "REGRANT", "--lease-default", lease.String())
-})
 
 // An outage and a run of poison messages look alike, but only the second may end in dead letters.
 func TestHandlerOutageThenPoison(t *testing.T) {
@@ -71,7 +61,7 @@ func TestHandlerOutageThenPoison(t *testing.T) {
 func (s *scene) wantLogLine(parts ...string) {
 	s.t.Helper()
 	s.await(fmt.Sprint("a log line with ", parts), func() bool {
-		log := string(must(os.ReadFile(s.workers[len(s.workers)-1].Log))(s.t))
+		log := s.lastWorker().Output()
 		// Node indents the further lines of an entry.
 		return slices.ContainsFunc(strings.Split(strings.ReplaceAll(log, "\n ", ""), "\n"), func(line string) bool {
 			return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) })
@@ -102,7 +92,7 @@ func TestWrongIDUnderASupervisor(t *testing.T) {
 func TestHungHandlers(t *testing.T) {
 	each(t, targets, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{ackTimeout: 10 * time.Second})
-		s.tuning = tuning{Consumer: must(declareRegrant())(t), MaxAttempts: 2, DrainTimeout: 100 * time.Millisecond}
+		s.tuning = tuning{Consumer: "regrant", MaxAttempts: 2, DrainTimeout: 100 * time.Millisecond}
 		hung := s.sendFaulty(1, consumer.ReasonHandlerFailed, event{Fault: "hang"})
 		w := s.start("")
 		s.await("a hung handler", func() bool { return len(s.ledger("hang", "")) > 0 })
@@ -156,7 +146,7 @@ func TestFailingKeyDelaysOnlyItself(t *testing.T) {
 func TestMessageKillsAServiceWorker(t *testing.T) {
 	each(t, targets, func(t *testing.T, g target) {
 		s := newScene(t, g, queueOptions{})
-		s.tuning.Consumer = must(declareRegrant())(t)
+		s.tuning.Consumer = "regrant"
 		s.superviseCrashes()
 		// REGRANT repeats the effects that the first crash interrupted. Later crashes run alone.
 		if repeats := len(s.ledger("effect", "")) - len(s.events); repeats >= concurrency {

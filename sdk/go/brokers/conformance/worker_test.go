@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -51,6 +53,18 @@ type tuning struct {
 	// Replay makes the worker replay dead letters and exit.
 	Replay *consumer.ReplayOptions
 }
+
+// typeScriptWorker returns the command of the TypeScript worker. The tests start it hundreds of
+// times, and Node loads a bundle much faster than the modules of the SDK and the broker clients.
+var typeScriptWorker = sync.OnceValues(func() ([]string, error) {
+	sdk, dir := filepath.Join(repository, "sdk/typescript"), filepath.Join(scratch, "worker")
+	bundle := command(nil, filepath.Join(sdk, "node_modules/.bin/rolldown"), "test/consumer/worker.mjs", "--platform", "node", "--dir", dir,
+		"--entry-file-names", "[name].mjs", "--chunk-file-names", "[name]-[hash].mjs", "--external", "@platformatic/wasm-utils")
+	bundle.Dir = sdk
+	err := errors.Join(run(bundle), os.Symlink(filepath.Join(sdk, "node_modules"), filepath.Join(dir, "node_modules")))
+	// A worker ends before optimized code or a growing heap would pay off.
+	return []string{"node", "--no-opt", "--single-threaded-gc", "--min-semi-space-size=16", filepath.Join(dir, "worker.mjs")}, err
+})
 
 type worker struct {
 	workerConfig

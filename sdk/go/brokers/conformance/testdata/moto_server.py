@@ -1,4 +1,4 @@
-"""Starts moto's server with three corrections to its SQS emulation.
+"""Serves moto's SQS emulation, with three corrections, on the port in the argument.
 
 SQS delivers a FIFO group in order, and a message in flight blocks the later ones:
 https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/FIFO-queues-understanding-logic.html
@@ -12,9 +12,16 @@ a message or restore a deleted one.
 SQS counts attributes towards the size of a message, and moto does not.
 """
 
-from moto.server import main
+import functools
+import logging
+import sys
+
+from moto.core import responses
+from moto.moto_server.werkzeug_app import create_backend_app
+from moto.sqs import models
 from moto.sqs.exceptions import InvalidParameterValue
 from moto.sqs.models import Queue, SQSBackend
+from werkzeug.serving import run_simple
 
 visible_messages = Queue.messages.fget
 send_message = SQSBackend.send_message
@@ -61,4 +68,8 @@ Queue.approximate_number_of_messages = property(lambda q: len(visible_messages(q
 for name in ("receive_message", "delete_message", "change_message_visibility"):
     setattr(SQSBackend, name, locked(getattr(SQSBackend, name)))
 
-main()
+# Moto spends half of each request on these pure functions, on choosing a service and on logging.
+models.camelcase_to_underscores = functools.cache(models.camelcase_to_underscores)
+responses.method_names_from_class = functools.cache(responses.method_names_from_class)
+logging.getLogger("werkzeug").setLevel(logging.WARNING)
+run_simple("127.0.0.1", int(sys.argv[1]), create_backend_app("sqs"), threaded=True)

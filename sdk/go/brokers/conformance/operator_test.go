@@ -1,4 +1,4 @@
-package local
+package conformance
 
 import (
 	"bytes"
@@ -11,17 +11,14 @@ import (
 	"time"
 )
 
-// lateHandlerGrace is how long an Operator leaves an event in doubt, so that a handler that
+// lateHandlerGrace is how long an operator leaves an event in doubt, so that a handler that
 // outlived its lease can finish.
 const lateHandlerGrace = 2 * time.Second
 
-// Operator resolves in-doubt events by looking up whether their effect happened.
-type Operator struct {
-	Warifu           *Warifu
+// operator resolves in-doubt events by looking up whether their effect happened.
+type operator struct {
+	Warifu           *warifuServer
 	Consumer, Prefix string
-	// Open is the number of in-doubt events that the last call of Resolve found. Resolved is the
-	// number resolved by all calls.
-	Open, Resolved int
 
 	firstSeen map[inDoubt]time.Time
 }
@@ -30,13 +27,13 @@ type inDoubt struct{ EventID, Fence string }
 
 // Resolve resolves the events that it has seen in doubt for at least lateHandlerGrace. Call it
 // repeatedly. The callback returns the IDs of the events whose effect has happened.
-func (o *Operator) Resolve(ctx context.Context, effects func() []string) error {
+func (o *operator) Resolve(ctx context.Context, effects func() []string) error {
 	var list struct{ Claims []inDoubt }
 	query := map[string]any{"consumer": o.Consumer, "eventIdPrefix": o.Prefix, "states": []string{"STATE_IN_DOUBT"}}
 	if err := o.call(ctx, "ListClaims", query, &list); err != nil {
 		return err
 	}
-	if o.Open = len(list.Claims); o.firstSeen == nil {
+	if o.firstSeen == nil {
 		o.firstSeen = map[inDoubt]time.Time{}
 	}
 	for _, c := range list.Claims {
@@ -56,14 +53,13 @@ func (o *Operator) Resolve(ctx context.Context, effects func() []string) error {
 		if err := o.call(ctx, "ResolveClaim", request, new(any)); err != nil {
 			return err
 		}
-		o.Resolved++
 	}
 	return nil
 }
 
 // call sends one admin API request. It ignores errors caused by a changed claim or a busy server,
 // because the next call of Resolve tries again.
-func (o *Operator) call(ctx context.Context, method string, request, response any) error {
+func (o *operator) call(ctx context.Context, method string, request, response any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return err
