@@ -1,7 +1,11 @@
 package crashdisk
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
+	"math/rand/v2"
 	"sync"
 	"testing"
 
@@ -73,7 +77,7 @@ func TestCloneHoldsWhatWasSynced(t *testing.T) {
 	}
 }
 
-func syncRoot(t *testing.T, d *Disk) {
+func syncRoot(t *testing.T, d vfs.FS) {
 	t.Helper()
 	root, err := d.OpenDir("")
 	if err != nil {
@@ -85,4 +89,60 @@ func syncRoot(t *testing.T, d *Disk) {
 	if err := root.Close(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// Disk defers syncs. After any sequence of calls, its clones must equal those of a plain MemFS.
+func TestDeferredSyncKeepsWhatMemFSKeeps(t *testing.T) {
+	t.Parallel()
+	rng := rand.New(rand.NewPCG(1, 2))
+	disk, plain := New(), vfs.NewCrashableMem()
+	var files []vfs.File
+	for _, fs := range []vfs.FS{disk, plain} {
+		f, err := fs.OpenReadWrite("log", vfs.WriteCategoryUnspecified)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, f)
+		syncRoot(t, fs)
+	}
+	for turn := range turns {
+		op, data, offset := rng.IntN(8), bytes.Repeat([]byte{byte(turn)}, 1+rng.IntN(30)), rng.Int64N(int64(1+turn/4))
+		for i, fs := range []vfs.FS{disk, plain} {
+			var err error
+			switch f := files[i]; op {
+			case 0:
+				err = f.Close()
+				files[i], _ = fs.OpenReadWrite("log", vfs.WriteCategoryUnspecified)
+			case 1:
+				_, err = f.Write(data)
+			case 2, 3:
+				err = f.SyncData()
+			default:
+				_, err = f.WriteAt(data, offset)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if turn%5 != 0 {
+			continue
+		}
+		crash := vfs.CrashCloneCfg{}
+		if !bytes.Equal(readLog(t, disk.CrashClone(crash)), readLog(t, plain.CrashClone(crash))) || !bytes.Equal(readLog(t, disk), readLog(t, plain)) {
+			t.Fatalf("the files differ after %d calls", turn+1)
+		}
+	}
+}
+
+func readLog(t *testing.T, fs vfs.FS) []byte {
+	t.Helper()
+	f, err := fs.Open("log")
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, err := io.ReadAll(f)
+	if err = errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return data
 }
