@@ -34,7 +34,8 @@ type Model struct {
 	mu struct {
 		sync.Mutex
 		records map[claim.Key]claim.Record
-		high    claim.Time // latest store time, which never decreases
+		leased  map[claim.Key]bool // has the key of every record that can become overdue
+		high    claim.Time         // latest store time, which never decreases
 		closed  bool
 	}
 }
@@ -45,7 +46,7 @@ var _ storage.Store = (*Model)(nil)
 // has been expired for the grace period.
 func NewModel(clock func() time.Time, grace time.Duration) *Model {
 	m := &Model{clock: clock, grace: grace}
-	m.mu.records = map[claim.Key]claim.Record{}
+	m.mu.records, m.mu.leased = map[claim.Key]claim.Record{}, map[claim.Key]bool{}
 	return m
 }
 
@@ -55,7 +56,7 @@ func (m *Model) Reopen() *Model {
 	defer m.mu.Unlock()
 	m.mu.closed = true
 	n := NewModel(m.clock, m.grace)
-	n.mu.records, n.mu.high = m.mu.records, m.mu.high
+	n.mu.records, n.mu.leased, n.mu.high = m.mu.records, m.mu.leased, m.mu.high
 	m.mu.records = nil
 	return n
 }
@@ -122,6 +123,9 @@ func perKey[I any](ctx context.Context, m *Model, items []I, key func(*I) claim.
 	for i := range items {
 		rec, applied := do(&items[i], m.mu.records[key(&items[i])], now)
 		out[i] = storage.Found{Record: rec, Now: now, Applied: applied}
+		if rec.EndsInDoubt() {
+			m.mu.leased[key(&items[i])] = true
+		}
 	}
 	return out, nil
 }
@@ -158,9 +162,9 @@ func (m *Model) Sweep(ctx context.Context, s storage.Sweep) (storage.Swept, erro
 		return storage.Swept{}, err
 	}
 	out := storage.Swept{Now: now}
-	for _, key := range m.sorted() {
+	for _, key := range m.sortedWhere(func(r claim.Record) bool { return r.Expired(now) }) {
 		rec := m.mu.records[key]
-		if shardOf(key) != s.Shard || !rec.Expired(now) || rec.ExpiresAt < s.After || (len(s.Cursor) > 0 && compareKeys(key, after) <= 0) {
+		if shardOf(key) != s.Shard || rec.ExpiresAt < s.After || (len(s.Cursor) > 0 && compareKeys(key, after) <= 0) {
 			continue
 		}
 		if out.Looked == s.Limit {
@@ -293,6 +297,17 @@ func (m *Model) Close() error {
 // sorted returns all keys in the order of List. The mutex is held.
 func (m *Model) sorted() []claim.Key {
 	return slices.SortedFunc(maps.Keys(m.mu.records), compareKeys)
+}
+
+// sortedWhere is sorted for the matching records only.
+func (m *Model) sortedWhere(match func(claim.Record) bool) (keys []claim.Key) {
+	for key, rec := range m.mu.records {
+		if match(rec) {
+			keys = append(keys, key)
+		}
+	}
+	slices.SortFunc(keys, compareKeys)
+	return keys
 }
 
 func compareKeys(a, b claim.Key) int {

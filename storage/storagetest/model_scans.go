@@ -90,11 +90,9 @@ func (m *Model) tenantStep(ctx context.Context, action string, step storage.Tena
 		return nil, 0, storage.ErrCursor
 	}
 	scanned := 0
-	for _, key := range m.sorted() {
+	unfinishedOnly := action == "tally" && step.Unfinished
+	for _, key := range m.sortedWhere(func(r claim.Record) bool { return !unfinishedOnly || r.State != claim.Completed }) {
 		if key.Tenant != step.Tenant || (!atStart && compareKeys(key, after) <= 0) {
-			continue
-		}
-		if action == "tally" && step.Unfinished && m.mu.records[key].State == claim.Completed {
 			continue
 		}
 		if scanned == step.Limit {
@@ -123,9 +121,13 @@ func (m *Model) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 		return storage.Lapses{}, err
 	}
 	var due []claim.Record
-	for key, rec := range m.mu.records {
+	for key := range m.mu.leased {
+		rec := m.mu.records[key]
+		if !rec.EndsInDoubt() {
+			delete(m.mu.leased, key)
+		}
 		passed := len(step.Cursor) > 0 && compareLapses(rec, after) <= 0
-		if shardOf(key) == step.Shard && rec.Overdue(now) && rec.LeaseUntil >= step.After && !passed {
+		if rec.Overdue(now) && shardOf(key) == step.Shard && rec.LeaseUntil >= step.After && !passed {
 			due = append(due, rec)
 		}
 	}

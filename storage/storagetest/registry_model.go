@@ -202,16 +202,14 @@ func (m *RegistryModel) list(l *registry.List) (page []registry.Stored, cursor [
 		return nil, nil, err
 	}
 	id := func(s *registry.Stored) string { return fmt.Sprintf("%020d/%s", s.Created, s.Ref.Name) }
-	rows := slices.SortedFunc(maps.Values(m.mu.rows), func(a, b registry.Stored) int { return cmp.Compare(id(&b), id(&a)) })
-	for i := range rows {
-		s := &rows[i]
-		if s.Ref.Kind != l.Kind || !l.Scope.Shows(s.Tenant) || !slices.Contains(l.States, s.State) || from != "" && id(s) >= from {
-			continue
+	for _, s := range m.mu.rows {
+		if s.Ref.Kind == l.Kind && l.Scope.Shows(s.Tenant) && slices.Contains(l.States, s.State) && (from == "" || id(&s) < from) {
+			page = append(page, s)
 		}
-		if len(page) == l.Limit {
-			return page, modelCursor(kind, l.Scope, id(&page[l.Limit-1])), nil
-		}
-		page = append(page, *s)
+	}
+	slices.SortFunc(page, func(a, b registry.Stored) int { return cmp.Compare(id(&b), id(&a)) })
+	if len(page) > l.Limit {
+		return page[:l.Limit], modelCursor(kind, l.Scope, id(&page[l.Limit-1])), nil
 	}
 	return page, nil, nil
 }
