@@ -1,10 +1,12 @@
 package quota
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"math"
 	"slices"
+	"strconv"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -44,21 +46,49 @@ func (b *bin) add(o *bin) {
 
 // MarshalJSON writes an array, because field names would triple the size of the stored counters.
 func (b *bin) MarshalJSON() ([]byte, error) {
-	return json.Marshal([...]int64{int64(b.from), int64(b.until - b.from), b.Keys, b.Bytes, b.Completed, b.Lapsed, b.InDoubt})
+	out := append(make([]byte, 0, 64), '[')
+	for _, n := range [...]int64{int64(b.from), int64(b.until - b.from), b.Keys, b.Bytes, b.Completed, b.Lapsed, b.InDoubt} {
+		out = append(strconv.AppendInt(out, n, 10), ',')
+	}
+	out[len(out)-1] = ']'
+	return out, nil
 }
 
 // UnmarshalJSON reads what MarshalJSON writes.
 func (b *bin) UnmarshalJSON(data []byte) error {
-	var n [7]int64
-	err := json.Unmarshal(data, &n)
+	n, err := parseBin(data)
 	*b = bin{claim.Time(n[0]), claim.Time(n[0] + n[1]), Counts{Keys: n[2], Bytes: n[3], Completed: n[4], Lapsed: n[5], InDoubt: n[6]}}
 	return err
+}
+
+// parseBin reads a JSON array of integers. Every sync reads hundreds of bins, so the form that
+// MarshalJSON writes bypasses package json, which is several times slower.
+func parseBin(data []byte) (n [7]int64, err error) {
+	rest := bytes.TrimSuffix(bytes.TrimPrefix(data, []byte("[")), []byte("]"))
+	for i := range n {
+		var field []byte
+		field, rest, _ = bytes.Cut(rest, []byte(","))
+		if n[i], err = strconv.ParseInt(string(field), 10, 64); err != nil {
+			var other [7]int64
+			err = json.Unmarshal(data, &other)
+			return other, err
+		}
+	}
+	return n, nil
 }
 
 // histogram counts a tenant's records by consumer and expiry.
 type histogram map[string][]bin
 
 func (h histogram) add(consumer string, b bin) { h[consumer] = append(h[consumer], b) }
+
+func (h histogram) clone() histogram {
+	c := make(histogram, len(h))
+	for name, bins := range h {
+		c[name] = slices.Clone(bins)
+	}
+	return c
+}
 
 // byConsumer returns each consumer's unexpired records.
 func (h histogram) byConsumer(now claim.Time) map[string]Counts {

@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -78,5 +79,19 @@ func TestLedgerIsBounded(t *testing.T) {
 	}
 	if _, err := change.Prepare(); err != nil {
 		t.Errorf("the largest change: %v", err)
+	}
+}
+
+func TestBinDecodesLikeAJSONArray(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"[1,2,-3,4,5,6,7]", "[1, 2, 3, 4, 5, 6, 7]", "[1,2]", "[1,2,3,4,5,6,7,8]", "[]", "null", "7", "[1,2,3,4,5,6,7.5]", `[1,2,3,4,5,6,"7"]`} {
+		var want [7]int64
+		wantErr := json.Unmarshal([]byte(text), &want)
+		if got, err := parseBin([]byte(text)); got != want || (err == nil) != (wantErr == nil) {
+			t.Errorf("%s: %v, %v; want %v, %v", text, got, err, want, wantErr)
+		}
+	}
+	if got, err := json.Marshal(&bin{1, 3, Counts{Keys: -3, Bytes: 4, Completed: 5, Lapsed: 6, InDoubt: 7}}); string(got) != "[1,2,-3,4,5,6,7]" {
+		t.Errorf("encoded as %s, %v", got, err)
 	}
 }

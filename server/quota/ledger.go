@@ -63,18 +63,27 @@ type audit struct {
 // stepped back, it returns an empty ledger, which triggers an urgent audit.
 func decodeLedger(params []byte, now claim.Time) ledger {
 	var l ledger
-	err := json.Unmarshal(params, &l)
+	if json.Unmarshal(params, &l) != nil {
+		l = ledger{}
+	}
+	return l.validCopy(now)
+}
+
+// validCopy returns a deep copy of l, or an empty ledger if l is incomplete or from the future.
+func (l *ledger) validCopy(now claim.Time) ledger {
 	latest := max(l.Latest, l.Audited, l.Recount)
 	if l.Audit != nil {
 		latest = max(latest, l.Audit.Cutoff)
 	}
-	if err != nil || latest > now.Add(clockStepMax) || l.Audit != nil && l.Audit.Counts == nil {
-		l = ledger{}
+	if latest > now.Add(clockStepMax) || l.Audit != nil && l.Audit.Counts == nil {
+		return ledger{Counts: histogram{}}
 	}
-	if l.Counts == nil {
-		l.Counts = histogram{}
+	c := *l
+	c.Counts, c.Receipts = l.Counts.clone(), slices.Clone(l.Receipts)
+	if a := l.Audit; a != nil {
+		c.Audit = &audit{Cutoff: a.Cutoff, Cursor: slices.Clone(a.Cursor), Saved: a.Saved, Counts: a.Counts.clone()}
 	}
-	return l
+	return c
 }
 
 // encode compacts the ledger until it fits into a row.

@@ -141,8 +141,9 @@ func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) 
 	if err != nil {
 		return nil, err
 	}
-	c.adopt(&job, began)
-	return &row{job, decodeLedger(job.Params, c.now())}, nil
+	r := &row{job, decodeLedger(job.Params, c.now())}
+	c.adopt(tenant, r.validCopy(c.now()), began)
+	return r, nil
 }
 
 // write stores and caches ledgers atomically. It fails if any has changed since it was read.
@@ -162,15 +163,15 @@ func (c *Census) write(ctx context.Context, rows ...*row) (err error) {
 	}
 	for _, r := range rows {
 		r.job.Version++
-		c.adopt(&r.job, c.cfg.Quotas.monotonic())
+		c.adopt(r.job.Tenant, r.validCopy(c.now()), c.cfg.Quotas.monotonic())
 	}
 	return nil
 }
 
-// adopt caches a private copy of a ledger with the time at which it was read.
-func (c *Census) adopt(job *registry.Job, read time.Duration) {
+// adopt caches a ledger with the time at which it was read. The caller must not use l afterwards.
+func (c *Census) adopt(tenant claim.TenantID, l ledger, read time.Duration) {
 	q := c.cfg.Quotas
-	l, e := decodeLedger(job.Params, c.now()), q.entry(job.Tenant)
+	e := q.entry(tenant)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if old := &e.mu.counters.stored; l.Latest != old.Latest || l.Audited != old.Audited && len(l.Counts) > 0 {
@@ -194,7 +195,7 @@ func (c *Census) load(ctx context.Context) error {
 		switch {
 		case j.ID != ledgerID(j.Tenant):
 		case known[j.Tenant]:
-			c.adopt(j, began)
+			c.adopt(j.Tenant, decodeLedger(j.Params, c.now()), began)
 		case j.Updated.Add(obsoleteAfter) <= c.now():
 			obsolete = append(obsolete, registry.Delete(*j))
 		}
