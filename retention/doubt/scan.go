@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
@@ -18,8 +19,13 @@ import (
 // through a shard is a round. Frequent rounds cover recent expiries, and a daily full round covers
 // all time.
 
-// acquireInterval is how often a server checks for unowned shards.
-const acquireInterval = leasejob.ShardRenewInterval
+const (
+	// acquireInterval is how often a server checks for unowned shards.
+	acquireInterval = leasejob.ShardRenewInterval
+	// recountInterval replaces acquireInterval while this server holds every shard. The check can
+	// then only find that the number of shards has changed.
+	recountInterval = time.Minute
+)
 
 // fullWaitMax limits the backoff after a failed full round.
 const fullWaitMax = time.Hour
@@ -43,7 +49,11 @@ type shardMonitor struct {
 func (m *Monitor) scan(ctx context.Context) error {
 	now := m.cfg.Clock()
 	var errs []error
-	if m.acquiredAt.IsZero() || now.Sub(m.acquiredAt) >= acquireInterval {
+	interval := acquireInterval
+	if !slices.Contains(m.shards, nil) {
+		interval = recountInterval
+	}
+	if m.acquiredAt.IsZero() || now.Sub(m.acquiredAt) >= interval {
 		if err := m.acquireShards(ctx); err != nil {
 			errs = append(errs, err)
 		} else {
