@@ -68,8 +68,7 @@ func TestProcessEndsWithContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	cancel()
-	<-p.ended
-	if p.err == nil {
+	if <-p.child.Done(); p.child.State().Success() {
 		t.Error("it slept for ten minutes")
 	}
 }
@@ -91,18 +90,5 @@ func TestAwaitTCP(t *testing.T) {
 	}
 	if err := p.Stop(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestOutputIsBounded(t *testing.T) {
-	t.Parallel()
-	var o outputBuffer
-	for range 3 {
-		if n, err := o.Write(make([]byte, outputMax/2+1)); n != outputMax/2+1 || err != nil {
-			t.Fatalf("write = %d, %v", n, err)
-		}
-	}
-	if len(o.kept) != outputMax {
-		t.Errorf("%d bytes are kept, want %d", len(o.kept), outputMax)
 	}
 }

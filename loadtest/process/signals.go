@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"syscall"
 )
 
 // Kill sends SIGKILL and waits for the process to exit. It also works on a paused process.
 func (p *Process) Kill() error {
-	if err := p.signal(syscall.SIGKILL); err != nil {
-		return err
-	}
-	<-p.ended
+	p.child.Kill()
 	return nil
 }
 
@@ -21,7 +17,7 @@ func (p *Process) Kill() error {
 // asynchronous, so on Linux Pause waits up to ReadyWait for every thread to stop. Pausing a process
 // that has exited is not an error.
 func (p *Process) Pause() error {
-	if err := p.signal(syscall.SIGSTOP); err != nil {
+	if err := p.child.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
 	var checkErr error
@@ -36,23 +32,13 @@ func (p *Process) Pause() error {
 }
 
 // Resume continues a paused process.
-func (p *Process) Resume() error { return p.signal(syscall.SIGCONT) }
+func (p *Process) Resume() error { return p.child.Signal(syscall.SIGCONT) }
 
 // Ended returns nil while the process runs. Afterwards it returns an error with the exit status and
 // the output.
 func (p *Process) Ended() error {
-	select {
-	case <-p.ended:
-		return fmt.Errorf("%s has exited (%v); output:\n%s", p.name, p.cmd.ProcessState, p.Output())
-	default:
+	if !p.child.Exited() {
 		return nil
 	}
-}
-
-// signal sends s. It is not an error if the process has exited.
-func (p *Process) signal(s syscall.Signal) error {
-	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("send %v to %s: %w", s, p.name, err)
-	}
-	return nil
+	return fmt.Errorf("%s has exited (%v); output:\n%s", p.name, p.child.State(), p.child.Tail())
 }
