@@ -44,8 +44,8 @@ var checks = map[string]func(*testing.T, *block) error{
 	"sh team":     nil, // the same, with a tenant's
 	"json":        func(_ *testing.T, b *block) error { var v any; return json.Unmarshal([]byte(b.text), &v) },
 	"sql fence":   nil, // by TestSnippetsOfSQL: it needs PostgreSQL
-	"go adapter":  nil, // by TestDocsQuoteTheExamples in sdk/go/brokers/{conformance,sqslambda}
-	"go recipe":   nil, // by TestDocsQuoteTheRecipes in sdk/go/sqltx/conformance
+	"go adapter":  nil, // by TestDocsQuoteTestedCode
+	"go recipe":   nil, // by TestDocsQuoteTestedCode
 	"sh install":  nil, // by TestInstallFromCheckout in deploy/release/compat
 	"promql":      checkMetrics,
 }

@@ -3,9 +3,6 @@ package conformance
 import (
 	"bytes"
 	"context"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -25,21 +22,6 @@ import (
 )
 
 // docs/brokers.md quotes this file in its blocks marked "adapter".
-func TestDocsQuoteTheExamples(t *testing.T) {
-	t.Parallel()
-	squeeze := func(text []byte) string { return strings.Join(strings.Fields(string(text)), " ") }
-	source := squeeze(must(os.ReadFile("examples_test.go"))(t))
-	page := must(os.ReadFile(filepath.Join(repository, "docs/brokers.md")))(t)
-	blocks := regexp.MustCompile("(?s)<!-- adapter -->\n```go\n(.*?)```").FindAllSubmatch(page, -1)
-	for _, block := range blocks {
-		if !strings.Contains(source, squeeze(block[1])) {
-			t.Errorf("no test runs this block:\n%s", block[1])
-		}
-	}
-	if len(blocks) < len(adapters) {
-		t.Errorf("found %d blocks", len(blocks))
-	}
-}
 
 func consumeOrders(ctx context.Context, client *warifu.Client, broker consumer.Broker, reserve func(context.Context, []byte, int64) error) error {
 	return consumer.Run(ctx, consumer.Config{

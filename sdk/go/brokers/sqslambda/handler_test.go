@@ -126,18 +126,3 @@ func TestMessageAndDigest(t *testing.T) {
 		t.Errorf("got %v, %v", claim.Decision, err)
 	}
 }
-
-func TestDocsQuoteTheExamples(t *testing.T) {
-	t.Parallel()
-	read := func(path string) string {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.Join(strings.Fields(string(text)), " ")
-	}
-	_, rest, _ := strings.Cut(read("../../../../docs/serverless.md"), "```go")
-	if block, _, found := strings.Cut(rest, "```"); !found || !strings.Contains(read("handler_test.go"), block) {
-		t.Errorf("no test runs this block: %s", block)
-	}
-}

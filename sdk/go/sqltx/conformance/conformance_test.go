@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,19 +111,5 @@ func TestGORM(t *testing.T) {
 				t.Errorf("a write outside a transaction returned %v", err)
 			}
 		})
-	}
-}
-
-func TestDocsQuoteTheRecipes(t *testing.T) {
-	squeeze := func(text []byte) string { return strings.Join(strings.Fields(string(text)), " ") }
-	source := squeeze(must(os.ReadFile("recipes_test.go")))
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(must(os.ReadFile("../../../../docs/inbox-go.md")), -1)
-	if len(blocks) == 0 {
-		t.Error("the page has no recipes")
-	}
-	for _, block := range blocks {
-		if !strings.Contains(source, squeeze(block[1])) {
-			t.Errorf("no test runs this block:\n%s", block[1])
-		}
 	}
 }
