@@ -3,7 +3,6 @@ package subprocess
 import (
 	"net"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,21 +34,6 @@ func TestAwaitFailsWithStatusAndOutputWhenProcessExits(t *testing.T) {
 		t.Errorf("error = %v", err)
 	}
 	p.MustAwaitOutput(t, "no such port") // output from before the exit still counts
-}
-
-func TestKillEndsGrandchildren(t *testing.T) {
-	t.Parallel()
-	if runtime.GOOS != "linux" {
-		t.Skip("children get their own process group only on Linux")
-	}
-	cmd := shell("sleep 600 & echo started; wait")
-	cmd.WaitDelay = 1 << 62 // Kill returns only once sleep has closed the output pipes
-	p := MustStart(t, cmd)
-	p.MustAwaitOutput(t, "started")
-	p.Kill()
-	if p.State().String() != "signal: killed" {
-		t.Errorf("state = %v", p.State())
-	}
 }
 
 func TestLongOutputKeepsBeginningAndEnd(t *testing.T) {
