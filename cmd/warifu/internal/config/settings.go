@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -128,7 +129,19 @@ func (s Setting) Variable() string { return EnvPrefix + strings.ToUpper(s.Key) }
 func (s Setting) Flag() string { return strings.ReplaceAll(s.Key, "_", "-") }
 
 // Type returns the kind of value that the setting takes, for the help.
-func (s Setting) Type() string {
+func (s Setting) Type() string { return settingTypes()[s.Key] }
+
+// settingTypes is computed once, because every run of the program binds the flags of several
+// commands, and each search of Config's fields is slow.
+var settingTypes = sync.OnceValue(func() map[string]string {
+	types := make(map[string]string, len(Settings))
+	for _, s := range Settings {
+		types[s.Key] = s.findType()
+	}
+	return types
+})
+
+func (s Setting) findType() string {
 	field, _ := input.Field(reflect.TypeFor[Config](), s.Key)
 	switch {
 	case input.IsSize(field.Tag):
