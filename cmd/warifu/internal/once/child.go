@@ -1,6 +1,7 @@
 package once
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,8 @@ type child struct {
 	sys  *system.System
 	path string
 	argv []string
+	// outputTimeout limits the wait for output after the command exits. Zero means killDelay.
+	outputTimeout time.Duration
 
 	mu struct {
 		sync.Mutex
@@ -55,7 +58,7 @@ func (c *child) run(ctx context.Context, g *warifu.Grant) (*childResult, error) 
 	r := &childResult{stdout: capture{to: c.sys.Stdout}, stderr: capture{to: c.sys.Stderr}}
 	cmd := exec.CommandContext(ctx, c.path, c.argv[1:]...)
 	cmd.Args[0] = c.argv[0]
-	var pipes outputPipes
+	pipes := outputPipes{timeout: cmp.Or(c.outputTimeout, killDelay)}
 	defer pipes.close()
 	stdout, outErr := pipes.open(&r.stdout)
 	stderr, errErr := pipes.open(&r.stderr)

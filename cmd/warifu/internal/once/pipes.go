@@ -20,6 +20,7 @@ const (
 // os/exec, which discards unread output after Cmd.WaitDelay and so would truncate the output if the
 // destination is slow.
 type outputPipes struct {
+	timeout          time.Duration // for new output, after expire
 	readers, writers []*os.File
 	copying          sync.WaitGroup
 	expiring         sync.Once
@@ -43,12 +44,12 @@ func (p *outputPipes) open(w io.Writer) (*os.File, error) {
 	return writer, nil
 }
 
-// expire sets a deadline, killDelay from now, for new output. Without one, a background process
+// expire sets a deadline for new output. Without one, a background process
 // started by the command could keep a pipe open forever. Only the first call has an effect.
 func (p *outputPipes) expire() {
 	p.expiring.Do(func() {
 		for _, r := range p.readers {
-			_ = r.SetReadDeadline(time.Now().Add(killDelay))
+			_ = r.SetReadDeadline(time.Now().Add(p.timeout))
 		}
 	})
 }
