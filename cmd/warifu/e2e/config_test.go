@@ -117,14 +117,14 @@ func TestOpenDataFolder(t *testing.T) {
 		said := `"run":"chmod 700 ` + f.path("warifu-data") + `"`
 		p := f.dev()
 		p.kill()
-		if n := strings.Count(p.stderr.String(), said); n != c.want {
-			t.Errorf("dev, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.stderr)
+		if n := strings.Count(p.Stderr(), said); n != c.want {
+			t.Errorf("dev, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.Stderr())
 		}
 		p = f.start("serve", "--listen", "127.0.0.1:0", "--metrics-listen", "", "--log-format", "json")
-		p.until(p.stderr, `"msg":"ready"`)
+		p.awaitText(p.Stderr, `"msg":"ready"`)
 		p.kill()
-		if n := strings.Count(p.stderr.String(), said); n != c.want {
-			t.Errorf("serve, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.stderr)
+		if n := strings.Count(p.Stderr(), said); n != c.want {
+			t.Errorf("serve, mode %o: told %d times, want %d: %s", c.mode, n, c.want, p.Stderr())
 		}
 	}
 }

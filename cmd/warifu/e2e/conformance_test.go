@@ -71,10 +71,10 @@ func TestConformanceKeepsRegistryData(t *testing.T) {
 	url := f.migratedDatabase()
 	f.warifu("keys", "bootstrap", "--store", url).Want(t, 0, "", "")
 	p := f.start("conformance", "--store", url)
-	p.until(p.stdout, "PASS ") // one case has emptied its tables
-	p.signal(syscall.SIGINT)
-	if p.wait(); !strings.Contains(p.stdout.String(), "\nNOT RUN ") {
-		t.Errorf("it does not report what it left out: %s", p.stdout)
+	p.awaitText(p.Stdout, "PASS ") // one case has emptied its tables
+	p.MustSignal(t, syscall.SIGINT)
+	if p.wait(); !strings.Contains(p.Stdout(), "\nNOT RUN ") {
+		t.Errorf("it does not report what it left out: %s", p.Stdout())
 	}
 	if n := clitest.QueryInt(t, url, "SELECT count(*) FROM registry_rows"); n != 1 {
 		t.Errorf("%d registry rows are left, want the key", n)
@@ -90,18 +90,18 @@ func TestConformanceInterrupted(t *testing.T) {
 	f := newFolder(t)
 	url := f.migratedDatabase()
 	p := f.start("conformance", "--store", url)
-	p.until(p.stdout, "PASS ")
-	p.signal(syscall.SIGINT)
+	p.awaitText(p.Stdout, "PASS ")
+	p.MustSignal(t, syscall.SIGINT)
 	if code := p.wait(); code == 0 {
-		t.Fatalf("exit code 0: %s", p.stdout)
+		t.Fatalf("exit code 0: %s", p.Stdout())
 	}
 	for _, table := range tables {
 		if n := clitest.QueryInt(t, url, "SELECT count(*) FROM "+table); n != 0 {
 			t.Errorf("it left %d rows in %s", n, table)
 		}
 	}
-	if !strings.Contains(p.stdout.String(), "ran against ") {
-		t.Errorf("it does not say what it ran against: %s", p.stdout)
+	if !strings.Contains(p.Stdout(), "ran against ") {
+		t.Errorf("it does not say what it ran against: %s", p.Stdout())
 	}
 }
 

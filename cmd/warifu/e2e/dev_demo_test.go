@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // demo starts `warifu dev --demo`, points the folder's commands at it and waits
@@ -16,7 +17,7 @@ func (f *folder) demo(inventory, payments string) (*process, []string) {
 	p := f.dev("--demo")
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	var ids []string
-	for _, m := range regexp.MustCompile(`(?m)^  (order-\d+)  `).FindAllStringSubmatch(p.welcome, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^  (order-\d+)  `).FindAllStringSubmatch(p.Stdout(), -1) {
 		ids = append(ids, m[1])
 	}
 	if len(ids) != 6 {
@@ -29,7 +30,7 @@ func (f *folder) demo(inventory, payments string) (*process, []string) {
 		{payments, ids[5], `COMPLETED`},
 		{"inventroy", "order-", `COMPLETED`},
 	} {
-		p.eventually(want.consumer+" "+want.id+" "+want.row, func() bool {
+		poll.Eventually(f.t, want.consumer+" "+want.id+" "+want.row, func() bool {
 			return regexp.MustCompile(want.row).MatchString(f.warifu("claims", "list", "--consumer", want.consumer, "--prefix", want.id).Stdout)
 		})
 	}
@@ -38,9 +39,9 @@ func (f *folder) demo(inventory, payments string) (*process, []string) {
 
 func (p *process) stopCleanly() {
 	p.t.Helper()
-	p.signal(syscall.SIGTERM)
-	if code := p.wait(); code != exit.OK || strings.Contains(p.stderr.String(), "demo traffic failed") {
-		p.t.Fatalf("exit code %d: %s", code, p.stderr)
+	p.MustSignal(p.t, syscall.SIGTERM)
+	if code := p.wait(); code != exit.OK || strings.Contains(p.Stderr(), "demo traffic failed") {
+		p.t.Fatalf("exit code %d: %s", code, p.Stderr())
 	}
 }
 
@@ -60,7 +61,7 @@ func TestDevDemo(t *testing.T) {
 		{"operator action: complete", "by on-call"},
 	} {
 		for _, want := range wants {
-			server.eventually(ids[i]+" shows "+want, func() bool { return strings.Contains(f.warifu("claims", "explain", ids[i]).Stdout, want) })
+			poll.Eventually(t, ids[i]+" shows "+want, func() bool { return strings.Contains(f.warifu("claims", "explain", ids[i]).Stdout, want) })
 		}
 	}
 	server.stopCleanly()

@@ -42,7 +42,7 @@ func TestDevLife(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	server := f.dev()
-	claim, complete := curls(t, server.welcome)
+	claim, complete := curls(t, server.Stdout())
 	first := match(t, `"attemptId":"([^"]+)"`, claim)
 	other := strings.Replace(claim, first, attempt(2), 1)
 
@@ -71,9 +71,9 @@ func TestDevLife(t *testing.T) {
 	if replay.Decision != "DECISION_DUPLICATE" || string(replay.Result.Result) != "reserved 3" {
 		t.Fatalf("after kill -9: %+v", replay)
 	}
-	again.signal(syscall.SIGTERM)
+	again.MustSignal(t, syscall.SIGTERM)
 	if code := again.wait(); code != 0 {
-		t.Fatalf("SIGTERM: exit code %d\n%s", code, again.stderr)
+		t.Fatalf("SIGTERM: exit code %d\n%s", code, again.Stderr())
 	}
 }
 
@@ -85,7 +85,7 @@ func TestDevReplaysAfterKill(t *testing.T) {
 	server.completeOne()
 	server.kill()
 	if code := server.wait(); code != exit.Signalled+int(syscall.SIGKILL) {
-		t.Fatalf("exit code %d: %s", code, server.stderr)
+		t.Fatalf("exit code %d: %s", code, server.Stderr())
 	}
 	f.dev().wantReplay(2)
 }
@@ -185,7 +185,7 @@ func TestDevOverTLS(t *testing.T) {
 	f.write("cert.pem", string(cert))
 	f.write("key.pem", string(key))
 	p := f.start("dev", "--listen", "127.0.0.1:0", "--tls-cert-file", "cert.pem", "--tls-key-file", "key.pem")
-	said := p.until(p.stdout, "Stop with Ctrl-C")
+	said := p.awaitText(p.Stdout, "Stop with Ctrl-C")
 	if strings.Contains(said, "http://") {
 		t.Errorf("it is not served so: %s", said)
 	}

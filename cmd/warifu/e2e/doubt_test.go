@@ -12,6 +12,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // TestInDoubt: a worker under HOLD that dies turns up in doubt by itself, is told
@@ -34,7 +35,7 @@ func TestInDoubt(t *testing.T) {
 	server := f.dev("--webhook-url", receiver.URL+"/canary-path", "--webhook-secret-file", f.write("hook", secret))
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
 	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "no double payments", "--yes").Want(t, 0, "", "")
-	server.eventually("the policy is in force", func() bool {
+	poll.Eventually(t, "the policy is in force", func() bool {
 		return strings.Contains(f.warifu("consumers", "get", "pay").Stdout, "HOLD")
 	})
 	for i, event := range []string{"canary-1", "canary-2", "canary-3"} {
@@ -44,7 +45,7 @@ func TestInDoubt(t *testing.T) {
 			t.Fatalf("%+v", a)
 		}
 	}
-	server.eventually("the webhook is told", func() bool {
+	poll.Eventually(t, "the webhook is told", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(told) == 3
@@ -80,7 +81,7 @@ func TestInDoubt(t *testing.T) {
 	if a := server.call("Claim", claimOf("pay", "canary-2", 9)); a.Decision != "DECISION_GRANTED" || a.Grant.Attempt != 2 {
 		t.Errorf("what may be tried again: %+v", a)
 	}
-	said := server.stderr.String()
+	said := server.Stderr()
 	if !strings.Contains(said, "in doubt") || strings.Contains(said, "canary") || strings.Contains(said, secret) {
 		t.Errorf("the log is\n%s", said)
 	}

@@ -1,9 +1,12 @@
 package e2e
 
 import (
+	"bytes"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,9 +24,9 @@ import (
 // its configuration file.
 type installation struct {
 	*folder
-	configuredKey string
-	team          warifuv1connect.TenantAdminServiceClient
-	platform      warifuv1connect.PlatformAdminServiceClient
+	url, configuredKey string
+	team               warifuv1connect.TenantAdminServiceClient
+	platform           warifuv1connect.PlatformAdminServiceClient
 }
 
 func newInstallation(t *testing.T) *installation {
@@ -33,7 +36,7 @@ func newInstallation(t *testing.T) *installation {
 	server := f.serve("--data", f.path("data"))
 	f.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY="+key)
 	conn := client.Authorized(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, server.url, key)
-	return &installation{f, server.key, warifuv1connect.NewTenantAdminServiceClient(conn), warifuv1connect.NewPlatformAdminServiceClient(conn)}
+	return &installation{f, server.url, server.key, warifuv1connect.NewTenantAdminServiceClient(conn), warifuv1connect.NewPlatformAdminServiceClient(conn)}
 }
 
 // export returns the path of an exported file, after checking that it is an empty diff.
@@ -156,5 +159,36 @@ func TestExportRoundTrip(t *testing.T) {
 		if got := from.warifu(append([]string{"export"}, denied...)...); got.Code == exit.OK || got.Stdout != "" {
 			t.Errorf("%q: %+v", denied, got)
 		}
+	}
+}
+
+func TestExportReadsAllPages(t *testing.T) {
+	t.Parallel()
+	s := newInstallation(t)
+	const rows = 5
+	s.warifu("apply", "--reason", "test", "--yes", "-f", s.write("tenants.yaml",
+		"tenants: [{name: t0, consumers: [{name: c0}, {name: c1}, {name: c2}, {name: c3}, {name: c4}]}, {name: t1}, {name: t2}, {name: t3}, {name: t4}]",
+	)).Want(t, exit.OK, "", "")
+	smallPages := map[string]proto.Message{
+		warifuv1connect.PlatformAdminServiceListTenantsProcedure: &warifuv1.ListTenantsRequest{PageSize: 2},
+		warifuv1connect.TenantAdminServiceListConsumersProcedure: &warifuv1.ListConsumersRequest{PageSize: 2},
+	}
+	var tenantPages atomic.Int64
+	s.setenv("WARIFU_URL=" + between(t, s.url, func(r *http.Request) {
+		if r.URL.Path == warifuv1connect.PlatformAdminServiceListTenantsProcedure {
+			tenantPages.Add(1)
+		}
+		override, err := proto.Marshal(smallPages[r.URL.Path]) // in protobuf, the last value of a field wins
+		if err != nil {
+			t.Error(err)
+		}
+		if len(override) > 0 {
+			r.Body, r.ContentLength = io.NopCloser(io.MultiReader(r.Body, bytes.NewReader(override))), -1
+		}
+	}))
+	s.export()
+	text := s.read("export.yaml")
+	if strings.Count(text, "- name: t") != rows || strings.Count(text, "- name: c") != rows || tenantPages.Load() < 3 {
+		t.Errorf("want %d tenants and %d consumers; %d pages of tenants gave:\n%s", rows, rows, tenantPages.Load(), text)
 	}
 }

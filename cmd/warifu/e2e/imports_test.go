@@ -60,6 +60,7 @@ var rules = []rule{
 	},
 	// Shared utilities depend on no other layer.
 	{packages: []string{"internal/backoff", "internal/breaker", "internal/deadline", "internal/txgroup"}, std: true},
+	{packages: []string{"internal/poll", "internal/subprocess"}, ours: []string{"internal/backoff", "internal/poll"}, std: true, never: []string{"testing"}},
 	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, ours: []string{"internal/backoff", "internal/breaker"}, std: true},
 	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, ours: []string{"internal/filelog", "internal/filelog/*"}, std: true},
 	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, ours: []string{"sdk/go/internal/eventcache"}, std: true},

@@ -154,7 +154,7 @@ func (*terminalBuffer) IsTerminal() bool { return true }
 
 func TestOnceAnnouncesReplayOnATerminal(t *testing.T) {
 	t.Parallel()
-	f, server := onceFolder(t)
+	f, server := tenantFolder(t)
 	const event = "-it's 1"
 	f.once(event, nil, "echo out").Want(t, exit.OK, "out", "")
 	if piped := f.once(event, nil, "echo out"); piped.Stderr != "" {

@@ -83,7 +83,7 @@ func TestJournal(t *testing.T) {
 
 	f.unprotected(1, "e-4", "e-5")
 	p = f.dev("--journal-grace", "1s", "--log-level", "info")
-	p.until(p.stderr, "reconciled a fail-open journal file")
+	p.awaitText(p.Stderr, "reconciled a fail-open journal file")
 	p.kill()
 	f.warifu(append([]string{"journal", "status"}, place...)...).Want(t, exit.OK, "entries  0", "")
 	store := f.openEmbedded("warifu-data")

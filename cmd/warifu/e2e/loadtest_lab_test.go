@@ -62,10 +62,10 @@ func TestLoadtestKillsItsServer(t *testing.T) {
 	// The lab's servers ignore the user's settings, and the user's server is not called.
 	f.setenv("WARIFU_URL=http://127.0.0.1:1", "WARIFU_API_KEY=wk_x", "WARIFU_DATA=elsewhere", "TMPDIR="+f.dir)
 	p := f.start("loadtest", "run", f.write("killed.yaml", killed))
-	p.eventually("claims fail and then succeed again", func() bool { return recovered(p.stderr.String()) })
-	p.signal(syscall.SIGTERM)
+	p.MustAwait(t, "to report failed and then successful claims", func() bool { return recovered(p.Stderr()) })
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.Failed { // an interrupted run does not pass
-		t.Fatalf("exit code %d\n%s\n%s", code, p.stdout, p.stderr)
+		t.Fatalf("exit code %d\n%s\n%s", code, p.Stdout(), p.Stderr())
 	}
 
 	r := labReport(t, f)

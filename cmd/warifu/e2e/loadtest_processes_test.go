@@ -78,11 +78,11 @@ func TestLoadtestProcessesEnd(t *testing.T) {
 	asked := f.start("loadtest", "run", file, "--processes=2", "--out=asked")
 	killed := f.start("loadtest", "run", file, "--processes=2", "--out=killed")
 	for _, p := range []*process{asked, killed} {
-		p.until(p.stderr, "1s s left=")
+		p.awaitText(p.Stderr, "1s s left=")
 	}
-	asked.signal(syscall.SIGTERM)
+	asked.MustSignal(t, syscall.SIGTERM)
 	if code := asked.wait(); code != exit.Failed {
-		t.Errorf("exit code %d: %s", code, asked.stderr)
+		t.Errorf("exit code %d: %s", code, asked.Stderr())
 	}
 	r, err := loadcmd.ReadWholeReport(f.path("asked.json"))
 	if err != nil || !r.Interrupted || r.Generator.Processes != 2 || r.Stages[0].Offered() != 20 || r.Stages[0].All().Answered == 0 {

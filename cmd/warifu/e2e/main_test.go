@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,7 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,11 +22,10 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/cli"
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
-	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/testbinary"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // root is the repository's top directory.
@@ -50,12 +48,8 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asWarifu) != "" {
 		os.Exit(cli.Main(""))
 	}
-	// Many tests wait for a lease or a timer, so run more than one per core.
-	// An explicit -parallel is parsed later and overrides this.
-	if err := flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6))); err != nil {
-		panic(err)
-	}
-	os.Exit(clitest.Main(m))
+	clitest.RunInParallel(6)
+	os.Exit(clitest.Main(m, stopSharedServer))
 }
 
 // patience bounds every wait for a command or a process. Under the race detector on a
@@ -84,11 +78,7 @@ func newFolder(t *testing.T) *folder {
 	if err := os.Symlink(self, filepath.Join(f.dir, "warifu")); err != nil {
 		t.Fatal(err)
 	}
-	for _, entry := range os.Environ() {
-		if !strings.HasPrefix(entry, config.EnvPrefix) && !strings.HasPrefix(entry, "HTTP_PROXY") && !strings.HasPrefix(entry, "http_proxy") {
-			f.env = append(f.env, entry)
-		}
-	}
+	f.env = slices.DeleteFunc(subprocess.Environ(), func(v string) bool { return strings.HasPrefix(strings.ToUpper(v), "HTTP_PROXY") })
 	f.setenv(asWarifu+"=1", "NO_COLOR=1",
 		"XDG_CONFIG_HOME="+f.path("config"),             // hides the developer's contexts
 		"GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE")) // the default delays every exit by a second
@@ -131,7 +121,7 @@ func (f *folder) warifu(args ...string) clitest.Outcome {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), f.patience)
 	defer cancel()
-	stdout, stderr := newStream(), newStream()
+	stdout, stderr := new(lockedBuffer), new(lockedBuffer)
 	code := cli.Run(ctx, system.System{
 		Args: args, Environ: f.env, Stdin: strings.NewReader(""), Stdout: stdout, Stderr: stderr, Now: time.Now,
 	})
@@ -176,126 +166,70 @@ func (f *folder) finish(cmd *exec.Cmd) clitest.Outcome {
 	return clitest.Outcome{Stdout: stdout.String(), Stderr: stderr.String(), Code: exit.CodeOfProcess(cmd.ProcessState)}
 }
 
-// process is a server that runs beside the test.
+// process is a warifu command that runs beside the test.
 type process struct {
-	t              *testing.T
-	cmd            *exec.Cmd
-	stdout, stderr *stream
-	ended          chan struct{}
-
-	url, key string
-	welcome  string
+	*subprocess.Process
+	t        *testing.T
+	url, key string // of a server
 }
 
-// dev starts `warifu dev` on a free port and waits until it says that it is
-// ready.
+// dev starts `warifu dev` on a free port and waits until it is ready.
 func (f *folder) dev(args ...string) *process {
 	f.t.Helper()
-	p := f.start(append([]string{"dev", "--listen", "127.0.0.1:0"}, args...)...)
-	p.welcome = p.until(p.stdout, "Stop with Ctrl-C")
-	p.url = match(f.t, `listens on (http://\S+)`, p.welcome)
-	p.key = match(f.t, `API key  (\S+)`, p.welcome)
-	return p
+	d := subprocess.MustStartDev(f.t, f.background(append([]string{"dev", "--listen", "127.0.0.1:0"}, args...)))
+	return &process{d.Process, f.t, d.URL, d.Key}
 }
 
 func (f *folder) start(args ...string) *process {
 	f.t.Helper()
-	p := &process{t: f.t, stdout: newStream(), stderr: newStream(), ended: make(chan struct{})}
-	p.cmd = exec.Command("./warifu", args...)
-	p.cmd.Dir, p.cmd.Env = f.dir, f.env
-	p.cmd.Stdout, p.cmd.Stderr = p.stdout, p.stderr
-	if err := p.cmd.Start(); err != nil {
-		f.t.Fatal(err)
-	}
-	go func() {
-		defer close(p.ended)
-		_ = p.cmd.Wait() // the exit code says it
-	}()
-	f.t.Cleanup(p.kill)
-	return p
+	return &process{Process: subprocess.MustStart(f.t, f.background(args)), t: f.t}
 }
 
-// until returns what the process has said once text is in it.
-func (p *process) until(s *stream, text string) string {
+func (f *folder) background(args []string) *exec.Cmd {
+	cmd := exec.Command("./warifu", args...)
+	cmd.Dir, cmd.Env = f.dir, f.env
+	cmd.WaitDelay = patience // so that a descendant that survives and holds the output fails wait
+	return cmd
+}
+
+// awaitText waits until p.Stdout or p.Stderr contains text, and returns that stream.
+func (p *process) awaitText(stream func() string, text string) string {
 	p.t.Helper()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	for {
-		said, more := s.look()
-		if strings.Contains(said, text) {
-			return said
-		}
-		select {
-		case <-more:
-		case <-p.ended:
-			if said, _ := s.look(); strings.Contains(said, text) {
-				return said
-			}
-			p.t.Fatalf("it ended before it said %q\nstdout: %s\nstderr: %s", text, p.stdout, p.stderr)
-		case <-timer.C:
-			p.t.Fatalf("it has not said %q\nstdout: %s\nstderr: %s", text, p.stdout, p.stderr)
-		}
-	}
+	p.MustAwait(p.t, "to print "+strconv.Quote(text), func() bool { return strings.Contains(stream(), text) })
+	return stream()
 }
 
-func (p *process) signal(sig syscall.Signal) {
-	p.t.Helper()
-	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		p.t.Fatal(err)
-	}
-}
-
-// wait waits for the process's end and returns its exit code.
+// wait returns the exit code as a shell reports it.
 func (p *process) wait() int {
 	p.t.Helper()
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	select {
-	case <-p.ended:
-	case <-timer.C:
-		p.t.Fatalf("it does not end\nstdout: %s\nstderr: %s", p.stdout, p.stderr)
-	}
-	return exit.CodeOfProcess(p.cmd.ProcessState)
+	p.MustAwaitExit(p.t)
+	return exit.CodeOfProcess(p.State())
 }
 
+// kill sends SIGKILL to the process alone. Kill would also end its descendants, which some
+// tests expect the program to arrange.
 func (p *process) kill() {
 	p.t.Helper()
-	p.signal(syscall.SIGKILL)
+	p.MustSignal(p.t, syscall.SIGKILL)
 	p.wait()
 }
 
-// stream collects what a process says and tells when there is more.
-type stream struct {
-	mu struct {
-		sync.Mutex
-		said bytes.Buffer
-		more chan struct{}
-	}
+// lockedBuffer collects the output of a command that writes from several goroutines.
+type lockedBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
 }
 
-func newStream() *stream {
-	s := &stream{}
-	s.mu.more = make(chan struct{})
-	return s
+func (b *lockedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
 }
 
-func (s *stream) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	close(s.mu.more)
-	s.mu.more = make(chan struct{})
-	return s.mu.said.Write(p)
-}
-
-func (s *stream) look() (said string, more <-chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.said.String(), s.mu.more
-}
-
-func (s *stream) String() string {
-	said, _ := s.look()
-	return said
+func (b *lockedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }
 
 // answer is the JSON of a reply of the API.
@@ -329,7 +263,7 @@ func (p *process) call(method string, message map[string]any) answer {
 	client := &http.Client{Timeout: patience}
 	reply, err := client.Do(req)
 	if err != nil {
-		p.t.Fatalf("%s: %v\nstderr: %s", method, err, p.stderr)
+		p.t.Fatalf("%s: %v", method, err)
 	}
 	defer reply.Body.Close() //nolint:errcheck // it has been read by then
 	text, err := io.ReadAll(reply.Body)
@@ -362,16 +296,4 @@ func match(t *testing.T, pattern, text string) string {
 		t.Fatalf("%q is not in %q", pattern, text)
 	}
 	return m[len(m)-1]
-}
-
-// eventually polls until a condition holds.
-func (p *process) eventually(what string, holds func() bool) {
-	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
-	defer cancel()
-	for !holds() {
-		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
-			p.t.Fatalf("never: %s\nstderr: %s", what, p.stderr)
-		}
-	}
 }

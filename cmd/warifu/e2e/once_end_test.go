@@ -14,6 +14,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 func (f *folder) startOnce(flags []string, script string) *process {
@@ -35,7 +36,7 @@ func TestOnceIsRefusedAfterTheEffect(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, server := onceFolder(t)
+			f, server := tenantFolder(t)
 			wrong := "Bearer " + f.wrongKey()
 			var revoked atomic.Bool
 			f.setenv("WARIFU_URL=" + between(t, server.url, func(r *http.Request) {
@@ -51,7 +52,7 @@ func TestOnceIsRefusedAfterTheEffect(t *testing.T) {
 	}
 	t.Run("AnotherResultIsStored", func(t *testing.T) {
 		t.Parallel()
-		f, server := onceFolder(t)
+		f, server := tenantFolder(t)
 		got := f.interrupted(0, func(said string) {
 			words := strings.Fields(said)
 			done := map[string]any{
@@ -75,7 +76,7 @@ func TestOnceOutlastsAnOutage(t *testing.T) {
 	for _, end := range []string{"recovery", "timeout", "signal"} {
 		t.Run(end, func(t *testing.T) {
 			t.Parallel()
-			f, server := onceFolder(t)
+			f, server := tenantFolder(t)
 			var recovered atomic.Bool
 			f.setenv("WARIFU_URL=" + between(t, server.url, func(r *http.Request) {
 				if strings.HasSuffix(r.URL.Path, "Complete") && !recovered.Load() {
@@ -87,20 +88,20 @@ func TestOnceOutlastsAnOutage(t *testing.T) {
 				flags = append(flags, "--complete-timeout", "1ms")
 			}
 			p := f.startOnce(flags, "echo effect; exit 3")
-			p.until(p.stderr, "--complete-timeout")
+			p.awaitText(p.Stderr, "--complete-timeout")
 			want := exit.OnceUnrecorded
 			switch end {
 			case "recovery":
 				var record struct{ LeaseUntil time.Time }
 				f.warifu("claims", "get", "c", "e", "-o", "json").Decode(t, &record)
-				p.eventually("the lease expires", func() bool { return time.Now().After(record.LeaseUntil) })
+				poll.Eventually(t, "the lease expires", func() bool { return time.Now().After(record.LeaseUntil) })
 				recovered.Store(true)
 				want = 3
 			case "signal":
-				p.signal(syscall.SIGTERM)
+				p.MustSignal(t, syscall.SIGTERM)
 			}
 			if code := p.wait(); code != want {
-				t.Fatalf("exit code %d, want %d: %s", code, want, p.stderr)
+				t.Fatalf("exit code %d, want %d: %s", code, want, p.Stderr())
 			}
 			if recovered.Load() {
 				f.once("e", nil, "echo again").Want(t, 3, "effect", "")
@@ -119,10 +120,10 @@ func (f *folder) interrupted(code int, meanwhile func(said string)) clitest.Outc
 		f.t.Fatal(err)
 	}
 	p := f.startOnce(nil, "echo effect $WARIFU_ATTEMPT_ID $WARIFU_FENCE; read line < go; exit "+strconv.Itoa(code))
-	meanwhile(p.until(p.stdout, "\n"))
+	meanwhile(p.awaitText(p.Stdout, "\n"))
 	f.sh("echo > go")
 	ended := p.wait()
-	return clitest.Outcome{Stdout: p.stdout.String(), Stderr: p.stderr.String(), Code: ended}
+	return clitest.Outcome{Stdout: p.Stdout(), Stderr: p.Stderr(), Code: ended}
 }
 
 // between is a proxy before a server, that may change requests.

@@ -83,18 +83,18 @@ func TestOnceStopsAll(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := onceFolder(t)
+			f, _ := tenantFolder(t)
 			alive := f.pulse()
 			p := f.startOnce(nil, script)
-			p.until(p.stdout, "up")
-			p.signal(syscall.SIGTERM)
+			p.awaitText(p.Stdout, "up")
+			p.MustSignal(t, syscall.SIGTERM)
 			if code := p.wait(); code != exit.Signalled+int(syscall.SIGTERM) {
-				t.Errorf("exit code %d: %s", code, p.stderr)
+				t.Errorf("exit code %d: %s", code, p.Stderr())
 			}
 			if alive.beats() {
 				t.Error("once has ended, and what the command started has not")
 			}
-			if said := p.stdout.String(); said != "up\n" {
+			if said := p.Stdout(); said != "up\n" {
 				t.Errorf("it went on and said %q", said)
 			}
 			f.warifu("claims", "get", "c", "e").Want(t, 0, "IN_PROGRESS", "")
@@ -118,7 +118,7 @@ func TestOnceLeaves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := onceFolder(t)
+			f, _ := tenantFolder(t)
 			alive := f.pulse()
 			got := f.once("e", nil, "exec 3> alive; sleep 1000 > /dev/null 2>&1 & echo $!; "+c.end)
 			t.Cleanup(func() {
@@ -138,7 +138,7 @@ func TestOnceLeaves(t *testing.T) {
 // while the command runs. kill finds zombies, too.
 func TestOnceBuriesOrphans(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	f.once("e", nil, `mkfifo go; orphan=$(sh -c '(exec > /dev/null; read line < go) & echo $!'); echo > go; while kill -0 $orphan; do :; done; echo buried`).
 		Want(t, 0, "buried\n", "No such process")
 }
@@ -150,10 +150,10 @@ func TestOnceKilled(t *testing.T) {
 		t.Skip("integration tier: waits for leases to expire")
 	}
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	alive := f.pulse()
 	p := f.startOnce([]string{"--lease", "4s"}, lives)
-	p.until(p.stdout, "up")
+	p.awaitText(p.Stdout, "up")
 	p.kill()
 	alive.awaitEnd()
 	f.once("e", []string{"--wait", "30s"}, "echo $WARIFU_ATTEMPT").Want(t, 0, "2\n", "")
@@ -170,18 +170,18 @@ func TestOnceLosesItsLease(t *testing.T) {
 	alive := f.pulse()
 	const step = `trap "echo TERM > signal; exit 1" TERM; exec 3> alive; sleep 1000 & echo up; wait`
 	p := f.startOnce([]string{"--lease", "4s"}, "sh -c '"+step+"'; echo next step")
-	p.until(p.stdout, "up")
+	p.awaitText(p.Stdout, "up")
 	server.kill()
 	if code := p.wait(); code != exit.OnceUnrecorded {
-		t.Fatalf("exit code %d, want %d: %s", code, exit.OnceUnrecorded, p.stderr)
+		t.Fatalf("exit code %d, want %d: %s", code, exit.OnceUnrecorded, p.Stderr())
 	}
 	if f.read("signal") != "TERM\n" {
 		t.Error("the step was not stopped by SIGTERM")
 	}
-	if said := p.stderr.String(); !strings.Contains(said, "lease lost") {
+	if said := p.Stderr(); !strings.Contains(said, "lease lost") {
 		t.Errorf("it said %q", said)
 	}
-	if alive.beats() || p.stdout.String() != "up\n" {
-		t.Errorf("its step goes on; it said %q", p.stdout)
+	if alive.beats() || p.Stdout() != "up\n" {
+		t.Errorf("its step goes on; it said %q", p.Stdout())
 	}
 }

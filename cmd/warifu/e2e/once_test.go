@@ -62,7 +62,7 @@ func TestOnceReplays(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := onceFolder(t)
+			f, _ := tenantFolder(t)
 			for range 3 {
 				got := f.once("e", nil, c.script)
 				if got.Stdout != c.stdout || got.Stderr != c.stderr || got.Code != c.code {
@@ -78,7 +78,7 @@ func TestOnceReplays(t *testing.T) {
 // TestOnceStoresPartOfMuch: what does not fit is not stored, and that is said.
 func TestOnceStoresPartOfMuch(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	const bytes, captureBytesMax = 300_000, 90 << 10
 	script := "dd if=/dev/zero bs=1000 count=300 2> /dev/null; exit 4"
 	if first := f.once("e", nil, script); first.Code != 4 || len(first.Stdout) != bytes || first.Stderr != "" {
@@ -95,7 +95,7 @@ func TestOnceStoresPartOfMuch(t *testing.T) {
 // TestOnceLater: a command that says "not now" runs again.
 func TestOnceLater(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	f.once("e", nil, "exit 75").Want(t, exit.OnceLater, "", "")
 	f.once("e", []string{"--retry-exit", "9,10"}, "exit 10").Want(t, exit.OnceLater, "", "")
 	f.once("e", []string{"--retry-exit", "any"}, "exit 1").Want(t, exit.OnceLater, "", "")
@@ -109,7 +109,7 @@ func TestOnceLater(t *testing.T) {
 // has one whose step was, and the event is left to the lease.
 func TestOnceWithoutAnAnswer(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	for i, c := range []struct {
 		script string
 		code   int
@@ -132,7 +132,7 @@ func TestOnceWithoutAnAnswer(t *testing.T) {
 // the caller names.
 func TestOnceAnswersAll(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	for i, c := range []struct {
 		flags  []string
 		script string
@@ -170,13 +170,13 @@ func TestOncePassesSignalsOn(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			f, _ := onceFolder(t)
+			f, _ := tenantFolder(t)
 			p := f.start("once", "--consumer", "c", "--event-id", "e", "--",
 				"sh", "-c", "trap '"+c.trap+"' TERM; echo up; while :; do read line; done")
-			p.until(p.stdout, "up")
-			p.signal(syscall.SIGTERM)
+			p.awaitText(p.Stdout, "up")
+			p.MustSignal(t, syscall.SIGTERM)
 			if code := p.wait(); code != c.code {
-				t.Fatalf("exit code %d, want %d: %s", code, c.code, p.stderr)
+				t.Fatalf("exit code %d, want %d: %s", code, c.code, p.Stderr())
 			}
 			f.warifu("claims", "get", "c", "e").Want(t, 0, c.state, "")
 		})
@@ -190,23 +190,23 @@ func TestOnceKeepsItsLease(t *testing.T) {
 		t.Skip("integration tier: waits for leases to expire")
 	}
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	p := f.start("once", "--consumer", "c", "--event-id", "e", "--lease", "4s", "--", "sh", "-c", "echo up; exec sleep 1000")
-	p.until(p.stdout, "up")
+	p.awaitText(p.Stdout, "up")
 	f.once("e", []string{"--wait", "9s"}, "echo never").Want(t, exit.OnceLater, "", "in progress")
 	f.wantRuns(0)
 }
 
 func TestOnceTellsTheCommand(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	got := f.once("e 1", nil, `echo "$WARIFU_CONSUMER|$WARIFU_EVENT_ID|$WARIFU_ATTEMPT|$WARIFU_ATTEMPT_ID|$WARIFU_FENCE"`)
 	match(t, `^c\|e 1\|1\|[0-9a-f-]{36}\|[1-9][0-9]{15,}\n$`, got.Stdout)
 }
 
 func TestOnceRefuses(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	f.once("e", []string{"--digest", "sha256/v1:00ff"}, "echo done").Want(t, 0, "done\n", "")
 	f.once("e", []string{"--digest", "sha256/v1:00fe"}, "echo never").Want(t, exit.OnceRefused, "", "different content")
 	f.once("old", []string{"--event-time", "2001-01-01T00:00:00Z"}, "echo never").Want(t, exit.OnceRefused, "", "too old to deduplicate")
@@ -216,7 +216,7 @@ func TestOnceRefuses(t *testing.T) {
 // TestOnceOfAnotherKind: a result that another program stored is not an output.
 func TestOnceOfAnotherKind(t *testing.T) {
 	t.Parallel()
-	f, server := onceFolder(t)
+	f, server := tenantFolder(t)
 	const onceContentType = "application/vnd.warifu.once+json"
 	for event, record := range map[string]map[string]any{
 		"type": {"contentType": "text/plain", "metadata": map[string]string{"exit-code": "0"}},
@@ -236,7 +236,7 @@ func TestOnceOfAnotherKind(t *testing.T) {
 
 func TestOnceItselfFails(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	f.write("plain", "text")
 	f.write("wrong.key", f.wrongKey())
 	for _, c := range []struct {
@@ -268,7 +268,7 @@ func TestOnceItselfFails(t *testing.T) {
 // nothing, and the event is given back.
 func TestOnceCannotStart(t *testing.T) {
 	t.Parallel()
-	f, _ := onceFolder(t)
+	f, _ := tenantFolder(t)
 	f.write("garbage", "\x7fELF and nothing")
 	if err := os.Chmod(f.path("garbage"), 0o700); err != nil {
 		t.Fatal(err)

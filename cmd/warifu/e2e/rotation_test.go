@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
+	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -52,25 +53,25 @@ func TestServeFollowsRotatedCredentials(t *testing.T) {
 	f.rotateDatabase(db, "canary/1")
 	p := f.serveAgain(key, "--store-file", "secret/url", "--store-max-conns", "3", "--store-pooler", "on", "--drain-delay", "0s")
 	wantGrant := func(n int) {
-		p.eventually("a claim is granted", func() bool {
+		poll.Eventually(t, "a claim is granted", func() bool {
 			return p.call("Claim", claimOf("inventory", fmt.Sprint(n), n)).Decision == "DECISION_GRANTED"
 		})
 	}
 	f.rotateDatabase(db, "canary/2") // also ends all connections
 	wantGrant(1)
-	p.signal(syscall.SIGHUP)
-	p.until(p.stderr, "reloaded the secret files")
+	p.MustSignal(t, syscall.SIGHUP)
+	p.awaitText(p.Stderr, "reloaded the secret files")
 
 	f.write("secret/url", "postgres://app:canary")
-	p.signal(syscall.SIGHUP)
-	p.eventually("the half-written file is reported", func() bool { return strings.Contains(p.metrics("/metrics"), "\nwarifu_store_login_failing 1\n") })
+	p.MustSignal(t, syscall.SIGHUP)
+	poll.Eventually(t, "the half-written file is reported", func() bool { return strings.Contains(p.metrics("/metrics"), "\nwarifu_store_login_failing 1\n") })
 	wantGrant(2)
-	p.eventually("the cap holds", func() bool {
+	poll.Eventually(t, "the cap holds", func() bool {
 		return clitest.QueryInt(t, db.URL(), "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'") <= 3
 	})
-	p.signal(syscall.SIGTERM)
-	if code := p.wait(); code != 0 || strings.Contains(p.stderr.String(), "canary") {
-		t.Errorf("exit code %d: %s", code, p.stderr)
+	p.MustSignal(t, syscall.SIGTERM)
+	if code := p.wait(); code != 0 || strings.Contains(p.Stderr(), "canary") {
+		t.Errorf("exit code %d: %s", code, p.Stderr())
 	}
 }
 
@@ -85,16 +86,16 @@ func TestSIGHUPReloadsWebhookSecrets(t *testing.T) {
 	secret := "whsec_" + strings.Repeat("A", 32) + "\n"
 	p := f.dev("--webhook-url", receiver.URL, "--webhook-secret-file", f.write("hook", secret), "--log-level", "info")
 	f.write("hook", strings.ReplaceAll(secret, "A", "B")+secret)
-	p.signal(syscall.SIGHUP)
-	p.until(p.stderr, "reloaded the secret files")
+	p.MustSignal(t, syscall.SIGHUP)
+	p.awaitText(p.Stderr, "reloaded the secret files")
 	f.write("hook", "")
-	p.signal(syscall.SIGHUP)
-	p.until(p.stderr, "webhook_secret_file")
+	p.MustSignal(t, syscall.SIGHUP)
+	p.awaitText(p.Stderr, "webhook_secret_file")
 
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY="+p.key)
 	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "test", "--yes").Want(t, 0, "", "")
 	request := claimOf("pay", "e", 1)
 	request["lease"] = "1s"
 	p.call("Claim", request)
-	p.eventually("a message is signed with both secrets", func() bool { return signatures.Load() == 2 })
+	poll.Eventually(t, "a message is signed with both secrets", func() bool { return signatures.Load() == 2 })
 }

@@ -24,7 +24,7 @@ func TestSealedStoreWantsItsKey(t *testing.T) {
 	p := f.dev("--seal-key-files", "k1=kek")
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	f.spawn("once", "--consumer", "c", "--event-id", "e", "--", "echo", "a secret").Want(t, 0, "a secret", "")
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	p.wait()
 	f.spawn("dev", "--listen", "127.0.0.1:0").Want(t, exit.Usage, "", "is not in seal_key_files")
 	f.spawn("dev", "--listen", "127.0.0.1:0", "--seal-key-files", "k1=other").Want(t, exit.Usage, "", "cannot decrypt")
@@ -32,6 +32,6 @@ func TestSealedStoreWantsItsKey(t *testing.T) {
 	p = f.dev("--seal-key-files", "k2=other,k1=kek")
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	f.spawn("once", "--consumer", "c", "--event-id", "e", "--", "echo", "another").Want(t, 0, "a secret", "")
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	p.wait()
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // keyLines makes an API key and its lines of configuration.
@@ -59,7 +60,7 @@ func (f *folder) serveAgain(key string, args ...string) *process {
 	f.t.Helper()
 	p := f.start(f.serveArgs(args...)...)
 	p.key = key
-	p.url = "http://" + match(f.t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
+	p.url = "http://" + match(f.t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	return p
 }
 
@@ -70,7 +71,7 @@ func (f *folder) serveArgs(args ...string) []string {
 // metrics returns a page of the metrics listener.
 func (p *process) metrics(path string) string {
 	p.t.Helper()
-	address := match(p.t, `"msg":"metrics","listen":"([^"]+)"`, p.stderr.String())
+	address := match(p.t, `"msg":"metrics","listen":"([^"]+)"`, p.Stderr())
 	status, text := p.page("http://" + address + path)
 	if status != http.StatusOK {
 		p.t.Fatalf("%s: status %d", path, status)
@@ -110,9 +111,9 @@ func TestServeTenants(t *testing.T) {
 	}
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY="+p.key)
 	f.warifu("claims", "list", "-o", "yaml").Want(t, 0, "eventId: e", "")
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.stderr)
+		t.Fatalf("exit code %d: %s", code, p.Stderr())
 	}
 }
 
@@ -121,15 +122,15 @@ func TestServeDrains(t *testing.T) {
 	t.Parallel()
 	f := newFolder(t)
 	p := f.serve("--drain-delay", "5m")
-	p.signal(syscall.SIGTERM)
-	p.eventually("it is not ready", func() bool {
+	p.MustSignal(t, syscall.SIGTERM)
+	poll.Eventually(t, "it is not ready", func() bool {
 		status, _ := p.page(p.url + "/readyz") // fails if it stops serving before the delay is over
 		return status == http.StatusServiceUnavailable
 	})
 	if got := p.call("Claim", claimOf("inventory", "late", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Fatalf("a claim while draining: %+v", got)
 	}
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	if code, want := p.wait(), exit.Signalled+int(syscall.SIGTERM); code != want {
 		t.Fatalf("second signal: exit code %d, want %d", code, want)
 	}
@@ -146,16 +147,16 @@ func TestServeEndsLongPolls(t *testing.T) {
 	waiting["wait"] = "30s"
 	waited := make(chan answer, 1)
 	go func() { waited <- p.call("Claim", waiting) }()
-	p.eventually("the call waits", func() bool { return strings.Contains(p.metrics("/metrics"), "\nwarifu_waiters 1\n") })
-	p.signal(syscall.SIGTERM)
+	poll.Eventually(t, "the call waits", func() bool { return strings.Contains(p.metrics("/metrics"), "\nwarifu_waiters 1\n") })
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.stderr)
+		t.Fatalf("exit code %d: %s", code, p.Stderr())
 	}
 	if got := <-waited; got.Decision != "DECISION_IN_PROGRESS" && got.Code != "unavailable" {
 		t.Errorf("the waiting call was answered %+v", got)
 	}
-	if strings.Contains(p.stderr.String(), "shutdown timed out") {
-		t.Errorf("calls were cut off: %s", p.stderr)
+	if strings.Contains(p.Stderr(), "shutdown timed out") {
+		t.Errorf("calls were cut off: %s", p.Stderr())
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // TestStartGuideInstallation follows "Set up an installation" in docs/start.md. Its blocks are
@@ -15,7 +17,7 @@ func TestStartGuideInstallation(t *testing.T) {
 	}
 	t.Parallel()
 	f := newFolder(t)
-	addresses := strings.NewReplacer("127.0.0.1:8080", freeAddress(t), "127.0.0.1:9090", freeAddress(t))
+	addresses := strings.NewReplacer("127.0.0.1:8080", "127.0.0.1:"+subprocess.MustFreePort(t), "127.0.0.1:9090", "127.0.0.1:"+subprocess.MustFreePort(t))
 	// The trap stops the server when a step fails.
 	script := "set -euo pipefail; trap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n"
 	for _, b := range readBlocks(t, "docs/start.md") {

@@ -52,7 +52,7 @@ func TestProcessMetrics(t *testing.T) {
 	f := newFolder(t)
 	f.configure()
 	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json")
-	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
+	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	text := p.metrics("/metrics")
 	wanted := []string{"go_goroutines ", "go_info{", "go_memstats_heap_alloc_bytes ", "process_cpu_seconds_total ", "process_open_fds ", "warifu_build_info{"}
 	if runtime.GOOS == "linux" { // macOS reports it only with cgo
@@ -71,8 +71,8 @@ func TestProcessMetrics(t *testing.T) {
 		}
 		seen[series] = true
 	}
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Errorf("exit code %d: %s", code, p.stderr)
+		t.Errorf("exit code %d: %s", code, p.Stderr())
 	}
 }

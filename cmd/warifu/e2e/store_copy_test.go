@@ -13,6 +13,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // store runs `warifu store`, which must never print a password.
@@ -46,7 +47,7 @@ func TestStoreCopyThereAndBack(t *testing.T) {
 		open["lease"] = "600s"
 		open["fence"] = p.wantGrantAbove(open, &fence)
 		f.store("copy", "--from", from, "--to", to).Want(t, exit.Precondition, "", "stop ")
-		p.signal(syscall.SIGTERM)
+		p.MustSignal(t, syscall.SIGTERM)
 		p.wait()
 
 		f.store("copy", "--from", from, "--to", to).Want(t, exit.OK, "verified checksum", "verifying: ")
@@ -109,8 +110,8 @@ func TestStoreCopyResumesAfterKill(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := f.start("store", "copy", "--from", c.from, "--to", c.to)
-		p.until(p.stderr, "copying: ")
-		p.eventually("the copy waits for the lock", func() bool {
+		p.awaitText(p.Stderr, "copying: ")
+		poll.Eventually(t, "the copy waits for the lock", func() bool {
 			return clitest.QueryInt(t, c.database, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'") > 0
 		})
 		p.kill()

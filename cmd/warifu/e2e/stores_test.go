@@ -9,6 +9,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // few keeps the connections of a test's servers few.
@@ -37,14 +38,14 @@ func TestServeRefusesAnOldSchema(t *testing.T) {
 	if got := p.call("Claim", claimOf("inventory", "e", 1)); got.Decision != "DECISION_GRANTED" {
 		t.Errorf("%+v", got)
 	}
-	if said := p.stderr.String(); !strings.Contains(said, `"store":"postgres://warifu:xxxxx@`) {
+	if said := p.Stderr(); !strings.Contains(said, `"store":"postgres://warifu:xxxxx@`) {
 		t.Errorf("it does not say which store it has: %s", said)
 	}
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.stderr)
+		t.Fatalf("exit code %d: %s", code, p.Stderr())
 	}
-	clitest.Outcome{Stdout: p.stdout.String(), Stderr: p.stderr.String(), Code: 0}.WantNoPassword(t)
+	clitest.Outcome{Stdout: p.Stdout(), Stderr: p.Stderr(), Code: 0}.WantNoPassword(t)
 	if _, err := os.Stat(f.path("warifu-data")); err == nil {
 		t.Error("it made a folder for an embedded store")
 	}
@@ -68,8 +69,8 @@ func TestServeReplicas(t *testing.T) {
 			a, b := f.serveAgain(key, few()...), f.serveAgain(key, few()...)
 			ready := "\nwarifu_filter_ready 1\n"
 			if filter == config.FilterOn { // guesses with knowledge, not only "maybe"
-				a.eventually("its filter is built", func() bool { return strings.Contains(a.metrics("/metrics"), ready) })
-				b.eventually("its filter is built", func() bool { return strings.Contains(b.metrics("/metrics"), ready) })
+				poll.Eventually(t, "its filter is built", func() bool { return strings.Contains(a.metrics("/metrics"), ready) })
+				poll.Eventually(t, "its filter is built", func() bool { return strings.Contains(b.metrics("/metrics"), ready) })
 			} else if strings.Contains(a.metrics("/metrics"), ready) {
 				t.Error("there is a filter")
 			}
@@ -120,8 +121,8 @@ func TestREADMEOnReplicas(t *testing.T) {
 	if a.key != b.key {
 		t.Fatalf("two servers of one folder have keys %q and %q", a.key, b.key)
 	}
-	if !strings.Contains(a.welcome, "data in  postgres://warifu:xxxxx@") {
-		t.Errorf("it does not say where the data is: %s", a.welcome)
+	if !strings.Contains(a.Stdout(), "data in  postgres://warifu:xxxxx@") {
+		t.Errorf("it does not say where the data is: %s", a.Stdout())
 	}
 	f.setenv("WARIFU_URL="+a.url, "WARIFU_API_KEY_FILE="+f.path(teamKeyFile))
 	f.followREADME(a, b)

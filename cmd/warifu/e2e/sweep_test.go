@@ -5,6 +5,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // TestSweepLife: with the shortest window and grace, records go by themselves, unless
@@ -33,13 +34,13 @@ func TestSweepLife(t *testing.T) {
 	var seen struct {
 		Due string `json:"due"`
 	}
-	server.eventually("three records are due", func() bool { // after a second each of lease, window and grace
+	poll.Eventually(t, "three records are due", func() bool { // after a second each of lease, window and grace
 		sweep("preview").Decode(t, &seen)
 		return seen.Due == "3"
 	})
 	sweep("resume", "--reason", "seen", "--dry-run").Want(t, exit.OK, "to look", "nothing was changed")
 	sweep("resume", "--reason", "seen").Want(t, exit.OK, "", "")
-	server.eventually("the records are deleted", func() bool { // by this sweep or by the server's own
+	poll.Eventually(t, "the records are deleted", func() bool { // by this sweep or by the server's own
 		sweep("run").Decode(t, new(struct{ Looked, Deleted, Held int64 }))
 		var left []any
 		f.warifu("claims", "list", "--url", server.url, "--api-key-file", team, "-o", "json").Decode(t, &left)

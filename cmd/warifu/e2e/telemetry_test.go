@@ -39,7 +39,7 @@ func TestServeTellsAboutItself(t *testing.T) {
 	f.setenv("OTEL_EXPORTER_OTLP_ENDPOINT="+otlp.URL, "OTEL_EXPORTER_OTLP_COMPRESSION=none", "WARIFU_LOG_HASH_KEY_FILE=hash.key")
 	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json", "--log-level", "debug")
 	p.key = key
-	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
+	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	p.call("Claim", claimOf("payments", "CANARY-1", 1))
 
 	text := p.metrics("/metrics")
@@ -60,12 +60,12 @@ func TestServeTellsAboutItself(t *testing.T) {
 	if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
 		t.Errorf("promlint: %v, %v", problems, err)
 	}
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != 0 {
-		t.Fatalf("exit code %d: %s", code, p.stderr)
+		t.Fatalf("exit code %d: %s", code, p.Stderr())
 	}
 	hash := strings.TrimSpace(f.warifu("claims", "hash", "CANARY-1", "--key-file", f.path("hash.key")).Stdout)
-	if log := p.stderr.String(); len(hash) != 16 || !strings.Contains(log, `"event":"`+hash+`"`) || strings.Contains(log, "CANARY") {
+	if log := p.Stderr(); len(hash) != 16 || !strings.Contains(log, `"event":"`+hash+`"`) || strings.Contains(log, "CANARY") {
 		t.Errorf("the log has not the hash %q, or has the event: %s", hash, log)
 	}
 	sink.mu.Lock()
@@ -87,12 +87,12 @@ func TestEventHashIsTheSameInAllLogsWithoutAKeyFile(t *testing.T) {
 	key := f.configure()
 	p := f.start("serve", "--config", "warifu.yaml", "--drain-delay", "0s", "--log-format", "json", "--log-level", "debug")
 	p.key = key
-	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.until(p.stderr, `"msg":"ready"`))
+	p.url = "http://" + match(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	request := claimOf("payments", "order-1", 1)
 	request["lease"] = "1s"
 	p.call("Claim", request)
-	log := p.until(p.stderr, `"why":`)
-	if hash := match(t, `"event":"(\w+)".*"why":`, log); strings.Count(p.stderr.String(), hash) < 2 {
-		t.Errorf("only the lease monitor logs the hash %s:\n%s", hash, p.stderr)
+	log := p.awaitText(p.Stderr, `"why":`)
+	if hash := match(t, `"event":"(\w+)".*"why":`, log); strings.Count(p.Stderr(), hash) < 2 {
+		t.Errorf("only the lease monitor logs the hash %s:\n%s", hash, p.Stderr())
 	}
 }

@@ -29,7 +29,7 @@ func TestCompletionIsValidBash(t *testing.T) {
 
 func TestClaimsList(t *testing.T) {
 	t.Parallel()
-	f, server := onceFolder(t)
+	f, server := tenantFolder(t)
 	for n, event := range []string{"a-1", "a-2", "b\x1b[31m"} {
 		server.call("Claim", claimOf("c", event, n))
 	}
@@ -59,7 +59,7 @@ func TestClaimsList(t *testing.T) {
 // hide the others.
 func TestClaimsListYAML(t *testing.T) {
 	t.Parallel()
-	f, server := onceFolder(t)
+	f, server := tenantFolder(t)
 	for n, event := range []string{"a", "b\x7f\u0085"} {
 		server.call("Claim", claimOf("c", event, n))
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/poll"
 )
 
 // TestUsageSurvivesRestart: the next server has the counters and the monthly usage, and finds the live lease.
@@ -26,9 +27,9 @@ func TestUsageSurvivesRestart(t *testing.T) {
 	first := claimOf("inventory", "first", 2)
 	first["lease"] = "300s" // the default could expire between two counts of the leases
 	p.call("Claim", first)
-	p.eventually("the first audit", shows("inventory 1 1 0"))
+	poll.Eventually(t, "the first audit", shows("inventory 1 1 0"))
 	p.completeOne()
-	p.signal(syscall.SIGTERM)
+	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.OK {
 		t.Fatalf("exit code %d", code)
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
@@ -27,7 +28,7 @@ func TestWebhookRetentionCommand(t *testing.T) {
 		return p
 	}
 	f.warifu("consumers", "put", "held", "--on-lease-loss", "HOLD", "--retention", "30h", "--reason", "test", "--yes").Want(t, 0, "", "")
-	server.eventually("the consumer is declared", func() bool { return policy("held").Declared })
+	poll.Eventually(t, "the consumer is declared", func() bool { return policy("held").Declared })
 	preset := idemhttp.StripeWebhook("secret")
 	for _, consumer := range []string{"undeclared", "held"} {
 		warning := preset.CheckRetention(policy(consumer))
@@ -36,7 +37,7 @@ func TestWebhookRetentionCommand(t *testing.T) {
 		}
 		_, command, _ := strings.Cut(warning.Error(), "run: warifu ")
 		f.warifu(strings.Fields(command)...).Want(t, 0, "", "")
-		server.eventually("the warning ends", func() bool { return preset.CheckRetention(policy(consumer)) == nil })
+		poll.Eventually(t, "the warning ends", func() bool { return preset.CheckRetention(policy(consumer)) == nil })
 	}
 	if !policy("held").Hold {
 		t.Error("the command dropped HOLD")

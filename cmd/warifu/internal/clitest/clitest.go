@@ -4,8 +4,11 @@ package clitest
 
 import (
 	"encoding/json"
+	"flag"
 	"fmt"
 	"os"
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -53,10 +56,21 @@ func (o Outcome) Decode(t *testing.T, into any) {
 	}
 }
 
-// Main runs the tests, stops PostgreSQL and checks for leaked goroutines. It
-// returns the exit code for TestMain.
-func Main(m *testing.M) int {
+// RunInParallel runs at least n tests at once, for packages whose tests mostly wait for a
+// lease or a timer. Call it from TestMain. An explicit -parallel is parsed later and overrides it.
+func RunInParallel(n int) {
+	if err := flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), n))); err != nil {
+		panic(err)
+	}
+}
+
+// Main runs the tests and then the cleanups, stops PostgreSQL and checks for leaked
+// goroutines. It returns the exit code for TestMain.
+func Main(m *testing.M, cleanups ...func()) int {
 	code := m.Run()
+	for _, cleanup := range cleanups {
+		cleanup()
+	}
 	for _, err := range []error{fast.close(), durable.close(), goleak.Find()} {
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)

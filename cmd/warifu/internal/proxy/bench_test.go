@@ -11,12 +11,13 @@ import (
 	"net/url"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 )
 
 const (
@@ -29,6 +30,7 @@ func TestMain(m *testing.M) {
 	if upstream := os.Getenv(bareUpstream); upstream != "" {
 		panic(serveBare(upstream))
 	}
+	clitest.RunInParallel(4)
 	os.Exit(m.Run())
 }
 
@@ -100,7 +102,7 @@ func BenchmarkFreshKeys(b *testing.B) {
 	self, err := os.Executable()
 	must(b, err)
 	in.env = []string{bareUpstream + "=" + app}
-	bare := in.await(in.start(self), `listens on (\S+)\n`)
+	bare := in.start(self).MustAwaitOutput(b, `listens on (\S+)\n`)
 	rate := func(url string, d time.Duration) float64 {
 		return drive(b, url, d, func() io.Reader { return strings.NewReader(`{"item":"snack","quantity":7}`) },
 			func(status int, _ error) bool { return status == http.StatusCreated })
@@ -126,7 +128,11 @@ func BenchmarkOversizedBodies(b *testing.B) {
 	in := newInstallation(b)
 	p := in.proxy(benchApp(b))
 	peak := func() float64 {
-		kilobytes, err := strconv.ParseFloat(in.await(&process{log: fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid)}, `VmHWM:\s*(\d+)`), 64)
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+		must(b, err)
+		_, rest, _ := strings.Cut(string(status), "VmHWM:")
+		var kilobytes float64
+		_, err = fmt.Sscan(rest, &kilobytes)
 		must(b, err)
 		return kilobytes / 1024
 	}

@@ -2,18 +2,15 @@ package proxy
 
 import (
 	"cmp"
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"os"
-	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
+	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
@@ -73,24 +70,10 @@ func TestChromiumReadsErrorsAndReplays(t *testing.T) {
 // browse keeps a page open in Chromium until its report arrives.
 func browse(t *testing.T, address string, report <-chan string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, cmp.Or(os.Getenv("WARIFU_CHROMIUM"), "/usr/bin/chromium"),
+	browser := subprocess.MustStart(t, subprocess.Command(cmp.Or(os.Getenv("WARIFU_CHROMIUM"), "/usr/bin/chromium"),
 		"--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-background-networking", "--no-proxy-server",
-		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir="+t.TempDir(), address)
-	var log strings.Builder
-	cmd.Stderr, cmd.WaitDelay, cmd.SysProcAttr = &log, 10*time.Second, &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	must(t, cmd.Start())
-	exited := make(chan error)
-	go func() { exited <- cmd.Wait() }()
-	select {
-	case got := <-report:
-		cancel()
-		<-exited
-		return got
-	case err := <-exited:
-		t.Fatalf("Chromium ended without a report: %v\n%s", err, &log)
-		return ""
-	}
+		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir="+t.TempDir(), address))
+	browser.MustAwait(t, "to send the page's report", func() bool { return len(report) > 0 })
+	browser.Kill()
+	return <-report
 }

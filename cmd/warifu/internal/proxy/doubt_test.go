@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/internal/poll"
 )
 
 func TestOperatorFindsAPaymentInDoubt(t *testing.T) {
@@ -17,17 +19,17 @@ func TestOperatorFindsAPaymentInDoubt(t *testing.T) {
 	const pay, paymentKey = "POST /payments/17?token=secret", "Idempotency-Key: order-4711"
 	id := strings.TrimPrefix(r.header("X-Seen", pay, "x", paymentKey, alice, headerEventID+": from-the-client"), "500 ")
 	r.want(r.send("POST /private/1", "x", "Idempotency-Key: secret", alice), "500 ", 2)
-	eventually(t, "the lease to expire", func() bool { return r.send(pay, "x", paymentKey, alice) != "409 in-flight" })
+	poll.Eventually(t, "the lease to expire", func() bool { return r.send(pay, "x", paymentKey, alice) != "409 in-flight" })
 	r.want(r.send(pay, "x", paymentKey, alice), "409 in-doubt", 2)
 	r.want(r.header(headerEventID, pay, "x", paymentKey, alice), "409 "+id, 2)
-	in.await(p, `("event_id":"`+id+`")`)
+	p.MustAwaitOutput(t, `("event_id":"`+id+`")`)
 
 	for _, found := range []string{in.run("claims", "explain", "order-4711"), in.run("claims", "list", "--reference", "order-4711", "-o", "json")} {
 		if !strings.Contains(found, id) || !strings.Contains(found, "POST /payments/*") {
 			t.Errorf("the key does not lead to %s and its route:\n%s", id, found)
 		}
 	}
-	all := in.run("claims", "list", "-o", "json") + in.await(p, "(?s)(.*)")
+	all := in.run("claims", "list", "-o", "json") + p.Output()
 	if strings.Contains(all, "secret") || strings.Contains(all, "alice") || !strings.Contains(all, "POST /private/{id}") {
 		t.Errorf("want the route's name, and no query, credential or omitted key:\n%s", all)
 	}

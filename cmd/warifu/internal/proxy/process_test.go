@@ -1,11 +1,9 @@
 package proxy
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -18,6 +16,8 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/testbinary"
+	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/internal/subprocess"
 )
 
 // waitTimeout ends a test that hangs. It is far above what a busy machine needs.
@@ -28,12 +28,13 @@ type installation struct {
 	t      testing.TB
 	binary string
 	env    []string
-	server *process
+	server *subprocess.Dev
 }
 
+// process is a running proxy.
 type process struct {
-	cmd      *exec.Cmd
-	log, url string
+	*subprocess.Process
+	url string
 }
 
 func newInstallation(t testing.TB) *installation {
@@ -41,25 +42,17 @@ func newInstallation(t testing.TB) *installation {
 	testbinary.Track(t)
 	binary, err := testbinary.Build()
 	must(t, err)
-	in := &installation{t: t, binary: binary, env: []string{"XDG_CONFIG_HOME=" + t.TempDir()}}
 	data := t.TempDir()
-	dev := in.start(binary, "dev", "--listen", "127.0.0.1:0", "--data", data)
-	in.env = append(in.env, "WARIFU_URL="+in.await(dev, `listens on (http://\S+)`), "WARIFU_API_KEY_FILE="+filepath.Join(data, "dev.key"))
-	in.server = dev
-	return in
+	server := subprocess.MustStartDev(t, subprocess.DevCommand(binary, data))
+	env := []string{"XDG_CONFIG_HOME=" + t.TempDir(), "WARIFU_URL=" + server.URL, "WARIFU_API_KEY_FILE=" + filepath.Join(data, "dev.key")}
+	return &installation{t, binary, env, server}
 }
 
-func (in *installation) start(program string, args ...string) *process {
+func (in *installation) start(program string, args ...string) *subprocess.Process {
 	in.t.Helper()
-	log, err := os.CreateTemp(in.t.TempDir(), "log")
-	must(in.t, err)
-	ctx, cancel := context.WithTimeout(context.Background(), 5*waitTimeout)
-	p := &process{cmd: exec.CommandContext(ctx, program, args...), log: log.Name()}
-	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = in.env, log, log
-	in.t.Cleanup(func() { cancel(); _ = p.cmd.Wait() })
-	must(in.t, p.cmd.Start())
-	must(in.t, log.Close())
-	return p
+	cmd := exec.Command(program, args...)
+	cmd.Env = in.env
+	return subprocess.MustStart(in.t, cmd)
 }
 
 // run returns the output of a command that must succeed.
@@ -84,38 +77,10 @@ func (in *installation) proxyRig(t *testing.T, app http.HandlerFunc, flags ...st
 	return r, p
 }
 
-func (p *process) exitCode() int {
-	_ = p.cmd.Wait() // the code says it
-	return p.cmd.ProcessState.ExitCode()
-}
-
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
-// await returns the first group of pattern once the process has printed it.
-func (in *installation) await(p *process, pattern string) string {
-	in.t.Helper()
-	var match [][]byte
-	eventually(in.t, pattern, func() bool {
-		text, err := os.ReadFile(p.log)
-		must(in.t, err)
-		match = regexp.MustCompile(pattern).FindSubmatch(text)
-		return match != nil
-	})
-	return string(match[1])
-}
-
 func (in *installation) proxy(upstream string, flags ...string) *process {
 	in.t.Helper()
 	p := in.start(in.binary, slices.Concat([]string{"proxy", "--upstream", upstream, "--consumer", "orders", "--listen", "127.0.0.1:0"}, flags)...)
-	p.url = "http://" + in.await(p, `"address":"([^"]+)"`)
-	return p
+	return &process{p, "http://" + p.MustAwaitOutput(in.t, `"address":"([^"]+)"`)}
 }
 
 // call sends one request on a new connection, so that Go's client cannot resend it.
@@ -174,25 +139,22 @@ func TestKillMidRequest(t *testing.T) {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
 			in := newInstallation(t)
-			put := in.start(in.binary, "consumers", "put", "orders", "--redelivery-window", "1h", "--on-lease-loss", policy, "--reason", "test")
-			if code := put.exitCode(); code != 0 {
-				t.Fatalf("consumers put: exit code %d: %s", code, in.await(put, "(?s)(.*)"))
-			}
+			in.run("consumers", "put", "orders", "--redelivery-window", "1h", "--on-lease-loss", policy, "--reason", "test")
 			app, fences, proceed := gatedApp(t)
 			doomed, survivor := in.proxy(app, "--lease", "4s"), in.proxy(app)
 			first, response := begin(t, doomed, fences)
 			wantText(t, call(http.MethodPost, survivor.url+"/pay"), "409 in-flight")
-			must(t, doomed.cmd.Process.Kill())
+			doomed.Kill()
 			wantText(t, <-response, "cut")
 			close(proceed)
 
 			var got string
-			eventually(t, "the lease to expire", func() bool {
+			poll.Eventually(t, "the lease to expire", func() bool {
 				got = call(http.MethodPost, survivor.url+"/pay")
 				return got != "409 in-flight"
 			})
 			wantText(t, got, want.response)
-			must(t, survivor.cmd.Process.Kill())
+			survivor.Kill()
 			wantText(t, call(http.MethodPost, in.proxy(app).url+"/pay"), want.response)
 			if len(fences) != want.reruns || want.reruns > 0 && <-fences <= first {
 				t.Errorf("want %d more runs, with a fence above %d", want.reruns, first)
@@ -206,26 +168,26 @@ func TestShutdownFinishesRequests(t *testing.T) {
 	in := newInstallation(t)
 	app, fences, proceed := gatedApp(t)
 	p := in.proxy(app, "--admin-listen", "127.0.0.1:0", "--shutdown-timeout", "5m")
-	admin := "http://" + in.await(p, `"admin_address":"([^"]+)"`)
+	admin := "http://" + p.MustAwaitOutput(t, `"admin_address":"([^"]+)"`)
 	wantText(t, call(http.MethodGet, p.url+"/.warifu/readyz"), "200 ok\n")
 	_, response := begin(t, p, fences)
-	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
-	eventually(t, "readiness to fail", func() bool { return call(http.MethodGet, admin+"/readyz") == "503 draining\n" })
+	p.MustSignal(t, syscall.SIGTERM)
+	poll.Eventually(t, "readiness to fail", func() bool { return call(http.MethodGet, admin+"/readyz") == "503 draining\n" })
 	wantText(t, call(http.MethodGet, admin+"/livez"), "200 ok\n")
 	close(proceed)
 	wantText(t, <-response, "200 paid")
-	if code := p.exitCode(); code != 0 {
+	if code := p.MustAwaitExit(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 
 	p = in.proxy(app, "--admin-listen", "127.0.0.1:0")
-	admin = "http://" + in.await(p, `"admin_address":"([^"]+)"`)
+	admin = "http://" + p.MustAwaitOutput(t, `"admin_address":"([^"]+)"`)
 	wantText(t, call(http.MethodPost, p.url+"/pay"), "200 paid")
 	wantText(t, call(http.MethodPost, p.url+"/refund"), "200 paid")
 	wantText(t, call(http.MethodGet, p.url+"/pay"), "200 paid")
 	for _, result := range []string{resultReplayed, resultExecuted, resultPassed} {
 		line := `warifu_proxy_requests_total{code="200",result="` + result + `",route="/"} 1`
-		eventually(t, line, func() bool { return strings.Contains(call(http.MethodGet, admin+"/metrics"), line) })
+		poll.Eventually(t, line, func() bool { return strings.Contains(call(http.MethodGet, admin+"/metrics"), line) })
 	}
 }
 
@@ -235,14 +197,14 @@ func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
 	app, fences, proceed := gatedApp(t)
 	p := in.proxy(app, "--lease", "3s", "--shutdown-timeout", "5m")
 	_, response := begin(t, p, fences)
-	must(t, in.server.cmd.Process.Signal(syscall.SIGSTOP))
-	in.await(p, "(lease lost)")
-	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
-	in.await(p, "(proxy draining)")
+	in.server.MustSignal(t, syscall.SIGSTOP)
+	p.MustAwaitOutput(t, "(lease lost)")
+	p.MustSignal(t, syscall.SIGTERM)
+	p.MustAwaitOutput(t, "(proxy draining)")
 	close(proceed)
-	must(t, in.server.cmd.Process.Signal(syscall.SIGCONT))
+	in.server.MustSignal(t, syscall.SIGCONT)
 	<-response
-	if code := p.exitCode(); code != 0 {
+	if code := p.MustAwaitExit(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 	wantText(t, call(http.MethodPost, in.proxy(app).url+"/pay"), "200 paid")
@@ -257,13 +219,12 @@ func TestShutdownNamesUnstoredResponses(t *testing.T) {
 	app, fences, proceed := gatedApp(t)
 	p := in.proxy(app, "--lease", "3s", "--shutdown-timeout", "1s")
 	_, response := begin(t, p, fences)
-	must(t, in.server.cmd.Process.Kill())
-	in.server.exitCode()
+	in.server.Kill()
 	close(proceed)
 	<-response
-	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
-	in.await(p, `"event_id":"(http/v1/[^"]+)"`)
-	if p.exitCode() == 0 {
+	p.MustSignal(t, syscall.SIGTERM)
+	p.MustAwaitOutput(t, `"event_id":"(http/v1/[^"]+)"`)
+	if p.MustAwaitExit(t) == 0 {
 		t.Error("the proxy reported a clean exit")
 	}
 }
@@ -274,9 +235,9 @@ func TestShutdownTimeoutIsAFailure(t *testing.T) {
 	app, fences, _ := gatedApp(t)
 	p := in.proxy(app, "--shutdown-timeout", "100ms")
 	_, response := begin(t, p, fences)
-	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
+	p.MustSignal(t, syscall.SIGTERM)
 	wantText(t, <-response, "cut")
-	if code := p.exitCode(); code != 1 {
+	if code := p.MustAwaitExit(t); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
 }
@@ -316,7 +277,7 @@ func TestStartupErrors(t *testing.T) {
 		"--api-key-file " + writeFile(t, "wrong"): exit.Denied,
 	} {
 		p := in.start(in.binary, strings.Fields("proxy --consumer orders --listen 127.0.0.1:0 --upstream "+app+" "+flags)...)
-		if code := p.exitCode(); code != want {
+		if code := p.MustAwaitExit(t); code != want {
 			t.Errorf("%s: exit code %d, want %d", flags, code, want)
 		}
 	}

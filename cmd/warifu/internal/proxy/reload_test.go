@@ -30,8 +30,8 @@ func TestSIGHUPReloadsSecretFiles(t *testing.T) {
 	}
 	for _, step := range []struct{ contents, log string }{{"new", "(reloaded)"}, {"", "(cannot be used)"}} {
 		must(t, os.WriteFile(file, []byte(step.contents), 0o600))
-		must(t, p.cmd.Process.Signal(syscall.SIGHUP))
-		in.await(p, step.log)
+		p.MustSignal(t, syscall.SIGHUP)
+		p.MustAwaitOutput(t, step.log)
 		deliver("new", "200")
 		deliver("old", "403")
 	}
@@ -44,8 +44,8 @@ func TestSIGHUPReloadsRoutes(t *testing.T) {
 	r, p := in.proxyRig(t, ok, "--routes", file, "--principal-cookie", "sid")
 	reload := func(routes, log string) {
 		must(t, os.WriteFile(file, []byte(routes), 0o600))
-		must(t, p.cmd.Process.Signal(syscall.SIGHUP))
-		in.await(p, log)
+		p.MustSignal(t, syscall.SIGHUP)
+		p.MustAwaitOutput(t, log)
 	}
 	r.want(r.send("POST /pay", "", key), "200 ok", 1)
 	reload("routes: [{path: /pay, principal_jwt: {issuer: idp, audience: shop, secret_files: ["+secret+"]}}]", "(applied the routes)")
@@ -84,7 +84,7 @@ func TestReloadRejectsPreviousWithoutTheReadScope(t *testing.T) {
 	file := writeFile(t, "routes: [{path: /pay}]")
 	r, p := in.proxyRig(t, ok, "--routes", file, "--api-key-file", writeFile(t, apiKey))
 	must(t, os.WriteFile(file, []byte("routes: [{path: /pay, scope_headers: [Host], previous: {}}]"), 0o600))
-	must(t, p.cmd.Process.Signal(syscall.SIGHUP))
-	in.await(p, "(reloaded)")
+	p.MustSignal(t, syscall.SIGHUP)
+	p.MustAwaitOutput(t, "(reloaded)")
 	r.want(r.send("POST /pay", "", key, alice), "200 ok", 1)
 }

@@ -28,7 +28,7 @@ func TestGitHubWebhookWithDefaultFlags(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	r, p := in.proxyRig(t, bodyLength, "--routes", writeFile(t, "routes: [{path: /hook, webhook: github, secret_files: ["+writeFile(t, "secret")+"]}]"))
-	in.await(p, `("route":"/hook".*warifu consumers put orders)`) // the default retention is too short
+	p.MustAwaitOutput(t, `("route":"/hook".*warifu consumers put orders)`) // the default retention is too short
 
 	r.want(r.send("POST /hook", "{}", github("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 1)
 	r.want(r.send("POST /hook", "{}", github("1", "{}"), "X-GitHub-Hook-ID: 8"), "200 2", 2)
@@ -38,9 +38,9 @@ func TestGitHubWebhookWithDefaultFlags(t *testing.T) {
 	r.want(r.send("POST /hook", large, github("2", large)), "200 26214400", 3)
 	r.want(r.send("POST /pay", "", key, alice, "Content-Length: 1100000"), "413 body-too-large", 3)
 	r.want(r.send("POST /hook", "", github("3", ""), "Content-Length: 26214401"), "413 body-too-large", 3)
-	in.await(p, `("problem":"body-too-large")`)
+	p.MustAwaitOutput(t, `("problem":"body-too-large")`)
 	r.want(r.send("POST /hook", "changed", github("4", "{}")), "403 caller-unknown", 3)
-	in.await(p, `("problem":"caller-unknown")`)
+	p.MustAwaitOutput(t, `("problem":"caller-unknown")`)
 }
 
 func TestStandardWebhookAcceptsSvixHeaders(t *testing.T) {

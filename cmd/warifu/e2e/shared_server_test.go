@@ -1,0 +1,63 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
+	"github.com/warifu/warifu/internal/subprocess"
+)
+
+// shared is one `warifu dev` for all tests that need only a tenant. The first of them starts it.
+var shared struct {
+	once    sync.Once
+	dir     string
+	server  *subprocess.Dev
+	err     error
+	tenants atomic.Int64
+}
+
+func startSharedServer(f *folder) (err error) {
+	if shared.dir, err = os.MkdirTemp("", "warifu-e2e-"); err != nil {
+		return err
+	}
+	cmd := subprocess.DevCommand(f.path("warifu"), shared.dir)
+	cmd.Env = f.env
+	shared.server, err = subprocess.StartDev(context.Background(), cmd)
+	return err
+}
+
+func stopSharedServer() {
+	if shared.server != nil {
+		shared.server.Kill()
+	}
+	_ = os.RemoveAll(shared.dir) // the tests are over
+}
+
+// tenantFolder is a folder whose commands use a new tenant of the shared server. The returned
+// server can only be called. A test that stops or reconfigures one needs onceFolder.
+func tenantFolder(t *testing.T) (*folder, *process) {
+	t.Helper()
+	f := newFolder(t)
+	shared.once.Do(func() { shared.err = startSharedServer(f) })
+	if shared.err != nil {
+		t.Fatal(shared.err)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("output of the shared server:\n%s", shared.server.Tail())
+		}
+	})
+	f.setenv("WARIFU_URL="+shared.server.URL, "WARIFU_API_KEY_FILE="+filepath.Join(shared.dir, filepath.Base(operatorKeyFile)))
+	tenant := fmt.Sprint("tenant-", shared.tenants.Add(1))
+	f.warifu("tenants", "create", tenant, "--reason", "test").Want(t, exit.OK, "", "")
+	var key struct{ Secret string }
+	f.warifu("keys", "create", "--tenant", tenant, "--scope", "claim,read,resolve", "--reason", "test", "-o", "json").Decode(t, &key)
+	f.setenv("WARIFU_API_KEY_FILE=" + f.write("tenant.key", key.Secret))
+	return f, &process{t: t, url: shared.server.URL, key: key.Secret}
+}
